@@ -19,7 +19,11 @@ class LinkLost(CrdtkvError):
 
 
 class NoAnswer(CrdtkvError):
-    """The deadline passed without an answer, or the node is suspected. Internal."""
+    """The deadline passed without an answer, or the node is suspected; `request_id` is that on the link. Internal."""
+
+    def __init__(self, request_id: int = 0) -> None:
+        super().__init__()
+        self.request_id = request_id
 
 
 class Unsettled(CrdtkvError):

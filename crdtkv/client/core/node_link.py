@@ -8,7 +8,7 @@ here, and its silence does not make the node suspected (`silence`). The number o
 
 A node that is stopping sends `GoAway`. Then it gets no new requests, and the link is closed when it has answered all
 requests, including those that the client has given up, because other nodes may need their outcome. A late
-acknowledgment of a write that was given up still ends that write.
+acknowledgment of a write that was given up still ends that write; a late refusal is reported (`on_late_refusal`).
 """
 
 import math
@@ -94,6 +94,7 @@ class NodeLink:
         self._polls: dict[int, Asker] = {}
         #: The requests that were given up, and that the node has not answered yet.
         self._owed: dict[int, Asker] = {}
+        self._on_late_refusal: dict[int, Callable[[], None]] = {}
         #: The reads of this step by (level, timeout in ms): identities and readers.
         self._reads: dict[tuple[str, int], tuple[list[object], list[Reader]]] = {}
         self._silence = Silence()
@@ -183,6 +184,10 @@ class NodeLink:
         """Give up a poll; its answer will be ignored."""
         self._polls.pop(number, None)
 
+    def on_late_refusal(self, number: int, then: Callable[[], None]) -> None:
+        """Call `then` if the node answers that it has not applied a write that was given up with `NoAnswer`."""
+        self._on_late_refusal[number] = then
+
     # Events of the link:
 
     def up(self, hello: Hello, clock_ahead_s: float) -> None:
@@ -209,6 +214,7 @@ class NodeLink:
         self._changed()
         unsent = {message[0] for message in self._step.effects.sends.pop(self.number, ())}
         self._owed.clear()
+        self._on_late_refusal.clear()
         self._probe = self.window.used = 0
         waiting, self._waiting = self._waiting | self._polls, {}
         self._polls = {}
@@ -271,8 +277,8 @@ class NodeLink:
             self.window.measured(self._silence.quiet_since - self._probe_sent_at)
         late = self._owed.pop(number, None)
         asker = self._waiting.pop(number, None) or self._polls.pop(number, None)
-        if type(message) is MutateReply:
-            asker = asker or late  # applied after all: other attempts of the write need not find out
+        if late is not None:
+            self._take_late_answer(number, late, message, error)
         if asker is None:
             return
         if error is None:
@@ -281,6 +287,14 @@ class NodeLink:
         if type(error) is Overloaded:
             self.window.refused(self._silence.quiet_since)
         asker.failed(error)
+
+    def _take_late_answer(self, number: int, asker: Asker, message: Message, error: CrdtkvError | None) -> None:
+        """Handle the answer to a request that was given up: it counts only if it says whether a write was applied."""
+        refused = self._on_late_refusal.pop(number, None)
+        if type(message) is MutateReply:
+            asker.answered(message)
+        elif refused is not None and error is not None and not error.maybe_applied:
+            refused()
 
     def _send_reads(self) -> None:
         """Send the collected reads, one message per level and timeout."""
@@ -349,4 +363,4 @@ class NodeLink:
                 self._probe = 0
             if asker is not None:
                 self._owed[number] = asker
-                asker.failed(NoAnswer())
+                asker.failed(NoAnswer(number))

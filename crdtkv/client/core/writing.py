@@ -10,7 +10,8 @@ A retry stays in the data center of the nodes that were tried, because others do
 its nodes is reachable, the outcome stays unknown. Only an operation that changes nothing when it is applied twice
 (`registry.REPEATABLE`) is repeated in another data center then.
 
-A write whose outcome is unknown at its deadline ends with `WriteTimeout`.
+A write whose outcome is unknown at its deadline ends with `WriteTimeout`. A node may still refuse an attempt that the
+client has given up; when all such attempts are refused, the write is known again not to be applied.
 """
 
 from typing import Any, NamedTuple
@@ -49,7 +50,7 @@ class Write(RoutedCall):
     """One write with its retries; the result is the `MutateReply`, with the dot and the timestamp of the write."""
 
     __slots__ = ("_began_at", "_link", "_may_begin", "_mutation", "_observations", "_observed", "_sent_at",
-                 "_settled_at", "_timeout", "_tried", "_tried_in", "operation_id")  # fmt: skip
+                 "_settled_at", "_timeout", "_tried", "_tried_in", "_unknown_attempts", "operation_id")  # fmt: skip
 
     _began_at: float
     #: The time of the last attempt, and whether it may begin the operation.
@@ -78,6 +79,7 @@ class Write(RoutedCall):
         self._timeout: WriteTimeout | None = None
         #: No node begins an attempt of unknown outcome after this.
         self._settled_at = 0.0
+        self._unknown_attempts = 0
 
     @property
     def operation(self) -> str:
@@ -195,3 +197,12 @@ class Write(RoutedCall):
         self._settled_at = self._sent_at + BEGIN_WITHIN_S
         required = self.level.write_quorum(self.view.factor_of(self.identity))
         self._timeout = error if isinstance(error, WriteTimeout) else WriteTimeout(0, required)
+        self._unknown_attempts += 1
+        if isinstance(error, NoAnswer):
+            self._link.on_late_refusal(error.request_id, self._note_refused)
+
+    def _note_refused(self) -> None:
+        """Note that an attempt of unknown outcome was not applied; after the last one, retries need no search."""
+        self._unknown_attempts -= 1
+        if not self._unknown_attempts:
+            self._tried, self._tried_in, self._timeout, self._settled_at = (), None, None, 0.0

@@ -7,11 +7,12 @@ from crdtkv.client.core.events import Closed
 from crdtkv.client.core.observations import Observations
 from crdtkv.client.core.reading import Read
 from crdtkv.client.core.writing import BEGIN_WITHIN_S, Mutation, Write
-from crdtkv.errors import CrdtkvError
+from crdtkv.errors import CrdtkvError, InsufficientRights
 from crdtkv.wire.client_messages import GetRequest, MutateReply, MutateRequest
 from tests.unit.client.core.stage import KEY, Stage, topology
 
 REPLY = MutateReply(0, 1, "eu-1.00", 5)
+NO_RIGHTS = InsufficientRights(8, 0, 10)
 
 
 def put(timeout_s: float = 5.0, value: object = b"v") -> Write:
@@ -154,6 +155,59 @@ def test_a_late_acknowledgment_of_a_silent_node_ends_the_write() -> None:
     assert stage.ended[write].id == sent.id
     stage.advance(10.0)
     assert not stage.sent
+
+
+def given_up(stage: Stage) -> tuple[str, MutateRequest]:
+    """Take an attempt, and stay silent until the client has sent the next one."""
+    attempt = stage.take_any(MutateRequest)
+    stage.advance(BEGIN_WITHIN_S + 0.2)
+    return attempt
+
+
+def refused_from_now_on(stage: Stage, write: Write, error: CrdtkvError) -> type:
+    """Refuse all further attempts; return the class of the error with which the write ends."""
+    while write not in stage.ended:
+        if stage.sent:
+            stage.refuse(*stage.take_any(MutateRequest), error)
+        stage.advance(0.05)
+    return type(stage.ended[write])
+
+
+@pytest.mark.parametrize("attempts", [1, 2])
+@pytest.mark.parametrize("error", [NO_RIGHTS, Unavailable(2, 1), Overloaded("full"), InvalidRequest("no")], ids=repr)
+def test_a_write_whose_attempts_were_all_refused_late_was_not_applied(error: CrdtkvError, attempts: int) -> None:
+    """A node refuses a decrement without rights at the very time at which the client gives up the attempt."""
+    stage, write = Stage(), put()
+    stage.begin(write)
+    for attempt in [given_up(stage) for _ in range(attempts)]:
+        stage.refuse(*attempt, error)
+    assert refused_from_now_on(stage, write, error) is type(error)
+
+
+@pytest.mark.parametrize("refused", [0, 1])
+def test_a_late_refusal_says_nothing_about_another_attempt(refused: int) -> None:
+    stage, write = Stage(), put()
+    stage.begin(write)
+    attempts = [given_up(stage), given_up(stage)]
+    for _ in range(2):  # not even if it arrives twice
+        stage.refuse(*attempts[refused], NO_RIGHTS)
+    assert refused_from_now_on(stage, write, NO_RIGHTS) is WriteTimeout
+
+
+def test_a_late_refusal_of_a_search_says_nothing_about_the_attempt() -> None:
+    stage, write = Stage(), put()
+    stage.begin(write)
+    stage.down(stage.take_any(MutateRequest)[0])
+    stage.advance(0.03)
+    stage.refuse(*given_up(stage), Overloaded("not begun"))
+    assert refused_from_now_on(stage, write, NO_RIGHTS) is WriteTimeout
+
+
+def test_a_late_timeout_leaves_the_outcome_unknown() -> None:
+    stage, write = Stage(), put()
+    stage.begin(write)
+    stage.refuse(*given_up(stage), WriteTimeout(1, 2))
+    assert refused_from_now_on(stage, write, NO_RIGHTS) is WriteTimeout
 
 
 def test_a_write_that_cannot_be_decoded_fails_alone() -> None:
