@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 from collections.abc import Iterator
-from itertools import count
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -12,6 +11,7 @@ from pydantic import ValidationError
 from crdtkv.config.model import ClusterConfig
 from crdtkv.errors import ConfigError
 from crdtkv.local.cluster import LocalCluster
+from crdtkv.local.ports import is_in_use
 
 #: How long the process of a node that has left may take to end by itself.
 ENDS_WITHIN_S = 10.0
@@ -40,7 +40,8 @@ class LocalMachines:
 def with_nodes(config: ClusterConfig, least: int) -> ClusterConfig:
     """Return a configuration with at least so many nodes in each data center.
 
-    An added node is like one of the configured ones, with the next name, and ports that the configuration does not use.
+    An added node is like one of the configured ones, with the next name, and the next ports that neither the
+    configuration nor another program uses.
 
     Raises:
         ConfigError: a name is taken, or there are no more ports.
@@ -53,14 +54,20 @@ def with_nodes(config: ClusterConfig, least: int) -> ClusterConfig:
         for number in range(configured, least):
             added = {**nodes[number % configured], "name": f"{name}-{number + 1}"}
             for field in ("port", "http_port"):
-                highest = max(node[field] for node in nodes)
-                added[field] = next(port for port in count(highest + 1) if port not in used)
+                added[field] = _next_port(added["host"], max(node[field] for node in nodes), used)
                 used.add(added[field])
             nodes.append(added)
     try:
         return ClusterConfig.model_validate(fields)
     except ValidationError:
         raise ConfigError(f"cannot add nodes by itself: configure {least} nodes for each data center") from None
+
+
+def _next_port(host: str, after: int, used: set[int]) -> int:
+    for port in range(after + 1, 1 << 16):
+        if port not in used and not is_in_use(host, port):
+            return port
+    raise ConfigError(f"{host}: there is no free port above {after} for another node: configure lower ports")
 
 
 def _ports(fields: dict[str, Any]) -> Iterator[int]:

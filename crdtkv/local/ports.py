@@ -6,8 +6,10 @@ from blocks that no other process takes ports from. It holds a block by being bo
 releases when the process ends, however that ends. No process returns a port twice.
 """
 
+import errno
 import random
 import socket
+from collections.abc import Iterable
 from typing import Any
 
 from crdtkv.config.model import ClusterConfig
@@ -30,7 +32,7 @@ def free_ports(count: int) -> list[int]:
     ports: list[int] = []
     while len(ports) < count:
         if not _unused:
-            _unused.extend(_block())
+            _unused.extend(free_block())
         port = _unused.pop()
         if (bound := _bound(port)) is not None:
             bound.close()
@@ -40,8 +42,13 @@ def free_ports(count: int) -> list[int]:
 
 def on_free_ports(config: ClusterConfig) -> ClusterConfig:
     """Return the configuration with every address on a free loopback port."""
+    return on_ports(config, free_ports(2 * len(config.datacenters) + 2 * len(config.nodes)))
+
+
+def on_ports(config: ClusterConfig, numbers: Iterable[int]) -> ClusterConfig:
+    """Return the configuration with its addresses on these loopback ports: two for each data center and each node."""
     fields: dict[str, Any] = config.model_dump(mode="json")
-    ports = iter(free_ports(sum(2 + 2 * len(dc["nodes"]) for dc in fields["datacenters"].values())))
+    ports = iter(numbers)
     for dc in fields["datacenters"].values():
         dc["nats"]["url"] = f"nats://127.0.0.1:{next(ports)}"
         dc["nats"]["monitor_url"] = f"http://127.0.0.1:{next(ports)}"
@@ -50,8 +57,21 @@ def on_free_ports(config: ClusterConfig) -> ClusterConfig:
     return ClusterConfig.model_validate(fields)
 
 
-def _block() -> range:
-    """Hold a free block, and return its other ports."""
+def is_in_use(host: str, port: int) -> bool:
+    """Return whether another socket keeps a server from listening at an address; False for that of another machine."""
+    try:
+        socket.create_server((host, port), family=socket.AF_INET6 if ":" in host else socket.AF_INET).close()
+    except OSError as error:
+        return error.errno == errno.EADDRINUSE
+    return False
+
+
+def free_block() -> range:
+    """Hold a block until this process ends, and return its other ports.
+
+    Raises:
+        ConfigError: all blocks are held.
+    """
     firsts = range(LOWEST, HIGHEST, BLOCK)
     for first in random.sample(firsts, len(firsts)):
         if (holder := _bound(first)) is not None:

@@ -13,7 +13,7 @@ from crdtkv import EACH_QUORUM, Client
 from crdtkv.config.loader import load
 from crdtkv.config.model import ClusterConfig, MembershipConfig
 from crdtkv.local.cluster import LocalCluster
-from crdtkv.local.ports import free_ports, on_free_ports
+from crdtkv.local.ports import free_block, free_ports, on_free_ports, on_ports
 
 from .conftest import DATACENTERS, addresses
 from .load import Load
@@ -56,14 +56,14 @@ class Ring:
 
     @asynccontextmanager
     async def running(self, *arguments: str | Path) -> AsyncIterator[None]:
-        """Run a verb that does not end by itself."""
+        """Run a verb that does not end by itself; a failed test shows its output."""
         process = await start(*arguments, "--config", self._file, cwd=self._directory)
         try:
             yield
         finally:
             if process.returncode is None:
                 process.terminate()
-            await process.communicate()
+            print(arguments, *(told.decode() for told in await process.communicate()), sep="\n")
 
 
 async def test_nodes_join_are_replaced_and_leave_while_clients_write(tmp_path: Path) -> None:
@@ -181,7 +181,8 @@ async def test_a_cluster_starts_again_although_a_node_has_left(tmp_path: Path) -
 
 async def test_up_grows_to_the_least_number_of_nodes(tmp_path: Path) -> None:
     whole = load(DATACENTERS)
-    config = on_free_ports(whole.model_copy(update={"datacenters": {"eu": whole.datacenters["eu"]}}))
+    # Added nodes take the next ports, so these must belong to this test, too.
+    config = on_ports(whole.model_copy(update={"datacenters": {"eu": whole.datacenters["eu"]}}), free_block())
     ring = Ring(config, tmp_path)
     async with ring.running("up", "--data", tmp_path / "data", "--autoscale", "4..5"):
 

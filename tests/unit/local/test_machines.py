@@ -1,5 +1,6 @@
 """More nodes for a local cluster that grows."""
 
+import socket
 from pathlib import Path
 
 import pytest
@@ -8,6 +9,7 @@ from crdtkv.config.loader import load
 from crdtkv.config.model import ClusterConfig
 from crdtkv.errors import ConfigError
 from crdtkv.local.machines import with_nodes
+from crdtkv.local.ports import free_block, on_ports
 
 DATACENTERS = Path(__file__).parents[3] / "datacenters.yaml"
 
@@ -25,6 +27,29 @@ def test_every_data_center_gets_nodes_with_names_and_ports_of_their_own() -> Non
 def test_ports_of_nats_are_not_taken() -> None:
     after = with_nodes(load(DATACENTERS), 20)
     assert not {7410, 7411, 7510, 7511} & {port for node in after.nodes for port in (node.port, node.http_port)}
+
+
+def test_a_port_of_another_program_is_not_taken() -> None:
+    config = on_ports(load(DATACENTERS), free_block())
+    wanted = with_nodes(config, 4).datacenters["eu"].nodes[-1]
+    with socket.create_server((wanted.host, wanted.port)), socket.socket() as only_bound:
+        only_bound.bind((wanted.host, wanted.http_port))
+        ports = {port for node in with_nodes(config, 4).nodes for port in (node.port, node.http_port)}
+    assert ports.isdisjoint((wanted.port, wanted.http_port))
+
+
+def test_a_node_gets_its_port_again_right_after_it_has_closed_its_connections() -> None:
+    config = on_ports(load(DATACENTERS), free_block())
+    before = with_nodes(config, 4)
+    address = before.nodes[-1].host, before.nodes[-1].port
+    with socket.create_server(address) as server, socket.create_connection(address):
+        server.accept()[0].close()
+    assert with_nodes(config, 4) == before
+
+
+def test_the_end_of_the_ports_is_an_error() -> None:
+    with pytest.raises(ConfigError, match="configure lower ports"):
+        with_nodes(on_ports(load(DATACENTERS), range(65535, 0, -1)), 4)
 
 
 def test_a_configuration_with_enough_nodes_stays_as_it_is() -> None:
