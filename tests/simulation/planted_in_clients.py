@@ -2,13 +2,14 @@
 
 from typing import Any
 
+from crdtkv.client.core.node_link import Asker, NodeLink
 from crdtkv.client.core.observations import Observations
 from crdtkv.client.core.reading import SharedRead
 from crdtkv.client.core.routing import Routing
 from crdtkv.client.core.sessions import SessionRead
 from crdtkv.client.core.subscription import Group, Subscription
 from crdtkv.client.core.writing import Write
-from crdtkv.errors import CrdtkvError
+from crdtkv.errors import CrdtkvError, Overloaded
 from crdtkv.quorum.level import LOCAL_QUORUM, ConsistencyLevel
 
 from .planting import Bug, replaced, together
@@ -40,6 +41,16 @@ def retry_that_names_no_node() -> Any:
 def write_that_is_given_up_as_not_done() -> Any:
     """The caller of a write gets the outcome of its last try, whatever the tries before have done."""
     return replaced(Write, "verdict", lambda self, error: error)
+
+
+def late_timeout_taken_for_a_refusal() -> Any:
+    """Any late error of a node counts as proof that it has not applied the write."""
+    take = NodeLink._take_late_answer
+
+    def wrong(self: NodeLink, number: int, asker: Asker, message: Any, error: CrdtkvError | None) -> None:
+        take(self, number, asker, message, error and Overloaded("not begun"))
+
+    return replaced(NodeLink, "_take_late_answer", wrong)
 
 
 def session_that_takes_any_answer() -> Any:
@@ -130,6 +141,7 @@ BUGS_OF_CLIENTS: dict[Bug, int] = {
     retry_under_a_new_operation_id: 50,
     retry_that_names_no_node: 150,
     write_that_is_given_up_as_not_done: 150,
+    late_timeout_taken_for_a_refusal: 300,
     session_that_takes_any_answer: 50,
     session_that_forgets_when_it_moves: 150,
     linearizable_call_that_fails_over: 150,
