@@ -58,7 +58,10 @@ def on_ports(config: ClusterConfig, numbers: Iterable[int]) -> ClusterConfig:
 
 
 def is_in_use(host: str, port: int) -> bool:
-    """Return whether another socket keeps a server from listening at an address; False for that of another machine."""
+    """Return whether another socket keeps a server from listening at an address of this machine.
+
+    A port in TIME_WAIT is not in use, so a node that restarts gets its port again.
+    """
     try:
         socket.create_server((host, port), family=socket.AF_INET6 if ":" in host else socket.AF_INET).close()
     except OSError as error:

@@ -19,7 +19,7 @@ class LinkLost(CrdtkvError):
 
 
 class NoAnswer(CrdtkvError):
-    """The deadline passed without an answer, or the node is suspected; `request_id` is that on the link. Internal."""
+    """The request `request_id` got no answer before its deadline, or its node is suspected. Internal."""
 
     def __init__(self, request_id: int = 0) -> None:
         super().__init__()

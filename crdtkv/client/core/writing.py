@@ -11,7 +11,7 @@ its nodes is reachable, the outcome stays unknown. Only an operation that change
 (`registry.REPEATABLE`) is repeated in another data center then.
 
 A write whose outcome is unknown at its deadline ends with `WriteTimeout`. A node may still refuse an attempt that the
-client has given up; when all such attempts are refused, the write is known again not to be applied.
+client has given up; when all such attempts are refused, the client knows that none of them was applied.
 """
 
 from typing import Any, NamedTuple

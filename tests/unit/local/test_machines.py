@@ -33,7 +33,10 @@ def test_a_port_of_another_program_is_not_taken() -> None:
     config = on_ports(load(DATACENTERS), free_block())
     wanted = with_nodes(config, 4).datacenters["eu"].nodes[-1]
     with socket.create_server((wanted.host, wanted.port)), socket.socket() as only_bound:
+        # An earlier process may have left the port in TIME_WAIT; after the bind, no other socket may share it.
+        only_bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         only_bound.bind((wanted.host, wanted.http_port))
+        only_bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 0)
         ports = {port for node in with_nodes(config, 4).nodes for port in (node.port, node.http_port)}
     assert ports.isdisjoint((wanted.port, wanted.http_port))
 
