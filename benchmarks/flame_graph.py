@@ -20,7 +20,7 @@ from pathlib import Path
 
 from one_datacenter import bench_command, config_of
 
-from crdtkv.cli.utilisation import measured
+from crdtkv.autoscale.utilisation import measured
 from crdtkv.local.cluster import LocalCluster
 
 

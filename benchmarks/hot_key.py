@@ -20,7 +20,7 @@ from random import Random
 from one_datacenter import config_of
 
 import crdtkv
-from crdtkv.cli.utilisation import measured
+from crdtkv.autoscale.utilisation import measured
 from crdtkv.local.cluster import LocalCluster
 
 OTHERS = 1000

@@ -21,8 +21,8 @@ from pathlib import Path
 from core_path import CONFIG, Nodes, config_of
 
 import crdtkv
-from crdtkv import cbor
 from crdtkv.config.loader import load
+from crdtkv.encoding import cbor
 from crdtkv.ids import identity_of
 from crdtkv.local.cluster import LocalCluster
 from crdtkv.local.ports import on_free_ports

@@ -26,7 +26,7 @@ from pathlib import Path
 from program import carried_out
 
 import crdtkv
-from crdtkv.cli.cluster_status import ask_everybody
+from crdtkv.cli.observe.cluster_status import ask_everybody
 from crdtkv.config.loader import dump, load
 from crdtkv.config.model import ClusterConfig
 from crdtkv.local.cluster import LocalCluster

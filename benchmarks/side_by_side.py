@@ -36,7 +36,7 @@ from peers.system import AbsentError, System
 from peers.table import Row, summarized, table
 
 from crdtkv.cli.processes import run_loop
-from crdtkv.cli.workloads import YCSB, Workload, only
+from crdtkv.loadgen.workloads import YCSB, Workload, only
 
 
 def systems_of(arguments: argparse.Namespace) -> dict[str, System]:

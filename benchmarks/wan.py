@@ -25,8 +25,8 @@ from statistics import quantiles
 from outages import configuration, until_equal
 
 import crdtkv
-from crdtkv.cli.session import only
-from crdtkv.cli.utilisation import cpu_seconds
+from crdtkv.autoscale.utilisation import cpu_seconds
+from crdtkv.config.selection import only
 from crdtkv.local.cluster import LocalCluster
 
 PADDING = "x" * 80

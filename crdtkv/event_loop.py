@@ -1,8 +1,5 @@
-"""`new_event_loop`: that of uvloop if it is installed, else that of asyncio."""
+"""Former import path of `crdtkv.runtime.event_loop`."""
 
-try:
-    from uvloop import new_event_loop
-except ImportError:
-    from asyncio import new_event_loop  # type: ignore[assignment]
+from crdtkv.runtime.event_loop import new_event_loop
 
 __all__ = ["new_event_loop"]

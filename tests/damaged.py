@@ -5,7 +5,7 @@ A parser that trusts nothing refuses a damaged copy, or it is one of the other t
 
 from collections.abc import Iterator
 
-from crdtkv import cbor
+from crdtkv.encoding import cbor
 
 
 def damaged(wire: object) -> Iterator[object]:

@@ -8,13 +8,13 @@ was down during these writes.
 from collections.abc import Iterable, Iterator
 from random import Random
 
-from crdtkv import cbor
 from crdtkv.causality.context import CausalContext
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import from_wall_ms
 from crdtkv.causality.version_vector import VersionVector
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.register import Register, Version
+from crdtkv.encoding import cbor
 from crdtkv.hashing import entry_digest
 from crdtkv.ids import actor_name, identity_of
 from crdtkv.merkle.forest import leaf_of

@@ -11,7 +11,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import ClassVar
 
-from crdtkv.cli.workloads import READ, READ_MODIFY_WRITE, SCAN
+from crdtkv.loadgen.workloads import READ, READ_MODIFY_WRITE, SCAN
 from crdtkv.local.ports import free_ports
 from peers.bare_node import NUMBER, PUT, Connection, connect, message
 from peers.system import CarryOut, System, Verbs, children, listening

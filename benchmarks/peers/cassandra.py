@@ -10,7 +10,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Any
 
-from crdtkv.cli.closed_loop import RecordMissing
+from crdtkv.loadgen.closed_loop import RecordMissing
 from crdtkv.local.ports import free_ports
 from peers.system import AbsentError, CarryOut, System, Verbs, children, listening, program
 

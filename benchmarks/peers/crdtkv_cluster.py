@@ -5,10 +5,10 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import crdtkv
-from crdtkv.cli.benchmark import verbs_of
-from crdtkv.cli.closed_loop import RecordMissing
 from crdtkv.config.loader import load
 from crdtkv.config.model import ClusterConfig
+from crdtkv.loadgen.benchmark import verbs_of
+from crdtkv.loadgen.closed_loop import RecordMissing
 from crdtkv.local.cluster import LocalCluster
 from crdtkv.local.ports import on_free_ports
 from crdtkv.quorum.level import level_named

@@ -11,7 +11,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
-from crdtkv.cli.closed_loop import RecordMissing
+from crdtkv.loadgen.closed_loop import RecordMissing
 from crdtkv.local.ports import free_ports
 from peers.system import AbsentError, CarryOut, StartError, System, Verbs, children, listening, program
 

@@ -9,8 +9,8 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any, ClassVar
 
-from crdtkv.cli.closed_loop import RecordMissing
-from crdtkv.cli.workloads import SCAN
+from crdtkv.loadgen.closed_loop import RecordMissing
+from crdtkv.loadgen.workloads import SCAN
 from crdtkv.local.ports import free_ports
 from peers.system import CarryOut, StartError, System, Verbs, children, listening, program
 

@@ -11,10 +11,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
 
-from crdtkv.cli import closed_loop
-from crdtkv.cli.benchmark import values_of
-from crdtkv.cli.closed_loop import Sampled, Setting
-from crdtkv.cli.workloads import Call, Mix, Records, Workload
+from crdtkv.loadgen import closed_loop
+from crdtkv.loadgen.benchmark import values_of
+from crdtkv.loadgen.closed_loop import Sampled, Setting
+from crdtkv.loadgen.workloads import Call, Mix, Records, Workload
 from peers import cpu
 from peers.system import StartError, System
 

@@ -16,8 +16,8 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from pathlib import Path
 from typing import ClassVar
 
-from crdtkv.cli.closed_loop import RecordMissing
-from crdtkv.cli.workloads import INSERT, READ, READ_MODIFY_WRITE, SCAN, UPDATE, Call
+from crdtkv.loadgen.closed_loop import RecordMissing
+from crdtkv.loadgen.workloads import INSERT, READ, READ_MODIFY_WRITE, SCAN, UPDATE, Call
 from crdtkv.local.processes import Child
 
 START_TIMEOUT_S = 90.0

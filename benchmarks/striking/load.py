@@ -13,11 +13,12 @@ from collections import Counter
 from random import Random
 from typing import Any
 
-from crdtkv import Client, CrdtkvError, cbor
+from crdtkv import Client, CrdtkvError
 from crdtkv.checking.history import Operation
 from crdtkv.checking.levels import read_and_write_quorum
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.register import Register
+from crdtkv.encoding import cbor
 from crdtkv.ids import identity_of
 from crdtkv.quorum.level import level_named
 from crdtkv.sim.world.shown import plain_context

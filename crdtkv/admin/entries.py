@@ -6,7 +6,6 @@ and described once for all nodes that hold it.
 
 from typing import Any
 
-from crdtkv import cbor
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import HybridTimestamp, from_wall_ms, wall_ms_of
 from crdtkv.crdt.board import Board
@@ -17,9 +16,10 @@ from crdtkv.crdt.map import Map
 from crdtkv.crdt.register import Register
 from crdtkv.crdt.remove_wins_set import RemoveWinsSet
 from crdtkv.crdt.sets import AddWinsSet
+from crdtkv.encoding import cbor
+from crdtkv.encoding.json_text import json_text
 from crdtkv.errors import CrdtkvError
 from crdtkv.hashing import digest_of
-from crdtkv.json_text import json_text
 
 
 def digest_text(encoded: bytes) -> str:

@@ -9,6 +9,6 @@ Invariant: this package does not interpret messages; it passes payloads to and f
 server only.
 """
 
-from crdtkv.extras import require
+from crdtkv.runtime.extras import require
 
 require("server")

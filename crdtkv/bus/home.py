@@ -23,7 +23,7 @@ from crdtkv.bus import connection
 from crdtkv.bus.connection import FAULTS, reason_of
 from crdtkv.bus.topology_bucket import TopologyBucket
 from crdtkv.config.model import ClusterConfig
-from crdtkv.node.datacenters.applying import APPLY_TIMEOUT_S
+from crdtkv.node.geo_rpc.applying import APPLY_TIMEOUT_S
 from crdtkv.node.kernel.effects import OperatorEvent, Proposal, Publish
 from crdtkv.node.kernel.events import BusDown, BusMessage, BusUp, ConsumerIdle, Event, Published
 from crdtkv.ring.shards import EVERYWHERE

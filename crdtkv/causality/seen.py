@@ -8,10 +8,10 @@ Source: Terry et al., "Session Guarantees for Weakly Consistent Replicated Data"
 
 from typing import Any, Self
 
-from crdtkv import cbor
 from crdtkv.causality.context import EMPTY, CausalContext
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import HybridTimestamp
+from crdtkv.encoding import cbor
 from crdtkv.errors import InvalidRequest, ProtocolError
 
 MAX_KEYS = 10_000

@@ -15,35 +15,22 @@ from typing import Annotated, Any
 import typer
 from typer.main import get_command_name
 
-from crdtkv.cli import (
+from crdtkv.cli import manual
+from crdtkv.cli.cluster import (
     backups,
     certificates,
-    cluster,
-    cluster_status,
-    collections,
-    data,
     datacenters,
-    doctor,
-    fields,
-    hot_keys,
-    import_export,
-    inspect,
-    manual,
+    node,
     partition,
-    redis_gateway,
     repair,
     ring_changes,
     scaling,
-    statistics,
-    streams,
-    tools,
-    top,
-    torture,
     up,
     upgrading,
-    watching,
 )
+from crdtkv.cli.data import collections, fields, import_export, keys, redis_gateway, watching
 from crdtkv.cli.examples import example_of
+from crdtkv.cli.observe import cluster_status, doctor, hot_keys, inspect, statistics, streams, tools, top, torture
 from crdtkv.cli.output import EXIT_CALL, EXIT_CLUSTER, EXIT_NO, complain, escaped, say
 from crdtkv.errors import (
     ConfigError,
@@ -59,8 +46,8 @@ from crdtkv.version import shown_version
 
 #: The verbs in `--help`: a title, and the modules that register them.
 SECTIONS: dict[str, tuple[Any, ...]] = {
-    "Run a cluster": (up, cluster, partition, redis_gateway),
-    "Read and write": (data, collections, fields, watching, import_export),
+    "Run a cluster": (up, node, partition, redis_gateway),
+    "Read and write": (keys, collections, fields, watching, import_export),
     "Look": (cluster_status, top, doctor, inspect, hot_keys, statistics, streams),
     "Change a cluster": (ring_changes, scaling, datacenters, upgrading, repair),
     "Protect": (certificates, backups),

@@ -7,9 +7,9 @@ from typing import Any
 
 import typer
 
-from crdtkv import strict_json
 from crdtkv.crdt.number import Number, is_number
 from crdtkv.crdt.registry import type_named
+from crdtkv.encoding import strict_json
 from crdtkv.errors import InvalidRequest
 
 

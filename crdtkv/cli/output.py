@@ -13,10 +13,10 @@ from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
-from crdtkv import strict_json
 from crdtkv.cli.arguments import typed_bytes
+from crdtkv.encoding import strict_json
+from crdtkv.encoding.json_text import json_text, plain
 from crdtkv.ids import printable
-from crdtkv.json_text import json_text, plain
 
 EXIT_NO = 1
 EXIT_CALL = 2

@@ -11,7 +11,7 @@ T = TypeVar("T")
 
 def run_loop(work: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine, on uvloop when it is installed."""
-    from crdtkv.event_loop import new_event_loop
+    from crdtkv.runtime.event_loop import new_event_loop
 
     with asyncio.Runner(loop_factory=new_event_loop) as runner:
         return runner.run(work)

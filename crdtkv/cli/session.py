@@ -8,8 +8,8 @@ from typing import Any, TypeVar
 from crdtkv.client.client import Client
 from crdtkv.client.connecting import Connecting, connect
 from crdtkv.config.loader import load
-from crdtkv.config.model import ClusterConfig, DatacenterConfig
-from crdtkv.errors import InvalidRequest
+from crdtkv.config.model import ClusterConfig
+from crdtkv.config.selection import only
 from crdtkv.quorum.level import level_named
 
 T = TypeVar("T")
@@ -44,17 +44,3 @@ async def in_each(datacenters: Iterable[str], ask: Callable[[str], Awaitable[T]]
     """Call `ask` with the name of each data center, all at once; return the results by that name."""
     names = list(datacenters)
     return dict(zip(names, await asyncio.gather(*map(ask, names)), strict=True))
-
-
-def only(config: ClusterConfig, datacenter: str | None) -> ClusterConfig:
-    """Return the configuration with one data center only (the first by default): a verb connects to no other.
-
-    Raises:
-        InvalidRequest: there is no data center of that name.
-    """
-    chosen: dict[str, DatacenterConfig] = dict(config.datacenters)
-    if datacenter is None:
-        datacenter = next(iter(chosen))
-    if datacenter not in chosen:
-        raise InvalidRequest(f"no data center {datacenter!r} in the configuration: one of {', '.join(chosen)}")
-    return config.model_copy(update={"datacenters": {datacenter: chosen[datacenter]}})

@@ -11,7 +11,7 @@ from crdtkv.crdt.board import Board
 from crdtkv.crdt.number import Number
 from crdtkv.crdt.remove_wins_set import RemoveWinsSet
 from crdtkv.crdt.sets import AddWinsSet
-from crdtkv.json_text import in_order, member_text
+from crdtkv.encoding.json_text import in_order, member_text
 
 SETS = ("set", "rwset", "gset")
 FLAGS = ("flag", "dwflag")

@@ -10,7 +10,7 @@ from typing import Any, Generic, Protocol
 
 from typing_extensions import TypeVar
 
-from crdtkv import cbor
+from crdtkv.encoding import cbor
 from crdtkv.errors import CrdtkvError, InvalidRequest
 
 #: The type of values. A bucket or handle without a codec accepts all types.

@@ -14,9 +14,9 @@ from crdtkv.client.host import ClientHost
 from crdtkv.client.targets import Target, resolved
 from crdtkv.client.value_ref import Level
 from crdtkv.errors import InvalidRequest
-from crdtkv.extras import require
 from crdtkv.ids import is_name
 from crdtkv.quorum.level import ConsistencyLevel, level_named
+from crdtkv.runtime.extras import require
 from crdtkv.security.certificates import Certificates
 from crdtkv.wire.messages import Hello
 

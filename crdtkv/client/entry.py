@@ -3,13 +3,13 @@
 from dataclasses import dataclass
 from typing import Any, Generic
 
-from crdtkv import cbor
 from crdtkv.causality.context import EMPTY, CausalContext, WireContext
 from crdtkv.causality.hybrid_clock import HybridTimestamp, wall_ms_of
 from crdtkv.client.codecs import CBOR, Codec, V
 from crdtkv.client.values import Read, Undecodable, read_of
 from crdtkv.crdt.causal import CausalState
 from crdtkv.crdt.entry import Entry
+from crdtkv.encoding import cbor
 from crdtkv.errors import InvalidRequest, ProtocolError
 from crdtkv.ids import is_identity, parse_identity
 

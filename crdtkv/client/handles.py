@@ -16,7 +16,6 @@ from typing import Any, Generic
 
 from typing_extensions import TypeVar
 
-from crdtkv import cbor
 from crdtkv.client.arguments import MAX_ELEMENTS_BYTES, check_elements, checked_bound, checked_rank, checked_whole
 from crdtkv.client.codecs import CBOR, Codec, V, encoded
 from crdtkv.client.entry import ReadContext, ValueEntry
@@ -28,6 +27,7 @@ from crdtkv.crdt.hll import HyperLogLog, count_of_all
 from crdtkv.crdt.number import Number, checked_number
 from crdtkv.crdt.remove_wins_set import RemoveWinsSet
 from crdtkv.crdt.sets import AddWinsSet
+from crdtkv.encoding import cbor
 from crdtkv.errors import InvalidRequest
 from crdtkv.wire.client_messages import MutateReply
 

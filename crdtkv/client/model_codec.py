@@ -21,8 +21,8 @@ from uuid import UUID
 from pydantic import TypeAdapter, ValidationError
 from pydantic_core import to_jsonable_python
 
-from crdtkv import cbor
 from crdtkv.client.codecs import V
+from crdtkv.encoding import cbor
 from crdtkv.errors import InvalidRequest, ValueTooLarge
 
 # Types that CBOR encodes without conversion.

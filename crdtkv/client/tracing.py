@@ -20,7 +20,7 @@ from crdtkv.client.core.reading import Read
 from crdtkv.client.core.sessions import SessionRead
 from crdtkv.client.core.writing import Write
 from crdtkv.errors import CrdtkvError
-from crdtkv.redaction import attributes_of
+from crdtkv.logs.redaction import attributes_of
 
 
 class Tracing:

@@ -5,7 +5,6 @@ from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from typing import Any, Generic, NamedTuple
 
-from crdtkv import cbor
 from crdtkv.client.codecs import CBOR, Codec, V, decoded, encoded, from_plain
 from crdtkv.crdt.board import Board
 from crdtkv.crdt.bounded_counter import BoundedCounter
@@ -19,6 +18,7 @@ from crdtkv.crdt.map import Field, Map
 from crdtkv.crdt.register import Register
 from crdtkv.crdt.remove_wins_set import RemoveWinsSet
 from crdtkv.crdt.sets import AddWinsSet, GrowOnlySet
+from crdtkv.encoding import cbor
 from crdtkv.errors import CrdtkvError, InvalidRequest
 
 

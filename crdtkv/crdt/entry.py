@@ -15,7 +15,6 @@ come back by merging. At one hybrid time every replica shows the same (`at`); la
 from collections.abc import Callable, Iterable
 from typing import Any, Final, TypeVar, cast
 
-from crdtkv import cbor
 from crdtkv.causality.context import EMPTY, CausalContext
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import HybridTimestamp
@@ -24,6 +23,7 @@ from crdtkv.crdt.expiries import NEVER, Expiries, encoded_expiries, expiries_fro
 from crdtkv.crdt.parts import Parts
 from crdtkv.crdt.registry import TYPES, type_named
 from crdtkv.crdt.unread import Unread, UnreadVersion
+from crdtkv.encoding import cbor
 from crdtkv.errors import InvalidRequest, ProtocolError
 from crdtkv.hashing import DIGEST_BYTES, entry_digest
 

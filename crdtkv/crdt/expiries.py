@@ -6,11 +6,11 @@ Encoded as `[actor, counter, timestamp, actor, …]`, sorted by dot, or null if 
 from collections.abc import Iterable, Mapping
 from typing import Final
 
-from crdtkv import cbor
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import HybridTimestamp
 from crdtkv.crdt.causal import CausalState
 from crdtkv.crdt.dotted import Payload
+from crdtkv.encoding import cbor
 from crdtkv.errors import InvalidRequest
 
 Expiries = Mapping[Dot, HybridTimestamp]

@@ -10,12 +10,12 @@ A dot never moves to another part. So the states that are made from one another 
 from collections.abc import Callable, Iterable, Mapping
 from typing import ClassVar, Generic, Self, TypeVar
 
-from crdtkv import cbor
 from crdtkv.causality.context import CausalContext
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import HybridTimestamp
 from crdtkv.crdt.part_chunks import PartChunks
 from crdtkv.crdt.part_index import PartIndex
+from crdtkv.encoding import cbor
 
 K = TypeVar("K")
 S = TypeVar("S")

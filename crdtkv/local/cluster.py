@@ -24,11 +24,11 @@ from urllib.parse import urlsplit
 from crdtkv.config.loader import dump
 from crdtkv.config.model import ClusterConfig, NodeConfig
 from crdtkv.errors import CrdtkvError, StorageError
-from crdtkv.extras import require
 from crdtkv.local.directory import check_directory
 from crdtkv.local.nats_server import NatsServer
 from crdtkv.local.processes import Child, crdtkv_command
 from crdtkv.local.proxy import CuttableLink
+from crdtkv.runtime.extras import require
 from crdtkv.security.nats_users import users_file
 from crdtkv.storage.directory_lock import holding
 from crdtkv.storage.files import write_whole

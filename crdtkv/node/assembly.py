@@ -11,17 +11,17 @@ from crdtkv.node.coordinate.earlier_tries import EarlierTries
 from crdtkv.node.coordinate.hot_keys import HotKeys
 from crdtkv.node.coordinate.mutation_flow import MutationFlow
 from crdtkv.node.coordinate.placing import Placing
-from crdtkv.node.datacenters.all_nodes import AllNodes
-from crdtkv.node.datacenters.applying import Applier
-from crdtkv.node.datacenters.bus_link import BusLink
-from crdtkv.node.datacenters.changes import DatacenterChanges
-from crdtkv.node.datacenters.remote_calls import Elsewhere
-from crdtkv.node.datacenters.remote_forwarding import RemoteForwarding
-from crdtkv.node.datacenters.remote_service import RemoteService
 from crdtkv.node.enrollment.enrollment import Disk, Enrollment
-from crdtkv.node.geo.anti_entropy import GeoAntiEntropy
-from crdtkv.node.geo.lost_outboxes import LostOutboxes
-from crdtkv.node.geo.replication import ENVELOPE_BYTES, GeoReplication
+from crdtkv.node.geo_replication.anti_entropy import GeoAntiEntropy
+from crdtkv.node.geo_replication.lost_outboxes import LostOutboxes
+from crdtkv.node.geo_replication.replication import ENVELOPE_BYTES, GeoReplication
+from crdtkv.node.geo_rpc.all_nodes import AllNodes
+from crdtkv.node.geo_rpc.applying import Applier
+from crdtkv.node.geo_rpc.bus_link import BusLink
+from crdtkv.node.geo_rpc.changes import DatacenterChanges
+from crdtkv.node.geo_rpc.remote_calls import Elsewhere
+from crdtkv.node.geo_rpc.remote_forwarding import RemoteForwarding
+from crdtkv.node.geo_rpc.remote_service import RemoteService
 from crdtkv.node.handoff.hint_delivery import HintDelivery
 from crdtkv.node.handoff.hints import Hints
 from crdtkv.node.handoff.local_copy import LocalCopy

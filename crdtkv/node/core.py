@@ -14,6 +14,8 @@ from typing import Any
 
 from crdtkv.config.model import ClusterConfig
 from crdtkv.errors import CrdtkvError, InsufficientStorage, InvalidRequest, StorageError
+from crdtkv.node.admin.status import Health, health_of, status_of, without_keys
+from crdtkv.node.admin.survey import Surveys
 from crdtkv.node.assembly import NodeSettings, assemble
 from crdtkv.node.coordinate.admission import ADMITTED, Admission
 from crdtkv.node.dispatch import Dispatch
@@ -42,8 +44,6 @@ from crdtkv.node.kernel.events import (
 )
 from crdtkv.node.kernel.stats import Stats
 from crdtkv.node.replica.comparison_marks import GIVE
-from crdtkv.node.status import Health, health_of, status_of, without_keys
-from crdtkv.node.survey import Surveys
 from crdtkv.ring.topology import PeerDatacenter, Topology
 from crdtkv.storage.store import Store
 from crdtkv.wire.client_messages import (

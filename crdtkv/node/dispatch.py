@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
 from crdtkv.errors import CrdtkvError, InsufficientStorage, Overloaded, StorageError
-from crdtkv.log_text import LineRate
+from crdtkv.logs.log_text import LineRate
 from crdtkv.node.coordinate.admission import ADMITTED, Admission
 from crdtkv.node.coordinate.hot_keys import HotKeys
 from crdtkv.node.kernel.events import Peer, Received

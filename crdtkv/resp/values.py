@@ -4,8 +4,8 @@ from collections.abc import Awaitable, Callable, Iterable
 from typing import Any
 
 from crdtkv.crdt.number import Number
+from crdtkv.encoding.json_text import json_text
 from crdtkv.errors import InvalidRequest
-from crdtkv.json_text import json_text
 from crdtkv.resp.replies import Reply
 
 Arguments = list[bytes]

@@ -15,7 +15,7 @@ from urllib.parse import urlsplit
 from crdtkv.config.loader import load_access
 from crdtkv.config.model import ClusterConfig
 from crdtkv.errors import ConfigError, ProtocolError
-from crdtkv.extras import require
+from crdtkv.runtime.extras import require
 from crdtkv.security.certificates import ACCESS, AUTHORITIES, HTTP_TOKEN, file_of
 from crdtkv.security.nats_users import users_configuration, users_file
 from crdtkv.security.principal import NATS, NODE, OPERATOR, Principal

@@ -16,9 +16,9 @@ from crdtkv.config.access import AccessConfig
 from crdtkv.config.loader import load_access
 from crdtkv.errors import ConfigError, Forbidden, Overloaded
 from crdtkv.links.link import Link
-from crdtkv.log_text import LineRate
+from crdtkv.logs.log_text import LineRate
+from crdtkv.logs.redaction import key_hash
 from crdtkv.node.kernel.stats import Stats
-from crdtkv.redaction import key_hash
 from crdtkv.security.certificates import ACCESS, Certificates
 from crdtkv.security.gate import Gate
 from crdtkv.security.principal import NODE, Principal

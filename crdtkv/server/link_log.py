@@ -4,7 +4,7 @@ import logging
 import time
 
 from crdtkv.links.link import Link
-from crdtkv.log_text import LineRate, one_line
+from crdtkv.logs.log_text import LineRate, one_line
 from crdtkv.node.kernel.stats import Stats
 from crdtkv.wire.outgoing import Outgoing
 

@@ -23,7 +23,7 @@ from crdtkv.errors import BusError, ConfigError, DamagedStore, ProtocolError, St
 from crdtkv.links.dialer import Dialer
 from crdtkv.links.link import Link
 from crdtkv.links.room import Room
-from crdtkv.log_text import one_line
+from crdtkv.logs.log_text import one_line
 from crdtkv.node.assembly import NodeSettings
 from crdtkv.node.core import NodeCore
 from crdtkv.node.kernel.effects import AckStream, EndedRequest, OperatorEvent, Proposal, Publish, SendBus

@@ -10,10 +10,10 @@ import time
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
-from crdtkv.log_text import LineRate
+from crdtkv.logs.log_text import LineRate
+from crdtkv.logs.redaction import attributes_of
 from crdtkv.node.kernel.effects import EndedRequest
 from crdtkv.node.kernel.stats import Stats
-from crdtkv.redaction import attributes_of
 
 if TYPE_CHECKING:
     from crdtkv.server.tracing import NodeTracing

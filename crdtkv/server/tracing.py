@@ -17,8 +17,8 @@ from opentelemetry.trace.propagation.tracecontext import (  # type: ignore[impor
     TraceContextTextMapPropagator,
 )
 
+from crdtkv.logs.redaction import attributes_of
 from crdtkv.node.kernel.effects import EndedRequest
-from crdtkv.redaction import attributes_of
 
 
 class NodeTracing:

@@ -11,7 +11,7 @@ A patch is `[length before, length after, start, end, bytes, start, end, …]`: 
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
-from crdtkv import cbor
+from crdtkv.encoding import cbor
 from crdtkv.errors import DamagedStore, ProtocolError
 
 Pieces = Sequence[bytes]

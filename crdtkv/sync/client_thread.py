@@ -17,7 +17,7 @@ from typing import Any, TypeVar
 from crdtkv.client.client import Client
 from crdtkv.client.connecting import Connecting
 from crdtkv.errors import ClosedError, CrdtkvError, InvalidRequest
-from crdtkv.event_loop import new_event_loop
+from crdtkv.runtime.event_loop import new_event_loop
 
 T = TypeVar("T")
 

@@ -4,7 +4,7 @@ A frame's payload is MessagePack on links: `[2, epoch, [number…], [[field…]�
 fields. On the bus, and to an older peer, it is CBOR: `[1, epoch, [[number, field…]…]]`, on the bus with epoch 0. The
 first byte tells which of them it is.
 
-Incoming bytes are decoded with bounds (`crdtkv.messagepack`, `crdtkv.cbor`), then every message's number, length and
+Incoming bytes are decoded with bounds (`messagepack`, `cbor`), then every message's number, length and
 field types are checked. A message of an unknown number is skipped and counted, because a newer peer may have more; a
 malformed one is an error of the whole frame, because the rest of it cannot be trusted. An older peer may leave out
 fields at the end that have defaults.
@@ -15,7 +15,7 @@ alone.
 
 from typing import Any, Final, NamedTuple, get_type_hints
 
-from crdtkv import cbor, messagepack
+from crdtkv.encoding import cbor, messagepack
 from crdtkv.errors import InvalidRequest, ProtocolError, ValueTooLarge
 from crdtkv.wire.client_messages import MutateRequest
 from crdtkv.wire.messages import BUS_VERSION, NUMBERS, WIRE_VERSION, Message

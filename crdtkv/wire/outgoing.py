@@ -64,7 +64,7 @@ from crdtkv.wire.node_messages import (
     WriteReplica,
     WriteReplicas,
 )
-from crdtkv.wire.weights import SMALL, weight_of
+from crdtkv.wire.sizes import SMALL, weight_of
 
 NO_BOUND: Final = 1 << 62
 #: The code of a refusal because a link between nodes has no room.

@@ -9,7 +9,7 @@ from functools import partial
 
 import pytest
 
-from crdtkv import cbor
+from crdtkv.encoding import cbor
 from crdtkv.errors import Overloaded, ProtocolError
 from crdtkv.links import link as link_module
 from crdtkv.links.dialer import Dialer, connect

@@ -13,9 +13,9 @@ import sys
 from contextlib import AsyncExitStack
 
 import crdtkv
-from crdtkv.cli.recording import Recorder
-from crdtkv.cli.session import only
 from crdtkv.config.loader import load
+from crdtkv.config.selection import only
+from crdtkv.loadgen.recording import Recorder
 from tests.integration.waiting import nothing_lags
 
 PATIENCE_S = 120.0

@@ -8,7 +8,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from crdtkv import cbor
 from crdtkv.causality.context import from_client
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.seen import Seen
@@ -17,6 +16,7 @@ from crdtkv.config.access import AccessConfig
 from crdtkv.config.loader import dump, load, parse
 from crdtkv.crdt.causal import Event
 from crdtkv.crdt.entry import Entry
+from crdtkv.encoding import cbor
 from crdtkv.errors import CrdtkvError, StorageError
 from crdtkv.ids import identity_of, parse_identity
 from crdtkv.node.kernel.events import BusMessage, Received, StreamMessage

@@ -14,7 +14,7 @@ import pytest
 import pytest_asyncio
 
 from crdtkv import Bucket, Client
-from crdtkv.cli.records import record_of
+from crdtkv.backup.records import record_of
 from crdtkv.crdt.registry import TYPES
 from crdtkv.local.cluster import LocalCluster
 

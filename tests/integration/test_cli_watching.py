@@ -11,7 +11,7 @@ import pytest
 import pytest_asyncio
 
 from crdtkv import LOCAL_ALL, Client
-from crdtkv.cli.watching import MARK
+from crdtkv.cli.data.watching import MARK
 from crdtkv.local.cluster import LocalCluster
 
 from . import program

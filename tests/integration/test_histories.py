@@ -10,7 +10,7 @@ import pytest
 from crdtkv import Client
 from crdtkv.checking.history import Operation, read_lines
 from crdtkv.checking.verdict import judge
-from crdtkv.cli.recording import Recorder
+from crdtkv.loadgen.recording import Recorder
 from crdtkv.local.cluster import LocalCluster
 
 from . import program

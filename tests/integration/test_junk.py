@@ -14,7 +14,7 @@ import pytest
 import pytest_asyncio
 
 from crdtkv import LOCAL_ALL, Client, CrdtkvError
-from crdtkv import cbor as protocol
+from crdtkv.encoding import cbor as protocol
 from crdtkv.ids import identity_of
 from crdtkv.local.cluster import LocalCluster
 from crdtkv.wire.client_messages import ErrorReply, MutateRequest, ScanRequest

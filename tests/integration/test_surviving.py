@@ -15,11 +15,11 @@ import pytest_asyncio
 import crdtkv
 from crdtkv import ANY, LINEARIZABLE, LOCAL_ALL, ONE, SLOPPY_QUORUM, Client, InvalidRequest, Unavailable
 from crdtkv.checking.verdict import judge
-from crdtkv.cli.recording import Recorder
 from crdtkv.config.loader import load
 from crdtkv.config.model import ClusterConfig
 from crdtkv.errors import InsufficientStorage
 from crdtkv.ids import identity_of
+from crdtkv.loadgen.recording import Recorder
 from crdtkv.local.cluster import LocalCluster
 from crdtkv.local.ports import free_ports, on_free_ports
 from crdtkv.ring.hash_ring import HashRing

@@ -4,9 +4,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from crdtkv import cbor
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.registry import TYPES
+from crdtkv.encoding import cbor
 from crdtkv.errors import ProtocolError
 from tests.damaged import damaged, padded
 from tests.laws.histories import reachable

@@ -5,11 +5,11 @@ A change of these bytes is a change of the format. `python tests/laws/test_golde
 
 import pytest
 
-from crdtkv import cbor
 from crdtkv.causality.dot import Dot
 from crdtkv.crdt.causal import Event
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.registry import TYPES
+from crdtkv.encoding import cbor
 
 A, B = "eu-1.00000000000000aa", "us-1.00000000000000bb"
 

@@ -14,13 +14,13 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from crdtkv import cbor
 from crdtkv.causality.dot import Dot
 from crdtkv.crdt import part_chunks, parts
 from crdtkv.crdt.causal import Event
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.part_chunks import PartChunks
 from crdtkv.crdt.registry import TYPES
+from crdtkv.encoding import cbor
 from crdtkv.node.replica.recent_deltas import RecentDeltas
 from tests.laws.histories import History, histories, reachable
 

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from crdtkv.node.datacenters.all_nodes import AllNodes
+from crdtkv.node.geo_rpc.all_nodes import AllNodes
 from crdtkv.node.handoff.hints import Hints
 from crdtkv.node.replica.fence import Fence
 from crdtkv.node.replica.replica import Replica

@@ -3,8 +3,8 @@
 from typing import Any
 
 from crdtkv.node.coordinate.mutation_flow import _Both
-from crdtkv.node.datacenters.remote_calls import RemoteRead, RemoteWrite
-from crdtkv.node.datacenters.remote_service import RemoteService
+from crdtkv.node.geo_rpc.remote_calls import RemoteRead, RemoteWrite
+from crdtkv.node.geo_rpc.remote_service import RemoteService
 from crdtkv.quorum.level import ConsistencyLevel
 
 from .planting import Bug, replaced

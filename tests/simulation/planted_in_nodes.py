@@ -6,7 +6,7 @@ from crdtkv.crdt.entry import Entry
 from crdtkv.merkle.forest import MerkleForest
 from crdtkv.node.dispatch import Dispatch
 from crdtkv.node.enrollment.enrollment import Enrollment
-from crdtkv.node.geo.replication import GeoReplication
+from crdtkv.node.geo_replication.replication import GeoReplication
 from crdtkv.node.handoff.hint_delivery import HintDelivery
 from crdtkv.node.kernel.effects import AckStream, Effects, SendBus
 from crdtkv.node.kernel.keys import PlacedKey

@@ -3,8 +3,8 @@
 from collections.abc import Sequence
 from typing import Any
 
-from crdtkv.node.datacenters import remote_forwarding
-from crdtkv.node.datacenters.remote_forwarding import RemoteForwarding
+from crdtkv.node.geo_rpc import remote_forwarding
+from crdtkv.node.geo_rpc.remote_forwarding import RemoteForwarding
 from crdtkv.node.kernel.cluster_view import ClusterView, Replicas
 from crdtkv.wire.client_messages import MutateRequest
 

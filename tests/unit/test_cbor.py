@@ -15,7 +15,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from crdtkv import cbor
+from crdtkv.encoding import cbor
 from crdtkv.errors import InvalidRequest, ProtocolError, ValueTooLarge
 from crdtkv.ids import MAX_VALUE_BYTES
 
@@ -371,7 +371,7 @@ NESTINGS = {
 def test_a_value_nested_100_000_deep_is_refused_without_a_crash(nesting: str) -> None:
     program = f"""
 import collections, os, cbor2
-from crdtkv import cbor
+from crdtkv.encoding import cbor
 from crdtkv.errors import InvalidRequest
 value = 1
 for _ in range(100_000):

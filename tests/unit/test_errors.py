@@ -5,7 +5,8 @@ import pickle
 
 import pytest
 
-from crdtkv import cbor, errors
+from crdtkv import errors
+from crdtkv.encoding import cbor
 from crdtkv.errors import ERRORS_BY_CODE, CrdtkvError, UnknownBucket, WriteTimeout, error_from_wire
 
 SAMPLES: dict[str, object] = {

@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from crdtkv.log_text import LineRate, one_line
+from crdtkv.logs.log_text import LineRate, one_line
 
 
 @given(st.text(max_size=400))

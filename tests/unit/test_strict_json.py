@@ -7,8 +7,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from crdtkv import strict_json
-from crdtkv.strict_json import Lossy, NoJson
+from crdtkv.encoding import strict_json
+from crdtkv.encoding.strict_json import Lossy, NoJson
 
 SCALARS = st.none() | st.booleans() | st.integers() | st.floats(allow_nan=False, allow_infinity=False) | st.text()
 DOCUMENTS = st.recursive(SCALARS, lambda inner: st.lists(inner) | st.dictionaries(st.text(), inner), max_leaves=20)

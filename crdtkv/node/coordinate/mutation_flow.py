@@ -13,7 +13,6 @@ A write is refused in the phase that detects the error. Before `_make` nothing w
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from crdtkv import cbor
 from crdtkv.causality.context import CausalContext, from_client
 from crdtkv.causality.hybrid_clock import surely_before
 from crdtkv.crdt.bounded_counter import BoundedCounter
@@ -21,6 +20,7 @@ from crdtkv.crdt.causal import Event
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.outcome import counts, outcome_of
 from crdtkv.crdt.registry import OPERATIONS, TYPES
+from crdtkv.encoding import cbor
 from crdtkv.errors import (
     CrdtkvError,
     InsufficientRights,
@@ -32,7 +32,7 @@ from crdtkv.errors import (
 from crdtkv.node.coordinate.earlier_tries import EarlierTries
 from crdtkv.node.coordinate.mutation import Mutation
 from crdtkv.node.coordinate.placing import UNKNOWN, Placing, check_linearizable, deadline_of
-from crdtkv.node.datacenters.remote_calls import Elsewhere
+from crdtkv.node.geo_rpc.remote_calls import Elsewhere
 from crdtkv.node.handoff.local_copy import LocalCopy
 from crdtkv.node.kernel.events import Peer
 from crdtkv.node.kernel.kernel import Kernel

@@ -8,7 +8,7 @@ from typing import Final
 
 from crdtkv.crdt.register import Register
 from crdtkv.errors import CrdtkvError, InvalidRequest, Overloaded, Unavailable
-from crdtkv.node.datacenters.remote_forwarding import RemoteForwarding
+from crdtkv.node.geo_rpc.remote_forwarding import RemoteForwarding
 from crdtkv.node.kernel.calls import MAX_TIMEOUT_MS
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import KeyCheck, PlacedKey

@@ -10,7 +10,7 @@ from crdtkv.node.kernel.events import Peer
 from crdtkv.node.kernel.step import Step
 from crdtkv.wire.client_messages import ErrorReply
 from crdtkv.wire.messages import Message
-from crdtkv.wire.weights import SMALL
+from crdtkv.wire.sizes import SMALL
 
 #: A shorter wait in the queue of the node is not noted.
 QUEUE_S: Final = 0.001

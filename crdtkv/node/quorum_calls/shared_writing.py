@@ -29,7 +29,7 @@ from crdtkv.quorum.tally import Outcome, tally_of
 from crdtkv.wire.frames import TARGET_FRAME_BYTES
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import ReplicaWritten, WriteReplicas
-from crdtkv.wire.weights import SMALL
+from crdtkv.wire.sizes import SMALL
 
 #: The bytes from which on a message takes no more writes. So one frame takes it nearly always, and one answer counts
 #: for all its writes.

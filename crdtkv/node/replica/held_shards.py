@@ -4,7 +4,7 @@ They are those of this node under the present ring, and those that it held befor
 (`ownership.cleanup`). They are stored in the same commit as the topology document, so a restart forgets none.
 """
 
-from crdtkv import cbor
+from crdtkv.encoding import cbor
 from crdtkv.node.kernel.cluster_view import ClusterView
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store

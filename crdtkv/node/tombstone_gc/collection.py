@@ -6,8 +6,8 @@ there is a `Collector` for each set of data centers. One that is away stops the 
 
 from crdtkv.config.model import CollectionConfig
 from crdtkv.errors import ProtocolError
-from crdtkv.node.datacenters.all_nodes import AllNodes
-from crdtkv.node.datacenters.bus_link import BusLink
+from crdtkv.node.geo_rpc.all_nodes import AllNodes
+from crdtkv.node.geo_rpc.bus_link import BusLink
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.kernel.keys import KeyCheck
 from crdtkv.node.replica.fence import Fence

@@ -20,7 +20,7 @@ Time alone never removes a tombstone.
 from typing import NamedTuple
 
 from crdtkv.config.model import CollectionConfig
-from crdtkv.node.datacenters.all_nodes import AllNodes
+from crdtkv.node.geo_rpc.all_nodes import AllNodes
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import KeyCheck
 from crdtkv.node.replica.fence import Fence

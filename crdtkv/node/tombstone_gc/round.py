@@ -7,7 +7,7 @@ one of them misses the request, the next round asks again; or the copies that ar
 from collections.abc import Callable, Iterator
 from typing import ClassVar, NamedTuple
 
-from crdtkv.node.datacenters.all_nodes import AllNodes
+from crdtkv.node.geo_rpc.all_nodes import AllNodes
 from crdtkv.node.kernel.calls import Call
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.replica.fence import Fence

@@ -8,7 +8,7 @@ again, and none is skipped.
 
 from typing import NamedTuple
 
-from crdtkv import cbor
+from crdtkv.encoding import cbor
 from crdtkv.errors import InvalidRequest, ProtocolError
 from crdtkv.ids import MAX_KEY_BYTES
 

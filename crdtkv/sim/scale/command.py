@@ -16,9 +16,9 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from crdtkv.errors import ConfigError
-from crdtkv.extras import require
 from crdtkv.node.membership.gossip import GossipSettings
 from crdtkv.ring.token import MAX_PARTITIONS
+from crdtkv.runtime.extras import require
 from crdtkv.sim.scale import geo, gossip, plot, ring, ring_change
 from crdtkv.sim.scale.gossip import Conditions
 from crdtkv.sim.scale.report import Report

@@ -17,7 +17,7 @@ from crdtkv.config.model import GeoConfig
 from crdtkv.crdt.causal import Event
 from crdtkv.crdt.entry import Entry
 from crdtkv.ids import actor_name, identity_of
-from crdtkv.node.geo.replication import BATCH_BYTES
+from crdtkv.node.geo_replication.replication import BATCH_BYTES
 from crdtkv.wire.codec import encode_for_bus
 from crdtkv.wire.datacenter_messages import Confirm, GeoBatch
 

@@ -16,7 +16,7 @@ from math import ceil
 from random import Random
 from statistics import median
 
-from crdtkv import messagepack
+from crdtkv.encoding import messagepack
 from crdtkv.node.membership.gossip import Gossip, GossipPush, GossipReply, GossipSettings, Status
 from crdtkv.node.membership.member import Load, Member
 from crdtkv.sim.world.scheduler import Scheduler

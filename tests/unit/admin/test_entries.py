@@ -4,12 +4,12 @@ from typing import Any
 
 import pytest
 
-from crdtkv import cbor
 from crdtkv.admin.entries import description_of, holdings_in
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import from_wall_ms
 from crdtkv.crdt.causal import Event
 from crdtkv.crdt.entry import Entry
+from crdtkv.encoding import cbor
 
 ONE, TWO = cbor.encode_value("one"), cbor.encode_value(2)
 FIELD: list[object] = [["register", b"name"], "put", ONE]

@@ -4,10 +4,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from crdtkv import cbor
 from crdtkv.causality.context import EMPTY, MAX_ACTOR_LENGTH, MAX_COUNTER, CausalContext
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.version_vector import VersionVector
+from crdtkv.encoding import cbor
 from crdtkv.errors import InvalidRequest
 from tests.damaged import damaged
 

@@ -6,12 +6,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from crdtkv import cbor
 from crdtkv.causality import seen as seen_module
 from crdtkv.causality.context import CausalContext
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.seen import Seen
 from crdtkv.causality.version_vector import VersionVector
+from crdtkv.encoding import cbor
 from crdtkv.errors import InvalidRequest
 
 A, B = "eu-1.00000000000000aa", "us-1.00000000000000bb"

@@ -10,9 +10,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from crdtkv.cli.arguments import checked_seconds, either, key_of, only_for, parsed_member, parsed_number, parsed_value
-from crdtkv.cli.fields import fields_on, parsed
+from crdtkv.cli.data.fields import fields_on, parsed
+from crdtkv.encoding.json_text import in_order, json_text, member_text
 from crdtkv.errors import InvalidRequest
-from crdtkv.json_text import in_order, json_text, member_text
 
 MEMBERS = st.none() | st.booleans() | st.integers() | st.floats(allow_nan=False, allow_infinity=False) | st.text()
 

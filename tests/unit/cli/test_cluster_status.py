@@ -3,7 +3,8 @@
 from typing import Any
 
 from crdtkv.admin.findings import Statuses
-from crdtkv.cli.cluster_status import (
+from crdtkv.cli.cluster.repair import _hint_rows
+from crdtkv.cli.observe.cluster_status import (
     _compared_s,
     _comparing,
     _seen_by_others,
@@ -13,7 +14,6 @@ from crdtkv.cli.cluster_status import (
     lag_rows,
     strangers,
 )
-from crdtkv.cli.repair import _hint_rows
 from crdtkv.config.loader import parse
 
 CONFIG = parse("""

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from crdtkv.cli.hot_keys import hottest
+from crdtkv.cli.observe.hot_keys import hottest
 
 
 def counted(requests: float, **reads: float) -> dict[str, Any]:

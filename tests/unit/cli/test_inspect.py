@@ -1,6 +1,6 @@
 """The verdict of `crdtkv inspect`: home replicas agree, differ, or cannot all be asked."""
 
-from crdtkv.cli.inspect import Holding, verdict_on
+from crdtkv.cli.observe.inspect import Holding, verdict_on
 from crdtkv.client.client import Held
 
 SOME, OTHER, NOTHING = Held(b"some"), Held(b"other"), Held(None)

@@ -8,8 +8,8 @@ from rich.console import Console
 from crdtkv.cli import output
 from crdtkv.cli.app import DEBUG, _told
 from crdtkv.cli.output import as_json, complain, escaped, named, say, shown, table
+from crdtkv.encoding.json_text import json_text
 from crdtkv.errors import InvalidRequest, Unavailable
-from crdtkv.json_text import json_text
 
 Captured = pytest.CaptureFixture[str]
 

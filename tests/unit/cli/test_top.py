@@ -4,7 +4,7 @@ from typing import Any
 
 from rich.console import Console
 
-from crdtkv.cli.top import Column, load_between, picture
+from crdtkv.cli.observe.top import Column, load_between, picture
 from crdtkv.node.kernel.stats import BUCKETS_S
 
 

@@ -8,7 +8,6 @@ from hypothesis import strategies as st
 from pydantic import BaseModel
 
 import crdtkv
-from crdtkv import cbor
 from crdtkv.causality.context import EMPTY
 from crdtkv.causality.dot import Dot
 from crdtkv.client.change import Change
@@ -18,6 +17,7 @@ from crdtkv.client.values import Undecodable, element_value, shown_names
 from crdtkv.crdt.causal import Event
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.map import Field
+from crdtkv.encoding import cbor
 from crdtkv.errors import InvalidRequest
 from crdtkv.ids import identity_of
 

@@ -7,9 +7,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from crdtkv import cbor
 from crdtkv.client.core.subscription import Part
 from crdtkv.client.watch_token import parts_in, to_token
+from crdtkv.encoding import cbor
 from crdtkv.errors import InvalidRequest
 
 PREFIXES = [b"default\0register\0user:", b"default\0counter\0user:"]

@@ -2,12 +2,12 @@
 
 import pytest
 
-from crdtkv import cbor
 from crdtkv.causality.context import CausalContext
 from crdtkv.causality.dot import Dot
 from crdtkv.crdt.causal import Event
 from crdtkv.crdt.entry import Entry, may_expire
 from crdtkv.crdt.registry import OPERATIONS, TYPES, type_named
+from crdtkv.encoding import cbor
 from crdtkv.errors import InvalidRequest, ProtocolError
 
 EMPTY = Entry.empty("register")

@@ -4,13 +4,13 @@ import math
 
 import pytest
 
-from crdtkv import cbor
 from crdtkv.causality.context import EMPTY as NOTHING
 from crdtkv.causality.dot import Dot
 from crdtkv.crdt.causal import CausalState, Event
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.joined import MaxRegister, MinRegister
 from crdtkv.crdt.number import MAX_WHOLE
+from crdtkv.encoding import cbor
 from crdtkv.errors import InvalidRequest, ProtocolError
 from tests.unit.crdt.acting import act, everywhere
 

@@ -4,13 +4,13 @@ from typing import Any
 
 import pytest
 
-from crdtkv import cbor
 from crdtkv.causality.context import CausalContext
 from crdtkv.causality.dot import Dot
 from crdtkv.crdt.causal import Event
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.map import MAX_DEPTH, Field, Map
 from crdtkv.crdt.registry import TYPES
+from crdtkv.encoding import cbor
 from crdtkv.errors import InvalidRequest
 from crdtkv.ids import MAX_KEY_BYTES
 from tests.unit.crdt.acting import act, delta, everywhere

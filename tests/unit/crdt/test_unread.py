@@ -2,12 +2,12 @@
 
 import pytest
 
-from crdtkv import cbor
 from crdtkv.causality.dot import Dot
 from crdtkv.crdt.causal import Event
 from crdtkv.crdt.entry import BUNDLE, Entry, may_expire
 from crdtkv.crdt.registry import TYPES
 from crdtkv.crdt.unread import Unread
+from crdtkv.encoding import cbor
 from crdtkv.errors import InvalidRequest, ProtocolError
 from tests.unit.crdt.acting import act, everywhere
 

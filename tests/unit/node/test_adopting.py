@@ -6,12 +6,12 @@ from typing import Any, TypeVar
 
 import pytest
 
-from crdtkv import cbor
 from crdtkv.causality.context import CausalContext
 from crdtkv.causality.dot import Dot
 from crdtkv.config.model import ClusterConfig
 from crdtkv.crdt.causal import Event
 from crdtkv.crdt.entry import Entry
+from crdtkv.encoding import cbor
 from crdtkv.hashing import digest_of
 from crdtkv.ids import identity_of
 from crdtkv.node.replica.replica import Replica

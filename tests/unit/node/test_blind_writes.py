@@ -2,8 +2,8 @@
 
 import pytest
 
-from crdtkv import cbor
 from crdtkv.causality.hybrid_clock import UNCERTAINTY_MS
+from crdtkv.encoding import cbor
 from crdtkv.node.kernel.events import Received
 from crdtkv.wire.messages import Message
 from tests.unit.node.several_nodes import Cluster, config, is_write

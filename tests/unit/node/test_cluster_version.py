@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from crdtkv import cbor
+from crdtkv.encoding import cbor
 from crdtkv.ids import identity_of
 from crdtkv.node.kernel.events import Received
 from crdtkv.version import CLUSTER_VERSION

@@ -4,9 +4,9 @@ from typing import Any
 
 import pytest
 
-from crdtkv import cbor
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.register import Register
+from crdtkv.encoding import cbor
 from crdtkv.ids import actor_name, identity_of
 from crdtkv.node.kernel.events import BusDown, BusMessage, BusUp, Received, StreamMessage
 from crdtkv.node.replica.fence import Fence

@@ -13,12 +13,12 @@ from typing import Any
 
 import pytest
 
-from crdtkv import cbor
 from crdtkv.config.model import GossipConfig
 from crdtkv.crdt.entry import Entry
+from crdtkv.encoding import cbor
 from crdtkv.errors import CrdtkvError, ProtocolError
 from crdtkv.ids import actor_name, identity_of, identity_prefix
-from crdtkv.node.datacenters.remote_calls import RemoteCall
+from crdtkv.node.geo_rpc.remote_calls import RemoteCall
 from crdtkv.node.kernel.events import BusMessage, BusUp, Durable, Event, Received, StreamMessage
 from crdtkv.ring.partition_set import to_bits
 from crdtkv.ring.token import storage_key_of

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from crdtkv import cbor
+from crdtkv.encoding import cbor
 from crdtkv.ids import identity_of
 from crdtkv.node.kernel.events import Received, StandingElsewhere
 from crdtkv.node.replica.comparison_marks import EXCHANGE, GIVE

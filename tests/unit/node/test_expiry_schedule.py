@@ -5,9 +5,9 @@ from typing import Any, cast
 
 import pytest
 
-from crdtkv import cbor
 from crdtkv.causality.hybrid_clock import from_wall_ms
 from crdtkv.crdt.entry import Entry
+from crdtkv.encoding import cbor
 from crdtkv.ids import identity_of
 from crdtkv.node.watch.expiry_schedule import ExpirySchedule
 from crdtkv.wire.client_messages import MutateRequest

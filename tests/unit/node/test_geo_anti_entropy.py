@@ -5,14 +5,14 @@ from typing import Any
 
 import pytest
 
-from crdtkv import cbor
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import from_wall_ms
 from crdtkv.crdt.causal import Event
 from crdtkv.crdt.entry import Entry
+from crdtkv.encoding import cbor
 from crdtkv.ids import actor_name, identity_of
-from crdtkv.node.geo.anti_entropy import GeoAntiEntropy
-from crdtkv.node.geo.lost_outboxes import LostOutboxes
+from crdtkv.node.geo_replication.anti_entropy import GeoAntiEntropy
+from crdtkv.node.geo_replication.lost_outboxes import LostOutboxes
 from crdtkv.node.kernel.events import BusDown, BusMessage, BusUp
 from crdtkv.node.repair.tree_comparison import Item
 from crdtkv.node.replica.comparison_marks import EXCHANGE, GIVE

@@ -4,8 +4,8 @@ from typing import Any
 
 import pytest
 
-from crdtkv import cbor
 from crdtkv.crdt.entry import Entry
+from crdtkv.encoding import cbor
 from crdtkv.errors import ValueTooLarge
 from crdtkv.ids import identity_of
 from crdtkv.node.kernel.events import BusUp, Published

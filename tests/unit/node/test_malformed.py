@@ -4,8 +4,8 @@ from typing import Any
 
 import pytest
 
-from crdtkv import cbor
 from crdtkv.crdt.entry import BUNDLE, may_expire
+from crdtkv.encoding import cbor
 from crdtkv.ids import actor_name, identity_of
 from crdtkv.node.kernel.events import StreamMessage
 from crdtkv.wire.client_messages import ErrorReply, GetRequest, MutateReply, MutateRequest

@@ -4,10 +4,10 @@ from typing import Any
 
 import pytest
 
-from crdtkv import cbor
 from crdtkv.causality.dot import Dot
 from crdtkv.crdt.causal import Event
 from crdtkv.crdt.entry import Entry
+from crdtkv.encoding import cbor
 from crdtkv.ids import identity_of
 from crdtkv.node.kernel.effects import OperatorEvent
 from crdtkv.node.kernel.events import DatacenterReached

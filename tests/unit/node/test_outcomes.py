@@ -2,7 +2,7 @@
 
 import pytest
 
-from crdtkv import cbor
+from crdtkv.encoding import cbor
 from crdtkv.ids import identity_of
 from crdtkv.node.kernel.events import Received
 from crdtkv.ring.token import storage_key_of

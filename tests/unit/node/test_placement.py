@@ -4,10 +4,10 @@ from typing import Any
 
 import pytest
 
-from crdtkv import cbor
 from crdtkv.crdt.entry import Entry
+from crdtkv.encoding import cbor
 from crdtkv.ids import identity_of, identity_prefix
-from crdtkv.node.datacenters.remote_forwarding import ALIVE_S
+from crdtkv.node.geo_rpc.remote_forwarding import ALIVE_S
 from crdtkv.node.kernel.events import BusDown, Received
 from crdtkv.node.replica.comparison_marks import GIVE
 from crdtkv.ring.token import storage_key_of

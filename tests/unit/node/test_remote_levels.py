@@ -4,11 +4,11 @@ from typing import Any
 
 import pytest
 
-from crdtkv import cbor
 from crdtkv.crdt.entry import Entry
+from crdtkv.encoding import cbor
 from crdtkv.ids import identity_of
-from crdtkv.node.datacenters import remote_calls
-from crdtkv.node.datacenters.remote_calls import ATTEMPT_S
+from crdtkv.node.geo_rpc import remote_calls
+from crdtkv.node.geo_rpc.remote_calls import ATTEMPT_S
 from crdtkv.node.kernel.events import BusDown, BusMessage, BusUp, Received
 from crdtkv.quorum.level import level_named
 from crdtkv.ring.token import storage_key_of

@@ -4,11 +4,11 @@ from typing import Any
 
 import pytest
 
-from crdtkv import cbor
 from crdtkv.causality.dot import Dot
 from crdtkv.crdt.causal import Event
 from crdtkv.crdt.entry import BUNDLE, Entry
 from crdtkv.crdt.registry import TYPES
+from crdtkv.encoding import cbor
 from crdtkv.ids import actor_name, identity_of
 from crdtkv.node.kernel.events import BusUp, Received, StreamMessage
 from crdtkv.ring.token import storage_key_of

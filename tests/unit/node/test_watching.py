@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
-from crdtkv import cbor
 from crdtkv.causality.dot import Dot
 from crdtkv.crdt.causal import Event
 from crdtkv.crdt.entry import Entry
+from crdtkv.encoding import cbor
 from crdtkv.ids import identity_of
 from crdtkv.node.kernel.events import ClientGone, Durable, Received, TopologyChanged
 from crdtkv.node.watch import waiting_polls

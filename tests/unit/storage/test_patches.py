@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from crdtkv import cbor
+from crdtkv.encoding import cbor
 from crdtkv.errors import DamagedStore
 from crdtkv.storage import patch_format as patches
 

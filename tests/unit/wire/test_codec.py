@@ -14,7 +14,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.msgpack import Ext
 
-from crdtkv import cbor, messagepack
+from crdtkv.encoding import cbor, messagepack
 from crdtkv.errors import InvalidRequest, ProtocolError, ValueTooLarge
 from crdtkv.wire.client_messages import GetRequest, MutateReply, MutateRequest, ScanRequest, StatusRequest
 from crdtkv.wire.codec import (

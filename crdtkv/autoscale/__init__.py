@@ -1,0 +1,1 @@
+"""Measures node utilization and resizes a data center to match it."""

@@ -1,0 +1,1 @@
+"""Reads backups and export files, and restores their records to a cluster."""

@@ -1,0 +1,1 @@
+"""Commands that run, change and protect a cluster."""

@@ -1,0 +1,313 @@
+"""`datacenter add`, `datacenter remove`: change which data centers a cluster has, while it runs.
+
+Both ask all data centers first, and refuse if one of them does not answer, or while another change is under way. Then
+they send the change to each data center until all its nodes follow it. So a verb that was interrupted is completed by
+the same command.
+"""
+
+import asyncio
+import time
+from collections.abc import Callable, Iterable, Sequence
+from typing import Annotated, Any
+
+import typer
+
+from crdtkv.admin.findings import Statuses, answering
+from crdtkv.cli.observe.cluster_status import ask_everybody, comparisons_left, lag_rows
+from crdtkv.cli.options import CONFIG, ConfigFile, Wait
+from crdtkv.cli.output import EXIT_NO, complain, say
+from crdtkv.cli.session import connect_to
+from crdtkv.config.loader import load
+from crdtkv.config.model import ClusterConfig
+from crdtkv.config.selection import only
+from crdtkv.errors import InvalidRequest, NoNodeReachable
+
+_LOOK_EVERY_S = 0.5
+#: How long all nodes of a data center may take to follow a change of its topology document.
+_FOLLOWED_WITHIN_S = 60.0
+
+Name = Annotated[str, typer.Argument(help="The data center.")]
+
+
+def register(app: typer.Typer) -> None:
+    """Add the verbs."""
+    verbs = typer.Typer(no_args_is_help=True, help="Add a data center to the running cluster, or remove one.")
+    verbs.command()(add)
+    verbs.command()(remove)
+    app.add_typer(verbs, name="datacenter")
+
+
+def add(name: Name, wait: Wait = 3600.0, config: ConfigFile = CONFIG) -> None:
+    """Add a data center to the running cluster; exit code 0 when it holds everything.
+
+    Start its NATS server and its nodes first, with a configuration that names all data centers. No other node restarts.
+    The new one refuses reads until one other data center has given it all that it holds. After an interruption, the
+    same command continues.
+    """
+    changing = _Changing(load(config), name)
+    changing.check(needs_all_of=name)
+    versions = {node["datacenter"]: node.get("cluster_version", 1) for _, _, node in answering(changing.statuses)}
+    if len({*versions.values()}) > 1:
+        named = ", ".join(f"{datacenter} {version}" for datacenter, version in versions.items())
+        raise InvalidRequest(f"the cluster versions differ ({named}): run `crdtkv upgrade` first")
+    has_entries = any(node["has_entries"] for node in _answers(changing.statuses, [name]))
+    if has_entries and changing.was_removed() and changing.is_unknown():
+        raise InvalidRequest(
+            f"{name} was removed, and its nodes have data from before: deleted keys would come back. Stop them, give "
+            "them and their NATS server empty directories, and start them again"
+        )
+    if changing.is_known_everywhere():
+        changing.send(name, "stay", name)  # takes back a removal that was not completed
+    else:
+        say(f"adding {name} to {', '.join(changing.others)}")
+        changing.fill()
+        for other in changing.others:
+            changing.describe(name, to=other)
+            changing.describe(other, to=name)
+        changing.follow(
+            lambda statuses: not _lacking(statuses, changing.others, name) and not _lacking(statuses, [name], *statuses)
+        )
+        # What was written at EACH_QUORUM by nodes that did not know it yet is held by all others now.
+        changing.fill()
+    changing.wait(f"{name} is being filled", wait, changing.comparisons_left)
+    say(f"{name} holds what all others hold, and answers reads")
+    _tell_who_is_not_configured(changing.statuses)
+
+
+def remove(
+    names: Annotated[list[str], typer.Argument(metavar="NAME…", help="The data centers.")],
+    lost: Annotated[
+        bool, typer.Option("--lost", help="They do not come back: what only they have is lost. Do not ask them.")
+    ] = False,
+    wait: Wait = 3600.0,
+    config: ConfigFile = CONFIG,
+) -> None:
+    """Remove data centers from the running cluster; exit code 0 when all others have forgotten them.
+
+    First each takes no more writes, and sends all that it has to the others. Then nothing waits for it any more: no
+    outbox row, no tombstone. The rights of its nodes to decrement a bcounter are not transferred: use them up before.
+    After an interruption, the same command continues; `datacenter add` takes a data center back instead.
+    """
+    if not lost:
+        _check_others_hold(load(config), names)
+    for name in names:
+        _remove(_Changing(load(config), name, without=names if lost else []), name, lost, wait)
+
+
+def _check_others_hold(config: ClusterConfig, leaving: Sequence[str]) -> None:
+    """Check that every bucket is in a data center that stays.
+
+    Raises:
+        InvalidRequest: one is not.
+    """
+    for bucket, placement in config.placements.items():
+        if placement.datacenters and set(placement.datacenters) <= {*leaving}:
+            raise InvalidRequest(
+                f"the bucket {bucket!r} is only in {placement}: copy its entries into another bucket first (`crdtkv "
+                "export`, `crdtkv import`), or lose them with --lost"
+            )
+
+
+def _remove(changing: "_Changing", name: str, lost: bool, wait: float) -> None:
+    if changing.is_removed():
+        say(f"{name} is no part of the cluster")
+        return
+    # An earlier call of this verb may have been interrupted while the others removed it.
+    has_sent_all = changing.was_removed() and changing.is_leaving()
+    changing.check(needs_all_of=None if lost or has_sent_all else name)
+    if not lost and not has_sent_all:
+        say(f"{name} takes no more writes, and sends what it has to {', '.join(changing.others)}")
+        changing.send(name, "leave", name)
+        changing.follow(lambda statuses: None not in statuses[name].values() and changing.is_leaving())
+        changing.wait(f"{name} sends", wait, changing.rows_left)
+    for other in changing.others:
+        changing.send(other, "remove", name)
+    changing.follow(
+        lambda statuses: all(name not in node["datacenters"] for node in _answers(statuses, changing.others))
+    )
+    say(f"{name} was removed: stop its nodes and its NATS server, and delete it from the configuration of all others")
+
+
+def check_configured(config: ClusterConfig, nodes: Iterable[dict[str, Any]]) -> None:
+    """Check that a configuration names all data centers that nodes know, by their status.
+
+    Raises:
+        InvalidRequest: it does not.
+    """
+    missing = {datacenter for node in nodes for datacenter in node["datacenters"]}.difference(config.datacenters)
+    if missing:
+        raise InvalidRequest(
+            f"the cluster has {', '.join(sorted(missing))}, too: name all data centers in the configuration"
+        )
+
+
+def when_followed(ask: Callable[[], Statuses], is_done: Callable[[Statuses], bool]) -> None:
+    """Ask all nodes until they follow a change of topology documents.
+
+    Raises:
+        NoNodeReachable: they do not, in time.
+    """
+    until_s = time.monotonic() + _FOLLOWED_WITHIN_S
+    while not is_done(ask()):
+        if time.monotonic() >= until_s:
+            raise NoNodeReachable("the nodes have not followed the change: does NATS run? Then run this again")
+        time.sleep(_LOOK_EVERY_S)
+
+
+class _Changing:
+    """One data center, `name`, that is added or removed; `others` are those that stay.
+
+    `statuses` are the last answers of all nodes.
+    """
+
+    def __init__(self, config: ClusterConfig, name: str, without: Sequence[str] = ()) -> None:
+        """Ask all nodes; those of the data centers `without` need not answer.
+
+        Raises:
+            InvalidRequest: the configuration does not name it, or no other.
+        """
+        only(config, name)
+        self._config = config
+        self._name = name
+        self.others = [other for other in config.peers_of(name) if other not in without]
+        if not self.others:
+            raise InvalidRequest(
+                f"{name} is the only data center that is left: the configuration must name all of them"
+            )
+        self.statuses: Statuses = asyncio.run(ask_everybody(config))
+
+    def check(self, needs_all_of: str | None) -> None:
+        """Check that all other data centers answer, all nodes of one if it is given, and that no other change is made.
+
+        Raises:
+            InvalidRequest: it is not so.
+        """
+        for dc in self.others:
+            if not _answers(self.statuses, [dc]):
+                raise InvalidRequest(
+                    f"no node of {dc} answers, and all data centers must agree: wait until it is back; if it is lost "
+                    f"for good, remove it first: crdtkv datacenter remove {dc} --lost"
+                )
+            for node in _answers(self.statuses, [dc]):
+                if node["is_leaving"]:
+                    raise InvalidRequest(
+                        f"{dc} is being removed: complete that first (crdtkv datacenter remove {dc}), or take it back "
+                        f"(crdtkv datacenter add {dc})"
+                    )
+                if node["is_being_filled"]:
+                    raise InvalidRequest(f"{dc} is being filled: wait until that is done (crdtkv datacenter add {dc})")
+            check_configured(self._config, _answers(self.statuses, [dc]))
+        silent = [name for name, node in self.statuses.get(needs_all_of or "", {}).items() if node is None]
+        if silent:
+            problem = f"{', '.join(silent)} of {needs_all_of} do not answer: start all its nodes first"
+            if not self.is_unknown():
+                problem += f"; if it is lost for good: crdtkv datacenter remove {self._name} --lost"
+            raise InvalidRequest(problem)
+
+    def is_known_everywhere(self) -> bool:
+        """Return whether all nodes that answer know all data centers."""
+        return not _lacking(self.statuses, self.others, self._name) and not _lacking(
+            self.statuses, [self._name], *self.others
+        )
+
+    def is_removed(self) -> bool:
+        """Return whether all other data centers answer, and none of their nodes knows this one."""
+        return all(_answers(self.statuses, [dc]) for dc in self.others) and self.is_unknown()
+
+    def is_leaving(self) -> bool:
+        """Return whether nodes of this data center answer, and all of them take no more writes."""
+        answers = _answers(self.statuses, [self._name])
+        return bool(answers) and all(node["is_leaving"] for node in answers)
+
+    def was_removed(self) -> bool:
+        """Return whether another data center has removed this one."""
+        return any(self._name in node["removed_datacenters"] for node in _answers(self.statuses, self.others))
+
+    def is_unknown(self) -> bool:
+        """Return whether no node of another data center that answers knows this one."""
+        return all(self._name not in node["datacenters"] for node in _answers(self.statuses, self.others))
+
+    def send(self, to: str, change: str, name: str, nats_url: str = "", nodes: Iterable[Any] = ()) -> list[str]:
+        """Send a change to all nodes of a data center; return the names of those that have not answered."""
+
+        async def act() -> list[str]:
+            async with connect_to(self._config, to, timeout=5.0) as client:
+                answers = await client.change_datacenter(change, name, nats_url, nodes)
+                return [node for node, answer in answers.items() if answer is None]
+
+        return asyncio.run(act())
+
+    def fill(self) -> None:
+        """Make every node of this data center fetch what all others hold.
+
+        Raises:
+            NoNodeReachable: not all have answered, in time.
+        """
+        until_s = time.monotonic() + _FOLLOWED_WITHIN_S
+        while silent := self.send(self._name, "fill", self._name):
+            if time.monotonic() >= until_s:
+                raise NoNodeReachable(
+                    f"{', '.join(silent)} of {self._name} do not answer: start them, then run this again"
+                )
+            time.sleep(_LOOK_EVERY_S)
+
+    def describe(self, name: str, to: str) -> None:
+        """Add a data center to another one."""
+        peer = self._config.description_of(name, to)
+        self.send(to, "add", name, peer.nats_url, [(node.name, node.host, node.port) for node in peer.nodes])
+
+    def follow(self, is_done: Callable[[Statuses], bool]) -> None:
+        """Wait until all nodes that answer follow the change.
+
+        Raises:
+            NoNodeReachable: they do not, in time.
+        """
+        when_followed(self._ask, is_done)
+
+    def wait(self, what: str, seconds: float, left: Callable[[], int]) -> None:
+        """Wait until nothing is left to do, with progress; end the program with 1 if that takes too long."""
+        until_s, shown = time.monotonic() + seconds, -1
+        while count := left():
+            if count != shown:
+                say(f"{what}: {count:,} to go")
+                shown = count
+            if time.monotonic() >= until_s:
+                complain("not done yet: it continues by itself; run the same command again to wait for it")
+                raise typer.Exit(EXIT_NO)
+            time.sleep(_LOOK_EVERY_S)
+            self._ask()
+
+    def comparisons_left(self) -> int:
+        """Return how many comparisons of partitions are left before this data center holds everything."""
+        nodes = _answers(self.statuses, [self._name])
+        left = sum(comparisons_left(node, other) for node in nodes for other in self.others)
+        return left + sum(comparisons_left(node, self._name) for node in _answers(self.statuses, self.others))
+
+    def rows_left(self) -> int:
+        """Return how many rows, or comparisons, this data center has still to send to the others."""
+        rows = [row for row in lag_rows(self._config, self.statuses) if row[0] == self._name]
+        silent = sum(row[4] for row in rows)
+        hints = sum(kept["rows"] for node in _answers(self.statuses, [self._name]) for kept in node["hints"].values())
+        comparisons = self.comparisons_left() if not all(row[5] for row in rows) else 0
+        return int(sum(row[2] for row in rows) + silent + hints + comparisons)
+
+    def _ask(self) -> Statuses:
+        self.statuses = asyncio.run(ask_everybody(self._config))
+        return self.statuses
+
+
+def _answers(statuses: Statuses, datacenters: Iterable[str]) -> list[dict[str, Any]]:
+    return [node for dc in datacenters for node in statuses[dc].values() if node is not None]
+
+
+def _lacking(statuses: Statuses, datacenters: Iterable[str], *names: str) -> bool:
+    """Return whether a node of some data centers does not know all others of these names."""
+    return any(
+        not {*names} - {node["datacenter"]} <= {*node["datacenters"]} for node in _answers(statuses, datacenters)
+    )
+
+
+def _tell_who_is_not_configured(statuses: Statuses) -> None:
+    """Name the data centers that nodes know only from their topology document."""
+    for difference in sorted({line for node in _answers(statuses, statuses) for line in node["config_differs"]}):
+        complain(f"{difference}: change the configuration of all nodes; they need no restart for that")

@@ -1,0 +1,332 @@
+"""`status`, `check`, `ring`, `lag`: the state of a running cluster."""
+
+import asyncio
+import time
+from typing import Annotated, Any
+
+import typer
+
+from crdtkv.admin.findings import Statuses, answering, bus_problems, findings, names_by
+from crdtkv.cli.arguments import key_of
+from crdtkv.cli.options import CONFIG, BucketName, ConfigFile, Datacenter, Json, TypeName, Wait
+from crdtkv.cli.output import EXIT_NO, as_json, complain, named, say, shown, table
+from crdtkv.cli.session import connect_to, in_each, with_client
+from crdtkv.client.client import Client
+from crdtkv.client.ring_change import progress
+from crdtkv.config.loader import load
+from crdtkv.config.model import ClusterConfig
+from crdtkv.errors import CrdtkvError, InvalidRequest, NoNodeReachable
+from crdtkv.ids import DEFAULT_BUCKET, identity_of
+from crdtkv.ring.agreement import differences
+from crdtkv.ring.hash_ring import HashRing
+from crdtkv.ring.shards import EVERYWHERE
+from crdtkv.ring.token import partition_of, token_of
+
+_CONNECT_S = 2.0
+
+#: See `lag_rows`.
+LagRow = tuple[str, str, int, float, int, bool, float | None]
+
+
+def register(app: typer.Typer) -> None:
+    """Add the verbs."""
+    app.command()(status)
+    app.command()(check)
+    app.command()(ring)
+    app.command()(lag)
+
+
+def status(config: ConfigFile = CONFIG, json_output: Json = False) -> None:
+    """Show every node of every data center; exit code 1 if one does not answer."""
+    statuses = asyncio.run(ask_everybody(load(config)))
+    if json_output:
+        as_json(statuses)
+    else:
+        table(
+            _versions(statuses),
+            (
+                "datacenter",
+                "node",
+                "state",
+                "others say",
+                "up for",
+                "epoch",
+                "linked to",
+                "NATS",
+                "in flight",
+                "hints",
+                "outbox",
+                "lag",
+            ),
+            [
+                _status_row(dc, name, node, _seen_by_others(name, nodes))
+                for dc, nodes in statuses.items()
+                for name, node in nodes.items()
+            ],
+        )
+    for finding in findings(statuses):
+        complain(finding.text)
+    if any(node is None for nodes in statuses.values() for node in nodes.values()):
+        raise typer.Exit(EXIT_NO)
+
+
+def _versions(statuses: Statuses) -> str:
+    """Return the version that all nodes run, or each version with its nodes."""
+    by_version = names_by(
+        (f"{node['version']} ({node['build']})", name) for _, name, node in answering(statuses) if "version" in node
+    )
+    if len(by_version) == 1:
+        return f"version {next(iter(by_version))}"
+    return ", ".join(f"version {version}: {' '.join(names)}" for version, names in sorted(by_version.items()))
+
+
+def check(config: ConfigFile = CONFIG) -> None:
+    """Say whether the cluster is well, as a Nagios plugin: exit code 0, 1 (warning), 2 (critical) or 3 (unknown)."""
+    try:
+        statuses = asyncio.run(ask_everybody(load(config)))
+    except CrdtkvError as error:
+        say(f"CRDTKV UNKNOWN - {str(error).splitlines()[0]}")
+        raise typer.Exit(3) from None
+    found = findings(statuses)
+    if not found:
+        say(f"CRDTKV OK - {sum(map(len, statuses.values()))} nodes answer")
+        return
+    state, code = ("CRITICAL", 2) if found[0].is_urgent else ("WARNING", 1)
+    say(f"CRDTKV {state} - {found[0].text}" + (f" (and {len(found) - 1} more)" if found[1:] else ""))
+    for finding in found[1:]:
+        say(finding.text)
+    raise typer.Exit(code)
+
+
+def ring(
+    key: Annotated[str | None, typer.Option(help="Show the replicas of this key.", callback=key_of)] = None,
+    bucket: BucketName = DEFAULT_BUCKET,
+    type_tag: TypeName = "register",
+    abort: Annotated[bool, typer.Option("--abort", help="Take back the change that is under way.")] = False,
+    config: ConfigFile = CONFIG,
+    dc: Datacenter = None,
+    json_output: Json = False,
+) -> None:
+    """Show the nodes of a data center's ring and their shares, or the replicas of a key.
+
+    A change of the ring that is under way is shown as well; `--abort` takes it back.
+    """
+
+    async def act(client: Client) -> tuple[HashRing, str]:
+        nodes = await (client.change_ring("abort") if abort else client.status())
+        return HashRing(client.topology), progress([node for node in nodes.values() if node is not None])
+
+    hash_ring, changing = with_client(config, dc, None, 5.0, act)
+    if abort:
+        say(f"taking back: {changing}" if changing else "no change of the ring is under way")
+        return
+    topology = hash_ring.topology
+    if key is None:
+        shares = hash_ring.share_of
+        rows = [(n.name, n.address, n.zone, n.weight, shares[n.name]) for n in topology.nodes]
+        if json_output:
+            as_json(
+                {
+                    "epoch": topology.epoch,
+                    "changing": changing,
+                    "nodes": [dict(zip(_RING, row, strict=True)) for row in rows],
+                }
+            )
+        else:
+            title = (
+                f"{topology.datacenter}: epoch {topology.epoch}, {topology.partitions} partitions, "
+                f"{hash_ring.replication_factor} replicas"
+            )
+            table(title, _RING, rows)
+            if changing:
+                complain(changing)
+        for difference in differences(topology, load(config).first_topology(topology.datacenter)):
+            complain(f"the agreed ring is not as configured: {difference}")
+        return
+    identity = identity_of(bucket, type_tag, key)
+    token = token_of(identity)
+    partition = partition_of(token, topology.partitions)
+    placement = load(config).placements.get(bucket, EVERYWHERE)
+    if not placement.includes(topology.datacenter):
+        raise InvalidRequest(f"data center {topology.datacenter} does not hold bucket {bucket!r}: it is in {placement}")
+    replicas = hash_ring.replicas_of(partition, placement.replication_factor)
+    fallbacks = hash_ring.fallbacks(partition, placement.replication_factor)
+    if json_output:
+        found = {**named(key), "token": f"{token:016x}", "partition": partition}
+        as_json({**found, "replicas": replicas, "fallbacks": fallbacks})
+        return
+    title = f"{bucket}/{type_tag}/{shown(key)}: token {token:016x}, partition {partition} of {topology.partitions}"
+    roles = [(name, "replica") for name in replicas] + [(name, "fallback replica") for name in fallbacks]
+    rows_by_role = [(name, role, topology.node(name).zone) for name, role in roles]  # type: ignore[union-attr]
+    table(title, ("node", "role", "zone"), rows_by_role)
+
+
+def lag(
+    config: ConfigFile = CONFIG,
+    wait: Wait = 0.0,
+    json_output: Json = False,
+) -> None:
+    """Show the rows that each data center has not confirmed to the others; exit code 0 if there are none.
+
+    A data center that was added, has lost disks, or was away until its rows were dropped, is complete only when all
+    entries were compared. "compared_s" is how long ago all nodes of a data center had last compared all their entries
+    with the other one.
+    """
+    cluster = load(config)
+    statuses, rows = asyncio.run(lag_after(cluster, wait))
+    if json_output:
+        as_json([dict(zip(_LAG, row, strict=True)) for row in rows])
+    else:
+        table("", _LAG, [(*row[:5], "yes" if row[5] else "no", row[6]) for row in rows])
+    for problem in bus_problems(statuses):
+        complain(problem)
+    for dc, peer, _, _, _, is_complete, _ in rows:
+        if not is_complete:
+            complain(f"{peer} may lack entries of {dc}: {_comparing(statuses, dc, peer)}; wait until that is done")
+    for dc, names in strangers(cluster, statuses).items():
+        complain(
+            f"{', '.join(names)} do not know the data center {dc!r}, and send it nothing: add it to the cluster "
+            f"(crdtkv datacenter add {dc}), or delete it from this configuration"
+        )
+    if is_behind(rows):
+        raise typer.Exit(EXIT_NO)
+
+
+_RING = ("node", "address", "zone", "weight", "share")
+_LAG = ("from", "to", "rows", "oldest_s", "silent_nodes", "complete", "compared_s")
+
+
+async def lag_after(config: ClusterConfig, wait_s: float) -> tuple[Statuses, list[LagRow]]:
+    """Wait until no data center is behind, at most `wait_s` seconds; return the status of all nodes, and the lag."""
+    deadline = time.monotonic() + wait_s
+    while True:
+        statuses = await ask_everybody(config)
+        rows = lag_rows(config, statuses)
+        if not is_behind(rows) or time.monotonic() >= deadline:
+            return statuses, rows
+        await asyncio.sleep(0.5)
+
+
+async def ask_everybody(config: ClusterConfig) -> Statuses:
+    """Return the status of every node of every data center, None for a node that does not answer."""
+
+    async def ask(dc: str) -> dict[str, dict[str, Any] | None]:
+        try:
+            async with connect_to(config, dc, timeout=_CONNECT_S) as client:
+                return await client.status()
+        except NoNodeReachable:
+            return {node.name: None for node in config.datacenters[dc].nodes}
+
+    return await in_each(config.datacenters, ask)
+
+
+def _seen_by_others(name: str, nodes: dict[str, dict[str, Any] | None]) -> str:
+    """Return the state of a node in the tables of the others: `alive`, or how many report another one."""
+    members = [node.get("members", {}) for other, node in nodes.items() if node is not None and other != name]
+    said = [known[name]["state"] for known in members if name in known]
+    counts = {state: said.count(state) for state in ("down", "suspected") if state in said}
+    return ", ".join(f"{count} of {len(said)}: {state}" for state, count in counts.items()) or "alive" * bool(said)
+
+
+def _status_row(dc: str, name: str, node: dict[str, Any] | None, others_say: str) -> list[object]:
+    if node is None:
+        return [dc, name, "no answer", others_say or None, *[None] * 8]
+    behind = ", ".join(f"{peer} {lag['rows']}" for peer, lag in node.get("lag", {}).items() if lag["rows"])
+    state = "up" if node.get("disk_space", True) else "up, disk full"
+    if node.get("standing", "member") != "member":
+        state += f", {node['standing']}"
+    return [
+        dc,
+        name,
+        state,
+        others_say or None,
+        _duration(node["uptime_s"]) if "uptime_s" in node else None,
+        node.get("epoch"),
+        ", ".join(node.get("peers_up", [])) or "none",
+        "up" if node.get("bus_up") else "down",
+        node.get("calls_in_flight"),
+        sum(kept["rows"] for kept in node.get("hints", {}).values()),
+        node.get("outbox_rows"),
+        behind or "none",
+    ]
+
+
+def strangers(config: ClusterConfig, statuses: Statuses) -> dict[str, list[str]]:
+    """Return, by data center of the configuration, the nodes of others that answer and have no such data center."""
+    return names_by(
+        (peer, name)
+        for dc, name, node in answering(statuses)
+        for peer in config.peers_of(dc)
+        if peer not in node.get("lag", {})
+    )
+
+
+def comparisons_left(node: dict[str, Any], peer: str) -> int:
+    """Return the partitions that a node has still to compare with another data center, at least 1 before the end."""
+    left = sum(node.get("comparing_elsewhere", {}).get(peer, {}).get("left", {}).values())
+    return left or int(not node.get("lag", {}).get(peer, {}).get("is_complete", True))
+
+
+def _comparing(statuses: Statuses, one: str, other: str) -> str:
+    """Return what two data centers have still to compare, for a person."""
+    left = {
+        name: comparisons_left(node, peer)
+        for dc, peer in ((one, other), (other, one))
+        for name, node in statuses[dc].items()
+        if node is not None
+    }
+    parts = [f"{name} {count:,}" for name, count in left.items() if count]
+    if not parts:
+        return f"no node of {other} counts yet"
+    return f"all entries are being compared (comparisons of partitions to go: {', '.join(parts)})"
+
+
+def lag_rows(config: ClusterConfig, statuses: Statuses) -> list[LagRow]:
+    """Return per pair of data centers: rows not confirmed, age of the oldest, nodes without data, completeness.
+
+    The last item is the age of the last comparison, in seconds.
+    """
+    rows = []
+    for dc, nodes in statuses.items():
+        answers = [node for node in nodes.values() if node is not None]
+        for peer in config.peers_of(dc):
+            lags = [node["lag"][peer] for node in answers if peer in node.get("lag", {})]
+            count = sum(lag["rows"] for lag in lags)
+            oldest = max((lag["age_s"] for lag in lags), default=0.0)
+            # A node without the other data center in its configuration has no lag for it.
+            is_complete = _is_complete(dc, answers, peer, statuses[peer])
+            rows.append((dc, peer, count, oldest, len(nodes) - len(lags), is_complete, _compared_s(answers, peer)))
+    return rows
+
+
+def is_behind(rows: list[LagRow]) -> bool:
+    """Return whether a data center may lack something of another one."""
+    return any(row[2] or row[4] or not row[5] for row in rows)
+
+
+def _compared_s(senders: list[dict[str, Any]], to: str) -> float | None:
+    """Return how long ago all nodes had compared all their entries with a data center; None if one never has."""
+    ages = [node.get("comparing_elsewhere", {}).get(to, {}).get("compared_s") for node in senders]
+    known = [age for age in ages if age is not None]
+    return max(known) if known and len(known) == len(ages) else None
+
+
+def _is_complete(dc: str, senders: list[dict[str, Any]], to: str, receivers: dict[str, dict[str, Any] | None]) -> bool:
+    """Return whether all entries of a data center were confirmed by another one, or are in an outbox.
+
+    The lag does not count rows that were dropped: all entries are compared instead. And a data center that has lost
+    disks had confirmed entries that are lost now.
+    """
+    answers = [node for node in receivers.values() if node is not None]
+    waits_to_be_filled = any(dc in node.get("unfilled", ()) for node in answers)
+    if answers and all(node.get("standing", "member") != "member" for node in answers):
+        return False  # no node there counts yet
+    return not waits_to_be_filled and all(
+        node["lag"][to]["is_complete"] for node in senders if to in node.get("lag", {})
+    )
+
+
+def _duration(seconds: float) -> str:
+    minutes, rest = divmod(int(seconds), 60)
+    hours, minutes = divmod(minutes, 60)
+    return f"{hours}h {minutes:02}m" if hours else f"{minutes}m {rest:02}s" if minutes else f"{rest}s"

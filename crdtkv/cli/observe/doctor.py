@@ -1,0 +1,77 @@
+"""`doctor`: examines a cluster point by point, and says what to do about each problem."""
+
+import asyncio
+from collections.abc import Iterator
+from datetime import UTC, datetime
+from pathlib import Path
+
+import typer
+
+from crdtkv.admin.findings import OTHERS, URGENT, Statuses, answering, findings
+from crdtkv.cli.observe.cluster_status import ask_everybody, strangers
+from crdtkv.cli.observe.hot_keys import hottest
+from crdtkv.cli.options import CONFIG, ConfigFile, Json
+from crdtkv.cli.output import EXIT_NO, as_json, escaped, say
+from crdtkv.config.loader import load
+from crdtkv.config.model import ClusterConfig
+
+#: A key with this share of the requests of a data center, and so many a second, is a problem.
+HOT_SHARE = 0.5
+HOT_PER_S = 250
+#: A certificate that ends sooner is a problem.
+CERTIFICATE_DAYS = 30
+
+
+def register(app: typer.Typer) -> None:
+    """Add the verb."""
+    app.command()(doctor)
+
+
+def doctor(config: ConfigFile = CONFIG, json_output: Json = False) -> None:
+    """Examine the cluster point by point, and say what to do about each problem; exit code 1 if there is one."""
+    cluster = load(config)
+    statuses = asyncio.run(ask_everybody(cluster))
+    problems: dict[str, list[str]] = {area: [] for area in (*URGENT, *OTHERS)}
+    for finding in findings(statuses):
+        problems[finding.area].append(finding.text)
+    problems["no key has most of the requests"] = [*_hot(statuses)]
+    problems["all data centers are known"] = [*_unknown(cluster, statuses)]
+    if cluster.security.certificates is not None:
+        problems["certificates are valid"] = [*_ending(Path(cluster.security.certificates))]
+    if json_output:
+        as_json(problems)
+    else:
+        well = "✓" if any(answering(statuses)) else "?"  # nobody has said anything about the other points
+        for area, texts in problems.items():
+            say(f"{'✗' if texts else well} {area}")
+            for text in texts:
+                say(f"    {text}")
+    if any(problems.values()):
+        raise typer.Exit(EXIT_NO)
+
+
+def _hot(statuses: Statuses) -> Iterator[str]:
+    for key in hottest(statuses):
+        per_s = key["reads_per_s"] + key["writes_per_s"]
+        if key["share"] >= HOT_SHARE and per_s >= HOT_PER_S:
+            yield (
+                f"{key['type']} {escaped(key['key'])} of bucket {key['bucket']} has {key['share']:.0%} of the requests "
+                f"in {key['datacenter']}, {per_s:,.0f}/s: find the program that makes them, and let it keep "
+                "the value for a moment, or use several keys"
+            )
+
+
+def _unknown(cluster: ClusterConfig, statuses: Statuses) -> Iterator[str]:
+    for datacenter, names in strangers(cluster, statuses).items():
+        yield f"{', '.join(names)} do not know {datacenter}: add it (crdtkv datacenter add {datacenter})"
+
+
+def _ending(directory: Path) -> Iterator[str]:
+    """Yield the certificates in the directory of this configuration that end soon; other machines have their own."""
+    from crdtkv.security.authority import issued_in
+
+    now = datetime.now(UTC)
+    for one in issued_in(directory):
+        days = (one.expires - now).days
+        if days < CERTIFICATE_DAYS:
+            yield f"{one.file} ends in {days} days: make another one (crdtkv cert, or crdtkv provision)"

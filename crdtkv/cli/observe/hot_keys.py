@@ -1,0 +1,59 @@
+"""`hot`: the keys that take more than their share of the requests."""
+
+import asyncio
+from typing import Any
+
+import typer
+
+from crdtkv.admin.findings import Statuses
+from crdtkv.cli.observe.cluster_status import ask_everybody
+from crdtkv.cli.options import CONFIG, ConfigFile, Json
+from crdtkv.cli.output import as_json, say, table
+from crdtkv.config.loader import load
+
+_COLUMNS = ("datacenter", "bucket", "type", "key", "reads/s", "writes/s", "share")
+
+
+def register(app: typer.Typer) -> None:
+    """Add the verb."""
+    app.command()(hot)
+
+
+def hot(config: ConfigFile = CONFIG, json_output: Json = False) -> None:
+    """Show the keys that are asked for most, with their share of all requests of their data center.
+
+    Nodes count one request in 64, and show what they have counted in the last complete 10 seconds.
+    """
+    found = hottest(asyncio.run(ask_everybody(load(config))))
+    if json_output:
+        as_json(found)
+    elif found:
+        table("", _COLUMNS, [(*list(one.values())[:-1], f"{one['share']:.0%}") for one in found])
+    else:
+        say("no hot keys: none has 2 % of the requests of a node")
+
+
+def hottest(statuses: Statuses) -> list[dict[str, Any]]:
+    """Return the hot keys of all data centers, from the status of their nodes, the hottest first."""
+    found: list[dict[str, Any]] = []
+    for datacenter, nodes in statuses.items():
+        counted = [node["hot_keys"] for node in nodes.values() if node is not None and "hot_keys" in node]
+        total = sum(one["requests_per_s"] for one in counted)
+        rates: dict[tuple[str, str, str], tuple[float, float]] = {}
+        for key in (key for one in counted for key in one["keys"]):
+            name = (key["bucket"], key["type"], key["key"])
+            reads, writes = rates.get(name, (0.0, 0.0))
+            rates[name] = (reads + key["reads_per_s"], writes + key["writes_per_s"])
+        found += [
+            {
+                "datacenter": datacenter,
+                "bucket": bucket,
+                "type": type_tag,
+                "key": key,
+                "reads_per_s": round(reads, 1),
+                "writes_per_s": round(writes, 1),
+                "share": round((reads + writes) / total, 3),
+            }
+            for (bucket, type_tag, key), (reads, writes) in rates.items()
+        ]
+    return sorted(found, key=lambda one: one["reads_per_s"] + one["writes_per_s"], reverse=True)

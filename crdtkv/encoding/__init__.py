@@ -1,0 +1,1 @@
+"""Strict, bounded codecs for CBOR, MessagePack and JSON."""

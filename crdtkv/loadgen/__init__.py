@@ -1,0 +1,1 @@
+"""Load generation: workloads, the closed loop that runs them, and history recording."""

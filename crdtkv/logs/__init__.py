@@ -1,0 +1,1 @@
+"""Makes untrusted text and secrets safe to log."""

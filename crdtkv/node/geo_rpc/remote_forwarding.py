@@ -1,0 +1,271 @@
+"""`RemoteForwarding`: forwards requests of clients for buckets that this data center does not hold.
+
+Such a request goes over NATS to one node of a data center that holds the bucket, the first of its placement that
+answers. That node carries it out as if a client there had sent it, and its answer is passed on. A request at
+`LINEARIZABLE` goes to the first data center only, because that level holds within one.
+
+This node does not know which nodes of another data center are alive, so it *probes* them, for all waiting requests
+together, and sends these to the first that answers. The answer also has the clock of that node, which must not begin an
+operation after the client has given up the attempt (`MutateRequest.begin_by_ms`). A node that has answered lately is
+used without a probe.
+
+A read is sent again if there is no answer. An operation is not, because it may have been carried out. When the client
+retries one, the next coordinator has to ask the nodes that may have done that (`MutateRequest.tried`). Those are the
+nodes that this one has sent it to; or any node there, if another node of this data center has forwarded it.
+"""
+
+from collections.abc import Collection, Sequence
+from typing import NamedTuple
+
+from crdtkv.crdt.registry import REPEATABLE
+from crdtkv.errors import CrdtkvError, InvalidRequest, Overloaded, ReadTimeout, Unavailable, WriteTimeout
+from crdtkv.node.geo_rpc.bus_link import BusLink
+from crdtkv.node.kernel.calls import Call
+from crdtkv.node.kernel.kernel import Kernel
+from crdtkv.node.kernel.requester import Requester
+from crdtkv.node.quorum_calls.forwarding import Forwardable, to_clock_of
+from crdtkv.node.replica.operations import HandedOn, Operations
+from crdtkv.wire.client_messages import MutateRequest, WaitRequest
+from crdtkv.wire.datacenter_messages import Probe, Probed
+from crdtkv.wire.messages import Message
+from crdtkv.wire.sizes import weight_of
+
+#: How long to wait for an answer before a read is sent again.
+ATTEMPT_S = 1.0
+#: The pause between probes; after how long they go to all data centers, not only to the first one; and how long to
+#: search a node for an operation, whose client then tries another node here.
+PROBE_EVERY_S = 0.25
+PROBE_ALL_AFTER_S = 0.5
+PROBE_WITHIN_S = 0.9
+#: How long after its last answer a node is used without a probe, and how long its clock counts as known.
+ALIVE_S = 1.0
+CLOCK_KNOWN_S = 60.0
+#: The most bytes of forwarded requests in flight; further ones are refused.
+BYTES_IN_FLIGHT = 64 * 1024 * 1024
+
+_Request = Forwardable | WaitRequest
+
+
+class _Contact(NamedTuple):
+    """A node of another data center that has answered: when its clock was read, and when it answered last."""
+
+    node: str
+    probed_s: float
+    heard_s: float
+
+
+class RemoteForwarding(Call):
+    """The requests that one node forwards to other data centers; those for the buckets in `refused` it refuses.
+
+    It is a call in flight itself while requests wait for a node that answers.
+    """
+
+    def __init__(self, kernel: Kernel, bus: BusLink, operations: Operations, refused: Collection[str]) -> None:
+        self._kernel = kernel
+        self._cluster = kernel.cluster
+        self._step = kernel.step
+        self._calls = kernel.calls
+        self._bus = bus
+        self._operations = operations
+        self._refused = frozenset(refused)
+        self._contacts: dict[str, _Contact] = {}
+        self._waiting: list[_RemoteForward] = []
+        self._number = 0
+        self.bytes_in_flight = 0
+
+    def forward(
+        self,
+        requester: Requester,
+        request: _Request,
+        identity: bytes,
+        shard: int,
+        is_linearizable: bool,
+        deadline_s: float,
+    ) -> None:
+        """Forward a request for a key or prefix whose shard this data center does not hold.
+
+        Raises:
+            InvalidRequest: it must not be forwarded.
+            Unavailable: no data center that holds the shard can be reached.
+            Overloaded: too many wait for other data centers.
+        """
+        holders, bucket = self._cluster.holders(shard), identity.partition(b"\0")[0].decode()
+        if isinstance(requester.peer, str) or bucket in self._refused:
+            here, where = self._cluster.datacenter, ", ".join(holders)
+            why = "does not forward requests for it" if bucket in self._refused else "was taken for one that does"
+            raise InvalidRequest(f"data center {here} does not hold the bucket {bucket!r}, and {why}: ask {where}")
+        if is_linearizable:
+            holders = holders[:1]
+        if not holders or not self._bus.is_up:
+            raise Unavailable(1, 0, holders)
+        if self.bytes_in_flight >= BYTES_IN_FLIGHT:
+            raise Overloaded("too many requests wait for other data centers: back off and retry")
+        if isinstance(request, MutateRequest) and request.tried is not None:
+            request = self._retried(request, holders)
+        _RemoteForward(self._kernel, self, requester, request, holders, deadline_s).begin()
+
+    def search(self, forward: "_RemoteForward") -> None:
+        """Send a request to a node that has answered lately, or to the next one that answers a probe."""
+        contact = self._contact_for(forward)
+        if contact is not None:
+            forward.send(contact)
+            return
+        self._waiting.append(forward)
+        if not self._number:
+            self._number = self._calls.add(self)
+            self.timer("probe")
+
+    def answered(self, replica: str, message: Message) -> None:
+        """Note a node that has answered a probe, with its clock then, and send it what waits."""
+        if isinstance(message, Probed):
+            now_s = self._step.now.monotonic_s
+            # A lower bound of the difference: the answer has travelled since.
+            self._cluster.clocks_ahead_s[replica] = message.clock_ms / 1000 - now_s
+            self._contacts[self._bus.datacenter_of(replica)] = _Contact(replica, now_s, now_s)
+            self._serve_waiting()
+
+    def lost(self, replica: str) -> None:
+        """Ignore a lost node of this data center."""
+
+    def timer(self, purpose: str) -> None:
+        """Probe again, as long as requests wait."""
+        self._serve_waiting()
+        if not self._waiting:
+            self._calls.end(self._number)
+            self._number = 0
+            return
+        for datacenter in sorted({name for forward in self._waiting for name in forward.candidates}):
+            for node in self._bus.nodes_of(datacenter):
+                self._bus.send(node, Probe(self._number))
+        self._calls.set_timer(self._number, self._step.now.monotonic_s + PROBE_EVERY_S, "probe")
+
+    def heard(self, node: str) -> None:
+        """Note that a node has answered a request."""
+        datacenter = self._bus.datacenter_of(node)
+        known = self._contacts.get(datacenter)
+        if known is not None and known.node == node:
+            self._contacts[datacenter] = known._replace(heard_s=self._step.now.monotonic_s)
+
+    def send(self, node: str, request: _Request) -> None:
+        """Send a request to a node, when it is noted that this one may have carried it out."""
+        if isinstance(request, MutateRequest):
+            request = to_clock_of(request, self._cluster.clocks_ahead_s.get(node, 0.0))
+            if request.operation_id:
+                self._operations.note_handed_on(request.operation_id, node)
+        self._bus.send(node, request)
+
+    def _serve_waiting(self) -> None:
+        """Send the waiting requests for whose data centers there is a contact, as many as one step may send."""
+        waiting: list[_RemoteForward] = []
+        for forward in self._waiting:
+            if forward.is_over:
+                continue
+            contact = self._contact_for(forward)
+            if contact is not None:
+                forward.send(contact)
+            else:
+                waiting.append(forward)
+        self._waiting = waiting
+
+    def _contact_for(self, forward: "_RemoteForward") -> str | None:
+        """Return a node that has answered lately and may get a request in this step, None if there is none."""
+        now_s = self._step.now.monotonic_s
+        for datacenter in forward.candidates:
+            known = self._contacts.get(datacenter)
+            if known is None or now_s - known.heard_s > ALIVE_S or now_s - known.probed_s > CLOCK_KNOWN_S:
+                continue
+            if self._bus.has_room(known.node):
+                return known.node
+        return None
+
+    def _retried(self, request: MutateRequest, holders: Sequence[str]) -> MutateRequest:
+        """Return the retry of an operation as the next coordinator must get it."""
+        type_tag = request.identity.split(b"\0", 2)[1].decode()
+        if request.operation in REPEATABLE.get(type_tag, ()):
+            return request._replace(tried=None)
+        if request.tried == [self._cluster.node]:
+            known = self._operations.find(request.operation_id)
+            return request._replace(tried=[*known.nodes] if isinstance(known, HandedOn) else [])
+        return request._replace(tried=[node for datacenter in holders for node in self._bus.nodes_of(datacenter)])
+
+
+class _RemoteForward(Call):
+    """One forwarded request in flight."""
+
+    def __init__(
+        self,
+        kernel: Kernel,
+        forwarding: RemoteForwarding,
+        requester: Requester,
+        request: _Request,
+        datacenters: Sequence[str],
+        deadline_s: float,
+    ) -> None:
+        self._step = kernel.step
+        self._calls = kernel.calls
+        self._forwarding = forwarding
+        self._requester = requester
+        self._request = request
+        self._datacenters = datacenters
+        self._began_s = kernel.step.now.monotonic_s
+        self._deadline_s = deadline_s
+        self._targets: set[str] = set()
+        self._number = 0
+        self._size = weight_of(request)
+        self.is_over = False
+
+    @property
+    def candidates(self) -> Sequence[str]:
+        """The data centers to which the request may go now: at first only the first one."""
+        has_waited = self._step.now.monotonic_s >= self._began_s + PROBE_ALL_AFTER_S
+        return self._datacenters if has_waited else self._datacenters[:1]
+
+    def begin(self) -> None:
+        """Send the request as soon as a node is known that answers."""
+        self._number = self._calls.add(self)
+        self._forwarding.bytes_in_flight += self._size
+        is_write = isinstance(self._request, MutateRequest)
+        search_until_s = min(self._deadline_s, self._began_s + PROBE_WITHIN_S) if is_write else self._deadline_s
+        self._calls.set_timer(self._number, search_until_s, "search")
+        self._calls.set_timer(self._number, self._deadline_s, "deadline")
+        self._forwarding.search(self)
+
+    def send(self, node: str) -> None:
+        """Send the request to a node."""
+        now_s = self._step.now.monotonic_s
+        self._targets.add(node)
+        left_ms = max(1, int((self._deadline_s - now_s) * 1000))
+        self._forwarding.send(node, self._request._replace(id=self._number, timeout_ms=left_ms))
+        if not isinstance(self._request, MutateRequest):
+            self._calls.set_timer(self._number, now_s + ATTEMPT_S, "again")
+
+    def answered(self, replica: str, message: Message) -> None:
+        """Pass on the answer."""
+        if replica not in self._targets:
+            return
+        self._end()
+        self._forwarding.heard(replica)
+        self._requester.pass_on(self._step, replica, self._began_s, message)
+
+    def lost(self, replica: str) -> None:
+        """Ignore a lost node of this data center."""
+
+    def timer(self, purpose: str) -> None:
+        """Send a read again; fail at the deadline, or when no node has answered in time."""
+        if purpose == "again":
+            self._forwarding.search(self)
+        elif purpose == "deadline" or not self._targets:
+            self._end()
+            self._requester.refuse(self._step, self._failure())
+
+    def _end(self) -> None:
+        self.is_over = True
+        self._calls.end(self._number)
+        self._forwarding.bytes_in_flight -= self._size
+
+    def _failure(self) -> CrdtkvError:
+        if not self._targets:
+            return Unavailable(1, 0, self._datacenters)
+        if isinstance(self._request, MutateRequest):
+            return WriteTimeout(0, 1, self._datacenters)
+        return ReadTimeout(0, 1, self._datacenters)

@@ -1,0 +1,144 @@
+"""`RemoteService`: carries out what the nodes of other data centers request, and routes their answers to the calls.
+
+It also stores the entries that an operator restores from a backup: they are merged as those of other data centers are.
+
+A node that does not count refuses, and so does one that cannot reach enough home replicas; the other side then asks the
+next node.
+"""
+
+from collections.abc import Callable
+
+from crdtkv.crdt.entry import Entry
+from crdtkv.errors import CrdtkvError, InvalidRequest, Overloaded, ProtocolError
+from crdtkv.node.geo_rpc.applying import Applier, ArrivedEntry
+from crdtkv.node.geo_rpc.bus_link import BusLink
+from crdtkv.node.kernel.calls import MAX_TIMEOUT_MS
+from crdtkv.node.kernel.events import Peer
+from crdtkv.node.kernel.kernel import Kernel
+from crdtkv.node.kernel.keys import KeyCheck, PlacedKey
+from crdtkv.node.quorum_calls.quorum_calls import QuorumCalls
+from crdtkv.quorum.level import majority
+from crdtkv.wire.client_messages import EntriesReply, ErrorReply, MutateReply, ScanReply, StatusReply
+from crdtkv.wire.datacenter_messages import GeoEntry, GeoRead, GeoWrite, GeoWritten, Probe, Probed
+from crdtkv.wire.messages import Message
+
+_ANSWERS = (GeoWritten, GeoEntry, Probed, EntriesReply, MutateReply, ScanReply, StatusReply, ErrorReply)
+
+
+class RemoteService:
+    """The requests that one node carries out for other data centers."""
+
+    def __init__(
+        self, kernel: Kernel, bus: BusLink, keys: KeyCheck, applier: Applier, quorum_calls: QuorumCalls, calls_max: int
+    ) -> None:
+        self._cluster = kernel.cluster
+        self._step = kernel.step
+        self._calls = kernel.calls
+        self._bus = bus
+        self._keys = keys
+        self._applier = applier
+        self._quorum_calls = quorum_calls
+        self._calls_max = calls_max
+
+    def received(self, sender: str, message: Message) -> bool:
+        """Handle a request or an answer; return False if it is another message.
+
+        Raises:
+            CrdtkvError: it is malformed.
+        """
+        if isinstance(message, _ANSWERS):
+            call = self._calls.get(message.id)
+            if call is not None:
+                call.answered(sender, message)
+        elif isinstance(message, Probe):
+            if self._may_serve and not self._cluster.is_being_filled:
+                self._bus.send(sender, Probed(message.id, int(self._step.now.monotonic_s * 1000)))
+        elif isinstance(message, GeoWrite):
+            self._write(sender, message)
+        elif isinstance(message, GeoRead):
+            self._read(sender, message)
+        else:
+            return False
+        return True
+
+    def restore(self, peer: Peer, request: GeoWrite) -> None:
+        """Store an entry of a backup for a client."""
+
+        def refuse(error: CrdtkvError) -> None:
+            self._step.effects.send(peer, ErrorReply.of(request.id, error))
+
+        def stored() -> None:
+            self._step.effects.send_when_durable(peer, GeoWritten(request.id, True))
+
+        try:
+            key = self._keys.from_client(request.identity)
+            if not self._cluster.factor(key.shard):
+                raise InvalidRequest(f"{self._cluster.datacenter} does not hold the bucket of this key")
+            entry = Entry.from_peer(request.entry, key.type_tag)
+            if not self._may_serve:
+                raise Overloaded("the node takes no entries now: back off and retry")
+        except CrdtkvError as error:
+            refuse(error)
+        else:
+            self._step.stats.count("entries_restored")
+            self._store(key, entry, request, stored, refuse)
+
+    @property
+    def _may_serve(self) -> bool:
+        return self._cluster.counts and len(self._calls) < self._calls_max
+
+    def _write(self, sender: str, request: GeoWrite) -> None:
+        key = self._keys.from_peer(request.identity)
+        entry = Entry.from_peer(request.entry, key.type_tag)
+
+        def answer(is_stored: bool) -> None:
+            self._bus.send(sender, GeoWritten(request.id, is_stored))
+
+        if not self._may_serve or not self._step.effects.has_room_for(sender):
+            answer(False)
+            return
+        self._step.stats.count("geo_writes")
+        self._store(key, entry, request, lambda: answer(True), lambda _: answer(False))
+
+    def _store(
+        self,
+        key: PlacedKey,
+        entry: Entry,
+        request: GeoWrite,
+        then: Callable[[], None],
+        failed: Callable[[CrdtkvError], None],
+    ) -> None:
+        required, deadline_s = self._required(key, request.is_for_all), self._deadline_s(request.timeout_ms)
+        homes = self._cluster.homes(key.shard)
+        self._applier.apply(homes, [ArrivedEntry(key, entry)], then, failed, required, deadline_s)
+
+    def _read(self, sender: str, request: GeoRead) -> None:
+        key = self._keys.from_peer(request.identity)
+
+        def answer(entry: bytes | None, _: bool) -> None:
+            # The bus holds it until it is durable.
+            self._bus.send(sender, GeoEntry(request.id, entry, True))
+
+        def refuse(_: CrdtkvError) -> None:
+            self._bus.send(sender, GeoEntry(request.id, None, False))
+
+        is_filled = not self._cluster.is_being_filled
+        if not is_filled or not self._may_serve or not self._step.effects.has_room_for(sender):
+            refuse(ProtocolError("this node does not serve now"))
+            return
+        self._step.stats.count("geo_reads")
+        self._quorum_calls.read(
+            key,
+            self._cluster.responsibles(key.shard, is_sloppy=False),
+            self._required(key, request.is_for_all),
+            self._deadline_s(request.timeout_ms),
+            answer,
+            refuse,
+        )
+
+    def _required(self, key: PlacedKey, is_for_all: bool) -> int:
+        factor = self._cluster.factor(key.shard)
+        return factor if is_for_all else majority(factor)
+
+    def _deadline_s(self, timeout_ms: int) -> float:
+        return self._step.now.monotonic_s + min(timeout_ms, MAX_TIMEOUT_MS) / 1000

@@ -1,0 +1,1 @@
+"""What depends on the installation: the event loop and optional packages."""
