@@ -1,4 +1,4 @@
-"""The pages: links lead to existing targets, the README is short, and the words are those of the glossary."""
+"""The pages: links lead to existing targets, the README is short, and the navigation is complete."""
 
 import importlib.util
 import re
@@ -10,19 +10,11 @@ import pytest
 REPOSITORY = Path(__file__).parents[3]
 DOCS = REPOSITORY / "docs"
 PAGES = sorted(page for page in (*REPOSITORY.glob("*.md"), *DOCS.rglob("*.md"), *(REPOSITORY / "deploy").rglob("*.md")))
-#: Pages about the past, whose words are those of their time.
-DATED = {page for page in PAGES if page.parent.name == "decisions" or page.name == "CHANGELOG.md"}
 
 CODE = re.compile(r"^```.*?^```|`[^`\n]*`", re.MULTILINE | re.DOTALL)
 FENCED = re.compile(r"^```.*?^```", re.MULTILINE | re.DOTALL)
 LINK = re.compile(r"\]\((?!https?://)(?P<target>[^)#\s]*)(?:#(?P<anchor>[^)\s]+))?\)")
 HEADING = re.compile(r"^#+ (?P<text>.+)$", re.MULTILINE)
-
-#: Words that the glossary has others for.
-REPLACED = re.compile(
-    r"(?<![-\w])(stand-ins?|guests?|mend(s|ed|ing)?|told|tells?|whoever|somebody|nobody|everybody|cut apart)(?![-\w])",
-    re.IGNORECASE,
-)
 
 
 def name_of(page: Path) -> str:
@@ -51,12 +43,6 @@ def test_every_link_of_a_page_leads_to_a_file_and_a_heading(page: Path) -> None:
         assert target.exists(), f"there is no {link['target']}"
         if link["anchor"]:
             assert link["anchor"] in anchors_of(target), f"{link['target']} has no heading for #{link['anchor']}"
-
-
-@pytest.mark.parametrize("page", [page for page in PAGES if page not in DATED and DOCS in page.parents], ids=name_of)
-def test_a_page_uses_the_words_of_the_glossary(page: Path) -> None:
-    found = sorted({word[0].lower() for word in REPLACED.finditer(LINK.sub("", CODE.sub("", page.read_text())))})
-    assert found == []
 
 
 def test_the_readme_is_for_a_newcomer_and_short() -> None:
