@@ -9,18 +9,18 @@ from typing import Final
 
 from crdtkv import hashing
 
-VERSION = "0.2.0"
+VERSION = "0.3.0"
 #: The newest cluster version that this package supports. New clusters begin with it.
-CLUSTER_VERSION: Final = 2
+CLUSTER_VERSION: Final = 3
 #: The operations that the first cluster version did not have, and the one that brought each.
 NEEDS_CLUSTER_VERSION: Final[Mapping[str, int]] = {"touch": 2}
 #: The cluster version from which on nodes send a write while they sync it. A node of an earlier version of the package
-#: does not notice a power loss, and could then give the dot of such a write to another one (decision 48).
+#: does not notice a power loss, and could then give the dot of such a write to another one.
 SENT_WHILE_SYNCED: Final = 2
 #: `compiled` if the modules that decide are compiled (`make wheel`), `interpreted` if Python runs their source.
 BUILD = "interpreted" if hashing.__file__.endswith((".py", ".pyc")) else "compiled"
 
 
 def shown_version() -> str:
-    """Return both, such as `0.2.0 (interpreted)`."""
+    """Return both, such as `0.3.0 (interpreted)`."""
     return f"{VERSION} ({BUILD})"

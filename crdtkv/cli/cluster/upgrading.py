@@ -45,7 +45,7 @@ def upgrade(config: ConfigFile = CONFIG) -> None:
     asyncio.run(_raise(loaded))
     when_followed(ask, _are_upgraded)
     new = ", ".join(name for name, needed in NEEDS_CLUSTER_VERSION.items() if needed > version)
-    say(f"the cluster has version {CLUSTER_VERSION}; new operations: {new}")
+    say(f"the cluster has version {CLUSTER_VERSION}" + (f"; new operations: {new}" if new else ""))
 
 
 def _are_upgraded(statuses: Statuses) -> bool:
