@@ -185,6 +185,15 @@ class NodeServer:
         if self._clients:
             log.warning("%d clients have not left within %g s", len(self._clients), DRAIN_S)
 
+    def reload(self) -> None:
+        """Reload the certificates and the access list now. An invalid file is logged and not applied."""
+        if self._access is None:
+            log.info("nothing to reload: no certificates are in use")
+        elif problem := self._access.look():
+            log.warning("reload failed: %s", problem)
+        else:
+            log.info("reloaded the certificates and the access list")
+
     async def stop(self) -> None:
         """Stop everything that was started, in reverse order; acknowledged writes are durable."""
         await self._on_stop.aclose()
