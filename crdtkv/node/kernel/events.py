@@ -145,8 +145,14 @@ class DiskSpace(NamedTuple):
     used_percent: int = 0
 
 
+class PositionRecorded(NamedTuple):
+    """The commit position of this node that the topology bucket holds (`storage.positions`)."""
+
+    position: bytes
+
+
 Event = (
     Received | PeerUp | PeerClock | PeerDown | ClientGone | Durable | BusUp | BusDown | Published
     | StreamMessage | BusMessage | ConsumerIdle | TopologyChanged | DiskSpace | DatacenterReached | PeerNodes
-    | StandingElsewhere
+    | StandingElsewhere | PositionRecorded
 )  # fmt: skip
