@@ -9,6 +9,7 @@ A canceled write may have been applied, or may be applied later.
 """
 
 import asyncio
+import warnings
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from typing import Any, Generic, TypeVar
 
@@ -261,13 +262,21 @@ class Bucket(Keys[V], Container):
     ) -> dict[KeyType, CrdtkvError | None]:
         """Write many keys; return a dictionary with None, or the `CrdtkvError` of its `put`, for each key.
 
+        An invalid `ttl` or `consistency` is returned as the error of every key, with a `DeprecationWarning`.
+
         Raises:
-            InvalidRequest: `values`, `ttl`, `consistency` or `timeout` is wrong; nothing was written.
+            InvalidRequest: `values` or `timeout` is invalid; nothing was written.
         """
         if not isinstance(values, Mapping):
             raise InvalidRequest(f"put_many takes a dictionary of keys and values, not a {type(values).__name__}")
-        self._check_common(consistency, timeout)
-        ttl_ms(ttl)
+        self._check_common(None, timeout)
+        try:
+            self._scope.level(consistency)
+            ttl_ms(ttl)
+        except InvalidRequest as error:
+            message = f"put_many wrote nothing: {error} (returning this error per key is deprecated)"
+            warnings.warn(message, DeprecationWarning, stacklevel=2)
+            return dict.fromkeys(values, error)
 
         async def put(key: KeyType) -> None:
             await self.put(key, values[key], ttl=ttl, consistency=consistency, timeout=timeout)

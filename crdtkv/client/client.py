@@ -1,40 +1,22 @@
 """`Client`, a connection to a cluster: keys, sessions, and what operators request of the nodes."""
 
-import json
+import warnings
 from collections.abc import Callable, Iterable, Mapping
 from types import TracebackType
-from typing import Any, NamedTuple
+from typing import Any
 
-from crdtkv.client.arguments import checked_timeout
+from crdtkv.client.admin import Admin
+from crdtkv.client.admin import Held as Held  # noqa: PLC0414 - re-exported
 from crdtkv.client.buckets import Buckets
-from crdtkv.client.core.asking import AskEach
 from crdtkv.client.host import ClientHost
 from crdtkv.client.request_executor import RequestExecutor
-from crdtkv.client.scanning import PAGE_ROWS, PAGE_TIMEOUT_S
 from crdtkv.client.session import Session
 from crdtkv.client.value_ref import BucketScope, Level
 from crdtkv.client.written import Written
-from crdtkv.crdt.registry import TYPES
 from crdtkv.errors import InvalidRequest
-from crdtkv.ids import DEFAULT_BUCKET, identity_prefix, parse_identity
+from crdtkv.ids import DEFAULT_BUCKET
 from crdtkv.quorum.level import ConsistencyLevel
 from crdtkv.ring.topology import Topology
-from crdtkv.wire.client_messages import (
-    BackupRequest,
-    DatacenterRequest,
-    InspectRequest,
-    RepairRequest,
-    RingRequest,
-    StatusRequest,
-    UpgradeRequest,
-)
-from crdtkv.wire.messages import Message
-
-
-class Held(NamedTuple):
-    """The entry of a key that one node stores: its bytes, None if the node stores none."""
-
-    encoded: bytes | None
 
 
 class Client(Buckets):
@@ -48,6 +30,7 @@ class Client(Buckets):
         self._host = host
         self._routing = host.core.routing
         super().__init__(BucketScope(RequestExecutor(host, default_level, timeout_s), DEFAULT_BUCKET, None))
+        self._admin = Admin(self._scope.executor)
 
     async def __aenter__(self) -> "Client":
         return self
@@ -129,7 +112,7 @@ class Client(Buckets):
         Raises:
             InvalidRequest: the timeout is invalid, or this is not the client's event loop.
         """
-        return await self._ask_all(StatusRequest, timeout)
+        return await self._admin.status(timeout)
 
     async def repair(
         self, partition: int | None = None, timeout: float = 2.0, between: str | None = None
@@ -144,9 +127,7 @@ class Client(Buckets):
         Raises:
             InvalidRequest: there is no such partition, the timeout is invalid, or this is not the client's event loop.
         """
-        if partition is not None:
-            self._check_partition(partition)
-        return await self._ask_all(lambda number: RepairRequest(number, partition, between), timeout)
+        return await self._admin.repair(partition, timeout, between)
 
     async def change_datacenter(
         self,
@@ -166,8 +147,7 @@ class Client(Buckets):
         Raises:
             InvalidRequest, ProtocolError: the change contradicts the cluster, or the timeout is invalid.
         """
-        described: list[object] = [list(node) for node in nodes]
-        return await self._ask_all(lambda number: DatacenterRequest(number, change, name, nats_url, described), timeout)
+        return await self._admin.change_datacenter(change, name, nats_url, nodes, timeout)
 
     async def change_ring(
         self,
@@ -190,11 +170,7 @@ class Client(Buckets):
         Raises:
             InvalidRequest, ProtocolError: the change cannot begin now, or the timeout is invalid.
         """
-        host, port = address
-        rows: list[object] = [[node, round(1000 * weight)] for node, weight in (weights or {}).items()]
-        return await self._ask_all(
-            lambda number: RingRequest(number, change, name, rows, by, host, port, zone), timeout
-        )
+        return await self._admin.change_ring(change, name, weights, by, address, zone, timeout)
 
     async def upgrade(self, cluster_version: int, timeout: float = 2.0) -> dict[str, dict[str, Any] | None]:
         """Let clients of this data center use the operations of a later cluster version; there is no way back.
@@ -206,11 +182,7 @@ class Client(Buckets):
         Raises:
             InvalidRequest: a node does not support it, or does not answer, or the cluster has a later one.
         """
-        for name, node in (await self.status(timeout)).items():
-            if node is None or node.get("cluster_version_supported", 1) < cluster_version:
-                problem = "does not answer" if node is None else "runs an earlier version of crdtkv"
-                raise InvalidRequest(f"{name} {problem}: all nodes must support cluster version {cluster_version}")
-        return await self._ask_all(lambda number: UpgradeRequest(number, cluster_version), timeout)
+        return await self._admin.upgrade(cluster_version, timeout)
 
     async def inspect(self, identity: bytes, timeout: float = 2.0) -> dict[str, Held | None]:
         """Return the entry of a key that each node stores, by node name; None for a node that does not answer.
@@ -221,11 +193,7 @@ class Client(Buckets):
         Raises:
             InvalidKey, InvalidRequest, UnknownBucket: the identity or the timeout is invalid.
         """
-        if not isinstance(identity, bytes):
-            raise InvalidRequest(f"an identity is bytes (see ids.identity_of), not {type(identity).__name__}")
-        parse_identity(identity)
-        answers = await self._answers(lambda number: InspectRequest(number, identity), timeout)
-        return {name: Held(answers[name]) if name in answers else None for name in self._node_names}
+        return await self._admin.inspect(identity, timeout)
 
     async def entries_in(
         self,
@@ -243,11 +211,7 @@ class Client(Buckets):
             UnknownBucket, InvalidRequest: there is no such bucket or partition.
             ReadTimeout, Unavailable, Overloaded, NoNodeReachable, ClosedError: the read failed.
         """
-        self._check_partition(partition)
-        level = self._scope.executor.level(consistency, bucket)
-        prefixes = tuple(identity_prefix(bucket, type_tag) for type_tag in TYPES)
-        timeout_s = PAGE_TIMEOUT_S if timeout is None else checked_timeout(timeout)
-        return await self._scope.executor.scan(partition, prefixes, PAGE_ROWS, level, timeout_s)
+        return await self._admin.entries_in(partition, bucket, consistency, timeout)
 
     async def backups(
         self, action: str = "list", name: str = "", timeout: float = 60.0
@@ -262,7 +226,7 @@ class Client(Buckets):
                 may have carried out the request.
             StorageError: the disk of a node failed, or is full.
         """
-        return await self._ask_all(lambda number: BackupRequest(number, action, name), timeout)
+        return await self._admin.backups(action, name, timeout)
 
     async def restore(self, identity: bytes, entry: bytes, *, timeout: float | None = None) -> None:
         """Merge an entry of a backup into what this client's data center holds: nothing that is newer is lost.
@@ -275,26 +239,7 @@ class Client(Buckets):
             Unavailable, Overloaded, NoNodeReachable, ClosedError: the entry was not merged.
             UnknownBucket, InvalidRequest, ProtocolError: no entry of this cluster.
         """
-        await self._scope.executor.restore(identity, entry, timeout)
-
-    def _check_partition(self, partition: object) -> None:
-        partitions = self.topology.partitions
-        if type(partition) is not int or not 0 <= partition < partitions:
-            raise InvalidRequest(f"partitions are numbered from 0 to {partitions - 1}: there is no {partition!r:.40}")
-
-    @property
-    def _node_names(self) -> list[str]:
-        return sorted(self._routing.views[0].links)
-
-    async def _ask_all(self, request: Callable[[int], Message], timeout: float) -> dict[str, Any]:
-        answers = await self._answers(request, timeout)
-        return {name: json.loads(answers[name].document) if name in answers else None for name in self._node_names}
-
-    async def _answers(self, request: Callable[[int], Message], timeout: float) -> dict[str, Any]:
-        """Send a request to every linked node; return the answers by node name."""
-        self._host.check_loop()
-        answers: dict[str, Any] = await self._host.run(AskEach(request, checked_timeout(timeout)))
-        return answers
+        await self._admin.restore(identity, entry, timeout)
 
     async def close(self) -> None:
         """Close all links. Writes in flight raise `WriteTimeout`, because they may have been applied.
@@ -304,3 +249,14 @@ class Client(Buckets):
             ClosedError: so, and that event loop is closed.
         """
         await self._host.close()
+
+
+def __getattr__(name: str) -> Any:
+    """Resolve the deprecated aliases of names that are defined in `connecting`."""
+    if name not in ("connect", "Connecting", "DEFAULT_TIMEOUT_S"):
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    from crdtkv.client import connecting  # noqa: PLC0415 - it imports this module
+
+    home = "crdtkv" if name == "connect" else connecting.__name__
+    warnings.warn(f"{__name__}.{name} is deprecated: use {home}.{name}", DeprecationWarning, stacklevel=2)
+    return getattr(connecting, name)

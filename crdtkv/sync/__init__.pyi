@@ -5,9 +5,9 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, Generic, Literal
 
+from crdtkv.client.admin import Held
 from crdtkv.client.bucket import KeyType
 from crdtkv.client.change import Change, Mark
-from crdtkv.client.client import Held
 from crdtkv.client.codecs import CBOR, Codec, V
 from crdtkv.client.entry import ReadContext, ValueEntry
 from crdtkv.client.handles import M

@@ -14,7 +14,7 @@ PACKAGE = Path(crdtkv.__file__).parent
 STUBS = PACKAGE / "sync" / "__init__.pyi"
 #: The modules of the classes that have mirrors, each after those that it needs.
 MODULES = ("handles", "container", "watching", "bucket", "buckets", "session", "client", "connecting")
-NOT_MIRRORED = {"Held", "Connecting"}
+NOT_MIRRORED = {"Connecting"}
 SYNCHRONOUS = {
     "AsyncIterator": "Iterator",
     "__aenter__": "__enter__",

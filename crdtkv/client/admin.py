@@ -1,0 +1,130 @@
+"""`Admin`: operator requests to the nodes of a client's first data center.
+
+`Client` exposes each method under the same name, and documents its arguments and errors.
+"""
+
+import json
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, NamedTuple
+
+from crdtkv.client.arguments import checked_timeout
+from crdtkv.client.core.asking import AskEach
+from crdtkv.client.request_executor import RequestExecutor
+from crdtkv.client.scanning import PAGE_ROWS, PAGE_TIMEOUT_S
+from crdtkv.client.value_ref import Level
+from crdtkv.crdt.registry import TYPES
+from crdtkv.errors import InvalidRequest
+from crdtkv.ids import identity_prefix, parse_identity
+from crdtkv.wire.client_messages import (
+    BackupRequest,
+    DatacenterRequest,
+    InspectRequest,
+    RepairRequest,
+    RingRequest,
+    StatusRequest,
+    UpgradeRequest,
+)
+from crdtkv.wire.messages import Message
+
+#: A JSON document per node name; None for a node that did not answer.
+Documents = dict[str, Any]
+
+
+class Held(NamedTuple):
+    """The entry of a key that one node stores: its bytes, None if the node stores none."""
+
+    encoded: bytes | None
+
+
+class Admin:
+    """The operator requests of one client."""
+
+    def __init__(self, executor: RequestExecutor) -> None:
+        self._executor = executor
+
+    async def status(self, timeout: float) -> Documents:
+        """Return each node's status."""
+        return await self._ask_all(StatusRequest, timeout)
+
+    async def repair(self, partition: int | None, timeout: float, between: str | None) -> Documents:
+        """Start anti-entropy."""
+        if partition is not None:
+            self._check_partition(partition)
+        return await self._ask_all(lambda number: RepairRequest(number, partition, between), timeout)
+
+    async def change_datacenter(
+        self, change: str, name: str, nats_url: str, nodes: Iterable[tuple[str, str, int]], timeout: float
+    ) -> Documents:
+        """Change which data centers this one replicates with."""
+        described: list[object] = [list(node) for node in nodes]
+        return await self._ask_all(lambda number: DatacenterRequest(number, change, name, nats_url, described), timeout)
+
+    async def change_ring(
+        self,
+        change: str,
+        name: str,
+        weights: Mapping[str, float] | None,
+        by: str,
+        address: tuple[str, int],
+        zone: str,
+        timeout: float,
+    ) -> Documents:
+        """Start a ring change."""
+        host, port = address
+        rows: list[object] = [[node, round(1000 * weight)] for node, weight in (weights or {}).items()]
+        return await self._ask_all(
+            lambda number: RingRequest(number, change, name, rows, by, host, port, zone), timeout
+        )
+
+    async def upgrade(self, cluster_version: int, timeout: float) -> Documents:
+        """Raise the cluster version, if every node supports it."""
+        for name, node in (await self.status(timeout)).items():
+            if node is None or node.get("cluster_version_supported", 1) < cluster_version:
+                problem = "does not answer" if node is None else "runs an earlier version of crdtkv"
+                raise InvalidRequest(f"{name} {problem}: all nodes must support cluster version {cluster_version}")
+        return await self._ask_all(lambda number: UpgradeRequest(number, cluster_version), timeout)
+
+    async def inspect(self, identity: bytes, timeout: float) -> dict[str, Held | None]:
+        """Return each node's unmerged entry for a key."""
+        if not isinstance(identity, bytes):
+            raise InvalidRequest(f"an identity is bytes (see ids.identity_of), not {type(identity).__name__}")
+        parse_identity(identity)
+        answers = await self._answers(lambda number: InspectRequest(number, identity), timeout)
+        return {name: Held(answers[name]) if name in answers else None for name in self._node_names}
+
+    async def entries_in(
+        self, partition: int, bucket: str, consistency: Level, timeout: float | None
+    ) -> list[tuple[bytes, bytes]]:
+        """Return a bucket's entries in one partition."""
+        self._check_partition(partition)
+        level = self._executor.level(consistency, bucket)
+        prefixes = tuple(identity_prefix(bucket, type_tag) for type_tag in TYPES)
+        timeout_s = PAGE_TIMEOUT_S if timeout is None else checked_timeout(timeout)
+        return await self._executor.scan(partition, prefixes, PAGE_ROWS, level, timeout_s)
+
+    async def backups(self, action: str, name: str, timeout: float) -> Documents:
+        """Create, delete or list backups."""
+        return await self._ask_all(lambda number: BackupRequest(number, action, name), timeout)
+
+    async def restore(self, identity: bytes, entry: bytes, timeout: float | None) -> None:
+        """Merge an entry from a backup."""
+        await self._executor.restore(identity, entry, timeout)
+
+    def _check_partition(self, partition: object) -> None:
+        partitions = self._executor.view.ring.partitions
+        if type(partition) is not int or not 0 <= partition < partitions:
+            raise InvalidRequest(f"partitions are numbered from 0 to {partitions - 1}: there is no {partition!r:.40}")
+
+    @property
+    def _node_names(self) -> list[str]:
+        return sorted(self._executor.view.links)
+
+    async def _ask_all(self, request: Callable[[int], Message], timeout: float) -> dict[str, Any]:
+        answers = await self._answers(request, timeout)
+        return {name: json.loads(answers[name].document) if name in answers else None for name in self._node_names}
+
+    async def _answers(self, request: Callable[[int], Message], timeout: float) -> dict[str, Any]:
+        """Send a request to every linked node; return the answers by node name."""
+        self._executor.host.check_loop()
+        answers: dict[str, Any] = await self._executor.host.run(AskEach(request, checked_timeout(timeout)))
+        return answers
