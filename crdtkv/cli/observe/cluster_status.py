@@ -153,7 +153,7 @@ def ring(
     fallbacks = hash_ring.fallbacks(partition, placement.replication_factor)
     if json_output:
         found = {**named(key), "token": f"{token:016x}", "partition": partition}
-        as_json({**found, "replicas": replicas, "fallbacks": fallbacks})
+        as_json({**found, "replicas": replicas, "fallbacks": fallbacks, "stand_ins": fallbacks})
         return
     title = f"{bucket}/{type_tag}/{shown(key)}: token {token:016x}, partition {partition} of {topology.partitions}"
     roles = [(name, "replica") for name in replicas] + [(name, "fallback replica") for name in fallbacks]
