@@ -32,35 +32,53 @@ def check_host(host: str) -> str:
     """
     if _is_host(host):
         return host
-    raise ValueError("must be a host name or an IP address, without a port or anything else")
+    raise ValueError("must be a host name or an IP address without a port")
 
 
-def check_nats_url(url: str) -> str:
-    """Return the URL of one NATS server.
+def comma_separated(value: object) -> object:
+    """Join a list of URLs with commas, as NATS tools write them; return any other value unchanged."""
+    return ",".join(value) if isinstance(value, list) and all(isinstance(url, str) for url in value) else value
+
+
+def urls_in(urls: str | None) -> list[str]:
+    """Split comma-separated URLs."""
+    return [] if urls is None else [url.strip() for url in urls.split(",")]
+
+
+def redacted(urls: str) -> str:
+    """Return comma-separated URLs without user names, passwords and tokens, even if they are malformed."""
+    return ",".join(re.sub(r"(?s)^(\s*\w+://)?.*@", r"\1", url) for url in re.split(r",(?=\s*\w+://)", urls))
+
+
+def host_and_port(host: str, port: int) -> str:
+    """Return `HOST:PORT`, with brackets around an IPv6 address."""
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+
+def check_nats_url(urls: str) -> str:
+    """Return the comma-separated URLs of NATS servers.
 
     Raises:
-        ValueError: it is malformed.
+        ValueError: one is malformed.
     """
-    if "," in url:
-        raise ValueError(
-            "must name one NATS server, not several: give the server, or the proxy before several, one name"
-        )
-    parts = _split(url, ("nats", "tls"))
-    if parts is None or parts.path not in ("", "/") or parts.query or parts.fragment:
-        raise ValueError("must be nats://HOST:PORT or tls://HOST:PORT")
-    return url
+    for url in urls_in(urls):
+        parts = _split(url, ("nats", "tls"))
+        if parts is None or parts.path not in ("", "/") or parts.query or parts.fragment:
+            raise ValueError("must be nats://HOST:PORT or tls://HOST:PORT")
+    return ",".join(urls_in(urls))
 
 
-def check_monitor_url(url: str) -> str:
-    """Return the URL of a NATS server's monitoring.
+def check_monitor_url(urls: str) -> str:
+    """Return the comma-separated monitoring URLs of NATS servers.
 
     Raises:
-        ValueError: it is malformed.
+        ValueError: one is malformed.
     """
-    parts = _split(url, ("http", "https"))
-    if parts is None or parts.query or parts.fragment:
-        raise ValueError("must be http://HOST:PORT or https://HOST:PORT")
-    return url
+    for url in urls_in(urls):
+        parts = _split(url, ("http", "https"))
+        if parts is None or parts.query or parts.fragment:
+            raise ValueError("must be http://HOST:PORT or https://HOST:PORT")
+    return ",".join(urls_in(urls))
 
 
 def address(host: str, port: int) -> Address:

@@ -7,7 +7,7 @@ must be distinct as one data center sees them: two servers in separate networks 
 
 from collections.abc import Iterable, Iterator
 
-from crdtkv.config.addresses import Address, address, address_of
+from crdtkv.config.addresses import Address, address, address_of, host_and_port, urls_in
 from crdtkv.config.model import ClusterConfig
 
 _Named = tuple[str, Address]
@@ -20,7 +20,7 @@ def contradictions(config: ClusterConfig) -> list[str]:
     for dc in config.datacenters:
         seen = [*_nats_seen_from(dc, config), *_monitor_of(dc, config)]
         found += _used_twice([*(one for one in nodes if one[0].startswith(f"datacenters.{dc}.")), *seen])
-    urls = [dc_config.nats.url for dc_config in config.datacenters.values()]
+    urls = [url for dc_config in config.datacenters.values() for url in urls_in(dc_config.nats.url)]
     if len(set(map(address_of, urls))) == len(urls):  # else they are in networks of their own
         found += _used_twice([one for dc in config.datacenters for one in _monitor_of(dc, config)])
     return list(dict.fromkeys(found))
@@ -36,12 +36,12 @@ def _nodes(config: ClusterConfig) -> Iterator[_Named]:
 def _nats_seen_from(viewer: str, config: ClusterConfig) -> Iterator[_Named]:
     for dc, dc_config in config.datacenters.items():
         field = f"url_from.{viewer}" if viewer in dc_config.nats.url_from else "url"
-        yield f"datacenters.{dc}.nats.{field}", address_of(config.nats_url(dc, viewer))
+        for url in urls_in(config.nats_url(dc, viewer)):
+            yield f"datacenters.{dc}.nats.{field}", address_of(url)
 
 
 def _monitor_of(dc: str, config: ClusterConfig) -> Iterator[_Named]:
-    url = config.datacenters[dc].nats.monitor_url
-    if url is not None:
+    for url in urls_in(config.datacenters[dc].nats.monitor_url):
         yield f"datacenters.{dc}.nats.monitor_url", address_of(url)
 
 
@@ -51,5 +51,5 @@ def _used_twice(named: Iterable[_Named]) -> list[str]:
     for path, where in named:
         earlier = first.setdefault(where, path)
         if earlier != path:
-            found.append(f"{path} must be an address of its own: {where[0]}:{where[1]} is that of {earlier}, too")
+            found.append(f"{path} must be a unique address: {host_and_port(*where)} is also used by {earlier}")
     return found

@@ -1,9 +1,11 @@
 """Reads `datacenters.yaml`, and reports its errors in the words of the file.
 
-Every error becomes one line: the path of the field, and the allowed values. Some input that YAML accepts silently is an
-error as well: a duplicate name, of which YAML takes the last, and a name such as `no`, which YAML reads as false.
+Every error is one line with the path of the setting, the requirement and the value. Some input that YAML accepts
+silently is an error as well: a duplicate name, of which YAML takes the last, and a name such as `no`, which is false.
 """
 
+import codecs
+import re
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, TypeVar
@@ -13,8 +15,9 @@ from pydantic import BaseModel, ValidationError
 from yaml.nodes import MappingNode, Node, ScalarNode, SequenceNode
 
 from crdtkv.config.access import AccessConfig
+from crdtkv.config.addresses import redacted
 from crdtkv.config.contradictions import contradictions
-from crdtkv.config.model import ClusterConfig, SecurityConfig
+from crdtkv.config.model import ClusterConfig
 from crdtkv.errors import ConfigError, InvalidRequest
 from crdtkv.ring.topology import PeerDatacenter
 
@@ -25,6 +28,8 @@ _PHRASES = {
     "greater_than": "must be > {gt}",
     "greater_than_equal": "must be >= {ge}",
     "less_than_equal": "must be <= {le}",
+    "finite_number": "must be a finite number",
+    "string_too_short": "must not be empty",
     "missing": "is required",
     "extra_forbidden": "is not a known field",
     "string_pattern_mismatch": "must match {pattern}",
@@ -42,6 +47,23 @@ _PHRASES = {
 }
 
 
+class _Loader(yaml.SafeLoader):
+    """Reads numbers as typed. In YAML 1.1, `0600` is octal and `1:30` is base 60."""
+
+    def construct_number(self, node: ScalarNode) -> object:
+        """Return a number, or text for the model to reject where it needs a number."""
+        text = node.value.replace("_", "")
+        if ":" in text:
+            return node.value
+        if node.tag.endswith("float"):
+            return self.construct_yaml_float(node)
+        return int(text) if re.fullmatch(r"[-+]?\d+", text) else self.construct_yaml_int(node)
+
+
+_Loader.add_constructor("tag:yaml.org,2002:int", _Loader.construct_number)
+_Loader.add_constructor("tag:yaml.org,2002:float", _Loader.construct_number)
+
+
 def load(path: str | Path) -> ClusterConfig:
     """Read and check a configuration file.
 
@@ -49,19 +71,26 @@ def load(path: str | Path) -> ClusterConfig:
         ConfigError: unreadable, not YAML, or wrong; one line per mistake.
     """
     try:
-        text = Path(path).read_text(encoding="utf-8")
+        text = _text_of(Path(path))
     except FileNotFoundError:
         raise ConfigError(
-            f"{path}: there is no such file: name the configuration of the cluster (--config), or let `crdtkv up` "
-            "write an example"
+            f"{path}: there is no such file: pass --config, or run `crdtkv up` to create an example"
         ) from None
     except (OSError, UnicodeDecodeError) as error:
         raise ConfigError(f"{path}: cannot be read: {error}") from None
-    config = parse(text, str(path))
-    if (certificates := config.security.certificates) is None:
-        return config
-    security = SecurityConfig(certificates=str(Path(path).resolve().parent / certificates))
-    return config.model_copy(update={"security": security})
+    fields = parse(text, str(path)).model_dump(exclude_unset=True)
+    paths = [(fields.get("security", {}), "certificates")]
+    paths += [(datacenter["nats"], "credentials") for datacenter in fields["datacenters"].values()]
+    for section, name in paths:
+        if section.get(name) is not None:
+            section[name] = str(Path(path).resolve().parent / section[name])
+    return ClusterConfig.model_validate(fields)
+
+
+def _text_of(path: Path) -> str:
+    """Decode a file as UTF-8, or as UTF-16 if it has that byte order mark."""
+    content = path.read_bytes()
+    return content.decode("utf-16" if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8-sig")
 
 
 def example() -> str:
@@ -78,7 +107,7 @@ def load_access(path: Path) -> AccessConfig:
         ConfigError: unreadable, not YAML, or wrong; one line per mistake.
     """
     try:
-        return _checked(path.read_text(encoding="utf-8"), str(path), AccessConfig, "roles")
+        return _checked(_text_of(path), str(path), AccessConfig, "roles")
     except (OSError, UnicodeDecodeError) as error:
         raise ConfigError(f"{path}: cannot be read: {error}") from None
 
@@ -118,7 +147,7 @@ def _checked(text: str, source: str, model: type[M], field: str) -> M:
 
 def _read(text: str) -> tuple[Any, list[str]]:
     """Return the parsed document, and the errors that YAML would accept silently."""
-    loader = yaml.SafeLoader(text)
+    loader = _Loader(text)
     try:
         node = loader.get_single_node()
         mistakes = list(_wrong_names(node, "", set()))
@@ -148,7 +177,7 @@ def _wrong_names(node: Node | None, path: str, seen: set[int]) -> Iterator[str]:
         elif key.tag not in ("tag:yaml.org,2002:str", "tag:yaml.org,2002:merge"):
             yield f"{where} must be text (put it in quotes)"
         elif key.value in lines:
-            yield f"{where} is there twice, in lines {lines[key.value]} and {line}: take one away"
+            yield f"{where} must appear only once, found on lines {lines[key.value]} and {line}"
         lines.setdefault(key.value, line)
         yield from _wrong_names(value, where, seen)
 
@@ -177,14 +206,26 @@ def _sentence(item: Any) -> str:
     if item["type"] == "value_error":  # an error of our validators, with its own path
         text = str(context["error"])
         if item["loc"]:
-            return f"{_path(item['loc'])} {text}"
+            return f"{_path(item['loc'])} {text}, got {_shown(item['input'])}"
         path, _, text = text.partition(": ")
         return f"{path} {text}"
     if item["type"] == "boolean":
         return f"{_path(item['loc'])} {item['msg']}"
-    context = {name: f"{value:g}" if isinstance(value, float) else value for name, value in context.items()}
-    phrase = _PHRASES.get(item["type"], item["msg"].lower())
-    return f"{_path(item['loc'])} {phrase.format(**context)}"
+    context = {name: f"{value:.15g}" if isinstance(value, float) else value for name, value in context.items()}
+    phrase = _PHRASES[item["type"]].format(**context) if item["type"] in _PHRASES else item["msg"].lower()
+    value = "" if item["type"] in ("missing", "extra_forbidden") else f", got {_shown(item['input'])}"
+    return f"{_path(item['loc'])} {phrase}{value}"
+
+
+def _shown(value: object) -> str:
+    """Return a rejected value for an error message: short, on one line, and without passwords."""
+    if isinstance(value, list) and value and all(isinstance(item, str) for item in value):
+        text = repr([redacted(item) for item in value])
+    elif isinstance(value, (list, dict)) and value:
+        text = "a list" if isinstance(value, list) else "a mapping"
+    else:
+        text = "no value" if value is None else repr(redacted(value)) if isinstance(value, str) else str(value)
+    return text if len(text) <= 120 else f"{text[:120]}…"
 
 
 def _path(location: tuple[str | int, ...]) -> str:

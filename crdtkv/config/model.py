@@ -4,12 +4,12 @@ The model defines the allowed values and is the reference for every default. It 
 turns validation errors into `path must …` lines.
 """
 
-from typing import Annotated, Any, Literal
+from typing import Annotated, Literal
 
-from pydantic import AfterValidator, BaseModel, ConfigDict, Field, field_validator, model_validator
-from pydantic_core import PydanticCustomError
+from pydantic import AfterValidator, BeforeValidator, Field, model_validator
 
-from crdtkv.config.addresses import check_host, check_monitor_url, check_nats_url
+from crdtkv.config.addresses import check_host, check_monitor_url, check_nats_url, comma_separated
+from crdtkv.config.section import Section
 from crdtkv.ids import DEFAULT_BUCKET
 from crdtkv.ring.shards import Placement
 from crdtkv.ring.token import MAX_PARTITIONS
@@ -21,79 +21,68 @@ Name = Annotated[str, Field(pattern=r"^[A-Za-z0-9_-]{1,64}$")]
 ShortName = Annotated[str, Field(pattern=r"^[A-Za-z0-9-]{1,32}$")]
 Port = Annotated[int, Field(ge=1, le=65535)]
 Host = Annotated[str, AfterValidator(check_host)]
-NatsUrl = Annotated[str, AfterValidator(check_nats_url)]
-MonitorUrl = Annotated[str, AfterValidator(check_monitor_url)]
+NatsUrl = Annotated[str, BeforeValidator(comma_separated), AfterValidator(check_nats_url)]
+MonitorUrl = Annotated[str, BeforeValidator(comma_separated), AfterValidator(check_monitor_url)]
 LevelName = Literal[
     "ANY", "ONE", "SLOPPY_QUORUM", "LOCAL_QUORUM", "LOCAL_ALL", "LINEARIZABLE", "REMOTE_QUORUM", "EACH_QUORUM", "ALL"
 ]
 
 
-class _Model(BaseModel):
-    model_config = ConfigDict(extra="forbid", frozen=True)
-
-    @field_validator("*", mode="before")
-    @classmethod
-    def _refuse_booleans(cls, value: Any) -> Any:
-        """Refuse booleans: no field is one, and pydantic would accept them as numbers."""
-        if isinstance(value, bool):
-            raise PydanticCustomError(
-                "boolean", "must not be {word}: YAML reads yes, no, on and off as true and false (put text in quotes)",
-                {"word": str(value).lower()},
-            )  # fmt: skip
-        return value
-
-
-class NodeConfig(_Model):
-    """One node. `port` serves nodes and clients, `http_port` metrics and health."""
+class NodeConfig(Section):
+    """One node of a data center."""
 
     name: Name
+    """Node name, unique across all data centers."""
     host: Host = "127.0.0.1"
+    """Host name or IP address at which clients and other nodes reach this node."""
     port: Port
+    """Port for clients and other nodes."""
     http_port: Port
+    """Port for health checks, metrics and the dashboard."""
     zone: Name = "default"
+    """Failure domain, such as a rack. The replicas of a key are spread across zones."""
     weight: float = Field(default=1.0, gt=0, le=64)
+    """Share of the data, relative to the other nodes. Change it with `crdtkv set-weight`."""
 
 
-class NatsConfig(_Model):
-    """The NATS server of one data center.
-
-    `url` is its address for the nodes of this data center; `url_from` maps other data centers to the address that their
-    nodes use, where it differs. `monitor_url` is its HTTP monitoring address: at the start, nodes read there whether
-    the server fsyncs before it acknowledges (`sync_interval: always`).
-    """
+class NatsConfig(Section):
+    """The NATS server or NATS cluster of a data center. Required."""
 
     url: NatsUrl
+    """`nats://HOST:PORT` or `tls://HOST:PORT`. For a NATS cluster, a list or comma-separated URLs."""
     url_from: dict[ShortName, NatsUrl] = Field(default_factory=dict)
+    """URLs that nodes of other data centers use instead of `url`, by data center name."""
     monitor_url: MonitorUrl | None = None
+    """HTTP monitoring URL, or a list of them. Nodes use it to verify `sync_interval: always`."""
+    replicas: int | None = Field(default=None, ge=1, le=5)
+    """Replicas of the stream and the topology bucket. If unset, 3 on a NATS cluster and 1 on a single server."""
+    credentials: str | None = Field(default=None, min_length=1)
+    """Path to a `.creds` file or NKey seed for this NATS. Nodes of every data center need a file at this path."""
 
 
-class DatacenterConfig(_Model):
-    """One data center: its NATS and its nodes.
-
-    If there are fewer nodes than `replication_factor`, each holds one replica.
-    """
+class DatacenterConfig(Section):
+    """One data center."""
 
     nats: NatsConfig
     replication_factor: int = Field(default=3, ge=1, le=9)
+    """Replicas of each key. If there are fewer nodes than this, every node stores every key."""
     nodes: list[NodeConfig] = Field(min_length=1)
+    """The nodes. After the first start, change the ring with `crdtkv join` and `crdtkv leave`."""
 
 
-class BucketConfig(_Model):
-    """One bucket.
-
-    `consistency` is the default level of its requests. `ttl_s` is the default time to live of written values in
-    seconds, 0 for no expiry.
-
-    `datacenters` hold the bucket, the first choice for requests from elsewhere first; without it all do.
-    `replication_factor` is the number of replicas in each of them, if not that of the data center. Both are fixed once
-    the bucket is in use. Nodes elsewhere `forward` requests for the bucket, or `refuse` them.
-    """
+class BucketConfig(Section):
+    """A namespace of keys with its own defaults and placement."""
 
     consistency: LevelName = "LOCAL_QUORUM"
+    """Default consistency level of requests."""
     ttl_s: float = Field(default=0, ge=0, le=100 * 365 * 86_400)
+    """Default time to live of written values. 0 means no expiry."""
     datacenters: list[ShortName] | None = Field(default=None, min_length=1)
+    """Data centers that store the bucket, in order of preference for forwarding; all if unset. Fixed once in use."""
     replication_factor: int | None = Field(default=None, ge=1, le=9)
+    """Overrides the replication factor of each data center. Fixed once the bucket is in use."""
     elsewhere: Literal["forward", "refuse"] = "forward"
+    """What a data center that does not store the bucket does with requests for it."""
 
     @property
     def placement(self) -> Placement:
@@ -101,101 +90,104 @@ class BucketConfig(_Model):
         return Placement(tuple(self.datacenters or ()), self.replication_factor or 0)
 
 
-class StorageConfig(_Model):
-    """The memory of a node's RocksDB and entry cache, and the floor of free disk space."""
+class StorageConfig(Section):
+    """Memory and disk use of each node."""
 
     entry_cache_mib: int = Field(default=32, ge=0)
+    """Size of the cache of decoded entries."""
     block_cache_mib: int = Field(default=64, ge=1)
+    """Size of the RocksDB block cache."""
     write_buffer_mib: int = Field(default=32, ge=1)
+    """Size of a RocksDB memtable."""
     free_space_floor_mib: int = Field(default=256, ge=0)
+    """A node with less free disk space than this refuses writes."""
 
 
-class GeoConfig(_Model):
-    """Replication between data centers.
-
-    `stream_max_mib` bounds the JetStream stream, `outbox_max` the outbox rows that other data centers have not
-    confirmed; above it the node drops the oldest rows of the data center that has confirmed least, and compares all
-    entries with it once it is back. Every `compare_interval_s` a node compares its Merkle roots with one node of each
-    other data center; `compare_max_mib_per_s` bounds the bytes of entries that it exchanges with a data center.
-    """
+class GeoConfig(Section):
+    """Replication between data centers."""
 
     batch_max: int = Field(default=512, ge=1, le=4096)
+    """Maximum number of entries in one stream message."""
     stream_max_mib: int = Field(default=1024, ge=1)
+    """Maximum size of the JetStream stream. A node applies this value to the existing stream when it starts."""
     outbox_max: int = Field(default=1_000_000, ge=100)
+    """Maximum number of unconfirmed writes a node queues. Above it, the node drops the oldest rows for the data center
+    that is furthest behind, and runs a full comparison with it later."""
     republish_after_s: float = Field(default=5.0, gt=0)
+    """Time after which a write that has left the stream without being confirmed is published again."""
     compare_interval_s: float = Field(default=10.0, gt=0)
+    """Interval between Merkle tree comparisons with each other data center."""
     compare_max_mib_per_s: float = Field(default=8.0, gt=0)
+    """Rate limit for the entries that a node exchanges with one data center in these comparisons."""
 
 
-class GossipConfig(_Model):
-    """Failure detection: every `interval_s` each node pushes its member table to `fanout` nodes of its data center."""
+class GossipConfig(Section):
+    """Failure detection within a data center."""
 
     interval_s: float = Field(default=0.5, gt=0)
+    """Interval between gossip rounds."""
     fanout: int = Field(default=2, ge=1, le=16)
+    """Number of nodes contacted in each round."""
 
 
-class MembershipConfig(_Model):
-    """Nodes that stay down: after `remove_after_s` others take over their share, until they are up again.
-
-    Without it they keep their place in the ring.
-    """
+class MembershipConfig(Section):
+    """Handling of nodes that stay down."""
 
     remove_after_s: float | None = Field(default=None, gt=0)
+    """Downtime after which other nodes take over a node's share until it returns. Disabled if unset."""
 
 
-class HandoffConfig(_Model):
-    """Hints for nodes that are down.
-
-    A node accepts at most `hints_max` hints with `hints_max_mib` of entries. If the ring changes meanwhile, it replaces
-    a hint by one for each new replica, beyond these bounds if necessary. When their targets are back, it delivers at
-    most `max_mib_per_s`.
-    """
+class HandoffConfig(Section):
+    """Hints: writes held for nodes that are down. A ring change can multiply existing hints beyond these limits."""
 
     hints_max: int = Field(default=100_000, ge=1)
+    """Maximum number of hints that a node accepts."""
     hints_max_mib: int = Field(default=1024, ge=1)
+    """Maximum total size of the hints that a node accepts."""
     max_mib_per_s: float = Field(default=8.0, gt=0)
+    """Rate limit for delivering hints."""
 
 
-class RepairConfig(_Model):
-    """Anti-entropy between the replicas of a data center.
-
-    Every `interval_s` a node compares its Merkle roots with one other replica's; every `rebuild_s` it builds the tree
-    of the next partition again from the disk. `max_mib_per_s` bounds the bytes that repair sends. A share `read_share`
-    of the reads that one replica answers alone is followed by a background read of all replicas, with read repair.
-    """
+class RepairConfig(Section):
+    """Anti-entropy between the replicas of a data center."""
 
     interval_s: float = Field(default=1.0, gt=0)
+    """Interval between Merkle tree comparisons, each with one other replica."""
     rebuild_s: float = Field(default=10.0, gt=0)
+    """Interval between rebuilds of a Merkle tree from disk, one partition at a time."""
     max_mib_per_s: float = Field(default=8.0, gt=0)
+    """Rate limit for the data that repair sends."""
     read_share: float = Field(default=0.01, ge=0, le=1)
+    """Fraction of single-replica reads that trigger a background read repair."""
 
 
-class CollectionConfig(_Model):
-    """Garbage collection of tombstones.
-
-    A deleted key's tombstone stays for at least `gc_grace_s`, then until every node of every data center agrees that no
-    older version can come back. The minimum of `gc_grace_s` is the 15 minutes that a request and its messages can last.
-    Every `interval_s` a node searches for such keys, and asks about `batch_max` at a time.
-    """
+class CollectionConfig(Section):
+    """Garbage collection of tombstones."""
 
     gc_grace_s: float = Field(default=864_000.0, ge=900)
+    """Minimum lifetime of a tombstone; 900 is the longest that a request can last. After that it is removed once every
+    node of every data center confirms that no older version can return."""
     interval_s: float = Field(default=60.0, gt=0)
+    """Interval between searches for collectable tombstones."""
     batch_max: int = Field(default=100, ge=1, le=4096)
+    """Maximum number of keys in one round of confirmations."""
 
 
-class LimitsConfig(_Model):
-    """The limits above which a node refuses: requests in flight, connections, clock drift, and the size of entries.
-
-    Only the changed part of an entry larger than `whole_entry_bytes` is sent to the other replicas. Requests that take
-    longer than `slow_request_ms` are logged.
-    """
+class LimitsConfig(Section):
+    """Limits of each node."""
 
     calls_in_flight_max: int = Field(default=20_000, ge=1)
+    """Maximum number of requests that a node coordinates at a time."""
     connections_max: int = Field(default=1_000, ge=1)
+    """Maximum number of client connections."""
     clock_drift_max_s: int = Field(default=60, ge=1)
-    entry_kib: int = Field(default=512, ge=1, le=7680)
+    """Largest tolerated lead of another machine's timestamp over the node's clock."""
+    entry_kib: int = Field(default=512, ge=1, le=8192)
+    """Maximum size of an entry, such as a whole set or map. `max_payload` of NATS must be 96 KiB larger."""
     whole_entry_bytes: int = Field(default=1024, ge=0)
+    """Entries up to this size are replicated whole. For larger ones, only the change is sent."""
     slow_request_ms: int = Field(default=500, ge=1)
+    """Requests that take longer are logged."""
 
     @property
     def message_bytes(self) -> int:
@@ -203,22 +195,24 @@ class LimitsConfig(_Model):
         return max(4096, self.entry_kib + 96) * 1024
 
 
-class SecurityConfig(_Model):
-    """TLS and access control: on if `certificates` is the directory of the certificates of this machine.
-
-    A relative path is relative to the file.
-    """
+class SecurityConfig(Section):
+    """TLS and access control."""
 
     certificates: str | None = Field(default=None, min_length=1)
+    """Directory with this machine's certificates. Setting it enables TLS and access control."""
 
 
-class ClusterConfig(_Model):
+class ClusterConfig(Section):
     """The whole file."""
 
     cluster: ShortName = "crdtkv"
+    """Cluster name. It is part of NATS subjects and certificates, and cannot be changed later."""
     partitions: int = Field(default=256, ge=1, le=MAX_PARTITIONS)
+    """Number of ring partitions, a power of two. Fixed at the first start."""
     datacenters: dict[ShortName, DatacenterConfig] = Field(min_length=1)
+    """Data centers by name."""
     buckets: dict[Name, BucketConfig] = Field(default_factory=dict)
+    """Buckets by name. The bucket `default` always exists."""
     storage: StorageConfig = StorageConfig()
     geo: GeoConfig = GeoConfig()
     gossip: GossipConfig = GossipConfig()
@@ -232,12 +226,12 @@ class ClusterConfig(_Model):
     @model_validator(mode="after")
     def _check_whole(self) -> "ClusterConfig":
         if self.partitions & (self.partitions - 1):
-            raise ValueError("partitions: must be a power of two")
+            raise ValueError(f"partitions: must be a power of two, got {self.partitions}")
         seen: set[str] = set()
         for dc_name, dc in self.datacenters.items():
             for index, node in enumerate(dc.nodes):
                 if node.name in seen:
-                    raise ValueError(f"datacenters.{dc_name}.nodes[{index}].name: must be unique, {node.name!r} is not")
+                    raise ValueError(f"datacenters.{dc_name}.nodes[{index}].name: must be unique, got {node.name!r}")
                 seen.add(node.name)
             for other in dc.nats.url_from:
                 if other not in self.datacenters or other == dc_name:
@@ -246,9 +240,9 @@ class ClusterConfig(_Model):
             for index, holder in enumerate(bucket.datacenters or ()):
                 where = f"buckets.{name}.datacenters[{index}]"
                 if holder not in self.datacenters:
-                    raise ValueError(f"{where}: must be one of the data centers, {', '.join(self.datacenters)}")
+                    raise ValueError(f"{where}: must be one of {', '.join(self.datacenters)}, got {holder!r}")
                 if (bucket.datacenters or []).index(holder) != index:
-                    raise ValueError(f"{where}: must be unique, {holder!r} is not")
+                    raise ValueError(f"{where}: must be unique, got {holder!r}")
         return self
 
     @property

@@ -17,8 +17,7 @@ LEVELS = (
 
 NATS_URL = "must be nats://HOST:PORT or tls://HOST:PORT"
 MONITOR_URL = "must be http://HOST:PORT or https://HOST:PORT"
-ONE_SERVER = "must name one NATS server, not several: give the server, or the proxy before several, one name"
-HOST = "must be a host name or an IP address, without a port or anything else"
+HOST = "must be a host name or an IP address without a port"
 BOOLEANS = "YAML reads yes, no, on and off as true and false (put text in quotes)"
 NO_NATS_URLS = (
     "http://n",
@@ -66,12 +65,12 @@ datacenters:
 
 
 def mistakes(text: str) -> list[str]:
-    """Return what is wrong with a file, line by line."""
+    """Return what is wrong with a file, line by line, without the rejected values."""
     with pytest.raises(ConfigError) as caught:
         parse(text)
     lines = str(caught.value).split("\n")
     assert all(line.startswith("datacenters.yaml: ") for line in lines)
-    return [line.removeprefix("datacenters.yaml: ") for line in lines]
+    return [line.removeprefix("datacenters.yaml: ").partition(", got ")[0] for line in lines]
 
 
 def test_a_good_file_is_loaded_with_its_values_and_the_defaults() -> None:
@@ -109,8 +108,8 @@ def test_what_is_dumped_is_loaded_again_as_it_was() -> None:
         ({"weight": "0"}, "datacenters.eu.nodes[2].weight must be > 0"),
         ({"weight": "-1"}, "datacenters.eu.nodes[2].weight must be > 0"),
         ({"weight": "65"}, "datacenters.eu.nodes[2].weight must be <= 64"),
-        ({"weight": ".inf"}, "datacenters.eu.nodes[2].weight must be <= 64"),
-        ({"weight": ".nan"}, "datacenters.eu.nodes[2].weight must be <= 64"),
+        ({"weight": ".inf"}, "datacenters.eu.nodes[2].weight must be a finite number"),
+        ({"weight": ".nan"}, "datacenters.eu.nodes[2].weight must be a finite number"),
         ({"weight": "heavy"}, "datacenters.eu.nodes[2].weight must be a number"),
         ({"weight": "[1]"}, "datacenters.eu.nodes[2].weight must be a number"),
         ({"port": "0"}, "datacenters.eu.nodes[2].port must be >= 1"),
@@ -121,7 +120,7 @@ def test_what_is_dumped_is_loaded_again_as_it_was() -> None:
         ({"name": "eu.3"}, "datacenters.eu.nodes[2].name must match ^[A-Za-z0-9_-]{1,64}$"),
         ({"name": "3"}, "datacenters.eu.nodes[2].name must be text (put it in quotes)"),
         ({"name": '"{3}"'}, "datacenters.eu.nodes[2].name must match ^[A-Za-z0-9_-]{1,64}$"),
-        ({"name": "eu-2"}, "datacenters.eu.nodes[2].name must be unique, 'eu-2' is not"),
+        ({"name": "eu-2"}, "datacenters.eu.nodes[2].name must be unique"),
         ({"host": "7"}, "datacenters.eu.nodes[2].host must be text (put it in quotes)"),
         ({"zone": "'a b'"}, "datacenters.eu.nodes[2].zone must match ^[A-Za-z0-9_-]{1,64}$"),
         ({"zone": "1"}, "datacenters.eu.nodes[2].zone must be text (put it in quotes)"),
@@ -137,8 +136,6 @@ def test_what_is_dumped_is_loaded_again_as_it_was() -> None:
             ({"url": f"'nats://n', monitor_url: {url}"}, f"datacenters.eu.nats.monitor_url {MONITOR_URL}")
             for url in ("n", "'http://'", "http://n:http", "http://n:65536", "http://n:0", "nats://n:8222")
         ),
-        ({"url": "'nats://a:1,nats://b:2'"}, f"datacenters.eu.nats.url {ONE_SERVER}"),
-        ({"url": "nats://n, url_from: { us: 'nats://a,nats://b' }"}, f"datacenters.eu.nats.url_from.us {ONE_SERVER}"),
         *(
             ({"host": host}, f"datacenters.eu.nodes[2].host {HOST}")
             for host in (
@@ -227,7 +224,7 @@ def test_a_file_of_another_shape_is_told_where_it_differs(text: str, line: str) 
 def test_a_node_name_is_unique_across_data_centers() -> None:
     both = "{ nats: { url: nats://n }, nodes: [{ name: a, port: 1, http_port: 2 }] }"
     lines = mistakes(f"datacenters: {{ eu: {both}, us: {both} }}")
-    assert lines == ["datacenters.us.nodes[0].name must be unique, 'a' is not"]
+    assert lines == ["datacenters.us.nodes[0].name must be unique"]
 
 
 def node(name: str, port: int, http_port: int, host: str = "127.0.0.1") -> str:
@@ -245,8 +242,8 @@ def datacenter(name: str, nats: str, *nodes: str) -> str:
 def test_an_address_is_that_of_one_node_however_its_host_is_written(host: str, other: str) -> None:
     text = datacenter("eu", "url: nats://n", node("a", 11, 12, host), node("b", 13, 11, other))
     (line,) = mistakes(f"datacenters:\n{text}")
-    assert line.startswith("datacenters.eu.nodes[1].http_port must be an address of its own: ")
-    assert line.endswith(":11 is that of datacenters.eu.nodes[0].port, too")
+    assert line.startswith("datacenters.eu.nodes[1].http_port must be a unique address: ")
+    assert line.endswith(":11 is also used by datacenters.eu.nodes[0].port")
 
 
 def test_the_same_ports_on_other_hosts_are_other_addresses() -> None:
@@ -268,7 +265,7 @@ def test_the_same_ports_on_other_hosts_are_other_addresses() -> None:
 def test_two_nats_servers_have_two_addresses(eu: str, us: str, path: str) -> None:
     text = datacenter("eu", eu, node("a", 11, 12)) + datacenter("us", us, node("b", 13, 14))
     (line,) = mistakes(f"datacenters:\n{text}")
-    assert f"{path} must be an address of its own: " in line
+    assert f"{path} must be a unique address: " in line
 
 
 def test_data_centers_in_networks_of_their_own_may_use_the_same_nats_address() -> None:
@@ -282,13 +279,13 @@ def test_a_name_that_is_there_twice_is_refused_wherever_it_is() -> None:
     dc = datacenter("eu", "url: nats://n, url: nats://m", "{ name: a, port: 1, port: 1, http_port: 2 }")
     text = f"cluster: a\nbuckets:\n  x: {{ ttl_s: 60 }}\n  'x': {{}}\ndatacenters:\n{dc}{dc}cluster: b\n"
     assert mistakes(text) == [
-        "buckets.x is there twice, in lines 3 and 4: take one away",
-        "datacenters.eu.nats.url is there twice, in lines 6 and 6: take one away",
-        "datacenters.eu.nodes[0].port is there twice, in lines 6 and 6: take one away",
-        "datacenters.eu is there twice, in lines 6 and 7: take one away",
-        "datacenters.eu.nats.url is there twice, in lines 7 and 7: take one away",
-        "datacenters.eu.nodes[0].port is there twice, in lines 7 and 7: take one away",
-        "cluster is there twice, in lines 1 and 8: take one away",
+        "buckets.x must appear only once, found on lines 3 and 4",
+        "datacenters.eu.nats.url must appear only once, found on lines 6 and 6",
+        "datacenters.eu.nodes[0].port must appear only once, found on lines 6 and 6",
+        "datacenters.eu must appear only once, found on lines 6 and 7",
+        "datacenters.eu.nats.url must appear only once, found on lines 7 and 7",
+        "datacenters.eu.nodes[0].port must appear only once, found on lines 7 and 7",
+        "cluster must appear only once, found on lines 1 and 8",
     ]
 
 
@@ -334,8 +331,8 @@ def test_errors_name_the_file_they_were_found_in(tmp_path: Path) -> None:
     with pytest.raises(ConfigError) as caught:
         load(path)
     assert str(caught.value).split("\n") == [
-        f"{path}: datacenters.eu.nodes[2].port must be >= 1",
-        f"{path}: datacenters.eu.nodes[2].weight must be > 0",
+        f"{path}: datacenters.eu.nodes[2].port must be >= 1, got 0",
+        f"{path}: datacenters.eu.nodes[2].weight must be > 0, got 0",
     ]
 
 
@@ -354,3 +351,41 @@ def test_a_loaded_configuration_cannot_be_changed() -> None:
     with pytest.raises(ValueError, match="frozen"):
         config.cluster = "other"
     assert isinstance(config, ClusterConfig)
+
+
+@pytest.mark.parametrize(
+    ("changes", "ending"),
+    [
+        ({"port": "74010"}, "must be <= 65535, got 74010"),
+        ({"port": "~"}, "must be a whole number, got no value"),
+        ({"partitions": "100"}, "must be a power of two, got 100"),
+        ({"name": "eu-2"}, "must be unique, got 'eu-2'"),
+        ({"more": "gossip: { interval_s: .inf }"}, "must be a finite number, got inf"),
+        ({"more": "gossip: { interval_s: 1:30 }"}, "must be a number, got '1:30'"),
+        ({"more": "gossip: { interval_s: 1:30.5 }"}, "must be a number, got '1:30.5'"),
+        ({"url": "'nats://kv:se,cr@et@n:x'"}, f"{NATS_URL}, got 'nats://n:x'"),
+        ({"url": "['nats://secret@a', 'kv:secret@b']"}, f"{NATS_URL}, got ['nats://a', 'b']"),
+        ({"url": "[]"}, f"{NATS_URL}, got []"),
+    ],
+)
+def test_an_error_shows_the_value_but_no_password(changes, ending):
+    with pytest.raises(ConfigError) as caught:
+        parse(text_with(**changes))
+    assert str(caught.value).endswith(ending)
+
+
+@pytest.mark.parametrize(("typed", "value"), [("0600", 600), ("0900", 900), ("1_000", 1000), ("8192", 8192)])
+def test_a_number_is_read_as_typed(typed, value):
+    assert parse(text_with(more=f"limits: {{ entry_kib: {typed} }}")).limits.entry_kib == value
+
+
+@pytest.mark.parametrize("url", ["['nats://a:1', 'nats://b:2']", "'nats://a:1, nats://b:2'"])
+def test_a_nats_cluster_is_a_list_or_comma_separated(url):
+    assert parse(text_with(url=url)).nats_url("eu", "eu") == "nats://a:1,nats://b:2"
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_a_file_saved_on_windows_is_read_with_paths_relative_to_it(tmp_path, encoding):
+    path = tmp_path / "cluster.yaml"
+    path.write_text(text_with(url="nats://n, credentials: eu.creds"), encoding=encoding, newline="\r\n")
+    assert load(path).datacenters["eu"].nats.credentials == str(tmp_path / "eu.creds")
