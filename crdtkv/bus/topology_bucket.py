@@ -18,7 +18,7 @@ from crdtkv.config.model import ClusterConfig
 from crdtkv.errors import ProtocolError
 from crdtkv.ids import MAX_STARTS
 from crdtkv.node.kernel.effects import Proposal
-from crdtkv.node.kernel.events import Event, TopologyChanged
+from crdtkv.node.kernel.events import Event, PositionRecorded, TopologyChanged
 from crdtkv.ring.agreement import document_to_write
 from crdtkv.ring.topology import NewerCluster, Topology
 from crdtkv.wire import subjects
@@ -49,8 +49,13 @@ class TopologyBucket:
         self._put = put
         self._name = subjects.DatacenterNames(config.cluster, datacenter).topology_bucket
         self._starts_to_note = 0
+        self._js: JetStreamContext | None = None
         self._is_serving = False
+        self._is_position_reported = False
         self.known: Topology | None = None
+        #: The durable commit position of this node to record, and the one that `starts_remembered` found.
+        self.position = b""
+        self.recorded_position = b""
 
     def connected(self, js: JetStreamContext) -> None:
         """Use this connection from now on."""
@@ -91,8 +96,7 @@ class TopologyBucket:
         self._found(await self.agree())
         # All nodes support the version of the cluster, so a later one in the document is damage from now on.
         self._is_serving = True
-        if self._starts_to_note:
-            await self.note_start(self._starts_to_note)  # in case the bucket was lost
+        await self.note_position()
 
     async def propose(self, proposal: Proposal) -> None:
         """Change the document by compare-and-set, and report the resulting one to the core."""
@@ -110,21 +114,40 @@ class TopologyBucket:
     async def starts_remembered(self) -> int | None:
         """Return the highest start of this node that is noted in the bucket; None if the bucket cannot be read."""
         try:
-            return (await self._starts(await self._bucket()))[0]
+            starts, self.recorded_position, _ = await self._starts(await self._bucket())
         except FAULTS as error:
             log.warning("the starts of this node cannot be read from the topology bucket: %s", reason_of(error))
             return None
+        return starts
 
     async def note_start(self, starts: int) -> None:
         """Note a start in the bucket, now and whenever the bucket is found without it."""
         self._starts_to_note = starts
         try:
             bucket = await self._bucket()
-            noted, revision = await self._starts(bucket)
+            noted, recorded, revision = await self._starts(bucket)
             if starts > noted:
-                await bucket.update(subjects.starts_key(self._node), str(starts).encode(), last=revision)
+                await self._write_starts(bucket, starts, recorded, revision)
         except FAULTS as error:
             log.warning("the start of this node cannot be noted in the topology bucket yet: %s", reason_of(error))
+
+    async def note_position(self) -> None:
+        """Record the start and `position`. The first position found is reported to the core before it is replaced."""
+        try:
+            bucket = await self._bucket()
+            noted, recorded, revision = await self._starts(bucket)
+            if recorded and not self._is_position_reported:
+                self._is_position_reported = True
+                self._put(PositionRecorded(recorded))
+            starts, position = max(noted, self._starts_to_note), self.position or recorded
+            if (starts, position) != (noted, recorded):
+                await self._write_starts(bucket, starts, position, revision)
+        except FAULTS as error:
+            log.debug("cannot record the commit position in the topology bucket: %s", reason_of(error))
+
+    async def _write_starts(self, bucket: KeyValue, starts: int, position: bytes, revision: int) -> None:
+        value = f"{starts} {position.hex()}".strip()
+        await bucket.update(subjects.starts_key(self._node), value.encode(), last=revision)
 
     def _found(self, topology: Topology) -> None:
         if self.known is None or topology.epoch > self.known.epoch:
@@ -132,6 +155,8 @@ class TopologyBucket:
             self._put(TopologyChanged(topology))
 
     async def _bucket(self) -> KeyValue:
+        if self._js is None:
+            raise ConnectionError("no connection")
         try:
             return await self._js.key_value(self._name)
         except NotFoundError:
@@ -160,12 +185,16 @@ class TopologyBucket:
             raise Damaged(f"it belongs to {topology.datacenter!r} of cluster {topology.cluster!r}", revision)
         return topology, revision
 
-    async def _starts(self, bucket: KeyValue) -> tuple[int, int]:
-        """Return the highest noted start of this node, and the revision for a compare-and-set."""
+    async def _starts(self, bucket: KeyValue) -> tuple[int, bytes, int]:
+        """Return the highest noted start of this node, its position, and the revision for a compare-and-set."""
         try:
             entry = await bucket.get(subjects.starts_key(self._node))
         except KeyNotFoundError as error:
-            return 0, error.entry.revision or 0 if error.entry is not None else 0
-        text = (entry.value or b"").decode(errors="replace")
+            return 0, b"", error.entry.revision or 0 if error.entry is not None else 0
+        text, _, digits = (entry.value or b"").decode(errors="replace").partition(" ")
+        try:
+            position = bytes.fromhex(digits)
+        except ValueError:
+            position = b""
         starts = int(text) if text.isdecimal() and len(text) < 16 else 0
-        return starts if starts < MAX_STARTS else 0, entry.revision or 0
+        return starts if starts < MAX_STARTS else 0, position, entry.revision or 0
