@@ -7,6 +7,7 @@ writes its process id into that pipe, and its exit code at its end. The server e
 Run: python fork_server.py FD
 """
 
+import gc
 import json
 import os
 import signal
@@ -15,11 +16,20 @@ import sys
 import traceback
 from typing import Any, NoReturn
 
+import typer.main
+
 import crdtkv.server.node_server  # noqa: F401 - the program imports it when it needs it
-from crdtkv.cli.app import main
+from crdtkv.cli.app import app, main
 from crdtkv.local.processes import begin_child
 
 REQUEST_BYTES = 1 << 20
+
+
+def warm_up() -> None:
+    """Build the argument parser once, and keep the garbage collector of a fork from copying inherited pages."""
+    build, command = typer.main.get_command, typer.main.get_command(app)
+    typer.main.get_command = lambda application: command if application is app else build(application)
+    gc.freeze()
 
 
 def serve(requests: socket.socket) -> None:
@@ -83,4 +93,5 @@ def run_program(directory: str, arguments: list[str], standard: list[int]) -> No
 
 
 if __name__ == "__main__":
+    warm_up()
     serve(socket.socket(fileno=int(sys.argv[1])))
