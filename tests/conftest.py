@@ -7,18 +7,19 @@ it starts; so do all files of `tests/deploy`, which share three data centers in 
 so that no worker has to wait for the last one; clusters come last. A single file, or test, has no workers.
 """
 
+import gc
 import os
 from pathlib import Path
 from typing import Any
 
 import pytest
-from hypothesis import settings
 
 from crdtkv.version import BUILD
+from tests.randomness import configure_hypothesis
 
-settings.register_profile("default", deadline=None)
-settings.register_profile("derandomized", deadline=None, derandomize=True)
-settings.load_profile("derandomized" if os.environ.get("CI") == "true" else "default")
+configure_hypothesis()
+# With the default thresholds, the garbage collector keeps rescanning thousands of collected tests.
+gc.set_threshold(50_000, 20, 100)
 
 # A worker may run a cluster of eight processes.
 MOST_WORKERS = 8

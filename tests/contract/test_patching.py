@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from crdtkv.errors import DamagedStore
@@ -13,6 +13,7 @@ from crdtkv.storage.memory import MemoryStore
 from crdtkv.storage.patching import PatchingStore
 from crdtkv.storage.rocks import RocksStore
 from crdtkv.storage.store import Store, is_whole
+from tests.randomness import examples
 
 LARGE = 100
 KEYS = [b"tokenNUM" + bytes([number]) * (number + 1) for number in range(4)]
@@ -197,7 +198,7 @@ calls = st.lists(
 )
 
 
-@settings(max_examples=300)
+@examples(300)
 @given(calls)
 def test_whatever_is_written_and_lost_a_value_is_always_one_that_was_committed_whole(calls: list) -> None:
     disk = MemoryStore()

@@ -8,12 +8,13 @@ from pathlib import Path
 from typing import Protocol
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from crdtkv.storage.memory import MemoryStore
 from crdtkv.storage.rocks import RocksStore
 from crdtkv.storage.store import Store, is_whole
+from tests.randomness import examples
 
 from .lossy_disk import durable_image, shadow_here
 
@@ -395,7 +396,7 @@ STEPS = st.lists(
 
 
 @pytest.mark.parametrize("kind", sorted(DISKS))
-@settings(max_examples=25, deadline=None)
+@examples(25)
 @given(steps=STEPS)
 def test_a_store_is_a_sorted_map_with_a_buffer(kind: str, steps: list[tuple]) -> None:
     with tempfile.TemporaryDirectory() as directory:

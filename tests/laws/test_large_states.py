@@ -11,7 +11,7 @@ from itertools import permutations
 from typing import Any
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from crdtkv.causality.dot import Dot
@@ -23,6 +23,7 @@ from crdtkv.crdt.registry import TYPES
 from crdtkv.encoding import cbor
 from crdtkv.node.replica.recent_deltas import RecentDeltas
 from tests.laws.histories import History, histories, reachable
+from tests.randomness import examples
 
 OF_PARTS = [tag for tag, state_type in sorted(TYPES.items()) if issubclass(state_type, parts.Parts)]
 types_of_parts = pytest.mark.parametrize("type_tag", OF_PARTS)
@@ -45,7 +46,7 @@ def again(entry: Entry) -> Entry:
 
 
 @types_of_parts
-@settings(max_examples=60)
+@examples(60)
 @given(data=st.data(), told_by_few=st.sampled_from((0, 4, 256)))
 def test_what_is_merged_in_chunks_has_the_bytes_of_what_is_merged_without(
     type_tag: str, data: st.DataObject, told_by_few: int
@@ -61,7 +62,7 @@ def test_what_is_merged_in_chunks_has_the_bytes_of_what_is_merged_without(
 
 
 @types_of_parts
-@settings(max_examples=60)
+@examples(60)
 @given(data=st.data())
 def test_a_state_in_chunks_reads_as_the_one_that_was_parsed_from_its_bytes(type_tag: str, data: st.DataObject) -> None:
     with small_chunks():
@@ -75,7 +76,7 @@ def test_a_state_in_chunks_reads_as_the_one_that_was_parsed_from_its_bytes(type_
 
 
 @types_of_parts
-@settings(max_examples=60)
+@examples(60)
 @given(data=st.data())
 def test_who_has_seen_an_earlier_state_needs_only_what_changed_since(type_tag: str, data: st.DataObject) -> None:
     with small_chunks():

@@ -1,7 +1,7 @@
 """What a reader sees is what the specification computes from the operations seen, for every reachable entry."""
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from crdtkv.crdt.entry import Entry
@@ -10,6 +10,7 @@ from crdtkv.crdt.registry import TYPES
 from crdtkv.sim.world.shown import values_of
 from tests.laws.histories import History, histories
 from tests.laws.specifications import expected
+from tests.randomness import examples
 
 every_type = pytest.mark.parametrize("type_tag", sorted(TYPES))
 
@@ -20,7 +21,7 @@ def is_as_specified(entry: Entry, history: History, now: int = 0) -> bool:
 
 
 @every_type
-@settings(max_examples=200)
+@examples(200)
 @given(data=st.data())
 def test_a_value_is_a_function_of_the_operations_seen(type_tag: str, data: st.DataObject) -> None:
     history: History = data.draw(histories(type_tag))
@@ -30,7 +31,7 @@ def test_a_value_is_a_function_of_the_operations_seen(type_tag: str, data: st.Da
 
 
 @every_type
-@settings(max_examples=50)
+@examples(50)
 @given(data=st.data())
 def test_a_merged_value_is_a_function_of_what_both_sides_had_seen(type_tag: str, data: st.DataObject) -> None:
     history: History = data.draw(histories(type_tag))
@@ -39,7 +40,7 @@ def test_a_merged_value_is_a_function_of_what_both_sides_had_seen(type_tag: str,
             assert is_as_specified(one.merge(other), history)
 
 
-@settings(max_examples=50)
+@examples(50)
 @given(data=st.data())
 def test_a_version_of_a_register_tells_which_put_it_is(data: st.DataObject) -> None:
     history: History = data.draw(histories("register"))
@@ -50,7 +51,7 @@ def test_a_version_of_a_register_tells_which_put_it_is(data: st.DataObject) -> N
             assert (put.name, put.timestamp, put.arguments) == ("put", version.timestamp, (version.value,))
 
 
-@settings(max_examples=100)
+@examples(100)
 @given(data=st.data())
 def test_a_bounded_counter_is_never_below_zero(data: st.DataObject) -> None:
     history: History = data.draw(histories("bcounter"))

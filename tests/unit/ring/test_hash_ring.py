@@ -6,12 +6,13 @@ import sys
 from pathlib import Path
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from crdtkv.ring.hash_ring import VNODES_PER_WEIGHT, HashRing, vnode_tokens
 from crdtkv.ring.token import partition_in, storage_key_of
 from crdtkv.ring.topology import RingNode, Topology
+from tests.randomness import examples
 
 
 def node(name: str, zone: str = "z", weight: float = 1.0) -> RingNode:
@@ -39,14 +40,14 @@ RINGS = st.builds(
 )
 
 
-@settings(max_examples=40)
+@examples(40)
 @given(RINGS)
 def test_a_walk_meets_every_node_once(ring: HashRing) -> None:
     names = sorted(node.name for node in ring.topology.nodes)
     assert all(sorted(walk) == names for walk in ring.walks)
 
 
-@settings(max_examples=40)
+@examples(40)
 @given(RINGS)
 def test_home_replicas_and_fallback_replicas_together_are_the_walk(ring: HashRing) -> None:
     for partition, walk in enumerate(ring.walks):
@@ -54,7 +55,7 @@ def test_home_replicas_and_fallback_replicas_together_are_the_walk(ring: HashRin
         assert not set(ring.replicas_of(partition)) & set(ring.fallbacks(partition))
 
 
-@settings(max_examples=40)
+@examples(40)
 @given(RINGS)
 def test_every_partition_has_n_replicas_or_as_many_as_there_are_nodes(ring: HashRing) -> None:
     expected = min(ring.topology.replication_factor, len(ring.topology.nodes))
@@ -62,7 +63,7 @@ def test_every_partition_has_n_replicas_or_as_many_as_there_are_nodes(ring: Hash
     assert ring.replication_factor == expected
 
 
-@settings(max_examples=40)
+@examples(40)
 @given(RINGS)
 def test_replicas_lie_in_as_many_zones_as_possible(ring: HashRing) -> None:
     zones = {node.name: node.zone for node in ring.topology.nodes}
@@ -71,7 +72,7 @@ def test_replicas_lie_in_as_many_zones_as_possible(ring: HashRing) -> None:
         assert len({zones[name] for name in ring.replicas_of(partition)}) == possible
 
 
-@settings(max_examples=40)
+@examples(40)
 @given(RINGS)
 def test_shares_add_up_and_are_those_of_the_preference_lists(ring: HashRing) -> None:
     assert list(ring.share_of) == sorted(node.name for node in ring.topology.nodes)
@@ -81,7 +82,7 @@ def test_shares_add_up_and_are_those_of_the_preference_lists(ring: HashRing) -> 
         assert share == pytest.approx(held / (ring.partitions * ring.replication_factor))
 
 
-@settings(max_examples=40)
+@examples(40)
 @given(RINGS, st.sampled_from("abcde"), st.sampled_from([0.25, 1.0]))
 def test_a_node_that_joins_takes_its_part_and_moves_nothing_else(ring: HashRing, zone: str, weight: float) -> None:
     before, after = (
@@ -97,7 +98,7 @@ def test_a_node_that_joins_takes_its_part_and_moves_nothing_else(ring: HashRing,
         assert set(after.replicas_of(partition)) <= {*before.replicas_of(partition), "newcomer"}
 
 
-@settings(max_examples=40)
+@examples(40)
 @given(RINGS.filter(lambda ring: len(ring.topology.nodes) > 1))
 def test_a_node_that_leaves_gives_away_its_part_and_moves_nothing_else(ring: HashRing) -> None:
     leaver, *others = ring.topology.nodes
@@ -109,7 +110,7 @@ def test_a_node_that_leaves_gives_away_its_part_and_moves_nothing_else(ring: Has
             assert after.replicas_of(partition) == ring.replicas_of(partition)
 
 
-@settings(max_examples=40)
+@examples(40)
 @given(RINGS, st.randoms())
 def test_the_order_in_which_nodes_are_named_does_not_matter(ring: HashRing, random: object) -> None:
     nodes = list(ring.topology.nodes)

@@ -4,13 +4,14 @@ Streams lose, repeat and delay messages, publishes fail with and without effect,
 outboxes overflow. Only rows that the other data centers have confirmed may be deleted.
 """
 
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from crdtkv.node.replica.comparison_marks import ComparisonMarks
 from crdtkv.node.replica.outbox import Outbox
 from crdtkv.storage import rows
 from crdtkv.storage.memory import MemoryStore
+from tests.randomness import examples
 
 PEERS = ("ap", "us")
 Message = list[tuple[int, bytes, int]]
@@ -149,7 +150,7 @@ FAILURES = ["sync", "lose", "forget_confirmation", "republish", "republish", "co
 STEPS = st.lists(st.tuples(st.sampled_from(ACTS + FAILURES), st.integers(0, 11)), min_size=10, max_size=60)
 
 
-@settings(max_examples=500)
+@examples(500)
 @given(STEPS, st.sampled_from([100, 2]))
 def test_when_all_is_quiet_every_data_center_has_every_last_write(steps: list[tuple[str, int]], rows_max: int) -> None:
     world = World(rows_max)
