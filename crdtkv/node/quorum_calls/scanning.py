@@ -52,6 +52,11 @@ def read_page(
         start = max(start, rows.data_row(after) + b"\0")
     scanned_max = max(limit, 2)  # one of them may be scanned again
     found = store.scan(start, stop, scanned_max)
+    is_end = is_whole(found, scanned_max)
+    # A token is a usable position only if it is past the first row, and one large entry can fill a whole scan.
+    while not is_end and _ends_at_first_token_with_other_key(found, prefixes):
+        more = store.scan(found[-1][0] + b"\0", stop, 1)
+        found, is_end = found + more, not more
     page = [
         (rows.storage_key_in(row), entry)
         for row, entry in found
@@ -59,12 +64,15 @@ def read_page(
     ]
     if len(page) > limit:
         return page[:limit], page[limit - 1][0]
-    if is_whole(found, scanned_max):
+    if is_end:
         return page, None
+    last = rows.storage_key_in(found[-1][0])
+    return page, last if identity_in(last).startswith(prefixes) else last[:TOKEN_BYTES]
+
+
+def _ends_at_first_token_with_other_key(found: list[tuple[bytes, bytes]], prefixes: tuple[bytes, ...]) -> bool:
     first, last = rows.storage_key_in(found[0][0]), rows.storage_key_in(found[-1][0])
-    if identity_in(last).startswith(prefixes) or token_in(first) == token_in(last):
-        return page, last
-    return page, last[:TOKEN_BYTES]
+    return token_in(first) == token_in(last) and not identity_in(last).startswith(prefixes)
 
 
 class ScanCall(Call):

@@ -7,16 +7,18 @@ from crdtkv.node.quorum_calls.scanning import read_page
 from crdtkv.ring.token import TOKEN_BYTES, identity_in, storage_key_of
 from crdtkv.storage import rows
 from crdtkv.storage.memory import MemoryStore
+from crdtkv.storage.store import SCAN_BYTES
 
 WANTED = [identity_of("default", "register", f"user:{number}") for number in range(20)]
 OTHERS = [identity_of("carts", "set", f"secret:{number}") for number in range(60)]
 
 
-@pytest.fixture
-def store() -> MemoryStore:
+@pytest.fixture(params=[10, SCAN_BYTES], ids=["small", "one entry fills a scan"])
+def store(request) -> MemoryStore:
+    entry = bytes(request.param)
     store = MemoryStore()
     for identity in (*WANTED, *OTHERS):
-        store.put(rows.data_row(storage_key_of(identity)), identity)
+        store.put(rows.data_row(storage_key_of(identity)), entry)
     store.commit()
     return store
 
