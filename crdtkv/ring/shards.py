@@ -6,12 +6,17 @@ placement of its own a bucket is in all data centers, and its shards have the nu
 
 The number of a placement is a hash of its text. So two nodes with different configurations never take one placement for
 another, and a new bucket leaves the numbers of all others as they are.
+
+A bucket that is missing from a node's configuration is *undeclared* there, for example during a rolling restart that
+adds it. Its placement is unknown, so its keys get negative shard numbers, which belong to no placement and no Merkle
+tree. The node stores such entries for its own data center, but never exchanges them with another one.
 """
 
 from collections.abc import Mapping
 from typing import NamedTuple
 
 from crdtkv.hashing import token_hash
+from crdtkv.ids import DEFAULT_BUCKET
 from crdtkv.ring.token import TOKEN_BITS, TOKEN_BYTES, partition_in
 
 #: The number of a placement has this many bits, so that the number of a shard fits 63.
@@ -41,30 +46,28 @@ EVERYWHERE = Placement()
 
 
 class Shards:
-    """The numbers of all shards; `placements` are those of the buckets, by name."""
+    """The numbers of all shards; `placements` are those of all declared buckets, by name."""
 
     def __init__(self, partitions: int, placements: Mapping[str, Placement] | None = None) -> None:
         self.partitions = partitions
         #: By the number of its first shard.
         self.placements: dict[int, Placement] = {0: EVERYWHERE}
-        #: By bucket, without those that are everywhere: the first shard of its placement.
+        #: By declared bucket: the first shard of its placement.
         self._first: dict[bytes, int] = {}
-        for bucket, placement in sorted((placements or {}).items()):
-            if placement != EVERYWHERE:
-                first = _number_of(placement) * partitions
-                assert self.placements.setdefault(first, placement) == placement, "two placements have one number"
-                self._first[bucket.encode()] = first
+        for bucket, placement in sorted((placements or {DEFAULT_BUCKET: EVERYWHERE}).items()):
+            first = 0 if placement == EVERYWHERE else _number_of(placement) * partitions
+            known = self.placements.setdefault(first, placement)
+            assert known == placement, "two placements have one number"
+            self._first[bucket.encode()] = first
 
     def first_of(self, bucket: bytes) -> int:
         """Return the first shard of the placement of a bucket; the others follow in the order of their partitions."""
-        return self._first.get(bucket, 0)
+        return self._first.get(bucket, -self.partitions)
 
     def shard_of(self, storage_key: bytes) -> int:
         """Return the shard of a storage key."""
-        partition = partition_in(storage_key, self.partitions)
-        if not self._first:
-            return partition
-        return partition + self._first.get(storage_key[TOKEN_BYTES : storage_key.find(b"\0", TOKEN_BYTES)], 0)
+        bucket = storage_key[TOKEN_BYTES : storage_key.find(b"\0", TOKEN_BYTES)]
+        return partition_in(storage_key, self.partitions) + self.first_of(bucket)
 
     def partition_of(self, shard: int) -> int:
         """Return the partition of a shard."""
@@ -74,11 +77,20 @@ class Shards:
         """Return the placement of a shard, None if no bucket has it."""
         return self.placements.get(shard - shard % self.partitions)
 
-    def rows_of(self, shard: int, page: list[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
-        """Return the rows of a shard, of those `(storage key, entry)` of its partition."""
-        if not self._first:
-            return page
-        return [row for row in page if self.shard_of(row[0]) == shard]
+    def rows_of(
+        self, shard: int, page: list[tuple[bytes, bytes]], with_undeclared: bool = False
+    ) -> list[tuple[bytes, bytes]]:
+        """Return the rows of a shard, of those `(storage key, entry)` of its partition.
+
+        `with_undeclared` adds undeclared buckets to a shard of the default placement, whose home replicas they share.
+        """
+        also = shard - self.partitions if with_undeclared and shard < self.partitions else shard
+        return [row for row in page if self.shard_of(row[0]) in (shard, also)]
+
+
+def is_undeclared(shard: int) -> bool:
+    """Return whether a shard stands for buckets that are missing from this node's configuration."""
+    return shard < 0
 
 
 def _number_of(placement: Placement) -> int:

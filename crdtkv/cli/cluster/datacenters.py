@@ -20,11 +20,12 @@ from crdtkv.cli.session import connect_to
 from crdtkv.config.loader import load
 from crdtkv.config.model import ClusterConfig
 from crdtkv.config.selection import only
-from crdtkv.errors import InvalidRequest, NoNodeReachable
+from crdtkv.errors import CrdtkvError, InvalidRequest, NoNodeReachable
 
 _LOOK_EVERY_S = 0.5
 #: How long all nodes of a data center may take to follow a change of its topology document.
 _FOLLOWED_WITHIN_S = 60.0
+_LOST_FOLLOWS_WITHIN_S = 5.0
 
 Name = Annotated[str, typer.Argument(help="The data center.")]
 
@@ -56,9 +57,7 @@ def add(name: Name, wait: Wait = 3600.0, config: ConfigFile = CONFIG) -> None:
             f"{name} was removed, and its nodes have data from before: deleted keys would come back. Stop them, give "
             "them and their NATS server empty directories, and start them again"
         )
-    if changing.is_known_everywhere():
-        changing.send(name, "stay", name)  # takes back a removal that was not completed
-    else:
+    if not changing.is_known_everywhere():
         say(f"adding {name} to {', '.join(changing.others)}")
         changing.fill()
         for other in changing.others:
@@ -69,6 +68,8 @@ def add(name: Name, wait: Wait = 3600.0, config: ConfigFile = CONFIG) -> None:
         )
         # What was written at EACH_QUORUM by nodes that did not know it yet is held by all others now.
         changing.fill()
+    changing.send(name, "stay", name)  # aborts a removal that was not completed
+    changing.follow(lambda statuses: not any(node["is_leaving"] for node in _answers(statuses, [name])))
     changing.wait(f"{name} is being filled", wait, changing.comparisons_left)
     say(f"{name} holds what all others hold, and answers reads")
     _tell_who_is_not_configured(changing.statuses)
@@ -77,16 +78,16 @@ def add(name: Name, wait: Wait = 3600.0, config: ConfigFile = CONFIG) -> None:
 def remove(
     names: Annotated[list[str], typer.Argument(metavar="NAME…", help="The data centers.")],
     lost: Annotated[
-        bool, typer.Option("--lost", help="They do not come back: what only they have is lost. Do not ask them.")
+        bool, typer.Option("--lost", help="Do not wait for them. Writes they have not replicated are lost.")
     ] = False,
     wait: Wait = 3600.0,
     config: ConfigFile = CONFIG,
 ) -> None:
     """Remove data centers from the running cluster; exit code 0 when all others have forgotten them.
 
-    First each takes no more writes, and sends all that it has to the others. Then nothing waits for it any more: no
-    outbox row, no tombstone. The rights of its nodes to decrement a bcounter are not transferred: use them up before.
-    After an interruption, the same command continues; `datacenter add` takes a data center back instead.
+    Each one stops serving clients and drains its outboxes; only then do the others stop replicating to it. Its
+    bcounter rights are not transferred, so spend them first. If interrupted, run the command again to resume, or run
+    `datacenter add` to abort the removal.
     """
     if not lost:
         _check_others_hold(load(config), names)
@@ -116,10 +117,17 @@ def _remove(changing: "_Changing", name: str, lost: bool, wait: float) -> None:
     has_sent_all = changing.was_removed() and changing.is_leaving()
     changing.check(needs_all_of=None if lost or has_sent_all else name)
     if not lost and not has_sent_all:
-        say(f"{name} takes no more writes, and sends what it has to {', '.join(changing.others)}")
+        say(f"{name} stops serving clients and sends its remaining writes to {', '.join(changing.others)}")
         changing.send(name, "leave", name)
         changing.follow(lambda statuses: None not in statuses[name].values() and changing.is_leaving())
         changing.wait(f"{name} sends", wait, changing.rows_left)
+    elif lost and _answers(changing.statuses, [name]):
+        # Its surviving nodes would serve stale reads. They may be unable to agree, which must not block the removal.
+        try:
+            changing.send(name, "leave", name)
+            when_followed(changing.ask, lambda _: changing.is_leaving(), _LOST_FOLLOWS_WITHIN_S)
+        except CrdtkvError:
+            complain(f"nodes of {name} are still running and may serve stale reads: stop them")
     for other in changing.others:
         changing.send(other, "remove", name)
     changing.follow(
@@ -141,13 +149,15 @@ def check_configured(config: ClusterConfig, nodes: Iterable[dict[str, Any]]) -> 
         )
 
 
-def when_followed(ask: Callable[[], Statuses], is_done: Callable[[Statuses], bool]) -> None:
+def when_followed(
+    ask: Callable[[], Statuses], is_done: Callable[[Statuses], bool], within_s: float = _FOLLOWED_WITHIN_S
+) -> None:
     """Ask all nodes until they follow a change of topology documents.
 
     Raises:
         NoNodeReachable: they do not, in time.
     """
-    until_s = time.monotonic() + _FOLLOWED_WITHIN_S
+    until_s = time.monotonic() + within_s
     while not is_done(ask()):
         if time.monotonic() >= until_s:
             raise NoNodeReachable("the nodes have not followed the change: does NATS run? Then run this again")
@@ -262,7 +272,7 @@ class _Changing:
         Raises:
             NoNodeReachable: they do not, in time.
         """
-        when_followed(self._ask, is_done)
+        when_followed(self.ask, is_done)
 
     def wait(self, what: str, seconds: float, left: Callable[[], int]) -> None:
         """Wait until nothing is left to do, with progress; end the program with 1 if that takes too long."""
@@ -275,7 +285,7 @@ class _Changing:
                 complain("not done yet: it continues by itself; run the same command again to wait for it")
                 raise typer.Exit(EXIT_NO)
             time.sleep(_LOOK_EVERY_S)
-            self._ask()
+            self.ask()
 
     def comparisons_left(self) -> int:
         """Return how many comparisons of partitions are left before this data center holds everything."""
@@ -291,7 +301,8 @@ class _Changing:
         comparisons = self.comparisons_left() if not all(row[5] for row in rows) else 0
         return int(sum(row[2] for row in rows) + silent + hints + comparisons)
 
-    def _ask(self) -> Statuses:
+    def ask(self) -> Statuses:
+        """Refresh and return the status of all nodes."""
         self.statuses = asyncio.run(ask_everybody(self._config))
         return self.statuses
 

@@ -67,7 +67,7 @@ class Coordinator:
         run: list[object] = []
         run_id = first_id
         run_bytes = factor = required = 0
-        may_answer_alone = not level.spans_datacenters and not self._cluster.is_being_filled
+        may_answer_alone = not level.spans_datacenters and not self._cluster.refuses_reads
         has_room = step.effects.has_room_for(peer)
         for number, identity in enumerate(identities, first_id):
             try:

@@ -76,12 +76,12 @@ class Placing:
             raise Overloaded("the node has too many requests in flight: back off and retry")
 
     def check_filled(self, required: int) -> None:
-        """Check that a read here can see what was written: not while other data centers fill this one.
+        """Check that a read here can see what was written: not while this data center is filled or removed.
 
         Raises:
             Unavailable: it cannot.
         """
-        if self._cluster.is_being_filled:
+        if self._cluster.refuses_reads:
             raise Unavailable(required, 0)
 
     def forward_elsewhere(

@@ -20,7 +20,7 @@ from collections.abc import Callable, Sequence
 from crdtkv.causality.hybrid_clock import wall_ms_of
 from crdtkv.config.model import GeoConfig
 from crdtkv.crdt.entry import Entry
-from crdtkv.errors import CrdtkvError
+from crdtkv.errors import CrdtkvError, ProtocolError
 from crdtkv.node.geo_rpc.applying import Applier, ArrivedEntry
 from crdtkv.node.geo_rpc.bus_link import BusLink
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
@@ -31,7 +31,7 @@ from crdtkv.node.replica.comparison_marks import EXCHANGE, GIVE, ComparisonMarks
 from crdtkv.node.replica.replica import Replica
 from crdtkv.ring.token import identity_in
 from crdtkv.wire.messages import Message
-from crdtkv.wire.node_messages import EntriesTaken, LeafReply, RootsReply
+from crdtkv.wire.node_messages import EntriesTaken, LeafReply, LeafRequest, RootsReply
 
 #: Trees, entries and bytes of an exchange outside sessions, and within.
 _SMALL = (8, 1_000, 512 * 1024)
@@ -40,6 +40,8 @@ _LARGE = (32, 16_000, 4 * 1024 * 1024)
 OVERDUE_MS = 30_000
 #: The pause of a session after a node that did not answer.
 RETRY_S = 2.0
+#: How long a node that did not answer is passed over in favor of others, unless it is heard from.
+SKIP_S = 30.0
 
 
 class GeoAntiEntropy(Scheduled):
@@ -119,6 +121,9 @@ class GeoAntiEntropy(Scheduled):
             CrdtkvError: it is malformed, or the sender is unknown.
         """
         datacenter = self._bus.datacenter_of(sender)
+        if isinstance(message, LeafRequest | LeafReply) and not self._cluster.shares(message.shard, datacenter):
+            raise ProtocolError(f"shard {message.shard} is not replicated to {datacenter!r}")
+        self._pairs[datacenter].heard(sender)
         if isinstance(message, RootsReply | LeafReply | EntriesTaken):
             self._pairs[datacenter].answered(sender, message)
         elif self.counts and self._step.effects.has_room_for(sender):  # else the other node asks again
@@ -261,6 +266,8 @@ class _Pair:
         # The nodes of a data center begin with different nodes of the other one.
         siblings = sorted(self._cluster.ring.replicas_of(0))
         self._turn = siblings.index(self._cluster.node) if self._cluster.node in siblings else 0
+        #: By node: when it was last asked, if it has been silent since.
+        self._unanswered_s: dict[str, float] = {}
         #: By node and shard: when the last exchange began in which it was compared.
         self._compared_at: dict[str, dict[int, float]] = {node: {} for node in self.nodes}
 
@@ -324,6 +331,12 @@ class _Pair:
             self._ended(session, findings)
 
         self._call = self._geo.exchange(peer, shards, session is not None, ended)
+        if self._call is not None:
+            self._unanswered_s[peer] = now_s
+
+    def heard(self, node: str) -> None:
+        """Record that a node is alive."""
+        self._unanswered_s.pop(node, None)
 
     def answered(self, sender: str, message: RootsReply | LeafReply | EntriesTaken) -> None:
         """Pass an answer to the exchange in flight."""
@@ -349,11 +362,14 @@ class _Pair:
         self._step.report("comparison_began", peer=self._datacenter)
 
     def _next_node(self) -> str:
-        """Return the next node in turn; in a session one that is not done."""
+        """Return the next node in turn, preferring those that answer; in a session one that is not done."""
+        session, since_s = self._session, self._step.now.monotonic_s - SKIP_S
+        wanted = [node for node in self.nodes if session is None or session.left[node]] or [*self.nodes]
+        candidates = [node for node in wanted if self._unanswered_s.get(node, since_s) <= since_s] or wanted
         while True:
             node = self.nodes[self._turn % len(self.nodes)]
             self._turn += 1
-            if self._session is None or self._session.left[node] or not any(self._session.left.values()):
+            if node in candidates:
                 return node
 
     def _ended(self, session: _Session | None, findings: Findings) -> None:

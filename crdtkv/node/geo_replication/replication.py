@@ -26,6 +26,7 @@ from crdtkv.node.kernel.keys import KeyCheck
 from crdtkv.node.replica.fence import Fence
 from crdtkv.node.replica.outbox import Outbox
 from crdtkv.node.replica.replica import Replica
+from crdtkv.ring.shards import is_undeclared
 from crdtkv.ring.token import identity_in
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store
@@ -73,6 +74,7 @@ class GeoReplication(Scheduled):
         self._in_flight: dict[int, list[int]] = {}
         self._not_before = 0.0
         self._dead_letter_lines = LineRate()
+        self._withheld_lines = LineRate()
         self._pacing = Pacing()
 
     @property
@@ -118,8 +120,36 @@ class GeoReplication(Scheduled):
             batch = self._outbox.next_batch(self._batch_max, now_s, self._pacing.resting(now_s))
             if not batch:
                 return
+            batch = self._without_undeclared(batch)
             while batch:
                 batch = self._publish_some(batch)
+
+    def _without_undeclared(self, batch: list[tuple[int, bytes]]) -> list[tuple[int, bytes]]:
+        """Withhold the rows of buckets whose placement this node does not know; return the others."""
+        declared: list[tuple[int, bytes]] = []
+        for outbox_seq, storage_key in batch:
+            if not is_undeclared(self._cluster.shards.shard_of(storage_key)):
+                declared.append((outbox_seq, storage_key))
+                continue
+            self._outbox.withhold(outbox_seq)
+            line = self._withheld_lines.admit(
+                f"bucket {parse_identity(identity_in(storage_key)).bucket!r} is not in this node's configuration: "
+                "its writes stay in the outbox until you declare it and restart the node",
+                self._step.now.monotonic_s,
+            )
+            if line is not None:
+                self._step.effects.notes.append(line)
+        return declared
+
+    def _receivers(self, batch: list[tuple[int, bytes]]) -> Sequence[str]:
+        """Return the data centers to address a batch to; "" stands for all, including any that are added later."""
+        shards = self._cluster.shards
+        for _, storage_key in batch:
+            shard = shards.shard_of(storage_key)
+            placement = shards.placement_of(shard)
+            if placement is not None and placement.datacenters:
+                return self._cluster.holders(shard)
+        return ("",)
 
     def _may_publish(self) -> bool:
         """Return whether a batch may leave now: the stream is idle, or the batch is full and few others are in flight.
@@ -151,9 +181,7 @@ class GeoReplication(Scheduled):
                 self._pacing.sent(storage_key, len(entry), self._step.now.monotonic_s)
         if content:
             payload = encode_for_bus(GeoBatch(self._cluster.node, self._sender, content, self._fence.number))
-            holders = self._cluster.holders(self._cluster.shards.shard_of(batch[0][1]))
-            # Entries that not all may have go to each holder separately.
-            for receiver in holders if len(holders) < len(self._cluster.peers) else ("",):
+            for receiver in self._receivers(batch[:taken]):
                 self._publishes += 1
                 self._in_flight[self._publishes] = [row[0] for row in content]  # type: ignore[index]
                 self._step.effects.held_publishes.append(
@@ -217,8 +245,8 @@ class GeoReplication(Scheduled):
             self._confirm(datacenter, batch.node, batch.actor, [])
             self._step.effects.held_acks.append(AckStream(handle, True))
             return
-        # A node with another configuration may send what this data center does not hold: it gets no confirmation.
-        held = [row for row in parsed if self._cluster.factor(row[1].key.shard)]
+        # Rows that this configuration does not place here are not confirmed, so the sender keeps and resends them.
+        held = [row for row in parsed if self._cluster.shares(row[1].key.shard, datacenter)]
         if len(held) < len(parsed):
             self._step.stats.count("geo_entries_of_other_placements", len(parsed) - len(held))
             parsed = held

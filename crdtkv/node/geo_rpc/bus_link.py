@@ -9,7 +9,7 @@ from crdtkv.node.kernel.effects import SendBus
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.replica.fence import Fence
 from crdtkv.wire.codec import encode_for_bus
-from crdtkv.wire.datacenter_messages import BusSender
+from crdtkv.wire.datacenter_messages import BusSender, Probe
 from crdtkv.wire.messages import Message
 
 #: The most bytes of requests that a step sends to one node of another data center.
@@ -83,7 +83,9 @@ class BusLink:
         return self._step.effects.weights.get(node, 0) < BYTES_A_STEP
 
     def take_answers(self) -> None:
-        """Send what this step has for nodes of other data centers: answers to requests that they forwarded."""
+        """Send what this step has for nodes of other data centers: probes, and answers to forwarded requests."""
+        if self._cluster.remote_liveness.watched:
+            self._probe()
         if not self.has_forwarded_requests:
             return
         effects = self._step.effects
@@ -91,6 +93,14 @@ class BusLink:
             for node in [peer for peer in sends if peer in self._cluster.peer_of]:
                 for message in sends.pop(node):
                     self.send(str(node), message)
+
+    def _probe(self) -> None:
+        liveness = self._cluster.remote_liveness
+        for datacenter in sorted(liveness.watched):
+            for node in self.nodes_of(datacenter):
+                if liveness.take_probe(node, self._step.now.monotonic_s):
+                    self.send(node, Probe(0))  # no call has this number
+        liveness.watched.clear()
 
     def send(self, node: str, message: Message) -> None:
         """Send a message when everything that this node has written so far is durable; none to a removed node."""

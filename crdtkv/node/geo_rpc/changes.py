@@ -86,6 +86,8 @@ class DatacenterChanges:
             described = DatacenterChange.from_fields(request.name, 1, ADDED, request.nats_url, request.nodes or [])
             peer = PeerDatacenter(described.name, described.nats_url, described.nodes)
             check_added(peer)
+            if "," in peer.nats_url and known.cluster_version < 3:
+                raise InvalidRequest("several NATS URLs require cluster version 3: run `crdtkv upgrade` first")
             taken = [
                 node.name for node in peer.nodes if known.node(node.name) or self._is_elsewhere(node.name, peer.name)
             ]

@@ -1,8 +1,9 @@
 """`RemoteCall`: one request to several other data centers, in flight.
 
-It goes to one node of each data center, and that node carries it out with the home replicas there. A node that has not
-answered after `ATTEMPT_S` may be down: the next one is asked, after pauses that double, until one has answered or the
-deadline has passed. Both requests may be repeated: storing an entry is a merge, and reading changes nothing.
+It goes to one node of each data center, which carries it out with the home replicas there. Nodes that are answering
+come first (`remote_liveness`). If the chosen node refuses or becomes suspected, an untried one is asked at once. The
+request is also repeated after `ATTEMPT_S`, with pauses that double, until the deadline. Repeating is safe: storing an
+entry is a merge, and reading changes nothing.
 """
 
 from abc import abstractmethod
@@ -18,6 +19,8 @@ from crdtkv.wire.datacenter_messages import GeoEntry, GeoRead, GeoWrite, GeoWrit
 from crdtkv.wire.messages import Message
 
 ATTEMPT_S = 1.0
+#: How often a call checks, during its first attempt, whether the nodes it waits for have become suspected.
+CHECK_S = 0.1
 #: The most bytes of entries that calls of a node carry; further requests are refused.
 BYTES_IN_FLIGHT = 64 * 1024 * 1024
 
@@ -32,12 +35,14 @@ class RemoteCall(Call):
         self._step = kernel.step
         self._calls = kernel.calls
         self._bus = bus
+        self._liveness = kernel.cluster.remote_liveness
         self._key = key
         self._ended = ended
         self._needed = 0
         self._deadline_s = 0.0
-        #: By data center without an answer: how many nodes were asked.
-        self._asked: dict[str, int] = {}
+        self._check_until_s = kernel.step.now.monotonic_s + ATTEMPT_S
+        #: By data center without an answer: the nodes that were asked, in order.
+        self._asked: dict[str, list[str]] = {}
         self._answered: list[str] = []
         self._pause_s = ATTEMPT_S
         self._number = 0
@@ -51,17 +56,22 @@ class RemoteCall(Call):
         """Ask one node of each data center."""
         self._number = self._calls.add(self)
         self._needed, self._deadline_s = needed, deadline_s
-        self._asked = dict.fromkeys(datacenters, 0)
+        self._asked = {datacenter: [] for datacenter in datacenters}
+        self._calls.set_timer(self._number, self._step.now.monotonic_s + CHECK_S, "check")
         self.timer("again")
 
     def answered(self, replica: str, message: Message) -> None:
-        """Note the answer of a node of another data center; a refusal makes the next node be asked in time."""
+        """Count the answer of a remote node; after a refusal, ask a node that has not been tried."""
         datacenter = self._bus.datacenter_of(replica)
-        if datacenter in self._asked and self.take(message):
-            del self._asked[datacenter]
-            self._answered.append(datacenter)
-            if len(self._answered) >= self._needed:
-                self._end()
+        if datacenter not in self._asked:
+            return
+        if not self.take(message):
+            self._ask(datacenter, may_repeat=False)
+            return
+        del self._asked[datacenter]
+        self._answered.append(datacenter)
+        if len(self._answered) >= self._needed:
+            self._end()
 
     def lost(self, replica: str) -> None:
         """Ignore a lost node of this data center."""
@@ -71,16 +81,34 @@ class RemoteCall(Call):
         now_s = self._step.now.monotonic_s
         if now_s >= self._deadline_s:
             self._end()
-            return
-        for datacenter, asked in self._asked.items():
-            nodes = self._bus.nodes_of(datacenter)
-            # Calls begin with different nodes of the other data center, by their number.
-            node = nodes[(self._number + asked) % len(nodes)] if nodes else ""
-            if nodes and self._bus.has_room(node):
-                self._bus.send(node, self.request(self._number, self._left_ms()))
-                self._asked[datacenter] = asked + 1
-        self._calls.set_timer(self._number, min(now_s + self._pause_s, self._deadline_s), "again")
-        self._pause_s *= 2
+        elif purpose == "check":
+            for datacenter, asked in self._asked.items():
+                self._liveness.watched.add(datacenter)
+                if asked and self._liveness.is_suspected(datacenter, asked[-1]):
+                    self._ask(datacenter, may_repeat=False)
+            if now_s < self._check_until_s:
+                self._calls.set_timer(self._number, now_s + CHECK_S, "check")
+        else:
+            for datacenter in self._asked:
+                self._ask(datacenter, may_repeat=True)
+            self._calls.set_timer(self._number, min(now_s + self._pause_s, self._deadline_s), "again")
+            self._pause_s *= 2
+
+    def _ask(self, datacenter: str, may_repeat: bool) -> None:
+        """Send the request to the node that was asked least often, preferring one that is not suspected."""
+        asked, liveness = self._asked[datacenter], self._liveness
+        liveness.watched.add(datacenter)
+        ranks = {
+            node: (asked.count(node), liveness.is_suspected(datacenter, node))
+            for node in self._bus.nodes_of(datacenter)
+            if self._bus.has_room(node) and (may_repeat or node not in asked)
+        }
+        if ranks:
+            lowest = min(ranks.values())
+            best = [node for node, rank in ranks.items() if rank == lowest]
+            # The call number spreads the load.
+            asked.append(best[self._number % len(best)])
+            self._bus.send(asked[-1], self.request(self._number, self._left_ms()))
 
     @abstractmethod
     def request(self, number: int, timeout_ms: int) -> Message:
@@ -176,7 +204,7 @@ class Elsewhere:
                     others.append(name)
             elif name != self._kernel.cluster.datacenter:
                 known = ", ".join(sorted([self._kernel.cluster.datacenter, *holders]))
-                raise InvalidRequest(f"no data center {name!r:.40} holds this bucket: {known} do")
+                raise InvalidRequest(f"this bucket is stored in {known}, not in {name!r:.40}")
         if others and not self._bus.is_up:
             raise Unavailable(1 + len(others), 1, others)
         return others

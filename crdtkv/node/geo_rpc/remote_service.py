@@ -47,11 +47,13 @@ class RemoteService:
             CrdtkvError: it is malformed.
         """
         if isinstance(message, _ANSWERS):
+            if _shows_service(message):
+                self._cluster.remote_liveness.heard(self._bus.datacenter_of(sender), sender, self._step.now.monotonic_s)
             call = self._calls.get(message.id)
             if call is not None:
                 call.answered(sender, message)
         elif isinstance(message, Probe):
-            if self._may_serve and not self._cluster.is_being_filled:
+            if self._may_serve and not self._cluster.refuses_reads:
                 self._bus.send(sender, Probed(message.id, int(self._step.now.monotonic_s * 1000)))
         elif isinstance(message, GeoWrite):
             self._write(sender, message)
@@ -87,6 +89,10 @@ class RemoteService:
     def _may_serve(self) -> bool:
         return self._cluster.counts and len(self._calls) < self._calls_max
 
+    def _serves(self, sender: str, key: PlacedKey) -> bool:
+        is_shared = self._cluster.shares(key.shard, self._bus.datacenter_of(sender))
+        return is_shared and self._may_serve and self._step.effects.has_room_for(sender)
+
     def _write(self, sender: str, request: GeoWrite) -> None:
         key = self._keys.from_peer(request.identity)
         entry = Entry.from_peer(request.entry, key.type_tag)
@@ -94,7 +100,7 @@ class RemoteService:
         def answer(is_stored: bool) -> None:
             self._bus.send(sender, GeoWritten(request.id, is_stored))
 
-        if not self._may_serve or not self._step.effects.has_room_for(sender):
+        if not self._serves(sender, key):
             answer(False)
             return
         self._step.stats.count("geo_writes")
@@ -123,7 +129,7 @@ class RemoteService:
             self._bus.send(sender, GeoEntry(request.id, None, False))
 
         is_filled = not self._cluster.is_being_filled
-        if not is_filled or not self._may_serve or not self._step.effects.has_room_for(sender):
+        if not is_filled or not self._serves(sender, key):
             refuse(ProtocolError("this node does not serve now"))
             return
         self._step.stats.count("geo_reads")
@@ -142,3 +148,10 @@ class RemoteService:
 
     def _deadline_s(self, timeout_ms: int) -> float:
         return self._step.now.monotonic_s + min(timeout_ms, MAX_TIMEOUT_MS) / 1000
+
+
+def _shows_service(answer: Message) -> bool:
+    """Return whether an answer proves that its sender serves requests; a refusal does not."""
+    if isinstance(answer, GeoWritten):
+        return answer.is_stored
+    return answer.is_read if isinstance(answer, GeoEntry) else isinstance(answer, Probed)

@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from crdtkv.errors import Unavailable
 from crdtkv.node.kernel.events import PeerNodes
+from crdtkv.node.kernel.remote_liveness import RemoteLiveness
 from crdtkv.node.kernel.responsible import Responsible, responsibles_of
 from crdtkv.node.kernel.write_quorum import WriteQuorum
 from crdtkv.quorum.level import ConsistencyLevel
@@ -20,7 +21,7 @@ from crdtkv.quorum.tally import Joint
 from crdtkv.ring.changes import ring_after
 from crdtkv.ring.hash_ring import HashRing
 from crdtkv.ring.peers import peers_of
-from crdtkv.ring.shards import EVERYWHERE, Placement, Shards
+from crdtkv.ring.shards import EVERYWHERE, Placement, Shards, is_undeclared
 from crdtkv.ring.topology import FILLING, PeerDatacenter, PeerNode
 from crdtkv.version import SENT_WHILE_SYNCED
 
@@ -82,6 +83,7 @@ class ClusterView:
         #: Whether reads here would miss entries, because this data center is being filled by the others.
         self.is_being_filled = False
         self._alive: set[str] = set()
+        self.remote_liveness = RemoteLiveness()
         self._is_quarantined = False
         #: By shard, and whether the level is sloppy.
         self._responsibles: dict[tuple[int, bool], tuple[Responsible, ...]] = {}
@@ -168,6 +170,11 @@ class ClusterView:
         """Whether this node counts in quorums: it is a member, and not quarantined."""
         return self.node not in self.uncounted
 
+    @property
+    def refuses_reads(self) -> bool:
+        """Whether reads here could miss acknowledged writes: this data center is being filled or removed."""
+        return self.is_being_filled or self.takes_no_writes
+
     def is_alive(self, node: str) -> bool:
         """Return whether this node can send requests to a node of this data center; true for itself."""
         return node == self.node or node in self._alive
@@ -180,7 +187,7 @@ class ClusterView:
         return found
 
     def _find_replicas(self, shard: int) -> Replicas:
-        placement = self.shards.placement_of(shard)
+        placement = EVERYWHERE if is_undeclared(shard) else self.shards.placement_of(shard)
         if placement is None or not placement.includes(self.datacenter):
             return _NOWHERE
         before, after = self._before_and_after(self.shards.partition_of(shard), placement)
@@ -243,13 +250,18 @@ class ClusterView:
         return frozenset(movers or staying[:1])
 
     def holders(self, shard: int) -> tuple[str, ...]:
-        """Return the other data centers that hold a shard, in the order of its placement."""
+        """Return the other data centers that hold a shard, in placement order; all, if that is unknown."""
         holders = self._holders.get(shard)
         if holders is None:
             placement = self.shards.placement_of(shard) or EVERYWHERE
             names = placement.datacenters or self.peers
             holders = self._holders[shard] = tuple([name for name in names if name in self.peers])
         return holders
+
+    def shares(self, shard: int, datacenter: str) -> bool:
+        """Return whether entries of a shard may pass between here and a data center: both are known to hold it."""
+        placement = self.shards.placement_of(shard)
+        return placement is not None and placement.includes(self.datacenter) and placement.includes(datacenter)
 
     @property
     def sharing(self) -> list[tuple[str, ...]]:
@@ -297,6 +309,8 @@ class ClusterView:
 
     def fallbacks(self, shard: int) -> list[str]:
         """Return the nodes that may act as fallback replicas of a shard, in the order of its preference list."""
+        if self._ring.learners.issuperset(self.replica_set(shard).before):
+            return []  # with no intact home replica, a fallback would report lost keys as absent
         fallbacks = self._ring.fallbacks(self.shards.partition_of(shard), self.factor(shard))
         homes = self.replicas(shard)
         return [name for name in fallbacks if name not in self.uncounted and name not in homes]

@@ -95,9 +95,9 @@ class Cleanup(Scheduled):
     def _hand_over(self, shard: int) -> None:
         """Hand over the next page of a shard, then drop it."""
         after = self._after
-        digests, end, _ = self._comparison.digests(shard, range(LEAVES), after)
+        digests, end, _ = self._comparison.digests(shard, range(LEAVES), after, with_undeclared=True)
         if self._give_rights(digests):
-            digests, end, _ = self._comparison.digests(shard, range(LEAVES), after)
+            digests, end, _ = self._comparison.digests(shard, range(LEAVES), after, with_undeclared=True)
         if not digests:
             self._read_up_to(shard, end)
             return

@@ -167,6 +167,7 @@ class ExchangeCall(ListeningCall):
     ) -> None:
         super().__init__(kernel)
         self._comparison = comparison
+        self._shards = kernel.cluster.shards
         self._channel = channel
         self._bounds = channel.bounds
         self._entries_left = self._bounds.entries
@@ -275,9 +276,9 @@ class ExchangeCall(ListeningCall):
             self._send(GiveEntries(self.number, shard, entries), self._comparison.is_durable)
 
     def _wanted(self, shard: int, wishes: list[object]) -> Iterator[Item]:
-        """Yield the wanted entries, and count them; one that is too large is left out."""
+        """Yield the wanted entries, and count them; skip any that is too large or in another shard."""
         for item in filter(None, map(self._comparison.wished, wishes)):
-            if len(item.entry) > self._bounds.entry_bytes:
+            if len(item.entry) > self._bounds.entry_bytes or self._shards.shard_of(item.storage_key) != shard:
                 self._compared.discard(shard)
                 continue
             self._findings.differences += 1

@@ -163,12 +163,14 @@ class TreeComparison:
             is_whole_reply = False
         return LeafReply(request.id, request.shard, entries, wanted, is_whole_reply)
 
-    def digests(self, shard: int, leaves: range, after: bytes) -> tuple[Digests, bytes | None, int]:
+    def digests(
+        self, shard: int, leaves: range, after: bytes, with_undeclared: bool = False
+    ) -> tuple[Digests, bytes | None, int]:
         """Return this node's digests of leaves after a storage key, and the last complete key (None: complete).
 
-        The third item is the size of the entries in bytes.
+        The third item is the size of the entries in bytes. `with_undeclared` is as in `Shards.rows_of`.
         """
-        found, end = self._rows(shard, leaves, after, None)
+        found, end = self._rows(shard, leaves, after, None, with_undeclared)
         digests: Digests = [
             [storage_key, digest_of(storage_key, entry), *self._seen(storage_key, entry)]
             for storage_key, entry in found
@@ -220,7 +222,7 @@ class TreeComparison:
         return [storage_key, entry.context.to_wire()]
 
     def _rows(
-        self, shard: int, leaves: range, after: bytes, end: bytes | None
+        self, shard: int, leaves: range, after: bytes, end: bytes | None, with_undeclared: bool = False
     ) -> tuple[list[tuple[bytes, bytes]], bytes | None]:
         shards = self._cluster.shards
         partition = shards.partition_of(shard)
@@ -236,7 +238,7 @@ class TreeComparison:
         found = self._store.scan(start, stop, limit, limit_bytes)
         page = [(rows.storage_key_in(row), entry) for row, entry in found]
         end = None if is_whole(found, limit, limit_bytes) else page[-1][0]
-        return shards.rows_of(shard, page), end
+        return shards.rows_of(shard, page, with_undeclared), end
 
 
 def _parsed_digests(digests: list[object]) -> dict[bytes, _Known]:

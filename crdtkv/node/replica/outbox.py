@@ -148,11 +148,14 @@ class Outbox:
             if outbox_seq in self._rows:
                 self._queued[outbox_seq] = None
 
+    def withhold(self, outbox_seq: int) -> None:
+        """Keep a row without sending it, until the next start or the next write of its key."""
+        self._queued.pop(outbox_seq, None)
+        self._rows[outbox_seq].sent_at = None
+
     def set_aside(self, outbox_seq: int) -> None:
         """Set aside a row whose entry is too large to be sent; the next write of its key replaces it."""
-        self._queued.pop(outbox_seq, None)
-        row = self._rows[outbox_seq]
-        row.sent_at = None
+        self.withhold(outbox_seq)
         self._aside[outbox_seq] = None
 
     @property

@@ -194,13 +194,20 @@ class Search(Call):
             return
         payload = encode_for_bus(RightsWanted(identity, shortage, me))
         step.effects.held_bus += [SendBus(dc, node_of(owner), payload) for dc in self._datacenters_of(owner)]
+        self._cluster.remote_liveness.watched.update(self._datacenters_of(owner))
         self._pause(ELSEWHERE_S)
 
     def _holders(self) -> list[Actor]:
         """Return the other owners of rights that can be asked, in the order of asking."""
         counter, me = self._counter, incarnation_of(self._replica.actor)
         holders = [owner for owner in counter.holders() if owner != me and self._datacenters_of(owner)]
-        return sorted(holders, key=lambda owner: (not self._is_here(owner), -counter.rights_of(owner)))
+        return sorted(
+            holders, key=lambda owner: (not self._is_here(owner), self._is_suspected(owner), -counter.rights_of(owner))
+        )
+
+    def _is_suspected(self, owner: Actor) -> bool:
+        node = node_of(owner)
+        return self._cluster.remote_liveness.is_suspected(self._cluster.peer_of.get(node, ""), node)
 
     def _is_here(self, owner: Actor) -> bool:
         return self._datacenters_of(owner) == [self._cluster.datacenter]

@@ -229,7 +229,7 @@ class Watching(Scheduled):
     def _served(self, placements: Sequence[int]) -> int:
         """Return the partitions, as a mask, of which this node holds all buckets with these placements, and counts."""
         cluster = self._cluster
-        if not cluster.counts or cluster.is_being_filled:
+        if not cluster.counts or cluster.refuses_reads:
             return 0
         if self._of_epoch != cluster.epoch:
             self._of_epoch, self._homes = cluster.epoch, {}
@@ -243,7 +243,7 @@ class Watching(Scheduled):
 
     def _refuse_what_is_not_served(self) -> None:
         cluster = self._cluster
-        now = cluster.epoch, cluster.counts and not cluster.is_being_filled
+        now = cluster.epoch, cluster.counts and not cluster.refuses_reads
         if now != self._served_before:
             self._served_before = now
             for number in self._waiting:

@@ -187,14 +187,16 @@ def test_requests_that_wait_for_a_data_center_when_it_is_removed_end_in_time() -
     assert outcome.answer.code == "write_timeout"
 
 
-def test_a_data_center_that_leaves_takes_no_writes_and_empties_its_outboxes() -> None:
+def test_a_data_center_that_leaves_serves_no_client_and_empties_its_outboxes() -> None:
     world = World(geo=OFTEN)
     put(world, "us-1", "before")
     change(world, "us-2", "leave", "us")
     refused = put(world, "us-1", "after", "ONE")
     assert isinstance(refused, ErrorReply)
     assert refused.code == "unavailable"
-    assert isinstance(get(world, "us-1", "before"), EntriesReply)
+    for level in ("ONE", "LOCAL_QUORUM", "EACH_QUORUM"):
+        assert get(world, "us-1", "before", level).code == "unavailable"
+    assert isinstance(get(world, "eu-1", "before", "EACH_QUORUM"), EntriesReply)
     world.settle(5)
     assert outboxes(world, US) == 0
     assert holders(world, "before") == NAMES

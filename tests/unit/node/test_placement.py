@@ -118,7 +118,7 @@ def test_scans_and_waits_are_forwarded(world: World) -> None:
     waited = answered(world, "eu-2", WaitRequest(0, KEY, written.actor, written.counter, ["us"], 4000))
     assert isinstance(waited, MutateReply)
     refused = answered(world, "eu-2", WaitRequest(0, KEY, written.actor, written.counter, ["eu"], 4000))
-    assert refused.fields == ["no data center 'eu' holds this bucket: us do"] or "eu" in str(refused.fields)
+    assert refused.fields == ["this bucket is stored in us, not in 'eu'"]
 
 
 def test_a_watch_is_told_where_the_bucket_is(world: World) -> None:

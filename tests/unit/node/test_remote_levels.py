@@ -23,7 +23,7 @@ from crdtkv.wire.client_messages import (
     WaitRequest,
 )
 from crdtkv.wire.codec import decode_frame, encode_frame
-from crdtkv.wire.datacenter_messages import BusSender, GeoEntry, GeoRead, GeoWrite, GeoWritten
+from crdtkv.wire.datacenter_messages import BusSender, GeoEntry, GeoRead, GeoWrite, GeoWritten, Probe
 from crdtkv.wire.messages import Message
 from tests.unit.node.several_nodes import CLIENT
 from tests.unit.node.two_datacenters import NAMES, World
@@ -60,7 +60,8 @@ def holders(world: World, datacenter: str) -> int:
 
 
 def on_the_bus(world: World) -> list[Message]:
-    return [decode_frame(payload).messages[1] for _, payload in world.bus]
+    messages = [decode_frame(payload).messages[1] for _, payload in world.bus]
+    return [message for message in messages if not isinstance(message, Probe)]
 
 
 def without_streams(world: World) -> World:
