@@ -1,14 +1,12 @@
 """The HTTP server of a node: `/healthz`, `/readyz`, `/metrics`, `/status`, and a page for people at `/`.
 
-If the node has certificates, the first two are open, but do not say why a node is not ready. The others are for this
-machine, and for those with the token in `http.token` beside the certificates: programs send `Authorization: Bearer
-TOKEN`, and a browser asks its user for it, as a password.
+The first two need no credential; `http_access` decides who may see the others.
 
 The page shows the whole cluster. It reads `/cluster` every few seconds: the status of all nodes, and the findings.
 `/key` is what each node holds of one key.
 
-`/healthz` shows that the process runs its loop. `/readyz` shows that the node should get requests: it counts, its disk
-has space, and it is linked to all other nodes, or (some time after its start) to so many that every key has a quorum.
+`/healthz` shows that the process runs its loop. `/readyz` shows that this node can serve, even if the cluster is not
+whole: a load balancer must keep the survivors.
 
 Connections are bounded in number (above `CONNECTIONS_MAX`, the oldest idle one is closed for a new one; if there is
 none, the new one gets 503) and in time: within `REQUEST_S` a connection must send a whole request and read the answer,
@@ -16,9 +14,7 @@ or it is closed. uvicorn's own limits count requests, not connections that never
 """
 
 import asyncio
-import base64
 import contextlib
-import hmac
 import json
 import socket
 import time
@@ -37,14 +33,13 @@ from uvicorn.protocols.http.h11_impl import H11Protocol
 from crdtkv.admin import metrics
 from crdtkv.admin.entries import holdings_in
 from crdtkv.admin.findings import Statuses, findings
+from crdtkv.admin.http_access import HttpAccess, with_keys_redacted
 from crdtkv.admin.node_status import status_in
-from crdtkv.config.addresses import is_loopback
 from crdtkv.errors import ConfigError, CrdtkvError
 from crdtkv.ids import DEFAULT_BUCKET, identity_of
 from crdtkv.node.core import NodeCore
 from crdtkv.node.kernel.stats import BUCKETS_S
 from crdtkv.quorum.level import majority
-from crdtkv.security.certificates import token_in
 
 #: How long a node that has just started waits for links to all others before it counts as ready with fewer.
 LINKING_S = 5.0
@@ -80,34 +75,31 @@ def why_not_ready(core: NodeCore) -> str | None:
     replicas = min(core.topology.replication_factor, nodes)
     health = core.health
     linked = health.linked + 1
-    # With more nodes than replicas some keys can be served earlier; wait until all can.
-    needed = nodes - replicas + majority(replicas)
+    needed = majority(replicas)
     if health.standing != "member":
-        return f"the node is {health.standing}: it counts when it has enrolled and holds what the others hold"
+        return f"the node is {health.standing}: it must enroll and catch up first"
     is_starting = time.monotonic() - core.started_s < LINKING_S
     if is_starting and health.learners:
         return f"{', '.join(health.learners)} do not count yet, waiting up to {LINKING_S:g} s"
     if is_starting and linked < nodes:
         return f"linked to {linked - 1} of {nodes - 1} other nodes, waiting up to {LINKING_S:g} s for the rest"
     if linked < needed:
-        return f"linked to {linked - 1} other nodes, a quorum of every key needs {needed - 1}"
-    if health.is_being_filled:
-        return "the data center is being filled by the others: reads are refused"
+        return f"linked to {linked - 1} other nodes, a quorum needs {needed - 1}"
+    if health.is_being_filled or core.topology.is_leaving:
+        change = "removed" if core.topology.is_leaving else "filled by the others"
+        return f"the data center is being {change}: reads are refused"
     return None if health.has_disk_space else "the disk is almost full: writes are refused"
 
 
 _BUSY = PlainTextResponse("this node is too busy to ask the others\n", 503)
 
 
-class _Guarded(HTTPException):
-    """The answer to a request that shows no token."""
+class _Unauthorized(HTTPException):
+    """The answer to a request without the required token; a browser prompts for it as a password."""
 
-    def __init__(self) -> None:
-        super().__init__(
-            401,
-            "this needs the token in http.token beside the certificates\n",
-            {"WWW-Authenticate": 'Basic realm="the token in http.token is the password", charset="UTF-8"'},
-        )
+    def __init__(self, file: str) -> None:
+        challenge = f'Basic realm="the token in {file} is the password", charset="UTF-8"'
+        super().__init__(401, f"this route requires the token in {file}\n", {"WWW-Authenticate": challenge})
 
 
 class _Endpoints:
@@ -119,13 +111,13 @@ class _Endpoints:
         figures: Figures,
         survey: Survey,
         is_draining: Callable[[], bool],
-        certificates: Path | None,
+        access: HttpAccess,
     ) -> None:
         self._core = core
         self._figures = figures
         self._survey = survey
         self._is_draining = is_draining
-        self._certificates = certificates
+        self._access = access
 
     @property
     def routes(self) -> list[BaseRoute]:
@@ -137,7 +129,7 @@ class _Endpoints:
             Route("/status", self._guarded(self.status)),
             Route("/", self._guarded(self.page)),
             Route("/cluster", self._guarded(self.cluster)),
-            Route("/key", self._guarded(self.key)),
+            Route("/key", self.key),
             Mount("/page", StaticFiles(directory=_PAGE)),
         ]
 
@@ -150,22 +142,23 @@ class _Endpoints:
         reason = "the node is about to stop" if self._is_draining() else why_not_ready(self._core)
         if reason is None:
             return PlainTextResponse("ready\n")
-        return PlainTextResponse(f"not ready: {reason}\n" if self._may_see(request) else "not ready\n", 503)
+        return PlainTextResponse(f"not ready: {reason}\n" if self._access.may_monitor(request) else "not ready\n", 503)
 
     async def metrics(self, _: Request) -> Response:
         """Return the metrics of this node."""
         return Response(metrics.exposition(self._core, self._figures()), media_type=metrics.CONTENT_TYPE)
 
-    async def status(self, _: Request) -> Response:
+    async def status(self, request: Request) -> Response:
         """Return the status of this node."""
         figures = {name: value for name, _, value in self._figures()}
-        return JSONResponse({**self._core.status(), "figures": figures})
+        status = {**self._core.status(), "figures": figures}
+        return JSONResponse(status if self._access.may_see_data(request) else with_keys_redacted(status))
 
     async def page(self, _: Request) -> Response:
         """Return the page for people."""
         return FileResponse(_PAGE / "index.html")
 
-    async def cluster(self, _: Request) -> Response:
+    async def cluster(self, request: Request) -> Response:
         """Return the status of all nodes, and the findings."""
         try:
             found = json.loads(await self._survey(b""))
@@ -175,6 +168,11 @@ class _Endpoints:
             name: {node: status_in(document) for node, document in nodes.items()}
             for name, nodes in found["datacenters"].items()
         }
+        if not self._access.may_see_data(request):
+            statuses = {
+                name: {node: status and with_keys_redacted(status) for node, status in nodes.items()}
+                for name, nodes in statuses.items()
+            }
         return JSONResponse(
             {
                 "asked": found["asked"],
@@ -186,6 +184,8 @@ class _Endpoints:
 
     async def key(self, request: Request) -> Response:
         """Return what each node holds of the key `?bucket=…&type=…&key=…`, and each distinct entry once."""
+        if not self._access.may_see_data(request):
+            raise _Unauthorized("operator.NAME.token")
         asked = {"bucket": DEFAULT_BUCKET, "type": "register", "key": "", **request.query_params}
         try:
             found = json.loads(await self._survey(identity_of(asked["bucket"], asked["type"], asked["key"])))
@@ -199,43 +199,26 @@ class _Endpoints:
         """Return an endpoint for those who may see details."""
 
         async def guarded(request: Request) -> Response:
-            if not self._may_see(request):
-                raise _Guarded
+            if not self._access.may_monitor(request):
+                raise _Unauthorized("http.token")
             return await endpoint(request)
 
         return guarded
 
-    def _may_see(self, request: Request) -> bool:
-        """Return whether a request may see details. A browser here that another site sends (DNS rebinding) may not."""
-        if self._certificates is None:
-            return True
-        given, wanted = _token_of(request), token_in(self._certificates)
-        if wanted and hmac.compare_digest(given, wanted.encode()):
-            return True
-        by, asked = request.client, request.url.hostname or ""
-        is_forwarded = any(name in request.headers for name in ("forwarded", "x-forwarded-for", "via"))
-        return by is not None and is_loopback(by.host) and is_loopback(asked) and not is_forwarded
-
-
-def _token_of(request: Request) -> bytes:
-    """Return the token that a request shows, or a password; empty if there is none."""
-    scheme, _, given = request.headers.get("authorization", "").partition(" ")
-    if scheme.lower() != "basic":
-        return given.encode() if scheme.lower() == "bearer" else b""
-    try:
-        return base64.b64decode(given, validate=True).partition(b":")[2]
-    except ValueError:
-        return b""
-
 
 def application(
-    core: NodeCore, figures: Figures, survey: Survey, is_draining: Callable[[], bool], certificates: Path | None = None
+    core: NodeCore,
+    figures: Figures,
+    survey: Survey,
+    is_draining: Callable[[], bool],
+    certificates: Path | None = None,
+    is_denied: Callable[[str], bool] = lambda _: True,
 ) -> Starlette:
     """Return the web application of a node; `is_draining` returns whether it is about to stop.
 
-    With a directory of certificates, details are for this machine and for requests with the token in that directory.
+    `certificates` and `is_denied` are as in `HttpAccess`.
     """
-    return Starlette(routes=_Endpoints(core, figures, survey, is_draining, certificates).routes)
+    return Starlette(routes=_Endpoints(core, figures, survey, is_draining, HttpAccess(certificates, is_denied)).routes)
 
 
 class _BoundedProtocol(H11Protocol):
@@ -318,9 +301,12 @@ class HttpFace:
                 "http_port in datacenters.yaml"
             ) from None
         self._server: _Server | None = None
+        self._is_stopped = False
 
     async def serve(self, app: Starlette) -> None:
         """Serve until `stop`."""
+        if self._is_stopped:
+            return
         # uvicorn warns once per malformed request: a peer that sends many would fill the log.
         config = uvicorn.Config(
             app, http=_BoundedProtocol, ws="none", log_level="error", access_log=False, lifespan="off",
@@ -335,5 +321,6 @@ class HttpFace:
 
     def stop(self) -> None:
         """Ask the server to end."""
+        self._is_stopped = True
         if self._server is not None:
             self._server.should_exit = True

@@ -1,6 +1,6 @@
 """Makes the certificates of a cluster: an authority, and what it signs.
 
-It needs the package `cryptography` (`pip install 'crdtkv[tls]'`). Keys are ECDSA on P-256; only their owner can read
+It needs the package `cryptography` (the `tls` extra). Keys are ECDSA on P-256; only their owner can read
 the files.
 """
 
@@ -12,12 +12,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import urlsplit
 
+from crdtkv.config.addresses import urls_in
 from crdtkv.config.loader import load_access
 from crdtkv.config.model import ClusterConfig
 from crdtkv.errors import ConfigError, ProtocolError
 from crdtkv.runtime.extras import require
 from crdtkv.security.certificates import ACCESS, AUTHORITIES, HTTP_TOKEN, file_of
 from crdtkv.security.nats_users import users_configuration, users_file
+from crdtkv.security.operator_tokens import write_tokens
 from crdtkv.security.principal import NATS, NODE, OPERATOR, Principal
 from crdtkv.storage.files import make_private_directory, write_whole
 
@@ -131,7 +133,7 @@ def provision(
 ) -> Path:
     """Write what the NATS server of a data center needs: its certificate, and its users; return the file of these.
 
-    Operators that the access list denies are no users.
+    Operators that the access list denies are no users. The others also get their HTTP tokens.
 
     A certificate that exists stays until it ends soon, unless `overwrite` is set. `mounted_at` is where the server has
     its files, by default in the directory.
@@ -142,8 +144,9 @@ def provision(
     server = Principal(config.cluster, NATS, datacenter)
     if overwrite or _is_due(directory, server, days):
         nats = config.datacenters[datacenter].nats
-        hosts = {urlsplit(url).hostname or "" for url in (nats.url, *nats.url_from.values())}
+        hosts = {urlsplit(url).hostname or "" for urls in (nats.url, *nats.url_from.values()) for url in urls_in(urls)}
         issue(directory, server, days, overwrite=True, hosts=sorted(hosts))
+    write_tokens(directory, operators_in(directory))
     file = users_file(directory, datacenter)
     write_whole(file, users_configuration(config, datacenter, mounted_at or directory, operators_in(directory)))
     return file

@@ -14,6 +14,7 @@ from crdtkv.config.model import ClusterConfig
 from crdtkv.security.authority import operators_in
 from crdtkv.security.certificates import ACCESS, AUTHORITIES, HTTP_TOKEN
 from crdtkv.security.nats_users import users_configuration
+from crdtkv.security.operator_tokens import OPERATOR_DIGESTS
 from crdtkv.security.principal import CLIENT, NATS, NODE, OPERATOR
 from crdtkv.storage.files import make_private_directory, write_whole
 
@@ -34,13 +35,13 @@ def write_bundles(
     for name in datacenters:
         bundle = bundles / name
         of_nodes = [f"{NODE}.{node.name}" for node in config.datacenters[name].nodes]
-        _copy(directory, bundle, [*of_nodes, f"{NATS}.{name}"], (ACCESS, HTTP_TOKEN))
+        _copy(directory, bundle, [*of_nodes, f"{NATS}.{name}"], (ACCESS, HTTP_TOKEN, OPERATOR_DIGESTS))
         users = users_configuration(config, name, mounted_at or bundle.resolve(), operators_in(directory))
         _write(bundle / NATS_USERS, users)
         yield bundle
     for role, others in ((OPERATOR, (HTTP_TOKEN,)), (CLIENT, ())):
         for file in sorted(directory.glob(f"{role}.*.crt")):
-            _copy(directory, bundles / file.stem, [file.stem], others)
+            _copy(directory, bundles / file.stem, [file.stem], (*others, f"{file.stem}.token"))
             yield bundles / file.stem
 
 

@@ -2,24 +2,30 @@
 
 Nothing is allowed that no role of the user grants; operators may do everything. A scan or watch passes if its prefix
 lies inside a granted one. The gate stands where the client connects: nodes trust what other nodes forward.
+
+Replies pass the gate too, because the result of an increment would tell a write-only user the value. Such a request
+enters the node with `_WRITE_ONLY` set in its id; the gate clears the bit in the reply and removes the value. Unlike a
+table of pending requests, the mark needs no cleanup and is not confused by a client that reuses ids.
 """
 
 from collections import defaultdict
 from itertools import groupby
-from typing import NamedTuple
+from typing import NamedTuple, cast
 
 from crdtkv.config.access import AccessConfig
-from crdtkv.errors import CrdtkvError, Forbidden, Overloaded, ProtocolError
+from crdtkv.errors import CrdtkvError, Forbidden, InsufficientRights, Overloaded, ProtocolError
 from crdtkv.ids import printable
 from crdtkv.security.principal import CLIENT, OPERATOR, Principal
 from crdtkv.wire.client_messages import (
     ErrorReply,
     GetRequest,
     InspectRequest,
+    MutateReply,
     MutateRequest,
     ScanRequest,
     TopologyRequest,
     WaitRequest,
+    WatchReply,
     WatchRequest,
 )
 from crdtkv.wire.messages import Message, Traced
@@ -27,6 +33,7 @@ from crdtkv.wire.messages import Message, Traced
 READ, WRITE, ADMIN = "read", "write", "admin"
 #: A frame of which more requests are refused is no mistake: its link is closed.
 REFUSED_MAX = 1000
+_WRITE_ONLY = 1 << 60
 #: The action that a request of one key, or of one prefix, needs.
 _ACTIONS: dict[type, str] = {MutateRequest: WRITE, WaitRequest: READ, InspectRequest: ADMIN}
 
@@ -84,8 +91,9 @@ class Gate:
         for message in messages:
             kind = type(message)
             if kind is Traced:
-                if passed.requests and passed.requests[-1][0] == message.id:  # type: ignore[union-attr]
-                    passed.requests.append(message)
+                number = getattr(passed.requests[-1], "id", -1) if passed.requests else -1
+                if number & ~_WRITE_ONLY == message.id:  # type: ignore[union-attr]
+                    passed.requests.append(message._replace(id=number))  # type: ignore[call-arg]
                 continue
             count = len(message.identities) if kind is GetRequest else 1  # type: ignore[union-attr]
             if wait_ms := self._wait_ms(principal.name, count, now_s):
@@ -100,6 +108,25 @@ class Gate:
             else:
                 self._look_at(principal, message, passed)
         return passed
+
+    def replies(self, principal: Principal, messages: list[Message]) -> list[Message]:
+        """Return the replies to a user without what that user may not read."""
+        if principal.role == OPERATOR:
+            return messages
+        return [self._reply(principal, message) for message in messages]
+
+    def _reply(self, user: Principal, reply: Message) -> Message:
+        if type(reply) is MutateReply and reply.id & _WRITE_ONLY:
+            return reply._replace(id=reply.id ^ _WRITE_ONLY, value=None)
+        if type(reply) is ErrorReply and reply.id & _WRITE_ONLY:
+            fields = [*reply.fields[:1], -1, -1] if reply.code == InsufficientRights.code else reply.fields
+            return ErrorReply(reply.id ^ _WRITE_ONLY, reply.code, fields)
+        if type(reply) is WatchReply:
+            # A poll waits for up to a minute, so the grant may have been revoked since it passed.
+            for identity, _ in cast("list[tuple[bytes, object]]", reply.rows):
+                if not self._may(user, READ, identity):
+                    return ErrorReply.of(reply.id, Forbidden(READ, printable(identity.partition(b"\0")[0])))
+        return reply
 
     def _look_at_reads(self, user: Principal, request: GetRequest, passed: Passed) -> None:
         """Check the keys of a request one by one: each has an answer of its own."""
@@ -130,6 +157,8 @@ class Gate:
             if not self._may(user, action, identity):
                 self._forbid(passed, request, action, identity)
                 return
+        if type(request) is MutateRequest and not self._may(user, READ, request.identity) and not _is_touch(request):
+            request = request._replace(id=request.id | _WRITE_ONLY)
         passed.requests.append(request)
 
     def _may(self, user: Principal, action: str, identity: object) -> bool:
@@ -162,3 +191,8 @@ class Gate:
         if allowance is None:
             allowance = self._allowances[user] = _Allowance(self._requests_per_s, now_s)
         return allowance.take(count, now_s)
+
+
+def _is_touch(request: MutateRequest) -> bool:
+    """Return whether the result of a write only says whether it took effect."""
+    return request.operation == "touch" and request.identity.split(b"\0", 2)[1] == b"lww"

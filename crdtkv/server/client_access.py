@@ -83,6 +83,15 @@ class ClientAccess:
             link.send(passed.answers)
         return passed.requests
 
+    def replies(self, link: Link, messages: list[Message]) -> list[Message]:
+        """Return the replies to a client without what it may not read."""
+        assert link.principal is not None
+        return self._gate.replies(link.principal, messages)
+
+    def denies(self, user: str) -> bool:
+        """Return whether the access list denies a user name."""
+        return user in self._gate.denied
+
     async def follow(self) -> None:
         """Load files that have changed, and close the links of users that are denied now; runs until cancelled."""
         warned = ""
@@ -124,7 +133,7 @@ class ClientAccess:
         if left_s > EXPIRES_SOON_S:
             return ""
         days = int(left_s // 86_400)
-        return f"the certificate of {self.certificates.principal} ends in {days} days: make a new one (`crdtkv cert`)"
+        return f"the certificate of {self.certificates.principal} expires in {days} days: renew it (`crdtkv cert`)"
 
     def _read(self) -> bool:
         """Read the access list if it has changed; return whether it has.

@@ -184,7 +184,7 @@ async def test_calls_that_never_reach_a_node_are_not_counted(cluster: LocalClust
 async def test_a_node_cut_off_from_its_peers_is_healthy_and_not_ready(cluster: LocalCluster) -> None:
     for name in ("us-2", "us-3"):
         await cluster.nodes[name].kill()
-    lonely = "not ready: linked to 0 other nodes, a quorum of every key needs 1\n"
+    lonely = "not ready: linked to 0 other nodes, a quorum needs 1\n"
     await eventually(lambda: page(cluster, "us-1", "/readyz"), lambda shown: (shown[0], shown[2]) == (503, lonely))
     assert (await page(cluster, "us-1", "/healthz"))[0] == 200
     assert (await samples(cluster, "us-1"))["crdtkv_peers_up", frozenset()] == 0

@@ -30,7 +30,12 @@ from .waiting import eventually
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
-ROLES = {"shop": [{"bucket": "default", "prefix": "user:", "allow": ["read", "write"]}]}
+ROLES = {
+    "shop": [
+        {"bucket": "default", "prefix": "user:", "allow": ["read", "write"]},
+        {"bucket": "default", "prefix": "feed:", "allow": ["write"]},
+    ]
+}
 
 
 class Secure:
@@ -93,6 +98,15 @@ async def test_a_user_may_do_what_is_granted_and_nothing_else(secure: Secure, op
         with pytest.raises(Forbidden, match="only an operator"):
             await kv.change_ring("leave", "eu-1")
     assert await operator.get("order:1") == "for others"
+
+
+async def test_a_write_only_user_learns_no_value(secure: Secure, operator: Client) -> None:
+    await operator.counter("feed:hits").increment(4242)
+    secure.allow(users={"web": ["shop"]})
+    async with secure.connect("web") as kv:
+        await every_node_allows(kv)
+        assert await kv.counter("feed:hits").increment(1) is None
+        assert await kv.counter("user:hits").increment(7) == 7
 
 
 async def test_the_audit_log_has_what_operators_change_and_what_is_forbidden(secure: Secure, operator: Client) -> None:
@@ -210,6 +224,9 @@ async def test_details_over_http_are_for_this_machine_and_those_with_the_token(s
         password = base64.b64encode(f"ann:{token}".encode()).decode()
         assert await status_of(page, Host="shop.example", Authorization=f"Basic {password}") == 200, "a browser"
         assert await status_of(page, Host="shop.example", Authorization="Basic !") == 401
+    own = (secure.certificates / f"operator.{USER}.token").read_text().strip()
+    assert await status_of("/key?key=k", Authorization=f"Bearer {own}") == 200
+    assert await status_of("/key?key=k", Authorization=f"Bearer {token}") == 401
 
 
 async def test_the_program_uses_the_certificates_of_the_configuration(secure: Secure, tmp_path: Path) -> None:

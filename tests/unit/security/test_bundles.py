@@ -44,7 +44,14 @@ def test_a_bundle_has_what_its_machines_need_and_no_key_of_others(directory: Pat
         "node.eu-3.key",
     }
     assert found["client.web"] == {"ca.crt", "client.web.crt", "client.web.key"}
-    assert found["operator.ann"] == {"ca.crt", "operator.ann.crt", "operator.ann.key", "http.token"}
+    assert found["operator.ann"] == {
+        "ca.crt",
+        "operator.ann.crt",
+        "operator.ann.key",
+        "operator.ann.token",
+        "http.token",
+    }
+    assert {name for name in found["eu"] if name.startswith("operator")} == {"operators.sha256"}
     assert node_certificates(directory.parent / "bundles" / "eu", "eu-2").principal.name == "eu-2"
     assert Certificates.of_user(directory.parent / "bundles" / "client.web").principal.name == "web"
 

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from crdtkv.config.access import AccessConfig
-from crdtkv.errors import ProtocolError
+from crdtkv.errors import InsufficientRights, ProtocolError
 from crdtkv.ids import identity_of
 from crdtkv.security.gate import REFUSED_MAX, Gate
 from crdtkv.security.principal import Principal
@@ -15,6 +15,7 @@ from crdtkv.wire.client_messages import (
     ErrorReply,
     GetRequest,
     InspectRequest,
+    MutateReply,
     MutateRequest,
     RepairRequest,
     RingRequest,
@@ -22,10 +23,11 @@ from crdtkv.wire.client_messages import (
     StatusRequest,
     TopologyRequest,
     WaitRequest,
+    WatchReply,
     WatchRequest,
 )
 from crdtkv.wire.datacenter_messages import GeoWrite
-from crdtkv.wire.messages import Beat, Message
+from crdtkv.wire.messages import Beat, Message, Traced
 
 ACCESS = {
     "roles": {
@@ -159,3 +161,33 @@ def test_a_frame_with_very_many_refused_requests_ends_the_link() -> None:
 def test_the_name_of_a_node_has_no_rights_of_a_user() -> None:
     request = get(key("carts", "1"))
     assert gate().passed(user("web", "node"), [request], 0.0).requests == []
+
+
+def feed_gate():
+    grants = [{"bucket": "default", "allow": ["write"]}, {"bucket": "default", "prefix": "own:", "allow": ["read"]}]
+    return gate(roles={"feed": grants}, users={"web": ["feed"]})
+
+
+def test_results_of_writes_reach_only_readers_even_if_requests_share_an_id():
+    guard, web = feed_gate(), user("web")
+    requests = [put(key("default", "n", "counter")), Traced(10, "parent"), put(key("default", "own:n", "counter"))]
+    hidden, traced, shown = guard.passed(web, requests, 0.0).requests
+    assert traced.id == hidden.id
+    replies = [MutateReply(request.id, 1, "a", 1, b"\7") for request in (hidden, shown, hidden)]
+    assert [(one.id, one.value) for one in guard.replies(web, replies)] == [(10, None), (10, b"\7"), (10, None)]
+    errors = [ErrorReply.of(request.id, InsufficientRights(9, 2, 5)) for request in (hidden, shown)]
+    assert [(one.id, one.fields) for one in guard.replies(web, errors)] == [(10, [9, -1, -1]), (10, [9, 2, 5])]
+
+
+@pytest.mark.parametrize(("type_tag", "value"), [("lww", b"\1"), ("counter", None)])
+def test_a_write_only_user_learns_whether_a_touch_took_effect(type_tag, value):
+    touch = put(key("default", "n", type_tag))._replace(operation="touch")
+    [request] = feed_gate().passed(user("web"), [touch], 0.0).requests
+    [reply] = feed_gate().replies(user("web"), [MutateReply(request.id, 1, "a", 1, b"\1")])
+    assert reply.value == value
+
+
+def test_a_waiting_watch_delivers_nothing_after_its_grant_is_revoked():
+    reply = WatchReply(10, [[key("carts", "k"), b"entry"]], b"", 1, 1)
+    assert gate().replies(user("web"), [reply]) == [reply]
+    assert gate(users={}).replies(user("web"), [reply]) == [ErrorReply(10, "forbidden", ["read", "carts"])]
