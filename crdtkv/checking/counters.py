@@ -1,8 +1,7 @@
-"""Counters: acknowledged increments ≤ value ≤ acknowledged and unknown ones (I1), and the mirror for decrements.
+"""Counters: acknowledged increments ≤ value ≤ acknowledged and unknown ones, and the mirror for decrements.
 
 More exactly: of the increments in a read's context, all must count that no delete can have reset; increments of unknown
-outcome may count or not, or more than once if they were repeated. Increments that were certainly reset must not count
-(I8).
+outcome may count or not, or more than once if they were repeated. Increments that were certainly reset must not count.
 """
 
 from collections.abc import Iterable, Iterator
@@ -27,9 +26,9 @@ def check(key: KeyHistory, is_forgetful: bool) -> Iterator[Violation]:
             low, high = low + least, high + most
         value = (read.values or [0])[0]
         if not deletes and not read.values and any(covers(read.context, one.write.dot) for one in increments):
-            yield Violation("I1", f"{key.name} was counted and never deleted, but shows nothing: {read}")
+            yield Violation("no-lost-write", f"{key.name} was counted and never deleted, but shows nothing: {read}")
         if not low <= value <= high:
-            yield Violation("I1", f"{key.name} counts {value}, not {low}..{high}: {read}")
+            yield Violation("no-lost-write", f"{key.name} counts {value}, not {low}..{high}: {read}")
 
 
 class _Increment:

@@ -1,6 +1,6 @@
-"""Dots and values: no acknowledged write is lost (I1), a dot names one operation (I3), reads invent no value (I5).
+"""Dots and values: no acknowledged write is lost, a dot names one operation, reads invent no value.
 
-Also, the last reads of all data centers are equal (I7, as far as a client can see it).
+Also, the last reads of all data centers are equal (as far as a client can see it).
 """
 
 from collections.abc import Iterator
@@ -25,7 +25,7 @@ def _all_are_there(key: KeyHistory) -> Iterator[Violation]:
     for final in key.finals:
         for write in key.acknowledged:
             if write.dot is not None and not covers(final.context, write.dot):
-                yield Violation("I1", f"{final.datacenter} has lost an acknowledged write: {write}")
+                yield Violation("no-lost-write", f"{final.datacenter} has lost an acknowledged write: {write}")
 
 
 def _all_are_equal(key: KeyHistory) -> Iterator[Violation]:
@@ -34,7 +34,7 @@ def _all_are_equal(key: KeyHistory) -> Iterator[Violation]:
         # If values expire, by clocks that differ, at least the contexts must be equal.
         if final.context != first.context or (final.values != first.values and not key.is_timed):
             yield Violation(
-                "I7",
+                "convergence",
                 f"{key.name} differs: {first.values} {first.context} in {first.datacenter}, "
                 f"{final.values} {final.context} in {final.datacenter}",
             )
@@ -46,7 +46,7 @@ def _one_operation_a_dot(key: KeyHistory) -> Iterator[Violation]:
         if write.dot is not None:
             earlier = named.setdefault(write.dot, write)
             if earlier is not write:
-                yield Violation("I3", f"one dot for two operations: {earlier} and {write}")
+                yield Violation("unique-dots", f"one dot for two operations: {earlier} and {write}")
 
 
 def _nothing_invented(key: KeyHistory) -> Iterator[Violation]:
@@ -63,6 +63,6 @@ def _nothing_invented(key: KeyHistory) -> Iterator[Violation]:
             write = written.get(value)
             if write is None:
                 what = "a value that was refused" if value in refused else "a value that no client wrote"
-                yield Violation("I5", f"a read returned {what}: {read}")
+                yield Violation("no-phantom-value", f"a read returned {what}: {read}")
             elif read.ended < write.began:
-                yield Violation("I5", f"a read returned a value that was written later: {read}, {write}")
+                yield Violation("no-phantom-value", f"a read returned a value that was written later: {read}, {write}")

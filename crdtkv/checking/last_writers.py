@@ -1,4 +1,4 @@
-"""Last writer wins: of the writes that a read has seen, it shows the one with the highest timestamp (I1, I8)."""
+"""Last writer wins: of the writes that a read has seen, it shows the one with the highest timestamp."""
 
 from collections.abc import Iterator
 
@@ -16,11 +16,11 @@ def check(key: KeyHistory) -> Iterator[Violation]:
         highest = max((write.timestamp for write in seen), default=0)
         if read.timestamp < highest:
             winner = next(write for write in seen if write.timestamp == highest)
-            yield Violation("I1", f"the last writer lost: {winner}, but {read} at {read.timestamp}")
+            yield Violation("no-lost-write", f"the last writer lost: {winner}, but {read} at {read.timestamp}")
             continue
         allowed = [_shown(write) for write in seen if write.timestamp == read.timestamp] + unknown
         if read.context and read.values not in allowed:
-            yield Violation("I1", f"the value is not the last writer's, {allowed}: {read}")
+            yield Violation("no-lost-write", f"the value is not the last writer's, {allowed}: {read}")
 
 
 def _shown(write: Operation) -> list[object]:

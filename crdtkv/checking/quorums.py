@@ -1,4 +1,4 @@
-"""Quorums that overlap: with R + W > N a read sees every write that was acknowledged before it began (I10).
+"""Quorums that overlap: with R + W > N a read sees every write that was acknowledged before it began.
 
 Two reads whose replicas overlap do not go back in time, because a quorum read returns only when as many replicas as it
 asks hold the result. Both hold within one data center, whichever nodes and clients are involved, and together they give
@@ -25,7 +25,7 @@ def check(key: KeyHistory) -> Iterator[Violation]:
                 and write.writes + read.reads > read.replicas
                 and not covers(read.context, write.dot)
             ):
-                yield Violation("I10", f"a quorum read misses {write}: {read} {read.context}")
+                yield Violation("visibility", f"a quorum read misses {write}: {read} {read.context}")
         for earlier in key.results:
             if (
                 earlier.kind != "scan"
@@ -35,4 +35,4 @@ def check(key: KeyHistory) -> Iterator[Violation]:
             ):
                 lost = missing(read.context or {}, earlier.context or {})
                 if lost is not None:
-                    yield Violation("I10", f"reads go back in time, {lost} is missing: {earlier}, then {read}")
+                    yield Violation("visibility", f"reads go back in time, {lost} is missing: {earlier}, then {read}")

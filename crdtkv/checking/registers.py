@@ -1,4 +1,4 @@
-"""Registers: concurrent writes stay as siblings (I1), replaced or deleted values do not come back (I8).
+"""Registers: concurrent writes stay as siblings, replaced or deleted values do not come back.
 
 If a read's context contains a write, the read shows its value, unless another operation may have replaced it:
 
@@ -37,9 +37,9 @@ def check(key: KeyHistory, is_forgetful: bool) -> Iterator[Violation]:
             if write.argument in (read.values or ()):
                 for by in gone[id(write)]:
                     if covers(read.context, by.dot):
-                        yield Violation("I8", f"{by} replaced {write}, but it came back: {read}")
+                        yield Violation("no-resurrection", f"{by} replaced {write}, but it came back: {read}")
             elif not any(perhaps_replaced(write, by) and by.may_be_in(read.context) for by in key.possible):
-                yield Violation("I1", f"nothing can have replaced {write}, but it is gone: {read}")
+                yield Violation("no-lost-write", f"nothing can have replaced {write}, but it is gone: {read}")
 
 
 def _out_of_order(key: KeyHistory) -> Iterator[Violation]:
@@ -48,7 +48,7 @@ def _out_of_order(key: KeyHistory) -> Iterator[Violation]:
     for read in key.results:
         known = [timestamps[value] for value in read.values or () if value in timestamps]
         if known != sorted(known, reverse=True):
-            yield Violation("I1", f"siblings are not in the order of their timestamps: {read}")
+            yield Violation("no-lost-write", f"siblings are not in the order of their timestamps: {read}")
 
 
 def _not_superseded(key: KeyHistory) -> Iterator[Violation]:
@@ -68,7 +68,9 @@ def _not_superseded(key: KeyHistory) -> Iterator[Violation]:
         for read in key.results:
             reads_all = read.kind == "final" or (read.datacenter == by.datacenter and read.reads == read.replicas)
             if met and reads_all and by.is_before(read) and not set(met).isdisjoint(read.values or ()):
-                yield Violation("I8", f"a blind put supersedes the versions it met, but one is visible: {by}, {read}")
+                yield Violation(
+                    "no-resurrection", f"a blind put supersedes the versions it met, but one is visible: {by}, {read}"
+                )
 
 
 def perhaps_replaced(write: Operation, by: Operation) -> bool:

@@ -1,4 +1,4 @@
-"""Sessions: read-your-writes and monotonic reads, at any node of any data center (I10)."""
+"""Sessions: read-your-writes and monotonic reads, at any node of any data center."""
 
 from collections.abc import Iterable, Iterator
 
@@ -27,8 +27,8 @@ def _check_one(operations: list[Operation]) -> Iterator[Violation]:
         context = operation.context or {}
         for dot, write in written:
             if write.is_before(operation) and not covers(context, dot):
-                yield Violation("I10", f"a session does not read its own write: {write}, then {operation}")
+                yield Violation("visibility", f"a session does not read its own write: {write}, then {operation}")
         for seen, earlier in read:
             if earlier.is_before(operation) and missing(context, seen) is not None:
-                yield Violation("I10", f"a session goes back in time: {earlier}, then {operation}")
+                yield Violation("visibility", f"a session goes back in time: {earlier}, then {operation}")
         read.append((context, operation))

@@ -1,4 +1,4 @@
-"""Sets: an added element is visible (I1) unless it was removed, and a removed one does not come back (I8).
+"""Sets: an added element is visible unless it was removed, and a removed one does not come back.
 
 The operations on an element in a read's context, and the deletes of the key, decide whether the read must show the
 element. If two operations were concurrent, the type decides which one wins: the add (`set`), or the remove (`rwset`). A
@@ -35,12 +35,14 @@ def check(key: KeyHistory, is_forgetful: bool) -> Iterator[Violation]:
                     any(_surely_ends(write, add, is_forgetful, may_be_deleted, key.type) for write in against)
                     for add in its_adds
                 ):
-                    yield Violation("I8", f"{element} was removed after every add, but it is visible: {read}")
+                    yield Violation(
+                        "no-resurrection", f"{element} was removed after every add, but it is visible: {read}"
+                    )
                 continue
             for add in its_adds:
                 is_known = add.outcome == "ok" and covers(read.context, add.dot)
                 if is_known and not any(_perhaps_ends(write, add, key.type, is_forgetful) for write in against):
-                    yield Violation("I1", f"an added element is missing: {add}, {read}")
+                    yield Violation("no-lost-write", f"an added element is missing: {add}, {read}")
 
 
 def _surely_ends(write: Operation, add: Operation, is_forgetful: bool, may_be_deleted: bool, type_tag: str) -> bool:

@@ -1,11 +1,11 @@
 """Every type: a read shows what the specification computes from the operations in its context.
 
 The simulator records the operations that nodes made, so operations of unknown outcome are like any others. That allows
-three checks of any type: the client received what was made (I3); a read contains no dot that no node made (I5); and it
+three checks of any type: the client received what was made; a read contains no dot that no node made; and it
 shows exactly what `specification` computes from its dots at the time of the read, which is known as an interval
 (`value`). `dots` and `quorums` check that acknowledged dots are in the contexts.
 
-In addition, an operation that removes or replaces values has seen all that quorums had acknowledged before (I8).
+In addition, an operation that removes or replaces values has seen all that quorums had acknowledged before.
 """
 
 from collections.abc import Iterator, Mapping
@@ -34,7 +34,7 @@ def check(key: KeyHistory, made: Mapping[Dot, Made], is_forgetful: bool) -> Iter
         dots = dots_of(read.context)
         unknown = sorted(dots.difference(made))
         if unknown:
-            yield Violation("I5", f"no node made {unknown[0]}: {read} {read.context}")
+            yield Violation("no-phantom-value", f"no node made {unknown[0]}: {read} {read.context}")
             continue
         if not everything.is_timed:
             if dots not in shown:
@@ -62,7 +62,7 @@ def _is_as_told(key: KeyHistory, made: Mapping[Dot, Made]) -> Iterator[Violation
             continue
         one = made.get(write.dot)
         if one is None or (one.name, one.arguments, one.timestamp) != (write.kind, write.arguments, write.timestamp):
-            yield Violation("I3", f"a client received {write}, but it is {one}")
+            yield Violation("unique-dots", f"a client received {write}, but it is {one}")
 
 
 def _has_met_enough(key: KeyHistory, made: Mapping[Dot, Made]) -> Iterator[Violation]:
@@ -72,7 +72,7 @@ def _has_met_enough(key: KeyHistory, made: Mapping[Dot, Made]) -> Iterator[Viola
             continue
         for write in key.acknowledged:
             if write.dot is not None and was_seen_by_quorum(write, by) and write.dot not in one.held:
-                yield Violation("I8", f"{by} has not seen a write that a quorum had: {write}")
+                yield Violation("no-resurrection", f"{by} has not seen a write that a quorum had: {write}")
 
 
 def _removes(write: Operation) -> bool:

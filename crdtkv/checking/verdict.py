@@ -32,7 +32,7 @@ AllMade = Mapping[tuple[str, str], Mapping[Dot, Made]]
 
 
 def judge(history: Iterable[Operation], lost_disks: int = 0, made: AllMade | None = None) -> list[Violation]:
-    """Return all violations, the most severe invariant first.
+    """Return all violations, lost writes first.
 
     `made` are the operations that the nodes made, None if they are not known.
     """
@@ -53,7 +53,7 @@ def judge(history: Iterable[Operation], lost_disks: int = 0, made: AllMade | Non
     if not is_forgetful:
         found += sessions.check(operations)
         found += linearizable_keys.check(operations)
-    return sorted(found)
+    return sorted(found, key=lambda violation: (violation.invariant != "no-lost-write", violation))
 
 
 def _by_type(key: KeyHistory, is_forgetful: bool) -> list[Violation]:

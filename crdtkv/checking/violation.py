@@ -4,7 +4,7 @@ from typing import NamedTuple
 
 
 class Violation(NamedTuple):
-    """An invariant (`I1`…`I10`, `linearizable`) that does not hold, and its description in one line."""
+    """The name of a violated invariant (listed in docs/simulation.md) and a one-line description."""
 
     invariant: str
     story: str

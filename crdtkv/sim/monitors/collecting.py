@@ -1,10 +1,11 @@
 """The collection of tombstones, checked from outside the nodes.
 
-- Rule 11: a node deletes an entry only if readers see nothing of it. When the first replica deletes it, every home
-  replica of every data center has exactly these bytes durably, or nothing, or an entry that has seen all of it (a write
-  that arrived between the last answer and the deletion), and no node holds a hint for the key, unless that refers to
-  such a newer entry. From then on the tombstone counts as *collected*.
-- I8: no replica shows anything again that a collected tombstone had seen.
+- `safe-collection`: a node deletes an entry only if readers see nothing of it. When the first replica deletes it, every
+  home replica of every data center has exactly these bytes durably, or nothing, or an entry that has seen all of it (a
+  write that arrived between the last answer and the deletion), and no node holds a hint for the key, unless that refers
+  to such a newer entry. From then on the tombstone counts as *collected*.
+- `no-resurrection`: no replica shows anything again that a collected tombstone had seen.
+- `handover`: a former replica deletes an entry only after all current home replicas have stored it durably.
 
 A later read lacks the context of the tombstone, which breaks no promise. So before a history is checked, `completed`
 adds to each read the contexts that were collected before it ended. The result must be what the read would have returned
@@ -66,7 +67,7 @@ class Collecting(Monitor):
         for name in self._homes.newest(node.place.datacenter, row):
             held = self._world.nodes[name].disk.durable(row)
             if name == node.place.node or held is None or not descends(parse(held), parse(value)):
-                violated("rule 13", f"{node.place.node} deletes {row!r}, which {name} does not hold")
+                violated("handover", f"{node.place.node} deletes {row!r}, which {name} does not hold")
 
     def drops(self, node: NodeView, row: bytes) -> bool:
         """Tell whether a node drops a row in this step."""
@@ -92,20 +93,22 @@ class Collecting(Monitor):
         assert node.core is not None
         now = node.core.parts.replica.hybrid_now
         if stored.live(now):
-            violated("rule 11", f"{node.place.node} drops {row!r}, which is alive: {stored.live(now)}")
+            violated("safe-collection", f"{node.place.node} drops {row!r}, which is alive: {stored.live(now)}")
         for datacenter in self._world.config.datacenters:
             for name in self._homes.of(datacenter, row):
                 held = self._world.nodes[name].disk.durable(row)
                 if held is not None and held != value and not descends(parse(held), stored):
                     what = parse(held).vector
                     story = f"{node.place.node} drops {row!r} {stored.vector}, but {name} has {what} on disk"
-                    violated("rule 11", story)
+                    violated("safe-collection", story)
         for other in self._world.nodes.values():
             # A hint that refers to a newer entry, which was written after the node had agreed, brings nothing old back.
             has_newer = other.disk.durable(row) not in (None, value)
             hints = other.disk.durable_rows(*rows.hints_of(rows.storage_key_in(row)))
             if any(hint != REFERENCE or not has_newer for _, hint in hints):
-                violated("rule 11", f"{node.place.node} drops {row!r}, for which {other.place.node} keeps a hint")
+                violated(
+                    "safe-collection", f"{node.place.node} drops {row!r}, for which {other.place.node} keeps a hint"
+                )
         self._collected.setdefault(row, {})[value] = _Collected(self._world.now, now, stored)
 
     def _stored(self, node: NodeView, row: bytes, stored: Stored) -> None:
@@ -113,7 +116,9 @@ class Collecting(Monitor):
             # Values that had expired by then may return: readers do not see them, and they are collected again.
             back = [dot for dot in stored.live(collected.now) if has(collected.stored, dot)]
             if back:
-                violated("I8", f"{node.place.node} {row!r}: {back} came back after its tombstone was collected")
+                violated(
+                    "no-resurrection", f"{node.place.node} {row!r}: {back} came back after its tombstone was collected"
+                )
 
     def is_gone(self, identity: bytes, stored: Stored) -> bool:
         """Tell whether all that an entry has seen was collected, so that no disk needs to hold it."""

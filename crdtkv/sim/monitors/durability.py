@@ -4,9 +4,9 @@
   write that uses up rights. A message before the fsync acknowledges nothing.
 - An answer to a client (the dot of its write, or the entry that it has read) is durable on as many home replicas as its
   consistency level says.
-- Rule 3: a node whose disk has lost data answers no read that counts, and does not propose to become a member again,
-  before it holds what the other replicas held when it started.
-- Rule 13: a node serves no request that came under another ring epoch.
+- `learner-catch-up`: a node whose disk has lost data answers no read that counts, and does not propose to become a
+  member again, before it holds what the other replicas held when it started.
+- `ring-epoch`: a node serves no request that came under another ring epoch.
 """
 
 from typing import Any
@@ -187,7 +187,9 @@ class DurabilityMonitor(Monitor):
             if self._collecting.is_gone(identity, parse(owed)):
                 continue
             if held is None or not descends(parse(held), parse(owed)):
-                violated("rule 3", f"{node.place.node} counts again, and lacks what others held of {identity!r}")
+                violated(
+                    "learner-catch-up", f"{node.place.node} counts again, and lacks what others held of {identity!r}"
+                )
 
     def _note(self, node: NodeView, frame: Received) -> None:
         assert node.core is not None
@@ -331,4 +333,4 @@ def _served_nothing_outdated(node: NodeView, peer: str, frames: list[Received], 
         for message in messages:
             served = outdated.intersection(message.ids if isinstance(message, ReplicaWritten) else [])
             if served or (isinstance(message, _SERVICE) and message.id in outdated):
-                violated("rule 13", f"{node.place.node} served what came from {peer} under another epoch")
+                violated("ring-epoch", f"{node.place.node} served what came from {peer} under another epoch")

@@ -1,7 +1,7 @@
 """What holds of all durable entries, on whatever node, for ever.
 
-- I2: entries of a key with equal contexts have equal bytes.
-- I3: a dot names one operation.
+- `canonical-entries`: entries of a key with equal contexts have equal bytes.
+- `unique-dots`: a dot names one operation.
 
 Both hold of durable entries only: a dot that a power loss has taken before any other node received it may be used
 again.
@@ -29,7 +29,9 @@ class DurableEntries(Monitor):
             stored = parse(value)
             for dot, claim in stored.claims:
                 if self._claimed.setdefault((row, dot), claim) != claim:
-                    violated("I3", f"{row!r}: {dot} is {self._claimed[row, dot]!r} and {claim!r}")
+                    violated("unique-dots", f"{row!r}: {dot} is {self._claimed[row, dot]!r} and {claim!r}")
             known = self._bytes_of.setdefault((row, stored.seen), value)
             if known != value:
-                violated("I2", f"{row!r}: equal contexts {stored.vector}, but {known.hex()} and {value.hex()}")
+                violated(
+                    "canonical-entries", f"{row!r}: equal contexts {stored.vector}, but {known.hex()} and {value.hex()}"
+                )

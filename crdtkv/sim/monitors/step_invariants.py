@@ -1,16 +1,16 @@
 """What holds at every step of a node, apart from what other monitors check.
 
-- I3: a node takes a new incarnation only when its disk has lost data.
-- I4: a replica's context for a key never shrinks, unless its tombstone is collected.
-- I6: a write is in the same batch as its outbox row, and the row is deleted only when a majority in every other data
-  center has the write durably, or the data center is marked for a comparison; the mark is cleared only when a majority
-  there has all writes durably.
-- I9: the outbox, the hints and the table of calls stay within their limits; a full disk stores no entry; no timestamp
-  moves a clock farther ahead than allowed.
+- `unique-dots`: a node takes a new incarnation only when its disk has lost data.
+- `monotonic-context`: a replica's context for a key never shrinks, unless its tombstone is collected.
+- `outbox`: a write is in the same batch as its outbox row, and the row is deleted only when a majority in every other
+  data center has the write durably, or the data center is marked for a comparison; the mark is cleared only when a
+  majority there has all writes durably.
+- `bounds`: the outbox, the hints and the table of calls stay within their limits; a full disk stores no entry; no
+  timestamp moves a clock farther ahead than allowed.
 - Placement: a node stores an entry only if it is a home replica of the key.
-- Rule 5: a stream message is acknowledged only when a majority of the home replicas has all of it durably, or when it
-  was sent under a fence that the node refuses.
-- Rule 12: a hint is deleted only when its target has the entry of the hint durably, or all of it was collected.
+- `stream-ack`: a stream message is acknowledged only when a majority of the home replicas has all of it durably, or
+  when it was sent under a fence that the node refuses.
+- `hint-delivery`: a hint is deleted only when its target has the entry of the hint durably, or all of it was collected.
 """
 
 import cbor2
@@ -60,7 +60,7 @@ class StepInvariants(Monitor):
     def lost_data(self, node: NodeView, reason: str) -> None:
         """Check that a disk has lost data."""
         if not self._loses_data:
-            violated("I3", f"{node.place.node} took a new incarnation for no reason: {reason}")
+            violated("unique-dots", f"{node.place.node} took a new incarnation for no reason: {reason}")
 
     def made(self, node: NodeView, key: PlacedKey, operation: MadeOperation) -> None:
         """Note an operation of a client."""
@@ -93,18 +93,18 @@ class StepInvariants(Monitor):
         core, name = node.core, node.place.node
         assert core is not None
         if len(core.parts.outbox) > self._outbox_max:
-            violated("I9", f"{name} has {len(core.parts.outbox)} outbox rows of {self._outbox_max}")
+            violated("bounds", f"{name} has {len(core.parts.outbox)} outbox rows of {self._outbox_max}")
         if len(core.parts.kernel.calls) > self._calls_max:
-            violated("I9", f"{name} has {len(core.parts.kernel.calls)} calls in flight of {self._calls_max}")
+            violated("bounds", f"{name} has {len(core.parts.kernel.calls)} calls in flight of {self._calls_max}")
         # After a change of the ring, the hint of one node is replaced by one for each new home replica.
         topology = core.topology
         hints_max = self._hints_max * (len(topology.nodes) if topology.ring_version else 1)
         if len(core.parts.hints) > hints_max:
-            violated("I9", f"{name} keeps {len(core.parts.hints)} hints of {hints_max}")
+            violated("bounds", f"{name} keeps {len(core.parts.hints)} hints of {hints_max}")
         highest = max(self._highest_wall_ms.get(name, 0), core.parts.kernel.step.now.wall_ms)
         self._highest_wall_ms[name] = highest
         if core.parts.replica.clock.last >> 16 > highest + core.parts.replica.clock.max_drift_ms:
-            violated("I9", f"the clock of {name} followed a timestamp from the far future")
+            violated("bounds", f"the clock of {name} followed a timestamp from the far future")
         if core.parts.kernel.step.stats.counters.get("junk_messages"):
             violated("wire", f"{name} cannot read what another node sent: {effects.notes}")
 
@@ -123,14 +123,14 @@ class StepInvariants(Monitor):
             if not self._homes.majority_has(
                 node.place.datacenter, rows.data_row(storage_key_of(identity)), parse(entry)
             ):
-                violated("rule 5", f"{node.place.node} acknowledged {identity!r}, which no majority has")
+                violated("stream-ack", f"{node.place.node} acknowledged {identity!r}, which no majority has")
 
     def committing(self, node: NodeView, batch: Batch) -> None:
         """Check the rows of a batch before it is applied."""
         for row, value in batch.items():
             if row[:1] == b"d" and value is not None:
                 if node.place.node in self._full:
-                    violated("I9", f"{node.place.node} stores {row!r} on a full disk")
+                    violated("bounds", f"{node.place.node} stores {row!r} on a full disk")
                 self._entry(node, batch, row, value)
             elif row[:1] == b"o" and value is None:
                 self._outbox_row_deleted(node, batch, row)
@@ -144,14 +144,14 @@ class StepInvariants(Monitor):
         before_bytes = node.disk.visible(row)
         before = parse(before_bytes) if before_bytes is not None else None
         if before is not None and not descends(stored, before) and not self._collecting.drops(node, row):
-            violated("I4", f"{node.place.node} {row!r}: {stored.vector} after {before.vector}")
+            violated("monotonic-context", f"{node.place.node} {row!r}: {stored.vector} after {before.vector}")
         if node.place.node not in self._homes.of(node.place.datacenter, row) and before is None:
             violated("placement", f"{node.place.node} stores {row!r}, and is no home replica of it")
         if node.core is not None and self._holders(node) and row in self._writes.get(node.place.node, ()):
             is_given_up = all(_is_marked(node, batch, peer) for peer in self._holders(node))
             if not is_given_up and not self._is_in_outbox(node, batch, row):
                 dot = self._made[node.place.node, row]
-                violated("I6", f"{node.place.node} wrote {row!r} {dot} without an outbox row")
+                violated("outbox", f"{node.place.node} wrote {row!r} {dot} without an outbox row")
 
     def _outbox_row_deleted(self, node: NodeView, batch: Batch, outbox_row: bytes) -> None:
         """Check the deletion of an outbox row: all other data centers must have the write of the row."""
@@ -166,7 +166,9 @@ class StepInvariants(Monitor):
             return
         for peer in self._holders(node):
             if not _is_marked(node, batch, peer) and not self._homes.majority_has(peer, row, own):
-                violated("I6", f"{node.place.node} drops the outbox row of {row!r} {own.vector}, which {peer} lacks")
+                violated(
+                    "outbox", f"{node.place.node} drops the outbox row of {row!r} {own.vector}, which {peer} lacks"
+                )
 
     def _mark_changed(self, node: NodeView, batch: Batch, mark: bytes, value: bytes | None) -> None:
         """Check that a mark is cleared only when the data center has all writes of this node without an outbox row."""
@@ -189,7 +191,7 @@ class StepInvariants(Monitor):
             if node.place.node in self._homes.of(node.place.datacenter, row) and not self._homes.majority_has(
                 peer, row, own
             ):
-                violated("I6", f"{node.place.node} has compared all with {peer}, which lacks {row!r} {own.vector}")
+                violated("outbox", f"{node.place.node} has compared all with {peer}, which lacks {row!r} {own.vector}")
 
     def _own(self, node: NodeView, row: bytes, value: bytes | None) -> Stored | None:
         """Return an entry that has seen all writes of a node that its entry has seen; None if it has written none."""
@@ -219,7 +221,7 @@ class StepInvariants(Monitor):
         if wanted is None or self._collecting.is_gone(identity_in(storage_key), parse(wanted)):
             return  # a target ignores a tombstone that it has just dropped
         if held is None or not descends(parse(held), parse(wanted)):
-            violated("rule 12", f"{node.place.node} drops a hint for {target}, which lacks {data_row!r}")
+            violated("hint-delivery", f"{node.place.node} drops a hint for {target}, which lacks {data_row!r}")
 
     def _is_in_outbox(self, node: NodeView, batch: Batch, row: bytes) -> bool:
         """Tell whether a key is in the outbox after this batch."""

@@ -1,6 +1,6 @@
 """`Superseding`: only a blind write drops versions of other writers that its own writer has not seen.
 
-Rule 14 (repair merges, it never overwrites):
+`superseding` (repair merges, it never overwrites):
 
 - A message that supersedes carries the record of an operation that a client requested from its sender. The operation
   has no context. Its dot is in the entry, or in the basis of the entry (a replica without that basis refuses the
@@ -30,7 +30,7 @@ from crdtkv.wire.client_messages import MutateRequest
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import WriteReplica
 
-RULE = "rule 14"
+RULE = "superseding"
 
 
 class Superseding(Monitor):

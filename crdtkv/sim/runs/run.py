@@ -1,9 +1,9 @@
 """`Run`: one simulated run: faults and calls, then healing until the cluster is quiet, then the checks.
 
 The cluster becomes quiet without intervention: within a bounded time every outbox empties, every call ends, all nodes
-have the same topology, and all replicas hold the same bytes (I7). Where tombstones are collected, the streams then
-deliver once more what they still hold; nothing may come back. Then every key is read in every data center, and the
-whole history is checked.
+have the same topology, and all replicas hold the same bytes (`convergence`). Where tombstones are collected, the
+streams then deliver once more what they still hold; nothing may come back. Then every key is read in every data center,
+and the whole history is checked.
 """
 
 from collections.abc import Callable
@@ -97,7 +97,7 @@ class Run:
             assert node.core is not None
             monitors.coverage.take(node.core)
         if monitors.coverage.counts["merkle_trees_corrected"]:
-            raise InvariantViolated([Violation("I7", "a Merkle tree was not that of its disk")])
+            raise InvariantViolated([Violation("convergence", "a Merkle tree was not that of its disk")])
         monitors.retrying.completed()
         history = [monitors.collecting.completed(operation) for operation in self.history]
         made = monitors.operation_log.by_key()
@@ -105,7 +105,7 @@ class Run:
         violations = judge(history, plan.lost_disks, made)
         if plan.has_good_clocks:
             violations += [
-                Violation("I10", f"{op} at {op.timestamp} is not above what its client had seen, {op.observed}")
+                Violation("visibility", f"{op} at {op.timestamp} is not above what its client had seen, {op.observed}")
                 for op in history
                 if op.dot is not None and op.timestamp <= op.observed
             ]
@@ -155,7 +155,7 @@ class Run:
         nodes = self._world.nodes.values()
         while any(node.core is None or node.core.parts.enrollment.state != "member" for node in nodes):
             if scheduler.now > FIRST_START_WITHIN_S:
-                raise InvariantViolated([Violation("I7", "a new cluster does not come up")])
+                raise InvariantViolated([Violation("convergence", "a new cluster does not come up")])
             scheduler.run_until(scheduler.now + READ_STEP_S)
 
     def _wait_for_quiet(self) -> None:
@@ -167,7 +167,7 @@ class Run:
             if not why:
                 return
             if scheduler.now >= until_s:
-                raise InvariantViolated([Violation("I7", f"{within_s:g} s after healing: {why}")])
+                raise InvariantViolated([Violation("convergence", f"{within_s:g} s after healing: {why}")])
             scheduler.run_until(scheduler.now + CHECK_EVERY_S)
 
     def _deliver_old_messages(self) -> None:
@@ -226,8 +226,8 @@ class Run:
         while scheduler.now < until_s and self._reader.is_waiting:
             scheduler.run_until(scheduler.now + READ_STEP_S)
         if self._reader.scanner.failures or self._reader.scanner.is_waiting:
-            raise InvariantViolated([Violation("I7", "all is healed, but a scan does not end")])
-        unread = [Violation("I7", f"all is healed, but: {final}") for final in finals if final.outcome != "ok"]
+            raise InvariantViolated([Violation("convergence", "all is healed, but a scan does not end")])
+        unread = [Violation("convergence", f"all is healed, but: {final}") for final in finals if final.outcome != "ok"]
         if unread:
             raise InvariantViolated(unread)
 

@@ -22,7 +22,7 @@ def test_a_good_history_passes(tmp_path: Path) -> None:
 def test_a_bad_history_fails_and_tells_the_story() -> None:
     done = run("-", text=put("x", 0, "a1").to_json() + "\n" + final([], {}).to_json())
     assert done.returncode == 1
-    assert done.stdout.startswith("I1: eu has lost an acknowledged write: c put x register/k in eu")
+    assert done.stdout.startswith("no-lost-write: eu has lost an acknowledged write: c put x register/k in eu")
 
 
 def test_what_is_no_history_is_told_in_one_line(tmp_path: Path) -> None:

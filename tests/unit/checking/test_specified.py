@@ -73,8 +73,8 @@ def test_every_acknowledged_add_is_in_a_grow_only_set() -> None:
     both: Context = {"a": [1], "b": [1]}
     assert world.read(["x", "y"], both) == []
     assert world.read(["x"], both) == ["value"]
-    assert world.read(["x"], {"a": [1]}) == ["I1"]
-    assert world.read(["x", "y", "z"], both) == ["I5", "value"]
+    assert world.read(["x"], {"a": [1]}) == ["no-lost-write"]
+    assert world.read(["x", "y", "z"], both) == ["no-phantom-value", "value"]
 
 
 def test_an_operation_of_unknown_fate_counts_where_it_is_named() -> None:
@@ -205,12 +205,12 @@ def test_of_last_writers_the_later_one_decides_also_when_it_has_expired() -> Non
 def test_clients_are_told_what_was_made() -> None:
     world = World("flag").made_by("a1", "enable")
     world.made["a", 1] = world.made["a", 1]._replace(name="disable")
-    assert world.read([], {"a": [1]}) == ["I3"]
+    assert world.read([], {"a": [1]}) == ["unique-dots"]
     del world.made["a", 1]
-    assert world.read([True], {"a": [1]}) == ["I3", "I5"]
+    assert world.read([True], {"a": [1]}) == ["no-phantom-value", "unique-dots"]
 
 
-@pytest.mark.parametrize(("seen", "broken"), [("a1", []), ("", ["I8"])])
+@pytest.mark.parametrize(("seen", "broken"), [("a1", []), ("", ["no-resurrection"])])
 def test_what_removes_has_met_what_a_quorum_had(seen: str, broken: list[str]) -> None:
     world = World("flag").made_by("a1", "enable").made_by("b1", "disable", seen=seen)
     for operation in world.history:
