@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
+from inspect import isfunction, signature
 from typing import Any
 
 Bug = Callable[[], Any]
@@ -10,8 +11,10 @@ Bug = Callable[[], Any]
 @contextmanager
 def replaced(owner: Any, name: str, wrong: Any) -> Iterator[None]:
     """Replace an attribute for a while, also one that is inherited."""
-    assert hasattr(owner, name)
+    assert hasattr(owner, name), f"{owner} has no attribute {name!r}"
     right = owner.__dict__.get(name)
+    if isfunction(right) and isfunction(wrong):
+        signature(wrong).bind(*range(right.__code__.co_argcount))  # raises TypeError if the parameters have changed
     setattr(owner, name, wrong)
     try:
         yield

@@ -1,27 +1,37 @@
-"""Tests of the checks: every planted bug is found within a stated number of runs."""
-
-from functools import cache
+"""Every planted bug still fits the product. `make night` checks that random runs detect them."""
 
 import pytest
 
-from crdtkv.sim.runs.runner import run_seed
+from crdtkv.node.kernel.group_commit import GroupCommit
+from crdtkv.sim.runs.runner import run_plan
 
-from .planted_bugs import BUGS, CLASSES_OF, first_seeds, seeds_until_found
-from .planting import Bug
+from .planted_bugs import BUGS, MISFITS
+from .planting import replaced
+from .scripts import call, script
 
 pytestmark = pytest.mark.interpreted
 
+PLAN = script(
+    call(0.0, "put", "x", level="EACH_QUORUM"),
+    call(0.1, "get"),
+    call(0.2, "increment", 1, type="counter", ttl_ms=60_000),
+    datacenters=2,
+    nodes=2,
+)
 
-@cache
-def failure_without_a_bug(seed: int, fault_class: str) -> str | None:
-    verdict = run_seed(seed, fault_class)
-    return str(verdict) if verdict.failure else None
+
+def test_the_script_passes_without_a_bug():
+    assert run_plan(PLAN).failure is None
 
 
 @pytest.mark.parametrize("bug", BUGS, ids=lambda bug: bug.__name__)
-def test_a_planted_bug_is_found(bug: Bug) -> None:
-    first, fault_class = first_seeds().get(bug.__name__, 0), CLASSES_OF.get(bug, "")
-    found = seeds_until_found(bug, first, BUGS[bug], fault_class)
-    assert found is not None, f"not found within {BUGS[bug]} seeds"
-    # Otherwise the violation would not be due to the bug.
-    assert failure_without_a_bug(first + found[0] - 1, fault_class) is None
+def test_a_bug_can_be_planted(bug):
+    with bug():
+        verdict = run_plan(PLAN)
+    assert verdict.invariant not in MISFITS, verdict.failure
+
+
+@pytest.mark.parametrize(("name", "error"), [("renamed", AssertionError), ("sync_ended", TypeError)])
+def test_a_replacement_must_match_the_name_and_parameters_of_the_original(name, error):
+    with pytest.raises(error), replaced(GroupCommit, name, lambda self: None):
+        pass

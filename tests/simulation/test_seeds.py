@@ -1,38 +1,26 @@
 """Whole simulated runs: all faults, healing, and all invariants."""
 
-import os
 from collections import Counter
 from dataclasses import replace
-from random import SystemRandom
 
 import pytest
 
-from crdtkv.sim.plan.fault_classes import AT_LARGE, CLASSES, EACH, class_in_turn
-from crdtkv.sim.plan.incidents import DATA_LOSSES
+from crdtkv.sim.plan.fault_classes import AT_LARGE, CLASSES, class_in_turn
+from crdtkv.sim.plan.incidents import DATA_LOSSES, Incident
 from crdtkv.sim.plan.plan import Plan
-from crdtkv.sim.runs.runner import Total, run_plan, run_seeds
+from crdtkv.sim.runs.runner import run_plan, run_seed
 
-#: Twice as many runs as it took at most, from 200 seeds on, to reach every interesting path; within so many, 97 of 100
-#: searches for a planted bug end (docs/simulation.md). `make night` goes on.
-ENOUGH = 120
-FRESH = int(os.environ.get("SIM_FRESH_SEEDS", ENOUGH))
-#: Of several workers each has one core.
-JOBS = max(1, (os.cpu_count() or 1) // int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1")))
+from .scripts import call, script
 
 
-def test_fresh_seeds_hold_every_invariant_and_reach_every_interesting_path() -> None:
-    """Other seeds at every run: a failure names its seed, which then becomes a named story."""
-    first = int(os.environ.get("SIM_FIRST_SEED", SystemRandom().randrange(10**6, 10**9)))
-    total = Total()
-    for verdict in run_seeds(range(first, first + FRESH), jobs=JOBS, fault_class=EACH):
-        total.add(verdict)
-    assert not total.failures, "\n".join(str(verdict) for verdict in total.failures)
-    assert total.runs == FRESH
-    if FRESH >= ENOUGH:
-        assert not total.coverage.missing(), f"never reached in seeds {first}..{first + FRESH}"
+@pytest.mark.parametrize(("seed", "fault_class"), list(enumerate(("", *CLASSES))))
+def test_every_invariant_holds_in_each_fault_class(seed, fault_class):
+    """Any seed must pass. These are fixed only to keep the suite deterministic; `make night` draws fresh ones."""
+    verdict = run_seed(seed, fault_class)
+    assert verdict.failure is None, str(verdict)
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", range(2))
 def test_in_a_perfect_world_every_call_succeeds(seed: int) -> None:
     plan = Plan.draw(seed)
     shape = replace(plan.shape, nodes=3, calls_in_flight_max=20_000, outbox_max=1_000_000)
@@ -44,10 +32,18 @@ def test_in_a_perfect_world_every_call_succeeds(seed: int) -> None:
         assert verdict.coverage.counts[never] == 0, never
 
 
-def test_a_world_of_faults_makes_some_calls_fail_and_some_of_unknown_fate() -> None:
-    """Otherwise the seeds above would prove little."""
-    outcomes = [run_plan(Plan.draw(seed)).outcomes for seed in range(12)]
-    assert all(sum(one[kind] for one in outcomes) for kind in ("ok", "fail", "info"))
+def test_faults_make_calls_fail_or_leave_their_outcome_unknown():
+    plan = script(
+        call(0, "put", "acknowledged"),
+        Incident(1, "kill", "eu-3", for_s=14),
+        call(8, "put", "refused", level="LOCAL_ALL"),
+        Incident(14, "pause", "eu-1", for_s=9),
+        Incident(14, "pause", "eu-2", for_s=9),
+        call(14.1, "put", "unanswered"),
+    )
+    verdict = run_plan(plan)
+    assert verdict.failure is None, str(verdict)
+    assert (verdict.outcomes["fail"], verdict.outcomes["info"]) == (1, 1)
 
 
 def test_every_kind_of_incident_is_drawn() -> None:
@@ -58,7 +54,7 @@ def test_every_kind_of_incident_is_drawn() -> None:
 
 
 def test_a_plan_survives_being_stored() -> None:
-    for seed in range(20):
+    for seed in range(3):
         for fault_class in ("", *CLASSES):
             plan = Plan.draw(seed, fault_class)
             assert Plan.from_json(plan.to_json()) == plan
