@@ -29,10 +29,10 @@ from crdtkv.wire.client_messages import (
     TopologyRequest,
     WatchRequest,
 )
+from crdtkv.wire.flat_rows import write_ids
 from crdtkv.wire.messages import Message, Traced
 from crdtkv.wire.node_messages import (
     APPLY_WIDTH,
-    WRITE_WIDTH,
     ApplyEntries,
     DigestRead,
     DigestReply,
@@ -239,4 +239,4 @@ class Dispatch:
 
 def _numbers_in(request: Any) -> Sequence[Any]:
     """Return the ids of a node's request: one, or that of each write in it."""
-    return request.rows[::WRITE_WIDTH] if isinstance(request, WriteReplicas) else (request.id,)
+    return write_ids(request) if isinstance(request, WriteReplicas) else (request.id,)

@@ -2,8 +2,7 @@
 
 from typing import NamedTuple
 
-#: How many items of `WriteReplicas.rows` one write takes, and of `ApplyEntries.rows` one entry.
-WRITE_WIDTH = 7
+#: How many items of `ApplyEntries.rows` one entry takes.
 APPLY_WIDTH = 4
 
 
@@ -70,7 +69,7 @@ class WriteReplica(NamedTuple):
 
 
 class WriteReplicas(NamedTuple):
-    """The writes of one step as `[id, identity, entry, supersede_before, record, made_on, newest, id, …]`.
+    """The writes of one step; `flat_rows` builds and reads the rows.
 
     Each is answered as a `WriteReplica` is. `made_on` (16 bytes) is the digest of the entry that the coordinator had
     before, zeros for none; `entry` is what it has now, and `newest` the highest timestamp in it. So a replica that has

@@ -38,10 +38,10 @@ from crdtkv.wire.client_messages import (
 )
 from crdtkv.wire.codec import encode_frame
 from crdtkv.wire.datacenter_messages import GeoWrite
+from crdtkv.wire.flat_rows import split_writes, write_ids
 from crdtkv.wire.frames import MAX_FRAME_BYTES, TARGET_FRAME_BYTES, framed
 from crdtkv.wire.messages import WIRE_VERSION, Message
 from crdtkv.wire.node_messages import (
-    WRITE_WIDTH,
     ApplyEntries,
     DigestRead,
     DigestReply,
@@ -202,7 +202,7 @@ class _Packing:
             self._returned += [ErrorReply.of(message.id + number, error) for number in range(count)]
         elif kind is WriteReplicas:
             code = _code_between_nodes(error)
-            self._returned += [Refusal(number, code, fields) for number in message.rows[::WRITE_WIDTH]]
+            self._returned += [Refusal(number, code, fields) for number in write_ids(message)]
         elif hasattr(message, "id"):
             self._returned.append(Refusal(message.id, _code_between_nodes(error), fields))
 
@@ -225,9 +225,8 @@ def _divided(message: Any) -> list[Message]:
             return [EntriesReply(number + first, part) for first, part in _halves(items)]
         case GetRequest(number, items, level, timeout_ms):
             return [GetRequest(number + first, part, level, timeout_ms) for first, part in _halves(items)]
-        case WriteReplicas(rows):
-            middle = len(rows) // WRITE_WIDTH // 2 * WRITE_WIDTH
-            return [WriteReplicas(rows[:middle]), WriteReplicas(rows[middle:])] if middle else []
+        case WriteReplicas():
+            return [*split_writes(message)]
         case ReplicaWritten(items) | MembersPush(items) | MembersReply(items):
             return [type(message)(part) for _, part in _halves(items)]
     return []

@@ -17,9 +17,9 @@ from crdtkv.wire.client_messages import (
     TopologyReply,
     WatchReply,
 )
+from crdtkv.wire.flat_rows import write_bytes
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import (
-    WRITE_WIDTH,
     ApplyEntries,
     DigestRead,
     DigestReply,
@@ -84,9 +84,7 @@ def _of_written(message: WriteReplica) -> int:
 
 
 def _of_writes(message: WriteReplicas) -> int:
-    rows: list[Any] = message.rows
-    identities, entries = rows[1::WRITE_WIDTH], rows[2::WRITE_WIDTH]
-    return SMALL * (1 + len(entries)) + sum(map(len, identities)) + sum(map(len, entries))
+    return SMALL + write_bytes(message, SMALL)
 
 
 def _of_operation(message: MutateRequest) -> int:

@@ -7,6 +7,7 @@ from crdtkv.crdt.causal import Event
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.registry import EXCLUSIVE
 from crdtkv.errors import CrdtkvError
+from crdtkv.node.kernel.cluster_view import ClusterView
 from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.kernel.requester import Requester
 
@@ -62,6 +63,13 @@ class ClientWrite:
         It uses up rights of this node: if a power loss took it, the node would use the same rights again.
         """
         return self.key.type_tag in EXCLUSIVE
+
+    def may_precede_fsync(self, cluster: ClusterView, is_between_homes: bool = True) -> bool:
+        """Return whether the write may be sent to a replica before it is durable here.
+
+        A write from or to a fallback replica may not: its hint is the only path to an outbox.
+        """
+        return is_between_homes and cluster.sends_while_syncing and not self.is_exclusive
 
 
 class Writer(Protocol):

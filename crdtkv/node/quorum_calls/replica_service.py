@@ -4,8 +4,7 @@ Every write ends in `Replica.merge` or in a hint. The writes of one frame are ac
 durable.
 """
 
-from collections.abc import Iterator
-from typing import Any, Final
+from typing import Final
 
 from crdtkv.causality.context import CausalContext
 from crdtkv.crdt.entry import Entry, parsed
@@ -20,6 +19,7 @@ from crdtkv.node.replica.operations import Operations, Record
 from crdtkv.node.replica.replica import Replica
 from crdtkv.storage.store import Store
 from crdtkv.wire.client_messages import EntriesReply, ErrorReply, InspectRequest
+from crdtkv.wire.flat_rows import rows_of, writes_in
 from crdtkv.wire.node_messages import (
     ApplyEntries,
     DigestRead,
@@ -39,8 +39,7 @@ from crdtkv.wire.node_messages import (
     WriteReplicas,
 )
 
-#: The types of the columns of `WriteReplicas`, `DigestRead` and `ApplyEntries`.
-_WRITE_TYPES: Final = (int, bytes, bytes, int, bytes, bytes, int)
+#: The types of the columns of `DigestRead` and `ApplyEntries`.
 _DIGEST_TYPES: Final = (bytes, bytes)
 _APPLY_TYPES: Final = (bytes, bytes, bytes, int)
 
@@ -86,7 +85,7 @@ class ReplicaService:
         """
         local = self._local
         different: list[object] = []
-        for position, (identity, digest) in enumerate(_rows_of(request.rows, _DIGEST_TYPES)):
+        for position, (identity, digest) in enumerate(rows_of(request.rows, _DIGEST_TYPES)):
             key = self._keys.from_peer(identity)
             entry, is_durable = local.entry(key)
             is_comparable = is_durable and not local.is_large(entry)
@@ -125,22 +124,22 @@ class ReplicaService:
         Raises:
             ProtocolError: the message is malformed; nothing was written.
         """
-        for number, identity, entry, supersede_before, record, made_on, newest in _rows_of(request.rows, _WRITE_TYPES):
+        for row in writes_in(request):
             try:
-                key = self._keys.from_peer(identity)
+                key = self._keys.from_peer(row.identity)
                 if not self._is_home(key):
-                    self._step.effects.send(node, Refusal(number, MOVED, []))
-                elif self._replica.adopt(key, entry, made_on, newest):
-                    self._operations.note(record)
-                    self._written.append(number)
+                    self._step.effects.send(node, Refusal(row.id, MOVED, []))
+                elif self._replica.adopt(key, row.entry, row.made_on, row.newest):
+                    self._operations.note(row.record)
+                    self._written.append(row.id)
                 else:
-                    self._merge(node, number, key, entry, supersede_before, record)
+                    self._merge(node, row.id, key, row.entry, row.supersede_before, row.record)
             except StorageError:
                 raise
             except CrdtkvError as error:
                 if isinstance(error, ProtocolError):
                     self._step.stats.count("junk_messages")
-                self._step.effects.send(node, Refusal(number, error.code, list(error.fields)))
+                self._step.effects.send(node, Refusal(row.id, error.code, list(error.fields)))
 
     def apply_entries(self, node: str, request: ApplyEntries) -> None:
         """Merge the entries of another data center, or adopt the results of merging them; all count, or none.
@@ -148,7 +147,7 @@ class ReplicaService:
         Raises:
             ProtocolError, InsufficientStorage: an entry was not stored; those before it were.
         """
-        for identity, entry, made_on, newest in _rows_of(request.rows, _APPLY_TYPES):
+        for identity, entry, made_on, newest in rows_of(request.rows, _APPLY_TYPES):
             key = self._keys.from_peer(identity)
             if not self._is_home(key):
                 self._step.effects.send(node, Refusal(request.id, MOVED, []))
@@ -223,28 +222,3 @@ class ReplicaService:
         if self._written:
             self._step.effects.send_when_durable(node, ReplicaWritten(self._written))
             self._written = []
-
-
-def _rows_of(items: list[object], types: tuple[type, ...]) -> Iterator[tuple[Any, ...]]:
-    """Return the rows of a flat list, whose columns have these types.
-
-    Raises:
-        ProtocolError: it is malformed.
-    """
-    width = len(types)
-    if len(items) % width:
-        raise _malformed(types)
-    column = 0
-    for item in items:
-        kind = types[column]
-        if type(item) is not kind:
-            raise _malformed(types)
-        if kind is int and item < 0:  # type: ignore[operator]
-            raise ProtocolError("a number is out of range")
-        column = column + 1 if column + 1 < width else 0
-    rows = iter(items)
-    return zip(*[rows] * width, strict=True)
-
-
-def _malformed(types: tuple[type, ...]) -> ProtocolError:
-    return ProtocolError(f"rows of {len(types)} items are expected: {', '.join(kind.__name__ for kind in types)}")

@@ -26,6 +26,7 @@ from crdtkv.node.quorum_calls.client_write import ClientWrite, Writer
 from crdtkv.node.quorum_calls.writing import SHARED, PutCall
 from crdtkv.node.replica.replica import Replica
 from crdtkv.quorum.tally import Outcome, tally_of
+from crdtkv.wire.flat_rows import append_write
 from crdtkv.wire.frames import TARGET_FRAME_BYTES
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import ReplicaWritten, WriteReplicas
@@ -93,7 +94,7 @@ class SharedPutCall(Call):
         self._waiting = {responsible.node for responsible in quorum.responsibles}
         self.is_sent = False
         #: Whether the message waits until the writes are durable here.
-        self._is_held = not kernel.cluster.sends_while_syncing
+        self._is_held = False
         self._is_settled = False
         #: Whether answers matter after the clients were answered: a replica reports if it drops older versions.
         self._is_awaited = False
@@ -111,11 +112,10 @@ class SharedPutCall(Call):
         identity, entry = write.key.identity, write.entry.to_bytes()
         self._numbers.append(number)
         self._writes.append(write)
-        self._rows += (
-            number, identity, entry, write.supersede_before, write.record, made_on, write.entry.state.newest()
-        )  # fmt: skip
+        newest = write.entry.state.newest()
+        append_write(self._rows, number, identity, entry, write.supersede_before, write.record, made_on, newest)
         self._is_awaited = self._is_awaited or write.supersede_before > 0
-        self._is_held = self._is_held or write.is_exclusive
+        self._is_held = self._is_held or not write.may_precede_fsync(self._kernel.cluster)
         self.size += SMALL + len(identity) + len(entry)
 
     def begin(self) -> None:

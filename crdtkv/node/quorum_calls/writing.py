@@ -141,13 +141,8 @@ class PutCall(StoreCall):
 
     def _send(self, replica: str, message: WriteReplica | KeepHint) -> None:
         self._messages[replica] = message
-        # The hint of a fallback coordinator leads to an outbox, so it must be durable before others have the write.
-        is_early = (
-            isinstance(message, WriteReplica)
-            and self._is_held_here
-            and self._cluster.sends_while_syncing
-            and not self._write.is_exclusive
-        )
+        is_between_homes = self._is_held_here and isinstance(message, WriteReplica)
+        is_early = self._write.may_precede_fsync(self._cluster, is_between_homes)
         self._step.answer(replica, message, is_durable=is_early)
 
     def _whole(self) -> WriteReplica:

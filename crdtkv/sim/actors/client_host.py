@@ -17,7 +17,7 @@ from crdtkv.client.core.client_core import ClientCore
 from crdtkv.client.core.effects import Dial, Effects
 from crdtkv.client.core.events import Canceled, Event, LinkDown, LinkUp, TopologySeen
 from crdtkv.errors import CrdtkvError
-from crdtkv.node.core import described_buckets
+from crdtkv.node.admin.requests import described_buckets
 from crdtkv.ring.topology import Topology
 from crdtkv.sim.world.host import SimNode
 from crdtkv.sim.world.sim_world import SimWorld

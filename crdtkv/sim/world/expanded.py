@@ -6,17 +6,17 @@ from typing import Any
 from crdtkv.node.kernel.events import BusMessage, Event, Received
 from crdtkv.wire.client_messages import WatchReply
 from crdtkv.wire.codec import decode_frame
+from crdtkv.wire.flat_rows import writes_in
 from crdtkv.wire.messages import Message
-from crdtkv.wire.node_messages import APPLY_WIDTH, WRITE_WIDTH, ApplyEntries, WriteReplica, WriteReplicas
+from crdtkv.wire.node_messages import APPLY_WIDTH, ApplyEntries, WriteReplica, WriteReplicas
 
 
 def expanded(messages: Iterable[Message]) -> Iterator[Message]:
     """Yield the messages, and a `WriteReplica` for each row of a `WriteReplicas` or `ApplyEntries`."""
     for message in messages:
         if isinstance(message, WriteReplicas):
-            for at in range(0, len(message.rows), WRITE_WIDTH):
-                number, identity, entry, supersede_before, record, *_ = message.rows[at : at + WRITE_WIDTH]
-                yield WriteReplica(number, identity, entry, supersede_before, None, record)  # type: ignore[arg-type]
+            for row in writes_in(message):
+                yield WriteReplica(row.id, row.identity, row.entry, row.supersede_before, None, row.record)
         elif isinstance(message, ApplyEntries):
             for at in range(0, len(message.rows), APPLY_WIDTH):
                 identity, entry, *_ = message.rows[at : at + APPLY_WIDTH]

@@ -17,8 +17,9 @@ from crdtkv.ids import identity_of
 from crdtkv.node.replica.replica import Replica
 from crdtkv.ring.token import storage_key_of
 from crdtkv.storage.memory import MemoryStore
+from crdtkv.wire.flat_rows import WRITE_WIDTH
 from crdtkv.wire.messages import Message
-from crdtkv.wire.node_messages import WRITE_WIDTH, Refusal, ReplicaWritten, WriteReplica, WriteReplicas
+from crdtkv.wire.node_messages import Refusal, ReplicaWritten, WriteReplica, WriteReplicas
 from tests.unit.node.one_node import OneNode, identity, to
 from tests.unit.node.several_nodes import Cluster, config, is_write
 

@@ -11,9 +11,9 @@ from crdtkv.node.kernel.events import Durable, PeerDown, Received
 from crdtkv.node.quorum_calls import quorum_calls, shared_writing
 from crdtkv.node.quorum_calls.client_write import ClientWrite
 from crdtkv.wire.client_messages import ErrorReply, MutateReply, MutateRequest
+from crdtkv.wire.flat_rows import WRITE_WIDTH
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import (
-    WRITE_WIDTH,
     ReadReplica,
     Refusal,
     ReplicaEntry,

@@ -19,10 +19,10 @@ from crdtkv.wire.client_messages import (
     WatchReply,
 )
 from crdtkv.wire.codec import MAX_ITEMS, MAX_MESSAGES, decode_frame
+from crdtkv.wire.flat_rows import WRITE_WIDTH
 from crdtkv.wire.frames import LENGTH_BYTES, MAX_FRAME_BYTES, TARGET_FRAME_BYTES, FrameSplitter
 from crdtkv.wire.messages import Beat, Message
 from crdtkv.wire.node_messages import (
-    WRITE_WIDTH,
     LeafReply,
     MembersPush,
     PartitionRows,

@@ -1,0 +1,132 @@
+"""`BusDispatch`: routes NATS events, and messages from other data centers, to the parts that handle them."""
+
+import json
+from collections.abc import Callable
+from typing import Any
+
+from crdtkv.config.model import ClusterConfig
+from crdtkv.errors import CrdtkvError, InsufficientStorage, StorageError
+from crdtkv.node.admin.status import without_keys
+from crdtkv.node.assembly import Parts
+from crdtkv.node.coordinate.admission import ADMITTED, Admission
+from crdtkv.node.kernel.events import (
+    BusDown,
+    BusMessage,
+    BusUp,
+    ConsumerIdle,
+    DatacenterReached,
+    Event,
+    PeerNodes,
+    Published,
+    StandingElsewhere,
+    StreamMessage,
+)
+from crdtkv.wire.client_messages import (
+    EntriesReply,
+    InspectRequest,
+    StatusReply,
+    StatusRequest,
+)
+from crdtkv.wire.codec import decode_frame
+from crdtkv.wire.datacenter_messages import BusSender, RightsWanted
+from crdtkv.wire.messages import Message
+
+#: Bytes that a status for another data center counts as, because its work exceeds its size.
+STATUS_BYTES = 1024 * 1024
+
+
+class BusDispatch:
+    """`status` returns the status of the node; `dropped` reports a message that it cannot use."""
+
+    def __init__(
+        self,
+        parts: Parts,
+        config: ClusterConfig,
+        admission: Admission,
+        status: Callable[[], dict[str, Any]],
+        dropped: Callable[[CrdtkvError], None],
+    ) -> None:
+        self._parts = parts
+        self._config = config
+        self._admission = admission
+        self._status = status
+        self._dropped = dropped
+
+    def handle(self, event: Event) -> None:
+        """Route one event."""
+        match event:
+            case Published(number, ok, reason):
+                self._parts.geo.published(number, ok, reason)
+            case StreamMessage(datacenter, handle, payload, sender):
+                self._parts.geo.received(datacenter, handle, payload, sender)
+            case BusMessage(payload, datacenter):
+                self._from_bus(payload, datacenter)
+            case ConsumerIdle(datacenter, as_of):
+                self._parts.geo.consumer_idle(datacenter, as_of, self._config.geo.republish_after_s)
+            case BusUp():
+                self._parts.geo.bus_changed(is_up=True)
+                self._parts.bus.is_up = True
+            case BusDown(reason):
+                self._parts.geo.bus_changed(is_up=False, problem=reason)
+                self._parts.bus.is_up = False
+            case DatacenterReached(datacenter, is_reached):
+                self._parts.bus.reached(datacenter, is_reached)
+            case PeerNodes():
+                self._parts.ring.learn_peer(event)
+            case StandingElsewhere():
+                self._parts.datacenter_changes.stands(event)
+
+    def _from_bus(self, payload: bytes, datacenter: str) -> None:
+        sender = None
+        try:
+            for message in decode_frame(payload).messages:
+                if isinstance(message, BusSender):
+                    sender = message
+                elif sender is not None:
+                    self._from_elsewhere(datacenter, sender, message)
+                elif isinstance(message, RightsWanted):
+                    self._parts.rights.wanted(datacenter, message)
+                else:
+                    self._parts.geo.confirmed(datacenter, message)
+        except InsufficientStorage:
+            pass  # no rights are given; the other node asks again
+        except StorageError:
+            raise
+        except CrdtkvError as error:
+            self._dropped(error)
+
+    def _from_elsewhere(self, datacenter: str, sender: BusSender, message: Message) -> None:
+        """Route a message of a node of another data center; ignore one that does not belong to that data center.
+
+        It may not have been added yet, or was removed.
+
+        Raises:
+            CrdtkvError: it is malformed.
+        """
+        parts, node = self._parts, sender.node
+        if not parts.bus.is_of(node, datacenter):
+            parts.kernel.step.stats.count("geo_messages_of_strangers")
+            return
+        if isinstance(message, StatusRequest):
+            if parts.bus.has_room(node):
+                parts.kernel.step.effects.charge(node, STATUS_BYTES)
+                document = json.dumps(without_keys(self._status())).encode()
+                parts.bus.send(node, StatusReply(message.id, document))
+            return
+        if isinstance(message, InspectRequest):
+            key = parts.keys.from_client(message.identity)
+            placement = parts.kernel.cluster.shards.placement_of(key.shard)
+            # Entries go to no data center that does not hold their bucket.
+            if parts.bus.has_room(node) and placement is not None and placement.includes(datacenter):
+                parts.bus.send(node, EntriesReply(message.id, [parts.local.read(key)[0]]))  # held until it is durable
+            return
+        if parts.collection.received(node, message):
+            return
+        # A status has no entries, so it may be older than a collection of tombstones.
+        if not isinstance(message, StatusReply) and parts.bus.refuses(sender):
+            parts.kernel.step.stats.count("geo_messages_refused")
+        elif isinstance(message, ADMITTED):
+            parts.bus.has_forwarded_requests = True
+            self._admission.arrived(node, message)
+        elif not parts.remote_service.received(node, message):
+            parts.geo_anti_entropy.received(node, message)
