@@ -5,6 +5,9 @@ data is not what it acknowledged, and leaves a mark. At the next start (`crdtkv 
 store is set aside, never repaired and never deleted, and an empty one takes its place. The identity file detects that,
 so the node returns with a new incarnation: as a learner that the other replicas fill. They serve its keys meanwhile.
 
+If only the write-ahead log is damaged, the store keeps every commit before the damage. The node still returns as a
+learner, and the damaged log is preserved.
+
 A restored copy is set aside as well, if it is older than `gc_grace_s` (`fence`): it would resurrect data that was
 deleted since.
 
@@ -15,6 +18,7 @@ A directory without an identity file may not be this node's: there, damage is an
 
 import contextlib
 import logging
+import shutil
 import stat
 import time
 from pathlib import Path
@@ -22,7 +26,7 @@ from pathlib import Path
 from crdtkv.config.model import StorageConfig
 from crdtkv.errors import DamagedStore, StorageError
 from crdtkv.storage.files import write_whole
-from crdtkv.storage.identity import FILE_NAME
+from crdtkv.storage.identity import FILE_NAME, IdentityFile, disown
 from crdtkv.storage.rocks import RocksStore
 
 _STORE = "db"
@@ -46,6 +50,8 @@ def open_store(data: Path, config: StorageConfig) -> RocksStore:
     except DamagedStore as damage:
         if not (data / FILE_NAME).exists():
             raise
+        with contextlib.suppress(DamagedStore):
+            return _salvage(data, config)
         _set_aside(data, str(damage))
     return _open(data, config)
 
@@ -63,7 +69,10 @@ def fence(store: RocksStore, data: Path, config: StorageConfig) -> RocksStore:
 
 def mark_damaged(data: Path) -> None:
     """Mark the store to be set aside at the next start."""
-    write_whole(data / _MARK, "")
+    try:
+        write_whole(data / _MARK, "")
+    except OSError as error:
+        log.error("%s: cannot mark the store as damaged: %s", data, error.strerror)
 
 
 def _keep_private(data: Path) -> None:
@@ -77,6 +86,28 @@ def _keep_private(data: Path) -> None:
 
 def _open(data: Path, config: StorageConfig) -> RocksStore:
     return RocksStore(data / _STORE, config.block_cache_mib, config.write_buffer_mib)
+
+
+def _salvage(data: Path, config: StorageConfig) -> RocksStore:
+    """Open a store with the commits that precede the damage in its log.
+
+    Raises:
+        DamagedStore: the damage is not in the log.
+    """
+    disown(IdentityFile(data))  # first, because the store looks intact once it has been opened
+    kept = data / f"wal.damaged-{time.strftime('%Y%m%dT%H%M%S')}"
+    try:
+        kept.mkdir(exist_ok=True)
+        for path in (data / _STORE).glob("*.log"):
+            shutil.copy(path, kept)
+        store = RocksStore(data / _STORE, config.block_cache_mib, config.write_buffer_mib, salvages=True)
+    except OSError as error:
+        raise StorageError(f"{kept}: cannot preserve the damaged log: {error.strerror}") from None
+    except DamagedStore:
+        shutil.rmtree(kept, ignore_errors=True)
+        raise
+    log.error("the write-ahead log is damaged, and was copied to %s; other replicas supply the later commits", kept)
+    return store
 
 
 def _set_aside(data: Path, reason: str, what: str = "damaged") -> None:

@@ -98,7 +98,10 @@ class NodeDisk:
         floor_bytes = self._config.free_space_floor_mib * 1024 * 1024
         told = DiskSpace(True)
         while True:
-            usage = shutil.disk_usage(self.directory)
+            try:
+                usage = shutil.disk_usage(self.directory)
+            except OSError as error:
+                raise StorageError(f"{self.directory}: cannot read the free space: {error.strerror}") from None
             now = DiskSpace(usage.free >= floor_bytes, round(100 * usage.used / usage.total))
             if now.is_sufficient != told.is_sufficient:
                 log.warning(
@@ -128,7 +131,10 @@ class NodeDisk:
             self.mark_failed()
             raise
         finally:
-            self.store.close()
+            try:
+                self.store.close()
+            except StorageError as error:  # every acknowledged write is in the log already
+                log.log(logging.WARNING if is_sound else logging.DEBUG, "%s", error)
 
     def _note_end(self, boot: str) -> None:
         if not self._is_established:

@@ -430,7 +430,7 @@ class NodeServer:
     def _ended(self, task: "asyncio.Task[None]") -> None:
         error = None if task.cancelled() else task.exception()
         if error is not None:
-            if not isinstance(error, (BusError, ConfigError)):
+            if not isinstance(error, (BusError, ConfigError, StorageError)):
                 log.error("a task of the node failed", exc_info=error)
             self._fail(error)
 

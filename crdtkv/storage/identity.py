@@ -137,6 +137,16 @@ def outlive(
     return identity
 
 
+def disown(record: IdentityRecord) -> None:
+    """Make the next `establish` take a new incarnation.
+
+    Raises:
+        StorageError: the write failed.
+    """
+    if recorded := record.read():
+        record.write({**recorded, "incarnation": -1})
+
+
 def is_fenced(who: Identity, store: Store, wall_ms: int, gc_grace_s: float) -> bool:
     """Return whether a restored disk is older than `gc_grace_s`, so that its entries would resurrect deleted data.
 

@@ -6,13 +6,16 @@ Rules that follow from measurements (each is pinned by a test in `tests/contract
 - Scans use the raw iterator and check its `status()` at the end: the convenient iterators stop silently at damage.
 - Only an upper bound is ever set on an iterator: rocksdict's lower bound sets the upper one.
 - WAL recovery tolerates a torn tail only. Damage in the middle refuses to open instead of dropping the following
-  records.
+  records. RocksDB takes a zero-filled tail for damage, so that is cut off first (`wal_tail`).
+- The options are also passed for the default column family: otherwise an existing database ignores them.
+- Every open rewrites a file, so a read-only store is opened through a temporary directory of links.
 - Only an error that RocksDB calls "Corruption" is damage, and not if its reason is that the file could not be read: too
   many open files, a full disk and a held lock are no damage.
 - A checkpoint flushes first, which releases the GIL; making it then takes milliseconds, during which it holds the GIL.
 - It opens at most `OPEN_FILES_MAX` tables at a time; by default it would open all of them.
 """
 
+import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -32,6 +35,7 @@ from rocksdict import (
 
 from crdtkv.errors import DamagedStore, StorageError
 from crdtkv.storage.store import SCAN_BYTES, Row
+from crdtkv.storage.wal_tail import cut_off, zeroed_tail
 
 OPEN_FILES_MAX = 256
 #: Further files: the log, the manifest, locks, and tables that are being written.
@@ -48,9 +52,16 @@ class RocksStore:
     """A `Store` in a directory of its own."""
 
     def __init__(
-        self, directory: Path, block_cache_mib: int = 64, write_buffer_mib: int = 32, is_read_only: bool = False
+        self,
+        directory: Path,
+        block_cache_mib: int = 64,
+        write_buffer_mib: int = 32,
+        is_read_only: bool = False,
+        salvages: bool = False,
     ) -> None:
         """Open the store, creating it if there is none; with `is_read_only` nothing in the directory is changed.
+
+        If it `salvages`, a damaged write-ahead log is replayed up to the damage, which may drop synced commits.
 
         Raises:
             DamagedStore: it holds a damaged database, or another kind of database.
@@ -65,10 +76,19 @@ class RocksStore:
                 raise StorageError(
                     f"{directory}: not writable ({error.strerror}): choose another --data directory"
                 ) from None
-        access = AccessType.read_only() if is_read_only else AccessType.read_write()
+        options = _options(block_cache_mib, write_buffer_mib)
+        if salvages:
+            options.set_wal_recovery_mode(DBRecoveryMode.point_in_time())
+        self._links: tempfile.TemporaryDirectory[str] | None = None
         try:
-            self._db = Rdict(str(directory), _options(block_cache_mib, write_buffer_mib), access_type=access)
+            if is_read_only:
+                self._links = tempfile.TemporaryDirectory(prefix="crdtkv-")
+                self._db = _open_read_only(directory, Path(self._links.name), options)
+            else:
+                self._db = _open(directory, options)
         except Exception as error:
+            if self._links is not None:
+                self._links.cleanup()
             raise _opening_failed(directory, error) from None
         self._unsynced = WriteOptions()
 
@@ -144,9 +164,20 @@ class RocksStore:
             raise StorageError(f"{directory}: copying the store failed: {_in_one_line(error)}") from None
 
     def close(self) -> None:
-        """Release the disk; buffered writes are dropped."""
+        """Release the disk; buffered writes are dropped.
+
+        Raises:
+            StorageError: the last flush failed.
+        """
         self._buffer = {}
-        self._db.close()
+        try:
+            self._db.close()
+        except Exception as error:
+            if self._links is None:
+                raise StorageError(f"{self.directory}: closing the store failed: {_in_one_line(error)}") from None
+        finally:
+            if self._links is not None:
+                self._links.cleanup()
 
     def figures(self) -> dict[str, int]:
         """Return sizes and counts for metrics: bytes on disk, estimated rows, memtable and cache bytes."""
@@ -194,6 +225,26 @@ def _overlaid(disk: Iterator[Row], buffered: list[tuple[bytes, bytes | None]]) -
         if pending[1] is not None:
             yield pending[0], pending[1]
         pending = next(waiting, None)
+
+
+def _open(directory: Path, options: Options) -> Rdict:
+    """Open a database for writing, without the zero-filled tail of its log if that is the only damage."""
+    try:
+        return Rdict(str(directory), options, {"default": options})
+    except Exception as error:
+        tail = zeroed_tail(directory) if _is_damage(str(error)) else None
+        if tail is None:
+            raise
+    with cut_off(tail):
+        return Rdict(str(directory), options, {"default": options})
+
+
+def _open_read_only(directory: Path, links: Path, options: Options) -> Rdict:
+    for path in directory.absolute().iterdir():
+        if not path.name.startswith(("rocksdict-config", "LOG", "LOCK")):
+            (links / path.name).symlink_to(path)
+    options.create_if_missing(False)
+    return Rdict(str(links), options, {"default": options}, AccessType.read_only())
 
 
 def _options(block_cache_mib: int, write_buffer_mib: int) -> Options:

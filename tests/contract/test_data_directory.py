@@ -1,5 +1,6 @@
 """A node's data directory: private, and set aside only for damage."""
 
+import shutil
 import stat
 from pathlib import Path
 
@@ -87,3 +88,23 @@ def test_a_store_in_use_is_not_set_aside(tmp_path: Path) -> None:
         open_store(tmp_path, CONFIG)
     store.close()
     assert list(tmp_path.glob("db.*")) == []
+
+
+def test_a_damaged_log_keeps_the_commits_before_the_damage_under_a_new_incarnation(tmp_path: Path) -> None:
+    a_nodes_directory(tmp_path / "open")
+    store = open_store(tmp_path / "open", CONFIG)
+    for row in (b"before", b"damaged", b"after"):
+        store.put(row, b"value")
+        store.commit()
+    data = shutil.copytree(tmp_path / "open", tmp_path / "image")
+    store.close()
+    log = max(data.glob("db/*.log"))
+    damaged = log.read_bytes().replace(b"damaged", bytes(7))
+    log.write_bytes(damaged)
+    open_store(data, CONFIG).close()
+    store = open_store(data, CONFIG)
+    who = identity.establish(identity.IdentityFile(data), store, identity.Owner("shop", "eu", "eu-1"), 2)
+    assert (store.get(b"before"), store.get(b"after")) == (b"value", None)
+    store.close()
+    assert (who.incarnation, who.is_replacement) == (2, True)
+    assert [path.read_bytes() for path in data.glob(f"wal.damaged-*/{log.name}")] == [damaged]

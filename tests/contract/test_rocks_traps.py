@@ -3,6 +3,7 @@
 A test of the first half of a pair fails when a new version no longer has the trap; then the care can go.
 """
 
+import os
 import shutil
 import subprocess
 import sys
@@ -383,3 +384,70 @@ def test_a_store_opens_only_so_many_tables(tmp_path: Path) -> None:
     options = max(tmp_path.glob("OPTIONS-*")).read_text()
     store.close()
     assert f"max_open_files={OPEN_FILES_MAX}" in options
+
+
+def test_the_configured_options_apply_to_an_existing_store(tmp_path: Path) -> None:
+    RocksStore(tmp_path).close()
+    RocksStore(tmp_path, block_cache_mib=96, write_buffer_mib=48).close()
+    log = (tmp_path / "LOG").read_text()
+    assert f"capacity : {96 << 20}" in log
+    assert f"write_buffer_size: {48 << 20}" in log
+    assert "filter_policy: bloomfilter" in log
+
+
+@pytest.mark.parametrize("unsynced_bytes", [3_000, 100_000])
+@pytest.mark.parametrize("written_share", [0, 0.5, 0.7])
+def test_a_zero_filled_tail_costs_only_the_unsynced_commit(tmp_path: Path, unsynced_bytes, written_share) -> None:
+    store = RocksStore(tmp_path / "open")
+    fill(store, 100, per_commit=10)
+    synced = only(store.directory, "*.log").stat().st_size
+    store.put(b"unsynced", b"x" * unsynced_bytes)
+    store.commit()
+    image = shutil.copytree(store.directory, tmp_path / "image")
+    store.close()
+    log = only(image, "*.log")
+    content = log.read_bytes()
+    written = (synced + int(unsynced_bytes * written_share)) // 512 * 512 + 512
+    log.write_bytes(content[:written].ljust(len(content), b"\0"))
+    store = RocksStore(image)
+    assert count(store) == 100
+    store.close()
+
+
+def test_a_zero_filled_tail_does_not_hide_earlier_damage(crashed: Path) -> None:
+    log = only(crashed, "*.log")
+    damage(log, 0.5)
+    before = log.read_bytes() + bytes(5_000)
+    log.write_bytes(before)
+    with pytest.raises(DamagedStore):
+        RocksStore(crashed)
+    assert log.read_bytes() == before
+
+
+def test_a_read_only_store_touches_no_file(crashed: Path) -> None:
+    for path in crashed.iterdir():
+        os.utime(path, (1, 1))
+    store = RocksStore(crashed, is_read_only=True)
+    assert count(store) == 2_000
+    store.close()
+    assert {path.stat().st_mtime for path in crashed.iterdir()} == {1}
+
+
+FULL_DISK = """
+import os, resource, sys
+from pathlib import Path
+from crdtkv.storage.rocks import RocksStore
+store = RocksStore(Path(sys.argv[1]))
+resource.setrlimit(resource.RLIMIT_FSIZE, (1 << 20, 1 << 20))
+store.put(b"row", os.urandom(2 << 20))
+for step in (store.commit, store.close):
+    try:
+        step()
+    except Exception as error:
+        print(type(error).__name__)
+"""
+
+
+def test_a_full_disk_is_a_storage_error_also_when_the_store_closes(tmp_path: Path) -> None:
+    printed = subprocess.check_output([sys.executable, "-c", FULL_DISK, tmp_path], text=True, timeout=60)
+    assert printed.split() == ["StorageError", "StorageError"]
