@@ -69,6 +69,8 @@ class NodeCore:
     def __init__(self, settings: NodeSettings, store: Store, random: Random, now: Now) -> None:
         self._config = settings.config
         self.started_s = now.monotonic_s
+        #: Returns the status fields that only the host knows.
+        self.host_status: Callable[[], dict[str, Any]] = dict
         self.parts = parts = assemble(settings, store, random, now)
         operator = OperatorRequests(parts, settings.config, self.status)
         from_client: dict[type, Callable[[Peer, Any], None]] = {
@@ -175,7 +177,7 @@ class NodeCore:
 
     def status(self) -> dict[str, Any]:
         """Return the status of this node; the content of `StatusReply`."""
-        return status_of(self.parts, self._config, len(self.admission), self.started_s)
+        return status_of(self.parts, self._config, len(self.admission), self.started_s) | self.host_status()
 
     def _happened(self, event: Event) -> None:
         match event:

@@ -16,6 +16,7 @@ from random import SystemRandom
 from typing import Any
 
 from crdtkv.admin.http import HttpFace, application
+from crdtkv.admin.startup_probes import answering_probes
 from crdtkv.bus.home import HomeBus
 from crdtkv.bus.remotes import RemoteBuses, canceled
 from crdtkv.config.model import ClusterConfig
@@ -124,7 +125,8 @@ class NodeServer:
         self._home = HomeBus(self._config, self._datacenter, self._node, self._put, self._certificates)
         on_stop.push_async_callback(self._home.close)
         start = Start(self._config, self._node, disk, self._home, self._certificates)
-        topology = await start.first_topology()
+        async with answering_probes(self._listen_on, self._node_config.http_port):
+            topology = await start.first_topology()
         await start.refuse_a_second_process(topology)
         # Before this start is noted anywhere: one that finds its ports in use does not count.
         http = HttpFace(self._listen_on, self._node_config.http_port)
@@ -161,7 +163,8 @@ class NodeServer:
         if self._access is not None:
             self._spawn(self._access.follow())
         directory = self._certificates.directory if self._certificates is not None else None
-        app = application(self.core, self._figures, self._page.survey, lambda: self._is_draining, directory)
+        is_denied = self._access.denies if self._access is not None else lambda _: False
+        app = application(self.core, self._figures, self._page.survey, lambda: self._is_draining, directory, is_denied)
         serving = self._spawn(http.serve(app))
         on_stop.push_async_callback(asyncio.wait, [serving])
         on_stop.callback(http.stop)
@@ -284,6 +287,8 @@ class NodeServer:
             return
         link = self._links.get(peer) if isinstance(peer, str) else self._clients.get(peer)
         if link is not None:
+            if self._access is not None and link.number:
+                messages = self._access.replies(link, messages)
             link.send(messages)
 
     def publish(self, publish: Publish) -> None:
