@@ -18,6 +18,7 @@ Run: python benchmarks/side_by_side.py [--systems crdtkv,redis] [--workload a,b]
 
 import argparse
 import asyncio
+import importlib.util
 import json
 import os
 import signal
@@ -107,6 +108,7 @@ def parsed() -> argparse.Namespace:
     parser.add_argument("--records", type=int, default=10_000)
     parser.add_argument("--value-bytes", type=int, default=100)
     parser.add_argument("--json", type=Path, metavar="FILE", help="write everything measured to this file")
+    parser.add_argument("--plot", type=Path, metavar="FILE.svg", help="draw the throughput; requires matplotlib")
     parser.add_argument("--redis-server", metavar="PROGRAM", default=os.environ.get("REDIS_SERVER"))
     parser.add_argument("--etcd", metavar="PROGRAM", default=os.environ.get("ETCD"))
     parser.add_argument("--nats-server", metavar="PROGRAM", default=os.environ.get("NATS_SERVER"))
@@ -117,6 +119,8 @@ def parsed() -> argparse.Namespace:
         unknown = set((getattr(arguments, option) or "").split(",")) - set(allowed) - {""}
         if unknown:
             parser.error(f"--{option} takes {', '.join(allowed)}, not {', '.join(sorted(unknown))}")
+    if arguments.plot is not None and importlib.util.find_spec("matplotlib") is None:
+        parser.error("--plot requires matplotlib")
     return arguments
 
 
@@ -139,6 +143,10 @@ def main() -> None:
     print("\n".join(["", *(f"skipped: {what}: {reason}" for what, reason in skipped.items())]))
     if arguments.json is not None:
         arguments.json.write_text(json.dumps(document(arguments, skipped, results, rows), indent=1) + "\n")
+    if arguments.plot is not None and rows:
+        from peers.plot import draw
+
+        draw(rows, arguments.plot)
 
 
 if __name__ == "__main__":

@@ -1,0 +1,1 @@
+"""Benchmarks of a healthy cluster of real processes."""

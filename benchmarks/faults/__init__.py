@@ -1,0 +1,1 @@
+"""Benchmarks that inject faults into a cluster under load."""
