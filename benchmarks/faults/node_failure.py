@@ -7,7 +7,7 @@ operations that succeed, by the second; errors, by class; how long after the fau
 bytes of every key; and whether any acknowledged write is missing from them. `crdtkv.checking` checks every history.
 
 Prints a line per run, and a table; two figures in a cell are median and maximum. Nodes, nats-server and client share
-the machine. Stale quorum reads (I10) are counted under violations; lost writes must never occur.
+the machine. Stale quorum reads (`visibility`) are counted under violations; lost writes must never occur.
 
 Run: python benchmarks node_failure kill pause wipe [--runs 20] [--json FILE] [--datacenters 2] [--keep DIR]
 """

@@ -6,7 +6,7 @@ from pathlib import Path
 from crdtkv.admin.metrics import COUNTERS
 
 REPOSITORY = Path(__file__).parents[3]
-PAGE = REPOSITORY / "docs" / "operations.md"
+PAGE = REPOSITORY / "docs" / "reference" / "metrics.md"
 COUNTED = re.compile(r'\.count\(\s*"([a-z_]+)"(?: if .*? else "([a-z_]+)")?')
 
 
