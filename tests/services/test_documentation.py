@@ -25,10 +25,10 @@ from crdtkv import Client
 from crdtkv.config.loader import dump, load
 from crdtkv.config.model import ClusterConfig
 from crdtkv.local.ports import on_free_ports
+from tests.integration import program
+from tests.integration.conftest import DATACENTERS
 
-from . import program
 from .code_blocks import EXECUTED, Block, blocks_of, commands_of, is_as_claimed
-from .conftest import DATACENTERS
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 REPOSITORY = Path(__file__).parents[2]
