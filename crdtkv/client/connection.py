@@ -86,7 +86,7 @@ class Connection:
     def lost(self, link: Link, reason: str) -> None:
         """Report the loss of the link to the core, and reconnect."""
         refused = None
-        if reason.startswith("protocol error") and link.hello is None:
+        if reason.startswith("protocol error"):
             refused = ProtocolError(f"{self._address}: {reason.removeprefix('protocol error: ')}")
         if self._link in (None, link):
             self._link = None

@@ -25,10 +25,11 @@ from crdtkv.errors import CrdtkvError, Forbidden, Overloaded, ProtocolError
 from crdtkv.links.room import Room
 from crdtkv.security.principal import Principal
 from crdtkv.wire.client_messages import ErrorReply
-from crdtkv.wire.codec import Frame, decode_frame
+from crdtkv.wire.codec import Frame, decode_frame, frame_version
 from crdtkv.wire.frames import HANDSHAKE_FRAME_BYTES, MAX_FRAME_BYTES, FrameSplitter
 from crdtkv.wire.messages import BUS_VERSION, WIRE_VERSION, Beat, Hello, Message, ReadsVersion
 from crdtkv.wire.outgoing import Outgoing, packed
+from crdtkv.wire.versions import LEGACY_CLIENT, VersionMismatch
 
 HEARTBEAT_S = 0.5
 CLIENT_HEARTBEAT_S = 2.5
@@ -114,6 +115,7 @@ class Link(asyncio.Protocol):
         self._passing_at = self._heard_at
         #: The wire version of what this side sends; the other side may be older.
         self._version = BUS_VERSION
+        self._peer_version: int | None = None
         self.hello: Hello | None = None
         self.principal: Principal | None = None
         self.is_open = False
@@ -156,7 +158,7 @@ class Link(asyncio.Protocol):
             for payload in self._splitter.feed(data):
                 frame = decode_frame(payload)
                 if self.hello is None:
-                    frame = self._greeting(frame)
+                    frame = self._greeting(frame, frame_version(payload))
                 elif frame.messages and type(frame.messages[0]) is Beat:
                     self._learn_clock(frame.messages[0].clock_ms)
                     self._user.beat(self)
@@ -167,10 +169,12 @@ class Link(asyncio.Protocol):
                     return
             if self._splitter.buffered_bytes or self._held_bytes:
                 self._note_held()
+        except VersionMismatch as mismatch:
+            self._refuse_version(mismatch)
         except ProtocolError as error:
             self.close(f"protocol error: {error}")
         except (Overloaded, Forbidden) as error:
-            self._turn_away(error)
+            self._turn_away(error, str(error))
 
     def abandon(self) -> None:
         """Give up the connection in a process that was forked, unnoticed by the other side and the parent process.
@@ -264,7 +268,7 @@ class Link(asyncio.Protocol):
         self._shared_room.held_bytes += held_bytes - self._held_bytes
         self._held_bytes = held_bytes
 
-    def _greeting(self, frame: Frame) -> Frame:
+    def _greeting(self, frame: Frame, version: int) -> Frame:
         if not frame.messages or not isinstance(frame.messages[0], Hello):
             raise ProtocolError("the first message on a link is the handshake")
         hello = frame.messages[0]
@@ -272,20 +276,34 @@ class Link(asyncio.Protocol):
         if self._transport.get_extra_info("ssl_object") is not None:
             self.principal = Principal.in_certificate(self._transport.get_extra_info("peercert") or {})
             self.principal.check(hello)
+        messages = frame.messages[1:]
+        self._peer_version = version
+        if messages and isinstance(messages[0], ReadsVersion):
+            self._peer_version = messages[0].version
+            self._version = min(max(BUS_VERSION, messages[0].version), WIRE_VERSION)
+            messages = messages[1:]
+        elif version == BUS_VERSION:
+            if hello.role == "node":
+                raise VersionMismatch(f"node {hello.name!r:.80} must be upgraded")
+            self._version = LEGACY_CLIENT
         self._learn_clock(hello.clock_ms)
         self._user.greeted(self, hello)
         self.hello = hello
         self._splitter.limit_bytes = MAX_FRAME_BYTES
-        messages = frame.messages[1:]
-        if messages and isinstance(messages[0], ReadsVersion):
-            self._version = min(max(BUS_VERSION, messages[0].version), WIRE_VERSION)
-            messages = messages[1:]
         return frame._replace(messages=messages)
 
-    def _turn_away(self, error: CrdtkvError) -> None:
+    def _refuse_version(self, mismatch: VersionMismatch) -> None:
+        """Close the link with a reason that names both versions. A client is sent the reason."""
+        error = mismatch.explained(self._own_hello.role, self._peer_version)
+        if self._is_with_client:
+            self._turn_away(error, f"protocol error: {error}")
+        else:
+            self.close(f"protocol error: {error}")
+
+    def _turn_away(self, error: CrdtkvError, reason: str) -> None:
         """Send the error under id 0, which means the link itself, and close after a moment."""
         self.send([ErrorReply.of(0, error)])
-        self._reason = str(error)
+        self._reason = reason
         self.is_open = False
         if self._transport is not None:
             self._transport.close()

@@ -17,8 +17,9 @@ from typing import Any, Final, NamedTuple, get_type_hints
 
 from crdtkv.encoding import cbor, messagepack
 from crdtkv.errors import InvalidRequest, ProtocolError, ValueTooLarge
-from crdtkv.wire.client_messages import MutateRequest
+from crdtkv.wire.client_messages import MutateRequest, ScanRequest
 from crdtkv.wire.messages import BUS_VERSION, NUMBERS, WIRE_VERSION, Message
+from crdtkv.wire.versions import LEGACY_CLIENT, LEGACY_SCAN, VersionMismatch, legacy_fields
 
 MAX_INT: Final = 2**64 - 1
 MIN_INT: Final = -(2**63)
@@ -32,6 +33,7 @@ MAX_MESSAGES: Final = 16_384
 
 #: The first byte of a frame in MessagePack, a list of four.
 _FRAME_HEAD: Final = b"\x94"
+_MAX_FIELDS_SHOWN: Final = 20
 _RARE: Final = frozenset((type(None), bool, float))
 
 
@@ -47,6 +49,8 @@ def encode_frame(epoch: int, messages: list[Message], version: int = WIRE_VERSIO
     """Encode messages for a link whose other side reads this wire version."""
     if version == BUS_VERSION:
         return cbor.encode([BUS_VERSION, epoch, [(NUMBERS[type(message)], *message) for message in messages]])
+    if version == LEGACY_CLIENT:
+        return cbor.encode([BUS_VERSION, epoch, [[NUMBERS[type(one)], *legacy_fields(one)] for one in messages]])
     return messagepack.encode((WIRE_VERSION, epoch, [NUMBERS[type(message)] for message in messages], messages))
 
 
@@ -80,8 +84,13 @@ def decode_frame(payload: bytes) -> Frame:
     raise ProtocolError("a frame is [version, epoch, messages]")
 
 
+def frame_version(payload: bytes) -> int:
+    """Return the wire version of a payload that `decode_frame` accepts."""
+    return WIRE_VERSION if payload[:1] == _FRAME_HEAD else BUS_VERSION
+
+
 def _unsupported(version: int) -> ProtocolError:
-    return ProtocolError(f"wire version {version} is not supported: upgrade the older side")
+    return VersionMismatch(f"wire version {version} is not supported: upgrade the older side", version)
 
 
 def _frame(epoch: object, numbers: list[Any], rows: list[Any]) -> Frame:
@@ -97,10 +106,12 @@ def _frame(epoch: object, numbers: list[Any], rows: list[Any]) -> Frame:
         if type(number) is not int or type(fields) is not list:
             raise ProtocolError("a message is a number and fields")
         spec = _SPECS.get(number)
-        if spec is None:
-            skipped += 1
-        else:
+        if spec is not None:
             messages.append(_message(spec, fields))
+        elif number == LEGACY_SCAN:
+            messages.append(_message(_SPEC_OF[ScanRequest], [*fields[:2], fields[2:3], *fields[3:]]))
+        else:
+            skipped += 1
     return tuple.__new__(Frame, (epoch, messages, skipped))  # the constructor takes three times as long
 
 
@@ -202,8 +213,8 @@ def _message(spec: _Spec, fields: list[Any]) -> Message:
 
 
 def _malformed(spec: _Spec, fields: list[Any]) -> ProtocolError:
-    names = ", ".join([type(field).__name__ for field in fields])
-    return ProtocolError(f"{spec.message_class.__name__} does not have the fields ({names})")
+    names = ", ".join([type(field).__name__ for field in fields[:_MAX_FIELDS_SHOWN]])
+    return VersionMismatch(f"{spec.message_class.__name__} does not have the fields ({names})")
 
 
 def _is_plain(items: list[Any], depth: int) -> bool:

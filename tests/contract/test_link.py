@@ -16,6 +16,7 @@ from crdtkv.links.dialer import Dialer, connect
 from crdtkv.links.link import Link
 from crdtkv.links.room import Room
 from crdtkv.local.ports import free_ports
+from crdtkv.version import VERSION
 from crdtkv.wire.client_messages import EntriesReply, ErrorReply, MutateReply
 from crdtkv.wire.codec import MAX_ITEMS, Frame, decode_frame, encode_frame
 from crdtkv.wire.frames import HEARTBEAT, MAX_FRAME_BYTES, TARGET_FRAME_BYTES, framed
@@ -254,7 +255,10 @@ async def test_another_wire_version_is_refused_with_advice(listener: Listener, r
     raw.write(bytes(newer))
     assert await raw.ended()
     assert listener.owner.reasons == [
-        f"protocol error: wire version {WIRE_VERSION + 1} is not supported: upgrade the older side"
+        (
+            f"protocol error: wire version {WIRE_VERSION + 1} is not supported: upgrade the older side; "
+            f"the node runs crdtkv {VERSION} (wire version 2), its peer another release (wire version 3)"
+        )
     ]
 
 
