@@ -4,13 +4,13 @@ from importlib.util import find_spec
 
 from crdtkv.errors import ConfigError
 
-#: By extra: the package whose absence shows that it is not installed.
+#: The modules that each extra must provide.
 _PACKAGES = {
-    "server": "rocksdict",
-    "tls": "cryptography",
-    "plot": "matplotlib",
-    "otel": "opentelemetry",
-    "redis": "hiredis",
+    "server": ("rocksdict", "nats", "prometheus_client", "starlette", "uvicorn"),
+    "tls": ("cryptography",),
+    "plot": ("matplotlib",),
+    "otel": ("opentelemetry",),
+    "redis": ("hiredis",),
 }
 
 
@@ -20,6 +20,8 @@ def require(extra: str) -> None:
     Raises:
         ConfigError: it is not; the message says how to install it.
     """
-    package = _PACKAGES[extra]
-    if find_spec(package) is None:
-        raise ConfigError(f"the package {package!r} is missing: run pip install 'crdtkv[{extra}]'")
+    for package in _PACKAGES[extra]:
+        if find_spec(package) is None:
+            raise ConfigError(
+                f"the package {package!r} is missing: run pip install '.[{extra}]' in the crdtkv source directory"
+            )

@@ -50,7 +50,7 @@ class Visitor:
 
     def save(self, file: Path) -> None:
         """Save the pictures as one that moves."""
-        image = pytest.importorskip("PIL.Image", reason="Pillow makes the recording: pip install 'crdtkv[plot]'")
+        image = pytest.importorskip("PIL.Image", reason="Pillow makes the recording: pip install '.[plot]'")
         first, *others = (image.open(path).convert("P", palette=1, colors=64) for path in self._recorded)
         first.save(file, save_all=True, append_images=others, duration=2500, loop=0, optimize=True)
 

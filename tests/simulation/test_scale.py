@@ -171,11 +171,14 @@ def test_plotting_without_matplotlib_says_what_to_install(
 ) -> None:
     monkeypatch.setitem(sys.modules, "matplotlib", None)
     assert scale.main([*SMALL, "--plot", str(tmp_path / "scaling.svg")]) == 2
-    assert capsys.readouterr().err == "scale: the package 'matplotlib' is missing: run pip install 'crdtkv[plot]'\n"
+    assert (
+        capsys.readouterr().err
+        == "scale: the package 'matplotlib' is missing: run pip install '.[plot]' in the crdtkv source directory\n"
+    )
 
 
 def test_the_plot_is_the_same_for_the_same_report(tmp_path: Path) -> None:
-    pytest.importorskip("matplotlib", reason="matplotlib is not installed: pip install 'crdtkv[plot]'")
+    pytest.importorskip("matplotlib", reason="matplotlib is not installed: pip install '.[plot]'")
     paths = [tmp_path / "one.svg", tmp_path / "two.svg"]
     for path in paths:
         assert scale.main([*SMALL, "--plot", str(path)]) == 0

@@ -43,13 +43,13 @@ def node(
     name: Annotated[str, typer.Argument(help="The node's name in the configuration.")],
     config: ConfigFile = CONFIG,
     data: Annotated[
-        Path | None, typer.Option(envvar="CRDTKV_DATA", help="Its data directory; default crdtkv-data/NAME.")
+        Path | None, typer.Option(envvar="CRDTKV_DATA", help="Data directory; default crdtkv-data/NAME.")
     ] = None,
     listen: Annotated[
         str | None,
         typer.Option(
             envvar="CRDTKV_LISTEN",
-            help="The address to listen on, default the node's host in the configuration; 0.0.0.0 in a container.",
+            help="Listen address; defaults to the node's configured host. Use 0.0.0.0 in a container.",
         ),
     ] = None,
     insecure: Annotated[bool, typer.Option("--insecure", help="Run without TLS; only on loopback addresses.")] = False,
@@ -60,11 +60,15 @@ def node(
             help="Run without TLS on a private network: every process on it can read and write everything.",
         ),
     ] = False,
-    log_format: Annotated[str, typer.Option(help="'text' for people or 'json' for programs.")] = "text",
+    log_format: Annotated[str, typer.Option(help="Log format: 'text' or 'json'.")] = "text",
 ) -> None:
-    """Run one node of the cluster, until SIGTERM or Ctrl-C."""
+    """Run one node of the cluster, until SIGTERM or Ctrl-C.
+
+    SIGHUP reloads the certificates and the access list.
+    """
+    require("server")
     if log_format not in ("text", "json"):
-        raise ConfigError("--log-format is 'text' or 'json'")
+        raise ConfigError(f"--log-format must be 'text' or 'json', not {log_format!r}")
     cluster_config = load(config)
     found = cluster_config.find_node(name)
     certificates = None
@@ -94,11 +98,9 @@ def demo(
     keep: Annotated[Path | None, typer.Option(help="Keep the cluster's data and logs in this directory.")] = None,
     secure: Annotated[bool, typer.Option("--secure", help="Use TLS, with certificates made for this run.")] = False,
     scale: Annotated[
-        bool, typer.Option("--scale", help="Show instead how nodes join and leave as the load demands; two minutes.")
+        bool, typer.Option("--scale", help="Demonstrate autoscaling instead; takes about two minutes.")
     ] = False,
-    web: Annotated[
-        bool, typer.Option("--web", help="Cut, write and heal yourself, on a page in a browser; until Ctrl-C.")
-    ] = False,
+    web: Annotated[bool, typer.Option("--web", help="Run an interactive demo in the browser, until Ctrl-C.")] = False,
 ) -> None:
     """Demonstrate crdtkv: start a cluster, cut its links, heal them, kill a node; about 20 seconds."""
     from crdtkv.cli.demo.demonstration import Demonstration, Guarantees
