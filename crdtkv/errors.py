@@ -113,7 +113,7 @@ class Overloaded(CrdtkvError):
     code = "overloaded"
     field_names = ("message", "retry_after_ms")
 
-    def __init__(self, message: str, retry_after_ms: int = 0) -> None:
+    def __init__(self, message: str = "overloaded", retry_after_ms: int = 0) -> None:
         super().__init__(message, retry_after_ms)
         self.retry_after_ms = retry_after_ms
 
@@ -166,7 +166,7 @@ class InsufficientRights(CrdtkvError):
     """A node has too few rights for a decrement of a bounded counter; nothing was written.
 
     `requested` is the amount, `available` are the rights of the node that refused, `value` is the counter as it sees
-    it.
+    it. Both are -1 if the user may not read the key.
     """
 
     code = "insufficient_rights"
@@ -179,6 +179,8 @@ class InsufficientRights(CrdtkvError):
         self.value = value
 
     def __str__(self) -> str:
+        if self.value < 0:
+            return f"insufficient rights to decrement by {self.requested}"
         if self.value < self.requested:
             return f"{self.requested} were requested, only {self.value} are left"
         return (

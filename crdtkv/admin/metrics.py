@@ -14,7 +14,7 @@ from prometheus_client.metrics_core import Metric
 from prometheus_client.registry import Collector
 
 from crdtkv.node.core import NodeCore
-from crdtkv.node.kernel.stats import BUCKETS_S, Histogram
+from crdtkv.node.kernel.stats import BUCKETS_S, DEPRECATED_COUNTERS, Histogram
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
@@ -98,6 +98,10 @@ class NodeCollector(Collector):
         stats = self._core.stats
         for name, help_text in COUNTERS.items():
             yield CounterMetricFamily(f"crdtkv_{name}", help_text, value=stats.counters.get(name, 0))
+        for old, new in DEPRECATED_COUNTERS.items():
+            yield CounterMetricFamily(
+                f"crdtkv_{old}", f"Deprecated: use crdtkv_{new}_total", value=stats.counters.get(new, 0)
+            )
         requests = HistogramMetricFamily(
             "crdtkv_request_seconds",
             "Client requests by kind, level and outcome: from arrival to answer, before the answer's fsync",
@@ -152,6 +156,7 @@ class NodeCollector(Collector):
         for name, help_text, value in (
             ("outbox_rows", "Rows in the outbox", status["outbox_rows"]),
             ("comparing_datacenters", "Data centers this node has to compare all its entries with", incomplete),
+            ("outbox_dropped", "Deprecated: use crdtkv_comparing_datacenters", status["outbox_dropped"]),
             ("unfilled_datacenters", "Data centers that may hold what this one has lost", len(status["unfilled"])),
             ("tombstones", "Deleted keys whose tombstone this node stores", status["tombstones"]["rows"]),
             ("calls_in_flight", "Requests of clients that wait for other replicas", status["calls_in_flight"]),

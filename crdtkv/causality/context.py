@@ -40,6 +40,14 @@ class CausalContext:
         if cloud:
             self.vector, self.cloud = _compact(self.vector, cloud)
 
+    def __getstate__(self) -> Any:
+        return None, {"vector": self.vector, "cloud": self.cloud}
+
+    def __setstate__(self, state: Any) -> None:
+        """Load a pickle of either build; the compiled 0.2.0 wrote a bare dict."""
+        slots = state[1] if isinstance(state, tuple) else state
+        self.vector, self.cloud = slots["vector"], slots["cloud"]
+
     def __contains__(self, dot: Dot) -> bool:
         return dot[1] <= self.vector[dot[0]] or dot in self.cloud
 

@@ -5,6 +5,7 @@ vectors of which neither descends the other are `concurrent`. Causal contexts ha
 """
 
 from collections.abc import Iterator, Mapping
+from typing import Any
 
 from crdtkv.ids import Actor
 
@@ -26,6 +27,14 @@ class VersionVector:
         vector = VersionVector()
         vector.counters = counters
         return vector
+
+    def __getstate__(self) -> Any:
+        return None, {"counters": self.counters}
+
+    def __setstate__(self, state: Any) -> None:
+        """Load a pickle of either build (the compiled 0.2.0 wrote a bare dict), or of 0.1.0 (`_counters`)."""
+        slots = state[1] if isinstance(state, tuple) else state
+        self.counters = slots["counters" if "counters" in slots else "_counters"]
 
     def __getitem__(self, actor: Actor) -> int:
         return self.counters.get(actor, 0)

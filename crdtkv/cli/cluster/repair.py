@@ -86,7 +86,7 @@ def repair(
 
     done = with_client(config, between[0] if between is not None else dc, None, 5.0, act)
     if json_output:
-        as_json(done)
+        as_json({**done, "mended": done["repaired"]})  # `mended` is a deprecated alias
     else:
         what = "compared everything" if not done["left"] else f"not done: {done['left']} comparisons to go"
         say(f"{what}; repaired {done['repaired']:,} differences in {done['seconds']:.1f} s")

@@ -5,6 +5,7 @@ from typing import Any, NamedTuple
 from crdtkv.config.model import ClusterConfig
 from crdtkv.ids import parse_identity
 from crdtkv.node.assembly import Parts
+from crdtkv.node.kernel.stats import DEPRECATED_COUNTERS
 from crdtkv.ring.agreement import differences
 from crdtkv.ring.changes import described
 from crdtkv.ring.peers import unconfigured
@@ -47,6 +48,8 @@ def status_of(parts: Parts, config: ClusterConfig, requests_waiting: int, starte
     cluster, step = parts.kernel.cluster, parts.kernel.step
     now_s, datacenter = step.now.monotonic_s, cluster.datacenter
     lags = {peer: parts.outbox.lag(peer, now_s) for peer in cluster.peers}
+    counters = step.stats.counters
+    aliases = {old: counters[new] for old, new in DEPRECATED_COUNTERS.items() if new in counters}
     return {
         "node": cluster.node,
         "datacenter": datacenter,
@@ -100,6 +103,8 @@ def status_of(parts: Parts, config: ClusterConfig, requests_waiting: int, starte
         "needing_repair": parts.hints.needing_repair,
         "tombstones": parts.collection.snapshot,
         "outbox_rows": len(parts.outbox),
+        # Deprecated in favor of `is_complete` in `lag`.
+        "outbox_dropped": any(parts.marks.kind(peer) is not None for peer in lags),
         "outbox_too_large": [repr(parse_identity(identity_in(key))) for key in parts.outbox.set_aside_keys[:10]],
         "comparing": parts.anti_entropy.full_comparisons,
         "comparing_elsewhere": parts.geo_anti_entropy.snapshot,
@@ -116,7 +121,7 @@ def status_of(parts: Parts, config: ClusterConfig, requests_waiting: int, starte
             "latest": parts.replica.conflicts.latest,
         },
         "requests": [[*labels, histogram.counts] for labels, histogram in sorted(step.stats.requests.items())],
-        "counters": dict(sorted(step.stats.counters.items())),
+        "counters": dict(sorted((counters | aliases).items())),
     }
 
 

@@ -4,6 +4,13 @@ from bisect import bisect_left
 
 #: Upper bounds of latency buckets, seconds.
 BUCKETS_S = (0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
+#: Deprecated counter names, still reported, and the counters that replaced them.
+DEPRECATED_COUNTERS = {
+    "merkle_visits": "merkle_exchanges",
+    "merkle_mended": "merkle_repaired",
+    "watch_changes_told": "watch_changes_sent",
+    "geo_resends": "outboxes_lost",
+}
 
 
 class Histogram:
