@@ -2,16 +2,26 @@
 PYTHON ?= python3
 VENV ?= .venv
 BIN := $(VENV)/bin
+DIST ?= dist
+NIGHT_MINUTES ?= 120
+PYTEST := $(BIN)/python -m pytest -n auto
+CORE_TESTS := tests/laws tests/contract tests/fuzz tests/scenarios tests/unit
 
 .PHONY: demo test check docs bench wheel release lock night clean
 
 demo: $(VENV)/.for-node            ## start a cluster of two data centers, cut and heal its links, kill a node
 	$(BIN)/crdtkv demo --secure
 
-# One worker a core: tests/conftest.py. Tests start hundreds of processes: none shall have to compile the package again.
-test: export PYTHONDONTWRITEBYTECODE :=
-test: $(VENV)/.for-test            ## pass all tests; PYTEST_ARGS selects some
-	$(BIN)/python -m pytest -n auto $(PYTEST_ARGS)
+# Tests start hundreds of processes, which must not each compile the package.
+test night: export PYTHONDONTWRITEBYTECODE :=
+# Two runs, because tests on real processes mostly wait and get more workers (tests/conftest.py).
+test: $(VENV)/.for-test            ## run the fast, deterministic tests, or pytest with PYTEST_ARGS
+ifdef PYTEST_ARGS
+	$(PYTEST) $(PYTEST_ARGS)
+else
+	$(PYTEST) --durations=10 tests/simulation $(CORE_TESTS); core=$$?; \
+	  $(PYTEST) --durations=10 tests/integration && exit $$core
+endif
 
 check: $(VENV)/.for-dev            ## style, types, import rules
 	$(BIN)/ruff check .
@@ -23,18 +33,18 @@ docs: $(VENV)/.for-dev             ## build the documentation into site/; a warn
 	NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build --strict
 
 bench: $(VENV)/.for-node           ## measure a cluster of one data center, and the disk
-	$(BIN)/python benchmarks/one_datacenter.py
-	$(BIN)/python benchmarks/group_commit.py
-	$(BIN)/python benchmarks/core_path.py
-	$(BIN)/python benchmarks/client_path.py
+	$(BIN)/python benchmarks one_datacenter
+	$(BIN)/python benchmarks group_commit
+	$(BIN)/python benchmarks core_path
+	$(BIN)/python benchmarks client_path
 
 # Built from the sdist, outside this directory: compiled modules would otherwise replace the source here.
 wheel: $(VENV)/.for-dev            ## build sdist and wheel into dist/, compiled if there is a C compiler, with an SBOM
 	if command -v $(CC) >/dev/null; then export HATCH_BUILD_HOOK_ENABLE_MYPYC=1; \
 	  else echo 'there is no C compiler ($(CC)): this wheel is of pure Python'; fi; \
-	  $(BIN)/python -m build --outdir dist .
+	  $(BIN)/python -m build --outdir $(DIST) .
 	$(BIN)/cyclonedx-py requirements --pyproject pyproject.toml --mc-type application --output-reproducible \
-	  --output-file "dist/crdtkv-$$($(BIN)/python -c 'import crdtkv; print(crdtkv.__version__)').cdx.json" requirements/node.txt
+	  --output-file "$(DIST)/crdtkv-$$($(BIN)/python -c 'import crdtkv; print(crdtkv.__version__)').cdx.json" requirements/node.txt
 
 release: $(VENV)/.for-dev          ## build all files of a release into dist/, and install each wheel alone
 	PYTHON=$(PYTHON) .ci/release
@@ -47,15 +57,21 @@ lock: $(VENV)/.for-dev             ## renew requirements/: the versions that are
 LOCK = printf 'hatchling\neditables\n' | $(BIN)/uv pip compile --quiet --upgrade --universal --generate-hashes \
   --no-emit-index-url --custom-compile-command 'make lock' pyproject.toml -
 
-night: $(VENV)/.for-node           ## search planted bugs, then simulate runs of all fault classes, from fresh seeds, on all cores, until stopped
-	$(BIN)/python -m tests.simulation.planted_bugs --jobs $$(nproc) $$(date +%s)000
-	$(BIN)/python -m crdtkv.sim --seeds $$(date +%s)000.. --class each --jobs $$(nproc)
+night: $(VENV)/.for-test           ## run deeper, random property tests and the scaling demo, then simulate for NIGHT_MINUTES
+	failed=; \
+	  CRDTKV_NIGHT=1 $(PYTEST) $(CORE_TESTS) || failed="$$failed tests"; \
+	  $(BIN)/crdtkv demo --scale || failed="$$failed demo"; \
+	  $(BIN)/python -m tests.simulation.night --minutes $(NIGHT_MINUTES) || failed="$$failed simulation"; \
+	  echo "failed steps:$${failed:- none}"; test -z "$$failed"
 
+# Each set of requirements includes the smaller ones.
+INCLUDED_IN_dev := test node
+INCLUDED_IN_test := node
 $(VENV)/.for-%: requirements/%.txt pyproject.toml
 	test -x $(BIN)/python || $(PYTHON) -m venv $(VENV)
 	$(BIN)/pip install --quiet --disable-pip-version-check --require-hashes --requirement $<
 	$(BIN)/pip install --quiet --disable-pip-version-check --no-deps --no-build-isolation --editable .
-	touch $@
+	touch $@ $(INCLUDED_IN_$*:%=$(VENV)/.for-%)
 
 clean:                             ## remove what was installed and built
 	rm -rf $(VENV) dist site .pytest_cache .mypy_cache .ruff_cache .import_linter_cache .hypothesis

@@ -1,10 +1,6 @@
-"""What holds for all tests: Hypothesis profiles, and how tests are shared out among processes.
+"""Settings for all tests, and their distribution over pytest-xdist workers.
 
-Hypothesis is random and without a deadline on a developer's machine, derandomized in CI (`CI=true`).
-
-`make test` has one worker process a core (pytest-xdist). A file stays together in one of them, and with it the cluster
-it starts; so do all files of `tests/deploy`, which share three data centers in containers. What takes long comes first,
-so that no worker has to wait for the last one; clusters come last. A single file, or test, has no workers.
+A file runs in one worker, together with the cluster it starts. A run that names only files uses no workers.
 """
 
 import gc
@@ -23,10 +19,8 @@ gc.set_threshold(50_000, 20, 100)
 
 # A worker may run a cluster of eight processes.
 MOST_WORKERS = 8
-#: Files of tests that take long and share nothing: each test goes to the worker that has nothing to do.
-ONE_BY_ONE = {"test_seeds.py", "test_planted_bugs.py", "test_shrinking.py", "test_program.py", "test_scale.py"}
-#: The lanes that begin, and the one that ends: a cluster takes part of a core also while nobody asks it anything.
-FIRST, LAST = ["deploy", "simulation"], "integration"
+#: Tests on real processes wait about half of the time, so these lanes get two workers per core.
+WAITING_LANES = {"integration", "services"}
 
 
 @pytest.hookimpl(optionalhook=True)
@@ -36,7 +30,8 @@ def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
     if asked and not any(path.is_dir() for path in asked):
         return 0
     cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
-    return min(cores, MOST_WORKERS) if cores > 1 else 0
+    workers = 2 * cores if asked and all(path.name in WAITING_LANES for path in asked) else cores
+    return min(workers, MOST_WORKERS) if workers > 1 else 0
 
 
 @pytest.hookimpl(optionalhook=True)
@@ -60,7 +55,7 @@ def what_stays_together(nodeid: str) -> str:
     file = nodeid.partition("::")[0]
     if _lane(file) == "deploy":
         return "deploy"
-    return nodeid if Path(file).name in ONE_BY_ONE else file
+    return nodeid if _lane(file) == "simulation" else file
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -70,17 +65,18 @@ def pytest_configure(config: pytest.Config) -> None:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Put the tests in the order of their lanes, where there are workers; skip what the build does not allow."""
+    """Order the tests for the workers, and skip what the build does not allow."""
     if "PYTEST_XDIST_WORKER" in os.environ:
-        items.sort(key=lambda item: _turn(item.nodeid))
+        # Files on the shared cluster come last: they are short, and the cluster uses CPU even when it is idle.
+        last = {item.path for item in items if _uses_shared_cluster(item)}
+        items.sort(key=lambda item: item.path in last)
     for item in items:
         if BUILD == "compiled" and item.get_closest_marker("interpreted"):
             item.add_marker(pytest.mark.skip(reason="replaces methods of a class, and the classes are compiled"))
 
 
-def _turn(nodeid: str) -> int:
-    lane = _lane(nodeid)
-    return FIRST.index(lane) if lane in FIRST else len(FIRST) + (lane == LAST)
+def _uses_shared_cluster(item: pytest.Item) -> bool:
+    return "shared" in item.fixturenames and not getattr(item.module, "NEEDS_OWN_CLUSTER", False)
 
 
 def _lane(nodeid: str) -> str:
