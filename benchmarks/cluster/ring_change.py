@@ -10,7 +10,7 @@ seconds before it. *received*: entries that the node which gains shards merged, 
 that it is a replica of in the end. *slowest*: the slowest put meanwhile, in milliseconds. In the end all acknowledged
 writes are read at LOCAL_QUORUM; those that are not there are lost. Clients may see timeouts when a node is killed;
 these are counted. Then all replicas are compared: in the end they must be equal. `--plot` draws puts and latency second
-by second (`pip install 'crdtkv[plot]'`).
+by second (`pip install '.[plot]'`).
 
 Run: python benchmarks ring_change [--keys 200000] [--workers 32] [--before 10] [--disturb 20] [--plot FILE.svg]
 """
