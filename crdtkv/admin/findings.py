@@ -62,28 +62,73 @@ def names_by(pairs: Iterable[tuple[K, str]]) -> dict[K, list[str]]:
 
 
 def bus_problems(statuses: Statuses) -> list[str]:
-    """Return which nodes cannot send to the NATS of their data center, and why; and which do not reach another one."""
+    """Return why replication between data centers is stalled, with the nodes that each cause affects."""
     refused = names_by(
         ((dc, node["bus_problem"]), name) for dc, name, node in answering(statuses) if node.get("bus_problem")
     )
-    unreached = names_by(
-        ((dc, peer), name) for dc, name, node in answering(statuses) for peer in node.get("unreached_datacenters", ())
+    remote = names_by(
+        ((peer, problem), name)
+        for _, name, node in answering(statuses)
+        for peer, problem in (
+            dict.fromkeys(node.get("unreached_datacenters", ()), "no connection") | node.get("remote_bus_problems", {})
+        ).items()
     )
     return [
-        f"the NATS of {dc} takes no messages of {', '.join(names)} ({problem}): "
-        "writes for other data centers wait on the disks of these nodes until it does"
+        f"{', '.join(names)} cannot publish to NATS in {dc}, so writes for other data centers are queued: {problem}"
         for (dc, problem), names in refused.items()
     ] + [
-        f"no connection from {', '.join(names)} to the NATS of {peer}: look at that server and the network to it. "
-        f"What {peer} writes comes to {dc} when they are connected again"
-        for (dc, peer), names in unreached.items()
+        f"{', '.join(names)} cannot replicate from NATS in {peer}: {problem}"
+        for (peer, problem), names in remote.items()
     ]
+
+
+def _bus_warnings(statuses: Statuses) -> Iterable[str]:
+    return dict.fromkeys(
+        f"NATS in {dc}: {warning}" for dc, _, node in answering(statuses) for warning in node.get("bus_warnings", ())
+    )
+
+
+def _too_large(statuses: Statuses) -> Iterator[str]:
+    for _, name, node in answering(statuses):
+        if node.get("outbox_too_large"):
+            yield (
+                f"{name} has entries that are too large to replicate: shrink them or raise limits.entry_kib "
+                "(`crdtkv status --json` lists them under outbox_too_large)"
+            )
+
+
+def _lost_shards(statuses: Statuses) -> Iterator[str]:
+    for _, name, node in answering(statuses):
+        if count := node.get("lost_shards"):
+            yield (
+                f"{name}: {count} shards have no intact replica and refuse requests: restore access to a data center "
+                "that stores them, or run `crdtkv accept-loss`"
+            )
+
+
+def _unconfirmed_disks(statuses: Statuses) -> Iterator[str]:
+    for _, name, node in answering(statuses):
+        if others := node.get("unconfirmed_by"):
+            yield (
+                f"{name} refuses bounded-counter writes until its disk is confirmed as current by {', '.join(others)}: "
+                "start those nodes, or remove them with `crdtkv leave --lost`"
+            )
+
+
+def _differences(node: dict[str, Any], statuses: Statuses) -> list[str]:
+    """Return how the ring differs from a node's configuration, except for nodes that started after it read the file."""
+    added = tuple(
+        f"{name}: agreed, not configured"
+        for _, name, other in answering(statuses)
+        if other.get("uptime_s", 0.0) < node.get("uptime_s", 0.0)
+    )
+    return [difference for difference in node.get("config_differs", ()) if not difference.startswith(added)]
 
 
 def _drift(statuses: Statuses) -> Iterator[str]:
     """Yield each difference between the ring and the configuration of nodes once."""
     found = names_by(
-        (difference, name) for _, name, node in answering(statuses) for difference in node.get("config_differs", ())
+        (difference, name) for _, name, node in answering(statuses) for difference in _differences(node, statuses)
     )
     for difference, names in found.items():
         yield f"{names[0]}: the agreed ring is not as configured: {difference}"
@@ -98,7 +143,7 @@ def _silent(statuses: Statuses) -> Iterator[str]:
             is_linked = any(name in node.get("peers_up", ()) for node in nodes.values() if node is not None)
             problem = "hangs: it is connected, and does not answer" if is_linked else "is down, or cut off"
             yield (
-                f"{name} of {dc} {problem}. Look at its log and start it again; if another node of {dc} fails before, "
+                f"{name} of {dc} {problem}. Check its log and restart it; if another node in {dc} fails first, "
                 "requests at LOCAL_QUORUM may fail"
             )
 
@@ -120,7 +165,7 @@ def _slow_disks(statuses: Statuses) -> Iterator[str]:
                 others = ", ".join(f"{other} {ms:.0f} ms" for other, ms in times.items() if other != name)
                 yield (
                     f"the disk of {name} is slow: an fsync takes {time_ms:.0f} ms{f' ({others})' if others else ''}, "
-                    f"and writes wait for it. Look at the disk; until it is mended, {dc} may be faster without {name}"
+                    f"and writes wait for it. Check the disk; until it is fixed, {dc} may be faster without {name}"
                 )
 
 
@@ -153,7 +198,7 @@ def _learning(statuses: Statuses) -> Iterator[str]:
     for _, name, node in answering(statuses):
         standing = node.get("standing", "member")
         if standing != "member":
-            yield f"{name} is {standing}: it counts when it has enrolled and holds what the others hold"
+            yield f"{name} is {standing}: it counts toward quorums once it has enrolled and caught up"
 
 
 def _lagging(statuses: Statuses) -> Iterator[str]:
@@ -185,7 +230,7 @@ def _disks(statuses: Statuses) -> Iterator[str]:
             most, least = max(used, key=used.__getitem__), min(used, key=used.__getitem__)
             yield (
                 f"the disks of {dc} are used unevenly, {most} {used[most]} % and {least} {used[least]} %: "
-                "if that is not because of other files, see what `crdtkv rebalance --dry-run` proposes"
+                "unless other files are the cause, try `crdtkv rebalance --dry-run`"
             )
 
 
@@ -202,7 +247,7 @@ def _not_upgraded(statuses: Statuses) -> Iterator[str]:
     if supported > version:
         yield (
             f"all nodes that answer support cluster version {supported}, and the cluster has {version}: run `crdtkv "
-            "upgrade` when no node has to go back to an earlier version of crdtkv"
+            "upgrade` once you no longer need to roll back"
         )
 
 
@@ -211,7 +256,7 @@ def _hints(statuses: Statuses) -> Iterator[str]:
     for _, name, node in answering(statuses):
         for target, kept in node.get("hints", {}).items():
             if target in up and kept["rows"] and kept.get("age_s", 0.0) > HINTS_S:
-                yield f"{name} has had hints for {target} for {kept['age_s']:.0f} s, although it is up: look at its log"
+                yield f"{name} has had hints for {target} for {kept['age_s']:.0f} s, although it is up: check its log"
 
 
 Examine = Callable[[Statuses], Iterable[str]]
@@ -219,11 +264,15 @@ Examine = Callable[[Statuses], Iterable[str]]
 URGENT: dict[str, Examine] = {
     "all nodes answer": _silent,
     "NATS carries the writes": bus_problems,
+    "all entries fit in a NATS message": _too_large,
+    "all shards have an intact replica": _lost_shards,
     "disks have room for writes": _full_disks,
     "disks are fast": _slow_disks,
     "data centers serve reads": _being_filled,
 }
 OTHERS: dict[str, Examine] = {
+    "NATS is configured correctly": _bus_warnings,
+    "all disks are confirmed as current": _unconfirmed_disks,
     "tombstones are collected": _tombstones_waiting,
     "no node is away for long": _taken_over,
     "all nodes count": _learning,

@@ -83,6 +83,10 @@ class NodeStatus(_Checked):
     peers_up: Texts = []
     bus_up: bool = True
     bus_problem: Text = ""
+    bus_warnings: Texts = []
+    remote_bus_problems: dict[Text, Text] = {}
+    lost_shards: int = 0
+    unconfirmed_by: Texts = []
     unreached_datacenters: Texts = []
     disk_space: bool = True
     disk_used_percent: int = 0

@@ -2,19 +2,19 @@
 
 import asyncio
 import contextlib
-import http.client
 import json
 import time
-import urllib.request
 from collections.abc import Iterable
 from pathlib import Path
 from typing import NamedTuple
 
+from crdtkv.config.addresses import host_and_port
 from crdtkv.config.model import ClusterConfig, NodeConfig
+from crdtkv.runtime import direct_http
 from crdtkv.security.certificates import token_in
 
 #: The errors of a status request that gets no answer, or that of another program.
-_NO_STATUS = (OSError, http.client.HTTPException, ValueError, KeyError, TypeError)
+_NO_STATUS = (*direct_http.HTTP_ERRORS, ValueError, KeyError, TypeError)
 _ANSWER_WITHIN_S = 5.0
 
 
@@ -55,12 +55,9 @@ def _figures(nodes: Iterable[NodeConfig], token: str | None) -> dict[str, tuple[
     headers = {"Authorization": f"Bearer {token}"} if token is not None else {}
     found: dict[str, tuple[float, float]] = {}
     for node in nodes:
-        request = urllib.request.Request(f"http://{node.host}:{node.http_port}/status", headers=headers)
-        with (
-            contextlib.suppress(*_NO_STATUS),
-            urllib.request.urlopen(request, timeout=_ANSWER_WITHIN_S) as response,  # noqa: S310 - as above
-        ):
-            told = json.load(response)
+        url = f"http://{host_and_port(node.host, node.http_port)}/status"
+        with contextlib.suppress(*_NO_STATUS):
+            told = json.loads(direct_http.get(url, _ANSWER_WITHIN_S, headers))
             disk = told["members"][node.name]["disk_used_percent"] / 100
             found[node.name] = float(told["figures"]["cpu_seconds"]), disk
     return found

@@ -13,26 +13,27 @@ import time
 from collections.abc import Callable, Coroutine, Iterable
 from datetime import UTC, datetime
 
-from nats.aio.client import Client
 from nats.aio.msg import Msg
 from nats.js import api
-from nats.js.client import JetStreamContext
 from nats.js.errors import APIError, NotFoundError
 
-from crdtkv.bus import connection
-from crdtkv.bus.connection import FAULTS, reason_of
-from crdtkv.bus.topology_bucket import TopologyBucket
+from crdtkv.bus.connection import Connection, canceled
+from crdtkv.bus.server_check import PAYLOAD_MIB, check_server
+from crdtkv.bus.session import FAULTS, Session, reason_of
+from crdtkv.bus.streams import MIB, Streams
+from crdtkv.bus.topology_bucket import Damaged, TopologyBucket
 from crdtkv.config.model import ClusterConfig
+from crdtkv.errors import BusError
 from crdtkv.node.geo_rpc.applying import APPLY_TIMEOUT_S
 from crdtkv.node.kernel.effects import OperatorEvent, Proposal, Publish
 from crdtkv.node.kernel.events import BusDown, BusMessage, BusUp, ConsumerIdle, Event, Published
-from crdtkv.ring.shards import EVERYWHERE
 from crdtkv.security.certificates import Certificates
 from crdtkv.wire import subjects
 from crdtkv.wire.messages import BUS_VERSION
 
 POLL_S = 2.0
-PUBLISH_TIMEOUT_S = 5.0
+#: How often the settings of the server and the streams are checked.
+AUDIT_S = 15.0
 # Longer than applying a message may take, but short, because redelivery after the crash of a node waits for it.
 ACK_WAIT_S = APPLY_TIMEOUT_S + 3.0
 MAX_ACK_PENDING = 256
@@ -43,10 +44,8 @@ STEP_BYTES = 16 * 1024
 MESSAGE_BYTES = 1024
 #: How many bytes of messages may wait for that; more are lost, and their senders ask again.
 WAITING_BYTES = 32 * 1024 * 1024
-#: The smallest stream that is of use: one message to another data center has up to 4 MiB and more.
-STREAM_MIN_MIB = 16
-#: JetStream's error code for a stream that is larger than the storage that is left.
-_NO_STORAGE = 10047
+#: JetStream's error code for a consumer whose `max_ack_pending` exceeds a limit.
+_ACK_PENDING_LIMIT = 10121
 
 log = logging.getLogger("crdtkv.bus")
 
@@ -63,7 +62,9 @@ class HomeBus:
         certificates: Certificates | None = None,
     ) -> None:
         """Prepare; `follow_peers` names the other data centers."""
-        self._certificates = certificates
+        self._nats = config.datacenters[datacenter].nats
+        self._connection = Connection(self._nats.url, node, certificates, self._nats.credentials)
+        self._streams = Streams(self._connection, self._nats.replicas)
         self._config = config
         self._datacenter = datacenter
         self._node = node
@@ -74,55 +75,119 @@ class HomeBus:
         self._is_prepared = False
         self._is_ready = False
         self._problem = ""
-        self._client: Client | None = None
+        self._is_started = False
+        #: Set by `poll`. Before that there is no core to take events.
+        self._serving = asyncio.Event()
+        self._outdated: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._warnings: dict[str, list[str]] = {}
         self._wake = asyncio.Event()
         self._heard_bytes = 0
         self._tasks: set[asyncio.Task[None]] = set()
-        self.topology = TopologyBucket(config, datacenter, node, put)
+        self.topology = TopologyBucket(config, datacenter, node, put, self._connection, self._streams)
 
     async def connect(self) -> None:
-        """Connect and check the server; waits until there is one.
+        """Start connecting. A node that knows no topology waits for the server and checks it.
 
         Raises:
-            BusError: the server may not carry a durable cluster, or it refuses this user, and this node has no topology
-                to serve with.
+            BusError: this node knows no topology, and the server is unsafe or rejects the credentials.
         """
-        url = self._config.nats_url(self._datacenter, self._datacenter)
-        client = await connection.connect(
-            url, self._node, self._lost, self._regained, self.topology.known is None, self._certificates
-        )
-        try:
-            monitor_url = self._config.datacenters[self._datacenter].nats.monitor_url
-            await connection.check_server(client, url, monitor_url, self._config.limits.message_bytes)
-            await client.subscribe(self._names.geo_of(self._node), cb=self._heard, pending_bytes_limit=WAITING_BYTES)
-        except BaseException:
-            await client.close()
-            raise
-        self._client = client
-        self._js: JetStreamContext = client.jetstream(timeout=PUBLISH_TIMEOUT_S)
-        self.topology.connected(self._js)
+        if not self._is_started:
+            self._is_started = True
+            self._background(self._connection.run(self._use, self._disconnected))
+            if self._nats.monitor_url is None:
+                log.warning("without nats.monitor_url this node cannot check 'sync_interval: always'")
+        while self.topology.known is None:
+            if isinstance(self._connection.failure, BusError):
+                raise self._connection.failure
+            with contextlib.suppress(*FAULTS):
+                # A limit that only entries near 8 MiB exceed is a warning, not a reason to refuse the server.
+                await self._check_server(min(self._config.limits.message_bytes, PAYLOAD_MIB * MIB))
+                return
+            await asyncio.sleep(0.05)
 
     @property
     def is_connected(self) -> bool:
-        """Whether `connect` has succeeded."""
-        return self._client is not None
+        """Whether there is a connection now."""
+        return self._connection.is_connected
+
+    @property
+    def warnings(self) -> list[str]:
+        """What an operator should correct in this NATS, although messages may flow."""
+        return [text for texts in self._warnings.values() for text in texts] if self.is_connected else []
 
     async def poll(self) -> None:
-        """Create missing stream and consumers, and check them periodically; runs until cancelled."""
-        while True:
-            try:
-                if self._client is not None and self._client.is_connected:
-                    if not self._is_ready or not self._is_prepared:
-                        await self._prepare()
-                    await self._look_at_consumers()
-                    await self.topology.look()
-            except FAULTS as error:
-                # The stream may be lost: `_prepare` creates it again.
-                self._set_ready(False, reason_of(error))
-            self._wake.clear()
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(POLL_S):
-                    await self._wake.wait()
+        """Maintain the stream, consumers and topology, and report to the core; runs until cancelled.
+
+        Raises:
+            Damaged: the cluster was upgraded to a version that this node does not support.
+        """
+        self._serving.set()
+        if not self.is_connected:
+            self._disconnected()
+        await self._outdated
+
+    async def _use(self, session: Session) -> None:
+        await self._serving.wait()
+        await session.subscribe(self._names.geo_of(self._node), cb=self._heard, pending_bytes_limit=WAITING_BYTES)
+        audit: asyncio.Task[None] | None = None
+        try:
+            while True:
+                self._wake.clear()
+                await self._look_at_topology()  # first, because the stream may take all remaining storage
+                await self._look_at_stream()
+                audit = audit or asyncio.create_task(self._audit())
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(POLL_S):
+                        await self._wake.wait()
+        finally:
+            await canceled([audit] if audit else [])
+
+    async def _look_at_topology(self) -> None:
+        try:
+            await self.topology.look()
+        except FAULTS as error:
+            self._warn("topology", [f"the topology bucket is unavailable ({self._connection.explain(error)})"])
+        except Damaged as error:
+            if not self._outdated.done():
+                self._outdated.set_exception(error)
+        else:
+            self._warn("topology", [])
+
+    async def _look_at_stream(self) -> None:
+        try:
+            if not self._is_ready or not self._is_prepared:
+                await self._prepare()
+            await self._look_at_consumers()
+        except FAULTS as error:
+            # The stream may be lost: `_prepare` creates it again.
+            self._set_ready(False, self._connection.explain(error))
+
+    async def _audit(self) -> None:
+        while self.is_connected:
+            updates = self._streams.updates
+            with contextlib.suppress(*FAULTS):  # the poll reports an outage
+                try:
+                    await self._check_server(self._config.limits.message_bytes)
+                except BusError as error:
+                    self._warn("server", [str(error)])
+                else:
+                    self._warn("server", [])
+                self._warn("bucket", await self._streams.adjust(self.topology.stream))
+                self._warn("stream", await self._streams.adjust(self._names.stream, self._stream().max_bytes))
+            if updates != self._streams.updates:
+                self._is_prepared = False  # an update may have overwritten a concurrent change of the metadata
+            await asyncio.sleep(AUDIT_S)
+
+    async def _check_server(self, payload_bytes: int) -> None:
+        session = self._connection.session
+        await session.flush()  # the account's limits arrive after the handshake
+        await check_server(session, self._nats.url, self._nats.monitor_url, payload_bytes)
+
+    def _warn(self, topic: str, warnings: list[str]) -> None:
+        for warning in warnings:
+            if warning not in self._warnings.get(topic, ()):
+                log.warning("%s", warning)
+        self._warnings[topic] = warnings
 
     def follow_peers(self, peers: Iterable[str], removed: Iterable[str]) -> None:
         """Keep a consumer for each of the other data centers, and none for those that were removed."""
@@ -138,7 +203,7 @@ class HomeBus:
 
     def propose(self, proposal: Proposal) -> None:
         """Change the topology document by compare-and-set, and report the resulting document to the core."""
-        if self._client is not None and self._client.is_connected:
+        if self.is_connected:
             self._background(self.topology.propose(proposal))
 
     def publish(self, publish: Publish) -> None:
@@ -147,7 +212,7 @@ class HomeBus:
 
     def report(self, event: OperatorEvent) -> None:
         """Publish an event for operators, if this node is connected."""
-        if self._client is None or not self._client.is_connected:
+        if not self.is_connected:
             return
         told = {
             "at": datetime.now(UTC).isoformat(timespec="milliseconds"),
@@ -156,24 +221,20 @@ class HomeBus:
             "kind": event.kind,
             **event.fields,
         }
-        self._background(self._report(self._client, event.kind, json.dumps(told).encode()))
+        self._background(self._report(event.kind, json.dumps(told).encode()))
 
     async def close(self) -> None:
         """Close the connection."""
-        for task in list(self._tasks):
-            task.cancel()
-        client, self._client = self._client, None
-        if client is not None:
-            await client.close()
+        await canceled(self._tasks)
 
     def _background(self, work: Coroutine[None, None, None]) -> None:
         task = asyncio.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    async def _report(self, client: Client, kind: str, payload: bytes) -> None:
+    async def _report(self, kind: str, payload: bytes) -> None:
         try:
-            await client.publish(self._names.event(self._node, kind), payload)
+            await self._connection.session.publish(self._names.event(self._node, kind), payload)
         except FAULTS as error:
             log.debug("an event is lost: %s", reason_of(error))
 
@@ -187,16 +248,15 @@ class HomeBus:
             subjects.HEADER_CONTENT_TYPE: subjects.CONTENT_TYPE,
         }
         try:
-            await self._js.publish(
+            await self._connection.js.publish(
                 self._names.log(self._node, publish.receiver),
                 publish.payload,
-                timeout=PUBLISH_TIMEOUT_S,
                 stream=self._names.stream,
                 headers=headers,
             )
-        except FAULTS as error:
+        except Exception as error:  # the core waits for a result, whatever the reply was
             log.debug("publishing failed: %s", reason_of(error))
-            self._put(Published(publish.number, ok=False, reason=reason_of(error)))
+            self._put(Published(publish.number, ok=False, reason=self._connection.explain(error)))
         else:
             self._put(Published(publish.number, ok=True))
 
@@ -204,20 +264,20 @@ class HomeBus:
         """Create the stream and consumers that are missing, and delete those of removed data centers."""
         peers, removed = self._peers, self._removed
         try:
-            config = (await self._js.stream_info(self._names.stream)).config
+            config = (await self._connection.js.stream_info(self._names.stream)).config
         except NotFoundError:
-            await self._make_stream()
+            await self._streams.create(self._stream())
         else:
             noted = (config.metadata or {}).get(subjects.REMOVED_DATACENTERS, "")
             if noted != " ".join(removed):
                 metadata = {**(config.metadata or {}), subjects.REMOVED_DATACENTERS: " ".join(removed)}
-                await self._js.update_stream(config.evolve(metadata=metadata))
+                await self._connection.js.update_stream(config.evolve(metadata=metadata))
         for datacenter in removed:
             with contextlib.suppress(NotFoundError):
-                await self._js.delete_consumer(self._names.stream, subjects.consumer_of(datacenter))
+                await self._connection.js.delete_consumer(self._names.stream, subjects.consumer_of(datacenter))
         for peer in peers:
             try:
-                known = await self._js.consumer_info(self._names.stream, subjects.consumer_of(peer))
+                known = await self._connection.js.consumer_info(self._names.stream, subjects.consumer_of(peer))
             except NotFoundError:
                 await self._make_consumer(peer)
             else:
@@ -226,37 +286,7 @@ class HomeBus:
         self._is_prepared = (peers, removed) == (self._peers, self._removed)
         self._set_ready(True)
 
-    async def _make_stream(self) -> None:
-        """Create the stream, as large as configured, or as large as JetStream has room for."""
-        wanted_mib = max_mib = self._config.geo.stream_max_mib
-        while True:
-            try:
-                await self._js.add_stream(self._stream(max_mib))
-            except APIError as error:
-                if await self._has_stream():
-                    return  # another node was first, and there may be no room for a second stream
-                if error.err_code != _NO_STORAGE or max_mib <= STREAM_MIN_MIB:
-                    raise
-                max_mib = max(STREAM_MIN_MIB, max_mib // 2)
-                continue
-            log.info("made the stream %s", self._names.stream)
-            if max_mib < wanted_mib:
-                log.warning(
-                    "JetStream has room for a stream of %d MiB only, not for the %d of geo.stream_max_mib: other data "
-                    "centers that are away for long must compare more",
-                    max_mib,
-                    wanted_mib,
-                )
-            return
-
-    async def _has_stream(self) -> bool:
-        try:
-            await self._js.stream_info(self._names.stream)
-        except NotFoundError:
-            return False
-        return True
-
-    def _stream(self, max_mib: int) -> api.StreamConfig:
+    def _stream(self) -> api.StreamConfig:
         return api.StreamConfig(
             name=self._names.stream,
             description=f"crdtkv cluster {self._config.cluster}: writes of data center {self._datacenter}",
@@ -264,8 +294,7 @@ class HomeBus:
             storage=api.StorageType.FILE,
             retention=api.RetentionPolicy.LIMITS,
             discard=api.DiscardPolicy.OLD,
-            max_bytes=max_mib * 1024 * 1024,
-            duplicate_window=120,
+            max_bytes=self._config.geo.stream_max_mib * MIB,
             deny_delete=True,
             deny_purge=True,
             metadata={
@@ -278,9 +307,7 @@ class HomeBus:
         )
 
     def _subjects_for(self, peer: str) -> list[str]:
-        """Return the subjects that a data center gets; none for all, if every data center holds all buckets."""
-        if all(placement == EVERYWHERE for placement in self._config.placements.values()):
-            return []
+        """Return the subjects that a data center gets: messages for all, and those addressed to it."""
         return [self._names.log("*"), self._names.log("*", peer)]
 
     async def _make_consumer(self, peer: str) -> None:
@@ -291,15 +318,24 @@ class HomeBus:
             ack_policy=api.AckPolicy.EXPLICIT,
             deliver_policy=api.DeliverPolicy.ALL,
             ack_wait=ACK_WAIT_S,
-            max_ack_pending=MAX_ACK_PENDING,
-            filter_subjects=self._subjects_for(peer) or None,
+            filter_subjects=self._subjects_for(peer),
         )
-        await self._js.add_consumer(self._names.stream, consumer)  # no error if another node was first
+        ack_pending = MAX_ACK_PENDING
+        while True:
+            try:
+                # This also succeeds if another node was first.
+                await self._connection.js.add_consumer(self._names.stream, consumer.evolve(max_ack_pending=ack_pending))
+            except APIError as error:
+                if error.err_code != _ACK_PENDING_LIMIT or ack_pending == 1:
+                    raise
+                ack_pending //= 2
+            else:
+                return
 
     async def _look_at_consumers(self) -> None:
         for peer in self._peers:
             asked_at = time.monotonic()
-            info = await self._js.consumer_info(self._names.stream, subjects.consumer_of(peer))
+            info = await self._connection.js.consumer_info(self._names.stream, subjects.consumer_of(peer))
             if not info.num_pending and not info.num_ack_pending:
                 self._put(ConsumerIdle(peer, asked_at))
 
@@ -310,17 +346,13 @@ class HomeBus:
             self._heard_bytes = 0
             await asyncio.sleep(0)
 
-    async def _lost(self) -> None:
-        if self._client is not None:
-            self._set_ready(False, "no connection")
-
-    async def _regained(self) -> None:
-        log.info("NATS is back")
-        self._wake.set()
+    def _disconnected(self) -> None:
+        if self._serving.is_set():
+            self._set_ready(False, self._connection.problem)
 
     def _set_ready(self, is_ready: bool, problem: str = "") -> None:
         if is_ready != self._is_ready or problem != self._problem:
             self._is_ready, self._problem = is_ready, problem
             if problem:
-                log.warning("NATS takes no messages, they wait here: %s", problem)
+                log.warning("cannot publish to NATS, writes are queued: %s", problem)
             self._put(BusUp() if is_ready else BusDown(problem))

@@ -5,28 +5,22 @@ It reads only. Where the `nats` CLI is at hand, that shows the same, and more.
 
 import asyncio
 import json
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from datetime import datetime
 from pathlib import Path
 from typing import Any, NamedTuple
 
-import nats
-import nats.errors
-from nats.aio.client import Client
 from nats.aio.msg import Msg
 from nats.js.client import JetStreamContext
 from nats.js.errors import NotFoundError
 
-from crdtkv.bus.connection import identified, shown
+from crdtkv.bus.connection import Connection
+from crdtkv.bus.session import CONNECT_S, FAULTS, Session, reason_of
 from crdtkv.config.model import ClusterConfig
 from crdtkv.errors import BusError
 from crdtkv.security.certificates import Certificates
 from crdtkv.wire import subjects
-
-CONNECT_S = 2
-
-_Callback = Callable[[], Awaitable[None]]
 
 
 class ConsumerFigures(NamedTuple):
@@ -142,16 +136,16 @@ async def events_of(
     async def take(message: Msg) -> None:
         heard.put_nowait(message.data)
 
-    async def closed() -> None:
-        heard.put_nowait(None)
-
-    async with _connected(config, datacenter, closed) as client:
+    async with _connected(config, datacenter) as client:
+        # Closing the session, which leaving this block does, also ends the task.
+        ended = asyncio.create_task(client.ended.wait())
+        ended.add_done_callback(lambda _: heard.put_nowait(None))
         await client.subscribe(subjects.DatacenterNames(config.cluster, datacenter).event("*", kind), cb=take)
         await client.flush()
         subscribed()
         while (event := await heard.get()) is not None:
             yield json.loads(event)
-    raise BusError(f"NATS of {datacenter} has closed the connection: events since then are not shown")
+    raise BusError(client.denial or f"NATS of {datacenter} has closed the connection: later events are not shown")
 
 
 async def _time_of(js: JetStreamContext, stream: str, number: int) -> datetime | None:
@@ -162,30 +156,16 @@ async def _time_of(js: JetStreamContext, stream: str, number: int) -> datetime |
 
 
 @asynccontextmanager
-async def _connected(config: ClusterConfig, datacenter: str, closed: _Callback | None = None) -> AsyncIterator[Client]:
-    url, directory = config.datacenters[datacenter].nats.url, config.security.certificates
+async def _connected(config: ClusterConfig, datacenter: str) -> AsyncIterator[Session]:
+    nats, directory = config.datacenters[datacenter].nats, config.security.certificates
     certificates = Certificates.of_user(Path(directory)) if directory is not None else None
     try:
-        client = await nats.connect(
-            url,
-            name="crdtkv",
-            connect_timeout=CONNECT_S,
-            allow_reconnect=False,
-            max_reconnect_attempts=1,  # also of the first connection, which is otherwise tried sixty times
-            error_cb=_ignored,
-            closed_cb=closed,
-            **identified(certificates),
-        )
-    except (nats.errors.Error, OSError, TimeoutError) as error:
-        reason = str(error) or "no answer in time"
-        raise BusError(f"{shown(url)}: no NATS server of {datacenter} answers ({reason}): does it run?") from None
+        session = await Connection(nats.url, "crdtkv", certificates, nats.credentials).open()
+    except ConnectionError as error:
+        raise BusError(f"cannot connect to NATS in {datacenter}: {error}") from None
     try:
-        yield client
-    except (nats.errors.Error, TimeoutError) as error:
-        raise BusError(f"NATS of {datacenter}: {error or 'no answer in time'}") from None
+        yield session
+    except FAULTS as error:
+        raise BusError(f"NATS in {datacenter}: {session.denial or reason_of(error)}") from None
     finally:
-        await client.close()
-
-
-async def _ignored(error: Exception) -> None:
-    """Ignore an error of the connection: the call that it ends raises it."""
+        await session.close()

@@ -11,6 +11,7 @@ status, which says how many messages are missing.
 import asyncio
 import contextlib
 import json
+import re
 from collections.abc import Callable
 
 from nats.aio.client import Client
@@ -23,7 +24,10 @@ LOST_AFTER_S = EXPIRES_S + 5.0
 LOOK_EVERY_S = 1.0
 #: The statuses that end a request in the ordinary course: its time is over, or so many bytes have come.
 _TIME_IS_OVER, _ENDED = "408", "409"
-_DELETED = "deleted"
+_NO_RESPONDERS = "503"
+#: Descriptions of status 409 after which the same request would fail again.
+_REFUSED = re.compile("deleted|exceeded max|push based", re.IGNORECASE)
+_BATCH_LIMIT = re.compile(r"Exceeded MaxRequestBatch of (\d+)")
 
 
 class Pulling:
@@ -42,35 +46,33 @@ class Pulling:
         self._wake = asyncio.Event()
         self._wanted = 0
         self._heard_at_s = 0.0
-        self._reconnects = 0
-        self._is_refused = False
+        self._consumer = consumer
+        self._batch = BATCH
+        self._refusal = ""
 
     def look(self) -> None:
         """Check at once whether there is room for more."""
         self._wake.set()
 
-    async def run(self) -> None:
-        """Pull until the consumer is gone, or this is canceled; connections that break are no end."""
+    async def run(self) -> str:
+        """Pull until the server refuses a request, and return its reason."""
         loop, inbox = asyncio.get_running_loop(), self._client.new_inbox()
         subscription = await self._client.subscribe(inbox, cb=self._heard)
-        self._wanted, self._is_refused = 0, False
+        self._wanted, self._refusal = 0, ""
         try:
-            while not self._is_refused:
+            while not self._refusal:
                 self._wake.clear()
-                if (
-                    self._reconnects != self._client.stats["reconnects"]
-                    or loop.time() > self._heard_at_s + LOST_AFTER_S
-                ):
-                    # The server keeps no request over a reconnection.
-                    self._reconnects, self._heard_at_s, self._wanted = self._client.stats["reconnects"], loop.time(), 0
-                if self._client.is_connected and self._wanted <= BATCH // 2 and self._has_room():
-                    await self._request(BATCH - self._wanted, inbox)
+                if loop.time() > self._heard_at_s + LOST_AFTER_S:
+                    self._heard_at_s, self._wanted = loop.time(), 0
+                if self._wanted <= self._batch // 2 and self._has_room():
+                    await self._request(self._batch - self._wanted, inbox)
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(LOOK_EVERY_S):
                         await self._wake.wait()
         finally:
             if not self._client.is_closed:
                 await subscription.unsubscribe()
+        return self._refusal
 
     async def _request(self, count: int, inbox: str) -> None:
         self._wanted += count
@@ -80,14 +82,19 @@ class Pulling:
     async def _heard(self, message: Msg) -> None:
         self._heard_at_s = asyncio.get_running_loop().time()
         headers = message.headers or {}
-        status = headers.get("Status")
+        status, description = headers.get("Status"), headers.get("Description", "")
         if status is None:
             self._wanted = max(0, self._wanted - 1)
             self._take(message)
-        elif status in (_TIME_IS_OVER, _ENDED) and _DELETED not in headers.get("Description", "").lower():
+        elif limit := _BATCH_LIMIT.match(description):
+            self._batch, self._wanted = int(limit[1]), 0
+        elif status in (_TIME_IS_OVER, _ENDED) and not _REFUSED.search(description):
             # An end that does not say how many are missing ends all that is known of.
             self._wanted = max(0, self._wanted - int(headers.get("Nats-Pending-Messages", self._wanted)))
         else:
-            self._is_refused = True
-        if self._wanted <= BATCH // 2 or self._is_refused:
+            reason = (
+                "does not exist or has no leader" if status == _NO_RESPONDERS else f"replied {status} {description}"
+            )
+            self._refusal = f"consumer {self._consumer} {reason}"
+        if self._wanted <= self._batch // 2 or self._refusal:
             self._wake.set()

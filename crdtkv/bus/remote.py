@@ -8,13 +8,12 @@ import asyncio
 import logging
 from collections.abc import Callable, Coroutine, Iterator
 
-from nats.aio.client import Client
 from nats.aio.msg import Msg
 from nats.js.client import JetStreamContext
 
-from crdtkv.bus import connection
-from crdtkv.bus.connection import FAULTS
+from crdtkv.bus.connection import Connection, canceled
 from crdtkv.bus.pulling import Pulling
+from crdtkv.bus.session import FAULTS, Session
 from crdtkv.config.model import ClusterConfig
 from crdtkv.errors import ProtocolError
 from crdtkv.node.kernel.events import DatacenterReached, Event, PeerNodes, StandingElsewhere, StreamMessage
@@ -25,7 +24,10 @@ from crdtkv.wire import subjects
 #: No more messages are requested while so many, or so many bytes, are being applied.
 UNFINISHED_MAX = 64
 UNFINISHED_BYTES = 8 * 1024 * 1024
-REQUEST_TIMEOUT_S = 5.0
+#: So many pulls must fail in a row to be reported: a consumer is briefly missing whenever a stream is created.
+FAILURES_TO_REPORT = 5
+#: A pull that has lasted this long was accepted.
+ACCEPTED_S = 2.0
 RETRY_S = 1.0
 REDELIVER_S = 1.0
 #: How often a node looks at the topology document of another data center.
@@ -50,9 +52,10 @@ class RemoteBus:
     ) -> None:
         """Prepare; `url` is the address of its server, `handles` numbers messages uniquely over all data centers."""
         self.url = url
-        self._certificates = certificates
+        configured = config.datacenters.get(remote)
+        self._connection = Connection(url, node, certificates, configured.nats.credentials if configured else None)
+        self._failures, self._failure = 0, ""
         self._datacenter = datacenter
-        self._node = node
         self._remote = remote
         self._put = put
         self._names = subjects.DatacenterNames(config.cluster, remote)
@@ -62,28 +65,44 @@ class RemoteBus:
         self._unfinished_bytes = 0
         self._message_bytes = config.limits.message_bytes
         self._pulling: Pulling | None = None
-        self._client: Client | None = None
         self._tasks: set[asyncio.Task[None]] = set()
+
+    @property
+    def problem(self) -> str:
+        """Why this connection does not carry messages, or ""."""
+        return self._connection.problem or (self._failure if self._failures >= FAILURES_TO_REPORT else "")
 
     async def pull(self) -> None:
         """Fetch messages and pass them to the core; runs until cancelled."""
-        self._client = await connection.connect(
-            self.url, self._node, self._lost, self._connected, certificates=self._certificates
-        )
-        await self._connected()
-        js = self._client.jetstream(timeout=REQUEST_TIMEOUT_S)
-        self._begin(self._follow_nodes(js, self._client))
-        consumer = subjects.consumer_of(self._datacenter)
+        await self._connection.run(self._use, lambda: self._put(DatacenterReached(self._remote, is_reached=False)))
+
+    async def _use(self, session: Session) -> None:
+        self._put(DatacenterReached(self._remote, is_reached=True))
+        js, consumer = self._connection.js, subjects.consumer_of(self._datacenter)
         self._pulling = Pulling(
-            self._client, self._names.stream, consumer, 2 * self._message_bytes, self._take, self._has_room
+            session, self._names.stream, consumer, 2 * self._message_bytes, self._take, self._has_room
         )
-        while True:
-            await self._look(js)
-            try:
-                await self._pulling.run()  # ends if there is no consumer, or no stream: its nodes make them again
-            except FAULTS as error:
-                log.debug("pulling from %s: %s", self._remote, error or type(error).__name__)
-            await asyncio.sleep(RETRY_S)
+        following = asyncio.create_task(self._follow_nodes(js, session))
+        try:
+            while True:
+                await self._look(js)
+                await self._pull_until_refused(self._pulling)
+                await asyncio.sleep(RETRY_S)
+        finally:
+            await canceled([following])
+
+    async def _pull_until_refused(self, pulling: Pulling) -> None:
+        def accepted() -> None:
+            self._failures = 0
+
+        timer = asyncio.get_running_loop().call_later(ACCEPTED_S, accepted)
+        try:
+            self._failure = await pulling.run()
+        finally:
+            timer.cancel()
+        self._failures += 1
+        if self._failures == FAILURES_TO_REPORT:
+            log.warning("cannot consume the stream of %s: %s", self._remote, self._failure)
 
     def _take(self, message: Msg) -> None:
         handle = next(self._handles)
@@ -106,7 +125,7 @@ class RemoteBus:
         is_known = not was_removed and subjects.consumer_of(self._datacenter) in consumers
         self._put(StandingElsewhere(self._remote, is_known, was_removed))
 
-    async def _follow_nodes(self, js: JetStreamContext, client: Client) -> None:
+    async def _follow_nodes(self, js: JetStreamContext, client: Session) -> None:
         """Tell the core which nodes that data center has, until the connection is closed."""
         told: tuple[PeerNode, ...] = ()
         while not client.is_closed:
@@ -122,12 +141,6 @@ class RemoteBus:
                     self._put(PeerNodes(self._remote, nodes))
             await asyncio.sleep(NODES_EVERY_S)
 
-    async def _connected(self) -> None:
-        self._put(DatacenterReached(self._remote, is_reached=True))
-
-    async def _lost(self) -> None:
-        self._put(DatacenterReached(self._remote, is_reached=False))
-
     def owns(self, handle: int) -> bool:
         """Return whether a message is from this stream."""
         return handle in self._unfinished
@@ -142,26 +155,20 @@ class RemoteBus:
 
     def send(self, node: str, payload: bytes) -> None:
         """Send to a node of that data center. The message may be lost; the core then sends it again."""
-        if self._client is not None:
-            self._run(self._client.publish(self._names.geo(self._datacenter, node), payload))
+        if self._connection.is_connected:
+            self._run(self._connection.session.publish(self._names.geo(self._datacenter, node), payload))
 
     async def close(self) -> None:
-        """Close the connection."""
-        for task in list(self._tasks):
-            task.cancel()
-        if self._client is not None:
-            await self._client.close()
+        """Drop the messages that are being sent. The connection closes when `pull` is canceled."""
+        await canceled(self._tasks)
 
-    def _run(self, act) -> None:  # type: ignore[no-untyped-def]
+    def _run(self, act: Coroutine[None, None, None]) -> None:
         async def run() -> None:
             try:
                 await act
             except FAULTS as error:
                 log.debug("sending to %s: %s", self._remote, error or type(error).__name__)
 
-        self._begin(run())
-
-    def _begin(self, work: Coroutine[None, None, None]) -> None:
-        task = asyncio.create_task(work)
+        task = asyncio.create_task(run())
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)

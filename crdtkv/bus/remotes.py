@@ -2,14 +2,17 @@
 
 import asyncio
 import itertools
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 
+from crdtkv.bus.connection import canceled
 from crdtkv.bus.remote import RemoteBus
 from crdtkv.config.model import ClusterConfig
 from crdtkv.node.kernel.effects import AckStream, SendBus
 from crdtkv.node.kernel.events import Event
 from crdtkv.ring.topology import PeerDatacenter
 from crdtkv.security.certificates import Certificates
+
+__all__ = ["RemoteBuses", "canceled"]
 
 _Task = asyncio.Task[None]
 
@@ -36,6 +39,11 @@ class RemoteBuses:
         #: By data center: the connection, and the task that pulls from its stream.
         self._remotes: dict[str, tuple[RemoteBus, _Task]] = {}
         self._leaving: set[_Task] = set()
+
+    @property
+    def problems(self) -> dict[str, str]:
+        """By data center: why this node cannot consume its stream or send to its nodes."""
+        return {name: remote.problem for name, (remote, _) in self._remotes.items() if remote.problem}
 
     def follow(self, peers: Mapping[str, PeerDatacenter]) -> None:
         """Connect to these data centers, at their present addresses, and to no others."""
@@ -70,15 +78,6 @@ class RemoteBuses:
         """Close all connections."""
         self.follow({})
         await asyncio.gather(*self._leaving)
-
-
-async def canceled(tasks: Iterable[_Task]) -> None:
-    """Cancel tasks until all have ended: nats-py swallows a cancellation that coincides with a message."""
-    pending = set(tasks)
-    while pending:
-        for task in pending:
-            task.cancel()
-        _, pending = await asyncio.wait(pending, timeout=0.2)
 
 
 async def _closed(remote: RemoteBus, pull: _Task) -> None:

@@ -9,19 +9,26 @@ import logging
 from collections.abc import Callable
 
 from nats.js import api
-from nats.js.client import JetStreamContext
-from nats.js.errors import KeyNotFoundError, KeyWrongLastSequenceError, NotFoundError
+from nats.js.errors import APIError, KeyNotFoundError, KeyWrongLastSequenceError, NotFoundError
 from nats.js.kv import KeyValue
 
-from crdtkv.bus.connection import FAULTS, reason_of
+from crdtkv.bus.connection import Connection
+from crdtkv.bus.session import FAULTS, reason_of
+from crdtkv.bus.streams import MIB, NO_STORAGE, Streams
 from crdtkv.config.model import ClusterConfig
-from crdtkv.errors import ProtocolError
+from crdtkv.errors import BusError, ProtocolError
 from crdtkv.ids import MAX_STARTS
 from crdtkv.node.kernel.effects import Proposal
 from crdtkv.node.kernel.events import Event, PositionRecorded, TopologyChanged
 from crdtkv.ring.agreement import document_to_write
 from crdtkv.ring.topology import NewerCluster, Topology
 from crdtkv.wire import subjects
+
+#: Some accounts require a size limit on every stream.
+BUCKET_BYTES = 4 * MIB
+#: JetStream error codes that waiting does not cure: no storage, too many streams, not enabled for account or server.
+_UNUSABLE = (*NO_STORAGE, 10027, 10039, 10076)
+RETRY_S = 0.2
 
 log = logging.getLogger("crdtkv.bus")
 
@@ -41,15 +48,24 @@ class Damaged(ProtocolError):
 class TopologyBucket:
     """The bucket as one node uses it; `known` is the last document that the node has."""
 
-    def __init__(self, config: ClusterConfig, datacenter: str, node: str, put: Callable[[Event], None]) -> None:
-        """Prepare; `connected` must be called before anything else."""
+    def __init__(
+        self,
+        config: ClusterConfig,
+        datacenter: str,
+        node: str,
+        put: Callable[[Event], None],
+        connection: Connection,
+        streams: Streams,
+    ) -> None:
+        self._connection = connection
+        self._streams = streams
         self._first = config.first_topology(datacenter)
         self._datacenter = datacenter
         self._node = node
         self._put = put
         self._name = subjects.DatacenterNames(config.cluster, datacenter).topology_bucket
         self._starts_to_note = 0
-        self._js: JetStreamContext | None = None
+        self.stream = f"KV_{self._name}"
         self._is_serving = False
         self._is_position_reported = False
         self.known: Topology | None = None
@@ -57,43 +73,50 @@ class TopologyBucket:
         self.position = b""
         self.recorded_position = b""
 
-    def connected(self, js: JetStreamContext) -> None:
-        """Use this connection from now on."""
-        self._js = js
-
     async def agree(self) -> Topology:
         """Return the agreed topology; write it by compare-and-set if it is missing or older than the known one.
 
         Raises:
             Damaged: the document is damaged, and this node knows none that could replace it; or this node starts, and
                 the document is newer than this package.
+            BusError: this node knows no document, and JetStream cannot store one.
         """
+        logged = ""
         while True:
             try:
-                bucket = await self._bucket()
-                try:
-                    found, revision = await self._document(bucket)
-                except Damaged as damaged:
-                    if self.known is None or (damaged.is_newer and not self._is_serving):
-                        raise
-                    log.error("the topology document is damaged, writing the last one again: %s", damaged)
-                    found, revision = None, damaged.revision
-                mine = document_to_write(found, self.known, self._first)
-                if mine is None:
-                    assert found is not None
-                    return found
+                return await self._agree()
+            except FAULTS as error:
+                problem = f"cannot use the topology bucket: {self._connection.explain(error)}"
+                if self.known is None and isinstance(error, APIError) and error.err_code in _UNUSABLE:
+                    raise BusError(f"{problem}: check the JetStream limits of the NATS server and account") from None
+                if self._connection.is_connected and problem != logged:
+                    log.warning("%s; retrying", logged := problem)
+                await asyncio.sleep(RETRY_S)
+
+    async def _agree(self) -> Topology:
+        while True:
+            bucket = await self._bucket()
+            try:
+                found, revision = await self._document(bucket)
+            except Damaged as damaged:
+                if self.known is None or (damaged.is_newer and not self._is_serving):
+                    raise
+                log.error("the topology document is damaged, writing the last one again: %s", damaged)
+                found, revision = None, damaged.revision
+            mine = document_to_write(found, self.known, self._first)
+            if mine is None:
+                assert found is not None
+                return found
+            try:
                 await bucket.update(subjects.TOPOLOGY_KEY, mine.to_json(), last=revision)
-                log.info("wrote the topology document, epoch %d", mine.epoch)
-                return mine
             except KeyWrongLastSequenceError:
                 continue  # another node was first
-            except FAULTS as error:
-                log.warning("the topology document cannot be read yet: %s", reason_of(error))
-                await asyncio.sleep(1)
+            log.info("wrote the topology document, epoch %d", mine.epoch)
+            return mine
 
     async def look(self) -> None:
-        """Follow the document; write the last known one again if the bucket was lost."""
-        self._found(await self.agree())
+        """Follow the document; write the last known one again if the bucket was lost. Raises `FAULTS` and `Damaged`."""
+        self._found(await self._agree())
         # All nodes support the version of the cluster, so a later one in the document is damage from now on.
         self._is_serving = True
         await self.note_position()
@@ -107,7 +130,7 @@ class TopologyBucket:
                 await bucket.update(subjects.TOPOLOGY_KEY, proposal.wanted.to_json(), last=revision)
                 self._found(proposal.wanted)
             else:
-                self._found(await self.agree())
+                self._found(await self._agree())
         except (*FAULTS, ProtocolError) as error:
             log.debug("the topology could not be changed: %s", reason_of(error))
 
@@ -155,15 +178,24 @@ class TopologyBucket:
             self._put(TopologyChanged(topology))
 
     async def _bucket(self) -> KeyValue:
-        if self._js is None:
-            raise ConnectionError("no connection")
         try:
-            return await self._js.key_value(self._name)
+            return await self._connection.js.key_value(self._name)
         except NotFoundError:
-            description = f"crdtkv: topology document of data center {self._datacenter}"
-            return await self._js.create_key_value(
-                bucket=self._name, history=10, description=description, storage=api.StorageType.FILE
+            # Not `create_key_value`, whose fixed duplicate window exceeds the limit of some servers.
+            config = api.StreamConfig(
+                name=self.stream,
+                description=f"crdtkv: topology document of data center {self._datacenter}",
+                subjects=[f"$KV.{self._name}.>"],
+                storage=api.StorageType.FILE,
+                discard=api.DiscardPolicy.NEW,
+                max_msgs_per_subject=10,
+                max_bytes=BUCKET_BYTES,
+                allow_rollup_hdrs=True,
+                allow_direct=False,  # a follower could return a stale document
+                deny_delete=True,
             )
+            await self._streams.create(config)
+            return await self._connection.js.key_value(self._name)
 
     async def _document(self, bucket: KeyValue) -> tuple[Topology | None, int]:
         """Return the document, None if there is none, and its revision for a compare-and-set.

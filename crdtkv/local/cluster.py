@@ -11,16 +11,15 @@ must be the last one of its data center by name, because of two nodes the first 
 
 import asyncio
 import contextlib
-import http.client
 import json
 import shutil
 import time
-import urllib.request
 from collections.abc import Collection, Mapping
 from pathlib import Path
 from types import TracebackType
 from urllib.parse import urlsplit
 
+from crdtkv.config.addresses import host_and_port
 from crdtkv.config.loader import dump
 from crdtkv.config.model import ClusterConfig, NodeConfig
 from crdtkv.errors import CrdtkvError, StorageError
@@ -28,6 +27,7 @@ from crdtkv.local.directory import check_directory
 from crdtkv.local.nats_server import NatsServer
 from crdtkv.local.processes import Child, crdtkv_command
 from crdtkv.local.proxy import CuttableLink
+from crdtkv.runtime import direct_http
 from crdtkv.runtime.extras import require
 from crdtkv.security.nats_users import users_file
 from crdtkv.storage.directory_lock import holding
@@ -111,7 +111,7 @@ class LocalCluster:
         await asyncio.gather(*(self.start_node(name, ready=False) for name in self.nodes if name != self._fronted))
         if self._fronted is not None:
             # The others agree on a topology first, which then contains the proxy's address.
-            await asyncio.gather(*(self._answers(name, "/healthz") for name in self.nodes if name != self._fronted))
+            await asyncio.gather(*(self._answers(name, "/status") for name in self.nodes if name != self._fronted))
             await self.start_node(self._fronted, ready=False)
         await asyncio.gather(*(self._ready_or_outside(name) for name in self.nodes))
 
@@ -178,7 +178,7 @@ class LocalCluster:
     async def _answers(self, name: str, page: str) -> None:
         found = self.config.find_node(name)
         assert found is not None
-        url = f"http://{found[1].host}:{found[1].http_port}{page}"
+        url = f"http://{host_and_port(found[1].host, found[1].http_port)}{page}"
         deadline = time.monotonic() + READY_TIMEOUT_S
         child = self.nodes[name]
         while time.monotonic() < deadline:
@@ -252,20 +252,18 @@ class LocalCluster:
 
 def _ring_of(node: NodeConfig) -> Mapping[str, float]:
     """Return the weights of the nodes in the ring, as a node that is ready knows it; empty if it is not."""
-    url = f"http://{node.host}:{node.http_port}"
+    url = f"http://{host_and_port(node.host, node.http_port)}"
     if not _is_good(f"{url}/readyz"):
         return {}
     try:
-        with urllib.request.urlopen(f"{url}/status", timeout=1) as response:  # noqa: S310 - as in `_is_good`
-            ring: Mapping[str, float] = json.load(response)["ring"]
-            return ring
-    except (OSError, http.client.HTTPException, ValueError, KeyError):
+        return dict(json.loads(direct_http.get(f"{url}/status", 1))["ring"])
+    except (*direct_http.HTTP_ERRORS, ValueError, KeyError):
         return {}
 
 
 def _is_good(url: str) -> bool:
     try:
-        with urllib.request.urlopen(url, timeout=1) as response:  # noqa: S310 - a loopback address from the configuration
-            return bool(response.status == 200)
-    except (OSError, http.client.HTTPException):  # no process, or another protocol
+        direct_http.get(url, 1)
+    except direct_http.HTTP_ERRORS:  # no process, not ready, or another protocol
         return False
+    return True

@@ -7,6 +7,7 @@ import sysconfig
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from crdtkv.config.addresses import host_and_port, redacted
 from crdtkv.config.model import NatsConfig
 from crdtkv.errors import BusError
 from crdtkv.local.processes import Child
@@ -16,9 +17,9 @@ START_TIMEOUT_S = 20.0
 
 _CONFIGURATION = """\
 server_name: "{name}"
-listen: "{host}:{port}"
+listen: "{address}"
 http: "{monitor}"
-max_payload: 8MB
+max_payload: 9MB
 jetstream {{
   store_dir: "{store}"
   sync_interval: always{limit}
@@ -50,6 +51,12 @@ class NatsServer:
         Raises:
             BusError: no nats-server program, or no address to run it on.
         """
+        for field, urls in (("url", config.url), ("monitor_url", config.monitor_url or "")):
+            if "," in urls:
+                raise BusError(
+                    f"datacenters.{name}.nats.{field} must be a single URL for `crdtkv up`, got {redacted(urls)!r}: "
+                    "to use a NATS cluster, start each node with `crdtkv node`"
+                )
         self.url = config.url
         url = urlsplit(config.url)
         if config.monitor_url is None:
@@ -97,8 +104,7 @@ class NatsServer:
     def _configuration(self) -> str:
         return _CONFIGURATION.format(
             name=self._name,
-            host=self._host,
-            port=self._port,
+            address=host_and_port(self._host, self._port),
             monitor=self._monitor,
             store=self.directory / "jetstream",
             # The server takes the path from its own directory, also one that begins with a slash.

@@ -77,6 +77,8 @@ def _of_node(node: Principal, datacenter: str) -> tuple[list[str], list[str], li
     if node.datacenter != datacenter:
         consumer = f"{stream}.{subjects.consumer_of(node.datacenter)}"
         own = [f"{_API}.CONSUMER.MSG.NEXT.{consumer}", f"$JS.ACK.{consumer}.>", names.geo(node.datacenter, "*")]
+        # The longer form has a domain and an account hash. The minimum length keeps it from matching the short form.
+        own.append(f"$JS.ACK.*.*.{consumer}.*.*.*.*.>")
         return read + own, [], []
     starts = f"$KV.{bucket}.{subjects.starts_key(node.name)}"
     own = [
@@ -85,8 +87,7 @@ def _of_node(node: Principal, datacenter: str) -> tuple[list[str], list[str], li
         names.event(node.name, "*"),
         topology,
         starts,
-        f"{_API}.STREAM.CREATE.KV_{bucket}",
-        *(f"{_API}.STREAM.{verb}.{stream}" for verb in ("CREATE", "UPDATE")),
+        *(f"{_API}.STREAM.{verb}.{name}" for verb in ("CREATE", "UPDATE") for name in (stream, f"KV_{bucket}")),
         *(f"{_API}.CONSUMER.{verb}.{stream}.>" for verb in ("CREATE", "DURABLE.CREATE", "INFO", "DELETE")),
     ]
     return read + own, [], [names.geo_of(node.name)]

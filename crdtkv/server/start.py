@@ -50,6 +50,8 @@ class Start:
                 return bucket.known
         topology = await connecting
         if topology.node(self._node) is None:
+            # If the bucket is lost meanwhile, this node must not replace the ring with the one in its own file.
+            bucket.known = topology
             topology = await self._joined()
         bucket.known = topology
         self._disk.keep_topology(topology)
@@ -73,7 +75,7 @@ class Start:
         )
         while True:
             await asyncio.sleep(JOIN_POLL_S)
-            topology = await self._home.topology.agree()
+            topology = self._home.topology.known = await self._home.topology.agree()
             if topology.node(self._node) is not None:
                 return topology
 

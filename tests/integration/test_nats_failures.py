@@ -85,7 +85,8 @@ async def test_a_jetstream_without_disk_space_is_told_and_a_small_one_is_used(
     await eu.put("without a stream", 1)
     told = await program.run("lag", "--config", cluster.directory / "datacenters.yaml", cwd=cluster.directory)
     assert told.code == 1
-    assert "the NATS of eu takes no messages of eu-1, eu-2, eu-3 (JetStream: insufficient storage" in told.err
+    assert "eu-1, eu-2, eu-3 cannot publish to NATS in eu" in told.err
+    assert "JetStream: insufficient storage" in told.err
     await server.stop()
     server.storage_max_mib = 40
     await server.start()

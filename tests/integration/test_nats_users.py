@@ -45,6 +45,9 @@ PUBLISHED = {
     "$JS.API.CONSUMER.MSG.NEXT.CRDTKV_shop_eu.to-ap": (False, False, True),
     "$JS.ACK.CRDTKV_shop_eu.to-us.1.1.1.1.1": (False, True, False),
     "$JS.ACK.CRDTKV_shop_eu.to-ap.1.1.1.1.1": (False, False, False),
+    "$JS.ACK._.account.CRDTKV_shop_eu.to-us.1.1.1.1.1": (False, True, False),
+    "$JS.ACK._.account.CRDTKV_shop_eu.to-ap.1.1.1.1.1": (False, False, False),
+    f"$JS.API.STREAM.UPDATE.KV_{BUCKET}": (True, False, True),
     "$SYS.REQ.SERVER.PING": (False, False, False),
     "anything": (False, False, False),
 }

@@ -1,4 +1,4 @@
-"""`Pulling` at a real nats-server: every message comes once, within the room there is, over restarts of the server."""
+"""`Pulling` at a real nats-server: every message comes once, within the room there is."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -36,7 +36,7 @@ async def server(tmp_path: Path) -> AsyncIterator[NatsServer]:
 @pytest_asyncio.fixture(loop_scope="session")
 async def nc(server: NatsServer) -> AsyncIterator[NatsClient]:
     """A connection to a server with a stream and a consumer."""
-    nc = await nats.connect(server.url, max_reconnect_attempts=-1, reconnect_time_wait=0.1)
+    nc = await nats.connect(server.url)
     await nc.jetstream().add_stream(name=STREAM, subjects=["s"])
     consumer = api.ConsumerConfig(durable_name=CONSUMER, ack_policy=api.AckPolicy.EXPLICIT, max_ack_pending=1000)
     await nc.jetstream().add_consumer(STREAM, consumer)
@@ -83,20 +83,6 @@ async def test_all_messages_come_once_in_order_and_no_more_are_requested_than_th
     pulling.cancel()
 
 
-async def test_messages_come_after_a_restart_of_the_server(server: NatsServer, nc: NatsClient) -> None:
-    taker = Taker(nc, room=BATCH)
-    pulling = asyncio.create_task(taker.pulling.run())
-    await publish(nc, range(10))
-    await eventually(taker.acknowledge, lambda count: count == 10)
-    await server.stop()
-    await server.start()
-    await eventually(lambda: asyncio.sleep(0, nc.is_connected), bool)
-    await publish(nc, range(10, 20))
-    await eventually(taker.acknowledge, lambda count: count >= 20)
-    assert sorted(set(taker.taken)) == [*range(20)]
-    pulling.cancel()
-
-
 async def test_it_ends_when_the_consumer_is_deleted(nc: NatsClient) -> None:
     taker = Taker(nc, room=BATCH)
     pulling = asyncio.create_task(taker.pulling.run())
@@ -104,4 +90,4 @@ async def test_it_ends_when_the_consumer_is_deleted(nc: NatsClient) -> None:
     await eventually(taker.acknowledge, lambda count: count == 1)
     await nc.jetstream().delete_consumer(STREAM, CONSUMER)
     async with asyncio.timeout(30):
-        await pulling
+        assert await pulling == "consumer to-us replied 409 Consumer Deleted"

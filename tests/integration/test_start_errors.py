@@ -199,7 +199,7 @@ SERVERS: dict[str, tuple[str, str]] = {
     ),
     "token": (
         'authorization {{ token: x }}\nmax_payload: 8MB\njetstream {{ store_dir: "{store}", sync_interval: always }}',
-        "does not let this node in",
+        "rejected the credentials",
     ),
     "good": ('max_payload: 8MB\njetstream {{ store_dir: "{store}", sync_interval: always }}', ""),
 }
@@ -264,7 +264,7 @@ async def test_a_nats_server_that_wants_a_token_is_told_at_once_and_without_secr
             cwd=own_server.parent,
         )
         assert outcome.code == 2
-        assert "does not let this node in ('Authorization Violation'): put the user" in outcome.complaint
+        assert "rejected the credentials ('Authorization Violation'): check nats.credentials" in outcome.complaint
         assert "WARNING nats://127.0.0.1:" in outcome.err
         assert "not-it" not in outcome.err
 
@@ -276,7 +276,7 @@ async def test_a_node_that_knows_its_ring_serves_although_nats_does_not_let_it_i
     nats["url"], refused_url = nats["url"].replace("//", "//x@"), nats["url"]
     for url, sign in (
         (nats["url"], "serves on"),
-        (refused_url, "does not let this node in"),
+        (refused_url, "rejected the credentials"),
         (refused_url, "serves on"),
     ):
         nats["url"] = url

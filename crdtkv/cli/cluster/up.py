@@ -17,6 +17,7 @@ from crdtkv.cli.options import CONFIG, ConfigFile
 from crdtkv.cli.output import EXIT_NO, complain, say
 from crdtkv.cli.processes import open_directory, run_loop, stop_signal
 from crdtkv.client.connecting import connect
+from crdtkv.config.addresses import host_and_port
 from crdtkv.config.loader import dump, example, load
 from crdtkv.config.model import ClusterConfig
 from crdtkv.config.selection import only
@@ -177,7 +178,7 @@ def _explain(config: ClusterConfig, cluster: "LocalCluster", config_path: str) -
     where = "" if config_path == "datacenters.yaml" else f" --config {config_path}"
     for name in cluster.outside:
         say(f"  {name} is not in the ring: it waits for `crdtkv join {name}{where}`")
-    say(f"\nsee what the cluster does, in a browser:\n  http://{one.host}:{one.http_port}/")
+    say(f"\nsee what the cluster does, in a browser:\n  http://{host_and_port(one.host, one.http_port)}/")
     look = f"nats --server {config.datacenters[first].nats.url} stream view CRDTKV_{config.cluster}_{first}"
     look += " --translate 'crdtkv decode'"
     if config.security.certificates is not None:
@@ -190,7 +191,7 @@ def _explain(config: ClusterConfig, cluster: "LocalCluster", config_path: str) -
         f"  crdtkv incr views 3 --dc {first}{where}\n"
         f"  crdtkv status{where}     crdtkv lag{where}     crdtkv ring --key user:1{where}\n"
         f"  {look}\n"
-        f"  curl http://{one.host}:{one.http_port}/metrics\n\n"
+        f"  curl http://{host_and_port(one.host, one.http_port)}/metrics\n\n"
         f"Ctrl-C stops everything."
     )
 

@@ -37,7 +37,10 @@ def register(app: typer.Typer) -> None:
 
 
 def status(config: ConfigFile = CONFIG, json_output: Json = False) -> None:
-    """Show every node of every data center; exit code 1 if one does not answer."""
+    """Show the state of every node.
+
+    Exits with 1 if a node does not respond.
+    """
     statuses = asyncio.run(ask_everybody(load(config)))
     if json_output:
         as_json(statuses)
@@ -81,7 +84,10 @@ def _versions(statuses: Statuses) -> str:
 
 
 def check(config: ConfigFile = CONFIG) -> None:
-    """Say whether the cluster is well, as a Nagios plugin: exit code 0, 1 (warning), 2 (critical) or 3 (unknown)."""
+    """Check cluster health as a Nagios plugin.
+
+    Exits with 0 (OK), 1 (warning), 2 (critical) or 3 (unknown).
+    """
     try:
         statuses = asyncio.run(ask_everybody(load(config)))
     except CrdtkvError as error:
@@ -102,14 +108,14 @@ def ring(
     key: Annotated[str | None, typer.Option(help="Show the replicas of this key.", callback=key_of)] = None,
     bucket: BucketName = DEFAULT_BUCKET,
     type_tag: TypeName = "register",
-    abort: Annotated[bool, typer.Option("--abort", help="Take back the change that is under way.")] = False,
+    abort: Annotated[bool, typer.Option("--abort", help="Abort the ring change in progress.")] = False,
     config: ConfigFile = CONFIG,
     dc: Datacenter = None,
     json_output: Json = False,
 ) -> None:
-    """Show the nodes of a data center's ring and their shares, or the replicas of a key.
+    """Show the ring, or the replicas of a key.
 
-    A change of the ring that is under way is shown as well; `--abort` takes it back.
+    Lists each node's share of the data, and any ring change in progress.
     """
 
     async def act(client: Client) -> tuple[HashRing, str]:
@@ -118,7 +124,7 @@ def ring(
 
     hash_ring, changing = with_client(config, dc, None, 5.0, act)
     if abort:
-        say(f"taking back: {changing}" if changing else "no change of the ring is under way")
+        say(f"aborting: {changing}" if changing else "no change of the ring is under way")
         return
     topology = hash_ring.topology
     if key is None:
@@ -166,11 +172,10 @@ def lag(
     wait: Wait = 0.0,
     json_output: Json = False,
 ) -> None:
-    """Show the rows that each data center has not confirmed to the others; exit code 0 if there are none.
+    """Show replication lag between data centers.
 
-    A data center that was added, has lost disks, or was away until its rows were dropped, is complete only when all
-    entries were compared. "compared_s" is how long ago all nodes of a data center had last compared all their entries
-    with the other one.
+    Exits with 0 if every write is confirmed. A data center that is new, has lost disks or overflowed an outbox is
+    "complete" only after a full comparison. "compared_s" is the time since the last full comparison.
     """
     cluster = load(config)
     statuses, rows = asyncio.run(lag_after(cluster, wait))

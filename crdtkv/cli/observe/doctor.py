@@ -28,7 +28,10 @@ def register(app: typer.Typer) -> None:
 
 
 def doctor(config: ConfigFile = CONFIG, json_output: Json = False) -> None:
-    """Examine the cluster point by point, and say what to do about each problem; exit code 1 if there is one."""
+    """Diagnose the cluster and suggest fixes.
+
+    Exits with 1 if there is a problem.
+    """
     cluster = load(config)
     statuses = asyncio.run(ask_everybody(cluster))
     problems: dict[str, list[str]] = {area: [] for area in (*URGENT, *OTHERS)}
@@ -37,7 +40,10 @@ def doctor(config: ConfigFile = CONFIG, json_output: Json = False) -> None:
     problems["no key has most of the requests"] = [*_hot(statuses)]
     problems["all data centers are known"] = [*_unknown(cluster, statuses)]
     if cluster.security.certificates is not None:
-        problems["certificates are valid"] = [*_ending(Path(cluster.security.certificates))]
+        problems["certificates are valid"] = [
+            *expiring_on_nodes(statuses),
+            *_ending(Path(cluster.security.certificates)),
+        ]
     if json_output:
         as_json(problems)
     else:
@@ -56,8 +62,7 @@ def _hot(statuses: Statuses) -> Iterator[str]:
         if key["share"] >= HOT_SHARE and per_s >= HOT_PER_S:
             yield (
                 f"{key['type']} {escaped(key['key'])} of bucket {key['bucket']} has {key['share']:.0%} of the requests "
-                f"in {key['datacenter']}, {per_s:,.0f}/s: find the program that makes them, and let it keep "
-                "the value for a moment, or use several keys"
+                f"in {key['datacenter']}, {per_s:,.0f}/s: cache the value in the client, or split the key"
             )
 
 
@@ -66,12 +71,23 @@ def _unknown(cluster: ClusterConfig, statuses: Statuses) -> Iterator[str]:
         yield f"{', '.join(names)} do not know {datacenter}: add it (crdtkv datacenter add {datacenter})"
 
 
+def expiring_on_nodes(statuses: Statuses) -> Iterator[str]:
+    """Yield a line for each running node whose certificate expires soon, or has expired."""
+    for _, name, node in answering(statuses):
+        if (expires_s := node.get("certificate_expires_s")) is not None:
+            yield from _expiring(f"the certificate in use on {name}", datetime.fromtimestamp(expires_s, UTC))
+
+
+def _expiring(what: str, expires: datetime) -> Iterator[str]:
+    days = (expires - datetime.now(UTC)).days
+    if days < CERTIFICATE_DAYS:
+        verb = "expired" if days < 0 else "expires"
+        yield f"{what} {verb} on {expires:%Y-%m-%d at %H:%M} UTC: renew it with `crdtkv cert` or `crdtkv provision`"
+
+
 def _ending(directory: Path) -> Iterator[str]:
     """Yield the certificates in the directory of this configuration that end soon; other machines have their own."""
     from crdtkv.security.authority import issued_in
 
-    now = datetime.now(UTC)
     for one in issued_in(directory):
-        days = (one.expires - now).days
-        if days < CERTIFICATE_DAYS:
-            yield f"{one.file} ends in {days} days: make another one (crdtkv cert, or crdtkv provision)"
+        yield from _expiring(str(one.file), one.expires)

@@ -39,7 +39,10 @@ def register(app: typer.Typer) -> None:
 
 
 def list_streams(config: ConfigFile = CONFIG, json_output: Json = False) -> None:
-    """Show the stream of every data center; exit code 1 if a NATS server does not answer."""
+    """List the streams.
+
+    Exits with 1 if a NATS server does not respond.
+    """
     found, is_whole = _streams(config)
     rows = [
         (dc, one.name, one.messages, one.size_bytes, one.first, one.last, _time(one.first_at), _time(one.last_at))
@@ -54,7 +57,7 @@ def list_streams(config: ConfigFile = CONFIG, json_output: Json = False) -> None
 
 
 def report(config: ConfigFile = CONFIG, json_output: Json = False) -> None:
-    """Show the consumers of every stream: what each other data center has still to receive.
+    """Show the backlog of each consumer.
 
     The exit code is 1 if a NATS server does not answer.
     """
@@ -73,11 +76,11 @@ def report(config: ConfigFile = CONFIG, json_output: Json = False) -> None:
 
 
 def view(
-    last: Annotated[int, typer.Option(help="Show so many messages.", min=1, max=1000)] = 10,
+    last: Annotated[int, typer.Option(help="Number of messages to show.", min=1, max=1000)] = 10,
     config: ConfigFile = CONFIG,
     dc: Datacenter = None,
 ) -> None:
-    """Print the last messages of a data center's stream, decoded, as one JSON object per line."""
+    """Print the latest messages as JSON lines."""
     from crdtkv.bus.inspection import messages_of
 
     chosen = only(load(config), dc)
@@ -93,10 +96,10 @@ def view(
 def events(
     kind: Annotated[str, typer.Option(help="Only events of this kind, for instance conflict.")] = "*",
     config: ConfigFile = CONFIG,
-    dc: Annotated[str | None, typer.Option("--dc", help="Only those of this data center; default all.")] = None,
+    dc: Annotated[str | None, typer.Option("--dc", help="Show only this data center.")] = None,
     json_output: Json = False,
 ) -> None:
-    """Print what the nodes report from now on, one line per event, until Ctrl-C."""
+    """Print cluster events as they happen."""
     from crdtkv.bus.inspection import events_of
 
     cluster = load(config)
@@ -125,7 +128,7 @@ _HEAD = ("at", "datacenter", "reported_by", "kind")
 
 
 def conflicts(config: ConfigFile = CONFIG, json_output: Json = False) -> None:
-    """Show concurrent writes that met: kept as siblings of a register, or one dropped by an lww.
+    """Show recent conflicts between concurrent writes.
 
     Each node remembers the last 50 that it has found since its start. `crdtkv events --kind conflict` prints new ones.
     """

@@ -23,7 +23,7 @@ from crdtkv.cli.session import connect_to, in_each
 from crdtkv.client.client import Client
 from crdtkv.config.loader import load
 from crdtkv.config.model import ClusterConfig
-from crdtkv.errors import CrdtkvError
+from crdtkv.errors import ConfigError, CrdtkvError, Forbidden, ProtocolError
 from crdtkv.node.kernel.stats import BUCKETS_S
 
 READS = ("get", "scan")
@@ -59,12 +59,12 @@ def register(app: typer.Typer) -> None:
 
 
 def top(
-    every: Annotated[float, typer.Option(help="Seconds between two looks.", callback=seconds(0.1, DAY_S))] = 2.0,
-    sort: Annotated[Column, typer.Option(help="The column by which nodes are sorted.")] = Column.NODE,
-    count: Annotated[int | None, typer.Option(help="Show so many tables, then end.", min=1)] = None,
+    every: Annotated[float, typer.Option(help="Refresh interval in seconds.", callback=seconds(0.1, DAY_S))] = 2.0,
+    sort: Annotated[Column, typer.Option(help="Column to sort by.")] = Column.NODE,
+    count: Annotated[int | None, typer.Option(help="Exit after this many refreshes.", min=1)] = None,
     config: ConfigFile = CONFIG,
 ) -> None:
-    """Show the requests, latencies and backlogs of all nodes, again and again, until Ctrl-C."""
+    """Show live request rates, latencies and backlogs."""
     asyncio.run(_watch(load(config), every, sort, count))
 
 
@@ -110,6 +110,8 @@ class _Asking:
                 client = connect_to(self._config, datacenter, timeout=2.0)
                 self._clients[datacenter] = await self._stack.enter_async_context(client)
             return await self._clients[datacenter].status(timeout=1.0)
+        except (ConfigError, Forbidden, ProtocolError):
+            raise  # a refusal is not an outage
         except CrdtkvError:
             return {node.name: None for node in self._config.datacenters[datacenter].nodes}
 

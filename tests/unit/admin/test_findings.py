@@ -29,8 +29,16 @@ def test_each_difference_between_file_and_ring_is_told_once() -> None:
 def test_each_reason_why_messages_wait_is_told_once_with_the_nodes_it_is_true_for() -> None:
     full, cut = {"bus_problem": "the disk is full"}, {"bus_problem": "", "unreached_datacenters": ["eu"]}
     first, second = texts({"eu": {"eu-1": full, "eu-2": full}, "us": {"us-1": cut, "us-2": {}}})
-    assert first.startswith("the NATS of eu takes no messages of eu-1, eu-2 (the disk is full): ")
-    assert second.startswith("no connection from us-1 to the NATS of eu: look at that server and the network")
+    assert first.startswith("eu-1, eu-2 cannot publish to NATS in eu")
+    assert first.endswith(": the disk is full")
+    assert second == "us-1 cannot replicate from NATS in eu: no connection"
+
+
+def test_a_node_added_after_another_read_its_file_is_not_told_to_leave():
+    old = WELL | {"config_differs": ["eu-4: agreed, not configured (`crdtkv leave eu-4`)"]}
+    assert texts({"eu": {"eu-1": old, "eu-4": WELL | {"uptime_s": 5.0}}}) == []
+    (text,) = texts({"eu": {"eu-1": old | {"uptime_s": 5.0}, "eu-4": WELL}})
+    assert "crdtkv leave eu-4" in text
 
 
 def test_a_whole_data_center_that_is_silent_is_one_finding() -> None:
@@ -49,6 +57,11 @@ def test_a_node_that_is_linked_to_others_and_silent_hangs() -> None:
     [
         ({"disk_space": False}, "the disk of eu-1 is almost full", True),
         ({"commit_ms": 355.4}, "the disk of eu-1 is slow: an fsync takes 355 ms (eu-2 0 ms, eu-3 0 ms)", True),
+        ({"remote_bus_problems": {"us": "denied"}}, "eu-1 cannot replicate from NATS in us: denied", True),
+        ({"bus_warnings": ["a replica is offline"]}, "NATS in eu: a replica is offline", False),
+        ({"outbox_too_large": ["key"]}, "eu-1 has entries that are too large", True),
+        ({"lost_shards": 3}, "eu-1: 3 shards have no intact replica", True),
+        ({"unconfirmed_by": ["eu-2"]}, "eu-1 refuses bounded-counter writes", False),
         ({"commit_ms": 40}, "", False),
         ({"is_being_filled": True}, "eu refuses reads until", True),
         ({"standing": "learner"}, "eu-1 is learner", False),
