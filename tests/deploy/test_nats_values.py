@@ -12,7 +12,8 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from crdtkv.bus.connection import check_server, connect
+from crdtkv.bus.connection import Connection
+from crdtkv.bus.server_check import check_server
 from crdtkv.config.loader import load
 from crdtkv.config.model import NatsConfig
 from crdtkv.errors import BusError
@@ -99,7 +100,10 @@ async def check(values: Object, directory: Path) -> None:
     await server.start()
     try:
         async with asyncio.timeout(START_TIMEOUT_S):
-            client = await connect(nats.url, "test", certificates=node_certificates(certificates, "eu-0"))
+            while "Server is ready" not in server.last_words(100):
+                assert server.is_running, server.last_words()
+                await asyncio.sleep(0.05)
+            client = await Connection(nats.url, "test", node_certificates(certificates, "eu-0")).open()
             try:
                 await check_server(client, nats.url, nats.monitor_url, 4 * 1024 * 1024)
             finally:
