@@ -27,7 +27,7 @@ FROM ${PYTHON_IMAGE} AS node
 COPY --from=build /opt/crdtkv /opt/crdtkv
 COPY deploy/healthcheck /usr/local/bin/crdtkv-healthcheck
 # Docker gives a new volume the owner and permissions that its directory has here. Files come with those of the checkout.
-RUN mkdir -p /var/lib/crdtkv /etc/crdtkv && chown 10001:10001 /var/lib/crdtkv \
+RUN mkdir -p /var/lib/crdtkv /etc/crdtkv /run/crdtkv && chown 10001:10001 /var/lib/crdtkv /run/crdtkv \
  && chmod 700 /var/lib/crdtkv && chmod 755 /usr/local/bin/crdtkv-healthcheck
 ENV PATH=/opt/crdtkv/bin:$PATH \
     CRDTKV_CONFIG=/etc/crdtkv/datacenters.yaml \
@@ -36,6 +36,8 @@ ENV PATH=/opt/crdtkv/bin:$PATH \
     CRDTKV_HTTP_PORT=7480
 USER 10001:10001
 WORKDIR /var/lib/crdtkv
+# For CRDTKV_RUNTIME_DIR: Docker empties /dev/shm whenever a container restarts.
+VOLUME /run/crdtkv
 EXPOSE 7400 7480
 # A check costs Docker more CPU than an idle node uses in these ten seconds.
 HEALTHCHECK --interval=10s --timeout=3s --start-period=60s --retries=3 CMD ["crdtkv-healthcheck"]

@@ -38,6 +38,7 @@ x-running: &running
 
 x-node: &node
   <<: [*container, *running]
+  environment: { CRDTKV_RUNTIME_DIR: /run/crdtkv }
 
 x-nats: &nats
   <<: [*container, *running]

@@ -19,6 +19,7 @@ from crdtkv.cli import manual
 from crdtkv.cli.cluster import (
     backups,
     certificates,
+    data_loss,
     datacenters,
     node,
     partition,
@@ -49,7 +50,7 @@ SECTIONS: dict[str, tuple[Any, ...]] = {
     "Run a cluster": (up, node, partition, redis_gateway),
     "Read and write": (keys, collections, fields, watching, import_export),
     "Look": (cluster_status, top, doctor, inspect, hot_keys, statistics, streams),
-    "Change a cluster": (ring_changes, scaling, datacenters, upgrading, repair),
+    "Change a cluster": (ring_changes, scaling, datacenters, upgrading, repair, data_loss),
     "Protect": (certificates, backups),
     "Measure and debug": (tools, torture),
     "Help": (manual,),

@@ -27,6 +27,7 @@ import users.jsonl
 export users.jsonl --prefix user:
 status --json
 check
+accept-loss --dc eu --yes
 ring --key user:1
 lag --wait 60
 top --sort reads

@@ -11,7 +11,9 @@ from crdtkv.node.coordinate.earlier_tries import EarlierTries
 from crdtkv.node.coordinate.hot_keys import HotKeys
 from crdtkv.node.coordinate.mutation_flow import MutationFlow
 from crdtkv.node.coordinate.placing import Placing
+from crdtkv.node.enrollment.continuity import Continuity
 from crdtkv.node.enrollment.enrollment import Disk, Enrollment
+from crdtkv.node.enrollment.lost_shards import LostShards
 from crdtkv.node.geo_replication.anti_entropy import GeoAntiEntropy
 from crdtkv.node.geo_replication.lost_outboxes import LostOutboxes
 from crdtkv.node.geo_replication.replication import ENVELOPE_BYTES, GeoReplication
@@ -71,7 +73,8 @@ class NodeSettings:
 
     `topology` is the last known document, `starts` counts the starts including this one. `is_checked` says that the
     host has verified that no other node remembers a later start, `is_replacement` that this disk replaces an earlier
-    one of this node (`storage.identity`).
+    one of this node (`storage.identity`). `run` is a random id of this process; a host whose disks can be restored must
+    give one (`storage.positions`).
     """
 
     config: ClusterConfig
@@ -82,6 +85,7 @@ class NodeSettings:
     starts: int = 1
     is_checked: bool = True
     is_replacement: bool = False
+    run: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,6 +119,7 @@ class Parts:
     geo_anti_entropy: GeoAntiEntropy
     fence: Fence
     collection: Collection
+    continuity: Continuity
     enrollment: Enrollment
     takeover: Takeover
     cleanup: Cleanup
@@ -152,9 +157,21 @@ def assemble(settings: NodeSettings, host_store: Store, random: Random, now: Now
     hints = Hints(store, config.handoff.hints_max, config.handoff.hints_max_mib * 1024 * 1024, now.monotonic_s)
     local = LocalCopy(kernel, replica, hints, random)
     delivery = HintDelivery(kernel, replica, hints, local, anti_entropy, keys, config.handoff)
-    disk = Disk(settings.is_checked, settings.is_replacement)
     fence = Fence(store, bool(peers))
-    enrollment = Enrollment(kernel, replica, store, anti_entropy, marks, fence, disk, (here[1].host, here[1].port))
+    bus = BusLink(kernel, fence)
+    continuity = Continuity(kernel, replica, store, settings.run, config.collection.gc_grace_s)
+    enrollment = Enrollment(
+        kernel,
+        replica,
+        store,
+        anti_entropy,
+        marks,
+        fence,
+        Disk(settings.is_checked, settings.is_replacement),
+        (here[1].host, here[1].port),
+        continuity,
+        LostShards(kernel, bus, (settings.run or 0) >> 1),
+    )
     load = LoadMeter(kernel)
     lost_outboxes = LostOutboxes(kernel, store, marks)
     membership = Membership(
@@ -169,7 +186,6 @@ def assemble(settings: NodeSettings, host_store: Store, random: Random, now: Now
     )
     selector = ReplicaSelector(kernel, random, membership.load_of)
     quorum_calls = QuorumCalls(kernel, replica, local, store, selector)
-    bus = BusLink(kernel, fence)
     applier = Applier(kernel, replica, quorum_calls)
     remote_service = RemoteService(kernel, bus, keys, applier, quorum_calls, calls_max)
     entry_bytes_max = config.limits.message_bytes - ENVELOPE_BYTES
@@ -238,6 +254,7 @@ def assemble(settings: NodeSettings, host_store: Store, random: Random, now: Now
         geo_anti_entropy=geo_anti_entropy,
         fence=fence,
         collection=collection,
+        continuity=continuity,
         enrollment=enrollment,
         takeover=takeover,
         cleanup=cleanup,

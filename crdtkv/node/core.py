@@ -28,6 +28,7 @@ from crdtkv.node.kernel.events import (
     PeerClock,
     PeerDown,
     PeerUp,
+    PositionRecorded,
     Received,
     TopologyChanged,
 )
@@ -53,6 +54,8 @@ from crdtkv.wire.node_messages import (
     HandOff,
     KeepHint,
     LeafRequest,
+    PositionNotice,
+    PositionRemembered,
     ReadPartition,
     ReadReplica,
     RightsRequest,
@@ -101,9 +104,11 @@ class NodeCore:
             TombstonesRequest: parts.collection.asked,
             DropTombstones: parts.collection.drop,
             RightsRequest: parts.rights.asked,
+            PositionNotice: parts.continuity.received,
+            PositionRemembered: parts.continuity.received,
         }
         self.admission = Admission(parts.kernel, from_client)
-        self._timed = (self.admission, *parts.scheduled)
+        self._timed = (self.admission, parts.continuity, *parts.scheduled)
         self._dispatch = Dispatch(
             parts.kernel,
             parts.ring,
@@ -157,11 +162,13 @@ class NodeCore:
         self.admission.run_due()
         parts.kernel.calls.fire(now.monotonic_s)
         if effects.new_incarnation is not None:
-            parts.membership.new_incarnation(effects.new_incarnation)
             parts.enrollment.new_incarnation(effects.new_incarnation)
         for part in parts.scheduled:
             part.run_due()
+        if effects.new_incarnation is not None:
+            parts.membership.new_incarnation(effects.new_incarnation)
         parts.bus.take_answers()
+        parts.continuity.run_due()
         last_commit = parts.replica.entries.commits.commit()
         effects.after_commit = last_commit if parts.replica.entries.commits.has_undurable else 0
         return effects
@@ -177,7 +184,11 @@ class NodeCore:
 
     def status(self) -> dict[str, Any]:
         """Return the status of this node; the content of `StatusReply`."""
-        return status_of(self.parts, self._config, len(self.admission), self.started_s) | self.host_status()
+        return (
+            status_of(self.parts, self._config, len(self.admission), self.started_s)
+            | self.parts.enrollment.snapshot
+            | self.host_status()
+        )
 
     def _happened(self, event: Event) -> None:
         match event:
@@ -185,12 +196,15 @@ class NodeCore:
                 self.parts.replica.entries.commits.durable(commit)
                 self.parts.kernel.step.times.synced(self.parts.kernel.step.now.monotonic_s, took_s)
             case PeerUp(node):
+                self.parts.continuity.linked(node)
                 self.parts.ring.linked(node)
                 self.parts.membership.peer_up(node)
             case PeerClock(node, clock_ahead_s):
                 self.parts.kernel.cluster.clocks_ahead_s[node] = clock_ahead_s
             case PeerDown(node):
                 self.parts.membership.peer_down(node)
+            case PositionRecorded(position):
+                self.parts.continuity.check("the topology bucket", position)
             case TopologyChanged(topology):
                 self.parts.ring.follow(topology)
             case DiskSpace(is_sufficient, used_percent):

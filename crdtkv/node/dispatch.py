@@ -48,6 +48,8 @@ from crdtkv.wire.node_messages import (
     MembersReply,
     OperationFound,
     PartitionRows,
+    PositionNotice,
+    PositionRemembered,
     ReadPartition,
     ReadReplica,
     Refusal,
@@ -176,6 +178,8 @@ class Dispatch:
             self._ring.received(message)  # type: ignore[arg-type]
         elif kind is MembersReply:
             self._membership.replied(node, message)  # type: ignore[arg-type]
+        elif kind is PositionNotice or kind is PositionRemembered:
+            self._from_node[kind](node, message)
         elif kind is Refusal:
             self._step.stats.count("refusals_received")
             call = self._calls.alone(message.id)  # type: ignore[union-attr]

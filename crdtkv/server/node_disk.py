@@ -13,7 +13,9 @@ from crdtkv.errors import StorageError
 from crdtkv.node.kernel.events import DiskSpace, Event
 from crdtkv.ring.topology import Topology
 from crdtkv.server.data_directory import fence, open_store
+from crdtkv.server.run_marker import RunMarker
 from crdtkv.storage import identity, rows
+from crdtkv.storage.start_check import StartCheck
 
 SPACE_CHECK_S = 1.0
 _BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
@@ -35,6 +37,9 @@ class NodeDisk:
         self._owner = owner
         self.store = open_store(data, config)
         self._is_established = False
+        self._boot = _present_boot()
+        self.marker = RunMarker(data, owner.node, self._boot)
+        self._starts_remembered = 0
 
     def establish(self) -> None:
         """Check the owner of this disk, and whether it has lost anything; count this start.
@@ -43,7 +48,8 @@ class NodeDisk:
             StorageError: the disk belongs to another node, or failed.
         """
         self._record = identity.IdentityFile(self.directory)
-        self.who = identity.establish(self._record, self.store, self._owner, secrets.randbits(64), _present_boot())
+        self._check = StartCheck(self._record, self._owner, self.marker.found)
+        self.who = self._check.establish(self.store, secrets.randbits(64), self._boot)
         self._is_established = True
         if self.store.get(rows.POWER_LOSS) is not None:
             log.warning("the last run may have ended by a power loss: comparing all entries with the other nodes")
@@ -52,7 +58,18 @@ class NodeDisk:
 
     def outlive(self, remembered: int) -> None:
         """Take a new incarnation if the topology bucket holds more starts than this disk has noted there."""
-        who = identity.outlive(self._record, self.store, self._owner, self.who, remembered, secrets.randbits(64))
+        self._starts_remembered = remembered
+        self._become(
+            identity.outlive(self._record, self.store, self._owner, self.who, remembered, secrets.randbits(64))
+        )
+
+    def check_continuity(self, recorded: bytes) -> None:
+        """Compare the store with the run marker, and with the position `recorded` in the topology bucket."""
+        self._become(
+            self._check.conclude(self.store, self.who, self._starts_remembered, recorded, secrets.randbits(64))
+        )
+
+    def _become(self, who: identity.Identity) -> None:
         if who is not self.who:
             log.warning("new incarnation %016x: %s", who.incarnation, who.renewed_because)
             self.who = who
@@ -131,6 +148,7 @@ class NodeDisk:
             self.mark_failed()
             raise
         finally:
+            self.marker.close()
             try:
                 self.store.close()
             except StorageError as error:  # every acknowledged write is in the log already
@@ -143,7 +161,7 @@ class NodeDisk:
         try:
             identity.save(self._record, self._owner, self.who)
         except StorageError as error:
-            log.error("%s: how this run ended is not noted; restart the machine before the node", error)
+            log.warning("%s: the next start counts as one after a crash", error)
 
 
 def _present_boot() -> str:

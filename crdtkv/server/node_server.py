@@ -27,6 +27,7 @@ from crdtkv.links.room import Room
 from crdtkv.logs.log_text import one_line
 from crdtkv.node.assembly import NodeSettings
 from crdtkv.node.core import NodeCore
+from crdtkv.node.enrollment.continuity import WITNESSED_FROM
 from crdtkv.node.kernel.effects import AckStream, EndedRequest, OperatorEvent, Proposal, Publish, SendBus
 from crdtkv.node.kernel.events import ClientGone, Event, Peer, PeerClock, PeerDown, PeerUp, Received
 from crdtkv.ring.topology import Topology
@@ -52,6 +53,7 @@ from crdtkv.wire.outgoing import Outgoing
 #: How long a stopping node waits for its clients to leave, and the message that asks them to.
 DRAIN_S = 5.0
 LEAVING = GoAway(int(DRAIN_S * 1000))
+LAST_POSITION_WAIT_S = 0.5
 
 log = logging.getLogger("crdtkv.node")
 
@@ -134,6 +136,7 @@ class NodeServer:
         self._server = await self._bind()
         on_stop.callback(self._server.close)
         is_checked = await start.outlive_copies()
+        disk.check_continuity(self._home.topology.recorded_position)
         disk.fence_an_old_copy(clock().wall_ms, self._config.collection.gc_grace_s)
         settings = NodeSettings(
             self._config,
@@ -144,11 +147,13 @@ class NodeServer:
             disk.who.starts,
             is_checked,
             disk.who.is_replacement,
+            SystemRandom().getrandbits(64),
         )
         self._backups = Backups(self._data, disk.store, owner)
         on_stop.push_async_callback(self._backups.close)
         self.core = NodeCore(settings, disk.store, SystemRandom(), clock())
         self._stepper = Stepper(self.core, disk.store, self, self._fail)
+        on_stop.push_async_callback(self._record_last_position)
         on_stop.push_async_callback(self._stepper.stop)
         on_stop.callback(self._close_links)
         await self._server.start_serving()
@@ -327,6 +332,12 @@ class NodeServer:
         """
         self._disk.save_incarnation(incarnation)
 
+    def note_position(self, position: bytes, is_durable: bool) -> None:
+        """Record a commit position in the run marker; a durable one also goes to the topology bucket."""
+        self._disk.marker.note(position, is_durable)
+        if is_durable and self.core.topology.cluster_version >= WITNESSED_FROM:
+            self._home.topology.position = position
+
     def follow_topology(self, topology: Topology) -> None:
         """Use the addresses of a topology that the node has adopted, and connect to the data centers that it names."""
         self._home.topology.known = topology
@@ -352,6 +363,11 @@ class NodeServer:
 
     def _put(self, event: Event) -> None:
         self._stepper.put(event)
+
+    async def _record_last_position(self) -> None:
+        if self._home.is_connected:
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(self._home.topology.note_position(), LAST_POSITION_WAIT_S)
 
     async def _run_home(self) -> None:
         if not self._home.is_connected:

@@ -8,7 +8,7 @@ and the node takes a new incarnation instead of guessing. A directory of another
 A restored copy of the whole directory, including the file, is consistent in itself. So the topology bucket counts
 starts as well, and `outlive` ends an incarnation if the bucket holds a start that this disk never noted there. The disk
 stores each start before it is noted in the bucket. Starts that failed before they could read the bucket are not
-compared: a copy may fail to start any number of times.
+compared: a copy may fail to start any number of times. A copy made during the last run is found by `start_check`.
 
 A process that is killed loses nothing that it has written, because the operating system holds it. A power loss takes
 what was not synced. So the file names the boot of the operating system in which the disk was last written, and nothing
@@ -101,8 +101,7 @@ def establish(record: IdentityRecord, store: Store, owner: Owner, fresh_incarnat
     identity = Identity(incarnation, starts, doubt, is_replacement, boot)
     if doubt is None and recorded and recorded.get("boot", "") not in ("", boot):
         store.put(rows.POWER_LOSS, rows.IS_NEW)
-    _store(store, identity)
-    save(record, owner, identity)
+    persist(record, store, owner, identity)
     return identity
 
 
@@ -132,8 +131,7 @@ def outlive(
             )
         identity = Identity(incarnation, max(remembered, who.starts) + 1, reason, is_replacement=True, boot=who.boot)
     store.put(rows.STARTS_NOTED, identity.starts.to_bytes(8, "big"))
-    _store(store, identity)
-    save(record, owner, identity)
+    persist(record, store, owner, identity)
     return identity
 
 
@@ -204,11 +202,13 @@ class IdentityFile:
             raise StorageError(f"{self.where}: the identity file cannot be written: {error.strerror}") from None
 
 
-def _store(store: Store, identity: Identity) -> None:
+def persist(record: IdentityRecord, store: Store, owner: Owner, identity: Identity) -> None:
+    """Write an identity durably, to the store and then to the record."""
     store.put(rows.IDENTITY, identity.incarnation.to_bytes(8, "big"))
     store.put(rows.STARTS, identity.starts.to_bytes(8, "big"))
     store.commit()
     store.sync()
+    save(record, owner, identity)
 
 
 def _doubt(in_store: int | None, starts_in_store: int, on_record: object, starts_on_record: int) -> str | None:

@@ -8,7 +8,7 @@ t <storage key>          a tombstone note: when this node wrote it, the digest o
 m <name>                 metadata of the node (identity, starts, those noted in the topology bucket, write actor,
                          a power loss, outbox numbering, fence, last topology, incarnations of other nodes, other data
                          centers, those to compare with, targets that need repair, the shards of which it may have
-                         entries)
+                         entries, commit positions)
 p <minute 4> <number 8>  the operation records of one step, each its dot and timestamp, or the nodes it was forwarded
                          to; only minutes in which the node ran count (earlier versions: one row per operation id)
 x <number 8>             a dead letter: a message that could not be decoded
@@ -34,6 +34,7 @@ STARTS_NOTED: Final = _META + b"starts-noted"
 ACTOR: Final = _META + b"actor"
 ALIVE_AT: Final = _META + b"alive-at"
 POWER_LOSS: Final = _META + b"power-loss"
+POSITION: Final = _META + b"position"
 COLLECTED_UNTIL: Final = _META + b"collected-until"
 TOPOLOGY: Final = _META + b"topology"
 OPERATIONS_MINUTE: Final = _META + b"operations-minute"
@@ -75,6 +76,16 @@ def compared_in(row: bytes) -> str:
 def incarnation_row(node: str) -> bytes:
     """Return the row of the last incarnation of another node that this node has seen."""
     return _META + b"incarnation-of " + node.encode()
+
+
+def run_row(run: bytes) -> bytes:
+    """Return the row of the last commit position of an earlier run of this node."""
+    return _META + b"run " + run
+
+
+def position_row(node: str) -> bytes:
+    """Return the row of the last commit position that another node announced."""
+    return _META + b"position-of " + node.encode()
 
 
 def data_row(storage_key: bytes) -> bytes:

@@ -58,6 +58,8 @@ from crdtkv.wire.node_messages import (
     MembersReply,
     OperationFound,
     PartitionRows,
+    PositionNotice,
+    PositionRemembered,
     ReadPartition,
     ReadReplica,
     Refusal,
@@ -141,7 +143,7 @@ Message = (
     | TombstonesRequest | TombstonesReply | DropTombstones | TombstonesDropped
     | RightsRequest | MembersPush | MembersReply | TopologyNews | Refusal | GeoBatch | Confirm | RightsWanted
     | GiveEntries | EntriesTaken | BusSender | GeoWrite | GeoWritten | GeoRead | GeoEntry
-    | Probe | Probed
+    | Probe | Probed | PositionNotice | PositionRemembered
 )  # fmt: skip
 
 #: The number of each message on the wire. Numbers are never reused (earlier versions: 4, 24, 36, 37, 50, 51).
@@ -213,4 +215,6 @@ NUMBERS: dict[type, int] = {
     GeoEntry: 60,
     Probe: 65,
     Probed: 66,
+    PositionNotice: 76,
+    PositionRemembered: 77,
 }

@@ -300,6 +300,18 @@ class MembersReply(NamedTuple):
     rows: list[object]
 
 
+class PositionNotice(NamedTuple):
+    """The sender's durable commit position, for the receiver to store. An empty one requests `PositionRemembered`."""
+
+    position: bytes
+
+
+class PositionRemembered(NamedTuple):
+    """The last position that the receiver announced to the sender; empty if there is none."""
+
+    position: bytes
+
+
 class TopologyNews(NamedTuple):
     """The topology document (JSON) of the sender, to a node that used an older epoch. Not answered."""
 

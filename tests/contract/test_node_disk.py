@@ -12,12 +12,22 @@ from crdtkv.server import node_disk
 from crdtkv.server.node_disk import NodeDisk
 from crdtkv.storage import rows
 from crdtkv.storage.identity import Owner
+from crdtkv.storage.positions import position_of
 
 
 def started(data: Path) -> NodeDisk:
     disk = NodeDisk(data, StorageConfig(), Owner("shop", "eu", "eu-1"))
     disk.establish()
     return disk
+
+
+def commit(disk, number, is_synced=True):
+    position = position_of(disk.who.incarnation, 7, number)
+    disk.store.put(rows.POSITION, position)
+    disk.store.commit()
+    disk.marker.note(position, is_durable=False)
+    if is_synced:
+        disk.marker.note(position, is_durable=True)
 
 
 @pytest.mark.parametrize("end", ["orderly", "last sync failed", "disk failed", "another failure"])
@@ -29,6 +39,7 @@ def test_which_ends_count_as_a_power_loss(
     boot.write_text("monday\n")
     monkeypatch.setattr(node_disk, "_BOOT_ID", boot)
     disk = started(tmp_path / "data")
+    commit(disk, 1)
     if end == "orderly":
         asyncio.run(disk.close(is_sound=True))
     elif end == "last sync failed":

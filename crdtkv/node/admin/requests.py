@@ -44,7 +44,7 @@ class OperatorRequests:
             StatusRequest: self._show_status,
             RepairRequest: self._repair,
             DatacenterRequest: lambda peer, request: self._change(peer, request, parts.datacenter_changes.requested),
-            RingRequest: lambda peer, request: self._change(peer, request, parts.ring_requests.requested),
+            RingRequest: lambda peer, request: self._change(peer, request, self._change_ring),
             UpgradeRequest: lambda peer, request: self._change(peer, request, parts.ring_requests.upgrade),
             BackupRequest: self._back_up,
         }
@@ -96,6 +96,12 @@ class OperatorRequests:
         elif request.datacenter in self._parts.marks.peers:
             self._parts.marks.set(request.datacenter, GIVE)
         self._show_status(peer, request)
+
+    def _change_ring(self, request: RingRequest) -> None:
+        if request.change == "accept-loss":
+            self._parts.enrollment.lost.accept()
+        else:
+            self._parts.ring_requests.requested(request)
 
     def _back_up(self, peer: Peer, request: BackupRequest) -> None:
         self._parts.kernel.step.effects.backups.append((peer, request))

@@ -12,9 +12,8 @@ once, unless its disk replaces an earlier one: the bucket may be lost, and the d
 although the cluster is old. The disk itself may know that, or another node remembers another incarnation of this node.
 So the node waits until another node has sent its row about this node, but not longer than `HEARSAY_S`.
 
-A node without other replicas cannot learn from any. It counts again at once, and so does one that has learned from
-learners, or from nodes that wait to be filled; but the data they lack must come from other data centers
-(`geo.anti_entropy`).
+A learner is not promoted while one of its shards has no intact replica (`lost_shards`). One that has learned from other
+learners, or from nodes that wait to be filled, also fetches from the other data centers (`geo_replication`).
 
 A restored copy of a whole data directory has the right incarnation, and only other nodes remember that it has been
 started more often since. The host reads the topology bucket before it starts the core. If it could not, the node waits
@@ -29,6 +28,8 @@ another process of its name answers.)
 from dataclasses import replace
 from typing import NamedTuple
 
+from crdtkv.node.enrollment.continuity import Continuity
+from crdtkv.node.enrollment.lost_shards import LostShards
 from crdtkv.node.kernel.effects import Proposal
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.membership.member import Member
@@ -66,7 +67,12 @@ class Enrollment(Scheduled):
         fence: Fence,
         disk: Disk,
         address: tuple[str, int],
+        continuity: Continuity,
+        lost: LostShards,
     ) -> None:
+        self._continuity = continuity
+        continuity.on_renewal = self.new_incarnation
+        self.lost = lost
         self._cluster = kernel.cluster
         self._step = kernel.step
         self._replica = replica
@@ -103,6 +109,11 @@ class Enrollment(Scheduled):
         """Whether this node learns from nodes that may have lost the same data."""
         return self._learned_from_learners
 
+    @property
+    def snapshot(self) -> dict[str, object]:
+        """What keeps this node from serving after a loss of data, for `status`."""
+        return {"lost_shards": len(self.lost.shards), "unconfirmed_by": self._replica.unconfirmed_by}
+
     def remembered(self, member: Member | None) -> None:
         """Handle the row that others have of this node, None if they have none that is later than its own.
 
@@ -128,7 +139,7 @@ class Enrollment(Scheduled):
 
     def next_timer(self) -> float | None:
         """Return when work is due, None if it waits for an event."""
-        due_s = max(self._propose_at, self._waits_until or 0.0)
+        due_s = max(self._propose_at, self._waits_until or 0.0, self._continuity.waits_until or 0.0)
         if self._cluster.is_quarantined:
             return due_s
         # A learner continues at the end of an exchange, which is an event; or repeats a proposal without an answer.
@@ -149,9 +160,10 @@ class Enrollment(Scheduled):
             self._judge()
         elif not self._was_learner and not self._has_moved():
             return
-        if now_s < self._propose_at or self._waits_until is not None:
+        if now_s < self._propose_at or self._is_waiting:
             return
         if self._cluster.is_quarantined:
+            self._outlive_successor()
             known = self._known_incarnation()
             self._enter(is_learner=known != self._incarnation and (bool(known) or self._is_replacement))
         elif self._has_moved():
@@ -159,10 +171,21 @@ class Enrollment(Scheduled):
         elif self._was_learner:
             self._learn()
 
+    @property
+    def _is_waiting(self) -> bool:
+        return self._waits_until is not None or self._continuity.waits_until is not None
+
     def _has_moved(self) -> bool:
         """Return whether the document has another address for this node."""
         mine = self._cluster.ring.topology.node(self._cluster.node)
         return mine is not None and (mine.host, mine.port) != (self._host, self._port)
+
+    def _outlive_successor(self) -> None:
+        """Never return to an incarnation that another one has replaced: its rights may have been spent."""
+        mine = self._cluster.ring.topology.node(self._cluster.node)
+        if mine is not None and mine.replaces == self._incarnation != mine.incarnation:
+            self._replica.renew_incarnation(f"incarnation {mine.incarnation} has replaced this disk")
+            self.new_incarnation(self._replica.incarnation)
 
     def _is_usurped(self) -> bool:
         """Return whether the document names another incarnation in place of this one; stop if that recurs often."""
@@ -181,7 +204,7 @@ class Enrollment(Scheduled):
     def _judge(self) -> None:
         step = self._step
         is_known = self._known_incarnation() == self._incarnation
-        self._cluster.is_quarantined = not is_known or self._waits_until is not None
+        self._cluster.is_quarantined = not is_known or self._is_waiting
         node = self._cluster.ring.topology.node(self._cluster.node)
         is_learner = node is not None and node.is_learner
         if is_learner != self._was_learner:
@@ -198,6 +221,8 @@ class Enrollment(Scheduled):
             self._learning_from = peers
             for peer in peers:
                 self._anti_entropy.begin_full_comparison(peer)
+        elif self.lost.shards:
+            self.lost.search()
         elif not self._anti_entropy.full_comparisons:
             if self._learned_from_learners or not self._anti_entropy.unfilled.isdisjoint(peers):
                 self._learned_from_learners = False

@@ -97,8 +97,23 @@ class Effects:
     """The effects of one step."""
 
     __slots__ = (
-        "after_commit", "at_once", "backups", "ended", "events", "held", "held_acks", "held_bus", "held_ended",
-        "held_proposal", "held_publishes", "new_incarnation", "notes", "refresh_topology", "stop", "topology",
+        "after_commit",
+        "at_once",
+        "backups",
+        "ended",
+        "events",
+        "held",
+        "held_acks",
+        "held_bus",
+        "held_ended",
+        "held_proposal",
+        "held_publishes",
+        "new_incarnation",
+        "notes",
+        "position",
+        "refresh_topology",
+        "stop",
+        "topology",
         "weights",
     )  # fmt: skip
 
@@ -110,6 +125,8 @@ class Effects:
         self.held_acks: list[AckStream] = []
         self.held_proposal: Proposal | None = None
         self.after_commit = after_commit
+        #: The commit position that this step reached, empty if it reached none (`storage.positions`).
+        self.position = b""
         self.new_incarnation: int | None = None
         self.refresh_topology = False
         #: The topology document that this node adopted in this step, if any.

@@ -60,6 +60,10 @@ class World(Protocol):
         """
         ...
 
+    def note_position(self, position: bytes, is_durable: bool) -> None:
+        """Record a commit position outside the store: once when it is committed, and again when it is durable."""
+        ...
+
     def follow_topology(self, topology: Topology) -> None:
         """Use the addresses of a topology that this node has adopted."""
         ...
@@ -83,6 +87,8 @@ def carry_out(effects: Effects, world: World) -> None:
     Raises:
         StorageError: the disk refused a new incarnation; no message of the step was sent.
     """
+    if effects.position:
+        world.note_position(effects.position, is_durable=False)
     for note in effects.notes:
         world.note(note)
     for event in effects.events:
@@ -105,6 +111,8 @@ def carry_out(effects: Effects, world: World) -> None:
 
 def release(effects: Effects, world: World) -> None:
     """Carry out the held effects of a step whose commit is durable."""
+    if effects.position:
+        world.note_position(effects.position, is_durable=True)
     for peer, messages in effects.held.items():
         world.send(peer, messages)
     for request in effects.held_ended:

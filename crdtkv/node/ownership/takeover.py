@@ -12,6 +12,7 @@ from crdtkv.node.kernel.effects import Proposal
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.repair.anti_entropy import AntiEntropy
 from crdtkv.node.replica.comparison_marks import GIVE, ComparisonMarks
+from crdtkv.node.replica.intact import without_intact_replica
 from crdtkv.ring.changes import with_ready
 from crdtkv.ring.topology import JOINT
 
@@ -70,6 +71,8 @@ class Takeover(Scheduled):
                 self._anti_entropy.begin_full_comparison(peer)
         elif not self.waits_for and now_s >= self._propose_at and not self._may_lack_entries:
             self._propose_at = now_s + PROPOSE_EVERY_S
+            if without_intact_replica(self._cluster):
+                return  # this node would pass for an intact replica
             if topology.phase == JOINT:
                 self._marks.set_all(GIVE)
             wanted = with_ready(topology, self._cluster.node, self._cluster.movers)

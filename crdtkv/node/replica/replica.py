@@ -19,7 +19,7 @@ from crdtkv.crdt.causal import Event
 from crdtkv.crdt.conflicts import CONFLICTING, conflict_in
 from crdtkv.crdt.entry import Entry, check_head, may_expire
 from crdtkv.crdt.registry import CLEARED, EXCLUSIVE, TYPES
-from crdtkv.errors import InsufficientStorage, StaleReplica
+from crdtkv.errors import InsufficientStorage, StaleReplica, Unavailable
 from crdtkv.hashing import DIGEST_BYTES, digest_of
 from crdtkv.ids import Actor, parse_identity
 from crdtkv.node.kernel.kernel import Kernel
@@ -69,6 +69,9 @@ class Replica:
         self.conflicts = Conflicts(kernel.step)
         self.limits = entries.limits
         self.observer: WriteObserver | None = None
+        #: The peers that must confirm this disk before it writes a bounded counter, and whether this step wrote one.
+        self.unconfirmed_by: list[str] = []
+        self.has_used_rights = False
 
     @property
     def actor(self) -> Actor:
@@ -126,7 +129,13 @@ class Replica:
             StaleReplica: this node has not seen what the client had read; nothing was written.
             InsufficientStorage: the disk is almost full; nothing was written.
             ValueTooLarge: the entry would become too large; nothing was written.
+            Unavailable: this disk may have forgotten rights that it has spent; nothing was written.
         """
+        if key.type_tag in EXCLUSIVE:
+            if self.unconfirmed_by:
+                nodes = len(self._cluster.ring.topology.nodes)
+                raise Unavailable(nodes, nodes - len(self.unconfirmed_by))
+            self.has_used_rights = True
         entries, storage_key = self.entries, key.storage_key
         before = entries.held(storage_key)
         stored = before.entry or entries.get(storage_key) or Entry.empty(key.type_tag)
@@ -171,7 +180,7 @@ class Replica:
             InvalidRequest, InsufficientRights, StaleReplica, ValueTooLarge: as `mutate` does.
         """
         if seen is not None and not stored.context.descends(seen):
-            raise StaleReplica("no replica in reach has what the context was read from: read the key again")
+            raise StaleReplica("no reachable replica has seen this context: read the key again")
         event, now = self.event(actor, stored, observed), self.expiry_now
         expires_at = now + from_wall_ms(ttl_ms) if ttl_ms else None
         delta = stored.delta(operation, arguments, event, seen, expires_at, now)
@@ -406,7 +415,7 @@ class Replica:
         encoded = self.entries.encoded(storage_key)
         if encoded is None:
             return True
-        if digest_of(storage_key, encoded) != digest:
+        if self.unconfirmed_by or digest_of(storage_key, encoded) != digest:  # its rights may not be given away yet
             return False
         if self._write_actor.is_named_in(encoded) and Entry.from_bytes(encoded).context.highest(self.actor):
             self.renew_actor()

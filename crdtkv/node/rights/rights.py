@@ -93,7 +93,7 @@ class Rights(Scheduled):
 
     def give_up(self, key: PlacedKey) -> None:
         """Give all rights of this node to a home replica, because it is none any more."""
-        if key.type_tag != BoundedCounter.type_tag:
+        if key.type_tag != BoundedCounter.type_tag or self._replica.unconfirmed_by:
             return
         nodes = map(self._cluster.ring.topology.node, self._cluster.replicas(key.shard))
         to = next(
@@ -109,7 +109,7 @@ class Rights(Scheduled):
     def _give(self, key: PlacedKey, wanted: int, to: Actor) -> None:
         if key.type_tag != BoundedCounter.type_tag:
             raise ProtocolError(f"a {key.type_tag} has no rights")
-        if not self._cluster.serves(key.shard):
+        if not self._cluster.serves(key.shard) or self._replica.unconfirmed_by:
             return  # this disk may have lost rights that it had given before, or gives all of them away
         counter, me = counter_of(self._replica, key.storage_key), incarnation_of(self._replica.actor)
         search = self._searches.get(key.storage_key)

@@ -14,6 +14,8 @@ from crdtkv.sim.plan.incidents import Incident
 from crdtkv.sim.world.host import SimNode
 from crdtkv.sim.world.sim_world import SimWorld
 from crdtkv.sim.world.stream import Stream
+from crdtkv.storage import rows
+from crdtkv.storage.positions import has_lost
 from crdtkv.wire.client_messages import TopologyRequest
 from crdtkv.wire.codec import encode_for_bus
 from crdtkv.wire.messages import SpreadReads
@@ -54,6 +56,8 @@ class Chaos:
             for other in world.neighbors(node):
                 world.update_link(node, other)
         world.nats.heal()
+        if world.plan.loses_data:
+            self._operator.accept_losses()
 
     def _later(self, delay_s: float, act: Callable[[], None]) -> None:
         """Call `act` later, unless everything has been healed by then."""
@@ -195,6 +199,25 @@ class Chaos:
         if node.disk.roll_back(with_record=True):
             self._world.note(f"{incident.target} has an old copy of its whole directory")
         self._until(incident, lambda: self._world.start(node))
+
+    def _restored_snapshot(self, incident: Incident) -> None:
+        """Snapshot the volume of a running node; later, kill the node and put the snapshot back."""
+        node = self._node(incident)
+        put_back = node.disk.snapshot()
+
+        def restore() -> None:
+            self._world.stop(node)
+            put_back()
+            self._world.note(f"{incident.target} has a snapshot of its volume")
+            # With no witness, quorum reads may be stale; only runs that lose several disks do not check those.
+            incarnation = int.from_bytes(node.disk.durable(rows.IDENTITY) or b"", "big")
+            node.disk.failing = None
+            is_witnessed = has_lost(node.disk, incarnation, self._world.nats.position_recorded(node))
+            if incident.strength >= 0.5 and (is_witnessed or self._world.plan.lost_disks > 1):
+                node.reboot()
+            self._world.start(node)
+
+        self._until(incident, restore)
 
     def _unreadable_disk(self, incident: Incident) -> None:
         """Replace a store that does not open by an empty one."""

@@ -11,6 +11,7 @@ from crdtkv.sim.world.host import SimNode
 from crdtkv.sim.world.sim_world import SimWorld
 from crdtkv.wire.client_messages import DatacenterRequest, RingRequest
 
+ACCEPTS_EVERY_S = 10.0
 LOOKS_EVERY_S = 0.5
 #: How often a change of a ring is requested again while it is refused.
 TRIES = 60
@@ -83,6 +84,16 @@ class Operator:
             self._request(datacenter, RingRequest(0, "weight", weights=[[node, weight]]))
         if self._reweighing:
             self._world.scheduler.after(LOOKS_EVERY_S, self._reweigh_next)
+
+    def accept_losses(self) -> None:
+        """From now on, accept the loss of shards that no other data center has supplied in time."""
+        self._world.scheduler.after(ACCEPTS_EVERY_S, self._accept_losses)
+
+    def _accept_losses(self) -> None:
+        for node in self._world.nodes.values():
+            if node.core is not None and node.core.parts.enrollment.lost.shards:
+                node.put(Received(node.number_of(self.name), 0, [RingRequest(0, "accept-loss")]))
+        self.accept_losses()
 
     def abort(self, datacenter: str) -> None:
         """Take back the change of a ring that is under way."""

@@ -26,6 +26,7 @@ KINDS: dict[str, tuple[str, float]] = {
     "wipe": ("node", 2.0),
     "rollback": ("node", 2.0),
     "restored_copy": ("node", 2.0),
+    "restored_snapshot": ("node", 2.0),
     "unreadable_disk": ("node", 2.0),
     # Links inside a data center.
     "cut": ("pair", 4.0),
@@ -60,7 +61,7 @@ HOT_KEYS = "hot_keys"
 #: The kinds that are not drawn at large, so that seeds keep their plans.
 RARE = (DATACENTER_ADDED, REWEIGHED, RING_ABORTED, HOT_KEYS)
 
-DATA_LOSSES = frozenset(("wipe", "rollback", "restored_copy", "unreadable_disk"))
+DATA_LOSSES = frozenset(("wipe", "rollback", "restored_copy", "restored_snapshot", "unreadable_disk"))
 #: Not drawn together with a restored copy: only the topology bucket shows that a directory is a copy.
 _BUCKET_IS_GONE = frozenset(("bus_down", "bucket_wipe"))
 

@@ -10,6 +10,7 @@ class TopologyBucket:
         self._versions: list[bytes] = []
         self._lost = 0
         self._starts: dict[str, int] = {}
+        self.positions: dict[str, bytes] = {}
 
     @property
     def revision(self) -> int:
@@ -40,6 +41,7 @@ class TopologyBucket:
         self._lost += len(self._versions) + 1
         self._versions = []
         self._starts = {}
+        self.positions = {}
 
     def rewind(self) -> None:
         """Lose the last change."""

@@ -123,6 +123,16 @@ class SimDisk(MemoryStore):
             self.record.document = record
         return True
 
+    def snapshot(self) -> Callable[[], None]:
+        """Copy the durable state and the identity record; return a function that puts both back."""
+        stored, record = dict(self._durable), self.record.read()
+
+        def restore() -> None:
+            self._replace(stored)
+            self.record.document = record
+
+        return restore
+
     def wipe(self, with_record: bool) -> None:
         """Lose all rows, and the identity record if `with_record`."""
         self._replace({})

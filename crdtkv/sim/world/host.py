@@ -10,7 +10,7 @@ from dataclasses import replace
 from random import Random
 from typing import Protocol
 
-from crdtkv.errors import StorageError
+from crdtkv.errors import DamagedStore, StorageError
 from crdtkv.node.assembly import NodeSettings
 from crdtkv.node.core import NodeCore
 from crdtkv.node.kernel.effects import AckStream, Effects, EndedRequest, OperatorEvent, Proposal, Publish, SendBus
@@ -23,6 +23,7 @@ from crdtkv.sim.world.environment import Environment
 from crdtkv.sim.world.observer import NodeWrites
 from crdtkv.sim.world.view import Place
 from crdtkv.storage import identity, rows
+from crdtkv.storage.start_check import Marked, StartCheck
 from crdtkv.wire.client_messages import BackupRequest, EntriesReply, MutateRequest
 from crdtkv.wire.codec import decode_frame
 from crdtkv.wire.frames import LENGTH_BYTES
@@ -61,6 +62,10 @@ class Bus(Protocol):
 
     def starts_remembered(self, host: "SimNode") -> int | None:
         """Return the highest number of a start in the topology bucket, None if NATS is unreachable."""
+        ...
+
+    def position_recorded(self, host: "SimNode") -> bytes:
+        """Return the node's commit position in the topology bucket, b"" if there is none or NATS is unreachable."""
         ...
 
     def note_start(self, host: "SimNode", starts: int) -> None:
@@ -107,6 +112,9 @@ class SimNode:
         self.core: NodeCore | None = None
         self.process = 0
         self._boots = 1
+        #: The run marker, and the position of this process for the topology bucket.
+        self.marked = Marked()
+        self.durable_position = b""
         self.is_paused = False
         #: Called once, soon after the next commit: a fault that strikes while a commit is not synced.
         self.ambush: Callable[[], None] | None = None
@@ -153,9 +161,13 @@ class SimNode:
         self.process += 1
         self.is_paused = False
         disk, owner = self.disk, self._owner
-        who = identity.establish(disk.record, disk, owner, self._random.getrandbits(64), self._boot)
+        check = StartCheck(disk.record, owner, self.marked)
+        who = check.establish(disk, self._random.getrandbits(64), self._boot)
         remembered = self._bus.starts_remembered(self)
-        self._who = identity.outlive(disk.record, disk, owner, who, remembered, self._random.getrandbits(64))
+        who = identity.outlive(disk.record, disk, owner, who, remembered, self._random.getrandbits(64))
+        recorded = self._bus.position_recorded(self)
+        self._who = check.conclude(disk, who, remembered or 0, recorded, self._random.getrandbits(64))
+        self.durable_position = b""
         self._starts_to_note = self._who.starts if remembered is not None else 0
         self._bus.note_start(self, self._starts_to_note)
         if identity.is_fenced(self._who, disk, self._now().wall_ms, self._config.collection.gc_grace_s):
@@ -178,6 +190,7 @@ class SimNode:
             self._who.starts,
             is_checked=remembered is not None,
             is_replacement=self._who.is_replacement,
+            run=self._random.getrandbits(64),
         )
         if self._who.renewed_because:
             self._note_renewal(self._who.renewed_because)
@@ -196,13 +209,19 @@ class SimNode:
             self._environment.count("incarnations_new_at_start")
             self._environment.observer.lost_data(self, reason)
 
-    def stop(self, survivors: int | None = None) -> int:
+    def stop(self, survivors: int | None = None, reboots: bool = True) -> int:
         """End the process; keep the first `survivors` unsynced commits (None: all); return how many are lost."""
         lost = self.disk.crash(self.disk.unsynced if survivors is None else survivors)
-        self._boots += survivors is not None
+        if survivors is not None and reboots:
+            self.reboot()
         self.core = None
         self.is_paused = False
         return lost
+
+    def reboot(self) -> None:
+        """Restart the machine, which loses the run marker."""
+        self._boots += 1
+        self.marked = Marked()
 
     def pause(self) -> None:
         """Stop all activity of the process, until `resume`."""
@@ -308,6 +327,12 @@ class SimNode:
         self._who = replace(self._who, incarnation=incarnation)
         identity.save(self.disk.record, self._owner, self._who)
 
+    def note_position(self, position: bytes, is_durable: bool) -> None:
+        """See `World.note_position`."""
+        if is_durable:
+            self.durable_position = position
+        self.marked = Marked(self.marked.committed, position) if is_durable else Marked(position, self.marked.durable)
+
     def follow_topology(self, topology: Topology) -> None:
         """See `World.follow_topology`: simulated nodes have no addresses."""
 
@@ -363,6 +388,8 @@ class SimNode:
     def _stop_because(self, error: StorageError) -> None:
         self._environment.note(f"{self.place.node} stops: {error}")
         self._surroundings.disk_failed(self)
+        if isinstance(error, DamagedStore):
+            self.disk.wipe(with_record=False)
 
     def _arm_timer(self) -> None:
         assert self.core is not None

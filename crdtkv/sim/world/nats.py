@@ -17,6 +17,7 @@ from crdtkv.node.kernel.events import (
     BusMessage,
     BusUp,
     ConsumerIdle,
+    PositionRecorded,
     Published,
     StreamMessage,
     TopologyChanged,
@@ -210,6 +211,11 @@ class SimNats:
         dc = host.place.datacenter
         return self.buckets[dc].starts_of(host.place.node) if self.streams[dc].is_up else None
 
+    def position_recorded(self, host: SimNode) -> bytes:
+        """See `Bus.position_recorded`."""
+        dc = host.place.datacenter
+        return self.buckets[dc].positions.get(host.place.node, b"") if self.streams[dc].is_up else b""
+
     def note_start(self, host: SimNode, starts: int) -> None:
         """See `Bus.note_start`."""
         dc = host.place.datacenter
@@ -264,6 +270,10 @@ class SimNats:
         elif found is not None and found.epoch > node.core.topology.epoch:
             node.put(TopologyChanged(found))
         bucket.note_start(node.place.node, node.starts_to_note)
+        recorded = self.position_recorded(node)
+        if node.durable_position and node.durable_position != recorded:
+            node.put(PositionRecorded(recorded))
+            bucket.positions[node.place.node] = node.durable_position
 
     def _write_topology(self, node: SimNode, mine: Topology, revision: int) -> None:
         dc = node.place.datacenter

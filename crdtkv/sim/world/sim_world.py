@@ -117,12 +117,12 @@ class SimWorld(Environment):
             endpoint.node_started(node)
         self.nats.connect(node)
 
-    def stop(self, node: SimNode, survivors: int | None = None) -> None:
+    def stop(self, node: SimNode, survivors: int | None = None, reboots: bool = True) -> None:
         """End a process; the first `survivors` of its unsynced commits remain, all if that is None."""
         if node.core is None:
             return
         self.observer.stopping(node)
-        lost = node.stop(survivors)
+        lost = node.stop(survivors, reboots)
         self.note(f"{node.place.node} is gone, {lost} commits lost")
         if lost:
             self.count("commits_lost_in_a_power_loss", lost)
@@ -180,7 +180,7 @@ class SimWorld(Environment):
     def disk_failed(self, host: SimNode) -> None:
         """See `Surroundings.disk_failed`."""
         self.count("stopped_by_the_disk")
-        self.stop(host, self.random.randint(0, host.disk.unsynced))
+        self.stop(host, self.random.randint(0, host.disk.unsynced), reboots=False)
         self.scheduler.after(RESTART_S, lambda: self.start(host))
 
 

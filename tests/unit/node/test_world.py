@@ -63,6 +63,9 @@ class Recorded:
     def back_up(self, peer: Peer, request: BackupRequest) -> None:
         self.done.append((peer, request))
 
+    def note_position(self, position, is_durable):
+        self.done.append((position, is_durable))
+
     def halt(self, reason: str) -> None:
         self.done.append(("halt", reason))
 
@@ -81,6 +84,7 @@ def everything() -> Effects:
         "new_incarnation": 9,
         "refresh_topology": True,
         "topology": TOPOLOGY,
+        "position": b"position",
         "stop": "twice",
         "backups": [(8, BACKUP)],
         "notes": ["a note"],
@@ -98,12 +102,12 @@ def test_every_effect_is_carried_out() -> None:
     not_carried_out = {"after_commit", "weights"}
     effects = everything()
     names = {name for name in dir(effects) if name[0] != "_" and not callable(getattr(effects, name))}
-    assert len(names) == 17
+    assert len(names) == 18
     assert not [name for name in names - not_carried_out if not getattr(effects, name)]
     world = Recorded()
     carry_out(effects, world)
     release(effects, world)
-    assert len(world.done) == 17
+    assert len(world.done) == 19
 
 
 def test_what_waits_for_no_commit_is_carried_out_in_a_fixed_order_and_sent_last() -> None:
@@ -111,6 +115,7 @@ def test_what_waits_for_no_commit_is_carried_out_in_a_fixed_order_and_sent_last(
     world = Recorded()
     carry_out(everything(), world)
     assert world.done == [
+        (b"position", False),
         "a note",
         EVENT,
         ("incarnation", 9),
@@ -129,6 +134,7 @@ def test_what_was_held_leaves_in_a_fixed_order_and_acknowledgements_to_streams_l
     world = Recorded()
     release(everything(), world)
     assert world.done == [
+        (b"position", True),
         (7, TopologyRequest(3)),
         ("eu-2", TopologyRequest(4)),
         HELD,
@@ -151,4 +157,4 @@ def test_nothing_is_sent_under_an_incarnation_that_could_not_be_kept() -> None:
     world.is_disk_broken = True
     with pytest.raises(StorageError):
         carry_out(everything(), world)
-    assert world.done == ["a note", EVENT]
+    assert world.done == [(b"position", False), "a note", EVENT]

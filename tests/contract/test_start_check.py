@@ -1,0 +1,62 @@
+"""What a start concludes from the run marker and the topology bucket, on real directories."""
+
+import asyncio
+import shutil
+
+import pytest
+
+from crdtkv.server.run_marker import RUNTIME_DIR, RunMarker
+from crdtkv.storage import rows
+from crdtkv.storage.positions import position_of
+from tests.contract.test_node_disk import commit, started
+
+
+@pytest.mark.parametrize(
+    ("end", "has_marker", "has_bucket", "verdict"),
+    [
+        ("kill", True, False, "proven"),
+        ("kill", False, True, "unproven"),
+        ("clean", True, False, "proven"),
+        ("clean", False, True, "proven"),
+        ("clean", False, False, "unproven"),
+        ("snapshot", True, False, "outdated"),
+        ("snapshot", False, True, "outdated"),
+        ("snapshot", False, False, "unproven"),
+        ("failed volume", True, True, "unproven"),
+    ],
+)
+def test_a_start_keeps_its_actor_only_with_proof(tmp_path, monkeypatch, end, has_marker, has_bucket, verdict):
+    monkeypatch.setenv(RUNTIME_DIR, str(tmp_path / "run"))
+    data = tmp_path / "data"
+    disk = started(data)
+    incarnation = disk.who.incarnation
+    disk.outlive(0)
+    commit(disk, 1)
+    shutil.copytree(data, tmp_path / "earlier")
+    commit(disk, 2, is_synced=end != "failed volume")
+    recorded = position_of(incarnation, 7, 1 if end == "failed volume" else 2)
+    asyncio.run(disk.close(is_sound=end in ("clean", "snapshot")))
+    if end in ("snapshot", "failed volume"):
+        shutil.rmtree(data)
+        (tmp_path / "earlier").rename(data)
+    if not has_marker:
+        shutil.rmtree(tmp_path / "run")
+    asyncio.run(started(data).close(is_sound=True))  # a start that fails early must not erase the evidence
+    disk = started(data)
+    if has_bucket:
+        disk.outlive(1)
+    disk.check_continuity(recorded if has_bucket else b"")
+    found = "unproven" if disk.store.get(rows.POWER_LOSS) else "proven"
+    asyncio.run(disk.close(is_sound=True))
+    assert (found if disk.who.incarnation == incarnation else "outdated") == verdict
+
+
+@pytest.mark.parametrize("flaw", ["", "another boot", "writable by others", "inside the data directory"])
+def test_a_marker_that_may_be_wrong_is_ignored(tmp_path, monkeypatch, flaw):
+    data, position = tmp_path / "data", position_of(1, 2, 3)
+    monkeypatch.setenv(RUNTIME_DIR, str(data if flaw == "inside the data directory" else tmp_path))
+    RunMarker(data, "eu-1", "monday").note(position, is_durable=False)
+    if flaw == "writable by others":
+        next(tmp_path.glob("crdtkv-*")).chmod(0o777)
+    found = RunMarker(data, "eu-1", "friday" if flaw == "another boot" else "monday").found
+    assert (found.committed == position) == (not flaw)
