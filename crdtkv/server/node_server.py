@@ -152,6 +152,7 @@ class NodeServer:
         self._backups = Backups(self._data, disk.store, owner)
         on_stop.push_async_callback(self._backups.close)
         self.core = NodeCore(settings, disk.store, SystemRandom(), clock())
+        self.core.host_status = self._host_status
         self._stepper = Stepper(self.core, disk.store, self, self._fail)
         on_stop.push_async_callback(self._record_last_position)
         on_stop.push_async_callback(self._stepper.stop)
@@ -424,6 +425,13 @@ class NodeServer:
 
     def _epoch(self) -> int:
         return self.core.topology.epoch
+
+    def _host_status(self) -> dict[str, Any]:
+        return {
+            "bus_warnings": self._home.warnings,
+            "remote_bus_problems": self._remotes.problems,
+            "certificate_expires_s": self._certificates.expires_s if self._certificates is not None else None,
+        }
 
     def _figures(self) -> Iterable[tuple[str, str, float]]:
         yield "cpu_seconds", "CPU time the process has used", time.process_time()
