@@ -277,6 +277,9 @@ def test_a_data_center_without_any_disk_left_knows_it_although_its_nodes_start_o
     world.settle(10)
     world.unheard = set()
     world.settle(10)
+    assert [world.cores[name].health.standing for name in US] == ["learner"] * 3
+    world.cores["us-1"].parts.enrollment.lost.accept()
+    world.settle(10)
     assert [world.cores[name].health.standing for name in US] == ["member"] * 3
     assert [marked(world, name) for name in US] == [EXCHANGE] * 3
     assert all(world.cores[name].health.is_being_filled for name in US)
