@@ -109,7 +109,7 @@ class Hashes:
     async def _hincrby(self, arguments: Arguments) -> Reply:
         fields = self._kv.map(arguments[0])
         if await fields.contains(arguments[1], of_type="register"):
-            raise InvalidRequest("this field was written with HSET: only HINCRBY counts. HDEL it first")
+            raise InvalidRequest("this field was written with HSET and cannot be incremented: HDEL it first")
         return await fields.counter(arguments[1]).increment(int(arguments[2]))
 
 
@@ -158,7 +158,7 @@ class SortedSets:
         key, start, stop, *options = arguments
         options = [option.upper() for option in options]
         if unknown := [*{*options} - {b"WITHSCORES", b"REV"}]:
-            raise InvalidRequest(f"ranges are by rank, with REV and WITHSCORES, not {unknown[0].decode()}")
+            raise InvalidRequest(f"a range option must be REV or WITHSCORES, not {unknown[0].decode()}")
         ranking = [(score, bytes_of(member)) for member, score in await self._kv.board(key).ranking()]
         ranking.sort(reverse=is_reversed or b"REV" in options)
         last = int(stop)

@@ -15,17 +15,14 @@ from crdtkv.resp.replies import OK, Failure, Reply, Status
 from crdtkv.resp.strings import Strings
 from crdtkv.resp.values import Arguments, Command, Table
 
-#: Why there is no such command, and what there is instead.
-_NO_TRANSACTIONS = (
-    "data centers do not wait for each other, so there are no transactions: send the commands one by one "
-    "(redis-py: pipeline(transaction=False))"
-)
+NO_TRANSACTIONS = "send the commands without a transaction or script (redis-py: pipeline(transaction=False))"
+#: Unsupported commands, and what to use instead.
 REFUSED = {
-    **dict.fromkeys(("multi", "exec", "watch", "discard", "eval", "evalsha"), _NO_TRANSACTIONS),
-    **dict.fromkeys(("subscribe", "psubscribe", "publish"), "use `crdtkv watch`, or a stream of NATS"),
-    **dict.fromkeys(("expire", "pexpire", "expireat", "persist"), "give the time to live with SET … EX seconds"),
-    **dict.fromkeys(("setnx", "getset", "getdel"), "only one data center could say who is first: use crdtkv itself"),
-    "auth": "connect without a password: the gateway has the rights of its user",
+    **dict.fromkeys(("exec", "watch", "discard", "eval", "evalsha"), NO_TRANSACTIONS),
+    **dict.fromkeys(("subscribe", "psubscribe", "publish"), "use `crdtkv watch`, or a NATS stream"),
+    **dict.fromkeys(("expire", "pexpire", "expireat", "persist"), "set the time to live with SET … EX seconds"),
+    **dict.fromkeys(("setnx", "getset", "getdel"), "it needs a global write order; see docs/recipes.md"),
+    "auth": "connect without a password: the gateway uses the permissions of its own certificate",
     "flushall": "use `crdtkv delete-prefix`",
     "flushdb": "use `crdtkv delete-prefix`",
 }
@@ -73,9 +70,9 @@ class Commands:
             InvalidRequest: there is none.
         """
         if name in REFUSED:
-            raise InvalidRequest(f"no {name.upper()}: {REFUSED[name]}")
+            raise InvalidRequest(f"{name.upper()} is not supported: {REFUSED[name]}")
         if name not in self._table:
-            raise InvalidRequest(f"unknown command {name!r}: docs/redis.md lists those that there are")
+            raise InvalidRequest(f"unknown command {name!r}: docs/redis.md lists the supported commands")
         least, command = self._table[name]
         if count < least:
             raise InvalidRequest(f"wrong number of arguments for {name!r}")
@@ -88,11 +85,11 @@ class Commands:
         return arguments[0]
 
     async def _select(self, arguments: Arguments) -> Reply:
-        return OK if arguments[0] == b"0" else Failure("ERR there is one database: use a gateway for each bucket")
+        return OK if arguments[0] == b"0" else Failure("ERR only database 0 exists: run one gateway per bucket")
 
     async def _hello(self, arguments: Arguments) -> Reply:
         if arguments and arguments[0] != b"2":
-            return Failure("NOPROTO this is version 2 of the protocol")
+            return Failure("NOPROTO only RESP2 is supported")
         return [b"server", b"crdtkv", b"proto", 2]
 
     async def _ok(self, _: Arguments) -> Reply:

@@ -1,4 +1,4 @@
-"""`Gateway`: accepts connections that speak the protocol of Redis.
+"""`Gateway`: accepts connections that speak the Redis protocol.
 
 The answers of a connection come in the order of its commands. Commands that arrive together are carried out together,
 as long as no two of them name the same key.
@@ -12,6 +12,7 @@ import hiredis
 
 from crdtkv.resp.commands import Commands
 from crdtkv.resp.replies import OK, Failure, Reply, encoded
+from crdtkv.resp.transactions import Transactions
 from crdtkv.resp.values import Arguments
 
 READ_BYTES = 64 * 1024
@@ -56,7 +57,7 @@ class Gateway:
             writer.close()
 
     async def _talk(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        parser, size = hiredis.Reader(), 0
+        parser, size, transactions = hiredis.Reader(), 0, Transactions()
         while data := await reader.read(READ_BYTES):
             size += len(data)
             arrived: list[Arguments] = []
@@ -65,21 +66,26 @@ class Gateway:
                 while (command := parser.gets()) is not False:
                     arrived.append(_checked(command))
                     size = 0
+                    if arrived[-1][0].lower() == b"quit":
+                        break
             except hiredis.ProtocolError as error:
                 writer.write(encoded(Failure(f"ERR Protocol error: {error}")))
                 return
             if size > COMMAND_BYTES_MAX:
-                writer.write(encoded(Failure(f"ERR a command has at most {COMMAND_BYTES_MAX} bytes")))
+                writer.write(encoded(Failure(f"ERR a command must not exceed {COMMAND_BYTES_MAX} bytes")))
                 return
             for together in _divided(arrived):
-                for reply in await asyncio.gather(*map(self._run, together)):
+                running = [self._run(one, transactions.intercept(one[0].lower())) for one in together]
+                for reply in await asyncio.gather(*running):
                     writer.write(encoded(reply))
                 await writer.drain()
             if any(command[0].lower() == b"quit" for command in arrived):
                 return
 
-    async def _run(self, command: Arguments) -> Reply:
-        return OK if command[0].lower() == b"quit" else await self._commands.run(command)
+    async def _run(self, command: Arguments, intercepted: Reply) -> Reply:
+        if command[0].lower() == b"quit":
+            return OK
+        return intercepted or await self._commands.run(command)
 
 
 def _checked(command: object) -> Arguments:
@@ -89,7 +95,7 @@ def _checked(command: object) -> Arguments:
         hiredis.ProtocolError: it is none.
     """
     if not isinstance(command, list) or not command or not all(isinstance(part, bytes) for part in command):
-        raise hiredis.ProtocolError("a command is a list of bulk strings")
+        raise hiredis.ProtocolError("a command must be an array of bulk strings")
     return command
 
 

@@ -40,7 +40,7 @@ class Strings:
             name = options.pop(0).upper()
             if name in (b"NX", b"XX", b"GET"):
                 raise InvalidRequest(
-                    f"no {name.decode()}: only one data center could say who is first: use crdtkv itself"
+                    f"{name.decode()} is not supported: it needs a global write order; see docs/recipes.md"
                 )
             if name not in (b"EX", b"PX") or not options:
                 raise InvalidRequest(f"SET takes EX seconds and PX milliseconds, not {name.decode(errors='replace')}")
@@ -64,5 +64,5 @@ class Strings:
     async def _incr(self, sign: int, arguments: Arguments) -> Reply:
         key, amount = arguments[0], int(arguments[1]) if len(arguments) > 1 else 1
         if await self._kv.exists(key):
-            raise InvalidRequest("this key was written with SET: only INCR and its kin count. DEL it first")
+            raise InvalidRequest("this key was written with SET and cannot be incremented: DEL it first")
         return await self._kv.counter(key).increment(sign * amount)

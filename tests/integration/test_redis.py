@@ -13,6 +13,7 @@ from redis.asyncio import Redis
 from crdtkv import Client
 from crdtkv.local.cluster import LocalCluster
 from crdtkv.local.ports import free_ports
+from crdtkv.resp.replies import encoded
 
 from .program import start
 from .waiting import eventually
@@ -114,10 +115,11 @@ async def test_what_is_refused_says_what_to_do_instead(redis: Redis) -> None:
         pipeline.set("r:x", "1")
         with pytest.raises(ResponseError, match=r"pipeline\(transaction=False\)"):
             await pipeline.execute()
+    assert await redis.get("r:x") is None
     for command, reason in (
         (("SUBSCRIBE", "x"), "crdtkv watch"),
         (("EXPIRE", "x", "1"), "SET … EX"),
-        (("SET", "x", "1", "NX"), "no NX: only one data center"),
+        (("SET", "x", "1", "NX"), "NX is not supported"),
         (("SET", "x", "1", "EX", "0"), "invalid expire time"),
         (("SCAN", "-1"), "invalid cursor"),
         (("NOPE",), "unknown command 'nope'"),
@@ -141,3 +143,20 @@ async def test_redis_cli_and_junk(redis: Redis) -> None:
         program, "-p", str(port), "set", "cli", "works", stdout=asyncio.subprocess.PIPE
     )
     assert await process.communicate() == (b"OK\n", None)
+
+
+@pytest.mark.parametrize(("ending", "reply"), [("EXEC", b"-EXECABORT"), ("discard", b"+OK")])
+async def test_no_command_of_a_refused_transaction_is_applied(redis: Redis, ending: str, reply: bytes) -> None:
+    reader, writer = await asyncio.open_connection("127.0.0.1", redis.connection_pool.connection_kwargs["port"])
+
+    def send(*commands: str) -> None:
+        writer.write(b"".join(encoded(command.encode().split()) for command in commands))
+
+    count = f"INCR multi:{ending}"
+    send("MULTI")
+    assert (await reader.readline()).startswith(b"-ERR MULTI")
+    assert await redis.ping()  # other connections are unaffected
+    send(count, ending, count, "QUIT", count)
+    assert [line.split()[0] for line in (await reader.read()).splitlines()] == [b"-ERR", reply, b":1", b"+OK"]
+    writer.close()
+    assert await redis.get(f"multi:{ending}") == "1"
