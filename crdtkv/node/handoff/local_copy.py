@@ -66,7 +66,7 @@ class LocalCopy:
         """Return the state of a key that a reader would see now; this node must hold an entry."""
         entry, _ = self.entry(key)
         assert entry is not None
-        return entry.at(self._replica.hybrid_now).state
+        return entry.at(self._replica.expiry_now).state
 
     def check_arguments(self, operation: str, arguments: list[object]) -> None:
         """Check the size of an operation's arguments.

@@ -2,6 +2,7 @@
 
 import pytest
 
+from crdtkv.causality.hybrid_clock import from_wall_ms
 from crdtkv.encoding import cbor
 from crdtkv.ids import identity_of
 from crdtkv.node.kernel.events import Received
@@ -93,3 +94,11 @@ def test_a_client_is_told_which_data_centers_there_are_and_how_large_an_entry_ma
     (reply,) = (answer for answer in cluster.answers if isinstance(answer, TopologyReply))
     assert reply.datacenters == ["ap", "eu", "us"]
     assert reply.entry_bytes == 64 * 1024
+
+
+def test_the_result_of_an_increment_expires_by_the_wall_clock(cluster: Cluster) -> None:
+    first = homes_of(cluster, HITS)[0]
+    cluster.mutate("increment", 3, at=first, key=HITS, ttl_ms=200)
+    replica = cluster.cores[first].parts.replica
+    replica.clock.pass_by(replica.expiry_now + from_wall_ms(400))
+    assert told(cluster.mutate("increment", 1, at=first, key=HITS, ttl_ms=200)) == 4
