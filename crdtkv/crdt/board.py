@@ -181,7 +181,7 @@ class Board(Parts[bytes, Score]):
 
     @staticmethod
     def _delta(member: bytes, before: Score, after: Score, event: Event) -> Delta:
-        held = [*before.sets, *slot_dots(before.slots)]
+        held = [*before.sets, *slot_dots(before.slots), *slot_dots(after.slots)]
         scores = {} if after == _NO_SCORE else {member: after}
         return Delta(Board(scores), superseding(held, None, [event.dot]))
 

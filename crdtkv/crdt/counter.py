@@ -15,6 +15,7 @@ from crdtkv.crdt.slots import (
     Slots,
     incremented,
     is_reset,
+    last_dot,
     merged,
     reset,
     shown_dots,
@@ -84,14 +85,18 @@ class Counter:
         """Carry out `increment amount` (negative to decrement) or `delete`."""
         if seen is not None:
             raise InvalidRequest("a counter's operations take no context")
+        context = context.with_dot(event.dot)
         match operation, arguments:
             case "increment", [amount] if type(amount) is int:
                 slots = incremented(self.slots, event.dot, amount)
+                last = last_dot(slots, event.dot.actor)
+                if last != event.dot:
+                    context = context.with_dot(last)
             case "delete", []:
                 slots = reset(self.slots)
             case _:
                 raise InvalidRequest(f"a counter knows increment(int) and delete(), not {operation!r}")
-        return Delta(Counter(slots), context.with_dot(event.dot))
+        return Delta(Counter(slots), context)
 
     def without(self, dots: frozenset[Dot]) -> Self:
         """Return the counter without the slots whose last increment has one of these dots."""

@@ -198,7 +198,8 @@ class Entry:
         if expires_at is not None:
             expires_at = self._latest(expires_at, before.carried_dots(operation, arguments, event.dot.actor))
         delta = before.apply(self.context, operation, arguments, event, seen)
-        state, context = delta.state, delta.context
+        # An operation without effect must not publish the expired form of a dot that other replicas hold whole.
+        state, context = self.state if delta.state is before else delta.state, delta.context
         # Expired counter slots travel with their reset. Other expired dots travel only as context. That omits the dots
         # they had superseded, so only types whose deltas require a basis may do that (`Delta`).
         gone: frozenset[Dot] = expired.difference(before.dots()) if before.has_partial_deltas else frozenset()

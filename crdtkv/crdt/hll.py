@@ -27,8 +27,12 @@ STANDARD_ERROR = 1.04 / math.sqrt(REGISTERS)
 _MAX_SPARSE = (REGISTERS - 1) // 3
 
 
-def _sketch_from_wire(parts: list[object]) -> bytes:
-    (sketch,) = parts
+def checked_sketch(sketch: object) -> bytes:
+    """Return a sketch.
+
+    Raises:
+        InvalidRequest: it is malformed, or not canonical.
+    """
     if type(sketch) is not bytes:
         raise InvalidRequest("a sketch is bytes")
     registers = registers_of(sketch)
@@ -37,7 +41,7 @@ def _sketch_from_wire(parts: list[object]) -> bytes:
     return sketch
 
 
-_SKETCHES: Final = Payload[bytes](1, lambda sketch: [sketch], _sketch_from_wire)
+_SKETCHES: Final = Payload[bytes](1, lambda sketch: [sketch], lambda parts: checked_sketch(parts[0]))
 
 
 class HyperLogLog(JoinedState[bytes]):
@@ -59,6 +63,10 @@ class HyperLogLog(JoinedState[bytes]):
 
     @classmethod
     def _value_of(cls, arguments: list[object]) -> bytes:
+        """Return the sketch of `add element…`, or of `add [sketch]`, which an import sends."""
+        first = arguments[0] if len(arguments) == 1 else None
+        if type(first) is list and len(first) == 1:
+            return checked_sketch(first[0])
         registers = bytearray(REGISTERS)
         for element in elements_of(arguments, "add"):
             hashed = element_hash(element)

@@ -6,7 +6,7 @@ coordinator holds, so with a slow clock a later write of the same data center st
 
 A touch renews the time to live of the value that its coordinator holds. It keeps the timestamp of that value, so every
 later write or delete wins against it, also one that it has not seen: it brings nothing back. Of two touches of one
-value the later one wins.
+value the later one wins. A touch that finds no value changes nothing, so it cannot undo a concurrent renewal.
 
 Source: Shapiro et al., "A comprehensive study of CRDTs" (2011), section 3.2.1 (LWW-Register).
 """
@@ -106,8 +106,9 @@ class LastWriterWins:
         seen_now = context.with_dot(event.dot)
         match operation, arguments:
             case "touch", []:
-                touched = self.winner.touched_by(event) if self.winner is not None else None
-                return Delta(LastWriterWins(touched), seen_now)
+                if self.winner is None or self.is_empty:
+                    return Delta(self, seen_now)
+                return Delta(LastWriterWins(self.winner.touched_by(event)), seen_now)
             case "put", [bytes() as value]:
                 written: bytes | None = value
             case "delete", []:

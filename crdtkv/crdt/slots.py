@@ -11,6 +11,10 @@ the reset amount, and the reset half contains that amount. This avoids the anoma
 add-and-remove dots, where a concurrent increment brings back what was reset (riak_dt's `emcntr`). The cost is a slot
 per node that ever counted, kept also after a reset.
 
+An actor that finds its whole slot reset restarts both halves at 0. Otherwise deleted increments would round later ones
+(1e17 + 1 - 1e17 is 0.0) and use up the range. The zero must outrank every earlier reset and be outranked by every later
+one, so it takes a dot of its own, just before that of the increment.
+
 Source: Shapiro et al. (2011), section 3.1.3; Almeida and Baquero, "Scalable Eventually Consistent Counters" (2019).
 """
 
@@ -67,16 +71,25 @@ def merged(mine: Slots, theirs: Slots) -> dict[Actor, Slot]:
 
 
 def incremented(slots: Slots, dot: Dot, amount: Number) -> dict[Actor, Slot]:
-    """Add to the slot of the dot's actor.
+    """Add to the slot of the dot's actor. Restarting a slot also takes the next dot (`last_dot`).
 
     Raises:
         InvalidRequest: its total would be out of range.
     """
     slot = slots.get(dot.actor, _NO_SLOT)
+    counter = dot.counter
+    if slot.counter and slot.counter == slot.reset_counter:
+        slot = Slot(counter, 0, counter, 0)
+        counter += 1
     total = slot.total + amount
     if not -MAX_WHOLE <= total <= MAX_WHOLE:
         raise InvalidRequest(f"a counter holds at most ±{MAX_WHOLE} per node")
-    return {**slots, dot.actor: slot._replace(counter=dot.counter, total=total)}
+    return {**slots, dot.actor: slot._replace(counter=counter, total=total)}
+
+
+def last_dot(slots: Slots, actor: Actor) -> Dot:
+    """Return the dot of an actor's last increment."""
+    return Dot(actor, slots[actor].counter)
 
 
 def reset(slots: Slots, dots: frozenset[Dot] | None = None) -> dict[Actor, Slot]:

@@ -159,6 +159,10 @@ class History:
         assert new[0] == operation.dot
         if len(new) == 1:
             self.operations[operation.dot] = operation
+        elif "increment" in (operation.name, *operation.arguments[1:2]):  # it restarted a slot
+            first_dot, second_dot = new
+            self.operations[first_dot] = operation._replace(arguments=(*operation.arguments[:-1], 0))
+            self.operations[second_dot] = operation._replace(dot=second_dot)
         else:
             self._happened_in_parts(new, operation)
         arguments = ", ".join(map(repr, operation.arguments))

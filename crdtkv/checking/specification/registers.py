@@ -35,7 +35,7 @@ def _replaces(other: Operation, put: Operation) -> bool:
 class LastWriterWinsSpecification(Specification):
     """The write or delete with the highest (timestamp, dot), also if it has expired: then there is no value.
 
-    The last of the touches that knew it decides how long it lasts; a touch of an expired value ends it.
+    The last of the touches that found it decides how long it lasts; a touch that found nothing has no effect.
     """
 
     def values(self, view: View) -> list[Any]:
@@ -44,8 +44,6 @@ class LastWriterWinsSpecification(Specification):
         if last is None or last.name == "delete":
             return []
         touch = _last_touch(view, last)
-        if touch is not None and not self.values(view.before(touch)):
-            return []
         expires_at = last.expires_at if touch is None else touch.expires_at
         return [] if expires_at is not None and expires_at <= view.now else list(last.arguments)
 
@@ -60,4 +58,10 @@ def _last(view: View) -> Operation | None:
 
 
 def _last_touch(view: View, last: Operation) -> Operation | None:
-    return max((one for one in view.named("touch") if last.dot in one.held), key=lambda one: one.age, default=None)
+    touches = [one for one in view.named("touch") if last.dot in one.held and _found_value(view, one)]
+    return max(touches, key=lambda one: one.age, default=None)
+
+
+def _found_value(view: View, touch: Operation) -> bool:
+    before = view.before(touch)
+    return view.everything.once((touch.dot, "found"), lambda: bool(LastWriterWinsSpecification().values(before)))

@@ -51,6 +51,12 @@ class OperationLog(Monitor):
             operation.now,
         )
         self._note(key, made)
+        if "increment" in (made.name, *made.arguments[1:2]):
+            # An increment that restarts a reset slot also takes the next dot, which adds nothing.
+            delta = operation.stored.delta(made.name, operation.arguments, operation.event, now=operation.now)
+            actor, counter = made.dot
+            if NodeDot(actor, counter + 1) in delta.context:
+                self._note(key, made._replace(dot=(actor, counter + 1), arguments=(*made.arguments[:-1], 0)))
 
     def superseded(
         self, node: NodeView, key: PlacedKey, before: HybridTimestamp, dot: NodeDot, context: CausalContext

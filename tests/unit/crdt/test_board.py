@@ -224,3 +224,15 @@ def test_a_context_is_refused(operation: str, arguments: list[object]) -> None:
 def test_a_damaged_state_is_refused(wire: object) -> None:
     with pytest.raises(InvalidRequest):
         Board.from_wire(wire)
+
+
+@pytest.mark.parametrize(("old", "new"), [(1e17, 1), (0.1, 0.2), (0.5, 1), (10**17, 0.5), (MAX_WHOLE, MAX_WHOLE)])
+@pytest.mark.parametrize("ending", [("delete",), ("remove", ANN), ("set", ANN, 0), None], ids=str)
+def test_increments_that_were_reset_or_expired_do_not_affect_later_ones(old, new, ending) -> None:
+    first = act(EMPTY, ("a", 1), "increment", ANN, old, expires_at=None if ending else 5)
+    ended = act(first, ("b", 1), *ending) if ending else first
+    again = act(ended, ("a", 2), "increment", ANN, new, at=9)
+    late_delete = act(first, ("c", 1), "delete")
+    merged = Entry.from_peer(everywhere(first, again, late_delete).to_bytes(), "board")
+    assert repr(score(merged.at(9))) == repr(new)
+    assert score(everywhere(merged, act(again, ("b", 2), "delete"))) is None

@@ -169,3 +169,14 @@ def test_what_has_expired_does_not_come_back_with_the_increment_of_a_node_that_h
 def test_a_deleted_counter_does_not_wait_for_what_would_have_expired() -> None:
     timed = EMPTY.merge(EMPTY.delta("increment", [5], Event(Dot("a", 1), 1), None, 2**60))
     assert delete(timed, ("b", 1)).expires_at == 0
+
+
+def test_a_deleted_counter_has_its_whole_range_again() -> None:
+    entry = Entry.empty("counter")
+    for dot, operation, arguments in (
+        (Dot("a", 1), "increment", [2**63 - 1]),
+        (Dot("b", 1), "delete", []),
+        (Dot("a", 2), "increment", [7]),
+    ):
+        entry = entry.merge(entry.delta(operation, arguments, Event(dot, 1)))
+    assert repr(Entry.from_peer(entry.to_bytes(), "counter").state) == "counter(7)"

@@ -122,7 +122,7 @@ def test_a_blind_write_elsewhere_has_nothing_to_supersede() -> None:
 
 @pytest.mark.parametrize("arguments", [[], ["x"], [1], [b"\x01", None], [[b"\x01"]]], ids=repr)
 def test_what_is_no_list_of_elements_is_refused(arguments: list[object]) -> None:
-    with pytest.raises(InvalidRequest, match="add takes one or more elements"):
+    with pytest.raises(InvalidRequest, match=r"add takes one or more elements|a sketch has"):
         act(EMPTY, ("a", 1), "add", *arguments)
 
 

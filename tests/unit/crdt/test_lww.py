@@ -95,7 +95,7 @@ def test_of_two_touches_the_later_one_decides_on_every_replica() -> None:
 
 def test_a_touch_of_what_is_over_leaves_it_so() -> None:
     expired = EMPTY.merge(EMPTY.delta("put", [b"\x01"], Event(Dot("a", 1), 10), None, 30))
-    assert touch(expired, ("b", 1), 30, expires_at=900).is_tombstone
+    assert touch(expired, ("b", 1), 30, expires_at=900).at(30).is_tombstone
     assert touch(delete(put(EMPTY, ("a", 1), 10, b"\x01"), ("a", 2), 20), ("b", 1), 30).is_tombstone
     assert touch(EMPTY, ("a", 1), 10, expires_at=900).is_tombstone
 
@@ -115,3 +115,11 @@ def test_a_put_over_one_that_has_expired_is_the_last_writer_everywhere() -> None
     for merged in (expired.merge(again), again.merge(expired)):
         assert repr(merged.at(50).state) == "lww(b:1=02)"
         assert not merged.expiries
+
+
+def test_a_touch_that_finds_nothing_does_not_undo_a_concurrent_renewal() -> None:
+    written = EMPTY.merge(EMPTY.delta("put", [b"\x01"], Event(Dot("a", 1), 10), None, 30))
+    renewed, in_vain = touch(written, ("a", 2), 20, expires_at=600), touch(written, ("b", 1), 40, expires_at=900)
+    assert (in_vain.state.to_wire(), in_vain.expires_at) == (written.state.to_wire(), 30)
+    for merged in (renewed.merge(in_vain), in_vain.merge(renewed)):
+        assert (repr(merged.at(50).state), merged.expires_at) == ("lww(a:2=01)", 600)
