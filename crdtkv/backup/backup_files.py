@@ -7,10 +7,11 @@ began is there if enough replicas are (`missing_writes`).
 
 import json
 import time
+from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
 from functools import reduce
 from heapq import merge
-from itertools import groupby
+from itertools import chain, groupby, islice
 from operator import itemgetter
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -52,7 +53,7 @@ class NodeBackup:
             self.made_at_s = float(self.about["made_at_s"])
         except (OSError, ValueError, KeyError, TypeError) as error:
             raise StorageError(f"{directory / ABOUT}: cannot be read: {error}") from None
-        self._directory = directory
+        self.directory = directory
         #: How many entries were read.
         self.entries = 0
 
@@ -62,7 +63,7 @@ class NodeBackup:
         Raises:
             StorageError: it is damaged, or cannot be read.
         """
-        self._store = RocksStore(self._directory / STORE, is_read_only=True)
+        self._store = RocksStore(self.directory / STORE, is_read_only=True)
         self._entries = PatchingStore(self._store, _UNPATCHED)
 
     def close(self) -> None:
@@ -78,13 +79,13 @@ class NodeBackup:
         """
         stored = self._store.get(rows.TOPOLOGY)
         if stored is None:
-            raise StorageError(f"{self._directory}: the node had no ring yet: make another backup")
+            raise StorageError(f"{self.directory}: the node had no ring yet: make another backup")
         return HashRing(Topology.from_json(stored))
 
     @property
-    def placements(self) -> set[Placement]:
+    def placements(self) -> dict[str, Placement]:
         """The placements of all buckets."""
-        return {EVERYWHERE, *placements_in(self._store).values()}
+        return placements_in(self._store)
 
     def read(self) -> Iterator[Row]:
         """Yield storage keys and entries, in order.
@@ -112,12 +113,11 @@ class Backup(NamedTuple):
     nodes: list[NodeBackup]
 
     def read(self, buckets: Collection[str] = (), prefix: bytes = b"") -> Iterator[tuple[bytes, Entry]]:
-        """Yield identities and entries that a reader would see now, of some buckets (all), with a prefix of the key.
+        """Yield identities and entries of some buckets (all) with a key prefix: expired ones, but no tombstones.
 
         Raises:
             StorageError: not everything could be read.
         """
-        now = from_wall_ms(int(time.time() * 1000))
         beginnings = tuple(f"{bucket}\0".encode() for bucket in buckets)
         for storage_key, entries in groupby(merge(*(node.read() for node in self.nodes)), itemgetter(0)):
             identity = identity_in(storage_key)
@@ -126,17 +126,45 @@ class Backup(NamedTuple):
             if not parse_identity(identity).key.startswith(prefix):
                 continue
             entry = _joined({encoded for _, encoded in entries})
-            if not entry.at(now).is_tombstone:
+            if entry.expires_at != 0:
                 yield identity, entry
 
-    def missing_writes(self) -> dict[str, int]:
+    def live_keys(self) -> Counter[tuple[str, str]]:
+        """Read everything; return the number of unexpired keys by bucket and type."""
+        now = from_wall_ms(int(time.time() * 1000))
+        keys = (parse_identity(identity) for identity, entry in self.read() if not entry.at(now).is_tombstone)
+        return Counter((key.bucket, key.type_tag) for key in keys)
+
+    def select(self, buckets: Collection[str], prefix: bytes, may_be_incomplete: bool) -> Iterator[tuple[bytes, Entry]]:
+        """Check a selection, then return its entries as `read` does.
+
+        Raises:
+            ConfigError: a bucket is not in the backup, copies are missing, or no key has the prefix.
+        """
+        known = {bucket for node in self.nodes for bucket in node.placements}
+        for bucket in buckets:
+            if bucket not in known and next(self.read([bucket]), None) is None:
+                raise ConfigError(f"the backup has no bucket {bucket!r}: it has {', '.join(sorted(known)) or 'others'}")
+        if not may_be_incomplete and (missing := max(self.missing_writes(buckets).values())):
+            raise ConfigError(
+                f"the backup is incomplete: the copies of {', '.join(node.node for node in self.nodes)} may lack "
+                f"writes in {missing} partitions; add the copies of the other nodes, or pass --allow-incomplete"
+            )
+        entries = self.read(buckets, prefix)
+        first = list(islice(entries, 1))
+        if prefix and not first:
+            raise ConfigError(f"no selected key in the backup starts with {prefix.decode(errors='replace')!r}")
+        return chain(first, entries)
+
+    def missing_writes(self, buckets: Collection[str] = ()) -> dict[str, int]:
         """Return what may be missing: by placement of buckets, the partitions of which too few replicas are here.
 
         A copy counts as a replica if its node was one, and no learner, by the ring that it knew. One data center that
         has everything is enough. While a ring changes, no copy says what others must have.
         """
         rings = [(node, node.ring) for node in self.nodes]
-        placements = set().union(*(node.placements for node in self.nodes))
+        known = {bucket: placement for node in self.nodes for bucket, placement in node.placements.items()}
+        placements = {known.get(bucket, EVERYWHERE) for bucket in buckets} or {EVERYWHERE, *known.values()}
         found = {}
         for placement in sorted(placements):
             missing = [
@@ -157,11 +185,11 @@ def backup_in(places: Iterable[Path], name: str | None = None) -> Backup:
     """Open the backup in these directories, and below them; with `name`, only the one of that name.
 
     Raises:
-        ConfigError: there is none, or several of different names or clusters.
+        ConfigError: a directory holds none, they differ in name or cluster, or a node occurs twice.
         StorageError: it cannot be read.
     """
     nodes = []
-    for directory in dict.fromkeys(file.parent for place in places for file in sorted(place.rglob(ABOUT))):
+    for directory in chain.from_iterable(map(_copies_in, places)):
         try:
             node = NodeBackup(directory)
         except StorageError:
@@ -170,14 +198,28 @@ def backup_in(places: Iterable[Path], name: str | None = None) -> Backup:
         else:
             nodes += [node] * (name in (None, node.name))
     if not nodes:
-        raise ConfigError(f"no backup{f' {name!r}' if name else ''} there: name directories with a {ABOUT} below them")
+        raise ConfigError(f"these directories contain no backup named {name!r}")
     for kind in ("cluster", "name"):
         kinds = sorted({getattr(node, kind) for node in nodes})
         if len(kinds) > 1:
-            raise ConfigError(f"these are backups of different {kind}s, {', '.join(kinds)}: use --name, or name fewer")
+            raise ConfigError(f"the backups differ in {kind} ({', '.join(kinds)}): pass --name, or fewer directories")
+    by_node: dict[str, NodeBackup] = {}
+    for node in nodes:
+        first = by_node.setdefault(node.node, node)
+        if first is not node:
+            raise ConfigError(f"the copy of {node.node} is given twice: {first.directory} and {node.directory}")
     for node in nodes:
         node.open()
     return Backup(nodes)
+
+
+def _copies_in(place: Path) -> list[Path]:
+    if not place.is_dir():
+        raise ConfigError(f"{place}: {'not a directory' if place.exists() else 'no such directory'}")
+    found = sorted(file.parent for file in place.rglob(ABOUT))
+    if not found:
+        raise ConfigError(f"{place}: contains no backup (no readable {ABOUT} below it)")
+    return found
 
 
 def _missing_in(copies: list[tuple[NodeBackup, HashRing]], factor: int) -> int:

@@ -11,21 +11,27 @@
 | map | `"fields": [record, …]`, each with `"field"` in the place of `"key"` |
 | hll | `"value"`, the count, and `"sketch"`, hexadecimal |
 
+A sibling, member or field may have an earlier `"expires_at_s"` of its own.
+
 Other fields are an error, because they would be dropped. Values that JSON cannot represent are kept exactly:
 `"key_hex"` (`"field_hex"`) for names that are not UTF-8, `"cbor"` (hexadecimal) in place of any `"value"` that contains
 bytes, dates and the like. A record is made from the stored state, not from Python values, for which 1, 1.0 and True
 would be one member.
 """
 
+import time
 from collections.abc import Callable, Collection
 from typing import Any
 
+from crdtkv.backup.lifetimes import Expiry, earliest, expiry_of, part_expiries
+from crdtkv.client.arguments import MAX_TTL_S
 from crdtkv.client.values import values_of
 from crdtkv.crdt.board import Board
 from crdtkv.crdt.causal import CausalState
-from crdtkv.crdt.hll import HyperLogLog, registers_of
+from crdtkv.crdt.expiries import NEVER, Expiries
+from crdtkv.crdt.hll import HyperLogLog, checked_sketch
 from crdtkv.crdt.map import Map
-from crdtkv.crdt.number import Number, is_number, rank
+from crdtkv.crdt.number import MAX_WHOLE, Number, is_number, rank
 from crdtkv.crdt.registry import TYPES
 from crdtkv.crdt.remove_wins_set import RemoveWinsSet
 from crdtkv.crdt.sets import AddWinsSet
@@ -37,17 +43,19 @@ Record = dict[str, Any]
 #: Types that only grow: every record of a key counts.
 GROWING = ("gset", "maxreg", "minreg", "hll")
 _DEFAULT_TYPE = "register"
+_EXPIRY = "expires_at_s"
 _FORM = frozenset(("value", "cbor"))
 
 
-def record_of(name: str | bytes, state: CausalState, expires_at_s: float | None = None, named: str = "key") -> Record:
-    """Return the record of an existing key or field."""
+def record_of(name: str | bytes, state: CausalState, expiries: Expiries = NEVER, named: str = "key") -> Record:
+    """Return the record of an existing key or field; `expiries` are those of its entry."""
     record: Record = {named: name} if isinstance(name, str) else {f"{named}_hex": name.hex()}
     if state.type_tag != _DEFAULT_TYPE:
         record["type"] = state.type_tag
-    if expires_at_s is not None:
-        record["expires_at_s"] = expires_at_s
-    record.update(_content_of(state))
+    expiry = expiry_of(state, expiries)
+    if expiry is not None:
+        record[_EXPIRY] = expiry
+    record.update(_content_of(state, expiries, expiry))
     return record
 
 
@@ -59,7 +67,7 @@ def check_record(record: Record, named: str = "key") -> None:
     """
     type_tag = type_in(record)
     content, read = _READ[type_tag]
-    known = {named, f"{named}_hex", "type", *content} | ({"expires_at_s"} if named == "key" else set())
+    known = {named, f"{named}_hex", "type", *content} | (set() if type_tag == "bcounter" else {_EXPIRY})
     key_bytes(name_in(record, named))
     expiry_in(record)
     read(record)
@@ -78,12 +86,12 @@ def succeeded(earlier: Record | None, later: Record) -> Record:
 def name_in(record: Record, named: str = "key") -> str | bytes:
     """Return the key, or field's name, of a record."""
     if named in record and f"{named}_hex" in record:
-        raise InvalidRequest(f'a record has "{named}" or "{named}_hex", not both')
+        raise InvalidRequest(f'a record must have "{named}" or "{named}_hex", not both')
     if isinstance(record.get(named), str):
         return str(record[named])
     if isinstance(record.get(f"{named}_hex"), str):
         return _unhex(record[f"{named}_hex"])
-    raise InvalidRequest(f'a record has "{named}" (text) or "{named}_hex"')
+    raise InvalidRequest(f'"{named}" (or "{named}_hex") must be a string, not {record.get(named)!r:.40}')
 
 
 def type_in(record: Record) -> str:
@@ -96,10 +104,16 @@ def type_in(record: Record) -> str:
 
 def expiry_in(record: Record) -> float | None:
     """Return when all of a record expires, Unix seconds, None for never."""
-    expires_at_s = record.get("expires_at_s")
-    if expires_at_s is not None and not is_number(expires_at_s):
-        raise InvalidRequest('"expires_at_s" is a number')
-    return expires_at_s
+    expiry = record.get(_EXPIRY)
+    if expiry is not None and not (is_number(expiry) and expiry <= time.time() + MAX_TTL_S):
+        raise InvalidRequest(f'"{_EXPIRY}" must be a Unix time in seconds, at most 100 years ahead, not {expiry!r:.40}')
+    return expiry
+
+
+def parts_in(record: Record, expiry: Expiry) -> dict[bytes, Expiry]:
+    """Return the encoded siblings or members of a valid record that expires at `expiry`, each with its own expiry."""
+    forms = next((record[name] for name in ("siblings", "members", "scores") if name in record), [record])
+    return {_encoded(form): earliest(expiry_in(form), expiry) for form in forms}
 
 
 def values_in(record: Record) -> list[bytes]:
@@ -108,7 +122,7 @@ def values_in(record: Record) -> list[bytes]:
         return [_encoded(record)]
     values = list(dict.fromkeys(_forms(record, "siblings")))
     if not values or (_FORM & record.keys() and _encoded(record) != values[0]):
-        raise InvalidRequest('"siblings" are one value or more, the first of them the "value"')
+        raise InvalidRequest('"siblings" must not be empty, and must start with the "value"')
     return values
 
 
@@ -116,7 +130,7 @@ def whole_in(record: Record) -> int:
     """Return the value of a counter's record."""
     value = record.get("value")
     if type(value) is not int:
-        raise InvalidRequest(f"a counter's value is a whole number, not {value!r}")
+        raise InvalidRequest(f"a counter's value must be a whole number, not {value!r:.40}")
     return value
 
 
@@ -124,7 +138,7 @@ def number_in(record: Record, name: str = "value") -> Number:
     """Return the number of a maxreg's or minreg's record, or a member's score."""
     value = record.get(name)
     if not is_number(value):
-        raise InvalidRequest(f'"{name}" is a finite number of 64 bits, not {value!r:.40}')
+        raise InvalidRequest(f'"{name}" must be a finite 64-bit number, not {value!r:.40}')
     return value
 
 
@@ -132,7 +146,7 @@ def flag_in(record: Record) -> bool:
     """Return whether a flag's record is on."""
     value = record.get("value")
     if type(value) is not bool:
-        raise InvalidRequest(f"a flag's value is true or false, not {value!r:.40}")
+        raise InvalidRequest(f"a flag's value must be true or false, not {value!r:.40}")
     return value
 
 
@@ -145,11 +159,13 @@ def scores_in(record: Record) -> dict[bytes, Number]:
     """Return encoded members and scores of a board's record."""
     scores: dict[bytes, Number] = {}
     for form in _objects(record, "scores"):
-        _refuse_others(form, {*_FORM, "score"})
+        _refuse_others(form, {*_FORM, "score", _EXPIRY})
+        expiry_in(form)
         member = _encoded(form)
         if member in scores:
-            raise InvalidRequest(f"a board has a member once, not {form!r:.80} again")
-        scores[member] = number_in(form, "score")
+            raise InvalidRequest(f"board members must be unique: {form!r:.80} is repeated")
+        score = form.get("score")  # a sum of a set and increments, so it may exceed 64 bits
+        scores[member] = score if type(score) is int and abs(score) <= 2 * MAX_WHOLE else number_in(form, "score")
     return scores
 
 
@@ -159,7 +175,7 @@ def fields_in(record: Record) -> list[Record]:
     names = set()
     for field in fields:
         if _field_key(field) in names:
-            raise InvalidRequest(f"a map has a field once, not {name_in(field, 'field')!r:.80} again")
+            raise InvalidRequest(f"map fields must be unique: {name_in(field, 'field')!r:.80} is repeated")
         names.add(_field_key(field))
     return fields
 
@@ -167,37 +183,30 @@ def fields_in(record: Record) -> list[Record]:
 def sketch_in(record: Record) -> bytes:
     """Return the sketch of an hll's record."""
     if not isinstance(record.get("sketch"), str):
-        raise InvalidRequest('an hll\'s record has "sketch"')
+        raise InvalidRequest('an hll\'s record must have "sketch"')
     if "value" in record and type(record["value"]) is not int:
-        raise InvalidRequest("an hll's value is its count, a whole number")
+        raise InvalidRequest("an hll's value must be a whole number")
     sketch = _unhex(record["sketch"])
-    registers_of(sketch)
+    checked_sketch(sketch)
     return sketch
 
 
-def _content_of(state: CausalState) -> Record:
-    content = _CONTENTS.get(type(state))
-    if content is not None:
-        return content(state)
-    values = values_of(state)
-    if len(values) > 1:
-        return {**_form(cbor.encode_value(values[0])), "siblings": [_form(cbor.encode_value(one)) for one in values]}
-    return _form(cbor.encode_value(values[0]))
-
-
-def _members_of(state: AddWinsSet | RemoveWinsSet) -> Record:
-    return {"members": [_form(member) for member in state.members]}
-
-
-#: By the class of the state, the content of its record; other classes have the values.
-_CONTENTS: dict[type, Callable[[Any], Record]] = {
-    **{TYPES[type_tag]: _members_of for type_tag in ("set", "rwset", "gset")},
-    Board: lambda board: {"scores": [{**_form(member), "score": score} for member, score in board.ranking()]},
-    Map: lambda fields: {
-        "fields": [record_of(_text(name), state, None, "field") for (_, name), state in fields.shown()]
-    },
-    HyperLogLog: lambda sketch: {"value": sketch.count, "sketch": sketch.joined.hex()},
-}
+def _content_of(state: CausalState, expiries: Expiries, expiry: Expiry) -> Record:
+    if isinstance(state, Map):
+        return {"fields": [record_of(_text(name), inner, expiries, "field") for (_, name), inner in state.shown()]}
+    if isinstance(state, HyperLogLog):
+        return {"value": state.count, "sketch": (state.joined or b"").hex()}
+    forms = {
+        part: _form(part) | ({} if own == expiry else {_EXPIRY: own})
+        for part, own in part_expiries(state, expiries).items()
+    }
+    if isinstance(state, (AddWinsSet, RemoveWinsSet)):
+        return {"members": list(forms.values())}
+    if isinstance(state, Board):
+        return {"scores": [{**forms[member], "score": score} for member, score in state.ranking()]}
+    if len(forms) > 1:
+        return {**_form(next(iter(forms))), "siblings": list(forms.values())}
+    return forms.popitem()[1] if forms else _form(cbor.encode_value(values_of(state)[0]))
 
 
 def _check_fields(record: Record) -> None:
@@ -252,30 +261,31 @@ def _form(encoded: bytes) -> Record:
 def _forms(record: Record, name: str) -> list[bytes]:
     forms = _objects(record, name)
     for form in forms:
-        _refuse_others(form, _FORM)
+        _refuse_others(form, {*_FORM, _EXPIRY})
+        expiry_in(form)
     return [_encoded(form) for form in forms]
 
 
 def _refuse_others(record: Record, known: Collection[str]) -> None:
     others = sorted(record.keys() - set(known))
     if others:
-        raise InvalidRequest(f'a record has no "{others[0]:.40}" here: remove it, it would be ignored')
+        raise InvalidRequest(f'unexpected field "{others[0]:.40}": expected only {", ".join(sorted(known))}')
 
 
 def _encoded(form: Record) -> bytes:
     if "cbor" in form and "value" in form:
-        raise InvalidRequest('a record has "value" or "cbor", not both')
+        raise InvalidRequest('a record must have "value" or "cbor", not both')
     if "cbor" in form:
         return cbor.encode_value(cbor.decode_value(_unhex(form["cbor"])))
     if "value" in form:
         return cbor.encode_value(form["value"])
-    raise InvalidRequest('a record has "value" or "cbor"')
+    raise InvalidRequest('a record must have "value" or "cbor"')
 
 
 def _objects(record: Record, name: str) -> list[Record]:
     forms = record.get(name)
     if not isinstance(forms, list) or not all(isinstance(form, dict) for form in forms):
-        raise InvalidRequest(f'"{name}" is a list of objects, each with "value" or "cbor"')
+        raise InvalidRequest(f'"{name}" must be a list of objects, each with "value" or "cbor"')
     return forms
 
 

@@ -9,6 +9,7 @@ from crdtkv.client.codecs import CBOR, Codec, V
 from crdtkv.client.values import Read, Undecodable, read_of
 from crdtkv.crdt.causal import CausalState
 from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.expiries import NEVER, Expiries
 from crdtkv.encoding import cbor
 from crdtkv.errors import InvalidRequest, ProtocolError
 from crdtkv.ids import is_identity, parse_identity
@@ -68,15 +69,17 @@ class ValueEntry(Generic[V]):
     - `timestamp`: the highest hybrid timestamp of the value, 0 if there is none.
     - `expires_at_s`: the Unix time in seconds from which a reader sees nothing, None if there is none.
     - `state`: the CRDT state, for tools; None if there is none.
+    - `expiries`: the expiry of each dot of the key that has one, for tools.
 
     Values are decoded on access. A value that the codec refuses raises an error only then, and does not hide the
     others: `readable` returns these, `undecodable` the refused ones.
     """
 
-    __slots__ = ("_codec", "_read", "context", "exists", "expires_at_s", "state", "timestamp")
+    __slots__ = ("_codec", "_read", "context", "exists", "expires_at_s", "expiries", "state", "timestamp")
 
     def __init__(self, identity: bytes, entry: Entry | None, state: CausalState | None, codec: Codec[V] = CBOR) -> None:
         self.state = state
+        self.expiries: Expiries = entry.expiries if entry is not None else NEVER
         self._codec = codec
         self._read: Read[V] | None = None
         self.exists = state is not None and not state.is_empty

@@ -5,6 +5,7 @@ Python's own reader accepts `NaN`, takes the last of two equal names, and turns 
 
 import json
 import math
+from collections import Counter
 from typing import Any, NoReturn
 
 
@@ -28,8 +29,8 @@ def loads(text: str) -> Any:
     def object_of(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
         found = dict(pairs)
         if len(found) < len(pairs):
-            names = [name for name, _ in pairs]
-            twice = next(name for name in names if names.count(name) > 1)
+            names = Counter(name for name, _ in pairs)
+            twice = next(name for name in names if names[name] > 1)
             lost.append(f"the name {json.dumps(twice)[:80]} is there twice in one object")
         return found
 

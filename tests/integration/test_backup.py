@@ -4,6 +4,7 @@ import asyncio
 import json
 import shutil
 from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import closing
 from functools import partial
 from pathlib import Path
 from random import randbytes
@@ -13,8 +14,12 @@ import pytest_asyncio
 
 import crdtkv
 from crdtkv import Client
+from crdtkv.backup.backup_files import backup_in
+from crdtkv.backup.catalog import Catalog
+from crdtkv.backup.record_writer import Target, write_record
 from crdtkv.config.loader import load
 from crdtkv.config.model import ClusterConfig
+from crdtkv.errors import ConfigError, InvalidRequest
 from crdtkv.local.cluster import LocalCluster
 from crdtkv.local.ports import on_free_ports
 from crdtkv.server.backups import ABOUT, STORE
@@ -43,7 +48,8 @@ def alone() -> ClusterConfig:
     config = load(DATACENTERS)
     node = config.datacenters["us"].nodes[0].model_copy(update={"name": "alone"})
     only = config.datacenters["us"].model_copy(update={"nodes": [node], "replication_factor": 1})
-    return on_free_ports(config.model_copy(update={"datacenters": {"us": only}}))
+    buckets = {**config.buckets, "brief": config.buckets["carts"].model_copy(update={"ttl_s": 3600})}
+    return on_free_ports(config.model_copy(update={"datacenters": {"us": only}, "buckets": buckets}))
 
 
 @pytest_asyncio.fixture
@@ -66,10 +72,11 @@ async def test_a_cluster_of_another_size_gets_everything_back(
     for place in places[1:]:  # two of three replicas have all that a quorum acknowledged
         shutil.copytree(place, tmp_path / "copies" / place.name)
     assert (await run("verify", tmp_path / "copies")).code == 0
-    for _ in range(2):  # the second time changes nothing
+    for written in (len(before) - 1, 0):  # the sold-out bcounter reads 0 without a write
         restored = await program.run("backup", "restore", tmp_path / "copies", "--json", cwd=other.directory)
         assert restored.code == 0, restored.err
         assert (restored.json["restored"], restored.json["failed"]) == (len(before), 0)
+        assert (restored.json["written"], restored.json["unchanged"]) == (written, len(before) - written)
         async with crdtkv.connect(other.config) as kv:
             found = await content(kv)
             assert {**found, ("bcounter", "trip:sold out"): before["bcounter", "trip:sold out"]} == before
@@ -82,10 +89,13 @@ async def test_newer_values_and_deletions_stay_and_an_export_brings_the_old_ones
     cluster: LocalCluster, eu: Client, run: Run
 ) -> None:
     await eu.put_many({"old:changed": 1, "old:deleted": 2, "old:same": 3})
+    await eu.put("old:expired", 4, ttl=0.001)
     assert (await run("create", "old")).code == 0
     await eu.put("old:changed", "new")
     await eu.delete("old:deleted")
-    assert (await run("restore", ".", "--name", "old", "--prefix", "old:")).code == 0
+    restored = await run("restore", ".", "--name", "old", "--prefix", "old:", "--json")
+    assert restored.code == 0
+    assert [restored.json[name] for name in ("written", "unchanged", "expired", "superseded")] == [0, 1, 1, 2]
     assert await eu.get_many(["old:changed", "old:deleted", "old:same"]) == {
         "old:changed": "new", "old:deleted": None, "old:same": 3,
     }  # fmt: skip
@@ -130,15 +140,15 @@ async def test_requests_that_cannot_be_carried_out_are_explained(cluster: LocalC
     about.write_text(json.dumps({**json.loads(about.read_text()), "made_at_s": 1000.0}))
     again = await create()
     assert again.code == 2
-    assert "there is a backup 'twice' of" in again.complaint
+    assert "backup 'twice' already exists" in again.complaint
     one_of_three = await run("verify", made[2]["directory"])
     assert one_of_three.code == 1
     assert "all data centers: 256 partitions have too few of their replicas here" in one_of_three.out
     assert (await run("create", "later", "--dc", "us")).code == 0
-    assert "twice: use --name, or name fewer" in (await run("verify", "us-1", "us-2")).complaint
+    assert "twice): pass --name" in (await run("verify", "us-1", "us-2")).complaint
     assert (await run("delete", "twice", "--dc", "us")).code == 0
     assert [one["name"] for one in (await run("list", "--dc", "us", "--json")).json].count("later") == 3
-    assert "no backup there" in (await run("verify", cluster.nodes["us-1"].name + "/db")).complaint
+    assert "contains no backup" in (await run("verify", cluster.nodes["us-1"].name + "/db")).complaint
     tables = [*(cluster.directory / "us-1" / "backups" / "later" / "us-1" / STORE).glob("*.sst")]
     copy = cluster.directory / "damaged"
     shutil.copytree(tables[0].parent.parent, copy)
@@ -191,3 +201,36 @@ async def test_members_that_have_expired_do_not_come_back(cluster: LocalCluster,
     lines = await run("export", ".", "--name", "short", "--prefix", "short")
     assert "stays" in lines.out
     assert "goes" not in lines.out
+
+
+async def test_missing_repeated_and_misspelt_inputs_fail_with_the_cause(eu: Client, tmp_path: Path) -> None:
+    await eu.put("inputs", 1, consistency="LOCAL_ALL")
+    listing, _ = await Catalog([eu]).create("inputs")
+    one, two, _ = (Path(copy["directory"]) for copy in listing.copies)
+    for places, buckets, prefix, cause in (
+        ([one], [], b"", "incomplete"),
+        ([one, shutil.copytree(one, tmp_path / "again")], [], b"", "eu-1 is given twice"),
+        ([one, two, tmp_path / "eu3"], [], b"", "eu3: no such directory"),
+        ([one, two], ["default", "cart"], b"", "no bucket 'cart': it has carts"),
+        ([one, two], [], b"imputs", "starts with 'imputs'"),
+    ):
+        with pytest.raises(ConfigError, match=cause), closing(backup_in(places)) as backup:
+            backup.select(buckets, prefix, may_be_incomplete=False)
+    with closing(backup_in([one])) as backup:
+        assert len(list(backup.select([], b"inputs", may_be_incomplete=True))) == 1
+
+
+async def test_a_backup_that_only_some_nodes_have_can_be_deleted(eu: Client, us: Client) -> None:
+    listing, _ = await Catalog([us]).create("partial")
+    shutil.rmtree(listing.copies[0]["directory"])
+    assert await Catalog([eu, us]).delete("partial") == []
+    with pytest.raises(InvalidRequest, match="no node has a backup 'partial'"):
+        await Catalog([eu, us]).delete("partial")
+
+
+async def test_imported_keys_get_the_default_ttl_only_on_request(other: LocalCluster) -> None:
+    async with crdtkv.connect(other.config) as kv:
+        brief = kv.bucket("brief")
+        for uses_bucket_ttl in (False, True):
+            await write_record(Target(brief, uses_bucket_ttl), {"key": "k", "value": uses_bucket_ttl})
+            assert ((await brief.entry("k")).expires_at_s is not None) == uses_bucket_ttl

@@ -225,14 +225,14 @@ async def test_output_that_nobody_takes_is_one_line_or_none(cluster: LocalCluste
 
 RECORDS: dict[str, tuple[str | bytes, str]] = {
     "no json": ("{oops", "line 2: not JSON"),
-    "no object": ("[1, 2]", "line 2: a record is an object"),
+    "no object": ("[1, 2]", "line 2: a record must be a JSON object"),
     "no utf-8": (b'{"key": "\xff", "value": 1}', "UTF-8"),
     "nan": ('{"key": "k", "value": NaN}', "line 2: not JSON"),
     "name twice": (
         '{"key": "a", "key": "b", "value": 1}',
-        'line 2: not JSON that can be kept: the name "key" is there',
+        'line 2: unsupported JSON: the name "key" is there',
     ),
-    "deep": ('{"key": "k", "value": ' + "[" * 100_000 + "]" * 100_000 + "}", "line 2: not JSON that can be kept"),
+    "deep": ('{"key": "k", "value": ' + "[" * 100_000 + "]" * 100_000 + "}", "line 2: unsupported JSON"),
 }
 
 
@@ -260,7 +260,7 @@ FAILING: dict[str, tuple[str, str]] = {
     "value that is no cbor": ('{"key": "k", "cbor": "ff"}', "not a valid value"),
     "value cut off": ('{"key": "k", "cbor": "7f61"}', "not a valid value"),
     "unknown type": ('{"key": "k", "type": "rope", "value": 1}', "unknown type 'rope'"),
-    "set without members": ('{"key": "k", "type": "set", "value": 1}', '"members" is a list'),
+    "set without members": ('{"key": "k", "type": "set", "value": 1}', '"members" must be a list'),
     "bcounter in a map": (
         '{"key": "k", "type": "map", "fields": [{"field": "b", "type": "bcounter", "value": 1}]}',
         "a field has one of the types",
@@ -268,10 +268,10 @@ FAILING: dict[str, tuple[str, str]] = {
     "type that is a list": ('{"key": "k", "type": ["lww"], "value": 1}', "type"),
     "counter that is text": ('{"key": "k", "type": "counter", "value": "1"}', "whole number"),
     "siblings that are numbers": ('{"key": "k", "siblings": [1, 2]}', "value"),
-    "field that is unknown": ('{"key": "k", "value": 1, "colour": "red"}', 'a record has no "colour"'),
+    "field that is unknown": ('{"key": "k", "value": 1, "colour": "red"}', 'unexpected field "colour"'),
     "field of a map that is unknown": (
         '{"key": "k", "type": "map", "fields": [{"field": "f", "value": 1, "ttl": 1}]}',
-        'a record has no "ttl"',
+        'unexpected field "ttl"',
     ),
     "siblings that are a number": ('{"key": "k", "siblings": 3}', "value"),
 }
@@ -294,7 +294,7 @@ async def test_a_record_that_cannot_be_written_is_counted_and_the_others_are_wri
     outcome = failing_imports[name]
     assert outcome.code == 1, outcome.err
     assert (outcome.json["failed"], outcome.json["written"]) == (1, 1)
-    assert "1 records were not written" in outcome.complaint
+    assert "1 failed, at line 1" in outcome.complaint
     assert FAILING[name][1] in outcome.complaint
     assert await eu.get(f"good:{name}") == name
 

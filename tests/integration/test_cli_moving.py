@@ -291,7 +291,7 @@ async def test_an_import_takes_away_what_the_record_has_not_but_never_shrinks_wh
     assert counts(await run("import", "--bucket", "carts", "--json", stdin=piped)) == (0, 5, 0)
 
 
-async def test_sketches_that_are_not_there_already_are_left_out_and_told(run: Run, tmp_path: Path, eu: Client) -> None:
+async def test_sketches_are_imported(run: Run, tmp_path: Path, eu: Client) -> None:
     carts = eu.bucket("carts")
     await carts.hll("sketch:1").add("a", "b")
     await carts.map("sketch:2").hll("inner").add("c")
@@ -299,8 +299,9 @@ async def test_sketches_that_are_not_there_already_are_left_out_and_told(run: Ru
     assert (await run("export", file, "--bucket", "carts", "--prefix", "sketch:")).code == 0
     assert counts(await run("import", file, "--bucket", "carts", "--json")) == (0, 2, 0)
     elsewhere = await run("import", file, "--bucket", "packages", "--json")
-    assert (elsewhere.code, elsewhere.json["left_out"], elsewhere.json["written"]) == (1, 2, 0)
-    assert "2 sketches (hll) were left out" in elsewhere.complaint
+    assert counts(elsewhere) == (2, 0, 0)
+    assert await eu.bucket("packages").hll("sketch:1").count() == 2
+    assert await eu.bucket("packages").map("sketch:2").value() == {"inner": 1}
 
 
 async def test_what_expires_is_imported_with_what_is_left_of_its_time(run: Run, tmp_path: Path, eu: Client) -> None:
@@ -311,7 +312,8 @@ async def test_what_expires_is_imported_with_what_is_left_of_its_time(run: Run, 
     assert (await run("export", file, "--bucket", "carts", "--prefix", "expiring:")).code == 0
     past = {"key": "expiring:3", "value": "v", "expires_at_s": 1.5}
     file.write_text(file.read_text() + json.dumps(past) + "\n")
-    assert counts(await run("import", file, "--bucket", "packages", "--json")) == (2, 1, 0)
+    imported = await run("import", file, "--bucket", "packages", "--json")
+    assert (counts(imported), imported.json["expired"]) == ((2, 0, 0), 1)
     packages = eu.bucket("packages")
     for there, here in (("expiring:1", carts.register("expiring:1")), ("expiring:2", carts.set("expiring:2"))):
         original = await here.entry()

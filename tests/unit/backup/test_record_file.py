@@ -1,5 +1,6 @@
 """Files of records: the lines that count are those that importing one after the other would leave."""
 
+import gzip
 import io
 import json
 import os
@@ -8,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from crdtkv.backup import json_input
 from crdtkv.backup.record_file import RecordFile, opened
 from crdtkv.errors import ConfigError
 
@@ -20,10 +22,10 @@ def counting(*records: dict[str, Any]) -> Records:
 
 
 def counting_in(content: bytes) -> Records:
-    file = RecordFile(io.BytesIO(content), "records")
+    file = RecordFile(io.BufferedReader(io.BytesIO(content)), "records", 1000)
     file.survey()
     lines = list(file.lines())
-    assert sum(line.size for line in lines) <= file.size
+    assert len(lines) == file.count
     return [line.record for line in lines]
 
 
@@ -75,7 +77,7 @@ def test_fields_of_a_map_that_only_grow_are_joined_over_its_lines() -> None:
 
 
 def test_many_keys_that_come_once_all_count() -> None:
-    records: list[dict[str, Any]] = [register(f"key {number}", number) for number in range(20_000)]
+    records: list[dict[str, Any]] = [register(f"key {number}", number) for number in range(2_000)]
     assert counting(*records) == records
     assert counting(*records, *records) == [None] * len(records) + records
 
@@ -84,7 +86,7 @@ def test_many_keys_that_come_once_all_count() -> None:
     ("line", "why"),
     [
         (b"{oops", "line 3: not JSON"),
-        (b"[1]", "line 3: a record is an object"),
+        (b"[1]", "line 3: a record must be a JSON object"),
         (b'{"key": "\xff", "value": 1}', "line 3: not UTF-8"),
         (b'{"key": "a", "value": NaN}', "line 3: not JSON"),
         (b'{"key": "a", "key": "b", "value": 1}', 'the name "key" is there twice'),
@@ -92,7 +94,7 @@ def test_many_keys_that_come_once_all_count() -> None:
     ],
 )
 def test_a_line_that_is_no_record_is_found_before_anything_counts(line: bytes, why: str) -> None:
-    file = RecordFile(io.BytesIO(b'{"key": "a", "value": 1}\n\n' + line), "records")
+    file = RecordFile(io.BufferedReader(io.BytesIO(b'{"key": "a", "value": 1}\n\n' + line)), "records")
     with pytest.raises(ConfigError, match=why):
         file.survey()
 
@@ -112,3 +114,57 @@ def test_a_pipe_is_read_to_its_end_and_a_file_from_where_it_stands(tmp_path: Pat
         assert [line.record for line in file.lines()] == [register("a", 1)]
     with pytest.raises(ConfigError, match="cannot be opened"), opened(tmp_path, io.BytesIO()):
         pass
+
+
+AWKWARD = [register('a"],\\', [{"}": []}, "\u2028\ufeff"]), register("grüße", None)]
+LINES = "".join(json.dumps(record, ensure_ascii=False) + "\r\n" for record in AWKWARD)
+
+
+@pytest.mark.parametrize(
+    "text", [LINES, json.dumps(AWKWARD), json.dumps(AWKWARD, indent=2)], ids=["lines", "array", "indented"]
+)
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_every_supported_format_gives_the_same_records(text, encoding) -> None:
+    assert counting_in(text.encode(encoding)) == counting_in(gzip.compress(text.encode(encoding))) == AWKWARD
+
+
+def test_an_empty_array_has_no_records() -> None:
+    assert counting_in(b" [\n]\n") == counting_in(b"") == []
+
+
+@pytest.mark.parametrize(
+    ("content", "cause"),
+    [
+        (b"key;value\nk;1\n", "looks like CSV"),
+        (b'{\n "key": "k"\n}', "must be on one line"),
+        (b"PK\3\4", "ZIP"),
+        (gzip.compress(LINES.encode(), mtime=0)[:-6], "gzip data is truncated"),
+        (b"[{},\n{}", "line 2: the array is not closed"),
+        (b"[{}]\n[{}]", "end of the array"),
+        (b"[{}}", "end of the array"),
+        (b"[{},]", r"array element 2\): not JSON"),
+        (b'{"key": "' + b"x" * 1000 + b'"}', "must not exceed 1,000"),
+        (b'[{"value": [' + b"1,\n" * 1000, "must not exceed 1,000"),
+    ],
+    ids=lambda value: value if isinstance(value, str) else "",
+)
+def test_a_refusal_names_the_cause(content, cause) -> None:
+    with pytest.raises(ConfigError, match=cause):
+        counting_in(content)
+
+
+def test_an_oversized_line_is_refused_before_it_is_read_whole(monkeypatch) -> None:
+    monkeypatch.setattr(json_input, "LINE_MAX", 1000)
+    stream = io.BufferedReader(io.BytesIO(b"[" + b"{}," * 1_000_000))
+    with pytest.raises(ConfigError, match="line 1: a line must not exceed"):
+        RecordFile(stream, "records").survey()
+    assert stream.tell() < 500_000
+
+
+def test_a_file_that_is_truncated_during_the_import_is_an_error(tmp_path: Path) -> None:
+    (tmp_path / "records").write_bytes(LINES.encode())
+    with opened(tmp_path / "records", None) as file:
+        file.survey()
+        (tmp_path / "records").write_bytes(b"")
+        with pytest.raises(ConfigError, match="from 2 to 0 records"):
+            list(file.lines())

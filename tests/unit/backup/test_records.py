@@ -21,6 +21,7 @@ from crdtkv.backup.records import (
     whole_in,
 )
 from crdtkv.causality.dot import Dot
+from crdtkv.causality.hybrid_clock import from_wall_ms
 from crdtkv.crdt.causal import Event
 from crdtkv.crdt.entry import Entry
 from crdtkv.encoding import cbor
@@ -122,7 +123,7 @@ def test_a_sketch_is_its_count_and_its_bytes() -> None:
 
 
 def test_an_expiry_is_told() -> None:
-    found = record_of(b"\xff", entry_of("flag", ("enable",)).state, 12.5)
+    found = record_of(b"\xff", entry_of("flag", ("enable",)).state, {Dot("a.00", 1): from_wall_ms(12_500)})
     assert found == {"key_hex": "ff", "type": "flag", "expires_at_s": 12.5, "value": True}
 
 
@@ -157,21 +158,25 @@ def test_what_is_no_record_is_refused(read: Any, wrong: Record) -> None:
 @pytest.mark.parametrize(
     ("wrong", "why"),
     [
-        ({"value": 1, "valeu": 2}, 'has no "valeu"'),
-        ({"value": 1, "members": []}, 'has no "members"'),
-        ({"type": "counter", "value": 1, "cbor": "01"}, 'has no "cbor"'),
-        ({"type": "lww", "value": 1, "siblings": [{"value": 1}]}, 'has no "siblings"'),
-        ({"type": "set", "members": [{"value": 1, "score": 2}]}, 'has no "score"'),
-        ({"type": "board", "scores": [{"value": 1, "score": 2, "rank": 0}]}, 'has no "rank"'),
-        ({"type": "map", "fields": [{"field": "f", "value": 1, "expires_at_s": 9}]}, 'has no "expires_at_s"'),
-        ({"type": "map", "fields": [{"field": "f", "key": "k", "value": 1}]}, 'has no "key"'),
+        ({"value": 1, "valeu": 2}, 'unexpected field "valeu"'),
+        ({"value": 1, "members": []}, 'unexpected field "members"'),
+        ({"type": "counter", "value": 1, "cbor": "01"}, 'unexpected field "cbor"'),
+        ({"type": "lww", "value": 1, "siblings": [{"value": 1}]}, 'unexpected field "siblings"'),
+        ({"type": "set", "members": [{"value": 1, "score": 2}]}, 'unexpected field "score"'),
+        ({"type": "board", "scores": [{"value": 1, "score": 2, "rank": 0}]}, 'unexpected field "rank"'),
+        ({"type": "bcounter", "value": 1, "expires_at_s": 9}, 'unexpected field "expires_at_s"'),
+        ({"type": "set", "members": [{"value": 1, "expires_at_s": 1.8e12}]}, "Unix time in seconds"),
+        ({"type": "map", "fields": [{"field": "f", "key": "k", "value": 1}]}, 'unexpected field "key"'),
         ({"key_hex": "6b", "value": 1}, '"key" or "key_hex", not both'),
         ({"value": 1, "cbor": "01"}, '"value" or "cbor", not both'),
-        ({"value": 1, "siblings": [{"value": 2}]}, '"siblings" are one value or more'),
-        ({"value": 1, "siblings": []}, '"siblings" are one value or more'),
-        ({"value": 1, "siblings": None}, '"siblings" is a list'),
-        ({"type": "board", "scores": [{"value": 1, "score": 2}, {"cbor": "01", "score": 3}]}, "a member once"),
-        ({"type": "map", "fields": [{"field": "f", "value": 1}, {"field_hex": "66", "value": 2}]}, "a field once"),
+        ({"value": 1, "siblings": [{"value": 2}]}, '"siblings" must not be empty'),
+        ({"value": 1, "siblings": []}, '"siblings" must not be empty'),
+        ({"value": 1, "siblings": None}, '"siblings" must be a list'),
+        ({"type": "board", "scores": [{"value": 1, "score": 2}, {"cbor": "01", "score": 3}]}, "members must be unique"),
+        (
+            {"type": "map", "fields": [{"field": "f", "value": 1}, {"field_hex": "66", "value": 2}]},
+            "fields must be unique",
+        ),
         ({"type": "hll", "value": 1.5, "sketch": "000101"}, "a whole number"),
         ({"type": "hll", "value": 1, "sketch": "0001"}, "a sketch has"),
     ],

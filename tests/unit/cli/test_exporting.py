@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from crdtkv.cli.data.import_export import exporting_to
+from crdtkv.backup.exporting import exporting_to
 from crdtkv.errors import StorageError, Unavailable
 
 

@@ -1,0 +1,80 @@
+"""Writes the keys of a live bucket, or of a backup, as JSON Lines.
+
+A file is replaced only by a complete export.
+"""
+
+import contextlib
+import os
+import sys
+import time
+from collections.abc import Callable, Iterable, Iterator
+from pathlib import Path
+from typing import Any
+
+from crdtkv.backup.records import Record, record_of
+from crdtkv.causality.hybrid_clock import from_wall_ms
+from crdtkv.client.bucket import Bucket
+from crdtkv.client.values import shown_key
+from crdtkv.crdt.entry import Entry
+from crdtkv.encoding import strict_json
+from crdtkv.errors import StorageError
+from crdtkv.ids import parse_identity
+from crdtkv.storage.files import replacing
+
+
+async def export_bucket(bucket: Bucket[Any], prefix: bytes, file: Path | None, progress: Callable[[int], None]) -> int:
+    """Export the keys of all types with a prefix; return their number."""
+    count = 0
+    with exporting_to(file) as write:
+        async for key, entry in bucket.keys_of(None).scan(prefix):
+            if entry.exists and entry.state is not None:
+                write(_line(record_of(key, entry.state, entry.expiries)))
+                count += 1
+                progress(count)
+    return count
+
+
+def export_entries(entries: Iterable[tuple[bytes, Entry]], file: Path | None) -> dict[str, int]:
+    """Export the entries of a backup, without their expired parts; return how many were exported and had expired."""
+    counts = {"exported": 0, "expired": 0}
+    with exporting_to(file) as write:
+        for identity, stored in entries:
+            entry = stored.at(from_wall_ms(int(time.time() * 1000)))
+            counts["expired" if entry.is_tombstone else "exported"] += 1
+            if not entry.is_tombstone:
+                write(_line(record_of(shown_key(parse_identity(identity).key), entry.state, entry.expiries)))
+    return counts
+
+
+def _line(record: Record) -> str:
+    return strict_json.dumps(record, sort_keys=True) + "\n"
+
+
+@contextlib.contextmanager
+def exporting_to(file: Path | None) -> Iterator[Callable[[str], object]]:
+    """Yield a function that writes lines to a file, which is replaced at the end, or to standard output.
+
+    A pipe or a device is written directly.
+
+    Raises:
+        StorageError: it cannot be written; the earlier file stays.
+    """
+    try:
+        if file is None or _is_standard_output(file):
+            yield lambda line: sys.stdout.buffer.write(line.encode())
+            sys.stdout.buffer.flush()
+        elif file.exists() and not file.is_file():
+            with file.open("w", encoding="utf-8") as stream:
+                yield stream.write
+        else:
+            with replacing(file) as stream:
+                yield stream.write
+    except BrokenPipeError:
+        raise
+    except OSError as error:
+        raise StorageError(f"{file or 'standard output'}: cannot be written: {error.strerror}") from None
+
+
+def _is_standard_output(file: Path) -> bool:
+    """Return whether a name such as /dev/stdout, which may be a regular file, is standard output."""
+    return str(file).startswith(("/dev/", "/proc/")) and os.path.samestat(file.stat(), os.fstat(1))

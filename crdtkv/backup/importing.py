@@ -1,0 +1,69 @@
+"""`Import`: writes records into a bucket, many at a time, and waits out node restarts.
+
+Only differences are written (`record_writer`), so running an interrupted import again resumes it.
+"""
+
+import asyncio
+import time
+from collections.abc import Iterable
+
+from crdtkv.backup.record_file import Line
+from crdtkv.backup.record_writer import Outcome, Target, write_record
+from crdtkv.backup.records import Record
+from crdtkv.backup.tally import Tally
+from crdtkv.client.client import Client
+from crdtkv.client.for_each import for_each
+from crdtkv.errors import (
+    CrdtkvError,
+    InsufficientStorage,
+    NoNodeReachable,
+    Overloaded,
+    ReadTimeout,
+    Unavailable,
+    WriteTimeout,
+)
+
+WORKERS = 128
+RETRY_FOR_S = 60.0
+#: The cluster version from which every node accepts a whole sketch.
+SKETCHES_SINCE = 3
+_TRANSIENT = (Unavailable, ReadTimeout, WriteTimeout, Overloaded, InsufficientStorage, NoNodeReachable)
+
+
+def longest_record(entry_kib: int) -> int:
+    """Return the most characters that a record may have: JSON can be several times as long as the stored value."""
+    return 16 * 1024 * max(entry_kib, 512)
+
+
+class Import:
+    """One import into one bucket."""
+
+    def __init__(self, client: Client, bucket: str, tally: Tally, uses_bucket_ttl: bool = False) -> None:
+        self._target = Target(client.bucket(bucket), uses_bucket_ttl, client.topology.cluster_version >= SKETCHES_SINCE)
+        self._tally = tally
+        self._outage: CrdtkvError | None = None
+
+    async def run(self, lines: Iterable[Line]) -> None:
+        """Write all records. Once an outage has lasted `RETRY_FOR_S`, the remaining ones fail without a try."""
+        await for_each(lines, self._import, WORKERS)
+
+    async def _import(self, line: Line) -> None:
+        if self._outage is not None:
+            self._tally.fail(line.place, self._outage)
+            return
+        try:
+            self._tally.count("superseded" if line.record is None else await self._write(line.record))
+        except CrdtkvError as error:
+            self._tally.fail(line.place, error)
+
+    async def _write(self, record: Record) -> Outcome:
+        deadline, pause_s = time.monotonic() + RETRY_FOR_S, 0.05
+        while True:
+            try:
+                return await write_record(self._target, record)
+            except _TRANSIENT as error:
+                if self._outage is not None or time.monotonic() >= deadline:
+                    self._outage = error
+                    raise
+            await asyncio.sleep(pause_s)
+            pause_s = min(1.0, pause_s * 2)

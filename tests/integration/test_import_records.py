@@ -1,0 +1,93 @@
+"""An imported key equals its record, including the expiry of every part."""
+
+import time
+
+import pytest
+
+from crdtkv.backup import importing, lifetimes
+from crdtkv.backup.record_file import Line
+from crdtkv.backup.record_writer import Target, write_record
+from crdtkv.backup.records import record_of, type_in
+from crdtkv.backup.tally import Tally
+from crdtkv.errors import Unavailable
+
+pytestmark = pytest.mark.asyncio(loop_scope="session")
+
+DAY = 86_400
+SOON, LATER = (time.time() // DAY + 2) * DAY, (time.time() // DAY + 9) * DAY
+SKETCH = {"type": "hll", "value": 1, "sketch": "000101"}
+CONTENTS = [
+    {"value": 1},
+    SKETCH,
+    {"type": "board", "scores": [{"value": "m", "score": 2**64 - 2}]},
+    *({"type": tag, "value": 3} for tag in ("lww", "counter", "maxreg", "minreg")),
+    *({"type": tag, "value": True} for tag in ("flag", "dwflag")),
+    *({"type": tag, "members": [{"value": 1}]} for tag in ("set", "rwset", "gset")),
+]
+
+
+@pytest.fixture(autouse=True)
+def any_latency(monkeypatch):
+    monkeypatch.setattr(lifetimes, "TOLERANCE_S", 3600)
+
+
+def in_whole_days(item):
+    if isinstance(item, dict):
+        return {
+            name: round(one / DAY) * DAY if name == "expires_at_s" else in_whole_days(one) for name, one in item.items()
+        }
+    return list(map(in_whole_days, item)) if isinstance(item, list) else item
+
+
+async def check_round_trip(kv, record):
+    assert [await write_record(Target(kv), record) for _ in range(2)] == ["written", "unchanged"]
+    entry = await kv.of_type(type_in(record), record["key"]).entry()
+    assert in_whole_days(record_of(record["key"], entry.state, entry.expiries)) == record
+
+
+@pytest.mark.parametrize("content", CONTENTS, ids=type_in)
+async def test_an_expiry_is_added_shortened_and_removed(eu, content):
+    for expiry in ({}, {"expires_at_s": LATER}, {"expires_at_s": SOON}, {}):
+        await check_round_trip(eu, {"key": "lifetime", **content, **expiry})
+        fields = [{"field": "f", **content, **expiry}]
+        await check_round_trip(eu, {"key": "lifetime", "type": "map", "fields": fields, **expiry})
+
+
+async def test_parts_keep_their_own_expiries(eu):
+    parts = [{"value": 1, "expires_at_s": SOON}, {"value": 2}, {"value": 3, "expires_at_s": LATER}]
+    for content in (
+        {"value": 1, "siblings": parts},
+        {"type": "set", "members": parts},
+        {"type": "board", "scores": [{**part, "score": 1} for part in parts]},
+        {"type": "map", "fields": [{**part, "field": str(part["value"])} for part in parts]},
+    ):
+        await check_round_trip(eu, {"key": "lifetime:parts", **content})
+
+
+async def test_expired_members_are_not_written(eu):
+    members = [{"value": "admin", "expires_at_s": 1}, {"value": "user"}]
+    await write_record(Target(eu), {"key": "lifetime:roles", "type": "set", "members": members})
+    assert await eu.set("lifetime:roles").members() == {"user"}
+
+
+async def test_a_sold_out_bounded_counter_is_no_failure(eu):
+    assert await write_record(Target(eu), {"key": "import:sold out", "type": "bcounter", "value": 0}) == "unchanged"
+
+
+async def test_sketches_wait_for_the_cluster_version(eu):
+    assert await write_record(Target(eu, accepts_sketches=False), {"key": "import:early", **SKETCH}) == "left_out"
+    assert await eu.hll("import:early").count() == 0
+
+
+async def test_a_lasting_outage_is_not_waited_out_for_every_record(eu, monkeypatch):
+    tried = []
+
+    async def unavailable(_, record):
+        tried.append(record)
+        raise Unavailable(2, 0)
+
+    monkeypatch.setattr(importing, "write_record", unavailable)
+    monkeypatch.setattr(importing, "RETRY_FOR_S", 0)
+    tally = Tally()
+    await importing.Import(eu, "default", tally).run([Line({}, "line 1")] * 500)
+    assert (len(tried), tally.counts["failed"]) == (1, 500)
