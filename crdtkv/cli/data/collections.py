@@ -18,8 +18,10 @@ from crdtkv.ids import DEFAULT_BUCKET
 
 _REMOVABLE = ("set", "rwset")
 
-_Members = Annotated[list[str], typer.Argument(help="Members: JSON, or else plain text.", show_default=False)]
-_Member = Annotated[str, typer.Argument(help="The member: JSON, or else plain text.")]
+_Members = Annotated[
+    list[str], typer.Argument(help="Members: parsed as JSON if valid, otherwise as text.", show_default=False)
+]
+_Member = Annotated[str, typer.Argument(help="The member: parsed as JSON if valid, otherwise as text.")]
 _FlagType = Annotated[str, typer.Option("--type", "-t", help="flag or dwflag.")]
 
 
@@ -47,7 +49,7 @@ def add(
     timeout: Timeout = 5.0,
     json_output: Json = False,
 ) -> None:
-    """Add members to a set, or elements to a count of distinct elements (hll)."""
+    """Add members to a set, or elements to a HyperLogLog (hll)."""
     only_for("add", type_tag, (*SETS, "hll"))
 
     async def act(client: Client) -> None:
@@ -70,7 +72,7 @@ def remove(
     timeout: Timeout = 5.0,
     json_output: Json = False,
 ) -> None:
-    """Remove members of a set or board, whether they exist or not; concurrent adds survive, except in an rwset."""
+    """Remove members from a set or board. Concurrent adds survive, except in an rwset."""
     only_for("remove", type_tag, (*_REMOVABLE, "board"))
 
     async def act(client: Client) -> None:
@@ -97,7 +99,7 @@ def members(
     timeout: Timeout = 5.0,
     json_output: Json = False,
 ) -> None:
-    """Print the members of a set or board, one a line, sorted; exit code 1 if there are none."""
+    """Print the members of a set or board, sorted, one per line; exit code 1 if there are none."""
     only_for("members", type_tag, (*SETS, "board"))
 
     async def act(client: Client) -> list[Any]:
@@ -172,7 +174,7 @@ def score(
     timeout: Timeout = 5.0,
     json_output: Json = False,
 ) -> None:
-    """Set the score of a board's member, or add to it, and print the resulting score."""
+    """Set or increment a board member's score, and print the result."""
     who = parsed_member(member, text)
 
     async def act(client: Client) -> Number | None:
@@ -190,9 +192,11 @@ def score(
 def ranking(
     key: Key,
     start: Annotated[int | None, typer.Option("--from", help="The first rank; 0 is the highest score.")] = None,
-    stop: Annotated[int | None, typer.Option("--to", help="The rank to stop before; negative from the end.")] = None,
-    low: Annotated[float | None, typer.Option(help="Only scores from this on.", callback=no_nan)] = None,
-    high: Annotated[float | None, typer.Option(help="Only scores up to this.", callback=no_nan)] = None,
+    stop: Annotated[
+        int | None, typer.Option("--to", help="End rank (exclusive); negative counts from the end.")
+    ] = None,
+    low: Annotated[float | None, typer.Option(help="Minimum score (inclusive).", callback=no_nan)] = None,
+    high: Annotated[float | None, typer.Option(help="Maximum score (inclusive).", callback=no_nan)] = None,
     bucket: BucketName = DEFAULT_BUCKET,
     config: ConfigFile = CONFIG,
     dc: Datacenter = None,
@@ -200,9 +204,9 @@ def ranking(
     timeout: Timeout = 5.0,
     json_output: Json = False,
 ) -> None:
-    """Print a board's ranks, members and scores, all or some of them; exit code 1 if there are none."""
+    """Print a board's ranks, members and scores; exit code 1 if there are none."""
     if (start is not None or stop is not None) and (low is not None or high is not None):
-        raise InvalidRequest("choose by rank (--from, --to) or by score (--low, --high), not by both")
+        raise InvalidRequest("the range must be given by rank (--from, --to) or by score (--low, --high), not by both")
 
     async def act(client: Client) -> list[Ranked]:
         return ranked(await client.bucket(bucket).board(key).entry())[start:stop]
@@ -214,7 +218,9 @@ def ranking(
         print_ranking(found)
     else:
         complain(
-            f"{shown(key)} has no members there" if start or stop or low or high else f"{shown(key)} has no members"
+            f"{shown(key)} has no members in that range"
+            if start or stop or low or high
+            else f"{shown(key)} has no members"
         )
     if not found:
         raise typer.Exit(EXIT_NO)

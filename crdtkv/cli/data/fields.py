@@ -52,7 +52,7 @@ def field(
     path: Annotated[str, typer.Argument(help="The field: register:name, or map:address/register:street.")],
     operation: Annotated[str, typer.Argument(help="get, delete, or an operation of its type, such as put.")],
     arguments: Annotated[
-        list[str] | None, typer.Argument(help="The arguments of the operation: a value, members, a number.")
+        list[str] | None, typer.Argument(help="Operation arguments: a value, members or a number.")
     ] = None,
     bucket: BucketName = DEFAULT_BUCKET,
     text: AsText = False,
@@ -102,7 +102,7 @@ def fields_on(path: str) -> list[tuple[str, str]]:
         type_tag, colon, name = rest.partition(":")
         if not colon or not name or type_tag not in FIELD_TYPES:
             raise InvalidRequest(
-                f"a path is type:name, such as register:name or map:address/register:street, not {path!r}; the types "
+                f"a path must be type:name, e.g. register:name or map:address/register:street, not {path!r}; the types "
                 f"are {', '.join(FIELD_TYPES)}"
             )
         end = _END_OF_MAP.search(name) if type_tag == "map" else None
@@ -128,7 +128,7 @@ def parsed(type_tag: str, operation: str, arguments: list[str], as_text: bool = 
     """
     shapes = {"get": "", **_WRITES[type_tag], "delete": ""}
     if operation not in shapes:
-        raise InvalidRequest(f"a {type_tag} knows {either(tuple(shapes))}, not {operation!r}")
+        raise InvalidRequest(f"a {type_tag} operation must be {either(tuple(shapes))}, not {operation!r}")
     words = shapes[operation].split()
     least = sum(not word.startswith("[") for word in words)
     many = words[-1:] * (len(arguments) - len(words)) if shapes[operation].endswith("…") else []

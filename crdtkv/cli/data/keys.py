@@ -49,7 +49,7 @@ def get(
     key: Key,
     bucket: BucketName = DEFAULT_BUCKET,
     type_tag: Annotated[
-        str | None, typer.Option("--type", "-t", help=f"{either(tuple(TYPES))}; default the type that the key has.")
+        str | None, typer.Option("--type", "-t", help=f"{either(tuple(TYPES))}. Default: the key's type.")
     ] = None,
     config: ConfigFile = CONFIG,
     dc: Datacenter = None,
@@ -63,7 +63,7 @@ def get(
         place: Bucket[Any] = client.bucket(bucket)
         types = [type_tag] if type_tag is not None else await place.types_of(key)
         if len(types) > 1:
-            raise InvalidRequest(f"{shown(key)} has a value as {' and as '.join(types)}: choose one with --type")
+            raise InvalidRequest(f"{shown(key)} exists as {' and as '.join(types)}: choose one with --type")
         found = types[0] if types else "register"
         return found, await place.of_type(found, key).entry()
 
@@ -74,7 +74,7 @@ def get(
 
 def put(
     key: Key,
-    value: Annotated[str, typer.Argument(help="The value: JSON, or else plain text.")],
+    value: Annotated[str, typer.Argument(help="The value: parsed as JSON if valid, otherwise as text.")],
     bucket: BucketName = DEFAULT_BUCKET,
     type_tag: Annotated[str, typer.Option("--type", "-t", help="register or lww.")] = "register",
     text: AsText = False,
@@ -85,7 +85,7 @@ def put(
     timeout: Timeout = 5.0,
     json_output: Json = False,
 ) -> None:
-    """Write a value; it replaces the current one."""
+    """Write a value, replacing the current one."""
     only_for("put", type_tag, ("register", "lww"))
 
     async def act(client: Client) -> Written:
@@ -118,7 +118,7 @@ def delete(
 
 def delete_prefix(
     prefix: Annotated[str, typer.Argument(help="The prefix of the keys.", callback=key_of)],
-    yes: Annotated[bool, typer.Option("--yes", "-y", help="Delete them without a question.")] = False,
+    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
     bucket: BucketName = DEFAULT_BUCKET,
     config: ConfigFile = CONFIG,
     dc: Datacenter = None,
@@ -126,9 +126,9 @@ def delete_prefix(
     timeout: Timeout = 10.0,
     json_output: Json = False,
 ) -> None:
-    """Count the keys with a prefix, of all types but bcounter, and delete them after a question."""
+    """Delete all keys with a prefix, except bcounters, after confirmation."""
     if not prefix:
-        raise InvalidRequest("an empty prefix would delete all keys: name a prefix")
+        raise InvalidRequest("the prefix must not be empty: an empty prefix would delete all keys")
 
     async def count(client: Client) -> Counter[str]:
         found = client.bucket(bucket).keys_of(None).scan(prefix)
@@ -140,12 +140,12 @@ def delete_prefix(
     counts = with_client(config, dc, level, timeout, count)
     kept = counts.pop("bcounter", 0)
     if kept:
-        complain(f"{kept:,} keys of the type bcounter stay: they cannot be deleted")
+        complain(f"{kept:,} bcounter keys are skipped: they cannot be deleted")
     if counts and not yes:
         told = ", ".join(f"{number:,} {type_tag}" for type_tag, number in sorted(counts.items()))
         complain(f"{counts.total():,} keys begin with {shown(prefix)} ({told})")
         if not sys.stdin.isatty():
-            raise InvalidRequest("nothing was deleted: repeat it with --yes")
+            raise InvalidRequest("nothing was deleted: pass --yes to confirm")
         typer.confirm("Delete them?", abort=True, err=True)
     deleted = with_client(config, dc, level, timeout, act) if counts else 0
     if json_output:
@@ -156,7 +156,7 @@ def delete_prefix(
 
 def incr(
     key: Key,
-    amount: Annotated[int, typer.Argument(help="How much; negative to decrement (put -- before it).")] = 1,
+    amount: Annotated[int, typer.Argument(help="Amount to add; negative to decrement (put -- before it).")] = 1,
     bucket: BucketName = DEFAULT_BUCKET,
     type_tag: Annotated[str, typer.Option("--type", "-t", help="counter or bcounter.")] = "counter",
     ttl: Ttl = None,
@@ -166,10 +166,10 @@ def incr(
     timeout: Timeout = 5.0,
     json_output: Json = False,
 ) -> None:
-    """Add to a counter and print the resulting value; exit code 1 if a bcounter has too little left."""
+    """Add to a counter and print the resulting value; exit code 1 if a bcounter has insufficient rights."""
     only_for("incr", type_tag, ("counter", "bcounter"))
     if type_tag == "bcounter" and ttl is not None:
-        raise InvalidRequest("a bcounter does not expire: leave out --ttl")
+        raise InvalidRequest("a bcounter does not expire: omit --ttl")
 
     async def act(client: Client) -> int:
         if type_tag == "counter":
@@ -195,7 +195,7 @@ def set_(
     timeout: Timeout = 5.0,
     json_output: Json = False,
 ) -> None:
-    """Set a number, which counts if it is the greatest (maxreg) or smallest (minreg); print the resulting number."""
+    """Write a number to a maxreg or minreg, and print the resulting maximum or minimum."""
     only_for("set", type_tag, ("maxreg", "minreg"))
 
     async def act(client: Client) -> Number | None:
@@ -210,14 +210,14 @@ def scan(
     prefix: Prefix = "",
     bucket: BucketName = DEFAULT_BUCKET,
     type_tag: TypeName = "register",
-    limit: Annotated[int, typer.Option(help="Stop after so many keys; 0 for all.", min=0)] = 0,
+    limit: Annotated[int, typer.Option(help="Maximum number of keys; 0 for no limit.", min=0)] = 0,
     config: ConfigFile = CONFIG,
     dc: Datacenter = None,
     level: LevelText = None,
     timeout: Timeout = 10.0,
     json_output: Json = False,
 ) -> None:
-    """List keys of one type and their values, in ring order. With --json one object per line."""
+    """List keys of one type and their values, in ring order. --json prints one object per line."""
     has_siblings = type_tag in WITH_SIBLINGS
 
     async def act(client: Client) -> list[tuple[object, ...]]:

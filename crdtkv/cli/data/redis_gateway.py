@@ -24,14 +24,14 @@ def register(app: typer.Typer) -> None:
 def redis(
     port: Annotated[int, typer.Option(help="The port to listen on.", min=1, max=65535)] = 6379,
     host: Annotated[
-        str, typer.Option(help="The address to listen on. Who reaches it has the rights of this client.")
+        str, typer.Option(help="Listen address. Anyone who can connect gets the gateway's permissions.")
     ] = "127.0.0.1",
     bucket: BucketName = DEFAULT_BUCKET,
     config: ConfigFile = CONFIG,
     dc: Datacenter = None,
     level: LevelText = None,
 ) -> None:
-    """Serve the commands of Redis in front of the cluster, until Ctrl-C: for redis-cli, and programs that use Redis."""
+    """Serve a bucket over the Redis protocol until interrupted."""
     require("redis")
     from crdtkv.resp.commands import Commands
     from crdtkv.resp.gateway import Gateway

@@ -28,15 +28,15 @@ def watch(
     prefix: Prefix = "",
     bucket: BucketName = DEFAULT_BUCKET,
     type_tag: Annotated[
-        str | None, typer.Option("--type", "-t", help=f"{either(tuple(TYPES))}; default all of them.")
+        str | None, typer.Option("--type", "-t", help=f"{either(tuple(TYPES))}. Default: all types.")
     ] = None,
-    token: Annotated[str | None, typer.Option(help="Continue where a watch of the same keys ended.")] = None,
+    token: Annotated[str | None, typer.Option(help="Resume token from an earlier watch of the same keys.")] = None,
     config: ConfigFile = CONFIG,
     dc: Datacenter = None,
     timeout: Timeout = 5.0,
     json_output: Json = False,
 ) -> None:
-    """Print the current keys, a mark, then every change, until Ctrl-C. With --json one object per line."""
+    """Print the current keys, a marker, then every change until interrupted. --json prints one object per line."""
 
     async def act(client: Client) -> None:
         task, loop = asyncio.current_task(), asyncio.get_running_loop()
