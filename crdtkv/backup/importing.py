@@ -25,8 +25,6 @@ from crdtkv.errors import (
 
 WORKERS = 128
 RETRY_FOR_S = 60.0
-#: The cluster version from which every node accepts a whole sketch.
-SKETCHES_SINCE = 3
 _TRANSIENT = (Unavailable, ReadTimeout, WriteTimeout, Overloaded, InsufficientStorage, NoNodeReachable)
 
 
@@ -39,7 +37,7 @@ class Import:
     """One import into one bucket."""
 
     def __init__(self, client: Client, bucket: str, tally: Tally, uses_bucket_ttl: bool = False) -> None:
-        self._target = Target(client.bucket(bucket), uses_bucket_ttl, client.topology.cluster_version >= SKETCHES_SINCE)
+        self._target = Target(client.bucket(bucket), uses_bucket_ttl)
         self._tally = tally
         self._outage: CrdtkvError | None = None
 

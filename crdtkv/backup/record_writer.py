@@ -31,10 +31,13 @@ from crdtkv.crdt.hll import REGISTERS, registers_of
 from crdtkv.crdt.map import Field
 from crdtkv.crdt.number import MAX_WHOLE, checked_number, rank
 from crdtkv.encoding import cbor
+from crdtkv.errors import InvalidRequest
 from crdtkv.ids import key_bytes
 
 #: The number of members that are added or removed with one request.
 MEMBERS_AT_ONCE = 1000
+#: How a node before 0.3.0 refuses a sketch. It does store one that a newer node coordinated.
+_NO_SKETCHES = "add takes one or more elements"
 
 Outcome = Literal["written", "unchanged", "expired", "left_out"]
 
@@ -44,7 +47,6 @@ class Target(NamedTuple):
 
     bucket: Bucket[Any]
     uses_bucket_ttl: bool = False
-    accepts_sketches: bool = True
 
 
 async def write_record(target: Target, record: Record) -> Outcome:
@@ -161,7 +163,8 @@ class _Writer:
         covers = adds or wanted == state.joined
         if not self._needs_join(state, expiry, adds, covers):
             return False
-        await self._allow_expiry(handle, state, expiry)
+        if self._resists_expiry(state, expiry):
+            await handle.delete(context=self._context)
         await handle.set(wanted, ttl=self._ttl(expiry))
         return True
 
@@ -171,22 +174,30 @@ class _Writer:
         union = bytes(map(max, wanted, present))
         if not self._needs_join(state, expiry, adds=union != present, covers=union == wanted):
             return False
-        if not self._target.accepts_sketches:
+        try:
+            await self._add_sketch(handle, sketch, expiry)
+        except InvalidRequest as error:
+            if _NO_SKETCHES not in str(error):
+                raise
             self.has_left_out = True
             return False
-        if union == wanted:
-            await self._allow_expiry(handle, state, expiry)
-        await handle._ref.write("add", [[sketch]], None, None, ttl=self._ttl(expiry))
+        if self._resists_expiry(state, expiry):  # delete only now that the node is known to accept sketches
+            joined = await handle.entry()
+            if joined.exists and joined.state.joined == sketch:
+                await handle.delete(context=joined.context)
+                await self._add_sketch(handle, sketch, expiry)
         return True
+
+    async def _add_sketch(self, handle: Any, sketch: bytes, expiry: Expiry) -> None:
+        await handle._ref.write("add", [[sketch]], None, None, ttl=self._ttl(expiry))
 
     def _needs_join(self, state: Any, expiry: Expiry, adds: bool, covers: bool) -> bool:
         """Return whether a record `adds` to a joined value, or `covers` all of it and expires at another time."""
         return adds or (covers and not self._expires_at(state, expiry))
 
-    async def _allow_expiry(self, handle: Any, state: Any, expiry: Expiry) -> None:
-        """Delete a joined value that the record covers if its expiry differs: a join would keep the later one."""
-        if state is not None and expiry is not None and not self._expires_at(state, expiry):
-            await handle.delete(context=self._context)
+    def _resists_expiry(self, state: Any, expiry: Expiry) -> bool:
+        """Return whether a joined value must be deleted to get an expiry: a join keeps the later one."""
+        return state is not None and expiry is not None and not self._expires_at(state, expiry)
 
     async def _scores(self, handle: Any, state: Any, record: Record, expiry: Expiry) -> bool:
         wanted, stored, surplus = self._parts(state, record, expiry)

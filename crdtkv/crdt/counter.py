@@ -15,9 +15,9 @@ from crdtkv.crdt.slots import (
     Slots,
     incremented,
     is_reset,
-    last_dot,
     merged,
     reset,
+    restarts,
     shown_dots,
     slot_dots,
     slots_from_wire,
@@ -89,9 +89,8 @@ class Counter:
         match operation, arguments:
             case "increment", [amount] if type(amount) is int:
                 slots = incremented(self.slots, event.dot, amount)
-                last = last_dot(slots, event.dot.actor)
-                if last != event.dot:
-                    context = context.with_dot(last)
+                if restarts(self.slots, event.dot.actor):
+                    context = context.with_dot(Dot(event.dot.actor, event.dot.counter + 1))
             case "delete", []:
                 slots = reset(self.slots)
             case _:

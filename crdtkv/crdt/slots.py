@@ -71,14 +71,14 @@ def merged(mine: Slots, theirs: Slots) -> dict[Actor, Slot]:
 
 
 def incremented(slots: Slots, dot: Dot, amount: Number) -> dict[Actor, Slot]:
-    """Add to the slot of the dot's actor. Restarting a slot also takes the next dot (`last_dot`).
+    """Add to the slot of the dot's actor. Restarting a slot also takes the next dot.
 
     Raises:
         InvalidRequest: its total would be out of range.
     """
     slot = slots.get(dot.actor, _NO_SLOT)
     counter = dot.counter
-    if slot.counter and slot.counter == slot.reset_counter:
+    if restarts(slots, dot.actor):
         slot = Slot(counter, 0, counter, 0)
         counter += 1
     total = slot.total + amount
@@ -87,9 +87,10 @@ def incremented(slots: Slots, dot: Dot, amount: Number) -> dict[Actor, Slot]:
     return {**slots, dot.actor: slot._replace(counter=counter, total=total)}
 
 
-def last_dot(slots: Slots, actor: Actor) -> Dot:
-    """Return the dot of an actor's last increment."""
-    return Dot(actor, slots[actor].counter)
+def restarts(slots: Slots, actor: Actor) -> bool:
+    """Return whether an actor's next increment restarts its slot, because all earlier ones are reset."""
+    slot = slots.get(actor)
+    return slot is not None and slot.counter == slot.reset_counter
 
 
 def reset(slots: Slots, dots: frozenset[Dot] | None = None) -> dict[Actor, Slot]:

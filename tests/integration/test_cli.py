@@ -75,7 +75,7 @@ async def test_get_finds_a_key_of_any_type_and_asks_if_there_are_two(run: Run, e
     both = await run("get", "found:1")
     assert (both.code, both.complaint) == (
         2,
-        "crdtkv: found:1 has a value as counter and as set: choose one with --type",
+        "crdtkv: found:1 exists as counter and as set: choose one with --type",
     )
     assert (await run("get", "found:1", "--type", "counter")).out == "3\n"
     await eu.put("found:2", "y", consistency="LINEARIZABLE")
@@ -92,12 +92,12 @@ async def test_the_keys_of_a_prefix_are_counted_before_they_are_deleted(run: Run
         2,
         [
             "crdtkv: 4 keys begin with gone: (3 register, 1 set)",
-            "crdtkv: nothing was deleted: repeat it with --yes",
+            "crdtkv: nothing was deleted: pass --yes to confirm",
         ],
     )
     assert await eu.get("gone:1") == 1
     done = await run("delete-prefix", "gone:", "--yes")
-    told = "crdtkv: 1 keys of the type bcounter stay: they cannot be deleted\n"
+    told = "crdtkv: 1 bcounter keys are skipped: they cannot be deleted\n"
     assert done == Outcome(0, "deleted 4 keys\n", told)
     assert sorted([key async for key, _ in eu.keys_of(None).scan("gon")]) == ["gone:b", "gonf"]
     assert (await run("delete-prefix", "")).code == 2

@@ -68,8 +68,8 @@ async def test_two_mistakes_in_the_configuration_are_told_in_two_lines(tmp_path:
     outcome = await program.run("status", cwd=tmp_path)
     assert outcome.code == 2
     assert outcome.err.splitlines() == [
-        "crdtkv: datacenters.yaml: datacenters.eu.nodes[0].port must be >= 1",
-        "crdtkv: datacenters.yaml: datacenters.eu.nodes[0].weight must be > 0",
+        "crdtkv: datacenters.yaml: datacenters.eu.nodes[0].port must be >= 1, got 0",
+        "crdtkv: datacenters.yaml: datacenters.eu.nodes[0].weight must be > 0, got -1",
     ]
 
 
@@ -114,8 +114,11 @@ CALLS: dict[str, tuple[list[str], str]] = {
     "score a word": (["score", "k", "ada", "x"], "a number is"),
     "member that is an object": (["add", "k", '{"a": 1}'], "a JSON object cannot be a member"),
     "rank and score": (["ranking", "k", "--from", "1", "--low", "2"], "by rank (--from, --to) or by score"),
-    "path without type": (["field", "k", "name", "get"], "a path is type:name"),
-    "operation of another type": (["field", "k", "gset:s", "remove", "x"], "a gset knows get, add or delete"),
+    "path without type": (["field", "k", "name", "get"], "a path must be type:name"),
+    "operation of another type": (
+        ["field", "k", "gset:s", "remove", "x"],
+        "a gset operation must be get, add or delete",
+    ),
     "operation without arguments": (["field", "k", "board:b", "set", "ada"], "takes MEMBER NUMBER"),
     "ttl of a delete": (["field", "k", "set:s", "delete", "--ttl", "1"], "delete takes no --ttl"),
     "ttl of a bcounter": (["incr", "k", "--type", "bcounter", "--ttl", "1"], "a bcounter does not expire"),

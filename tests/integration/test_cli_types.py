@@ -109,7 +109,7 @@ async def test_boards_are_scored_and_ranked(run: Run) -> None:
     assert (await run("remove", "cli:board", "bob", "eve", "--type", "board")).code == 0
     assert (await run("get", "cli:board", "--type", "board", "--json")).json["value"] == [{**ada[0], "rank": 0}]
     empty = await run("ranking", "cli:board", "--low", "8")
-    assert (empty.code, empty.complaint) == (1, "crdtkv: cli:board has no members there")
+    assert (empty.code, empty.complaint) == (1, "crdtkv: cli:board has no members in that range")
 
 
 async def test_a_bounded_counter_refuses_what_it_has_not(run: Run) -> None:

@@ -9,6 +9,8 @@ from crdtkv.backup.record_file import Line
 from crdtkv.backup.record_writer import Target, write_record
 from crdtkv.backup.records import record_of, type_in
 from crdtkv.backup.tally import Tally
+from crdtkv.client.value_ref import ValueRef
+from crdtkv.crdt.dotted import elements_of
 from crdtkv.errors import Unavailable
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
@@ -74,9 +76,12 @@ async def test_a_sold_out_bounded_counter_is_no_failure(eu):
     assert await write_record(Target(eu), {"key": "import:sold out", "type": "bcounter", "value": 0}) == "unchanged"
 
 
-async def test_sketches_wait_for_the_cluster_version(eu):
-    assert await write_record(Target(eu, accepts_sketches=False), {"key": "import:early", **SKETCH}) == "left_out"
-    assert await eu.hll("import:early").count() == 0
+async def test_a_sketch_that_an_old_node_refuses_is_left_out(eu, monkeypatch):
+    async def as_before_sketches(_, operation, arguments, *__, **___):
+        elements_of(arguments, operation)
+
+    monkeypatch.setattr(ValueRef, "write", as_before_sketches)
+    assert await write_record(Target(eu), {"key": "import:early", **SKETCH}) == "left_out"
 
 
 async def test_a_lasting_outage_is_not_waited_out_for_every_record(eu, monkeypatch):

@@ -10,7 +10,7 @@ from typing import Annotated, cast
 import typer
 
 from crdtkv.backup.exporting import export_bucket
-from crdtkv.backup.importing import SKETCHES_SINCE, Import, longest_record
+from crdtkv.backup.importing import Import, longest_record
 from crdtkv.backup.record_file import opened
 from crdtkv.backup.tally import Tally
 from crdtkv.cli.data.progress import exit_on_failures, progress_bar, report
@@ -63,8 +63,8 @@ def import_(
         complain(f"{file or 'standard input'} contains no records")
     if left_out:
         complain(
-            f"the hll sketches of {left_out:,} records were left out: they require cluster version {SKETCHES_SINCE}; "
-            "run `crdtkv upgrade` and import again"
+            f"the hll sketches of {left_out:,} records were left out: they require crdtkv 0.3.0; "
+            "upgrade the nodes and import again"
         )
     exit_on_failures(tally)
     if left_out:

@@ -110,7 +110,7 @@ def test_a_path_names_maps_and_a_field(path: str, fields: list[tuple[str, str]])
 
 @pytest.mark.parametrize("path", ["", "name", "register:", ":name", "rope:name", "bcounter:n", "map:a/set:"])
 def test_what_is_no_path_is_refused(path: str) -> None:
-    with pytest.raises(InvalidRequest, match="a path is type:name"):
+    with pytest.raises(InvalidRequest, match="a path must be type:name"):
         fields_on(path)
 
 
@@ -132,8 +132,8 @@ def test_operations_of_fields_take_what_their_type_says() -> None:
         ("board", "set", ["ada"], "set of a board takes MEMBER NUMBER"),
         ("board", "set", ["ada", "x"], "a number is"),
         ("flag", "enable", ["1"], "enable of a flag takes no arguments"),
-        ("gset", "remove", ["x"], "a gset knows get, add or delete, not 'remove'"),
-        ("map", "put", ["1"], "a map knows get or delete, not 'put'"),
+        ("gset", "remove", ["x"], "a gset operation must be get, add or delete, not 'remove'"),
+        ("map", "put", ["1"], "a map operation must be get or delete, not 'put'"),
     ],
 )
 def test_wrong_operations_of_fields_are_refused(
