@@ -18,6 +18,14 @@ PLAN = script(
     datacenters=2,
     nodes=2,
 )
+#: The bugs that any replicated write exposes, and the invariants they violate.
+DETECTED = {
+    "acknowledged_when_this_data_center_has_it": "level",
+    "blind_put_that_trusts_the_clocks": "superseding",
+    "outbox_row_deleted_on_the_streams_ack": "outbox",
+    "released_before_its_own_commit": "durability",
+    "stream_acked_before_applying": "stream-ack",
+}
 
 
 def test_the_script_passes_without_a_bug():
@@ -29,6 +37,8 @@ def test_a_bug_can_be_planted(bug):
     with bug():
         verdict = run_plan(PLAN)
     assert verdict.invariant not in MISFITS, verdict.failure
+    if bug.__name__ in DETECTED:
+        assert verdict.invariant == DETECTED[bug.__name__]
 
 
 @pytest.mark.parametrize(("name", "error"), [("renamed", AssertionError), ("sync_ended", TypeError)])
