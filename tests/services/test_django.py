@@ -7,10 +7,9 @@ import pytest
 
 from crdtkv import Client
 from crdtkv.local.cluster import LocalCluster
-
-from .conftest import addresses
-from .sources import output_of, source_of
-from .waiting import eventually
+from tests.integration.conftest import addresses
+from tests.integration.sources import output_of, source_of
+from tests.integration.waiting import eventually
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 

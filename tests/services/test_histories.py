@@ -12,9 +12,8 @@ from crdtkv.checking.history import Operation, read_lines
 from crdtkv.checking.verdict import judge
 from crdtkv.loadgen.recording import Recorder
 from crdtkv.local.cluster import LocalCluster
-
-from . import program
-from .waiting import eventually, nothing_lags
+from tests.integration import program
+from tests.integration.waiting import eventually, nothing_lags
 
 pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.usefixtures("mended_in_the_end")]
 NEEDS_OWN_CLUSTER = True

@@ -11,11 +11,10 @@ import pytest
 import crdtkv
 from crdtkv import Client
 from crdtkv.local.cluster import LocalCluster
-
-from .browser import browse, picture
-from .load import Load
-from .program import Outcome, run
-from .waiting import eventually, nothing_lags
+from tests.integration.browser import browse, picture
+from tests.integration.load import Load
+from tests.integration.program import Outcome, run
+from tests.integration.waiting import eventually, nothing_lags
 
 pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.usefixtures("mended_in_the_end")]
 NEEDS_OWN_CLUSTER = True

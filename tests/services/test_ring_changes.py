@@ -14,11 +14,10 @@ from crdtkv.config.loader import load
 from crdtkv.config.model import ClusterConfig, MembershipConfig
 from crdtkv.local.cluster import LocalCluster
 from crdtkv.local.ports import free_block, free_ports, on_free_ports, on_ports
-
-from .conftest import DATACENTERS, addresses
-from .load import Load
-from .program import Outcome, run, start
-from .waiting import eventually, nothing_lags
+from tests.integration.conftest import DATACENTERS, addresses
+from tests.integration.load import Load
+from tests.integration.program import Outcome, run, start
+from tests.integration.waiting import eventually, nothing_lags
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 

@@ -24,12 +24,11 @@ from crdtkv.local.cluster import LocalCluster
 from crdtkv.local.ports import free_ports, on_free_ports
 from crdtkv.ring.hash_ring import HashRing
 from crdtkv.ring.token import storage_key_of
-
-from . import program
-from .conftest import DATACENTERS, addresses
-from .program import Outcome
-from .test_anti_entropy import held_by
-from .waiting import eventually
+from tests.integration import program
+from tests.integration.conftest import DATACENTERS, addresses
+from tests.integration.program import Outcome
+from tests.integration.test_anti_entropy import held_by
+from tests.integration.waiting import eventually
 
 pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.usefixtures("whole_in_the_end")]
 CUT_OFF = "eu-5"

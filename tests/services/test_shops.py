@@ -16,9 +16,8 @@ import pytest
 
 from crdtkv.local.cluster import LocalCluster
 from crdtkv.local.ports import free_ports
-
-from .conftest import addresses
-from .waiting import eventually
+from tests.integration.conftest import addresses
+from tests.integration.waiting import eventually
 
 pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.usefixtures("mended_in_the_end")]
 NEEDS_OWN_CLUSTER = True
