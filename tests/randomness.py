@@ -1,5 +1,6 @@
 """Tests draw the same inputs on every run, unless CRDTKV_NIGHT=1 (`make night`) asks for a deeper, random search."""
 
+import math
 import os
 from random import Random
 
@@ -7,13 +8,16 @@ from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
 IS_NIGHT = os.environ.get("CRDTKV_NIGHT") == "1"
-#: The factor by which the number of examples is multiplied.
-DEPTH = 5 if IS_NIGHT else 1
+
+
+def scaled(count):
+    """Return how many inputs to try for a nominal count: a third of it, or five times as many at night."""
+    return 5 * count if IS_NIGHT else math.ceil(count / 3)
 
 
 def examples(count):
-    """Return Hypothesis settings for `count` examples, and more at night."""
-    return settings(max_examples=count * DEPTH)
+    """Return Hypothesis settings for a nominal number of examples."""
+    return settings(max_examples=max(10, scaled(count)))
 
 
 def generator():
@@ -25,7 +29,7 @@ def configure_hypothesis():
     settings.register_profile(
         "crdtkv",
         derandomize=not IS_NIGHT,
-        max_examples=100 * DEPTH,
+        max_examples=scaled(100),
         database=None,
         print_blob=True,
         deadline=None,

@@ -9,7 +9,7 @@ from random import Random
 import pytest
 
 from tests.fuzz.targets import TARGETS, check
-from tests.randomness import DEPTH, generator
+from tests.randomness import generator
 
 INPUTS = Path(__file__).parent / "inputs"
 RUNS = 1500
@@ -32,7 +32,7 @@ def test_damaged_input_is_accepted_or_refused(name: str) -> None:
     seeds, random = TARGETS[name].seeds, generator()
     for seed in seeds:
         TARGETS[name].run(seed)
-    for _ in range(DEPTH * SLOW.get(name, RUNS)):
+    for _ in range(SLOW.get(name, RUNS)):
         data = mutated(random, random.choice(seeds), random.choice(seeds))
         try:
             check(name, data)

@@ -20,9 +20,10 @@ pytestmark = pytest.mark.asyncio(loop_scope="session")
 EXAMPLE = Path(__file__).parents[2] / "examples" / "concurrent_use.py"
 
 
-@pytest_asyncio.fixture(loop_scope="session")
-async def cuttable(tmp_path: Path) -> AsyncIterator[Path]:
+@pytest_asyncio.fixture(scope="module", loop_scope="session")
+async def cuttable(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Path]:
     """The directory of a cluster that `crdtkv up --cuttable` runs."""
+    tmp_path = tmp_path_factory.mktemp("cuttable")
     (tmp_path / "datacenters.yaml").write_text(dump(on_free_ports(load(DATACENTERS))))
     process = await program.start("up", "--cuttable", cwd=tmp_path)
     assert process.stdout is not None

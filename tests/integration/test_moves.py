@@ -124,7 +124,7 @@ async def test_a_whole_data_center_killed_under_load_loses_no_acknowledged_write
 
         tasks = [asyncio.create_task(writing(worker)) for worker in range(8)]
         watcher = asyncio.create_task(watching())
-        await asyncio.sleep(1)
+        await eventually(nothing, lambda _: len(acknowledged) > 200 and bool(seen))
         eu = [node.name for node in cluster.config.datacenters["eu"].nodes]
         await asyncio.gather(*(cluster.nodes[name].kill() for name in eu))
         before = len(acknowledged)
@@ -132,7 +132,8 @@ async def test_a_whole_data_center_killed_under_load_loses_no_acknowledged_write
         assert kv.datacenter == "us"
         await asyncio.gather(*(cluster.start_node(name) for name in eu))
         await eventually(nothing, lambda _: kv.datacenter == "eu")
-        await asyncio.sleep(1)
+        before = len(acknowledged)
+        await eventually(nothing, lambda _: len(acknowledged) > before + 200)
         is_over.set()
         await asyncio.gather(*tasks)
         assert unknown <= 8, "of each worker the one that was under way"

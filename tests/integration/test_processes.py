@@ -219,7 +219,9 @@ async def test_a_node_that_waits_for_nats_at_its_first_start_ends_with_code_0(tm
 
 
 @pytest.mark.usefixtures("own_processes")
-async def test_a_stopped_cluster_leaves_no_process_behind_and_goes_on_with_its_data(tmp_path: Path) -> None:
+async def test_a_stopped_cluster_leaves_no_process_behind_and_goes_on_with_its_data(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     config = on_free_ports(load(DATACENTERS))
     cluster = LocalCluster(config, tmp_path)
     async with cluster, crdtkv.connect(config, datacenter="eu", failover=False) as kv:
@@ -230,6 +232,7 @@ async def test_a_stopped_cluster_leaves_no_process_behind_and_goes_on_with_its_d
         await kv.put("kept", 1)
     assert not any(map(is_alive, pids))
     assert processes_of(tmp_path) == []
+    monkeypatch.undo()  # forked nodes start faster
     async with LocalCluster(config, tmp_path), crdtkv.connect(config, datacenter="eu", failover=False) as kv:
         assert await kv.get("kept") == 1
 
@@ -293,13 +296,18 @@ async def test_up_serves_starts_a_killed_node_again_and_ends_when_it_is_interrup
     await no_process_left(tmp_path)
 
 
-async def test_nobody_but_their_owner_reads_what_up_writes(up: asyncio.subprocess.Process, tmp_path: Path) -> None:
+async def test_up_writes_private_files_and_leaves_no_process_when_killed(
+    up: asyncio.subprocess.Process, tmp_path: Path
+) -> None:
     assert (await program.run("put", "k", "1", cwd=tmp_path)).code == 0
     assert (await program.run("lag", "--wait", "30", cwd=tmp_path)).code == 0
     written = [tmp_path / "data", *(tmp_path / "data").rglob("*")]
     names = {path.name for path in written}
     assert {"datacenters.yaml", "nats.conf", "nats.log", "node.log", "identity.json", "db", "jetstream"} <= names
     assert [path for path in written if path.stat().st_mode & 0o077] == []
+    up.kill()
+    await up.wait()
+    await no_process_left(tmp_path)
 
 
 async def test_a_directory_that_others_may_read_is_warned_of(tmp_path: Path) -> None:
@@ -315,9 +323,3 @@ async def test_a_directory_that_others_may_read_is_warned_of(tmp_path: Path) -> 
     finally:
         process.kill()
         await process.communicate()
-
-
-async def test_no_process_outlives_an_up_that_was_killed(up: asyncio.subprocess.Process, tmp_path: Path) -> None:
-    up.kill()
-    await up.wait()
-    await no_process_left(tmp_path)

@@ -89,14 +89,14 @@ def test_who_has_seen_an_earlier_state_needs_only_what_changed_since(type_tag: s
             states.append(held)
         everything = recent.all_of(KEY)
         for state in states:
-            for other in states:
-                lacking = recent.behind(KEY, state.context)
-                both = state.merge(other)
-                if lacking is not None:
-                    assert state.merge(lacking).to_bytes() == held.to_bytes()
+            lacking = recent.behind(KEY, state.context)
+            if lacking is not None:
+                assert state.merge(lacking).to_bytes() == held.to_bytes()
+                for other in states:
+                    both = state.merge(other)
                     assert both.merge(lacking).to_bytes() == both.merge(held).to_bytes()
-                if everything is not None and state.context.descends(everything.basis):
-                    assert state.merge(everything.delta).to_bytes() == held.to_bytes()
+            if everything is not None and state.context.descends(everything.basis):
+                assert state.merge(everything.delta).to_bytes() == held.to_bytes()
 
 
 # What a change costs.

@@ -21,11 +21,12 @@ def test_the_program_says_its_version_and_build() -> None:
 
 
 EXAMPLES = _EXAMPLES.split("\n")[1:-1]
+PROGRAM = get_command(app)
 
 
 @pytest.mark.parametrize("example", EXAMPLES)
 def test_every_example_is_a_valid_call(example: str) -> None:
-    command: Any = get_command(app)
+    command: Any = PROGRAM
     context, arguments = command.make_context("crdtkv", shlex.split(example)), shlex.split(example)
     while hasattr(command, "commands"):
         name, command, arguments = command.resolve_command(context, arguments)
