@@ -67,7 +67,7 @@ night: $(VENV)/.for-test           ## run deeper, random property tests and the 
 # Each set of requirements includes the smaller ones.
 INCLUDED_IN_dev := test node
 INCLUDED_IN_test := node
-$(VENV)/.for-%: requirements/%.txt pyproject.toml
+$(VENV)/.for-%: requirements/%.txt pyproject.toml crdtkv/version.py
 	test -x $(BIN)/python || $(PYTHON) -m venv $(VENV)
 	$(BIN)/pip install --quiet --disable-pip-version-check --require-hashes --requirement $<
 	$(BIN)/pip install --quiet --disable-pip-version-check --no-deps --no-build-isolation --editable .

@@ -1,6 +1,6 @@
 """Nodes of a `LocalCluster` in forks of a process that has imported the package: a start takes a fifth of the CPU.
 
-`crdtkv up`, `crdtkv demo`, and the tests that start a node by its command, start them as users do.
+`crdtkv demo` and `tests/services/test_processes.py` start nodes as users do.
 """
 
 import asyncio

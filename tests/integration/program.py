@@ -18,6 +18,15 @@ from crdtkv.local.processes import crdtkv_command
 
 LONGEST_RUN_S = 60.0
 AT_ONCE = 3
+WITH_FORKED_NODES = f"""
+import sys
+from crdtkv.cli.app import main
+from crdtkv.local import cluster
+sys.path.insert(0, {str(Path(__file__).parents[2])!r})
+from tests.integration.forked_nodes import ForkedNode
+cluster.Child = ForkedNode
+main()
+"""
 
 
 class Outcome(NamedTuple):
@@ -41,10 +50,15 @@ class Outcome(NamedTuple):
         return complaints[0]
 
 
-async def start(*arguments: str | Path, cwd: Path, stdin: int = DEVNULL) -> asyncio.subprocess.Process:
-    """Start the program; the caller ends it."""
+async def start(
+    *arguments: str | Path, cwd: Path, stdin: int = DEVNULL, fork_nodes: bool = True
+) -> asyncio.subprocess.Process:
+    """Start the program; the caller ends it. With `fork_nodes`, `crdtkv up` starts its nodes as forks."""
+    command = crdtkv_command(*arguments)
+    if fork_nodes and arguments[:1] == ("up",):
+        command = [sys.executable, "-P", "-c", WITH_FORKED_NODES, *map(str, arguments)]
     return await asyncio.create_subprocess_exec(
-        *crdtkv_command(*arguments), cwd=cwd, env=_environment(), stdin=stdin, stdout=PIPE, stderr=PIPE
+        *command, cwd=cwd, env=_environment(), stdin=stdin, stdout=PIPE, stderr=PIPE
     )
 
 

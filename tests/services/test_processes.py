@@ -23,11 +23,10 @@ from crdtkv.ring.token import storage_key_of
 from crdtkv.wire.codec import encode_frame
 from crdtkv.wire.frames import framed
 from crdtkv.wire.messages import Beat, Hello, Message
-
-from . import program
-from .conftest import DATACENTERS, addresses
-from .load import Load
-from .waiting import eventually, nothing_lags
+from tests.integration import program
+from tests.integration.conftest import DATACENTERS, addresses
+from tests.integration.load import Load
+from tests.integration.waiting import eventually, nothing_lags
 
 pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.usefixtures("mended_in_the_end")]
 NEEDS_OWN_CLUSTER = True
@@ -254,7 +253,7 @@ async def test_a_cluster_that_cannot_start_leaves_no_process_behind(cluster: Loc
 async def up(tmp_path: Path) -> AsyncIterator[asyncio.subprocess.Process]:
     """A whole cluster that `crdtkv up` runs under `tmp_path`."""
     (tmp_path / "datacenters.yaml").write_text(dump(on_free_ports(load(DATACENTERS))))
-    process = await program.start("up", "--data", tmp_path / "data", cwd=tmp_path)
+    process = await program.start("up", "--data", tmp_path / "data", cwd=tmp_path, fork_nodes=False)
     assert process.stdout is not None
     async with asyncio.timeout(30):
         while b"Ctrl-C stops everything" not in (line := await process.stdout.readline()):
