@@ -54,7 +54,7 @@ class Shards:
         self.placements: dict[int, Placement] = {0: EVERYWHERE}
         #: By declared bucket: the first shard of its placement.
         self._first: dict[bytes, int] = {}
-        for bucket, placement in sorted((placements or {DEFAULT_BUCKET: EVERYWHERE}).items()):
+        for bucket, placement in sorted({DEFAULT_BUCKET: EVERYWHERE, **(placements or {})}.items()):
             first = 0 if placement == EVERYWHERE else _number_of(placement) * partitions
             known = self.placements.setdefault(first, placement)
             assert known == placement, "two placements have one number"
