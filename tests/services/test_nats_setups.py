@@ -17,6 +17,7 @@ from crdtkv.local.nats_server import NatsServer
 from crdtkv.local.ports import free_ports
 from crdtkv.local.processes import Child, crdtkv_command
 from crdtkv.ring.topology import Topology
+from tests.integration import program
 from tests.integration.waiting import eventually, nothing_lags
 
 from .nats_setups import BUCKET, STREAM, Buses, Server, config_of, jetstream, jwt_login, nkey_login, responds, until
@@ -49,7 +50,8 @@ class Site(contextlib.AsyncExitStack):
     async def node(self, config, name):
         file = self.directory / f"{name}.yaml"
         file.write_text(dump(config))
-        command = crdtkv_command("node", name, "--insecure", "--config", file, "--data", self.directory / name)
+        flags = [] if config.security.certificates else ["--insecure"]
+        command = crdtkv_command("node", name, *flags, "--config", file, "--data", self.directory / name)
         node = Child(name, command, self.directory / f"{name}.log")
         self.push_async_callback(node.kill)
         await node.start()
@@ -196,3 +198,29 @@ async def test_a_local_server_listens_on_ipv6(site):
     site.push_async_callback(server.stop)
     await server.start()
     await (await site.buses(nats)).assert_delivers()
+
+
+async def test_doctor_names_each_cause_and_top_names_a_refusal(site):
+    server, certificates = Server(site.directory, "eu"), site.directory / "certs"
+    config = config_of({"url": server.url}, security={"certificates": str(certificates)})
+    (site.directory / "datacenters.yaml").write_text(dump(config))
+
+    async def run(*words):
+        return await program.run(*words, cwd=site.directory)
+
+    assert (await run("provision", "--operator", "ann")).code == 0
+    assert (await run("cert", "create-node", "eu-1", "--overwrite", "--days", "0.5")).code == 0
+    server.configure("include certs/nats.eu.conf", "max_file_store: 40MB")
+    site.push_async_callback(server.kill)
+    await server.start()
+    node = await site.node(config, "eu-1")
+    await until(node.log_file.read_text, lambda text: "geo.stream_max_mib" in text and "no NATS server at" in text)
+    report = (await run("doctor")).out
+    assert "eu-1 cannot replicate from NATS in us: no NATS server at nats://127.0.0.1:" in report
+    assert f"NATS in eu: {STREAM} is limited to 32 MiB" in report
+    assert "the certificate in use on eu-1 expires on" in report
+
+    assert (await run("cert", "create-client", "web")).code == 0
+    (certificates / "operator.ann.crt").unlink()
+    refused = await run("top", "--count", "1")
+    assert (refused.out, "operator" in refused.complaint) == ("", True)
