@@ -6,6 +6,7 @@ import gc
 import json
 import logging
 import os
+import signal
 import sys
 import tempfile
 from collections.abc import Callable
@@ -66,6 +67,7 @@ def node(
 
     SIGHUP reloads the certificates and the access list.
     """
+    signal.signal(signal.SIGHUP, signal.SIG_IGN)  # until the server can reload
     require("server")
     if log_format not in ("text", "json"):
         raise ConfigError(f"--log-format must be 'text' or 'json', not {log_format!r}")
@@ -159,6 +161,7 @@ async def _serve_until_told(server: "NodeServer", name: str) -> int:
             await asyncio.gather(starting, return_exceptions=True)
             return 0
         await starting
+        asyncio.get_running_loop().add_signal_handler(signal.SIGHUP, server.reload)
         ends: list[asyncio.Future[Any]] = [server.failed, stopping]
         await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
         if not server.failed.done():
