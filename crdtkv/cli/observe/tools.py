@@ -15,7 +15,7 @@ from crdtkv.encoding import cbor
 from crdtkv.errors import ConfigError, CrdtkvError, InvalidRequest
 from crdtkv.ids import MAX_VALUE_BYTES, parse_identity
 from crdtkv.wire.codec import decode_frame
-from crdtkv.wire.datacenter_messages import GeoBatch
+from crdtkv.wire.datacenter_messages import Confirm, GeoBatch
 
 if TYPE_CHECKING:
     from crdtkv.loadgen.workloads import Workload
@@ -127,13 +127,14 @@ def _batch(batch: GeoBatch) -> dict[str, Any]:
 
 def _row(row: Any) -> dict[str, Any]:
     outbox_seq, identity, encoded = row
+    sequence = {"outbox_seq": outbox_seq, "oseq": outbox_seq}  # `oseq` is a deprecated alias
     try:
         key = parse_identity(identity)
         entry = Entry.from_peer(encoded, key.type_tag)
     except CrdtkvError as error:
-        return {"outbox_seq": outbox_seq, "unreadable": str(error), "cbor": cbor.decode_own(encoded)}
+        return {**sequence, "unreadable": str(error), "cbor": cbor.decode_own(encoded)}
     return {
-        "outbox_seq": outbox_seq,
+        **sequence,
         "bucket": key.bucket,
         "type": key.type_tag,
         **named(key.key),
@@ -144,4 +145,5 @@ def _row(row: Any) -> dict[str, Any]:
 
 
 def _plain(message: Any) -> dict[str, Any]:
-    return {"message": type(message).__name__, **message._asdict()}
+    deprecated = {"oseqs": message.outbox_seqs} if isinstance(message, Confirm) else {}
+    return {"message": type(message).__name__, **message._asdict(), **deprecated}
