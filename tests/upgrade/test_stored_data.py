@@ -1,0 +1,49 @@
+"""Whatever a release stored is intact after an upgrade, and its clients keep working."""
+
+import json
+
+import pytest
+
+from crdtkv.version import CLUSTER_VERSION, VERSION
+
+from .mixed_cluster import NODES
+from .releases import COMMITS, CURRENT
+
+
+def keys_in(export):
+    return sorted((record.get("type", "register"), record["key"]) for record in map(json.loads, export.splitlines()))
+
+
+@pytest.mark.parametrize("version", COMMITS)
+async def test_data_and_clients_of_a_release_survive_an_offline_upgrade(cluster, releases, version):
+    old = releases[version]
+    await cluster.start(old, *NODES)
+    await cluster.program(old, "every_type", "write:replicated")
+    await cluster.cli(old, "export", "old.jsonl")
+    exported = keys_in((cluster.directory / "old.jsonl").read_text())
+    if version == "0.1.0":
+        refusal = await cluster.cli(CURRENT, "scan", exit_code=3)
+        assert f"the client runs crdtkv {VERSION} (wire version 2), its peer crdtkv 0.1.0" in refusal
+    else:
+        await cluster.program(old, "every_type", "touch:replicated")
+        backups = json.loads(await cluster.cli(old, "backup", "create", "old", "--dc", "eu", "--json"))
+        assert (
+            keys_in(await cluster.cli(CURRENT, "backup", "export", *(one["directory"] for one in backups))) == exported
+        )
+    await cluster.converged()
+
+    # Two nodes stop cleanly. The others crash with hints, outbox rows and stream messages still undelivered.
+    for name in ("eu-3", "us-1"):
+        await cluster.nodes[name].stop()
+    await cluster.program(old, "every_type", "write:pending")
+    await cluster.kill("eu-1", "eu-2")
+
+    await cluster.start(CURRENT, *NODES)
+    await cluster.converged()
+    await cluster.program(CURRENT, "every_type", "check,remote:replicated", "check,remote,resume:pending")
+    assert f"has version {CLUSTER_VERSION}" in await cluster.cli(CURRENT, "upgrade")
+    await cluster.program(old, "every_type", "write:upgraded")
+    await cluster.converged()
+    await cluster.program(old, "every_type", "check,remote:upgraded", "check,resume:replicated")
+    await cluster.cli(CURRENT, "import", "old.jsonl", "--bucket", "copy")
+    assert keys_in(await cluster.cli(CURRENT, "export", "--bucket", "copy")) == exported
