@@ -1,6 +1,7 @@
 """An application that runs on any release and uses every data type. Each argument is `ACTION,ACTION:PREFIX`."""
 
 import asyncio
+import inspect
 import json
 import pickle
 import sys
@@ -34,7 +35,9 @@ EXPECTED = {
 
 def connect(datacenter):
     nodes = json.loads(Path("datacenters.yaml").read_text())["datacenters"][datacenter]["nodes"]
-    return crdtkv.connect(*(f"127.0.0.1:{node['port']}" for node in nodes), timeout=30)
+    # A write that fails over is concurrent with the one before it. 0.1.0 only uses the data centers it is given.
+    options = {"failover": False} if "failover" in inspect.signature(crdtkv.connect).parameters else {}
+    return crdtkv.connect(*(f"127.0.0.1:{node['port']}" for node in nodes), timeout=30, **options)
 
 
 async def write(kv, prefix):

@@ -21,6 +21,7 @@ from crdtkv.ids import identity_of
 from crdtkv.wire.codec import encode_frame
 from crdtkv.wire.messages import Confirm, GeoBatch
 
+DATACENTERS = json.loads(Path("datacenters.yaml").read_text())["datacenters"]
 COMMANDS = [
     "put k 1", "get k", "get absent", "get s.siblings", "delete k", "delete-prefix nothing --yes", "incr k",
     "set k 1 --type maxreg", "add k a b", "remove k a", "members k", "enable k", "disable k", "score k ada 1",
@@ -63,6 +64,18 @@ def describe_command(command, stdin=None):
     describe_lines(command, result.stdout)
 
 
+async def cause_conflict():
+    """Race both data centers until a node of `eu` reports a conflict. 0.1.0 reports none."""
+    addresses = [f"127.0.0.1:{DATACENTERS[name]['nodes'][0]['port']}" for name in ("eu", "us")]
+    async with crdtkv.connect(addresses[0], timeout=30) as eu, crdtkv.connect(addresses[1], timeout=30) as us:
+        while not any(
+            "conflicts" not in node or node["conflicts"]["counts"] for node in (await eu.status()).values() if node
+        ):
+            await asyncio.gather(
+                eu.bucket("load").put("raced", 1), us.bucket("load").put("raced", 2), asyncio.sleep(0.1)
+            )
+
+
 async def geo_batch():
     identity = identity_of("default", "register", "s.siblings")
     async with crdtkv.connect("datacenters.yaml") as kv:
@@ -100,12 +113,13 @@ if sys.argv[1:] == ["degraded"]:
     for one in ("hints", "status", "doctor", "stream view --last 1"):
         describe_command(one)
 else:
+    asyncio.run(cause_conflict())
     for one in COMMANDS:
         describe_command(one)
     describe_command("decode", encode_frame(0, [Confirm("eu", "actor", [1])]))
     describe_command("decode", encode_frame(0, [asyncio.run(geo_batch())]))
     describe_lines("export file", Path("out.jsonl").read_text())
     describe_watch()
-    for node in json.loads(Path("datacenters.yaml").read_text())["datacenters"]["eu"]["nodes"]:
+    for node in DATACENTERS["eu"]["nodes"]:
         for one in ROUTES:
             describe_route(node["http_port"], one)
