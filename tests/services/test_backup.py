@@ -25,12 +25,11 @@ from crdtkv.local.ports import on_free_ports
 from crdtkv.server.backups import ABOUT, STORE
 from crdtkv.storage import identity
 from crdtkv.storage.rocks import RocksStore
-
-from . import program
-from .conftest import DATACENTERS
-from .program import Outcome
-from .test_cli_moving import content, fill
-from .waiting import eventually
+from tests.integration import program
+from tests.integration.conftest import DATACENTERS
+from tests.integration.program import Outcome
+from tests.integration.test_cli_moving import content, fill
+from tests.integration.waiting import eventually
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 NEEDS_OWN_CLUSTER = True
