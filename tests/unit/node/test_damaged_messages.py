@@ -64,6 +64,7 @@ from crdtkv.wire.node_messages import (
     TopologyNews,
 )
 from tests.damaged import damaged
+from tests.randomness import scaled
 from tests.unit.node.several_nodes import CLIENT, GRACE_S, WALL_MS, Cluster, config
 
 COPIES = 6
@@ -283,7 +284,7 @@ def of_another_node(cluster: Cluster, random: Random, number: int) -> list[Messa
     ]
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(scaled(4)))
 def test_no_damaged_message_stops_a_node(seed: int) -> None:
     cluster = Damaging(seed)
     random = cluster.random

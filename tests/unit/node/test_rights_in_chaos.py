@@ -6,6 +6,7 @@ import pytest
 
 from crdtkv.crdt.bounded_counter import BoundedCounter
 from crdtkv.wire.client_messages import MutateReply
+from tests.randomness import scaled
 from tests.unit.node.two_datacenters import NAMES, Outcome, World
 
 #: What may happen next, and how often of 1000.
@@ -122,7 +123,7 @@ def _is_certain_no(outcome: Outcome) -> bool:
     )
 
 
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.parametrize("seed", range(scaled(40)))
 def test_whatever_happens_no_more_is_decremented_than_there_was(seed: int) -> None:
     chaos = Chaos(seed)
     chaos.run()

@@ -17,6 +17,7 @@ from crdtkv.ring.partition_set import mask_of, to_bits
 from crdtkv.ring.token import storage_key_of
 from crdtkv.wire.client_messages import ErrorReply, MutateRequest, WatchReply, WatchRequest
 from crdtkv.wire.node_messages import WriteReplica
+from tests.randomness import scaled
 from tests.unit.node.one_node import CLIENT, ME, OneNode, identity, to
 
 REGISTERS = b"default\0register\0"
@@ -523,7 +524,7 @@ def test_nothing_is_told_that_could_still_be_lost(node: OneNode) -> None:
 # All of it at random.
 
 
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.parametrize("seed", range(scaled(40)))
 def test_whatever_happens_a_watcher_ends_with_what_is_stored(seed: int) -> None:
     node, random = OneNode(), Random(seed)
     node.core.parts.replica.entries.changes.keys_max = random.choice((3, 10, 100))
