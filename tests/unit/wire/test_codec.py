@@ -10,7 +10,7 @@ from decimal import Decimal
 from typing import Any, NamedTuple
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.msgpack import Ext
 
@@ -32,6 +32,7 @@ from crdtkv.wire.frames import framed
 from crdtkv.wire.messages import BUS_VERSION, NUMBERS, WIRE_VERSION, Beat, Message
 from crdtkv.wire.node_messages import ReplicaEntry
 from tests.damaged import others
+from tests.randomness import examples
 
 CLASSES: list[Any] = list(NUMBERS)
 UNSIGNED = st.integers(0, MAX_INT)
@@ -80,7 +81,7 @@ def test_every_message_of_the_protocol_has_a_number_of_its_own() -> None:
 
 
 @every_class
-@settings(max_examples=25)
+@examples(25)
 @given(data=st.data())
 def test_a_message_comes_out_as_it_went_in(message_class: Any, data: st.DataObject) -> None:
     message = data.draw(messages_of(message_class))

@@ -16,10 +16,10 @@ from typing import Any
 import pytest
 import pytest_asyncio
 
-from .browser import browse, picture
-from .conftest import DATACENTERS
-from .program import start
-from .waiting import eventually
+from tests.integration.browser import browse, picture
+from tests.integration.conftest import DATACENTERS
+from tests.integration.program import start
+from tests.integration.waiting import eventually
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 

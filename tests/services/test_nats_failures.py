@@ -5,11 +5,10 @@ import pytest
 
 from crdtkv import Client
 from crdtkv.local.cluster import LocalCluster
-
-from . import program
-from .conftest import FIRST_EPOCH
-from .load import Load
-from .waiting import eventually, nothing_lags
+from tests.integration import program
+from tests.integration.conftest import FIRST_EPOCH
+from tests.integration.load import Load
+from tests.integration.waiting import eventually, nothing_lags
 
 pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.usefixtures("mended_in_the_end")]
 NEEDS_OWN_CLUSTER = True
