@@ -33,7 +33,8 @@ class StartCheck:
     def establish(self, store: Store, fresh_incarnation: int, boot: str) -> Identity:
         """Count the start, and note an unclean end that the marker does not account for."""
         was_clean = not (self._record.read() or {}).get("boot")
-        who = identity.establish(self._record, store, self._owner, fresh_incarnation, boot)
+        # The prefix makes a run of an older release, which updates no marker, count as one of another boot.
+        who = identity.establish(self._record, store, self._owner, fresh_incarnation, f"marked {boot}")
         if not was_clean:
             self._require_marker(store, who)
         return who

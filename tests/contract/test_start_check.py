@@ -6,8 +6,10 @@ import shutil
 import pytest
 
 from crdtkv.server.run_marker import RUNTIME_DIR, RunMarker
-from crdtkv.storage import rows
+from crdtkv.storage import identity, rows
+from crdtkv.storage.memory import MemoryStore
 from crdtkv.storage.positions import position_of
+from crdtkv.storage.start_check import Marked, StartCheck
 from tests.contract.test_node_disk import commit, started
 
 
@@ -60,3 +62,12 @@ def test_a_marker_that_may_be_wrong_is_ignored(tmp_path, monkeypatch, flaw):
         next(tmp_path.glob("crdtkv-*")).chmod(0o777)
     found = RunMarker(data, "eu-1", "friday" if flaw == "another boot" else "monday").found
     assert (found.committed == position) == (not flaw)
+
+
+def test_the_marker_proves_nothing_about_a_run_of_an_older_release(tmp_path):
+    store, record, owner = MemoryStore(), identity.IdentityFile(tmp_path), identity.Owner("shop", "eu", "eu-1")
+    position = position_of(1, 2, 3)
+    store.put(rows.POSITION, position)
+    identity.establish(record, store, owner, 1, "monday")
+    StartCheck(record, owner, Marked(position, position)).establish(store, 2, "monday")
+    assert store.get(rows.POWER_LOSS) == rows.IS_NEW

@@ -55,8 +55,8 @@ class Continuity(Scheduled):
     @property
     def waits_until(self) -> float | None:
         """The time until which this node must count in no quorum; None if it need not wait."""
-        is_waiting = bool(self._replica.unconfirmed_by) and self._step.now.monotonic_s < self._wait_ends_s
-        return self._wait_ends_s if is_waiting else None
+        is_in_time = not self._commits or self._step.now.monotonic_s < self._wait_ends_s
+        return self._wait_ends_s if is_in_time and self._replica.unconfirmed_by else None
 
     def linked(self, node: str) -> None:
         """Tell a peer the last position that it announced here."""
@@ -106,6 +106,8 @@ class Continuity(Scheduled):
         if self._run is None:
             return
         replica = self._replica
+        if not self._commits:  # loading the store may have taken longer than the wait
+            self._wait_ends_s = self._step.now.monotonic_s + WAIT_S
         if self._store.has_writes or not self._commits:
             self._commits += 1
             self._position = positions.position_of(replica.incarnation, self._run, self._commits)
@@ -132,7 +134,7 @@ class Continuity(Scheduled):
 
     def _peers(self) -> list[str]:
         nodes = self._cluster.ring.topology.nodes
-        return [node.name for node in nodes if node.name != self._cluster.node and not node.is_absent]
+        return [node.name for node in nodes if node.name != self._cluster.node and not node.is_lost]
 
     def _schedule(self) -> None:
         if self._announce_at is None and self._is_witnessed:

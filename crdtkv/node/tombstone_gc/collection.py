@@ -84,7 +84,8 @@ class Collection(Scheduled):
         now_s = self._step.now.monotonic_s
         if now_s >= self._next_at:
             self._next_at = now_s + self._config.interval_s
-            if now_s >= self._note_alive_at:
+            # A disk that may be an old copy must keep showing its age.
+            if now_s >= self._note_alive_at and not self._replica.unconfirmed_by:
                 self._note_alive_at = now_s + max(self._config.interval_s, self._config.gc_grace_s / 4)
                 self._replica.note_alive()
             self._renew_actor()

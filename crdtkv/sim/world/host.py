@@ -173,7 +173,7 @@ class SimNode:
         if identity.is_fenced(self._who, disk, self._now().wall_ms, self._config.collection.gc_grace_s):
             self._environment.note(f"{self.place.node} sets an old copy aside")
             disk.wipe(with_record=False)
-            self._who = identity.establish(disk.record, disk, owner, self._random.getrandbits(64), self._boot)
+            self._who = check.establish(disk, self._random.getrandbits(64), self._boot)
         self.disk.keep_backup()
         stored = self.disk.get(rows.TOPOLOGY)
         known = Topology.from_json(stored) if stored is not None else None

@@ -10,11 +10,12 @@ from crdtkv.ids import identity_of
 from crdtkv.node.assembly import NodeSettings
 from crdtkv.node.core import NodeCore
 from crdtkv.node.enrollment.continuity import WAIT_S
-from crdtkv.node.kernel.events import PeerUp, PositionRecorded, Received
+from crdtkv.node.kernel.events import PeerUp, PositionRecorded, Received, TopologyChanged
+from crdtkv.ring.changes import reweighted
 from crdtkv.storage import rows
 from crdtkv.storage.memory import MemoryStore
-from crdtkv.wire.client_messages import GetRequest
-from crdtkv.wire.node_messages import PositionNotice, PositionRemembered
+from crdtkv.wire.client_messages import DatacenterRequest, GetRequest
+from crdtkv.wire.node_messages import PositionNotice, PositionRemembered, ReadReplica, Refusal
 from tests.unit.node.several_nodes import CLIENT, GRACE_S, KEY, Ring
 from tests.unit.node.test_power_loss import copy_of
 from tests.unit.node.two_datacenters import NAMES, World
@@ -84,7 +85,10 @@ def test_the_evidence_outlasts_restarts_of_both_nodes_and_later_commits():
     cluster.stop("eu-2")
     cluster.reboot("eu-1", snapshot)
     assert cluster.standing("eu-1") == "quarantined"
-    cluster.run(WAIT_S)
+    cluster.now_s += 3  # a slow start does not use up the wait
+    cluster.run(WAIT_S - 0.5)
+    assert cluster.standing("eu-1") == "quarantined"
+    cluster.run(1)
     for _ in range(30):
         cluster.mutate("put", b"later", at="eu-1", level="ONE")
     cluster.reboot("eu-1", snapshot)
@@ -97,7 +101,7 @@ def test_the_topology_bucket_is_a_witness_when_nats_returns():
     recorded = cluster.stores["eu-1"].get(rows.POSITION)
     cluster.stop("eu-2")
     cluster.reboot("eu-1", snapshot)
-    cluster.run(WAIT_S)
+    cluster.run(WAIT_S + 1)
     cluster.handle("eu-1", PositionRecorded(recorded))
     assert cluster.standing("eu-1") == "learner"
 
@@ -105,8 +109,12 @@ def test_the_topology_bucket_is_a_witness_when_nats_returns():
 def test_a_snapshot_that_could_resurrect_deleted_keys_is_given_up():
     cluster, snapshot = after_a_snapshot()
     cluster.run(GRACE_S)
-    with pytest.raises(DamagedStore, match="gc_grace_s"):
+    cluster.stop("eu-2")
+    for _ in range(2):  # a run without witnesses must not make it look recent
         cluster.reboot("eu-1", snapshot)
+        cluster.run(WAIT_S + 2)
+    with pytest.raises(DamagedStore, match="gc_grace_s"):
+        cluster.start("eu-2")
 
 
 def test_rights_are_not_spent_again_even_if_the_snapshot_is_a_moment_old():
@@ -120,6 +128,8 @@ def test_rights_are_not_spent_again_even_if_the_snapshot_is_a_moment_old():
     cluster.start("eu-3")
     cluster.run(WAIT_S + 1)
     assert cluster.try_to_mutate("decrement", 1, at="eu-1", key=SEATS, level="LOCAL_QUORUM").code == "unavailable"
+    cluster.topology = reweighted(cluster.topology, {}, absent=["eu-2"])  # a node that is taken over may return
+    cluster.handle("eu-1", TopologyChanged(cluster.topology))
     assert cluster.cores["eu-1"].status()["unconfirmed_by"] == ["eu-2"]
     cluster.start("eu-2")
     assert cluster.counted("incarnations_renewed") == 1
@@ -193,3 +203,13 @@ def test_only_an_intact_data_center_can_supply_lost_shards(wiped, standing):
         world.start(name)
     world.settle(15)
     assert {core.status()["standing"] for core in world.cores.values()} == {standing}
+
+
+def test_a_replica_that_waits_for_another_data_center_answers_no_read_of_a_peer():
+    world = World()
+    world.expect(1)
+    world.is_cut = True
+    world.step("eu-1", Received(CLIENT, 0, [DatacenterRequest(1, "fill", "", "", None)]))
+    world.step("eu-1", Received("eu-2", world.cores["eu-1"].topology.epoch, [ReadReplica(7, KEY)]))
+    world.flow()
+    assert ("eu-1", "eu-2", Refusal(7, "quarantined", [])) in world.sent
