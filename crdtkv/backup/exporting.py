@@ -22,13 +22,15 @@ from crdtkv.ids import parse_identity
 from crdtkv.storage.files import replacing
 
 
-async def export_bucket(bucket: Bucket[Any], prefix: bytes, file: Path | None, progress: Callable[[int], None]) -> int:
-    """Export the keys of all types with a prefix; return their number."""
+async def export_bucket(
+    bucket: Bucket[Any], prefix: bytes, file: Path | None, progress: Callable[[int], None], has_ttl: bool = False
+) -> int:
+    """Export the keys of all types with a prefix; return their number. `has_ttl`: the bucket has a default TTL."""
     count = 0
     with exporting_to(file) as write:
         async for key, entry in bucket.keys_of(None).scan(prefix):
             if entry.exists and entry.state is not None:
-                write(_line(record_of(key, entry.state, entry.expiries)))
+                write(_line(record_of(key, entry.state, entry.expiries), has_ttl))
                 count += 1
                 progress(count)
     return count
@@ -42,11 +44,14 @@ def export_entries(entries: Iterable[tuple[bytes, Entry]], file: Path | None) ->
             entry = stored.at(from_wall_ms(int(time.time() * 1000)))
             counts["expired" if entry.is_tombstone else "exported"] += 1
             if not entry.is_tombstone:
-                write(_line(record_of(shown_key(parse_identity(identity).key), entry.state, entry.expiries)))
+                record = record_of(shown_key(parse_identity(identity).key), entry.state, entry.expiries)
+                write(_line(record, may_have_ttl=True))
     return counts
 
 
-def _line(record: Record) -> str:
+def _line(record: Record, may_have_ttl: bool) -> str:
+    if may_have_ttl and record.get("type") != "bcounter":
+        record.setdefault("expires_at_s", None)  # or an import would apply the default TTL
     return strict_json.dumps(record, sort_keys=True) + "\n"
 
 

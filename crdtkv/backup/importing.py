@@ -8,7 +8,7 @@ import time
 from collections.abc import Iterable
 
 from crdtkv.backup.record_file import Line
-from crdtkv.backup.record_writer import Outcome, Target, write_record
+from crdtkv.backup.record_writer import Outcome, write_record
 from crdtkv.backup.records import Record
 from crdtkv.backup.tally import Tally
 from crdtkv.client.client import Client
@@ -36,8 +36,9 @@ def longest_record(entry_kib: int) -> int:
 class Import:
     """One import into one bucket."""
 
-    def __init__(self, client: Client, bucket: str, tally: Tally, uses_bucket_ttl: bool = False) -> None:
-        self._target = Target(client.bucket(bucket), uses_bucket_ttl)
+    def __init__(self, client: Client, bucket: str, tally: Tally, has_ttl: bool = False) -> None:
+        self._has_ttl = has_ttl
+        self._target = client.bucket(bucket)
         self._tally = tally
         self._outage: CrdtkvError | None = None
 
@@ -58,7 +59,7 @@ class Import:
         deadline, pause_s = time.monotonic() + RETRY_FOR_S, 0.05
         while True:
             try:
-                return await write_record(self._target, record)
+                return await write_record(self._target, record, self._has_ttl)
             except _TRANSIENT as error:
                 if self._outage is not None or time.monotonic() >= deadline:
                     self._outage = error

@@ -6,7 +6,7 @@ value instead of replacing it.
 
 import time
 from collections.abc import Awaitable, Callable
-from typing import Any, Literal, NamedTuple
+from typing import Any, Literal
 
 from crdtkv.backup.lifetimes import Expiry, earliest, expiry_of, is_past, is_same, part_expiries
 from crdtkv.backup.records import (
@@ -42,15 +42,10 @@ _NO_SKETCHES = "add takes one or more elements"
 Outcome = Literal["written", "unchanged", "expired", "left_out"]
 
 
-class Target(NamedTuple):
-    """Where records go. With `uses_bucket_ttl`, values without an expiry get the bucket's default time to live."""
-
-    bucket: Bucket[Any]
-    uses_bucket_ttl: bool = False
-
-
-async def write_record(target: Target, record: Record) -> Outcome:
+async def write_record(bucket: Bucket[Any], record: Record, has_ttl: bool = False) -> Outcome:
     """Make a key equal to a record; an expired record leaves the key alone.
+
+    If the bucket `has_ttl`, a record without `expires_at_s` gets that default; with null it never expires.
 
     Raises:
         InvalidRequest: the record is invalid.
@@ -60,9 +55,9 @@ async def write_record(target: Target, record: Record) -> Outcome:
     expiry = expiry_in(record)
     if is_past(expiry, time.time()):
         return "expired"
-    handle = target.bucket.of_type(type_in(record), name_in(record))
+    handle = bucket.of_type(type_in(record), name_in(record))
     present = await handle.entry()
-    writer = _Writer(target, present)
+    writer = _Writer(bucket, present, uses_bucket_ttl=has_ttl and "expires_at_s" not in record)
     has_written = await writer.write(handle, present.state if present.exists else None, record, expiry)
     return "left_out" if writer.has_left_out else "written" if has_written else "unchanged"
 
@@ -70,8 +65,9 @@ async def write_record(target: Target, record: Record) -> Outcome:
 class _Writer:
     """Writes one key. Its methods take a handle, the visible state (or None), the record, and the record's expiry."""
 
-    def __init__(self, target: Target, present: ValueEntry[Any]) -> None:
-        self._target = target
+    def __init__(self, bucket: Bucket[Any], present: ValueEntry[Any], uses_bucket_ttl: bool) -> None:
+        self._bucket = bucket
+        self._uses_bucket_ttl = uses_bucket_ttl
         self._context = present.context
         self._expiries = present.expiries
         self.has_left_out = False
@@ -93,11 +89,11 @@ class _Writer:
 
     def _ttl(self, expiry: Expiry) -> float | None:
         if expiry is None:
-            return None if self._target.uses_bucket_ttl else 0
+            return None if self._uses_bucket_ttl else 0
         return max(0.001, expiry - time.time())
 
     def _matches(self, present: Expiry, wanted: Expiry) -> bool:
-        return (wanted is None and self._target.uses_bucket_ttl) or is_same(present, wanted)
+        return (wanted is None and self._uses_bucket_ttl) or is_same(present, wanted)
 
     def _expires_at(self, state: Any, wanted: Expiry) -> bool:
         return state is not None and self._matches(expiry_of(state, self._expiries), wanted)

@@ -6,7 +6,7 @@ import pytest
 
 from crdtkv.backup import importing, lifetimes
 from crdtkv.backup.record_file import Line
-from crdtkv.backup.record_writer import Target, write_record
+from crdtkv.backup.record_writer import write_record
 from crdtkv.backup.records import record_of, type_in
 from crdtkv.backup.tally import Tally
 from crdtkv.client.value_ref import ValueRef
@@ -42,7 +42,7 @@ def in_whole_days(item):
 
 
 async def check_round_trip(kv, record):
-    assert [await write_record(Target(kv), record) for _ in range(2)] == ["written", "unchanged"]
+    assert [await write_record(kv, record) for _ in range(2)] == ["written", "unchanged"]
     entry = await kv.of_type(type_in(record), record["key"]).entry()
     assert in_whole_days(record_of(record["key"], entry.state, entry.expiries)) == record
 
@@ -68,12 +68,12 @@ async def test_parts_keep_their_own_expiries(eu):
 
 async def test_expired_members_are_not_written(eu):
     members = [{"value": "admin", "expires_at_s": 1}, {"value": "user"}]
-    await write_record(Target(eu), {"key": "lifetime:roles", "type": "set", "members": members})
+    await write_record(eu, {"key": "lifetime:roles", "type": "set", "members": members})
     assert await eu.set("lifetime:roles").members() == {"user"}
 
 
 async def test_a_sold_out_bounded_counter_is_no_failure(eu):
-    assert await write_record(Target(eu), {"key": "import:sold out", "type": "bcounter", "value": 0}) == "unchanged"
+    assert await write_record(eu, {"key": "import:sold out", "type": "bcounter", "value": 0}) == "unchanged"
 
 
 async def test_a_sketch_that_an_old_node_refuses_is_left_out(eu, monkeypatch):
@@ -81,7 +81,7 @@ async def test_a_sketch_that_an_old_node_refuses_is_left_out(eu, monkeypatch):
         elements_of(arguments, operation)
 
     monkeypatch.setattr(ValueRef, "write", as_before_sketches)
-    assert await write_record(Target(eu), {"key": "import:early", **SKETCH}) == "left_out"
+    assert await write_record(eu, {"key": "import:early", **SKETCH}) == "left_out"
 
 
 async def test_a_lasting_outage_is_not_waited_out_for_every_record(eu, monkeypatch):

@@ -16,7 +16,7 @@ import crdtkv
 from crdtkv import Client
 from crdtkv.backup.backup_files import backup_in
 from crdtkv.backup.catalog import Catalog
-from crdtkv.backup.record_writer import Target, write_record
+from crdtkv.backup.record_writer import write_record
 from crdtkv.config.loader import load
 from crdtkv.config.model import ClusterConfig
 from crdtkv.errors import ConfigError, InvalidRequest
@@ -128,7 +128,7 @@ async def test_what_was_acknowledged_before_a_backup_is_in_it(cluster: LocalClus
     await asyncio.gather(*writing, return_exceptions=True)
     places = [cluster.directory / node / "backups" / "loaded" / node for node in ("eu-1", "eu-3")]
     lines = await run("export", *places, "--prefix", "load:")
-    assert before <= {line.split('"')[3] for line in lines.out.splitlines()}
+    assert before <= {json.loads(line)["key"] for line in lines.out.splitlines()}
 
 
 async def test_requests_that_cannot_be_carried_out_are_explained(cluster: LocalCluster, run: Run) -> None:
@@ -227,9 +227,10 @@ async def test_a_backup_that_only_some_nodes_have_can_be_deleted(eu: Client, us:
         await Catalog([eu, us]).delete("partial")
 
 
-async def test_imported_keys_get_the_default_ttl_only_on_request(other: LocalCluster) -> None:
+async def test_imported_keys_get_the_default_ttl_unless_their_expiry_is_null(other: LocalCluster) -> None:
     async with crdtkv.connect(other.config) as kv:
         brief = kv.bucket("brief")
         for uses_bucket_ttl in (False, True):
-            await write_record(Target(brief, uses_bucket_ttl), {"key": "k", "value": uses_bucket_ttl})
+            never = {} if uses_bucket_ttl else {"expires_at_s": None}
+            await write_record(brief, {"key": "k", "value": uses_bucket_ttl, **never}, has_ttl=True)
             assert ((await brief.entry("k")).expires_at_s is not None) == uses_bucket_ttl

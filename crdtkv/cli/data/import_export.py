@@ -39,9 +39,6 @@ def import_(
     level: LevelText = None,
     timeout: Timeout = 5.0,
     json_output: Json = False,
-    bucket_ttl: Annotated[
-        bool, typer.Option("--bucket-ttl", help="Apply the bucket's default TTL to records that have no expiry.")
-    ] = False,
 ) -> None:
     """Import records into a bucket. Run it again to resume: records that are already stored are skipped."""
     began = time.monotonic()
@@ -53,7 +50,7 @@ def import_(
             _require_bucket(client, bucket)
             with progress_bar("importing", records.count) as progress:
                 tally = Tally(progress)
-                await Import(client, bucket, tally, bucket_ttl).run(records.lines())
+                await Import(client, bucket, tally, _has_ttl(config, bucket)).run(records.lines())
                 return tally
 
         tally = with_client(config, dc, level, timeout, act)
@@ -86,12 +83,20 @@ def export(
     async def act(client: Client) -> int:
         _require_bucket(client, bucket)
         with progress_bar("exporting") as progress:
-            return await export_bucket(client.bucket(bucket), os.fsencode(prefix), file, progress)
+            return await export_bucket(
+                client.bucket(bucket), os.fsencode(prefix), file, progress, _has_ttl(config, bucket)
+            )
 
     began = time.monotonic()
     count = with_client(config, dc, level, timeout, act)
     if file is not None:
         report(json_output, time.monotonic() - began, {"exported": count})
+
+
+def _has_ttl(config: Path, bucket: str) -> bool:
+    """Return whether a bucket may have a default TTL."""
+    declared = load(config).all_buckets.get(bucket)
+    return declared is None or bool(declared.ttl_s)
 
 
 def _require_bucket(client: Client, bucket: str) -> None:
