@@ -216,7 +216,7 @@ class Routing:
 
     def lend(self, view: DatacenterView, contact: NodeLink) -> None:
         """Use the link at which a data center was found, besides those to the addresses in its ring."""
-        view.contacts = [contact]
+        view.contacts = [*view.contacts, contact]
         self._belong_to(view, view.contacts)
 
     def give_back(self, view: DatacenterView) -> None:
