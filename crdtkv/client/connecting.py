@@ -43,7 +43,7 @@ class Connecting:
             InvalidRequest, ConfigError: a target or an argument of `connect` is wrong.
         """
         if datacenter is not None and not isinstance(datacenter, str):
-            raise InvalidRequest(f"the name of a data center is text, not {datacenter!r:.80}")
+            raise InvalidRequest(f"datacenter must be a string, not {datacenter!r:.80}")
         self._cluster, self._addresses, said = resolved(targets, datacenter)
         self._datacenter = datacenter if datacenter is not None else said.get("datacenter")
         self._failover = Failover(self._datacenter, _others(failover, said.get("failover")))
@@ -51,24 +51,24 @@ class Connecting:
         self._level = level if level is None or isinstance(level, ConsistencyLevel) else level_named(level)
         if timeout is None and "timeout" in said:
             timeout = _seconds(said["timeout"])
-        self._timeout_s = DEFAULT_TIMEOUT_S if timeout is None else checked_timeout(timeout)
+        self.timeout_s = DEFAULT_TIMEOUT_S if timeout is None else checked_timeout(timeout)
         directory = certificates if certificates is not None else said.get("certificates")
         self._certificates = None
         if directory is not None:
             self._certificates = Certificates.of_user(Path(directory), user or said.get("user"))
             self._cluster = self._cluster or self._certificates.principal.cluster
         elif user is not None:
-            raise InvalidRequest("a user has a certificate: pass its directory as `certificates`")
+            raise InvalidRequest("`user=` requires `certificates=`")
         if tracer is not None:
             require("otel")
         self._tracer = tracer
         self._client: Client | None = None
 
     def __await__(self) -> Generator[Any, None, Client]:
-        return self._connect().__await__()
+        return self.open().__await__()
 
     async def __aenter__(self) -> Client:
-        self._client = await self._connect()
+        self._client = await self.open()
         return self._client
 
     async def __aexit__(
@@ -91,20 +91,29 @@ class Connecting:
             )
         raise AttributeError(f"{type(self).__name__!r} object has no attribute {name!r}")
 
-    async def _connect(self) -> Client:
+    async def open(self, previous: Client | None = None) -> Client:
+        """Connect. A client that replaces `previous` keeps its known nodes, home data center and failover callback."""
+        cluster, addresses, failover = self._cluster, self._addresses, self._failover
+        if previous is not None and (views := previous._routing.views):
+            cluster = previous.topology.cluster
+            nodes = [(node.host, node.port) for view in views for node in view.ring.topology.nodes]
+            addresses = list(dict.fromkeys([*addresses, *nodes]))
+            if failover.home is None and (views[0].rank == 0 or failover.others is not None):
+                failover = failover._replace(home=views[0].name)
         preferred = self._datacenter if is_name(self._datacenter) else ""
-        hello = Hello(self._cluster, preferred or "", "client", f"python-{os.getpid()}")
+        hello = Hello(cluster, preferred or "", "client", f"python-{os.getpid()}")
         host = ClientHost(hello, self._certificates)
+        host.on_failover = previous._host.on_failover if previous is not None else None
         if self._tracer is not None:
             from crdtkv.client.tracing import Tracing  # noqa: PLC0415 - an extra
 
             host.on_begin = Tracing(self._tracer, host.core.routing.traces).begun
         try:
-            await host.run(Connect(self._addresses, self._failover, self._timeout_s))
+            await host.run(Connect(addresses, failover, self.timeout_s))
         except BaseException:
             await host.close()
             raise
-        return Client(host, self._level, self._timeout_s)
+        return Client(host, self._level, self.timeout_s)
 
 
 def connect(
@@ -153,7 +162,7 @@ def _others(failover: bool | Iterable[str], said: str | None) -> tuple[str, ...]
         return None if failover else ()
     names = [] if isinstance(failover, str) or not isinstance(failover, Iterable) else list(failover)
     if not names or not all(isinstance(name, str) and name for name in names):
-        raise InvalidRequest(f"failover is True, False, or the names of data centers, not {failover!r:.80}")
+        raise InvalidRequest(f"failover must be True, False or a list of data center names, not {failover!r:.80}")
     return tuple(dict.fromkeys(names))
 
 

@@ -4,15 +4,14 @@ with crdtkv.sync.connect("127.0.0.1:7401") as kv:
     kv.put("user:1", {"name": "Ada"})
     kv.counter("visits").increment()
 
-One client serves all threads of a process. After a fork (gunicorn, Celery) each process connects for itself.
+One client serves all threads and greenlets of a process. A forked worker (gunicorn, uWSGI, Celery) reconnects.
 """
 
 import functools
 from typing import Any
 
 from crdtkv.client import bucket, buckets, client, connecting, container, handles, session, watching
-from crdtkv.sync.client_thread import ClientThread
-from crdtkv.sync.mirror import mirrored
+from crdtkv.sync.mirror import lazy_client, mirrored
 
 BoardHandle = mirrored(handles.BoardHandle)
 BoundedCounterHandle = mirrored(handles.BoundedCounterHandle)
@@ -41,5 +40,10 @@ def connect(*targets: Any, **options: Any) -> Any:
     Raises:
         NoNodeReachable, InvalidRequest, ConfigError, ProtocolError: as for the asynchronous client.
     """
-    thread = ClientThread(connecting.connect(*targets, **options))
-    return Client(thread, thread.client, lambda _: thread.client)
+    kv = lazy_client(connecting.connect(*targets, **options))
+    try:
+        kv._plain()
+    except BaseException:
+        kv.close()
+        raise
+    return kv

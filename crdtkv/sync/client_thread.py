@@ -1,105 +1,103 @@
-"""`ClientThread`: a thread with an event loop, in which the asynchronous client of a synchronous one runs.
+"""`ClientThread`: the asynchronous client behind a synchronous one, with one connection per process.
 
-All threads of a process share it, so requests of several threads travel together. A process that was forked connects
-again when it first uses the client: threads do not survive a fork, and two processes cannot share a connection.
+All threads of a process share the connection, so their requests are batched. A forked child connects on its first call,
+to the original addresses and to every node that its parent knew. Forks are detected by process ID, because servers
+that fork in C skip Python's hooks. The background thread does not refer to its `ClientThread`, so a client that is
+garbage collected closes itself.
 """
 
 import asyncio
-import atexit
-import concurrent.futures
-import contextlib
 import os
-import threading
+import sys
 import weakref
-from collections.abc import AsyncGenerator, Callable, Coroutine
+from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
 from crdtkv.client.client import Client
 from crdtkv.client.connecting import Connecting
-from crdtkv.errors import ClosedError, CrdtkvError, InvalidRequest
-from crdtkv.runtime.event_loop import new_event_loop
+from crdtkv.errors import ClosedError, NoNodeReachable
+from crdtkv.sync.loop_thread import LoopThread
+
+#: After a pause, calls wait up to `RELINK_POLLS` times `RELINK_POLL_S` for a connection to be restored.
+RELINK_POLLS = 25
+RELINK_POLL_S = 0.02
 
 T = TypeVar("T")
 
 
+class _ProcessClient:
+    """The thread and client of one process. `inherited` is the last client that an ancestor connected."""
+
+    def __init__(self, connecting: Connecting, inherited: Client | None) -> None:
+        self._connecting = connecting
+        self._attempt: asyncio.Task[Client] | None = None
+        self.inherited = inherited
+        self.client: Client | None = None
+        self.thread = LoopThread(self._relink, self._close)
+
+    async def connect(self, timeout_s: float | None) -> Client:
+        """Return the client. Concurrent callers share one attempt, which continues when one of them times out."""
+        if self._attempt is None or (self._attempt.done() and self.client is None):
+            self._attempt = asyncio.create_task(self._connect())
+            self._attempt.add_done_callback(lambda attempt: attempt.cancelled() or attempt.exception())
+        done, _ = await asyncio.wait([self._attempt], timeout=timeout_s)
+        if not done:
+            raise NoNodeReachable(f"could not connect within the call's timeout of {timeout_s:g} s")
+        return done.pop().result()
+
+    async def _connect(self) -> Client:
+        self.client = await self._connecting.open(self.inherited)
+        return self.client
+
+    async def _relink(self) -> None:
+        for _ in range(RELINK_POLLS):
+            await asyncio.sleep(RELINK_POLL_S)  # first, so that the loop notices closed connections
+            if self.client is None or self.client._routing.current.linked:
+                return
+
+    async def _close(self) -> None:
+        if self.client is not None:
+            await self.client.close()
+
+
 class ClientThread:
-    """The thread, its event loop and the client in it. `generation` counts the forks since it was made."""
+    """Runs the calls of one synchronous client. It starts its thread and connects on first use."""
 
     def __init__(self, connecting: Connecting) -> None:
-        """Connect.
-
-        Raises:
-            NoNodeReachable, InvalidRequest, ConfigError, ProtocolError: the errors of `connect`.
-        """
         self._connecting = connecting
-        self._on_failover: Callable[[str, str], None] | None = None
+        self.timeout_s = connecting.timeout_s
         self._is_closed = False
-        self._reset()
-        self.generation = 0
-        _threads.add(self)
-        try:
-            _ = self.client
-        except BaseException:
-            self.close()
-            raise
+        #: By generation: those of ancestor processes, then that of this process.
+        self._processes: dict[int, _ProcessClient] = {}
+        _instances.add(self)
 
-    def _reset(self) -> None:
-        """Note that there is neither a thread nor a client in this process."""
-        self._lock = threading.RLock()
-        #: Held while work is given to the event loop, so that none comes behind its end.
-        self._gate = threading.Lock()
-        self._thread: threading.Thread | None = None
-        self._client: Client | None = None
+    def __del__(self) -> None:
+        for process in self._processes.values():
+            process.thread.stop()
 
     @property
-    def client(self) -> Client:
-        """The asynchronous client; connects if this process has not.
+    def generation(self) -> int:
+        """A number that changes in a forked child."""
+        last = len(self._processes) - 1
+        return last + 1 if last < 0 or self._processes[last].thread.is_inherited else last
+
+    def client(self, timeout_s: float | None = None) -> Client:
+        """Return the asynchronous client; connect if this process has not.
 
         Raises:
-            NoNodeReachable, ProtocolError: it cannot connect.
+            NoNodeReachable, InvalidRequest, ProtocolError: the errors of `connect`.
             ClosedError: the client was closed.
         """
-        with self._lock:
-            if self._client is None:
-                if self._is_closed:
-                    raise ClosedError("the client is closed")
-                if self._thread is None:
-                    self._loop = new_event_loop()
-                    self._ended = asyncio.Event()
-                    self._thread = threading.Thread(target=self._run_loop, name="crdtkv", daemon=True)
-                    self._thread.start()
-                self._client = self.run(self._connect())
-                self._client.on_failover(self._on_failover)
-            return self._client
+        process = self._process()
+        return process.client or process.thread.run(process.connect(timeout_s), timeout_s or self.timeout_s)
 
-    def run(self, work: Coroutine[Any, Any, T]) -> T:
-        """Run a coroutine to its end, from any thread; return its result or raise its error.
-
-        Raises:
-            ClosedError: the client was closed.
-            InvalidRequest: this is the thread of the event loop, which would wait for itself.
-        """
-        with self._gate:
-            problem: CrdtkvError | None = None
-            if self._is_closed:
-                problem = ClosedError("the client is closed")
-            elif threading.current_thread() is self._thread:
-                problem = InvalidRequest("a callback of a client cannot use the client: it would wait for itself")
-            if problem is not None:
-                work.close()
-                raise problem
-            future = asyncio.run_coroutine_threadsafe(work, self._loop)
-        try:
-            return future.result()
-        except concurrent.futures.CancelledError:
-            raise ClosedError("the client was closed meanwhile") from None
-        except BaseException:
-            future.cancel()  # after an interrupt such as Ctrl-C; else the work has ended
-            raise
+    def run(self, work: Coroutine[Any, Any, T], timeout_s: float | None = None) -> T:
+        """Run a coroutine in the client's thread, as `LoopThread.run` does."""
+        return self._process().thread.run(work, timeout_s or self.timeout_s)
 
     def call(self, function: Callable[[], T]) -> T:
-        """Call a function in this thread, so that nothing of the client changes meanwhile; return its result."""
-        if self._is_closed or threading.current_thread() is self._thread:
+        """Call a function in the client's thread, so that the client's state does not change meanwhile."""
+        if self._is_closed or sys.is_finalizing() or self._process().thread.is_current:
             return function()
 
         async def calling() -> T:
@@ -107,67 +105,43 @@ class ClientThread:
 
         return self.run(calling())
 
-    def close_iterator(self, items: AsyncGenerator[Any, None]) -> None:
-        """Close an asynchronous iterator, without waiting: the garbage collector may call this in any thread."""
-
-        async def closing() -> None:
-            with contextlib.suppress(RuntimeError):  # an interrupted read has not ended yet: it ends the iterator
-                await items.aclose()
-
-        with self._gate:
-            if not self._is_closed and self._thread is not None:
-                self._loop.call_soon_threadsafe(lambda: self._loop.create_task(closing()))
-
     def close(self) -> None:
-        """Close the client, and end the thread."""
-        with self._lock:
-            if self._is_closed:
-                return
-            try:
-                if self._client is not None:
-                    self.run(self._client.close())
-            finally:
-                with self._gate:
-                    self._is_closed = True
-                    if self._thread is not None:
-                        self._loop.call_soon_threadsafe(self._ended.set)
-                if self._thread is not None:
-                    self._thread.join()
+        """Close the client and end its thread."""
+        self._is_closed = True
+        if (process := self._processes.get(self.generation)) is not None:
+            process.thread.stop()
+            process.thread.join()
 
-    def forked(self) -> None:
-        """Give up what belongs to the parent process."""
-        client = self._client
-        self.generation += 1
-        self._reset()
-        if client is not None:
-            self._on_failover = client._host.on_failover
-            # Its destructors would close files of the parent's event loop.
-            _of_parents.append((self._loop, client))
-            client._host.abandon()
+    def release_inherited_sockets(self) -> None:
+        """Release the parent's sockets right after a fork, while their descriptors cannot have been reused."""
+        parent = self._processes.get(len(self._processes) - 1)
+        if parent is not None and parent.client is not None:
+            parent.inherited, parent.client = parent.client, None
+            parent.inherited._host.abandon()
 
-    async def _connect(self) -> Client:
-        return await self._connecting
-
-    def _run_loop(self) -> None:
-        with asyncio.Runner(loop_factory=lambda: self._loop) as runner:  # at its end it cancels what still runs
-            runner.run(self._ended.wait())
+    def _process(self) -> _ProcessClient:
+        generation = self.generation
+        if generation in self._processes:
+            return self._processes[generation]
+        if self._is_closed or sys.is_finalizing():
+            raise ClosedError("the client is closed")
+        parent = self._processes.get(generation - 1)
+        process = _ProcessClient(self._connecting, (parent.client or parent.inherited) if parent else None)
+        try:
+            process.thread.start()
+            return self._processes.setdefault(generation, process)  # atomic: one of several racing callers wins
+        finally:
+            if self._is_closed or self._processes.get(generation) is not process:
+                process.thread.stop()
 
 
-_threads: "weakref.WeakSet[ClientThread]" = weakref.WeakSet()
-_of_parents: list[object] = []
+_instances: "weakref.WeakSet[ClientThread]" = weakref.WeakSet()
 
 
-def _forked() -> None:
-    for thread in list(_threads):
-        thread.forked()
+def _after_fork() -> None:
+    for instance in list(_instances):
+        instance.release_inherited_sockets()
 
 
-def _close_all() -> None:
-    """Close the clients that are still open, while there are threads that can do it."""
-    for thread in list(_threads):
-        with contextlib.suppress(CrdtkvError):
-            thread.close()
-
-
-os.register_at_fork(after_in_child=_forked)
-atexit.register(_close_all)
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_after_fork)

@@ -9,12 +9,16 @@ its token.
 
 import functools
 import inspect
+import math
 import re
+import time
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator
 from typing import Any, TypeVar
 
+from crdtkv.client.arguments import checked_timeout
 from crdtkv.client.bucket import Bucket, Keys
 from crdtkv.client.client import Client
+from crdtkv.client.connecting import Connecting
 from crdtkv.client.container import Container
 from crdtkv.client.handles import Handle
 from crdtkv.client.session import Session
@@ -39,7 +43,7 @@ class Mirror:
         self._thread = thread
         self._of = of
         self._again = again
-        self._generation = thread.generation
+        self._generation = thread.generation if of is not None else -1
 
     def _plain(self) -> Any:
         """Return the asynchronous object."""
@@ -51,6 +55,12 @@ class Mirror:
     def __class_getitem__(cls, _: Any) -> type:
         """Return the class itself: parameters of types are for type checkers."""
         return cls
+
+
+def lazy_client(connecting: Connecting) -> Any:
+    """Return a synchronous client that connects on first use."""
+    thread = ClientThread(connecting)
+    return mirrored(Client)(thread, None, lambda _: thread.client())
 
 
 def mirrored(kind: type) -> type[Mirror]:
@@ -75,7 +85,7 @@ def _member(member: Any) -> Any:
     if inspect.iscoroutinefunction(member):
 
         def call(self: Mirror, *args: Any, **options: Any) -> Any:
-            return self._thread.run(member(self._plain(), *map(_plain, args), **options))
+            return _awaited(self, member, args, options)
 
     else:
 
@@ -85,6 +95,18 @@ def _member(member: Any) -> Any:
     functools.update_wrapper(call, member)
     call.__doc__ = _doc(member)
     return call
+
+
+def _awaited(mirror: Mirror, method: Callable[..., Any], args: tuple[Any, ...], options: dict[str, Any]) -> Any:
+    """Call a coroutine method. If this process has to connect first, that counts against the call's timeout."""
+    thread, given = mirror._thread, options.get("timeout")
+    timeout_s = None if given is None else checked_timeout(given)
+    if mirror._generation != thread.generation:
+        began_at = time.monotonic()
+        thread.client(timeout_s)
+        if given is not None or "timeout" in (method.__kwdefaults__ or ()):
+            options["timeout"] = max(0.001, (timeout_s or thread.timeout_s) - (time.monotonic() - began_at))
+    return thread.run(method(mirror._plain(), *map(_plain, args), **options), timeout_s)
 
 
 def _see(mirror: Mirror, look: Callable[..., T], *args: Any) -> T:
@@ -111,6 +133,8 @@ def _made(mirror: Mirror, method: Callable[..., Any], args: tuple[Any, ...], opt
 def _items(thread: ClientThread, generation: int, found: AsyncGenerator[T, None]) -> Iterator[T]:
     """Iterate over an asynchronous iterator that was made in this generation of its thread.
 
+    The event loop closes an unfinished one when it is garbage collected.
+
     Raises:
         InvalidRequest: the process was forked since.
     """
@@ -126,18 +150,15 @@ def _items(thread: ClientThread, generation: int, found: AsyncGenerator[T, None]
             return items, error  # those before it are good
         return items, None
 
-    try:
-        while True:
-            if thread.generation != generation:
-                raise InvalidRequest("this began before the process was forked: begin it again")
-            items, error = thread.run(some())
-            yield from items
-            if error is not None:
-                raise error
-            if len(items) < ITEMS_AT_A_TIME:
-                return
-    finally:
-        thread.close_iterator(found)
+    while True:
+        if thread.generation != generation:
+            raise InvalidRequest("a scan cannot continue in a forked process: begin it again")
+        items, error = thread.run(some())
+        yield from items
+        if error is not None:
+            raise error
+        if len(items) < ITEMS_AT_A_TIME:
+            return
 
 
 def _plain(argument: Any) -> Any:
@@ -175,7 +196,7 @@ def _update(self: Mirror, *args: Any, **options: Any) -> Any:
 
 def _next(self: Mirror) -> Any:
     try:
-        return self._thread.run(self._plain().__anext__())
+        return self._thread.run(self._plain().__anext__(), math.inf)
     except StopAsyncIteration:
         raise StopIteration from None
 

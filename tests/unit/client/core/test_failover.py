@@ -325,7 +325,7 @@ def test_the_policy_of_a_url(said: str, others: Any) -> None:
 
 @pytest.mark.parametrize("failover", ["us", None, 3, [], ["us", 1], [""]])
 def test_a_wrong_policy_is_refused(failover: Any) -> None:
-    with pytest.raises(InvalidRequest, match="failover is True, False, or the names"):
+    with pytest.raises(InvalidRequest, match="failover must be True, False or a list"):
         connect("127.0.0.1:1", failover=failover)
 
 

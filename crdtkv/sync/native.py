@@ -1,0 +1,79 @@
+"""Operating system threads and locks, also in a process that gevent has monkey-patched.
+
+The event loop must run in a real thread: as a greenlet, uvloop would never yield to gevent, and asyncio's loop would
+count as running in every greenlet, which Django rejects. Callers, on the other hand, must yield while they wait.
+"""
+
+import _thread
+import sys
+import threading
+from collections.abc import Callable
+from typing import Any
+
+
+def has_greenlets() -> bool:
+    """Return whether gevent has patched this process."""
+    monkey = sys.modules.get("gevent.monkey")
+    return monkey is not None and any(map(monkey.is_module_patched, ("socket", "threading")))
+
+
+def _original(name: str) -> Any:
+    return sys.modules["gevent.monkey"].get_original("_thread", name) if has_greenlets() else getattr(_thread, name)
+
+
+def thread_id() -> int:
+    """Return the identifier of the current operating system thread."""
+    return int(_original("get_ident")())
+
+
+def start_thread(run: Callable[[], None]) -> None:
+    """Run a function in a new daemon thread."""
+    if has_greenlets():
+        _original("start_new_thread")(run, ())
+    else:
+        threading.Thread(target=run, name="crdtkv", daemon=True).start()
+
+
+class Wakeup:
+    """Wakes one waiting thread. Each operation is a single C call, so an interrupt cannot leave it half done."""
+
+    def __init__(self) -> None:
+        self._lock = _original("allocate_lock")()
+        self._lock.acquire()
+
+    def set(self) -> None:
+        """End the current or the next wait."""
+        try:  # noqa: SIM105 - on the path of every call
+            self._lock.release()
+        except RuntimeError:
+            pass  # already set
+
+    def wait(self, timeout_s: float = -1) -> bool:
+        """Block until `set` is called; return False on timeout."""
+        return bool(self._lock.acquire(True, timeout_s))
+
+
+class _GreenletWakeup(Wakeup):
+    """A `Wakeup` that lets the other greenlets of its thread run."""
+
+    def __init__(self, hub: Any) -> None:
+        from gevent.event import Event  # noqa: PLC0415 - optional
+
+        self._loop = hub.loop
+        self._event = Event()
+
+    def set(self) -> None:
+        self._loop.run_callback_threadsafe(self._event.set)
+
+    def wait(self, timeout_s: float = -1) -> bool:
+        return bool(self._event.wait(None if timeout_s < 0 else timeout_s))
+
+
+def wakeup_for_caller() -> Wakeup:
+    """Return a single-use `Wakeup` for the current thread or greenlet."""
+    if has_greenlets():
+        gevent = sys.modules["gevent"]
+        hub = gevent.get_hub()
+        if gevent.getcurrent() is not hub:  # signal handlers and finalizers may run in the hub, which cannot yield
+            return _GreenletWakeup(hub)
+    return Wakeup()

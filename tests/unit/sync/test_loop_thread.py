@@ -1,0 +1,121 @@
+"""`LoopThread` survives interrupts and re-entry at every line of a call, and never waits for a blocked loop."""
+
+import asyncio
+import gc
+import itertools
+import sys
+import threading
+import types
+
+import pytest
+
+from crdtkv import CrdtkvError
+from crdtkv.sync import loop_thread
+from crdtkv.sync.loop_thread import LoopThread
+
+
+async def echo(value=None):
+    return value
+
+
+@pytest.fixture
+def thread():
+    thread = LoopThread(echo, echo)
+    thread.start()
+    yield thread
+    thread.stop()
+    thread.join()
+
+
+def run_with_handler(thread, line, handler):
+    """Make a call, and run `handler` before its nth line, as a signal handler or finalizer could."""
+    lines, work, previous = itertools.count(), echo("outer"), sys.gettrace()
+
+    def trace(frame, event, _):
+        if event == "line" and next(lines) == line:
+            handler()
+        return trace
+
+    gc.disable()  # finalizers of unrelated objects would count as lines
+    sys.settrace(trace)
+    try:
+        return thread.run(work)
+    finally:
+        sys.settrace(previous)
+        gc.enable()
+
+
+def test_a_call_can_be_reentered_at_every_line(thread):
+    inner = []
+    for line in range(100):
+        assert run_with_handler(thread, line, lambda: inner.append(thread.run(echo("inner")))) == "outer"
+    assert 20 < inner.count("inner") < 100
+
+
+@pytest.mark.filterwarnings("ignore:coroutine 'echo' was never awaited")
+def test_an_interrupt_at_any_line_reaches_the_caller_and_leaves_the_thread_usable(thread):
+    raised, caught = [], []
+
+    def interrupt():
+        raised.append(RuntimeError("time is up"))
+        raise raised[-1]
+
+    for line in range(100):
+        try:
+            run_with_handler(thread, line, interrupt)
+        except RuntimeError as error:
+            caught.append(error.with_traceback(None))
+        assert thread.run(echo(line)) == line
+    assert caught == raised
+    assert 20 < len(caught) < 100
+
+
+def test_calls_time_out_while_the_loop_is_blocked(thread, monkeypatch):
+    monkeypatch.setattr(loop_thread, "TICK_S", 0.01)
+    blocked, release, ran = threading.Event(), threading.Event(), []
+
+    async def block():
+        blocked.set()
+        release.wait(30)
+
+    async def write():
+        ran.append("write")
+
+    blocker = threading.Thread(target=thread.run, args=[block()])
+    blocker.start()
+    assert blocked.wait(30)
+    with pytest.raises(CrdtkvError, match="has been blocked") as caught:
+        thread.run(write(), 0.05)
+    release.set()
+    blocker.join()
+    assert thread.run(echo(1)) == 1
+    assert (caught.value.maybe_applied, ran) == (False, [])
+
+
+def test_in_a_uwsgi_master_nothing_runs_between_calls(thread, monkeypatch):
+    monkeypatch.setitem(sys.modules, "uwsgi", types.SimpleNamespace(worker_id=lambda: 0))
+    fired = threading.Event()
+
+    async def get_loop():
+        return asyncio.get_running_loop()
+
+    thread.run(get_loop()).call_soon_threadsafe(fired.set)
+    assert not fired.wait(0.05)
+    thread.run(echo())
+    assert fired.is_set()
+
+
+def test_after_a_pause_a_call_waits_until_connections_are_restored(thread):
+    events = []
+
+    async def note(event, delay_s=0):
+        await asyncio.sleep(delay_s)
+        events.append(event)
+
+    async def pause():
+        thread._ticked_at -= 2 * loop_thread.PAUSE_S
+
+    thread._on_resume = lambda: note("restored", 0.01)
+    thread.run(pause())
+    thread.run(note("call"))
+    assert events == ["restored", "call"]
