@@ -1,13 +1,12 @@
-"""A cache of cachelib in a cluster, and with it the caches and sessions of Flask (Flask-Caching, Flask-Session).
+"""cachelib backend, for Flask caches and sessions.
 
 kv = crdtkv.sync.connect("127.0.0.1:7401")
 app.config.update(SESSION_TYPE="cachelib", SESSION_CACHELIB=crdtkv.cachelib.Cache(kv))
 
-The last write of a key wins. No data center waits for another one, so two of them may both `add` the same key, and
-`inc` may miss a concurrent one: count with `kv.counter(…)` instead.
+The last write wins. `add` and `inc` are not atomic: use `kv.counter(…)` for exact counts.
 """
 
-import pickle
+import logging
 from datetime import timedelta
 from typing import Any
 
@@ -15,7 +14,9 @@ from cachelib import BaseCache
 
 import crdtkv
 import crdtkv.sync
-from crdtkv.errors import without_errors
+from crdtkv.adapters.pickled_cache import PickledCache
+
+log = logging.getLogger("crdtkv.client")
 
 
 class Cache(BaseCache):
@@ -31,23 +32,38 @@ class Cache(BaseCache):
         ignore_delete_many_errors: bool = True,
     ) -> None:
         super().__init__(default_timeout, ignore_delete_many_errors)
-        self._kv = kv.bucket(bucket, of=crdtkv.BYTES).lww()
-        self._prefix = key_prefix
+        self._cache = PickledCache(kv, bucket, key_prefix)
 
     def get(self, key: str) -> Any:
         """Return a value, None if there is none."""
-        return self.get_many(key)[0]
+        return self._cache.get(key)
 
     def get_many(self, *keys: str) -> list[Any]:
         """Return the values of several keys, None for each that has none."""
-        found = without_errors(self._kv.get_many([self._prefix + key for key in keys]))
-        stored = [found[self._prefix + key] for key in keys]
-        return [pickle.loads(one) if one is not None else None for one in stored]  # noqa: S301 - as other caches do
+        found = self._cache.get_many(keys)
+        return [found.get(key) for key in keys]
 
     def set(self, key: str, value: Any, timeout: int | timedelta | None = None) -> bool:
-        """Set a value; a timeout of 0 means that it never expires."""
-        self._kv.put(self._prefix + key, pickle.dumps(value, pickle.HIGHEST_PROTOCOL), ttl=self._ttl(timeout))
-        return True
+        """Set a value; a timeout of 0 never expires. If it is too large, delete the previous one and return False."""
+        return bool(self.set_many({key: value}, timeout))
+
+    def set_many(self, mapping: dict[str, Any], timeout: int | timedelta | None = None) -> list[Any]:
+        """Set several values; return the keys that were set."""
+        errors = self._cache.set_many(mapping, self._normalize_timeout(timeout) or None)
+        for error in errors.values():
+            if not isinstance(error, crdtkv.ValueTooLarge):
+                raise error
+            log.warning("a value was not cached: %s", error)
+        return [key for key in mapping if key not in errors]
+
+    def inc(self, key: str, delta: int = 1) -> int | None:
+        """Add to a value without changing its expiry; a missing key starts at 0 with the default timeout."""
+        value: int | None = self._cache.increment(key, delta)
+        return delta if value is None and self.set(key, delta) else value
+
+    def dec(self, key: str, delta: int = 1) -> int | None:
+        """Subtract from a value, as `inc` adds."""
+        return self.inc(key, -delta)
 
     def add(self, key: str, value: Any, timeout: int | timedelta | None = None) -> bool:
         """Set a value if the key has none; return whether it had none."""
@@ -55,19 +71,13 @@ class Cache(BaseCache):
 
     def delete(self, key: str) -> bool:
         """Delete a value; return whether there was one."""
-        is_there = self.has(key)
-        if is_there:
-            self._kv.delete(self._prefix + key)
-        return is_there
+        return self._cache.delete(key)
 
     def has(self, key: str) -> bool:
         """Return whether a key has a value."""
-        return self._kv.exists(self._prefix + key)
+        return self._cache.has(key)
 
     def clear(self) -> bool:
         """Delete all values of this prefix."""
-        self._kv.keys_of("lww").delete_prefix(self._prefix)
+        self._cache.clear()
         return True
-
-    def _ttl(self, timeout: int | timedelta | None) -> int | None:
-        return self._normalize_timeout(timeout) or None

@@ -1,17 +1,13 @@
-"""The results of Celery's tasks in a cluster: all data centers read them, and none waits for another one.
+"""Celery result backend. Results are readable in every data center.
 
 app.conf.result_backend = "crdtkv://127.0.0.1:7401,127.0.0.1:7402/?datacenter=eu"
 app.conf.result_backend_transport_options = {"bucket": "results"}  # default: the bucket `default`
 
-The URL is one of `crdtkv.connect`: with TLS it also names `certificates` and `user`. Celery needs a broker as well,
-such as RabbitMQ: crdtkv stores only results. The last write of a result wins, and it expires after `result_expires`.
-
-Chords work. Celery looks every `result_chord_retry_interval` (a second) whether all parts are done, as with all
-backends that do not count in one place: of a replicated counter nobody knows which increment was the last one.
+The URL is the one that `crdtkv.connect` takes. crdtkv stores only results, so Celery still needs a broker. Chords are
+joined by polling, every `result_chord_retry_interval`: a replicated counter cannot tell which increment was the last.
 """
 
 from collections.abc import Iterable, Mapping
-from threading import Lock
 from typing import Any
 
 from celery.backends.base import KeyValueStoreBackend
@@ -19,6 +15,8 @@ from celery.exceptions import ImproperlyConfigured
 
 import crdtkv
 import crdtkv.sync
+from crdtkv.adapters.keys import fitted
+from crdtkv.adapters.shared_clients import shared_client
 from crdtkv.client.targets import resolved
 from crdtkv.errors import without_errors
 
@@ -35,9 +33,8 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
         Raises:
             ImproperlyConfigured: it is no URL of `crdtkv.connect`.
         """
-        super().__init__(app, url=url, expires_type=int, **options)
+        super().__init__(app, url=url, expires_type=float, **options)
         self.thread_safe = True  # one client serves all threads
-        self._connecting = Lock()
         self._bucket: crdtkv.sync.Bucket[Any] | None = None
         try:
             resolved((url,), None)
@@ -54,31 +51,31 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
 
     @property
     def _kv(self) -> "crdtkv.sync.Bucket[Any]":
-        with self._connecting:
-            if self._bucket is None:
-                options = self.app.conf.get("result_backend_transport_options", {})
-                self._bucket = crdtkv.sync.connect(self.url).bucket(options.get("bucket", "default")).lww()
+        if self._bucket is None:
+            options = self.app.conf.get("result_backend_transport_options") or {}
+            self._bucket = shared_client(self.url).bucket(options.get("bucket", "default")).lww()
         return self._bucket
 
     def get(self, key: bytes) -> Any:
         """Return a stored result, None if there is none."""
-        return self._kv.get(key)
+        return self._kv.get(fitted(key))
 
     def mget(self, keys: Iterable[bytes]) -> Mapping[Any, Any]:
         """Return several results by key, None for each that there is not."""
-        return without_errors(self._kv.get_many(list(keys)))
+        names = {fitted(key): key for key in keys}
+        return {names[name]: result for name, result in without_errors(self._kv.get_many(names)).items()}
 
     def set(self, key: bytes, value: str | bytes) -> None:
         """Store a result until it expires."""
-        self._kv.put(key, value, ttl=self.expires or 0)
+        self._kv.put(fitted(key), value, ttl=self.expires or 0)
 
     def delete(self, key: bytes) -> None:
         """Delete a result."""
-        self._kv.delete(key)
+        self._kv.delete(fitted(key))
 
     def expire(self, key: bytes, value: int | None) -> None:
         """Let a result expire after so many seconds, if it is still there."""
-        self._kv.touch(key, ttl=value or 0)
+        self._kv.touch(fitted(key), ttl=value or 0)
 
     def exception_safe_to_retry(self, exc: Exception) -> bool:
         """Return whether another try may succeed (`result_backend_always_retry`)."""

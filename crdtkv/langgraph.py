@@ -1,4 +1,4 @@
-"""A checkpointer of LangGraph in a cluster: an agent continues in any data center.
+"""LangGraph checkpointer. A thread can continue in any data center.
 
 async with crdtkv.connect("127.0.0.1:7401") as kv:
     graph = builder.compile(checkpointer=crdtkv.langgraph.Checkpointer(kv))
@@ -6,17 +6,16 @@ async with crdtkv.connect("127.0.0.1:7401") as kv:
 
 With `crdtkv.sync.connect(…)` in its place, `graph.invoke` works as well.
 
-Each thread has an add-wins set with the names of its checkpoints, so steps that two data centers add at the same time
-are all kept. Everything else is written once: each checkpoint, each value of a channel (only those that have changed),
-each pending write. The newest checkpoint that has arrived as a whole is the present one.
+Checkpoints, channel values and pending writes are separate rows, and a channel value is stored only when it changes.
+The current checkpoint of a thread is the newest one in its index whose rows have all reached this data center.
 """
 
 import asyncio
 import secrets
 from collections.abc import AsyncIterator, Coroutine, Iterable, Iterator, Sequence
-from datetime import timedelta
-from typing import Any, NamedTuple, TypeVar
-from urllib.parse import quote, unquote
+from datetime import datetime, timedelta
+from typing import Any, TypeVar
+from urllib.parse import unquote
 
 from langgraph.checkpoint.base import (
     WRITES_IDX_MAP,
@@ -31,40 +30,20 @@ from langgraph.checkpoint.base import (
 
 import crdtkv
 import crdtkv.sync
-from crdtkv.errors import without_errors
-
-#: All keys begin with it.
-PREFIX = "langgraph/"
+from crdtkv.adapters.checkpoint_index import PREFIX as PREFIX  # noqa: PLC0414 - re-exported
+from crdtkv.adapters.checkpoint_index import CheckpointIndex, Place, key_of
+from crdtkv.adapters.chunked_rows import ChunkedRows, Row
+from crdtkv.causality.hybrid_clock import wall_ms_of
+from crdtkv.client.arguments import MAX_TTL_S, ttl_ms
 
 T = TypeVar("T")
 
 
-class _Place(NamedTuple):
-    """Where a checkpoint belongs: a thread, a namespace of it, and the id, which rises with time."""
-
-    thread: str
-    namespace: str
-    id: str
-
-    @classmethod
-    def of(cls, config: Any) -> "_Place":
-        """Return the place that a configuration names; without an id it is "", which means the newest one."""
-        named = config["configurable"]
-        return cls(str(named["thread_id"]), named.get("checkpoint_ns", ""), named.get("checkpoint_id") or "")
-
-    @property
-    def config(self) -> Any:
-        """The configuration that names this place."""
-        names = {"thread_id": self.thread, "checkpoint_ns": self.namespace, "checkpoint_id": self.id}
-        return {"configurable": names}
-
-
-def _key(*parts: object) -> str:
-    return PREFIX + "/".join(quote(str(part), safe="") for part in parts)
-
-
 class Checkpointer(BaseCheckpointSaver[str]):
-    """The checkpointer, over the client of an event loop or a synchronous one; with `ttl` all it writes expires."""
+    """The checkpointer, for an asynchronous or a synchronous client.
+
+    A checkpoint expires `ttl` after it was written (default: the bucket's TTL), and keeps alive what it depends on.
+    """
 
     def __init__(
         self,
@@ -77,7 +56,7 @@ class Checkpointer(BaseCheckpointSaver[str]):
         super().__init__(serde=serde)
         self._kv = kv
         self._name = bucket
-        self._ttl = ttl
+        self._ttl_s = None if (milliseconds := ttl_ms(ttl)) is None else milliseconds / 1000
 
     @property
     def _keys(self) -> "crdtkv.Bucket[Any]":
@@ -100,13 +79,18 @@ class Checkpointer(BaseCheckpointSaver[str]):
         if not isinstance(self._kv, crdtkv.sync.Client):
             work.close()
             raise crdtkv.InvalidRequest(
-                "this checkpointer has a client for an event loop: use `ainvoke`, or give it `crdtkv.sync.connect(…)`"
+                "this checkpointer has an asynchronous client: use `ainvoke`, or pass it `crdtkv.sync.connect(…)`"
             )
+        try:
+            self._kv._plain()  # type: ignore[attr-defined]  # reconnects after a fork, which the loop's thread cannot
+        except BaseException:
+            work.close()
+            raise
         return self._kv._thread.run(work)  # type: ignore[attr-defined,no-any-return]
 
-    def get_next_version(self, current: str | None, _: None) -> str:
+    def get_next_version(self, current: str | int | None, _: None) -> str:
         """Return a version above the present one, and unlike that of any other branch."""
-        number = 0 if current is None else int(current.partition(".")[0])
+        number = 0 if current is None else int(str(current).partition(".")[0])
         return f"{number + 1:012}.{secrets.token_hex(8)}"
 
     def get_tuple(self, config: Any) -> CheckpointTuple | None:
@@ -122,7 +106,9 @@ class Checkpointer(BaseCheckpointSaver[str]):
         limit: int | None = None,
     ) -> Iterator[CheckpointTuple]:
         """Return checkpoints, the newest first."""
-        return iter(self._wait(self._found(config, filter, before, limit)))
+        matching = self._matching(config, filter or {}, before, limit)
+        while (found := self._wait(_next(matching))) is not None:
+            yield found
 
     def put(
         self, config: Any, checkpoint: Checkpoint, metadata: CheckpointMetadata, new_versions: ChannelVersions
@@ -151,7 +137,8 @@ class Checkpointer(BaseCheckpointSaver[str]):
         limit: int | None = None,
     ) -> AsyncIterator[CheckpointTuple]:
         """Yield checkpoints, the newest first."""
-        for found in await self._run(self._found(config, filter, before, limit)):
+        matching = self._matching(config, filter or {}, before, limit)
+        while (found := await self._run(_next(matching))) is not None:
             yield found
 
     async def aput(
@@ -173,65 +160,56 @@ class Checkpointer(BaseCheckpointSaver[str]):
     # The work, in the event loop of the client:
 
     async def _get(self, config: Any) -> CheckpointTuple | None:
-        wanted = _Place.of(config)
+        wanted = Place.of(config)
         if wanted.id:
             return await self._read(wanted)
-        for place in await self._places(wanted.thread, wanted.namespace):
-            found = await self._read(place)
-            if found is not None:
+        async for place in self._places(wanted.thread, wanted.namespace):
+            if (found := await self._read(place)) is not None:
                 return found
         return None
 
-    async def _found(
-        self, config: Any, wanted: dict[str, Any] | None, before: Any, limit: int | None
-    ) -> Sequence[CheckpointTuple]:
-        found = []
-        if limit != 0:
-            async for one in self._matching(config, wanted or {}, before):
-                found.append(one)
-                if len(found) == limit:
-                    break
-        return found
-
-    async def _matching(self, config: Any, wanted: dict[str, Any], before: Any) -> AsyncIterator[CheckpointTuple]:
-        names = config["configurable"] if config is not None else {}
-        threads = [str(names["thread_id"])] if "thread_id" in names else await self._threads()
-        places = [place for thread in threads for place in await self._places(thread, names.get("checkpoint_ns"))]
-        until = _Place.of(before).id if before is not None else ""
-        for place in sorted(places, key=lambda place: place.id, reverse=True):
-            if (until and place.id >= until) or names.get("checkpoint_id", place.id) != place.id:
+    async def _matching(
+        self, config: Any, wanted: dict[str, Any], before: Any, limit: int | None
+    ) -> AsyncIterator[CheckpointTuple]:
+        names = (config or {}).get("configurable", {})
+        only, until = names.get("checkpoint_id"), (before or {}).get("configurable", {}).get("checkpoint_id")
+        count = 0
+        async for place in self._places(names.get("thread_id"), names.get("checkpoint_ns")):
+            if (limit is not None and count >= limit) or (only and place.id < only):
+                return
+            if (until and place.id >= until) or (only and place.id != only):
                 continue
             one = await self._read(place)
             if one is not None and all(one.metadata.get(name) == value for name, value in wanted.items()):
+                count += 1
                 yield one
 
-    async def _threads(self) -> Sequence[str]:
-        prefix = _key("threads", "")
-        return [unquote(str(key).removeprefix(prefix)) async for key, _ in self._keys.keys_of("set").scan(prefix)]
+    async def _places(self, thread: object, namespace: str | None) -> AsyncIterator[Place]:
+        """Yield checkpoints, newest first; None selects all threads or all namespaces."""
+        if thread is not None:
+            async for place in CheckpointIndex(ChunkedRows(self._keys), str(thread)).newest_first(namespace):
+                yield place
+            return
+        prefix = key_of("threads", "")
+        threads = [unquote(str(key).removeprefix(prefix)) async for key, _ in self._keys.keys_of("set").scan(prefix)]
+        places = [place for name in threads async for place in self._places(name, namespace)]
+        for place in sorted(places, key=lambda place: place.id, reverse=True):
+            yield place
 
-    async def _places(self, thread: str, namespace: str | None) -> Sequence[_Place]:
-        """Return the checkpoints of a thread, of one namespace unless it is None, the newest first."""
-        members = await self._keys.set(_key("threads", thread)).members()
-        places = [_Place(thread, *member) for member in members]
-        places.sort(key=lambda place: place.id, reverse=True)
-        return [place for place in places if namespace in (None, place.namespace)]
-
-    async def _read(self, place: _Place) -> CheckpointTuple | None:
-        """Return a checkpoint, None if it has not arrived as a whole in this data center."""
+    async def _read(self, place: Place) -> CheckpointTuple | None:
+        """Return a checkpoint, or None unless all of it has reached this data center."""
+        rows = ChunkedRows(self._keys)
         stored, members = await asyncio.gather(
-            self._keys.get(_key("checkpoints", *place)), self._keys.set(_key("writes", *place)).members()
+            rows.get(key_of("checkpoints", *place)), rows.keys.set(key_of("writes", *place)).members()
         )
         if stored is None:
             return None
         checkpoint, metadata, parent = self._load(stored[:2]), self._load(stored[2:4]), stored[4]
-        channels = {
-            _key("values", *place[:2], channel, version): channel
-            for channel, version in checkpoint["channel_versions"].items()
-        }
+        channels = _value_keys(place, checkpoint["channel_versions"])
         ordered = sorted(members, key=lambda member: writes_sort_key(*member[:3]))
-        written = [_key("written", *place, task, number) for _, task, number, _ in ordered]
-        values = await self._values([*channels, *written])
-        if values is None:
+        written = _write_keys(place, ordered)
+        values = await rows.get_many([*channels, *written])
+        if values.keys() != {*channels, *written}:
             return None
         checkpoint["channel_values"] = {
             channel: self._load(values[key]) for key, channel in channels.items() if values[key]
@@ -240,61 +218,97 @@ class Checkpointer(BaseCheckpointSaver[str]):
         above = place._replace(id=parent).config if parent else None
         return CheckpointTuple(place.config, checkpoint, metadata, above, writes)
 
-    async def _values(self, keys: Iterable[str]) -> dict[str, Any] | None:
-        """Return stored values, None if one has not arrived."""
-        values: dict[str, Any] = {}
-        for key, value in (await self._keys.get_many(keys)).items():
-            if isinstance(value, crdtkv.CrdtkvError):
-                raise value
-            if value is None:
-                return None
-            values[str(key)] = value
-        return values
-
     async def _put(
         self, config: Any, checkpoint: Checkpoint, metadata: CheckpointMetadata, new_versions: ChannelVersions
     ) -> Any:
-        before = _Place.of(config)
-        place = before._replace(id=checkpoint["id"])
+        parent = Place.of(config)
+        place = parent._replace(id=checkpoint["id"])
         bare: dict[str, Any] = dict(checkpoint)
         values = bare.pop("channel_values")
-        rows: dict[str | bytes, Any] = {
-            _key("values", *place[:2], channel, version): self._dump(values[channel]) if channel in values else []
-            for channel, version in new_versions.items()
-        }
-        rows[_key("checkpoints", *place)] = [
-            *self._dump(bare),
-            *self._dump(get_checkpoint_metadata(config, metadata)),
-            before.id,
-        ]
-        await self._store(rows)
-        # Last: who finds the name finds the checkpoint.
-        await self._keys.set(_key("threads", place.thread)).add((place.namespace, place.id), ttl=self._ttl)
+        key = key_of("checkpoints", *place)
+        row = [*self._dump(bare), *self._dump(get_checkpoint_metadata(config, metadata)), parent.id]
+
+        def dumped(channels: dict[str, str]) -> dict[str, Row]:
+            return {
+                name: self._dump(values[channel]) if channel in values else [] for name, channel in channels.items()
+            }
+
+        rows, changed = ChunkedRows(self._keys, self._ttl_s), _value_keys(place, new_versions)
+        index = CheckpointIndex(rows, place.thread)
+        await rows.put_many({**dumped(changed), key: row})
+        if ttl_s := await self._effective_ttl_s(key):
+            if counters := metadata.get("counters_since_delta_snapshot"):
+                rows = ChunkedRows(rows.keys, min(2 * ttl_s, MAX_TTL_S))
+                steps = max(steps for _, steps in counters.values())
+                await self._renew_ancestors(rows, ttl_s, parent, checkpoint, steps)
+            channels = _value_keys(place, checkpoint["channel_versions"])
+            expired = await rows.renew(channels.keys() - changed.keys())
+            await rows.put_many(dumped({name: channels[name] for name in expired}))
+        await index.add(place)  # last, so that an indexed checkpoint is complete
         return place.config
 
+    async def _renew_ancestors(
+        self, rows: ChunkedRows, ttl_s: float, place: Place, child: Checkpoint, steps: int
+    ) -> None:
+        """Renew the checkpoints since the last snapshot, from whose writes a `DeltaChannel` is rebuilt.
+
+        `rows` has twice the TTL. So it is enough to renew the parent, and the whole chain once per period of one TTL.
+        """
+
+        def period(checkpoint: Checkpoint) -> float:
+            return datetime.fromisoformat(checkpoint["ts"]).timestamp() // ttl_s
+
+        for _ in range(steps + 1):
+            key, writes = key_of("checkpoints", *place), rows.keys.set(key_of("writes", *place))
+            if not place.id or (stored := await rows.get(key)) is None:
+                return
+            checkpoint, members = self._load(stored[:2]), await writes.members()
+            await rows.renew([key, *_value_keys(place, checkpoint["channel_versions"]), *_write_keys(place, members)])
+            if members:
+                await writes.add(*members, ttl=rows.ttl_s)
+            if period(checkpoint) == period(child):
+                return
+            place = place._replace(id=stored[4])
+
     async def _put_writes(self, config: Any, writes: Sequence[tuple[str, Any]], task: str, path: str) -> None:
-        place = _Place.of(config)
+        if not writes:
+            return
+        place = Place.of(config)
         members = [
             (path, task, WRITES_IDX_MAP.get(channel, number), channel) for number, (channel, _) in enumerate(writes)
         ]
-        await self._store(
-            {
-                _key("written", *place, task, member[2]): self._dump(value)
-                for member, (_, value) in zip(members, writes, strict=True)
-            }
-        )
-        await self._keys.set(_key("writes", *place)).add(*members, ttl=self._ttl)
+        dumped = {key: self._dump(value) for key, (_, value) in zip(_write_keys(place, members), writes, strict=True)}
+        rows = ChunkedRows(self._keys, self._ttl_s)
+        await rows.put_many(dumped)
+        await rows.keys.set(key_of("writes", *place)).add(*members, ttl=rows.ttl_s)
 
-    async def _store(self, rows: dict[str | bytes, Any]) -> None:
-        without_errors(await self._keys.put_many(rows, ttl=self._ttl))
+    async def _effective_ttl_s(self, key: str) -> float:
+        """Return the TTL that applied to a row, 0 for none. Nodes do not tell clients a bucket's default."""
+        if self._ttl_s is not None:
+            return self._ttl_s
+        entry = await self._keys.entry(key)
+        return round(entry.expires_at_s - wall_ms_of(entry.timestamp) / 1000, 3) if entry.expires_at_s else 0
 
     async def _delete(self, thread: str) -> None:
-        await self._keys.set(_key("threads", thread)).delete()  # first: nobody finds a part of it
+        await CheckpointIndex(ChunkedRows(self._keys), thread).delete()  # first, so that no partial thread is found
         for kind in ("checkpoints", "values", "writes", "written"):
-            await self._keys.keys_of(None).delete_prefix(_key(kind, thread, ""))
+            await self._keys.keys_of(None).delete_prefix(key_of(kind, thread, ""))
 
-    def _dump(self, value: Any) -> Sequence[Any]:
+    def _dump(self, value: Any) -> Row:
         return [*self.serde.dumps_typed(value)]
 
     def _load(self, stored: Any) -> Any:
         return self.serde.loads_typed(tuple(stored))
+
+
+def _value_keys(place: Place, versions: ChannelVersions) -> dict[str, str]:
+    """Return channel names by the keys of their values."""
+    return {key_of("values", *place[:2], channel, version): channel for channel, version in versions.items()}
+
+
+def _write_keys(place: Place, members: Iterable[tuple[str, str, int, str]]) -> list[str]:
+    return [key_of("written", *place, task, number) for _, task, number, _ in members]
+
+
+async def _next(items: AsyncIterator[T]) -> T | None:
+    return await anext(items, None)

@@ -1,4 +1,4 @@
-"""Sessions of Starlette and FastAPI in a cluster, for the package starsessions: a visitor may come to any data center.
+"""starsessions store, for Starlette and FastAPI sessions that are valid in every data center.
 
 store = crdtkv.starsessions.Store()
 
@@ -17,6 +17,7 @@ in a set or map of its own.
 from starsessions import SessionStore
 
 import crdtkv
+from crdtkv.adapters.keys import fitted
 
 #: How long a session without an end is kept after its last change, in seconds.
 KEPT_S = 30 * 86_400
@@ -35,18 +36,18 @@ class Store(SessionStore):
     @property
     def _keys(self) -> "crdtkv.Bucket[bytes]":
         if self.kv is None:
-            raise crdtkv.InvalidRequest("this store has no client yet: set its `kv` in the lifespan of the application")
+            raise crdtkv.InvalidRequest("the store has no client: `kv` must be set in the application's lifespan")
         return self.kv.bucket(self._bucket, of=crdtkv.BYTES).lww()
 
     async def read(self, session_id: str, lifetime: int) -> bytes:
         """Return the data of a session, b"" if there is none."""
-        return await self._keys.get(self._prefix + session_id) or b""
+        return await self._keys.get(fitted(self._prefix + session_id)) or b""
 
     async def write(self, session_id: str, data: bytes, lifetime: int, ttl: int) -> str:
         """Store the data of a session, which ends with the browser if `lifetime` is 0."""
-        await self._keys.put(self._prefix + session_id, data, ttl=max(1, ttl) if lifetime else KEPT_S)
+        await self._keys.put(fitted(self._prefix + session_id), data, ttl=max(1, ttl) if lifetime else KEPT_S)
         return session_id
 
     async def remove(self, session_id: str) -> None:
         """Delete a session."""
-        await self._keys.delete(self._prefix + session_id)
+        await self._keys.delete(fitted(self._prefix + session_id))

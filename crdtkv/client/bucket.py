@@ -387,5 +387,5 @@ async def _each(keys: Iterable[Any], act: Any) -> dict[Any, Any]:
         except CrdtkvError as error:
             results[key] = error
 
-    await for_each(distinct, keep, MANY_IN_FLIGHT)
+    await for_each(distinct, keep, min(MANY_IN_FLIGHT, len(distinct)))
     return results

@@ -1,0 +1,103 @@
+"""The cache, session and result adapters keep their frameworks' contracts for expiry, settings and sizes."""
+
+import asyncio
+import pickle
+import time
+import types
+
+import pytest
+from celery import Celery
+
+import crdtkv.cachelib
+import crdtkv.django
+import crdtkv.starsessions
+from crdtkv.adapters import pickled_cache, shared_clients
+from crdtkv.adapters.shared_clients import shared_client
+
+from .conftest import addresses
+
+pytestmark = pytest.mark.asyncio(loop_scope="session")
+
+
+@pytest.fixture(scope="module")
+def address(cluster):
+    yield addresses(cluster.config, "eu")[0]
+    while shared_clients._clients:
+        shared_clients._clients.popitem()[1].close()
+
+
+@pytest.fixture
+def django(address):
+    return crdtkv.django.Cache(address, {"KEY_FUNCTION": lambda key, *_: key})
+
+
+@pytest.fixture
+def flask(address):
+    return crdtkv.cachelib.Cache(shared_client(address))
+
+
+async def test_deleting_an_absent_key_outranks_earlier_writes_in_other_data_centers(django, flask, eu):
+    for cache, key in ((django, "cache:unseen"), (flask, "cachelib:unseen")):
+        assert cache.delete("unseen") is False
+        assert (await eu.lww().entry(key)).timestamp > 0
+
+
+async def test_a_value_that_is_too_large_evicts_the_previous_one(django, flask):
+    large = bytes(600_000)
+    for cache in (django, flask):
+        cache.set_many({"one": "old", "many": "old"})
+    with pytest.raises(crdtkv.ValueTooLarge):
+        django.set("one", large)
+    assert flask.set("one", large) is False
+    assert django.set_many({"many": large, "small": 1}) == ["many"]
+    assert flask.set_many({"many": large, "small": 1}) == ["small"]
+    for cache in (django, flask):
+        assert [cache.get(key) for key in ("one", "many", "small")] == [None, None, 1]
+
+
+async def test_increments_keep_the_expiry_and_do_not_accumulate_clock_skew(django, flask, eu, monkeypatch):
+    async def hours_left(key):
+        return round(((await eu.lww().entry(key)).expires_at_s - time.time()) / 3600)
+
+    monkeypatch.setattr(pickled_cache, "time", types.SimpleNamespace(time=lambda: time.time() - 1200))
+    django.set("quota", 0, 3600)
+    flask.set("quota", 0, 3600)
+    assert [django.incr("quota"), django.decr("quota", 3), await django.aincr("quota")] == [1, -2, -1]
+    assert [flask.inc("quota"), flask.dec("quota"), flask.dec("new quota")] == [1, 0, -1]
+    assert [await hours_left("cache:quota"), await hours_left("cachelib:quota")] == [1, 1]
+    django.touch("quota", 5 * 3600)
+    assert django.incr("quota") == 0
+    assert await hours_left("cache:quota") == 5
+
+
+async def test_timeouts_out_of_range(django, flask):
+    for cache in (django, flask):
+        cache.set("range", 1, 10**12)
+        assert cache.get("range") == 1
+        cache.set("range", 2, -1)
+        assert cache.get("range") is None
+
+
+async def test_long_keys_are_stored_and_stay_distinct(flask, eu):
+    known, unknown = "é" * 1500 + "1", "é" * 1500 + "2"
+    flask.set(known, 1)
+    assert flask.get_many(known, unknown, "\ud800") == [1, None, None]
+    store = crdtkv.starsessions.Store(eu, key_prefix="long cookie:")
+    await store.write(known, b"data", 60, 60)
+    assert [await store.read(known, 60), await store.read(unknown, 60)] == [b"data", b""]
+    await store.remove(known)
+    assert await store.read(known, 60) == b""
+
+
+async def test_ordinary_django_settings_are_accepted(address):
+    for location, options in (([address], {"failover": ["us"]}), (f"{address};{address}", {"MAX_ENTRIES": 10})):
+        assert crdtkv.django.Cache(location, {"OPTIONS": options}).get("none", "absent") == "absent"
+
+
+async def test_backends_with_equal_settings_share_a_client(address):
+    def thread_of_django():
+        return crdtkv.django.Cache(address, {"OPTIONS": {"timeout": 7}})._cache._kv._thread
+
+    assert len(set(await asyncio.gather(*(asyncio.to_thread(thread_of_django) for _ in range(6))))) == 1
+    backend = Celery(broker="memory://", backend=f"crdtkv://{address}/").backend
+    assert pickle.loads(pickle.dumps(backend))._kv._thread is backend._kv._thread
