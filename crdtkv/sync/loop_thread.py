@@ -20,7 +20,6 @@ from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, TypeVar
 
 from crdtkv.errors import ClosedError, CrdtkvError, InvalidRequest, NoNodeReachable
-from crdtkv.runtime.event_loop import new_event_loop
 from crdtkv.sync import native
 
 #: How often the loop records that it is turning, and how often a waiting caller checks.
@@ -185,8 +184,7 @@ class LoopThread:
         self._thread_id = native.thread_id()
         _running.add(self)
         try:
-            factory = asyncio.SelectorEventLoop if native.has_greenlets() else new_event_loop
-            with asyncio.Runner(loop_factory=factory) as runner:
+            with asyncio.Runner(loop_factory=native.new_event_loop) as runner:
                 runner.run(self._serve(started))
         except Exception as error:
             if self._loop is not None:

@@ -5,10 +5,15 @@ count as running in every greenlet, which Django rejects. Callers, on the other 
 """
 
 import _thread
+import asyncio
+import contextlib
+import socket
 import sys
 import threading
 from collections.abc import Callable
 from typing import Any
+
+from crdtkv.runtime import event_loop
 
 
 def has_greenlets() -> bool:
@@ -17,8 +22,10 @@ def has_greenlets() -> bool:
     return monkey is not None and any(map(monkey.is_module_patched, ("socket", "threading")))
 
 
-def _original(name: str) -> Any:
-    return sys.modules["gevent.monkey"].get_original("_thread", name) if has_greenlets() else getattr(_thread, name)
+def _original(name: str, module: Any = _thread) -> Any:
+    if has_greenlets():
+        return sys.modules["gevent.monkey"].get_original(module.__name__, name)
+    return getattr(module, name)
 
 
 def thread_id() -> int:
@@ -26,12 +33,41 @@ def thread_id() -> int:
     return int(_original("get_ident")())
 
 
-def start_thread(run: Callable[[], None]) -> None:
+def start_thread(run: Callable[[], None], name: str = "crdtkv") -> None:
     """Run a function in a new daemon thread."""
     if has_greenlets():
         _original("start_new_thread")(run, ())
     else:
-        threading.Thread(target=run, name="crdtkv", daemon=True).start()
+        threading.Thread(target=run, name=name, daemon=True).start()
+
+
+class _EventLoop(asyncio.SelectorEventLoop):
+    """An asyncio loop that resolves names without the default executor.
+
+    Python stops and joins executors before `atexit` functions run, and under gevent that join can hang.
+    """
+
+    async def getaddrinfo(self, host: Any, port: Any, **options: Any) -> Any:
+        outcomes: asyncio.Queue[Any] = asyncio.Queue()
+        resolve = _original("getaddrinfo", socket)
+
+        def look_up() -> None:
+            try:
+                outcome = resolve(host, port, **options)
+            except Exception as error:
+                outcome = error
+            with contextlib.suppress(RuntimeError):  # the loop has closed
+                self.call_soon_threadsafe(outcomes.put_nowait, outcome)
+
+        start_thread(look_up, "crdtkv-resolver")
+        if isinstance(found := await outcomes.get(), Exception):
+            raise found
+        return found
+
+
+def new_event_loop() -> asyncio.AbstractEventLoop:
+    """Return a loop for the client's thread: uvloop's if it is installed, except under gevent."""
+    return event_loop.new_event_loop() if sys.modules.get("uvloop") and not has_greenlets() else _EventLoop()
 
 
 class Wakeup:

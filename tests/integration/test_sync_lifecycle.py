@@ -21,10 +21,10 @@ sys.modules["uvloop"] = None  # it has its own resolver
 import crdtkv.sync
 
 resolve, names = socket.getaddrinfo, {"seed.test": "127.0.0.1"}
-def lookup(host, *args):
+def lookup(host, *args, **options):
     if host not in names:
         raise socket.gaierror(host)
-    return resolve(names[host], *args)
+    return resolve(names[host], *args, **options)
 socket.getaddrinfo = lookup
 
 sys.modules["uwsgi"] = types.SimpleNamespace(worker_id=lambda: 0)

@@ -14,6 +14,7 @@ import pytest
 from celery import Celery
 
 from tests.integration.conftest import addresses
+from tests.integration.sources import output_of
 from tests.integration.waiting import PATIENCE_S, eventually
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
@@ -98,6 +99,26 @@ async def test_a_waiting_request_does_not_block_its_worker(serve, options, eu, t
         workers = await asyncio.gather(waiting, *(get(port) for _ in range(10)))
     assert len(set(workers)) == 1
     assert await eu.counter(tmp_path.name).value() == 11
+
+
+async def test_a_process_that_forks_after_gevent_patched_it_exits(cluster):
+    pytest.importorskip("gevent")
+    program = """
+from gevent import monkey; monkey.patch_all()
+import faulthandler, os, signal, sys, crdtkv.sync
+faulthandler.register(signal.SIGALRM, chain=True)
+kv = crdtkv.sync.connect(sys.argv[1])
+child = os.fork()
+signal.alarm(25 if child else 20)
+if child:
+    assert os.waitpid(child, 0)[1] == 0
+print(kv.get("gevent:none", "served"))
+if not child:
+    kv.close()
+"""
+    address = addresses(cluster.config, "eu")[0].replace("127.0.0.1", "localhost")
+    code, output = await output_of(sys.executable, "-c", program, address)
+    assert (code, output.count("served\n")) == (0, 2), output
 
 
 async def test_celery_prefork_workers_with_recycling_and_soft_time_limits(serve, cluster, tmp_path):
