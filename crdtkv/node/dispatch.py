@@ -95,6 +95,8 @@ _CHARGES: dict[type, int] = {
 }
 #: Requests that a learner refuses. Only a node without the document that made it a learner sends them.
 _READS: Final = frozenset((ReadReplica, DigestRead, FindOperation, ReadPartition))
+#: Refused while other data centers fill this node: it would report keys as absent.
+_READS_OF_ENTRIES: Final = _READS - {FindOperation}
 
 
 class Dispatch:
@@ -231,7 +233,9 @@ class Dispatch:
         """The request types this node must refuse now, because other nodes would count, or rely on, its answers."""
         if self._cluster.is_quarantined:
             return _COUNTED
-        return _READS if self._cluster.node in self._cluster.ring.learners else frozenset()
+        if self._cluster.node in self._cluster.ring.learners:
+            return _READS
+        return _READS_OF_ENTRIES if self._cluster.is_being_filled else frozenset()
 
     def dropped(self, error: CrdtkvError) -> None:
         """Count and log a message of a peer that this node cannot use."""

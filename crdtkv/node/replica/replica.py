@@ -21,7 +21,7 @@ from crdtkv.crdt.entry import Entry, check_head, may_expire
 from crdtkv.crdt.registry import CLEARED, EXCLUSIVE, TYPES
 from crdtkv.errors import InsufficientStorage, StaleReplica, Unavailable
 from crdtkv.hashing import DIGEST_BYTES, digest_of
-from crdtkv.ids import Actor, parse_identity
+from crdtkv.ids import Actor, parse_identity, type_in
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.replica.adoption import may_adopt_merge, may_adopt_write
@@ -32,6 +32,7 @@ from crdtkv.node.replica.stored_entries import StoredEntries
 from crdtkv.node.replica.write_actor import WriteActor
 from crdtkv.node.replica.write_observer import MadeOperation, WriteObserver
 from crdtkv.node.replica.writes import Merged, Part, Write
+from crdtkv.ring.token import identity_in
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store
 
@@ -415,7 +416,9 @@ class Replica:
         encoded = self.entries.encoded(storage_key)
         if encoded is None:
             return True
-        if self.unconfirmed_by or digest_of(storage_key, encoded) != digest:  # its rights may not be given away yet
+        if self.unconfirmed_by and type_in(identity_in(storage_key)) in EXCLUSIVE:
+            return False  # its rights may not be given away yet
+        if digest_of(storage_key, encoded) != digest:
             return False
         if self._write_actor.is_named_in(encoded) and Entry.from_bytes(encoded).context.highest(self.actor):
             self.renew_actor()
