@@ -38,7 +38,8 @@ class ForkedProcess:
 
     def _ended(self) -> None:
         self._loop.remove_reader(self._status)
-        self._code.set_result(int(self._status.readline()))
+        # No exit code arrives if Ctrl-C has ended the node's parent; the node then gets SIGTERM.
+        self._code.set_result(int(self._status.readline() or -signal.SIGTERM))
         self._status.close()
 
 
