@@ -15,7 +15,7 @@ Results = TypeVar("Results", bound=Mapping[Any, Any])
 
 
 class CrdtkvError(Exception):
-    """Base of all errors of this package."""
+    """Base class of all crdtkv errors."""
 
     code: ClassVar[str] = "error"
     field_names: ClassVar[tuple[str, ...]] = ("message",)
@@ -66,12 +66,12 @@ class Unavailable(_LevelError):
     def __str__(self) -> str:
         if self.missing:
             return (
-                f"{self.required} data centers are required, and {', '.join(self.missing)} cannot be reached: wait "
-                "until they are back and NATS runs here, or use a level that needs fewer data centers"
+                f"{self.required} data centers are required, but {', '.join(self.missing)} cannot be reached: check "
+                "them and the local NATS server, or use a level that needs fewer data centers"
             )
         return (
-            f"{self.required} replicas are required, {self.alive} can answer: "
-            "use a lower consistency level, or wait until nodes are back or filled"
+            f"{self.required} replicas are required, {self.alive} available: use a lower consistency level, or wait "
+            "for nodes to recover"
         )
 
 
@@ -99,16 +99,16 @@ class WriteTimeout(_QuorumError):
         if self.missing:
             return (
                 f"{self.received} of {self.required} required data centers confirmed in time, "
-                f"{', '.join(self.missing)} did not: the write may have been applied, and reaches them later then"
+                f"{', '.join(self.missing)} did not: the write may have been applied; if so, it will replicate later"
             )
         return (
             f"{self.received} of {self.required} required replicas confirmed in time: the write may have been "
-            "applied; read the key before you repeat it"
+            "applied; read the key before retrying"
         )
 
 
 class Overloaded(CrdtkvError):
-    """A bounded queue is full; nothing was written. Back off, for `retry_after_s` at least, and retry."""
+    """A bounded queue is full; nothing was written. Wait at least `retry_after_s`, then retry."""
 
     code = "overloaded"
     field_names = ("message", "retry_after_ms")
@@ -124,7 +124,7 @@ class Overloaded(CrdtkvError):
 
 
 class InsufficientStorage(CrdtkvError):
-    """The node's disk is below its free-space floor; nothing was written. It resumes by itself."""
+    """The node's disk is below its free-space floor; nothing was written. Writes resume once space is freed."""
 
     code = "insufficient_storage"
 
@@ -142,7 +142,7 @@ class UnknownBucket(CrdtkvError, ValueError):
 
 
 class ValueTooLarge(CrdtkvError, ValueError):
-    """The value, or the entry it would make, exceeds the limit; nothing was written."""
+    """The value, or the resulting entry, exceeds the limit; nothing was written."""
 
     code = "value_too_large"
     field_names = ("size_bytes", "limit_bytes")
@@ -153,7 +153,9 @@ class ValueTooLarge(CrdtkvError, ValueError):
         self.limit_bytes = limit_bytes
 
     def __str__(self) -> str:
-        return f"the value takes {self.size_bytes} bytes, the limit is {self.limit_bytes}: split it over several keys"
+        return (
+            f"the value must be at most {self.limit_bytes} bytes, not {self.size_bytes}: split it across several keys"
+        )
 
 
 class StaleReplica(CrdtkvError):
@@ -165,7 +167,7 @@ class StaleReplica(CrdtkvError):
 class InsufficientRights(CrdtkvError):
     """A node has too few rights for a decrement of a bounded counter; nothing was written.
 
-    `requested` is the amount, `available` are the rights of the node that refused, `value` is the counter as it sees
+    `requested` is the amount, `available` the rights held by the node that refused, `value` is the counter as it sees
     it. Both are -1 if the user may not read the key.
     """
 
@@ -182,17 +184,17 @@ class InsufficientRights(CrdtkvError):
         if self.value < 0:
             return f"insufficient rights to decrement by {self.requested}"
         if self.value < self.requested:
-            return f"{self.requested} were requested, only {self.value} are left"
+            return f"cannot decrement by {self.requested}: only {self.value} left"
         return (
-            f"{self.requested} were requested, {self.value} are left, but only {self.available} may be taken here: "
-            "the rights to the others belong to nodes that are out of reach"
+            f"cannot decrement by {self.requested}: {self.value} left, but only {self.available} available here; "
+            "unreachable nodes hold the remaining rights"
         )
 
 
 class Forbidden(CrdtkvError):
     """The access list does not allow the user to do this; nothing was written.
 
-    `action` is `read`, `write`, `admin`, `operate` for what only operators may do, or `connect` if the user is denied.
+    `action` is `read`, `write`, `admin`, `operate` for operator-only actions, or `connect` if the user is denied.
     """
 
     code = "forbidden"
@@ -207,7 +209,7 @@ class Forbidden(CrdtkvError):
         if self.action == "operate":
             return "only an operator may do this: use an operator's certificate"
         if self.action == "connect":
-            return "the cluster does not accept this certificate any more, or it belongs to another one"
+            return "the certificate is no longer accepted, or belongs to another cluster"
         return f"{self.action} is not allowed on this key or prefix of bucket {self.bucket!r}: grant it in access.yaml"
 
 
@@ -218,13 +220,13 @@ class InvalidRequest(CrdtkvError, ValueError):
 
 
 class ProtocolError(CrdtkvError):
-    """The other side sent data that is not this protocol, or belongs to another cluster."""
+    """The peer violated the protocol, or belongs to another cluster."""
 
     code = "protocol_error"
 
 
 class StorageError(CrdtkvError):
-    """The disk failed: damaged, of another node, unwritable or full."""
+    """The store is damaged, unwritable or full, or belongs to another node."""
 
     code = "storage_error"
 
@@ -236,7 +238,7 @@ class DamagedStore(StorageError):
 
 
 class ConfigError(CrdtkvError, ValueError):
-    """The configuration is wrong; the message names the field and the allowed values."""
+    """The configuration is invalid; the message names the field and the allowed values."""
 
     code = "config_error"
 

@@ -61,9 +61,9 @@ def key_bytes(key: str | bytes) -> bytes:
     elif isinstance(key, bytes):
         encoded = bytes(key)  # the same object, unless its class is derived from bytes
     else:
-        raise InvalidKey(f"a key is str or bytes, not {type(key).__name__}")
+        raise InvalidKey(f"a key must be str or bytes, not {type(key).__name__}")
     if not 1 <= len(encoded) <= MAX_KEY_BYTES:
-        raise InvalidKey(f"a key has 1 to {MAX_KEY_BYTES} bytes, this one has {len(encoded)}")
+        raise InvalidKey(f"a key must be 1 to {MAX_KEY_BYTES} bytes, not {len(encoded)}")
     return encoded
 
 
@@ -79,7 +79,7 @@ def check_name(kind: str, name: str) -> str:
         InvalidKey: it is not.
     """
     if not is_name(name):
-        raise InvalidKey(f"a {kind} name matches [A-Za-z0-9_-]{{1,64}}, not {name!r}")
+        raise InvalidKey(f"a {kind} name must match [A-Za-z0-9_-]{{1,64}}, not {name!r}")
     return name
 
 
@@ -106,13 +106,13 @@ def parse_identity(identity: bytes) -> Key:
     """
     parts = identity.split(b"\0", 2)
     if len(parts) != 3:
-        raise InvalidRequest("a key's identity is bucket NUL type NUL key")
+        raise InvalidRequest("a key's identity must be bucket NUL type NUL key")
     try:
         bucket, type_tag = parts[0].decode("ascii"), parts[1].decode("ascii")
     except UnicodeDecodeError:
-        raise InvalidKey("bucket and type names are ASCII") from None
+        raise InvalidKey("bucket and type names must be ASCII") from None
     if not _TYPE_PATTERN.fullmatch(type_tag):
-        raise InvalidRequest(f"a type name matches [a-z]{{1,16}}, not {type_tag!r}")
+        raise InvalidRequest(f"a type name must match [a-z]{{1,16}}, not {type_tag!r}")
     return Key(check_name("bucket", bucket), type_tag, key_bytes(parts[2]))
 
 

@@ -64,7 +64,7 @@ _HEADERS = [
 _PAGE = Path(__file__).parent / "page"
 
 Figures = Callable[[], Iterable[tuple[str, str, float]]]
-#: Returns the document of a survey (`node.survey`).
+#: Returns the document of a survey (`node.admin.survey`).
 Survey = Callable[[bytes], Awaitable[bytes]]
 Endpoint = Callable[[Request], Awaitable[Response]]
 
@@ -80,7 +80,7 @@ def why_not_ready(core: NodeCore) -> str | None:
         return f"the node is {health.standing}: it must enroll and catch up first"
     is_starting = time.monotonic() - core.started_s < LINKING_S
     if is_starting and health.learners:
-        return f"{', '.join(health.learners)} do not count yet, waiting up to {LINKING_S:g} s"
+        return f"{', '.join(health.learners)} still catching up, waiting up to {LINKING_S:g} s"
     if is_starting and linked < nodes:
         return f"linked to {linked - 1} of {nodes - 1} other nodes, waiting up to {LINKING_S:g} s for the rest"
     if linked < needed:
@@ -139,7 +139,7 @@ class _Endpoints:
 
     async def readyz(self, request: Request) -> Response:
         """Answer whether the node should get requests."""
-        reason = "the node is about to stop" if self._is_draining() else why_not_ready(self._core)
+        reason = "the node is shutting down" if self._is_draining() else why_not_ready(self._core)
         if reason is None:
             return PlainTextResponse("ready\n")
         return PlainTextResponse(f"not ready: {reason}\n" if self._access.may_monitor(request) else "not ready\n", 503)
@@ -297,8 +297,8 @@ class HttpFace:
         except OSError as error:
             reason = (error.strerror or "").partition(" (")[0]
             raise ConfigError(
-                f"{host}:{port}: the HTTP port cannot be used ({reason}): stop what uses it, or change "
-                "http_port in datacenters.yaml"
+                f"{host}:{port}: cannot listen on the HTTP port ({reason}): free the port, or change http_port in "
+                "datacenters.yaml"
             ) from None
         self._server: _Server | None = None
         self._is_stopped = False

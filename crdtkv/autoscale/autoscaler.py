@@ -85,13 +85,13 @@ class Autoscaler:
         """Measure for a while, and let a node join or leave if that is due."""
         told = next((node for node in (await self._client.status()).values() if node is not None), None)
         if told is None:
-            raise NoNodeReachable("no node answers, so nothing is changed")
+            raise NoNodeReachable("no node responds; not scaling")
         in_ring = [name for name, weight in told["ring"].items() if weight]
         nodes = {node.name: node for node in config.nodes}
         asked = [node for name, node in nodes.items() if name in in_ring]
         use = await measured(asked, self._measure_s, token_of(config))
         if silent := [name for name in in_ring if name not in use]:
-            self._complain(f"{', '.join(silent)}: no answer, so nothing is changed")
+            self._complain(f"{', '.join(silent)}: no response; not scaling")
             return
         mean = fmean(one.cpu for one in use.values())
         wanted = self._scaler.decide(time.monotonic(), len(in_ring), mean)
@@ -102,7 +102,7 @@ class Autoscaler:
             if spare:
                 await self._join(spare[0], reason)
             else:
-                self._complain(f"{reason}: another one is needed, and the configuration has no more")
+                self._complain(f"{reason}: another node is needed, but the configuration has no spare nodes")
         elif wanted < len(in_ring):
             await self._leave([name for name in nodes if name in in_ring][-1], reason)
 
@@ -122,7 +122,7 @@ class Autoscaler:
         await change.send(self._client)
         is_complete = await completed(self._client, change, _CHANGED_WITHIN_S, self._say, is_quiet=True)
         if not is_complete:
-            self._complain("the change takes too long, and is taken back")
+            self._complain("the ring change timed out; aborting it")
             await self._client.change_ring("abort")
         return is_complete
 
@@ -136,4 +136,4 @@ async def _run(command: str, node: str) -> None:
     if command:
         process = await asyncio.create_subprocess_shell(command.replace("{node}", node))
         if code := await process.wait():
-            raise InvalidRequest(f"{command!r} for {node} ended with exit code {code}")
+            raise InvalidRequest(f"{command!r} for {node} failed with exit code {code}")

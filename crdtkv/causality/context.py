@@ -147,11 +147,11 @@ def from_client(wire: object) -> CausalContext:
     context = CausalContext.from_wire(wire)
     counters = [counter for _, counter in context.vector.items()] + [dot.counter for dot in context.cloud]
     if max(counters, default=0) > MAX_CLIENT_COUNTER:
-        raise InvalidRequest("the context names writes that never happened: read the key again")
+        raise InvalidRequest("the context refers to writes that never happened: read the key again")
     # An actor's length and a counter take at most 12 bytes.
     size = sum(len(actor) + 12 for actor in context.actors())
     if size > MAX_CLIENT_BYTES:
-        raise InvalidRequest(f"a context takes at most {MAX_CLIENT_BYTES} bytes, this one {size}: read the key again")
+        raise InvalidRequest(f"a context must be at most {MAX_CLIENT_BYTES} bytes, not {size}: read the key again")
     return context
 
 

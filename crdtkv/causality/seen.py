@@ -42,7 +42,7 @@ class Seen:
             InvalidRequest: too many keys were seen.
         """
         if len(self.contexts) >= MAX_KEYS and identity not in self.contexts:
-            raise InvalidRequest(f"a session remembers at most {MAX_KEYS:,} keys: begin a new one")
+            raise InvalidRequest(f"a session can track at most {MAX_KEYS:,} keys: start a new session")
 
     def read(self, identity: bytes, context: CausalContext) -> None:
         """Add the context of a read."""
@@ -65,7 +65,7 @@ class Seen:
             InvalidRequest: the two have too many keys together.
         """
         if len(self.contexts.keys() | other.contexts.keys()) > MAX_KEYS:
-            raise InvalidRequest(f"a session remembers at most {MAX_KEYS:,} keys: the two sessions have more together")
+            raise InvalidRequest(f"a session can track at most {MAX_KEYS:,} keys: the merged session would exceed that")
         for identity, context in other.contexts.items():
             self.read(identity, context)
         self.observe(other.newest)
@@ -100,6 +100,6 @@ class Seen:
                         case [bytes() as identity, context]:
                             seen.read(identity, CausalContext.from_wire(context))
                         case _:
-                            raise InvalidRequest("not the token of a session")
+                            raise InvalidRequest("invalid session token")
                 return seen
-        raise InvalidRequest("not the token of a session")
+        raise InvalidRequest("invalid session token")

@@ -46,8 +46,8 @@ def checked_seconds(option: str, value: float, least: float, most: int, is_least
     """
     if least < value <= most or (is_least_taken and value == least):
         return value
-    lower = f"from {least:g}" if is_least_taken else f"above {least:g}"
-    raise InvalidRequest(f"{option} takes seconds, {lower} and up to {most:,}, not {value:g}")
+    lower = f"at least {least:g}" if is_least_taken else f"above {least:g}"
+    raise InvalidRequest(f"{option} must be {lower} and at most {most:,} seconds, not {value:g}")
 
 
 def no_nan(value: float | None) -> float | None:
@@ -57,7 +57,7 @@ def no_nan(value: float | None) -> float | None:
         InvalidRequest: it is NaN.
     """
     if value is not None and math.isnan(value):
-        raise InvalidRequest("a bound is a number, which nan is not")
+        raise InvalidRequest("a score bound must be a number, not nan")
     return value
 
 
@@ -94,7 +94,7 @@ def parsed_number(text: str) -> Number:
     """
     number = parsed_value(text)
     if not is_number(number):
-        raise InvalidRequest(f"a number is a whole one below 2**63 or a finite floating-point one, not {text!r:.40}")
+        raise InvalidRequest(f"a number must be an integer below 2**63 or a finite float, not {text!r:.40}")
     return number
 
 
@@ -106,7 +106,7 @@ def only_for(verb: str, type_tag: str, types: tuple[str, ...]) -> None:
     """
     type_named(type_tag)
     if type_tag not in types:
-        raise InvalidRequest(f"{verb} is for {either(types)}, not for {type_tag}: choose with --type")
+        raise InvalidRequest(f"--type must be {either(types)} for {verb}, not {type_tag}")
 
 
 def either(names: tuple[str, ...]) -> str:
@@ -117,5 +117,5 @@ def either(names: tuple[str, ...]) -> str:
 
 def _as_tuple(value: Any) -> Any:
     if isinstance(value, dict):
-        raise InvalidRequest("a JSON object cannot be a member: use a list, or its text (--text)")
+        raise InvalidRequest("a member must not be a JSON object: use a list, or pass it as text (--text)")
     return tuple(_as_tuple(inner) for inner in value) if isinstance(value, list) else value

@@ -16,12 +16,12 @@ _HEAD = """.TH CRDTKV 1 "" "crdtkv {version}" "User Commands"
 crdtkv \\- a CRDT-based, geo-replicated key-value store
 .SH SYNOPSIS
 .B crdtkv
-.I VERB
+.I COMMAND
 [\\fIOPTION\\fR]... [\\fIARGUMENT\\fR]...
 .SH EXIT STATUS
-0: yes, or done. 1: no, such as a key that is absent. 2: the call or the configuration is wrong. 3: the cluster could
-not do it.
-.SH VERBS"""
+0: success. 1: negative result, such as a missing key. 2: invalid arguments or configuration. 3: the cluster could not
+complete the request.
+.SH COMMANDS"""
 
 
 def register(app: typer.Typer) -> None:
@@ -30,7 +30,10 @@ def register(app: typer.Typer) -> None:
 
 
 def man(context: typer.Context) -> None:
-    """Print the manual page with all verbs; `crdtkv man | man -l -` shows it."""
+    """Print the manual page.
+
+    View it with `crdtkv man | man -l -`.
+    """
     say(_HEAD.format(version=VERSION))
     for verb in _verbs(context.find_root().command, ("crdtkv",)):
         say("\n".join(verb))

@@ -14,25 +14,23 @@ YEAR_S = 365 * DAY_S
 
 #: The default of `ConfigFile`.
 CONFIG = Path("datacenters.yaml")
-ConfigFile = Annotated[
-    Path, typer.Option("--config", "-c", envvar="CRDTKV_CONFIG", help="The cluster's configuration.")
-]
+ConfigFile = Annotated[Path, typer.Option("--config", "-c", envvar="CRDTKV_CONFIG", help="Cluster configuration file.")]
 Datacenter = Annotated[
-    str | None, typer.Option("--dc", envvar="CRDTKV_DC", help="The data center to connect to; default the first.")
+    str | None, typer.Option("--dc", envvar="CRDTKV_DC", help="Data center to connect to. Default: the first.")
 ]
 BucketName = Annotated[str, typer.Option("--bucket", "-b", help="The bucket.")]
 LevelText = Annotated[
     str | None,
-    typer.Option("--level", "-l", help=f"{', '.join(LEVEL_NAMES)}, or R,W as numbers; default the bucket's."),
+    typer.Option("--level", "-l", help=f"{', '.join(LEVEL_NAMES)}, or R,W as numbers. Default: the bucket's level."),
 ]
 Timeout = Annotated[
-    float, typer.Option(help="Deadline of a request, seconds.", callback=seconds(0, DAY_S, is_least_taken=False))
+    float, typer.Option(help="Request timeout in seconds.", callback=seconds(0, DAY_S, is_least_taken=False))
 ]
-Wait = Annotated[float, typer.Option(help="Seconds to wait for the condition, at most.", callback=seconds(0, YEAR_S))]
-Json = Annotated[bool, typer.Option("--json", help="Print JSON, for programs.")]
+Wait = Annotated[float, typer.Option(help="Maximum time to wait, in seconds.", callback=seconds(0, YEAR_S))]
+Json = Annotated[bool, typer.Option("--json", help="Print JSON.")]
 TypeName = Annotated[str, typer.Option("--type", "-t", help=f"{either(tuple(TYPES))}.")]
 # A typed key or prefix need not be UTF-8: it is then `bytes` instead of `str`.
 Key = Annotated[str, typer.Argument(help="The key.", callback=key_of)]
-Prefix = Annotated[str, typer.Argument(help="The prefix of the keys; default all keys.", callback=key_of)]
-Ttl = Annotated[float | None, typer.Option(help="Time to live in seconds, 0 for no expiry; default the bucket's.")]
-AsText = Annotated[bool, typer.Option("--text", help="Take the argument as text even if it is JSON.")]
+Prefix = Annotated[str, typer.Argument(help="Key prefix. Default: all keys.", callback=key_of)]
+Ttl = Annotated[float | None, typer.Option(help="Time to live in seconds; 0 for no expiry. Default: the bucket's TTL.")]
+AsText = Annotated[bool, typer.Option("--text", help="Treat the argument as text even if it is valid JSON.")]

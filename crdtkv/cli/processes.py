@@ -38,4 +38,4 @@ def open_directory(data: Path) -> str | None:
     mode = open_to_others(data) if data.is_dir() else None
     if mode is None:
         return None
-    return f"{data}: its group or others may read or write the stored data (mode {mode}): chmod -R go= {data}"
+    return f"{data}: accessible to group or others (mode {mode}): run chmod -R go= {data}"

@@ -31,7 +31,7 @@ def checked_timeout(timeout: Any) -> float:
     if _is_number(timeout) and 0 < timeout <= MAX_TIMEOUT_S:
         return float(timeout)
     raise InvalidRequest(
-        f"a timeout is in seconds, above 0 and at most {MAX_TIMEOUT_S:,.0f} (a day), not {timeout!r:.40}"
+        f"timeout must be greater than 0 and at most {MAX_TIMEOUT_S:,.0f} seconds (one day), not {timeout!r:.40}"
     )
 
 
@@ -50,7 +50,7 @@ def ttl_ms(ttl: Any) -> int | None:
     if isinstance(ttl, timedelta):
         ttl = ttl.total_seconds()
     if not _is_number(ttl) or not 0 <= ttl <= MAX_TTL_S:
-        raise InvalidRequest(f"a time to live is in seconds, from 0 (for ever) to {MAX_TTL_S:,}, not {ttl!r:.40}")
+        raise InvalidRequest(f"a time to live must be between 0 (no expiry) and {MAX_TTL_S:,} seconds, not {ttl!r:.40}")
     return max(1, round(ttl * 1000)) if ttl else 0
 
 
@@ -68,9 +68,9 @@ def prefix_bytes(prefix: Any) -> bytes:
     elif isinstance(prefix, bytes):
         encoded = bytes(prefix)
     else:
-        raise InvalidRequest(f"a prefix is str or bytes, not {type(prefix).__name__}")
+        raise InvalidRequest(f"a prefix must be str or bytes, not {type(prefix).__name__}")
     if len(encoded) > MAX_KEY_BYTES:
-        raise InvalidRequest(f"no key is longer than {MAX_KEY_BYTES} bytes, this prefix has {len(encoded)}")
+        raise InvalidRequest(f"a prefix must be at most {MAX_KEY_BYTES} bytes, not {len(encoded)}")
     return encoded
 
 
@@ -81,7 +81,7 @@ def checked_whole(amount: Any) -> int:
         InvalidRequest: it is not an int (a bool is refused, too), or not below 2**63 in absolute value.
     """
     if type(amount) is not int or abs(amount) > MAX_WHOLE:
-        raise InvalidRequest(f"a counter is changed by a whole number below 2**63, not {amount!r:.40}")
+        raise InvalidRequest(f"the amount must be an integer below 2**63, not {amount!r:.40}")
     return amount
 
 
@@ -92,7 +92,7 @@ def checked_rank(position: Any) -> int | None:
         InvalidRequest: it is neither an int nor None.
     """
     if position is not None and type(position) is not int:
-        raise InvalidRequest(f"ranks are whole numbers, like list indexes, not {position!r:.40}")
+        raise InvalidRequest(f"a rank must be an integer, not {position!r:.40}")
     return position
 
 
@@ -103,7 +103,7 @@ def checked_limit(limit: Any) -> int | None:
         InvalidRequest: it is neither an int above 0 nor None.
     """
     if limit is not None and (type(limit) is not int or limit < 1):
-        raise InvalidRequest(f"a limit is a whole number above 0, not {limit!r:.40}")
+        raise InvalidRequest(f"limit must be a positive integer, not {limit!r:.40}")
     return limit
 
 
@@ -114,7 +114,7 @@ def checked_bound(number: Any) -> Any:
         InvalidRequest: it is not a number.
     """
     if not _is_number(number) or math.isnan(number):
-        raise InvalidRequest(f"scores lie between two numbers, not {number!r:.40}")
+        raise InvalidRequest(f"a score bound must be a number, not {number!r:.40}")
     return number
 
 
@@ -126,9 +126,9 @@ def check_elements(encoded: Sequence[bytes], limit_bytes: int) -> None:
         ValueTooLarge: together they have more than `limit_bytes`.
     """
     if not encoded:
-        raise InvalidRequest("name one or more members")
+        raise InvalidRequest("at least one member is required")
     if len(encoded) > MAX_ELEMENTS:
-        raise InvalidRequest(f"{len(encoded):,} members in one call: name at most {MAX_ELEMENTS:,}")
+        raise InvalidRequest(f"a call must have at most {MAX_ELEMENTS:,} members, not {len(encoded):,}")
     size = sum(map(len, encoded))
     if size > limit_bytes:
         raise ValueTooLarge(size, limit_bytes)
@@ -141,7 +141,7 @@ def checked_codec(codec: Any) -> Codec[Any]:
         InvalidRequest: it is not a codec, for example the type itself instead of `model(type)`.
     """
     if isinstance(codec, type) or not (hasattr(codec, "to_plain") and hasattr(codec, "from_plain")):
-        raise InvalidRequest(f"of= takes a codec, such as crdtkv.TEXT or crdtkv.model(User), not {codec!r:.60}")
+        raise InvalidRequest(f"of= must be a codec, such as crdtkv.TEXT or crdtkv.model(User), not {codec!r:.60}")
     return codec  # type: ignore[no-any-return]
 
 

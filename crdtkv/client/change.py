@@ -23,10 +23,10 @@ CAUGHT_UP: Final = Mark.CAUGHT_UP
 
 
 class Change(Generic[V]):
-    """A key with its new entry, not the difference to the old one.
+    """A key with its new entry, in full rather than as a diff.
 
     `key` is str if it is UTF-8, else bytes; `type_tag` is the name of its type. The value is decoded on access, so a
-    value that the codec refuses does not end the watch: `entry.undecodable` has it, and `context` can replace it.
+    value that the codec rejects does not end the watch: `entry.undecodable` has it, and `context` can replace it.
     """
 
     def __init__(self, identity: bytes, entry: Entry | None, codecs: Mapping[str, Codec[V]]) -> None:
@@ -56,7 +56,7 @@ class Change(Generic[V]):
         """The value as its handle returns it, None if it was deleted.
 
         Raises:
-            InvalidRequest: the codec refuses the stored value.
+            InvalidRequest: the codec rejects the stored value.
         """
         return self.entry.value
 

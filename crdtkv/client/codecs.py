@@ -65,7 +65,7 @@ class _Only(Generic[V]):
 
     def _checked(self, value: V) -> V:
         if type(value) is not self._type:
-            raise InvalidRequest(f"a {self._type.__name__} is expected here, not a {type(value).__name__}")
+            raise InvalidRequest(f"the value must be {self._type.__name__}, not {type(value).__name__}")
         return value
 
 
@@ -106,7 +106,7 @@ def encoded(codec: Codec[V], value: V) -> bytes:
     except CrdtkvError:
         raise
     except Exception as error:  # a codec of a user may raise any exception
-        raise InvalidRequest(f"the codec cannot store this: {type(error).__name__}: {error}") from error
+        raise InvalidRequest(f"the codec cannot encode the value: {type(error).__name__}: {error}") from error
     return cbor.encode_value(plain)
 
 

@@ -78,7 +78,7 @@ class Connecting:
         await self._client.close()
 
     def __enter__(self) -> NoReturn:
-        raise InvalidRequest("this client is for `async with`; for `with` there is `crdtkv.sync.connect(…)`")
+        raise InvalidRequest("this client requires `async with`; use `crdtkv.sync.connect(…)` for a plain `with`")
 
     def __exit__(self, *_: object) -> None:
         """Complete the context manager protocol; `__enter__` always raises."""
@@ -128,16 +128,15 @@ def connect(
 ) -> Connecting:
     """Connect to a cluster: `async with crdtkv.connect("127.0.0.1:7401") as kv: …`, or `kv = await crdtkv.connect(…)`.
 
-    `targets` are addresses of any nodes, the preferred first: `"host:port"`, `"host:port,host:port"`, lists of these;
+    `targets` are addresses of any nodes, preferred node first: `"host:port"`, `"host:port,host:port"`, lists of these;
     `"crdtkv://host:port,host:port/?datacenter=eu"`, with optional parameters `datacenter`, `consistency`, `timeout`,
     `failover`, `certificates` and `user`; or the path of a `datacenters.yaml`.
 
-    Requests go to `datacenter` (default: that of the first address if it answers in time, else another that answers),
-    and to another one while its nodes cannot serve them: none is reachable, or too few for the level. `failover` says
-    to which: the names in their order, True for all, the nearest first, False for none. The client learns the addresses
-    of all data centers from the nodes. `consistency` is the level of calls
-    without a level (default: that of the bucket). `timeout` is the deadline of such calls in seconds (default: 5; above
-    0, at most a day). The client belongs to the event loop in which it is connected.
+    Requests go to `datacenter`, which defaults to the data center of the first address that responds in time. They fail
+    over while too few of its nodes are reachable for the consistency level. `failover` is a list of data centers in
+    order of preference, True for all (nearest first) or False for none; their addresses are discovered automatically.
+    `consistency` overrides the bucket's default level. `timeout` is the default deadline in seconds (5 unless given; at
+    most one day). The client is bound to the event loop in which it connects.
 
     A cluster with TLS needs `certificates`, a directory with `ca.crt` and the certificate of `user` (default: that of
     the environment variable CRDTKV_USER, or the only one there); a `datacenters.yaml` names the directory itself.

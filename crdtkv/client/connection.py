@@ -49,7 +49,7 @@ class Connection:
     async def close(self) -> None:
         """Close the link and do not reconnect."""
         await self._dialer.stop()
-        self.drop("the client closes")
+        self.drop("the client is closing")
 
     def abandon(self) -> None:
         """Give up the link in a process that was forked."""

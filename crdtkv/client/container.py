@@ -31,7 +31,7 @@ class Container:
         raise NotImplementedError
 
     def of_type(self, type_tag: str, name: str | bytes) -> Handle[Any]:
-        """Return the handle of a value, given the name of its type, for example "counter".
+        """Return a handle to a value, given the name of its type, for example "counter".
 
         Raises:
             InvalidRequest: there is no such type.
@@ -40,62 +40,62 @@ class Container:
         return _HANDLES[type_tag](self._at(type_tag, name))
 
     def register(self, name: str | bytes, of: Codec[V] = CBOR) -> RegisterHandle[V]:
-        """Return the handle of a register. Concurrent writes are kept as siblings."""
+        """Return a handle to a register. Concurrent writes are kept as siblings."""
         return RegisterHandle(self._at("register", name), checked_codec(of))
 
     def counter(self, name: str | bytes) -> CounterHandle:
-        """Return the handle of a counter. Increments of all clients and data centers are added."""
+        """Return a handle to a counter. Increments of all clients and data centers are added."""
         return CounterHandle(self._at("counter", name))
 
     def set(self, name: str | bytes, of: Codec[M] = CBOR) -> RemovableSetHandle[M]:
-        """Return the handle of an add-wins set: a member that is added and removed concurrently stays in the set."""
+        """Return a handle to an add-wins set: a member that is added and removed concurrently stays in the set."""
         return RemovableSetHandle(self._at("set", name), checked_codec(of))
 
     def rwset(self, name: str | bytes, of: Codec[M] = CBOR) -> RemovableSetHandle[M]:
-        """Return the handle of a remove-wins set: a member that is added and removed concurrently is removed."""
+        """Return a handle to a remove-wins set: a member that is added and removed concurrently is removed."""
         return RemovableSetHandle(self._at("rwset", name), checked_codec(of))
 
     def gset(self, name: str | bytes, of: Codec[M] = CBOR) -> SetHandle[M]:
-        """Return the handle of a grow-only set: members cannot be removed."""
+        """Return a handle to a grow-only set: members cannot be removed."""
         return SetHandle(self._at("gset", name), checked_codec(of))
 
     def flag(self, name: str | bytes) -> FlagHandle:
-        """Return the handle of an enable-wins flag: if it is enabled and disabled concurrently, it is on."""
+        """Return a handle to an enable-wins flag: if it is enabled and disabled concurrently, it is on."""
         return FlagHandle(self._at("flag", name))
 
     def dwflag(self, name: str | bytes) -> FlagHandle:
-        """Return the handle of a disable-wins flag: if it is enabled and disabled concurrently, it is off."""
+        """Return a handle to a disable-wins flag: if it is enabled and disabled concurrently, it is off."""
         return FlagHandle(self._at("dwflag", name))
 
     def maxreg(self, name: str | bytes) -> NumberHandle:
-        """Return the handle of a max register: its value is the greatest number that was set."""
+        """Return a handle to a max register: its value is the greatest number that was set."""
         return NumberHandle(self._at("maxreg", name))
 
     def minreg(self, name: str | bytes) -> NumberHandle:
-        """Return the handle of a min register: its value is the smallest number that was set."""
+        """Return a handle to a min register: its value is the smallest number that was set."""
         return NumberHandle(self._at("minreg", name))
 
     def hll(self, name: str | bytes, of: Codec[M] = CBOR) -> SketchHandle[M]:
-        """Return the handle of a HyperLogLog: an approximate count of distinct elements."""
+        """Return a handle to a HyperLogLog: an approximate count of distinct elements."""
         return SketchHandle(self._at("hll", name), checked_codec(of))
 
     def board(self, name: str | bytes, of: Codec[M] = CBOR) -> BoardHandle[M]:
-        """Return the handle of a sorted set: members with scores."""
+        """Return a handle to a sorted set: members with scores."""
         return BoardHandle(self._at("board", name), checked_codec(of))
 
     def map(self, name: str | bytes) -> "MapHandle":
-        """Return the handle of a map, whose fields are values of any type."""
+        """Return a handle to a map, whose fields are values of any type."""
         return MapHandle(self._at("map", name))
 
 
 class MapHandle(Container, Handle[dict[str | bytes, Any]]):
-    """A map (`map`). Its fields have handles as keys have; `delete` of a field's handle removes the field.
+    """A map (`map`). Its fields have handles, like keys; `delete` on a field's handle removes the field.
 
     `value`, `keys` and `items` each read the whole map once and return a snapshot.
     """
 
     def lww(self, name: str | bytes, of: Codec[V] = CBOR) -> RegisterHandle[V]:
-        """Return the handle of a last-writer-wins field: the write or delete with the highest timestamp wins."""
+        """Return a handle to a last-writer-wins field: the write or delete with the highest timestamp wins."""
         return RegisterHandle(self._at("lww", name), checked_codec(of))
 
     async def value(self, *, consistency: Level = None, timeout: float | None = None) -> dict[str | bytes, Any]:

@@ -46,7 +46,7 @@ class ReadContext:
             case [int() as version, bytes() as identity, wire] if version is not True and version == _FORMAT:
                 if is_identity(identity):
                     return cls(identity, CausalContext.from_wire(wire))
-        raise InvalidRequest("this is not a context that was read")
+        raise InvalidRequest("invalid context: it must come from a read")
 
     def for_key(self, identity: bytes) -> WireContext:
         """Return the context in its wire format, for a request about the key `identity`.
@@ -55,7 +55,7 @@ class ReadContext:
             InvalidRequest: the context was read from another key, or its fields have wrong types.
         """
         if not isinstance(self.identity, bytes) or not isinstance(self.seen, CausalContext):
-            raise InvalidRequest("this is not a context that was read")
+            raise InvalidRequest("invalid context: it must come from a read")
         if identity != self.identity:
             raise InvalidRequest(f"the context was read from {parse_identity(self.identity)!r}, not from this key")
         return self.seen.to_wire()
@@ -67,11 +67,11 @@ class ValueEntry(Generic[V]):
     - `exists`: False for a key that was never written, was deleted or has expired.
     - `context`: the causal context of the read; `put(context=…)` replaces exactly what was read.
     - `timestamp`: the highest hybrid timestamp of the value, 0 if there is none.
-    - `expires_at_s`: the Unix time in seconds from which a reader sees nothing, None if there is none.
+    - `expires_at_s`: the Unix time in seconds at which the value expires, None if it never does.
     - `state`: the CRDT state, for tools; None if there is none.
     - `expiries`: the expiry of each dot of the key that has one, for tools.
 
-    Values are decoded on access. A value that the codec refuses raises an error only then, and does not hide the
+    Values are decoded on access. A value that the codec rejects raises an error only then, and does not hide the
     others: `readable` returns these, `undecodable` the refused ones.
     """
 
@@ -98,10 +98,10 @@ class ValueEntry(Generic[V]):
 
     @property
     def value(self) -> V | Any:
-        """The value that `get` returns: of siblings the one with the highest timestamp; None if there is none.
+        """The value that `get` returns: the sibling with the highest timestamp; None if there is none.
 
         Raises:
-            InvalidRequest: the codec refuses that value.
+            InvalidRequest: the codec rejects that value.
             ProtocolError: the stored bytes are not valid CBOR.
         """
         read = self._decoded
@@ -111,10 +111,10 @@ class ValueEntry(Generic[V]):
 
     @property
     def siblings(self) -> list[V]:
-        """All concurrent values without duplicates, first that of `value`. Only registers have more than one.
+        """All concurrent values without duplicates, starting with `value`. Only registers have more than one.
 
         Raises:
-            InvalidRequest: the codec refuses one of them; `readable` returns the others.
+            InvalidRequest: the codec rejects one of them; `readable` returns the others.
         """
         read = self._decoded
         if read.undecodable:
@@ -128,7 +128,7 @@ class ValueEntry(Generic[V]):
 
     @property
     def undecodable(self) -> list[Undecodable]:
-        """The siblings, or members of a set or board, that the codec refuses."""
+        """The siblings, or members of a set or board, that the codec rejects."""
         return list(self._decoded.undecodable)
 
     @property

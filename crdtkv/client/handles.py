@@ -67,7 +67,7 @@ class RegisterHandle(Handle[V]):
     """A register (`register`), or a last-writer-wins value (`lww`)."""
 
     async def get(self, default: Any = None, *, consistency: Level = None, timeout: float | None = None) -> V | Any:
-        """Return the value, `default` if there is none. Of siblings it returns the one with the highest timestamp."""
+        """Return the value, `default` if there is none. Among siblings, the highest timestamp wins."""
         return await self._value(default, consistency, timeout)
 
     async def put(
@@ -83,18 +83,18 @@ class RegisterHandle(Handle[V]):
         return await self._ref.write("put", [encoded(self._codec, value)], consistency, timeout, context, ttl)
 
     async def touch(self, *, ttl: Ttl = None, consistency: Level = None, timeout: float | None = None) -> bool:
-        """Give a last-writer-wins value another time to live; return whether there is a value.
+        """Reset the time to live of a last-writer-wins value; return whether it exists.
 
-        It brings nothing back: every later write or delete wins against it, also one in another data center that this
-        one has not received yet. With a `ttl` of 0 the value never expires. All nodes must know this operation.
+        It never resurrects a value: any later write or delete wins, even one in another data center that this
+        one has not received yet. With a `ttl` of 0 the value never expires. All nodes must support touch.
 
         Raises:
             InvalidRequest: this is a `register`.
         """
         if self._ref.type_tag != "lww":
             raise InvalidRequest(
-                "touch is for last-writer-wins values, `kv.lww().touch(…)`: of a register it could bring back what is "
-                "deleted at the same time"
+                "touch requires a last-writer-wins value (`kv.lww().touch(…)`): on a register it could undo a "
+                "concurrent delete"
             )
         return bool(_value_in(await self._ref.change("touch", [], consistency, timeout, ttl=ttl)))
 
@@ -163,8 +163,8 @@ class SetHandle(Handle[set[M]], Generic[M]):
         """Add members.
 
         Raises:
-            InvalidRequest: there are no members or more than 10,000, one is not hashable, or the codec refuses one.
-            ValueTooLarge: together they have more bytes than an entry may have.
+            InvalidRequest: there are no members or more than 10,000, one is not hashable, or the codec rejects one.
+            ValueTooLarge: their total size exceeds the entry size limit.
         """
         elements = self._encoded(members, self._ref.entry_bytes)
         return await self._ref.write("add", elements, consistency, timeout, ttl=ttl)
@@ -177,7 +177,7 @@ class SetHandle(Handle[set[M]], Generic[M]):
         """Return the members.
 
         Raises:
-            InvalidRequest: the codec refuses a member; `(await entry()).readable` has the others.
+            InvalidRequest: the codec rejects a member; `(await entry()).readable` has the others.
         """
         return set(await self._value((), consistency, timeout))
 
@@ -213,14 +213,14 @@ class RemovableSetHandle(SetHandle[M]):
         """Remove members. With `context` the call supersedes only the adds that were read.
 
         Raises:
-            InvalidRequest: there are no members or more than 10,000, one is not hashable, or the codec refuses one.
-            ValueTooLarge: together they have more than 8 MiB.
+            InvalidRequest: there are no members or more than 10,000, one is not hashable, or the codec rejects one.
+            ValueTooLarge: their total size exceeds 8 MiB.
         """
         return await self._ref.write("remove", self._encoded(members), consistency, timeout, context)
 
 
 class FlagHandle(Handle[bool]):
-    """A flag: enable-wins (`flag`) or disable-wins (`dwflag`). It is off at first."""
+    """A flag: enable-wins (`flag`) or disable-wins (`dwflag`). It is initially off."""
 
     async def value(self, *, consistency: Level = None, timeout: float | None = None) -> bool:
         """Return whether the flag is on, as `is_on` does."""
@@ -247,10 +247,10 @@ class NumberHandle(Handle[Number]):
     async def set(
         self, number: Number, *, ttl: Ttl = None, consistency: Level = None, timeout: float | None = None
     ) -> Written:
-        """Add a number to those that were set; the value changes if it is the new greatest, or smallest.
+        """Write a number; the value changes only if it is a new maximum or minimum.
 
         Raises:
-            InvalidRequest: `number` is not a finite number of 64 bits.
+            InvalidRequest: `number` is not a finite 64-bit number.
         """
         return await self._ref.write("set", [checked_number(number)], consistency, timeout, ttl=ttl)
 
@@ -264,8 +264,8 @@ class SketchHandle(Handle[int], Generic[M]):
         """Count elements. An element that was added before does not change the count.
 
         Raises:
-            InvalidRequest: there are no elements or more than 10,000, or the codec refuses one.
-            ValueTooLarge: together they have more than 8 MiB.
+            InvalidRequest: there are no elements or more than 10,000, or the codec rejects one.
+            ValueTooLarge: their total size exceeds 8 MiB.
         """
         found = [encoded(self._codec, element) for element in elements]
         check_elements(found, MAX_ELEMENTS_BYTES)
@@ -299,7 +299,7 @@ class BoardHandle(Handle[dict[M, Number]], Generic[M]):
     """A sorted set: members with scores (`board`)."""
 
     async def value(self, *, consistency: Level = None, timeout: float | None = None) -> dict[M, Number]:
-        """Return the scores by member, the highest first."""
+        """Return the scores by member, highest first."""
         return dict(await self.ranking(consistency=consistency, timeout=timeout))
 
     async def set(
@@ -314,7 +314,7 @@ class BoardHandle(Handle[dict[M, Number]], Generic[M]):
         """Set a member's score.
 
         Raises:
-            InvalidRequest: the score is not a finite number of 64 bits, the member is not hashable, or the codec
+            InvalidRequest: the score is not a finite 64-bit number, the member is not hashable, or the codec
                 refuses it.
         """
         arguments: list[object] = [element_bytes(member, self._codec), checked_number(score)]
@@ -349,7 +349,7 @@ class BoardHandle(Handle[dict[M, Number]], Generic[M]):
         Ranks are list indexes: -1 is the last member. Members of equal score are ordered by their encoding.
 
         Raises:
-            InvalidRequest: a rank is not an int, or the codec refuses one of these members.
+            InvalidRequest: a rank is not an int, or the codec rejects one of these members.
         """
         ranks = slice(checked_rank(start), checked_rank(stop))
         return self._decoded((await self._stored(consistency, timeout))[ranks])
@@ -357,10 +357,10 @@ class BoardHandle(Handle[dict[M, Number]], Generic[M]):
     async def between(
         self, low: Number, high: Number, *, consistency: Level = None, timeout: float | None = None
     ) -> list[tuple[M, Number]]:
-        """Return (member, score) pairs with a score of at least `low` and at most `high`, the highest first.
+        """Return (member, score) pairs with a score of at least `low` and at most `high`, highest first.
 
         Raises:
-            InvalidRequest: `low` or `high` is not a number, or the codec refuses one of these members.
+            InvalidRequest: `low` or `high` is not a number, or the codec rejects one of these members.
         """
         low, high = checked_bound(low), checked_bound(high)
         return self._decoded([pair for pair in await self._stored(consistency, timeout) if low <= pair[1] <= high])

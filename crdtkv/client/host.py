@@ -159,7 +159,7 @@ class ClientHost:
                     if self.on_failover is not None:
                         self.on_failover(before, after)
                 except Exception:  # the other effects of this step must be carried out
-                    log.exception("the callback for moves to another data center failed")
+                    log.exception("the failover callback failed")
 
     def _set_timer(self, wake_at: float) -> None:
         """Wake the core at `wake_at`. A timer that is set too early is not moved: it is set again when it has run."""

@@ -65,7 +65,7 @@ class Model(Generic[V]):
                 if form is not self._forms[0]:
                     self._forms = [form, *(other for other in self._forms if other is not form)]
                 return plain
-            reason = reason or "a read returns another value"
+            reason = reason or "it decodes to a different value"
         raise InvalidRequest(f"this {self._name} cannot be read back unchanged: {reason}")
 
     def from_plain(self, plain: Any) -> V:

@@ -66,7 +66,7 @@ async def completed(
                 say(told)
             shown = told
         elif not told and not shown and time.monotonic() - began_s > _BEGUN_WITHIN_S:
-            raise InvalidRequest("the nodes have not begun the change: does NATS run? Then run this again")
+            raise InvalidRequest("the nodes have not started the change: check that NATS is running, then retry")
         if time.monotonic() - began_s >= wait:
             return False
         await asyncio.sleep(_LOOK_EVERY_S)
@@ -79,12 +79,12 @@ def progress(nodes: list[dict[str, Any]]) -> str:
         left = sum(sum(node["comparing"].values()) for node in nodes)
         waits = sorted({name for change in changing for name in change["waits_for"]})
         return (
-            f"{changing[0]['change']}: {changing[0]['phase']}, waits for {', '.join(waits) or 'NATS'}"
-            f" ({left:,} comparisons of partitions to go)"
+            f"{changing[0]['change']}: {changing[0]['phase']}, waiting for {', '.join(waits) or 'NATS'} ({left:,} "
+            "partition comparisons remaining)"
         )
     giving = {node["node"]: node["former_shards"] for node in nodes if node["former_shards"]}
     told = ", ".join(f"{name} {count:,}" for name, count in giving.items())
-    return f"partitions that nodes have still to give away: {told}" if giving else ""
+    return f"partitions left to hand over: {told}" if giving else ""
 
 
 def ring_node(node: NodeConfig) -> RingNode:

@@ -13,7 +13,7 @@ from crdtkv.ids import DEFAULT_BUCKET
 
 
 class Session(Buckets):
-    """The methods of a client in a session, returned by `Client.session`. A session remembers at most 10,000 keys."""
+    """A client bound to a session, returned by `Client.session`. A session remembers at most 10,000 keys."""
 
     def __init__(self, executor: RequestExecutor, token: str | None) -> None:
         self._seen = Seen.from_token(token) if token is not None else Seen()

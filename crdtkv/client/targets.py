@@ -62,7 +62,7 @@ def resolved(targets: tuple[Any, ...], datacenter: str | None) -> Targets:
             for name, value in said.items():
                 if parameters.setdefault(name, value) != value:
                     raise InvalidRequest(
-                        f"two addresses have different values of {name}: {parameters[name]!r}, {value!r}"
+                        f"all addresses must have the same {name}, got {parameters[name]!r} and {value!r}"
                     )
         else:
             addresses += _list_of(target)
@@ -73,7 +73,7 @@ def resolved(targets: tuple[Any, ...], datacenter: str | None) -> Targets:
             parameters.setdefault("certificates", config.security.certificates)
         addresses += _of_config(config, wanted)
     if not addresses:
-        raise InvalidRequest("connect to at least one address, or a datacenters.yaml")
+        raise InvalidRequest("at least one address or a configuration file is required")
     return Targets(cluster, addresses, parameters)
 
 
@@ -94,13 +94,13 @@ def _config(target: object) -> "ClusterConfig":
         return load(target)
     if isinstance(target, ClusterConfig):
         return target
-    raise InvalidRequest(f"an address is text, host:port, not {target!r:.80}")
+    raise InvalidRequest(f"an address must be a host:port string, not {target!r:.80}")
 
 
 def _of_config(config: "ClusterConfig", datacenter: str | None) -> list[Address]:
     if datacenter is not None and datacenter not in config.datacenters:
         known = ", ".join(config.datacenters)
-        raise InvalidRequest(f"no data center {datacenter!r} in the configuration: one of {known}")
+        raise InvalidRequest(f"no data center {datacenter!r} in the configuration: must be one of {known}")
     names = sorted(config.datacenters, key=lambda name: name != datacenter)
     return [(node.host, node.port) for name in names for node in config.datacenters[name].nodes]
 
@@ -114,19 +114,23 @@ def _of_url(url: str) -> tuple[list[Address], dict[str, str]]:
     if scheme != SCHEME:
         what = _OTHERS.get(scheme, "crdtkv does not use it")
         raise InvalidRequest(
-            f"{scheme}:// is not a scheme of a node: {what}. Pass nodes as {SCHEME}://host:port or host:port, "
-            "with their `port` in datacenters.yaml"
+            f"unsupported scheme {scheme}://: {what}. A node address must be {SCHEME}://host:port or host:port, with "
+            "the node's `port` from datacenters.yaml"
         )
     if "@" in place:
-        raise InvalidRequest(f"a {SCHEME}:// URL has no user and no password: pass ?certificates=DIRECTORY&user=NAME")
+        raise InvalidRequest(
+            f"a {SCHEME}:// URL must not contain a user or password: pass ?certificates=DIRECTORY&user=NAME"
+        )
     if path not in ("", "/") or fragment:
-        raise InvalidRequest(f"only /?parameters may follow the addresses of a {SCHEME}:// URL, not {path!r}")
+        raise InvalidRequest(f"a {SCHEME}:// URL must not have a path, got {path!r}")
     said: dict[str, str] = {}
     for name, value in pairs:
         if name not in PARAMETERS:
-            raise InvalidRequest(f"a {SCHEME}:// URL has no parameter {name!r:.80}: one of {', '.join(PARAMETERS)}")
+            raise InvalidRequest(
+                f"a {SCHEME}:// URL parameter must be one of {', '.join(PARAMETERS)}, not {name!r:.80}"
+            )
         if said.setdefault(name, value) != value:
-            raise InvalidRequest(f"a {SCHEME}:// URL has {name} twice")
+            raise InvalidRequest(f"{name} must appear only once in a {SCHEME}:// URL")
     return _list_of(place), said
 
 
@@ -139,10 +143,10 @@ def _address(text: str) -> Address:
     host, _, port = text.strip().rpartition(":")
     if not host or not (port.isascii() and port.isdecimal()) or not 0 < int(port) < 65536:
         is_without_port = text.strip() and (":" not in text or text.strip().endswith((":", "]")))
-        what = "there is no port in" if is_without_port else "not"
+        what = "but there is no port in" if is_without_port else "not"
         raise InvalidRequest(
-            f"an address is host:port, {what} {text!r:.200}: the port is the node's `port` in datacenters.yaml"
+            f"an address must be host:port, {what} {text!r:.200}: use the node's `port` from datacenters.yaml"
         )
     if host.startswith("[") != host.endswith("]") or (":" in host and not host.startswith("[")):
-        raise InvalidRequest(f"an IPv6 address is [host]:port, not {text!r:.200}")
+        raise InvalidRequest(f"an IPv6 address must be [host]:port, not {text!r:.200}")
     return host.strip("[]"), int(port)

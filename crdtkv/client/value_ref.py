@@ -132,7 +132,7 @@ class ValueRef:
         wire: list[Any] | None = None
         if context is not None:
             if not isinstance(context, ReadContext):
-                raise InvalidRequest(f"a context is the `.context` of an entry, not {context!r:.40}")
+                raise InvalidRequest(f"context must be the `.context` of an entry, not {context!r:.40}")
             wire = context.for_key(self.identity)
         if self._path:
             operation, arguments = "update", [list(self._path), operation, *arguments]

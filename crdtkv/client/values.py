@@ -145,7 +145,7 @@ def element_bytes(element: Any, codec: Codec[Any]) -> bytes:
         hash(element)
     except TypeError:
         raise InvalidRequest(
-            f"a member must be hashable, and a {type(element).__name__} is not: use a tuple or text"
+            f"a member must be hashable, not a {type(element).__name__}: use a tuple or a string"
         ) from None
     return encoded(codec, element)
 

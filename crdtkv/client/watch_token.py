@@ -40,7 +40,7 @@ def parts_in(token: str, prefixes: Sequence[bytes], partitions: int) -> list[Par
             if digest != _digest(prefixes) or counted != partitions:
                 raise InvalidRequest("the token belongs to another watch: bucket, type and prefix must be the same")
             return _parts(rows, partitions)
-    raise InvalidRequest("this is not a watch token")
+    raise InvalidRequest("invalid watch token")
 
 
 def _parts(rows: list[object], partitions: int) -> list[Part]:
@@ -55,7 +55,7 @@ def _parts(rows: list[object], partitions: int) -> list[Part]:
                 seen |= mask
                 parts.append(Part(node, mask, cursor))
             case _:
-                raise InvalidRequest("this is not a watch token")
+                raise InvalidRequest("invalid watch token")
     return parts
 
 

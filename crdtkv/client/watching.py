@@ -46,7 +46,7 @@ class Watch(Generic[V]):
 
     @property
     def token(self) -> str:
-        """The position behind the last change that was returned, as text for `Bucket.watch(token=…)`.
+        """The position after the last change that was returned, as text for `Bucket.watch(token=…)`.
 
         A watch with the token may return some of the earlier changes again. Store a token after its changes have been
         processed.

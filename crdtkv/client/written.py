@@ -10,7 +10,7 @@ class Written:
     """An acknowledged write, for `Client.wait_for`.
 
     `dot` names the operation: an actor and its counter for the key. `timestamp` is its hybrid timestamp. `datacenters`
-    are those in which it was durable when it was acknowledged, as far as its level waited for them, the own one first.
+    are those in which it was durable when it was acknowledged, as far as its level waited for them, local one first.
     """
 
     identity: bytes

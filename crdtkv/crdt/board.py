@@ -153,7 +153,7 @@ class Board(Parts[bytes, Score]):
                 scores = {member: Score({}, reset(score.slots)) for member, score in self.scores.items() if score.slots}
                 return Delta(Board(scores), context.with_dot(event.dot))
         raise InvalidRequest(
-            "a board knows set(member, score), increment(member, amount), remove(member) and delete(), "
+            "a board operation must be set(member, score), increment(member, amount), remove(member) or delete(), "
             f"not {operation!r} with {len(arguments)} arguments"
         )
 

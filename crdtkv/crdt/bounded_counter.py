@@ -139,15 +139,17 @@ class BoundedCounter:
             case "transfer", [amount, str() as to]:
                 self._check_rights(owner, _checked(amount))
                 if not is_actor(to):
-                    raise InvalidRequest(f"rights are given to another node: {to!r:.80} is no node's incarnation")
+                    raise InvalidRequest(f"the recipient of rights must be another node's incarnation, not {to!r:.80}")
                 if incarnation_of(to) == owner:
-                    raise InvalidRequest("rights are given to another node")
+                    raise InvalidRequest("the recipient of rights must be another node")
                 given = {**share.given, incarnation_of(to): share.given.get(incarnation_of(to), 0) + _checked(amount)}
                 share = share._replace(given=given)
             case "delete", _:
-                raise InvalidRequest("a bcounter cannot be deleted: rights to decrement it may be in use elsewhere")
+                raise InvalidRequest("a bcounter cannot be deleted: other nodes may still hold rights to decrement it")
             case _:
-                raise InvalidRequest(f"a bcounter knows increment(int) and decrement(int), not {operation!r}")
+                raise InvalidRequest(
+                    f"a bcounter operation must be increment(int) or decrement(int), not {operation!r}"
+                )
         if max(share.incremented, share.used, *share.given.values()) > MAX_WHOLE:
             raise InvalidRequest(f"a bcounter holds at most {MAX_WHOLE} per node")
         shares = {**self.shares, owner: share._replace(dot=event.dot)}
@@ -193,7 +195,7 @@ class BoundedCounter:
 
 def _checked(amount: object) -> int:
     if type(amount) is not int or not 0 < amount <= MAX_WHOLE:
-        raise InvalidRequest("a bcounter is changed by a whole number from 1, below 2**63")
+        raise InvalidRequest(f"a bcounter amount must be a positive integer below 2**63, not {amount!r:.40}")
     return amount
 
 

@@ -94,7 +94,7 @@ class Counter:
             case "delete", []:
                 slots = reset(self.slots)
             case _:
-                raise InvalidRequest(f"a counter knows increment(int) and delete(), not {operation!r}")
+                raise InvalidRequest(f"a counter operation must be increment(int) or delete(), not {operation!r}")
         return Delta(Counter(slots), context)
 
     def without(self, dots: frozenset[Dot]) -> Self:

@@ -226,7 +226,7 @@ def elements_of(arguments: list[object], what: str) -> list[bytes]:
         InvalidRequest: there are none, too many, or one is not bytes.
     """
     if len(arguments) > MAX_ELEMENTS:
-        raise InvalidRequest(f"{what} takes at most {MAX_ELEMENTS} elements at once")
+        raise InvalidRequest(f"{what} must have at most {MAX_ELEMENTS} elements, not {len(arguments)}")
     elements = [argument for argument in arguments if type(argument) is bytes]
     if not elements or len(elements) != len(arguments):
         raise InvalidRequest(f"{what} takes one or more elements, each as CBOR bytes")

@@ -349,7 +349,7 @@ class Entry:
         if wire[0] == BUNDLE:
             return cls._unbundled(wire)
         if wire[0] != FORMAT:
-            raise ProtocolError(f"an entry of format {wire[0]}, this version knows {FORMAT} and {BUNDLE}")
+            raise ProtocolError(f"unsupported entry format {wire[0]}: this version supports {FORMAT} and {BUNDLE}")
         if len(wire) != 6:
             raise ProtocolError("an entry is [format, type, state, vector, cloud, expiries]")
         if wire[1] not in TYPES:

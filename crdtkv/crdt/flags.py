@@ -50,7 +50,9 @@ class _Flag(DottedState[P]):
     ) -> Delta:
         """Carry out `enable`, `disable` or `delete`; a delete stores no dot."""
         if operation not in self.operations or arguments:
-            raise InvalidRequest(f"a {self.type_tag} knows enable(), disable() and delete(), not {operation!r}")
+            raise InvalidRequest(
+                f"a {self.type_tag} operation must be enable(), disable() or delete(), not {operation!r}"
+            )
         state = type(self)(self._left_by(operation, event.dot))
         return Delta(state, superseding(self.group, seen, [event.dot]))
 

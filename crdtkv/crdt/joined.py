@@ -54,7 +54,7 @@ class JoinedState(DottedState[P]):
         if operation == "delete" and not arguments:
             return Delta(type(self)(), superseding(self.group, seen, [event.dot]))
         if operation != self.write:
-            raise InvalidRequest(f"a {self.type_tag} knows {self.write}() and delete(), not {operation!r}")
+            raise InvalidRequest(f"a {self.type_tag} operation must be {self.write}() or delete(), not {operation!r}")
         if seen is not None:
             raise InvalidRequest(
                 f"{self.write} of a {self.type_tag} takes no context: it is joined with the current value"

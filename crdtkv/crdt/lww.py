@@ -115,7 +115,8 @@ class LastWriterWins:
                 written = None
             case _:
                 raise InvalidRequest(
-                    f"an lww knows put(value), delete() and touch(), not {operation!r} with {len(arguments)} arguments"
+                    f"an lww operation must be put(value), delete() or touch(), not {operation!r} with "
+                    f"{len(arguments)} arguments"
                 )
         return Delta(LastWriterWins(Winner(event.timestamp, event.dot, written)), seen_now)
 

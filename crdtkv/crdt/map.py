@@ -112,7 +112,7 @@ class Map(Parts[Field, CausalState]):
                 return self._update(path_of(path), inner, rest, event, seen)
             case "delete", []:
                 return self._deleted(context, event, seen)
-        raise InvalidRequest(f"a map knows update(path, operation, …) and delete(), not {operation!r}")
+        raise InvalidRequest(f"a map operation must be update(path, operation, …) or delete(), not {operation!r}")
 
     def without(self, dots: frozenset[Dot]) -> Self:
         """Return the map without the values of these dots."""
@@ -141,7 +141,7 @@ class Map(Parts[Field, CausalState]):
             state_type = FIELD_TYPES[field.type_tag]
             if state_type is Map:
                 if depth == MAX_DEPTH:
-                    raise InvalidRequest(f"maps are nested at most {MAX_DEPTH} deep")
+                    raise InvalidRequest(f"maps must be nested at most {MAX_DEPTH} deep")
                 state: CausalState = Map._nested_from_wire(wire[start + 2], depth + 1)
             else:
                 state = state_type.from_wire(wire[start + 2])
@@ -184,9 +184,11 @@ class Map(Parts[Field, CausalState]):
             delta = state._update(rest, operation, arguments, event, seen)
         else:
             if operation == "touch":
-                raise InvalidRequest("a touch is for keys: the time to live of a field is renewed by another put")
+                raise InvalidRequest(
+                    "touch is not supported on map fields: put the field again to renew its time to live"
+                )
             if isinstance(state, Map) and operation == "update":
-                raise InvalidRequest("an update names the whole path to its field")
+                raise InvalidRequest("an update must give the full path to its field")
             held = list(state.dots())
             own = CausalContext(cloud=held)
             read = None if seen is None else CausalContext(cloud=[dot for dot in held if dot in seen])
@@ -209,24 +211,24 @@ def path_of(wire: list[object]) -> list[Field]:
         InvalidRequest: it is malformed, or too deep.
     """
     if not wire or len(wire) % 2:
-        raise InvalidRequest("a path is one or more fields, each as type and name")
+        raise InvalidRequest("a path must have one or more fields, each with a type and a name")
     path = [_field(wire[start], wire[start + 1]) for start in range(0, len(wire), 2)]
     if any(field.type_tag != Map.type_tag for field in path[:-1]):
         raise InvalidRequest("only maps have fields")
     if len(path) + (path[-1].type_tag == Map.type_tag) > MAX_DEPTH:
-        raise InvalidRequest(f"maps are nested at most {MAX_DEPTH} deep")
+        raise InvalidRequest(f"maps must be nested at most {MAX_DEPTH} deep")
     return path
 
 
 def _field(type_tag: object, name: object) -> Field:
     if type(type_tag) is not str or type_tag not in FIELD_TYPES:
-        raise InvalidRequest(f"a field has one of the types {', '.join(FIELD_TYPES)}, not {type_tag!r:.40}")
+        raise InvalidRequest(f"a field type must be one of {', '.join(FIELD_TYPES)}, not {type_tag!r:.40}")
     if type(name) is not bytes or not 1 <= len(name) <= MAX_KEY_BYTES:
-        raise InvalidRequest(f"a field's name has 1 to {MAX_KEY_BYTES} bytes")
+        raise InvalidRequest(f"a field name must be 1 to {MAX_KEY_BYTES} bytes, not {name!r:.40}")
     return Field(type_tag, name)
 
 
 def _type_at_end(path: object) -> type[CausalState]:
     if type(path) is not list:
-        raise InvalidRequest("a path is a list of fields")
+        raise InvalidRequest("a path must be a list of fields")
     return FIELD_TYPES[path_of(path)[-1].type_tag]

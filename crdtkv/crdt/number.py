@@ -27,7 +27,7 @@ def checked_number(value: object) -> Number:
         InvalidRequest: it is no finite number of 64 bits.
     """
     if not is_number(value):
-        raise InvalidRequest(f"a number is a whole one below 2**63 or a finite floating-point one, not {value!r:.40}")
+        raise InvalidRequest(f"a number must be an integer below 2**63 or a finite float, not {value!r:.40}")
     return value + 0.0 if type(value) is float else value
 
 

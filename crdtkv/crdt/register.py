@@ -112,7 +112,7 @@ class Register:
             case "delete", []:
                 return Delta(Register(), superseded)
         raise InvalidRequest(
-            f"a register knows put(value) and delete(), not {operation!r} with {len(arguments)} arguments"
+            f"a register operation must be put(value) or delete(), not {operation!r} with {len(arguments)} arguments"
         )
 
     def without(self, dots: frozenset[Dot]) -> Self:

@@ -67,4 +67,4 @@ def type_named(type_tag: str) -> type[CausalState]:
     try:
         return TYPES[type_tag]
     except (KeyError, TypeError):  # an unhashable value is no type tag
-        raise InvalidRequest(f"unknown type {type_tag!r}: this version knows {', '.join(TYPES)}") from None
+        raise InvalidRequest(f"unknown type {type_tag!r}: must be one of {', '.join(TYPES)}") from None

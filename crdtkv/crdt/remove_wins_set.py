@@ -55,4 +55,6 @@ class RemoveWinsSet(DottedGroups[bool]):
                 dots = dots_for(elements, event)
                 state = RemoveWinsSet({element: {dot: operation == "add"} for element, dot in dots.items()})
                 return Delta(state, superseding(self._dots_of(elements), seen, dots.values()))
-        raise InvalidRequest(f"an rwset knows add(element…), remove(element…) and delete(), not {operation!r}")
+        raise InvalidRequest(
+            f"an rwset operation must be add(element…), remove(element…) or delete(), not {operation!r}"
+        )

@@ -50,7 +50,9 @@ class AddWinsSet(DottedGroups[None]):
     ) -> Delta:
         """Carry out `add element…`, `remove element…` or `delete`."""
         if operation not in self.operations:
-            raise InvalidRequest(f"a {self.type_tag} knows {', '.join(sorted(self.operations))}, not {operation!r}")
+            raise InvalidRequest(
+                f"a {self.type_tag} operation must be one of {', '.join(sorted(self.operations))}, not {operation!r}"
+            )
         if operation == "delete":
             if arguments:
                 raise InvalidRequest("delete takes no arguments")

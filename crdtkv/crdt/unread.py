@@ -75,7 +75,7 @@ class Unread:
         Raises:
             InvalidRequest: always; only a node that supports the type can change it.
         """
-        raise InvalidRequest(f"this node does not know the type {self.type_tag!r}: ask a newer one")
+        raise InvalidRequest(f"this node does not support the type {self.type_tag!r}: upgrade it, or use a newer node")
 
     def without(self, dots: frozenset[Dot]) -> Self:
         """Return the state itself, because the content is unknown."""

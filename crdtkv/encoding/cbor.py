@@ -169,7 +169,7 @@ def decode_text(text: object) -> Any:
         ProtocolError: it is malformed.
     """
     if not isinstance(text, str):
-        raise ProtocolError(f"not text: {type(text).__name__}")
+        raise ProtocolError(f"expected a string, not {type(text).__name__}")
     try:
         data = base64.b64decode(text + "=" * (-len(text) % 4), b"-_", validate=True)
     except ValueError as error:
@@ -229,7 +229,7 @@ def _check(value: object) -> None:
                 f"a value of type {type(item).__name__} cannot be stored: convert it to plain data first"
             )
         if depth == MAX_DEPTH:
-            raise InvalidRequest(f"a value is nested at most {MAX_DEPTH} deep")
+            raise InvalidRequest(f"a value must be nested at most {MAX_DEPTH} deep")
         # Every element takes at least one byte; a part that occurs many times counts each time.
         count += len(children)
         if count > MAX_VALUE_BYTES:

@@ -31,4 +31,4 @@ def check_item_count(
         if width is not None:
             position += width + int.from_bytes(data[position : position + width], "big")
     if position < end:
-        raise ProtocolError(f"not valid here: more than {items_max} items")
+        raise ProtocolError(f"the input must not have more than {items_max} items")

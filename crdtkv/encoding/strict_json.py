@@ -31,7 +31,7 @@ def loads(text: str) -> Any:
         if len(found) < len(pairs):
             names = Counter(name for name, _ in pairs)
             twice = next(name for name in names if names[name] > 1)
-            lost.append(f"the name {json.dumps(twice)[:80]} is there twice in one object")
+            lost.append(f"the name {json.dumps(twice)[:80]} must appear only once in an object")
         return found
 
     def number_of(digits: str) -> float:
@@ -65,4 +65,4 @@ def dumps(document: Any, sort_keys: bool = False, is_ascii: bool = False) -> str
 
 
 def _refuse(constant: str) -> NoReturn:
-    raise ValueError(f"{constant} is no JSON")
+    raise ValueError(f"{constant} is not valid JSON")

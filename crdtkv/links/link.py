@@ -204,7 +204,7 @@ class Link(asyncio.Protocol):
         if outgoing.returned or outgoing.unsendable or outgoing.held_back:
             self._user.unsent(self, outgoing)
         if unsent_bytes > 2 * MAX_UNSENT_BYTES:
-            self.close("the other side does not keep up")
+            self.close("the peer is reading too slowly")
 
     def _write(self, frame: bytes) -> None:
         """Write a frame, with TLS in pieces: what TLS has passed on is not counted as unsent, but never is much."""
@@ -270,7 +270,7 @@ class Link(asyncio.Protocol):
 
     def _greeting(self, frame: Frame, version: int) -> Frame:
         if not frame.messages or not isinstance(frame.messages[0], Hello):
-            raise ProtocolError("the first message on a link is the handshake")
+            raise ProtocolError("the first message on a link must be the handshake")
         hello = frame.messages[0]
         assert self._transport is not None
         if self._transport.get_extra_info("ssl_object") is not None:
@@ -336,7 +336,7 @@ class Link(asyncio.Protocol):
         elif now - self._heard_at > dead_after_s and self._transport.is_reading():
             self.close(f"silent for {dead_after_s:g} s")
         elif self._is_stalled(now):
-            self.close("the other side does not keep up")
+            self.close("the peer is reading too slowly")
         else:
             if self.hello is not None and now >= self._beat_again_at:
                 self.send([Beat(int(now * 1000))])

@@ -183,7 +183,7 @@ class LocalCluster:
         child = self.nodes[name]
         while time.monotonic() < deadline:
             if not child.is_running:
-                raise CrdtkvError(f"node {name} ended at its start: {child.last_words(1)} (log: {child.log_file})")
+                raise CrdtkvError(f"node {name} exited during startup: {child.last_words(1)} (log: {child.log_file})")
             if await asyncio.to_thread(_is_good, url):
                 return
             await asyncio.sleep(0.05)

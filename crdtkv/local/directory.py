@@ -27,9 +27,11 @@ def check_directory(directory: Path, config: ClusterConfig) -> None:
     names = [*config.datacenters, *(node.name for node in config.nodes)]
     for name in names:
         if name in RESERVED:
-            raise ConfigError(f"{name!r} cannot name a node or data center of a local cluster: choose another name")
+            raise ConfigError(
+                f"{name!r} cannot be used as a node or data center name in a local cluster: choose another name"
+            )
     if (directory / FILE_NAME).exists():
-        raise StorageError(f"{directory}: is the directory of a single node: choose another --data directory")
+        raise StorageError(f"{directory}: belongs to a single node: choose another --data directory")
     _check_cluster(directory, config.cluster)
     for home in sorted(directory.iterdir()):
         holder = holder_of(home) if home.is_dir() else None

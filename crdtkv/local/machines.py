@@ -60,7 +60,7 @@ def with_nodes(config: ClusterConfig, least: int) -> ClusterConfig:
     try:
         return ClusterConfig.model_validate(fields)
     except ValidationError:
-        raise ConfigError(f"cannot add nodes by itself: configure {least} nodes for each data center") from None
+        raise ConfigError(f"cannot add nodes automatically: configure {least} nodes for each data center") from None
 
 
 def _next_port(host: str, after: int, used: set[int]) -> int:

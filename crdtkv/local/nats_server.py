@@ -78,9 +78,7 @@ class NatsServer:
             BusError: another process answers there.
         """
         if await _answers(self._host, self._port):
-            raise BusError(
-                f"{self._host}:{self._port}: in use: stop what uses the port, or change nats.url in datacenters.yaml"
-            )
+            raise BusError(f"{self._host}:{self._port}: in use: free the port, or change nats.url in datacenters.yaml")
 
     async def start(self) -> None:
         """Start the server, and return when it accepts connections.
@@ -99,7 +97,9 @@ class NatsServer:
             if await _answers(self._host, self._port):
                 return
             await asyncio.sleep(0.03)
-        raise BusError(f"{self.process.name} does not start on {self._host}:{self._port}: {self.process.last_words(1)}")
+        raise BusError(
+            f"{self.process.name} failed to start on {self._host}:{self._port}: {self.process.last_words(1)}"
+        )
 
     def _configuration(self) -> str:
         return _CONFIGURATION.format(

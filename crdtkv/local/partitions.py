@@ -40,19 +40,23 @@ class Cuts:
         """
         if not self._directory.is_dir():
             raise InvalidRequest(
-                f"no cluster that can be cut runs under {self._directory.parent}: start it with `crdtkv up --cuttable`"
+                f"no cuttable cluster is running under {self._directory.parent}: start one with `crdtkv up --cuttable`"
             )
         wanted = [self._directory / ("--".join(sorted(pair)) + (".cut" if is_cut else ".heal")) for pair in pairs]
         try:
             for file in wanted:
                 file.touch()
         except OSError as error:
-            raise InvalidRequest(f"{self._directory}: {error.strerror}: cut as the user who runs `crdtkv up`") from None
+            raise InvalidRequest(
+                f"{self._directory}: {error.strerror}: run this command as the same user as `crdtkv up`"
+            ) from None
         for _ in range(round(WAIT_S / LOOK_EVERY_S)):
             if not any(file.exists() for file in wanted):
                 return
             await asyncio.sleep(LOOK_EVERY_S)
-        raise InvalidRequest(f"no process carries it out: is `crdtkv up` still running under {self._directory.parent}?")
+        raise InvalidRequest(
+            f"the change was not applied: is `crdtkv up` still running under {self._directory.parent}?"
+        )
 
     async def carry_out(self, cluster: LocalCluster) -> None:
         """Cut and heal the requested pairs, and remove their files; runs until cancelled."""

@@ -41,4 +41,4 @@ class LineRate:
             return None
         self._lines += 1
         left_out, self._left_out = self._left_out, 0
-        return one_line(text) + (f" ({left_out} such lines were left out before)" if left_out else "")
+        return one_line(text) + (f" ({left_out} similar lines suppressed)" if left_out else "")

@@ -53,7 +53,8 @@ class ConsistencyLevel:
         are_counts = all(type(count) is int and 1 <= count <= MAX_COUNT for count in counts)
         if not (are_counts if self.name == "QUORUM" else self.name in LEVEL_NAMES and counts == (0, 0)):
             raise InvalidRequest(
-                f"no such level: {self.name!r:.40}, one of {', '.join(LEVEL_NAMES)}, or Quorum(r=, w=)"
+                f"the consistency level must be one of {', '.join(LEVEL_NAMES)}, or Quorum(r=, w=), not "
+                f"{self.name!r:.40}"
             )
 
     def __repr__(self) -> str:
@@ -94,7 +95,7 @@ class ConsistencyLevel:
             case "LOCAL_ALL" | "ALL":
                 return replication_factor
         if explicit > replication_factor:
-            raise InvalidRequest(f"{self!r} asks more replicas than the {replication_factor} there are")
+            raise InvalidRequest(f"{self!r} must not exceed the replication factor of {replication_factor}")
         return explicit
 
 
@@ -128,7 +129,7 @@ def Quorum(r: int, w: int) -> ConsistencyLevel:  # noqa: N802 - reads as a level
         InvalidRequest: a count is not between 1 and `MAX_COUNT`.
     """
     if type(r) is not int or type(w) is not int or not (1 <= r <= MAX_COUNT and 1 <= w <= MAX_COUNT):
-        raise InvalidRequest("Quorum(r=, w=) takes whole numbers from 1")
+        raise InvalidRequest(f"Quorum r and w must be integers from 1 to {MAX_COUNT}, not r={r!r:.40}, w={w!r:.40}")
     return ConsistencyLevel("QUORUM", r, w)
 
 
@@ -145,4 +146,4 @@ def level_named(text: str) -> ConsistencyLevel:
         read, comma, write = text.partition(",")
         if comma and read.strip().isdecimal() and write.strip().isdecimal():
             return Quorum(r=int(read), w=int(write))
-    raise InvalidRequest(f"unknown consistency level {text!r}: one of {', '.join(_NAMED)}, or r,w as numbers")
+    raise InvalidRequest(f"unknown consistency level {text!r}: must be one of {', '.join(_NAMED)}, or r,w as numbers")

@@ -70,7 +70,7 @@ def requested(
             return reweighted(joining(topology, added, in_place_of=name), same, lost=[name])
         case "abort":
             return aborted(topology)
-    raise InvalidRequest(f"{change!r:.40} is no change of the ring")
+    raise InvalidRequest(f"unknown ring change {change!r:.40}")
 
 
 def check_lost(names: Iterable[str], is_up: Callable[[str], bool]) -> None:
@@ -81,7 +81,7 @@ def check_lost(names: Iterable[str], is_up: Callable[[str], bool]) -> None:
     """
     for name in names:
         if is_up(name):
-            raise InvalidRequest(f"{name} is up: stop it first, or let it leave (`crdtkv leave {name}`)")
+            raise InvalidRequest(f"{name} is up: stop it first, or remove it with `crdtkv leave {name}`")
 
 
 def reweighted(
@@ -103,15 +103,15 @@ def reweighted(
     wanted = {**weights, **dict.fromkeys((*lost, *leaves, *absent), 0.0)}
     if topology.phase and not _is_under_way(topology, wanted, lost, leaves):
         raise InvalidRequest(
-            f"the ring of {topology.datacenter} is changing already ({described(topology)}): wait until that is done "
-            "(`crdtkv ring`), or take it back (`crdtkv ring --abort`)"
+            f"a ring change is already in progress in {topology.datacenter} ({described(topology)}): wait for it "
+            "(`crdtkv ring`) or abort it (`crdtkv ring --abort`)"
         )
     if topology.phase:
         return topology
     for name in wanted:
         if topology.node(name) is None:
             names = ", ".join(node.name for node in topology.nodes)
-            raise InvalidRequest(f"no node {name!r:.80} in the ring of {topology.datacenter}: one of {names}")
+            raise InvalidRequest(f"no node {name!r:.80} in the ring of {topology.datacenter}: must be one of {names}")
     nodes = tuple(
         replace(
             node,
@@ -142,7 +142,7 @@ def joining(topology: Topology, node: RingNode, in_place_of: str = "") -> Topolo
     if known is not None and known.address == node.address:
         return topology
     if known is not None:
-        raise InvalidRequest(f"{node.name} is in the ring of {topology.datacenter} already, at {known.address}")
+        raise InvalidRequest(f"{node.name} is already in the ring of {topology.datacenter}, at {known.address}")
     replaced = topology.node(in_place_of)
     points_of = _points_of(replaced) if replaced is not None else node.name
     if replaced is None and points_of in map(_points_of, topology.nodes):

@@ -30,7 +30,7 @@ def from_bits(bits: bytes, partitions: int) -> int:
     """
     mask = int.from_bytes(bits, "little")
     if len(bits) != _size(partitions) or not 0 < mask < 1 << partitions:
-        raise InvalidRequest(f"these are not partitions of a ring with {partitions}")
+        raise InvalidRequest(f"invalid partition set for a ring of {partitions} partitions")
     return mask
 
 

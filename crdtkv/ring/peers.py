@@ -75,7 +75,9 @@ def unconfigured(
         if name not in described:
             differences.append(f"data center {name}: added, not configured")
         elif peer.nats_url != described[name].nats_url:
-            differences.append(f"data center {name}: added again, with another address of its NATS than configured")
+            differences.append(
+                f"data center {name}: added again with a NATS address that differs from the configuration"
+            )
     return differences + [
         f"data center {name}: removed, but configured" for name in topology.removed if name in described
     ]

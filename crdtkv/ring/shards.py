@@ -57,7 +57,7 @@ class Shards:
         for bucket, placement in sorted({DEFAULT_BUCKET: EVERYWHERE, **(placements or {})}.items()):
             first = 0 if placement == EVERYWHERE else _number_of(placement) * partitions
             known = self.placements.setdefault(first, placement)
-            assert known == placement, "two placements have one number"
+            assert known == placement, "two placements have the same number"
             self._first[bucket.encode()] = first
 
     def first_of(self, bucket: bytes) -> int:

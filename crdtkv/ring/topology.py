@@ -116,12 +116,12 @@ class DatacenterChange:
             ProtocolError: they describe no change.
         """
         if state not in _STATES or type(since) is not int or not 0 < since < MAX_EPOCH:
-            raise ProtocolError("a data center was added, removed, is leaving or staying, since some epoch")
+            raise ProtocolError("a data center must have an epoch and a state: added, removed, leaving or staying")
         if not _is_text(name) or not _is_text(nats_url):
-            raise ProtocolError("the name of a data center, and the address of its NATS, are text")
+            raise ProtocolError("a data center's name and NATS address must be strings")
         if not all(map(_is_peer_node, nodes)) or bool(nodes) != (state == ADDED):
             raise ProtocolError(
-                f"a data center that is added has nodes, each with name, host and a port from 1 to {MAX_PORT}"
+                f"a new data center must have nodes, each with a name, a host and a port from 1 to {MAX_PORT}"
             )
         return cls(name, since, state, nats_url, tuple([PeerNode(*row) for row in nodes]))
 
@@ -237,19 +237,19 @@ class Topology:
         for node in self.nodes:
             texts += [node.name, node.host, node.zone, node.incarnation, node.replaces, node.points_of]
             if not {type(node.is_learner), type(node.leaves), type(node.is_lost)} == {bool}:
-                raise ProtocolError("a node is a learner or not, leaves or not, and is lost or not")
+                raise ProtocolError("the learner, leaving and lost flags must be booleans")
             if not all(0 <= weight <= MAX_WEIGHT for weight in (node.weight, node.weight_after, node.weight_back)):
-                raise ProtocolError(f"a node's weight is from 0 to {MAX_WEIGHT}, not {node.weight!r}")
+                raise ProtocolError(f"a node's weight must be between 0 and {MAX_WEIGHT}, not {node.weight!r}")
         if not all(_is_text(text) for text in texts):
-            raise ProtocolError("names, hosts and zones in a topology document are text")
+            raise ProtocolError("names, hosts and zones in a topology document must be strings")
         if self.partitions > MAX_PARTITIONS or self.partitions & (self.partitions - 1):
-            raise ProtocolError(f"partitions are a power of two up to {MAX_PARTITIONS}, not {self.partitions}")
+            raise ProtocolError(f"partitions must be a power of two up to {MAX_PARTITIONS}, not {self.partitions}")
         if not self.nodes or len({node.name for node in self.nodes}) != len(self.nodes):
-            raise ProtocolError("a topology document has nodes, each with a name of its own")
+            raise ProtocolError("a topology document must have at least one node, and node names must be unique")
         if not (any(node.weight for node in self.nodes) and any(node.weight_after for node in self.nodes)):
-            raise ProtocolError("some node of a ring has a weight above 0")
+            raise ProtocolError("at least one node must have a weight above 0")
         if self.phase and self.phase not in _PHASES:
-            raise ProtocolError(f"{self.phase!r:.40} is no phase of a change of the ring")
+            raise ProtocolError(f"unknown ring change phase {self.phase!r:.40}")
 
 
 def _fields_of(one: Any) -> dict[str, Any]:
@@ -266,11 +266,11 @@ def _check_version(fields: dict[str, Any]) -> None:
     """
     version = fields.get("cluster_version", 1)
     if type(version) is not int or version < 1:
-        raise ProtocolError(f"the version of a cluster counts from 1, not {version!r:.40}")
+        raise ProtocolError(f"the cluster version must be a positive integer, not {version!r:.40}")
     if version > CLUSTER_VERSION:
         raise NewerCluster(
-            f"the cluster has version {version}, and this package supports up to {CLUSTER_VERSION}: install the "
-            "version of crdtkv that the other nodes run"
+            f"the cluster is at version {version}, but this release supports only up to {CLUSTER_VERSION}: install "
+            "the version of crdtkv that the other nodes run"
         )
 
 
@@ -285,11 +285,13 @@ def _check_numbers(fields: dict[str, Any]) -> None:
     numbers = [fields["epoch"], fields["partitions"], fields["replication_factor"], *[node["port"] for node in nodes]]
     numbers.append(fields.get("ring_version", 0) + 1)
     if not all(type(number) is int and 0 < number < MAX_EPOCH for number in numbers):
-        raise ProtocolError("epoch, partitions, replication factor and ports in a topology document count from 1")
+        raise ProtocolError(
+            "epoch, partitions, replication factor and ports in a topology document must be positive integers"
+        )
     for node in nodes:
         for weight in (node["weight"], node.get("next_weight", 0), node.get("weight_back", 0)):
             if type(weight) not in (int, float):
-                raise ProtocolError(f"a node's weight is a number, not {weight!r:.80}")
+                raise ProtocolError(f"a node's weight must be a number, not {weight!r:.80}")
 
 
 def _is_peer_node(row: Any) -> bool:

@@ -64,7 +64,7 @@ def create_authority(directory: Path, cluster: str, days: float = AUTHORITY_DAYS
     file, earlier = directory / AUTHORITIES, ""
     if file.exists():
         if not renew:
-            raise ConfigError(f"{file}: there is an authority: use it, or add another one with --renew")
+            raise ConfigError(f"{file}: a certificate authority already exists: use it, or add a new one with --renew")
         earlier = file.read_text()
     else:
         write_whole(directory / HTTP_TOKEN, f"{secrets.token_urlsafe(32)}\n")
@@ -88,12 +88,14 @@ def issue(
     """
     file = file_of(directory, principal.role, principal.name)
     if file.exists() and not overwrite:
-        raise ConfigError(f"{file}: exists: replace it with --overwrite")
+        raise ConfigError(f"{file}: already exists: replace it with --overwrite")
     try:
         authority = x509.load_pem_x509_certificate((directory / AUTHORITIES).read_bytes())
         loaded = serialization.load_pem_private_key((directory / AUTHORITY_KEY).read_bytes(), None)
     except (OSError, ValueError) as error:
-        raise ConfigError(f"{directory}: no authority with its key ({error}): `crdtkv cert create-ca`") from None
+        raise ConfigError(
+            f"{directory}: cannot load the certificate authority and its key ({error}): run `crdtkv cert create-ca`"
+        ) from None
     assert isinstance(loaded, ec.EllipticCurvePrivateKey)
     key = _new_key()
     usages = [ExtendedKeyUsageOID.CLIENT_AUTH]

@@ -64,11 +64,11 @@ class Certificates:
             return cls(directory, *chosen[0])
         if not chosen:
             raise ConfigError(
-                f"{directory}: no certificate of {'a user' if user is None else repr(user)}: "
-                "make one with `crdtkv cert create-client USER`"
+                f"{directory}: no certificate for {'a user' if user is None else repr(user)}: create one with `crdtkv "
+                "cert create-client USER`"
             )
         names = ", ".join(f"{role} {name}" for role, name in chosen)
-        raise ConfigError(f"{directory}: has the certificates of {names}: choose a user (CRDTKV_USER)")
+        raise ConfigError(f"{directory}: contains certificates for {names}: choose a user (CRDTKV_USER)")
 
     def reload(self) -> bool:
         """Load the files again if they have changed; return whether they have.
@@ -85,7 +85,7 @@ class Certificates:
         try:
             stats = [file.stat() for file in (self._authorities, self._certificate, self._key)]
         except OSError as error:
-            raise ConfigError(f"{error.filename}: {error.strerror}: make it with `crdtkv cert`") from None
+            raise ConfigError(f"{error.filename}: {error.strerror}: create it with `crdtkv cert`") from None
         return [(stat.st_mtime_ns, stat.st_ino) for stat in stats]
 
     def _load(self) -> None:

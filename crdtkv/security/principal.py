@@ -46,7 +46,7 @@ class Principal(NamedTuple):
                 return cls(cluster, NODE, name, datacenter)
             case [cluster, ("client" | "operator" | "nats") as role, name] if is_name(cluster) and is_name(name):
                 return cls(cluster, role, name)
-        raise ProtocolError(f"{uri!r:.200} names no node, operator or client")
+        raise ProtocolError(f"{uri!r:.200} does not identify a node, operator or client")
 
     @classmethod
     def in_certificate(cls, certificate: Mapping[str, Any]) -> "Principal":
@@ -58,7 +58,9 @@ class Principal(NamedTuple):
         names = certificate.get("subjectAltName", ())
         uris = [name for kind, name in names if kind == "URI" and name.startswith(SCHEME)]
         if len(uris) != 1:
-            raise ProtocolError(f"the certificate has {len(uris)} names that begin with {SCHEME}, not one")
+            raise ProtocolError(
+                f"the certificate must have exactly one name that begins with {SCHEME}, not {len(uris)}"
+            )
         return cls.from_uri(uris[0])
 
     @classmethod
@@ -78,4 +80,4 @@ class Principal(NamedTuple):
         if hello.role == CLIENT:  # nodes and operators may connect as clients do
             said = self._replace(cluster=said.cluster)
         if said != self:
-            raise ProtocolError(f"the certificate of {self} is not that of {hello.role} {hello.name!r:.80}")
+            raise ProtocolError(f"the certificate belongs to {self}, not to {hello.role} {hello.name!r:.80}")

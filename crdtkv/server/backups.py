@@ -73,7 +73,7 @@ class Backups:
             elif request.action == "delete":
                 self._delete(check_name("backup", request.name))
             elif request.action != "list":
-                raise InvalidRequest(f"create, delete or list backups, not {request.action!r:.40}")
+                raise InvalidRequest(f"the backup action must be create, delete or list, not {request.action!r:.40}")
             return self.all()
         except OSError as error:
             raise StorageError(
@@ -107,7 +107,7 @@ class Backups:
         try:
             if place.stat().st_dev != self._store.directory.stat().st_dev:
                 # RocksDB would copy everything, and the node would stand still meanwhile.
-                raise StorageError(f"{place}: is on another file system than the store: no backup was made")
+                raise StorageError(f"{place}: must be on the same file system as the store: no backup was made")
             made_at_s = time.time()
             self._store.checkpoint(place / STORE)
             _forget_identity(place / STORE)

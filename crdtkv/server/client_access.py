@@ -67,7 +67,9 @@ class ClientAccess:
             self._audit(principal, link, "connect", b"", "denied")
             raise Forbidden("connect", "")
         if sum(other.principal == principal for other in self._links()) > self._gate.connections_max:
-            raise Overloaded(f"{principal} has {self._gate.connections_max} connections to this node, its limit")
+            raise Overloaded(
+                f"{principal} has reached its limit of {self._gate.connections_max} connections to this node"
+            )
 
     def passed(self, link: Link, messages: list[Message], stats: Stats) -> list[Message]:
         """Return the requests that a client may make; answer the others."""
@@ -109,7 +111,7 @@ class ClientAccess:
             try:
                 load()
             except (ConfigError, OSError) as error:
-                problems.append(f"{error}: what was loaded before stays in use")
+                problems.append(f"{error}: keeping the previously loaded version")
         return "; ".join(problems)
 
     def _look_at_list(self) -> None:
@@ -123,7 +125,7 @@ class ClientAccess:
         self.certificates.reload()
         if self.certificates.loads != self._loads:
             self._loads = self.certificates.loads
-            log.info("loaded new certificates of %s", self.certificates.principal)
+            log.info("loaded new certificates for %s", self.certificates.principal)
 
     def _is_denied(self, principal: Principal) -> bool:
         return principal.role != NODE and principal.name in self._gate.denied

@@ -49,7 +49,7 @@ class ClientLinks:
         if len(self._half_open) > HALF_OPEN_MAX:
             oldest = next(iter(self._half_open))
             del self._half_open[oldest]
-            oldest.close("gave way to a newer connection")
+            oldest.close("evicted by a newer connection")
 
     def known(self, link: Link) -> None:
         """Note that a connection has sent its handshake."""
@@ -63,7 +63,7 @@ class ClientLinks:
         """
         if len(self._clients) >= self._places:
             raise Overloaded(
-                f"too many connections, {self._places} clients are connected to this node: use one client for a whole "
+                f"too many connections: {self._places} clients are connected to this node; share one client per "
                 "process, or raise limits.connections_max"
             )
         link.number = next(self._numbers)

@@ -80,7 +80,7 @@ class NodeServer:
         found = config.find_node(node)
         if found is None:
             names = ", ".join(one.name for one in config.nodes)
-            raise ConfigError(f"no node {node!r} in the configuration: one of {names}")
+            raise ConfigError(f"no node {node!r} in the configuration: must be one of {names}")
         self._config = config
         self._datacenter, self._node_config = found
         self._node = node
@@ -88,7 +88,9 @@ class NodeServer:
         self._listen_on = listen or self._node_config.host
         self._certificates = certificates
         if certificates is not None and certificates.principal.datacenter != self._datacenter:
-            raise ConfigError(f"{certificates.principal} is no node of {self._datacenter}: make another certificate")
+            raise ConfigError(
+                f"the certificate must belong to a node in {self._datacenter}, not to {certificates.principal}"
+            )
         self._access: ClientAccess | None = None
         self._is_draining = False
         #: Whether it has ended because it is no part of the cluster any more.
@@ -192,7 +194,7 @@ class NodeServer:
                     self._links_changed.clear()
                     await self._links_changed.wait()
         if self._clients:
-            log.warning("%d clients have not left within %g s", len(self._clients), DRAIN_S)
+            log.warning("%d clients did not disconnect within %g s", len(self._clients), DRAIN_S)
 
     def reload(self) -> None:
         """Reload the certificates and the access list now. An invalid file is logged and not applied."""
@@ -218,7 +220,7 @@ class NodeServer:
         """
         # A client that has only addresses cannot know the cluster's name.
         if hello.cluster != self._config.cluster and not (hello.role == "client" and not hello.cluster):
-            raise ProtocolError(f"cluster {hello.cluster!r} is not this one, {self._config.cluster!r}")
+            raise ProtocolError(f"the peer must belong to cluster {self._config.cluster!r}, not {hello.cluster!r}")
         self._clients.known(link)
         self._links_changed.set()
         if hello.role == "client":
@@ -281,7 +283,7 @@ class NodeServer:
             return
         if self._links.get(link.hello.name) is link:
             del self._links[link.hello.name]
-            log.info("the link to %s is gone: %s", link.hello.name, one_line(reason))
+            log.info("lost the link to %s: %s", link.hello.name, one_line(reason))
             self._put(PeerDown(link.hello.name))
 
     # The methods of `World`:
@@ -386,8 +388,8 @@ class NodeServer:
             return await asyncio.get_running_loop().create_server(self._accept(), host, port, start_serving=False)
         except OSError as error:
             raise ConfigError(
-                f"{host}:{port}: cannot listen ({os.strerror(error.errno or 0)}): stop what uses the port, or "
-                "change it in datacenters.yaml"
+                f"{host}:{port}: cannot listen ({os.strerror(error.errno or 0)}): free the port, or change it in "
+                "datacenters.yaml"
             ) from None
 
     def _accept(self) -> Callable[[], asyncio.Protocol]:
@@ -444,7 +446,7 @@ class NodeServer:
 
     def _close_links(self) -> None:
         for link in [*self._links.values(), *self._clients.all()]:
-            link.close("the node stops")
+            link.close("the node is stopping")
 
     async def _cancel_tasks(self) -> None:
         await canceled([*self._tasks])
@@ -460,7 +462,7 @@ class NodeServer:
         error = None if task.cancelled() else task.exception()
         if error is not None:
             if not isinstance(error, (BusError, ConfigError, StorageError)):
-                log.error("a task of the node failed", exc_info=error)
+                log.error("a background task failed", exc_info=error)
             self._fail(error)
 
     def _fail(self, error: BaseException) -> None:

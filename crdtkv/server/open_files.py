@@ -35,7 +35,7 @@ def places_for_clients(connections_max: int, nodes: int) -> int:
         return connections_max
     places = allowed - others
     advice = (
-        f"this process may open {allowed} files, limits.connections_max = {connections_max} needs "
+        f"the open file limit is {allowed}, but limits.connections_max = {connections_max} needs "
         f"{others + connections_max}: raise the limit (`ulimit -Hn`, LimitNOFILE=)"
     )
     if places < min(PLACES_MIN, connections_max):

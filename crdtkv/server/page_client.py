@@ -14,7 +14,7 @@ ANSWER_S = 5.0
 
 
 class PageClient:
-    """Requests surveys (`node.survey`); `put` gives the core an event."""
+    """Requests surveys (`node.admin.survey`); `put` gives the core an event."""
 
     def __init__(self, put: Callable[[Event], None]) -> None:
         self._put = put

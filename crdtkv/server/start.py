@@ -56,7 +56,7 @@ class Start:
         bucket.known = topology
         self._disk.keep_topology(topology)
         for difference in differences(topology, self._config.first_topology(self._datacenter)):
-            log.warning("the agreed ring, epoch %d, is not as configured: %s", topology.epoch, difference)
+            log.warning("the ring at epoch %d differs from the configuration: %s", topology.epoch, difference)
         return topology
 
     async def _joined(self) -> Topology:
@@ -67,11 +67,11 @@ class Start:
         """
         if self._disk.has_entries:
             raise ConfigError(
-                f"{self._node} is no part of the ring of {self._datacenter} any more, and {self._disk.directory} has "
-                "entries from before: delete that directory, then let the node join as a new one"
+                f"{self._node} is no longer in the ring of {self._datacenter}, and {self._disk.directory} holds stale "
+                "entries: delete that directory, then join the node again"
             )
         log.warning(
-            "%s is no part of the ring of %s: waiting for `crdtkv join %s`", self._node, self._datacenter, self._node
+            "%s is not in the ring of %s: waiting for `crdtkv join %s`", self._node, self._datacenter, self._node
         )
         while True:
             await asyncio.sleep(JOIN_POLL_S)
@@ -97,8 +97,7 @@ class Start:
                 self._node,
             ):
                 raise ConfigError(
-                    f"another process of this node runs at {host}:{port} already: stop it first, or start this one "
-                    "as another node"
+                    f"this node is already running at {host}:{port}: stop that process first, or use another node name"
                 )
 
     async def outlive_copies(self) -> bool:

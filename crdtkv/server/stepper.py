@@ -124,5 +124,5 @@ class Stepper:
     def _fail(self, error: CrdtkvError) -> None:
         self._is_stopped = True
         self._group.fail()
-        log.critical("the node stops: %s", error)
+        log.critical("the node is stopping: %s", error)
         self._failed(error)

@@ -39,31 +39,31 @@ def main() -> int:
         prog="python -m crdtkv.sim", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("seed", type=int, nargs="?", help="one run")
-    parser.add_argument("--seeds", type=_seeds, metavar="A..B", help="many runs; A.. continues until stopped")
+    parser.add_argument(
+        "--seeds", type=_seeds, metavar="A..B", help="run a range of seeds; A.. continues until stopped"
+    )
     parser.add_argument(
         "--class",
         dest="fault_class",
         choices=[*CLASSES, EACH],
         default="",
-        help=f"runs of one class of faults, or of all in turn: {', '.join(CLASSES)}, {EACH}",
+        help=f"fault class to run, or each in turn: {', '.join(CLASSES)}, {EACH}",
         metavar="CLASS",
     )
-    parser.add_argument("--plan", type=Path, metavar="FILE", help="the run of a stored plan")
+    parser.add_argument("--plan", type=Path, metavar="FILE", help="replay a saved plan")
     parser.add_argument("--jobs", type=int, default=1, metavar="N", help="processes (default 1)")
     parser.add_argument("--trace", action="store_true", help="print all messages and events")
-    parser.add_argument("--shrink", action="store_true", help="cut a failing run down, and print its trace")
+    parser.add_argument("--shrink", action="store_true", help="minimize a failing run and print its trace")
     parser.add_argument("--save", type=Path, metavar="FILE", help="store the plan (the shrunk one with --shrink)")
-    parser.add_argument(
-        "--history", type=Path, metavar="FILE", help="store the operations of the clients, for crdtkv.checking"
-    )
+    parser.add_argument("--history", type=Path, metavar="FILE", help="save the client history for crdtkv.checking")
     parser.add_argument("--coverage", action="store_true", help="print how often each interesting path was reached")
     arguments = parser.parse_args()
     if sum(given is not None for given in (arguments.seed, arguments.seeds, arguments.plan)) != 1:
-        parser.error("give one of: a seed, --seeds A..B, --plan FILE")
+        parser.error("exactly one of a seed, --seeds A..B or --plan FILE is required")
     if arguments.fault_class and arguments.plan is not None:
-        parser.error("a stored plan has the class it was drawn from: leave --class out")
+        parser.error("--class cannot be combined with --plan")
     if arguments.jobs < 1:
-        parser.error("--jobs counts from 1")
+        parser.error(f"--jobs must be at least 1, not {arguments.jobs}")
     if arguments.seeds is not None:
         return _many(arguments.seeds, arguments.jobs, arguments.coverage, arguments.fault_class)
     try:
@@ -106,7 +106,7 @@ def _many(seeds: Iterable[int], jobs: int, with_coverage: bool, fault_class: str
             if verdict.failure is not None:
                 print(verdict, flush=True)
                 if len(total.failures) == FAILURES_MAX:
-                    print(f"{FAILURES_MAX} failures are enough", flush=True)
+                    print(f"stopping after {FAILURES_MAX} failures", flush=True)
                     break
             elif total.runs % PROGRESS_EVERY == 0:
                 print(total.line(jobs), file=sys.stderr, flush=True)
@@ -136,7 +136,7 @@ def _seeds(text: str) -> Iterable[int]:
             return range(int(first), int(end)) if end else itertools.count(int(first))
     except ValueError:
         pass
-    raise argparse.ArgumentTypeError(f"seeds are given as 0..1000, or 0.. without an end, not {text!r}")
+    raise argparse.ArgumentTypeError(f"seeds must be a range such as 0..1000 or 0.., not {text!r}")
 
 
 if __name__ == "__main__":

@@ -127,7 +127,7 @@ def outlive(
         if reason is None:
             incarnation = fresh_incarnation
             reason = (
-                f"this directory has noted start {noted}, the topology bucket holds start {remembered}: it is a copy"
+                f"this directory recorded start {noted}, but the topology bucket has start {remembered}: it is a copy"
             )
         identity = Identity(incarnation, max(remembered, who.starts) + 1, reason, is_replacement=True, boot=who.boot)
     store.put(rows.STARTS_NOTED, identity.starts.to_bytes(8, "big"))

@@ -98,7 +98,7 @@ def _frame(epoch: object, numbers: list[Any], rows: list[Any]) -> Frame:
     if type(epoch) is not int or not 0 <= epoch <= MAX_INT:
         raise ProtocolError("the epoch of a frame is a number")
     if len(rows) > MAX_MESSAGES:
-        raise ProtocolError(f"a frame of {len(rows)} messages, {MAX_MESSAGES} are allowed")
+        raise ProtocolError(f"a frame must have at most {MAX_MESSAGES} messages, not {len(rows)}")
     messages: list[Message] = []
     skipped = 0
     for index, number in enumerate(numbers):

@@ -11,7 +11,7 @@ _GREETINGS = (
     (b"HTTP", "this is an HTTP server, not a node (it may be a node's http_port)"),
     (b"SSH-", "this is an SSH server, not a node"),
     (b"-ERR", "this is a Redis server, not a node"),
-    (b"\x15\x03", "this speaks TLS, which nodes do not yet"),
+    (b"\x15\x03", "the peer uses TLS, so certificates are required"),
 )
 
 
@@ -21,4 +21,4 @@ def too_long(announced: bytes, limit_bytes: int) -> ProtocolError:
         if announced.startswith(greeting):
             return ProtocolError(f"{what}: {_NODES_PORT}")
     length = int.from_bytes(announced, "big")
-    return ProtocolError(f"a frame of {length} bytes is announced, {limit_bytes} are allowed")
+    return ProtocolError(f"a frame must be at most {limit_bytes} bytes, not {length}")

@@ -27,7 +27,7 @@ def test_of_too_many_silent_connections_the_oldest_gives_way() -> None:
     for link in made:
         links.accepted(link)
     assert links.all() == made[2:]
-    assert [link._reason for link in made[:3]] == ["gave way to a newer connection"] * 2 + ["closed by the other side"]
+    assert [link._reason for link in made[:3]] == ["evicted by a newer connection"] * 2 + ["closed by the other side"]
 
 
 def test_whoever_has_said_who_it_is_does_not_give_way() -> None:
@@ -45,7 +45,7 @@ def test_a_client_beyond_the_places_is_refused_until_another_one_has_left() -> N
     one, two, three = connections(3)
     client_in(links, one)
     client_in(links, two)
-    with pytest.raises(Overloaded, match=r"too many connections, 2 clients .* limits.connections_max"):
+    with pytest.raises(Overloaded, match=r"too many connections: 2 clients .* limits.connections_max"):
         client_in(links, three)
     assert not links.lost(three)
     assert links.lost(one)

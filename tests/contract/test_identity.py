@@ -280,7 +280,7 @@ def test_a_copy_that_was_put_back_is_found_however_often_it_fails_to_start(tmp_p
         who = establish(record, backup, OWNER, 9)
     assert who.starts == 4
     found = identity.outlive(record, backup, OWNER, who, 2, 90)
-    reason = "this directory has noted start 1, the topology bucket holds start 2: it is a copy"
+    reason = "this directory recorded start 1, but the topology bucket has start 2: it is a copy"
     assert found == Identity(90, 5, reason, is_replacement=True)
     assert outcome(establish(record, backup, OWNER, 10)) == (90, None)
 

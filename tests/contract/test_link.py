@@ -230,14 +230,14 @@ async def test_a_link_that_begins_with_another_message_is_closed(listener: Liste
     raw.write(frames_for(0, [ReplicaEntry(1, None)]))
     assert await raw.ended()
     await listener.owner.until(lambda owner: bool(owner.reasons))
-    assert listener.owner.reasons == ["protocol error: the first message on a link is the handshake"]
+    assert listener.owner.reasons == ["protocol error: the first message on a link must be the handshake"]
     assert listener.owner.frames == []
 
 
 async def test_a_link_that_begins_with_an_empty_frame_is_closed(listener: Listener, raw: Raw) -> None:
     raw.write(frames_for(0, []))
     assert await raw.ended()
-    assert listener.owner.reasons == ["protocol error: the first message on a link is the handshake"]
+    assert listener.owner.reasons == ["protocol error: the first message on a link must be the handshake"]
 
 
 async def test_a_handshake_the_owner_refuses_closes_the_link(listener: Listener, raw: Raw) -> None:
@@ -389,7 +389,7 @@ async def test_a_frame_announced_as_too_large_closes_the_link_before_any_of_it_c
     raw.write((MAX_FRAME_BYTES + 1).to_bytes(4, "big"))
     assert await raw.ended()
     assert listener.owner.reasons == [
-        f"protocol error: a frame of {MAX_FRAME_BYTES + 1} bytes is announced, {MAX_FRAME_BYTES} are allowed"
+        f"protocol error: a frame must be at most {MAX_FRAME_BYTES} bytes, not {MAX_FRAME_BYTES + 1}"
     ]
 
 
@@ -534,7 +534,7 @@ async def test_a_side_that_takes_nothing_for_a_while_is_given_up(
     listener.owner.links[0].send([ReplicaEntry(1, b"x" * 12_000_000)])
     # Paused, it is not read from, so that it is not its silence that is noticed.
     await listener.owner.until(lambda owner: bool(owner.reasons))
-    assert listener.owner.reasons == ["the other side does not keep up"]
+    assert listener.owner.reasons == ["the peer is reading too slowly"]
 
 
 async def test_a_node_that_does_not_read_is_asked_for_nothing_large_beyond_the_bound(
@@ -562,7 +562,7 @@ async def test_what_must_be_told_is_told_up_to_twice_the_bound(
     while link.is_open:
         link.send([MutateReply(number, 1, "x" * 40, 1) for number in range(10_000)])
     await listener.owner.until(lambda owner: bool(owner.reasons))
-    assert listener.owner.reasons == ["the other side does not keep up"]
+    assert listener.owner.reasons == ["the peer is reading too slowly"]
     assert listener.owner.outgoing == []
 
 
@@ -633,7 +633,7 @@ async def test_more_than_4_kib_before_the_handshake_are_refused(listener: Listen
     assert await raw.ended()
     await listener.owner.until(lambda owner: bool(owner.reasons))
     announced = 4097 if is_first else 2**24
-    assert listener.owner.reasons == [f"protocol error: a frame of {announced} bytes is announced, 4096 are allowed"]
+    assert listener.owner.reasons == [f"protocol error: a frame must be at most 4096 bytes, not {announced}"]
 
 
 async def test_a_frame_of_millions_of_empty_lists_is_refused_and_not_decoded(listener: Listener, raw: Raw) -> None:
@@ -642,7 +642,7 @@ async def test_a_frame_of_millions_of_empty_lists_is_refused_and_not_decoded(lis
     raw.write(framed(b"\x83\x01\x00\x9a" + count.to_bytes(4, "big") + b"\x80" * count))
     assert await raw.ended()
     await listener.owner.until(lambda owner: bool(owner.reasons))
-    assert listener.owner.reasons == [f"protocol error: not valid here: more than {MAX_ITEMS} items"]
+    assert listener.owner.reasons == [f"protocol error: the input must not have more than {MAX_ITEMS} items"]
 
 
 async def test_whoever_is_turned_away_reads_why(listener: Listener, raw: Raw) -> None:

@@ -38,7 +38,7 @@ def test_fewer_clients_are_let_in_where_the_limit_is_low_and_it_is_said_what_is_
     warning, places = told(256, 1024, 1_000)
     assert places == "474 1024"
     assert warning == (
-        "this process may open 1024 files, limits.connections_max = 1000 needs 1550: raise the limit (`ulimit -Hn`, "
+        "the open file limit is 1024, but limits.connections_max = 1000 needs 1550: raise the limit (`ulimit -Hn`, "
         "LimitNOFILE=); until then 474 clients may connect"
     )
 
@@ -50,5 +50,5 @@ def test_as_many_clients_as_wanted_need_no_warning() -> None:
 @pytest.mark.parametrize(("hard", "wanted"), [(560, 1_000), (400, 1)])
 def test_a_node_that_hardly_any_client_could_reach_does_not_start(hard: int, wanted: int) -> None:
     (line,) = told(256, hard, wanted)
-    assert line.startswith(f"refused: this process may open {hard} files, limits.connections_max = {wanted} needs ")
+    assert line.startswith(f"refused: the open file limit is {hard}, but limits.connections_max = {wanted} needs ")
     assert line.endswith("raise the limit (`ulimit -Hn`, LimitNOFILE=)")

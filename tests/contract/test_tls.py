@@ -105,7 +105,7 @@ async def test_a_certificate_of_another_authority_is_refused(node: Listening, tm
 async def test_a_client_cannot_speak_as_a_node(directory: Path, node: Listening) -> None:
     await node.greet(Certificates.of_user(directory), Hello("shop", "eu", "node", "eu-2"))
     await node.owner.until(lambda _: bool(node.owner.reasons))
-    assert "is not that of node 'eu-2'" in node.owner.reasons[0]
+    assert ", not to node 'eu-2'" in node.owner.reasons[0]
     assert node.owner.greetings == []
 
 
@@ -165,7 +165,7 @@ def test_the_user_is_chosen(directory: Path, monkeypatch: pytest.MonkeyPatch) ->
     monkeypatch.setenv("CRDTKV_USER", "ann")
     assert Certificates.of_user(directory).principal.name == "ann"
     assert Certificates.of_user(directory, "web").principal == WEB
-    with pytest.raises(ConfigError, match="no certificate of 'bob'"):
+    with pytest.raises(ConfigError, match="no certificate for 'bob'"):
         Certificates.of_user(directory, "bob")
 
 

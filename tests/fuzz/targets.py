@@ -74,7 +74,7 @@ def entry(data: bytes) -> None:
 
 
 class Node:
-    """A node that gets frames from clients and another data center. It trusts what its own sends (decision 25)."""
+    """A node that gets frames from clients and another data center. It trusts the nodes of its own."""
 
     def __init__(self) -> None:
         self._frames = 0

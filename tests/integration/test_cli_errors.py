@@ -85,7 +85,7 @@ async def test_a_configuration_that_is_missing_or_binary_is_refused(tmp_path: Pa
 
 async def test_up_writes_an_example_where_there_is_no_configuration(tmp_path: Path) -> None:
     outcome = await program.run("up", "--dc", "mars", cwd=tmp_path)
-    assert outcome.out == "wrote datacenters.yaml, an example that you may change\n"
+    assert outcome.out == "wrote an example configuration to datacenters.yaml\n"
     assert "mars" in outcome.complaint
     assert (tmp_path / "datacenters.yaml").read_bytes() == DATACENTERS.read_bytes()
 
@@ -93,26 +93,26 @@ async def test_up_writes_an_example_where_there_is_no_configuration(tmp_path: Pa
 # The call.
 
 CALLS: dict[str, tuple[list[str], str]] = {
-    "empty key": (["get", ""], "a key has 1 to 1024 bytes"),
-    "key too long": (["put", "x" * 1025, "1"], "this one has 1025"),
+    "empty key": (["get", ""], "a key must be 1 to 1024 bytes"),
+    "key too long": (["put", "x" * 1025, "1"], "bytes, not 1025"),
     "unknown bucket, get": (["get", "k", "--bucket", "nobody"], "unknown bucket 'nobody'"),
     "unknown bucket, put": (["put", "k", "1", "--bucket", "nobody"], "unknown bucket 'nobody'"),
     "unknown bucket, scan": (["scan", "--bucket", "nobody"], "unknown bucket 'nobody'"),
     "unknown bucket, export": (["export", "--bucket", "nobody"], "unknown bucket 'nobody'"),
-    "impossible bucket": (["get", "k", "--bucket", "no body"], "a bucket name matches"),
+    "impossible bucket": (["get", "k", "--bucket", "no body"], "a bucket name must match"),
     "unknown type": (["put", "k", "1", "--type", "rope"], "unknown type 'rope'"),
     "unknown type, inspect": (["inspect", "k", "--type", "rope"], "unknown type 'rope'"),
     "unknown bucket, inspect": (["inspect", "k", "--bucket", "nobody"], "unknown bucket 'nobody'"),
-    "put of a set": (["put", "k", "1", "--type", "set"], "put is for register or lww, not for set"),
-    "add to a map": (["add", "k", "x", "--type", "map"], "add is for set, rwset, gset or hll, not for map"),
-    "remove from a gset": (["remove", "k", "x", "--type", "gset"], "remove is for set, rwset or board, not for gset"),
-    "members of a counter": (["members", "k", "--type", "counter"], "members is for set, rwset, gset or board"),
-    "enable a set": (["enable", "k", "--type", "set"], "enable is for flag or dwflag, not for set"),
-    "incr a register": (["incr", "k", "--type", "register"], "incr is for counter or bcounter, not for register"),
-    "set a set": (["set", "k", "1", "--type", "set"], "set is for maxreg or minreg, not for set"),
-    "set a word": (["set", "k", "x", "--type", "maxreg"], "a number is"),
-    "score a word": (["score", "k", "ada", "x"], "a number is"),
-    "member that is an object": (["add", "k", '{"a": 1}'], "a JSON object cannot be a member"),
+    "put of a set": (["put", "k", "1", "--type", "set"], "must be register or lww for put, not set"),
+    "add to a map": (["add", "k", "x", "--type", "map"], "must be set, rwset, gset or hll for add, not map"),
+    "remove from a gset": (["remove", "k", "x", "--type", "gset"], "must be set, rwset or board for remove, not gset"),
+    "members of a counter": (["members", "k", "--type", "counter"], "must be set, rwset, gset or board for members"),
+    "enable a set": (["enable", "k", "--type", "set"], "must be flag or dwflag for enable, not set"),
+    "incr a register": (["incr", "k", "--type", "register"], "must be counter or bcounter for incr, not register"),
+    "set a set": (["set", "k", "1", "--type", "set"], "must be maxreg or minreg for set, not set"),
+    "set a word": (["set", "k", "x", "--type", "maxreg"], "a number must be"),
+    "score a word": (["score", "k", "ada", "x"], "a number must be"),
+    "member that is an object": (["add", "k", '{"a": 1}'], "must not be a JSON object"),
     "rank and score": (["ranking", "k", "--from", "1", "--low", "2"], "by rank (--from, --to) or by score"),
     "path without type": (["field", "k", "name", "get"], "a path must be type:name"),
     "operation of another type": (
@@ -122,40 +122,46 @@ CALLS: dict[str, tuple[list[str], str]] = {
     "operation without arguments": (["field", "k", "board:b", "set", "ada"], "takes MEMBER NUMBER"),
     "ttl of a delete": (["field", "k", "set:s", "delete", "--ttl", "1"], "delete takes no --ttl"),
     "ttl of a bcounter": (["incr", "k", "--type", "bcounter", "--ttl", "1"], "a bcounter does not expire"),
-    "ttl that is negative": (["put", "k", "1", "--ttl", "-1"], "a time to live is in seconds"),
+    "ttl that is negative": (["put", "k", "1", "--ttl", "-1"], "a time to live must be between"),
     "unknown level": (["get", "k", "--level", "MOST"], "unknown consistency level 'MOST'"),
-    "level of too many": (["get", "k", "--level", "4,4"], "than the 3 there are"),
-    "level of none": (["get", "k", "--level", "0,1"], "whole numbers from 1"),
-    "unknown data center": (["get", "k", "--dc", "mars"], "no data center 'mars' in the configuration: one of eu, us"),
+    "level of too many": (["get", "k", "--level", "4,4"], "replication factor of 3"),
+    "level of none": (["get", "k", "--level", "0,1"], "must be integers from 1"),
+    "unknown data center": (
+        ["get", "k", "--dc", "mars"],
+        "no data center 'mars' in the configuration: must be one of eu, us",
+    ),
     "counter, fraction": (["incr", "k", str(2**63)], "below 2**63"),
-    "bench of nothing": (["bench", "--op", "dance"], "--op takes put, get and incr"),
-    "bench of no workload": (["bench", "--workload", "a,g"], "--workload takes a to f"),
-    "bench of two kinds": (["bench", "--workload", "a", "--op", "put"], "--op and --workload exclude each other"),
+    "bench of nothing": (["bench", "--op", "dance"], "--op must be put, get or incr"),
+    "bench of no workload": (["bench", "--workload", "a,g"], "--workload must be a letter from a to f"),
+    "bench of two kinds": (["bench", "--workload", "a", "--op", "put"], "--op and --workload are mutually exclusive"),
     "bench with words": (["bench", "--workers", "many", "--seconds", "1"], "workers"),
     **{
-        f"{verb} --timeout {number}": ([verb, *arguments, "--timeout", number], "--timeout takes seconds, above 0")
+        f"{verb} --timeout {number}": ([verb, *arguments, "--timeout", number], "--timeout must be above 0")
         for verb, arguments, number in [("get", ["k"], "inf"), ("put", ["k", "1"], "nan"), ("watch", [], "1e17")]
     },
-    "lag --wait inf": (["lag", "--wait", "inf"], "--wait takes seconds"),
-    "repair --wait -1": (["repair", "--wait", "-1"], "--wait takes seconds"),
-    "repair of an unknown data center": (["repair", "--between", "eu", "mars"], "no data center 'mars'"),
-    "repair of one data center": (["repair", "--between", "eu", "eu"], "name two data centers"),
-    "repair of too much": (["repair", "--between", "eu", "us", "--partition", "1"], "leave out --partition"),
-    "bench --seconds nan": (["bench", "--seconds", "nan"], "--seconds takes seconds"),
-    "put --ttl inf": (["put", "k", "1", "--ttl", "inf"], "a time to live is"),
-    "ranking from nan": (["ranking", "k", "--low", "nan"], "a bound is a number"),
-    "put of a name twice": (["put", "k", '{"a": 1, "a": 2}'], 'the name "a" is there twice in one object'),
+    "lag --wait inf": (["lag", "--wait", "inf"], "--wait must be at least 0"),
+    "repair --wait -1": (["repair", "--wait", "-1"], "--wait must be at least 0"),
+    "repair of an unknown data center": (["repair", "--between", "eu", "mars"], "one of eu, us, not 'mars'"),
+    "repair of one data center": (["repair", "--between", "eu", "eu"], "two different data centers"),
+    "repair of too much": (["repair", "--between", "eu", "us", "--partition", "1"], "combined with --partition"),
+    "bench --seconds nan": (["bench", "--seconds", "nan"], "--seconds must be"),
+    "put --ttl inf": (["put", "k", "1", "--ttl", "inf"], "a time to live must be"),
+    "ranking from nan": (["ranking", "k", "--low", "nan"], "bound must be a number"),
+    "put of a name twice": (["put", "k", '{"a": 1, "a": 2}'], 'the name "a" must appear only once'),
     "put of a large number": (["put", "k", "1e400"], "the number 1e400 is too large"),
     "put of deep JSON": (["put", "k", "[" * 60_000], "it is nested too deeply"),
     "put of text that is not UTF-8": (["put", "k", os.fsdecode(b"\xff")], "cannot be stored"),
-    "add of a name twice": (["add", "k", '[{"a": 1, "a": 2}]'], "there twice"),
+    "add of a name twice": (["add", "k", '[{"a": 1, "a": 2}]'], "only once"),
     "field of a large number": (["field", "k", "register:f", "put", "1e400"], "too large"),
-    "watch from nowhere": (["watch", "--token", "x"], "this is not a watch token"),
+    "watch from nowhere": (["watch", "--token", "x"], "invalid watch token"),
     "export to a directory": (["export", "."], "cannot be written: Is a directory"),
     "export nowhere": (["export", "/nowhere/file"], "/nowhere/file"),
     "import from nowhere": (["import", "/nowhere/file"], "/nowhere/file"),
     "decode from nowhere": (["decode", "/nowhere/file"], "/nowhere/file"),
-    "node that is not there": (["node", "eu-9", "--insecure"], "no node 'eu-9' in the configuration: one of eu-1"),
+    "node that is not there": (
+        ["node", "eu-9", "--insecure"],
+        "no node 'eu-9' in the configuration: must be one of eu-1",
+    ),
     "log format": (["node", "eu-1", "--insecure", "--log-format", "xml"], "--log-format"),
 }
 
@@ -253,7 +259,7 @@ async def test_a_line_that_is_no_record_ends_the_import_with_2(run: Run, tmp_pat
 
 
 FAILING: dict[str, tuple[str, str]] = {
-    "value too large": ('{"key": "k", "value": "' + "x" * 600_000 + '"}', "the limit is 524288"),
+    "value too large": ('{"key": "k", "value": "' + "x" * 600_000 + '"}', "at most 524288 bytes"),
     "no key": ('{"value": 1}', "key"),
     "no value": ('{"key": "k"}', "value"),
     "empty key": ('{"key": "", "value": 1}', "1 to 1024 bytes"),
@@ -266,7 +272,7 @@ FAILING: dict[str, tuple[str, str]] = {
     "set without members": ('{"key": "k", "type": "set", "value": 1}', '"members" must be a list'),
     "bcounter in a map": (
         '{"key": "k", "type": "map", "fields": [{"field": "b", "type": "bcounter", "value": 1}]}',
-        "a field has one of the types",
+        "a field type must be one of",
     ),
     "type that is a list": ('{"key": "k", "type": ["lww"], "value": 1}', "type"),
     "counter that is text": ('{"key": "k", "type": "counter", "value": "1"}', "whole number"),
@@ -339,7 +345,7 @@ async def test_a_cluster_that_does_not_run_is_told_in_one_line_and_exits_with_3(
     for outcome in (await program.run_all(calls, cwd=nobody)).values():
         assert (outcome.code, outcome.out) == (3, ""), outcome.err
         assert "no node of data center eu answers at 127.0.0.1:" in outcome.complaint
-        assert "is the cluster running" in outcome.complaint
+        assert "check that the cluster is running" in outcome.complaint
 
 
 async def test_a_data_center_that_running_nodes_do_not_know_is_told_with_what_to_do(
@@ -357,7 +363,7 @@ async def test_a_data_center_that_running_nodes_do_not_know_is_told_with_what_to
     lag = await run("lag", "--config", file)
     assert lag.code == 1
     assert lag.complaint == (
-        "crdtkv: eu-1, eu-2, eu-3, us-1, us-2, us-3 do not know the data center 'ap', and send it nothing: "
+        "crdtkv: data center 'ap' is unknown to eu-1, eu-2, eu-3, us-1, us-2, us-3 and receives no writes from there: "
         "add it to the cluster (crdtkv datacenter add ap), or delete it from this configuration"
     )
     rows = {
@@ -387,6 +393,5 @@ async def test_a_level_the_cluster_cannot_meet_exits_with_3(run: Run, cluster: L
     await cluster.start_node("us-3")
     assert outcome.code == 3
     assert outcome.complaint == (
-        "crdtkv: 3 replicas are required, 2 can answer: use a lower consistency level, or wait until nodes are back or "
-        "filled"
+        "crdtkv: 3 replicas are required, 2 available: use a lower consistency level, or wait for nodes to recover"
     )

@@ -118,7 +118,7 @@ async def test_a_bounded_counter_refuses_what_it_has_not(run: Run) -> None:
     assert (await run("incr", "cli:stock", *of_type, "--json", "--", "-2")).json == {"key": "cli:stock", "value": 3}
     refused = await run("incr", "cli:stock", *of_type, "--", "-9")
     assert (refused.code, refused.out) == (1, "")
-    assert refused.complaint == "crdtkv: 9 were requested, only 3 are left"
+    assert refused.complaint == "crdtkv: cannot decrement by 9: only 3 left"
     assert (await run("get", "cli:stock", *of_type)).out == "3\n"
 
 
@@ -248,7 +248,7 @@ async def test_inspect_shows_what_every_node_holds(run: Run, eu: Client, us: Cli
     assert len({row[-1] for row in rows}) == 1
     assert rest[7].startswith(f"{rows[0][-1]} has seen {{eu-")
     assert rest[8].endswith(": value")
-    assert rest[-1] == "all 6 home replicas hold the same"
+    assert rest[-1] == "all 6 home replicas agree"
     told = (await run("inspect", "cli:seen", "--json")).json
     assert (told["key"], told["agree"], told["silent"]) == ("cli:seen", True, [])
     for node in told["nodes"]:
@@ -259,7 +259,7 @@ async def test_inspect_shows_what_every_node_holds(run: Run, eu: Client, us: Cli
     gone = await eventually(lambda: run("inspect", "cli:seen"), lambda got: got.code == 0)
     assert gone.out.count("deleted") == 6
     nothing = await run("inspect", "cli:never", "--type", "map")
-    assert (nothing.code, nothing.out.splitlines()[-1]) == (0, "all 6 home replicas hold nothing")
+    assert (nothing.code, nothing.out.splitlines()[-1]) == (0, "all 6 home replicas have no entry")
 
 
 async def test_inspect_tells_a_difference_and_who_does_not_answer(

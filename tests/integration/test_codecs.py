@@ -108,7 +108,7 @@ async def test_update_without_resolve_replaces_nothing_that_it_cannot_read(
 async def test_members_that_the_codec_refuses_hide_no_others(eu: Client) -> None:
     await eu.set("mixed").add("a", 7)
     texts = eu.set("mixed", of=crdtkv.TEXT)
-    with pytest.raises(InvalidRequest, match="a str is expected"):
+    with pytest.raises(InvalidRequest, match="must be str"):
         await texts.members()
     assert (await texts.entry()).readable == [{"a"}]
     assert await texts.contains("a")
@@ -122,7 +122,7 @@ async def test_a_board_with_a_member_that_the_codec_refuses_still_tells_ranks_an
     assert await texts.score("a") == 2
     assert await texts.rank("a") == 1
     assert await texts.ranking(1) == [("a", 2)]
-    with pytest.raises(InvalidRequest, match="a str is expected"):
+    with pytest.raises(InvalidRequest, match="must be str"):
         await texts.ranking()
 
 

@@ -52,13 +52,13 @@ async def test_cuts_are_asked_for_by_name_and_end_with_the_cluster(cuttable: Pat
     assert (await program.run("heal", cwd=cuttable)).out == "eu and us are connected\n"
     assert (await program.run("lag", "--wait", "30", cwd=cuttable)).code == 0
     wrong = await program.run("cut", "eu", "mars", cwd=cuttable)
-    assert (wrong.code, wrong.complaint) == (2, "crdtkv: no data center 'mars': eu, us")
+    assert (wrong.code, wrong.complaint) == (2, "crdtkv: the data center must be one of eu, us, not 'mars'")
     same = await program.run("cut", "eu", "eu", cwd=cuttable)
-    assert (same.code, same.complaint) == (2, "crdtkv: name two different data centers")
+    assert (same.code, same.complaint) == (2, "crdtkv: the two data centers must be different, got 'eu' twice")
 
 
 async def test_a_cluster_that_was_not_started_for_it_cannot_be_cut(tmp_path: Path) -> None:
     (tmp_path / "datacenters.yaml").write_text(dump(on_free_ports(load(DATACENTERS))))
     refused = await program.run("cut", "eu", cwd=tmp_path)
     assert refused.code == 2
-    assert "start it with `crdtkv up --cuttable`" in refused.complaint
+    assert "start one with `crdtkv up --cuttable`" in refused.complaint

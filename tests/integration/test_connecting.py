@@ -44,7 +44,7 @@ async def test_a_url_may_say_the_level_and_the_call_overrides_it(cluster: LocalC
 async def test_a_data_center_that_does_not_exist_is_refused_with_those_that_do(
     cluster: LocalCluster, name: str
 ) -> None:
-    with pytest.raises(InvalidRequest, match="in the cluster: one of eu, us"):
+    with pytest.raises(InvalidRequest, match="in the cluster: must be one of eu, us"):
         await crdtkv.connect(addresses(cluster.config, "eu"), datacenter=name)
 
 

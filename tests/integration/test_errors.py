@@ -51,11 +51,11 @@ async def scan_all(bucket: crdtkv.Bucket) -> list[Any]:
 WRONG: dict[str, tuple[type[CrdtkvError], str, Act]] = {
     "empty key": (InvalidKey, "1 to 1024 bytes", lambda kv: kv.put("", 1)),
     "empty bytes key": (InvalidKey, "1 to 1024 bytes", lambda kv: kv.get(b"")),
-    "key of 1025 bytes": (InvalidKey, "this one has 1025", lambda kv: kv.put("x" * 1025, 1)),
-    "key of 1026 bytes in 513 letters": (InvalidKey, "this one has 1026", lambda kv: kv.put("é" * 513, 1)),
+    "key of 1025 bytes": (InvalidKey, "bytes, not 1025", lambda kv: kv.put("x" * 1025, 1)),
+    "key of 1026 bytes in 513 letters": (InvalidKey, "bytes, not 1026", lambda kv: kv.put("é" * 513, 1)),
     "key that is a number": (InvalidKey, "not int", lambda kv: kv.put(7, 1)),  # type: ignore[arg-type]
-    "counter key too long": (InvalidKey, "this one has 2000", lambda kv: kv.counter("x" * 2000).increment()),
-    "value too large": (ValueTooLarge, "the limit is 524288", lambda kv: kv.put("wrong", b"x" * (512 * 1024))),
+    "counter key too long": (InvalidKey, "bytes, not 2000", lambda kv: kv.counter("x" * 2000).increment()),
+    "value too large": (ValueTooLarge, "at most 524288 bytes", lambda kv: kv.put("wrong", b"x" * (512 * 1024))),
     "value far too large": (ValueTooLarge, "split it", lambda kv: kv.put("wrong", "x" * 9_000_000)),
     "value nested too deeply": (InvalidRequest, "at most 16 deep", lambda kv: kv.put("wrong", nested(17))),
     "value nested absurdly": (InvalidRequest, "at most 16 deep", lambda kv: kv.put("wrong", nested(100_000))),
@@ -71,36 +71,44 @@ WRONG: dict[str, tuple[type[CrdtkvError], str, Act]] = {
     "level of a wrong type": (InvalidRequest, "level", lambda kv: kv.get("wrong", consistency=3)),  # type: ignore[arg-type]
     "more replicas than there are, put": (
         InvalidRequest,
-        "than the 3 there are",
+        "replication factor of 3",
         lambda kv: kv.put("wrong", 1, consistency=Quorum(r=1, w=4)),
     ),
     "more replicas than there are, get": (
         InvalidRequest,
-        "than the 3 there are",
+        "replication factor of 3",
         lambda kv: kv.get("wrong", consistency=Quorum(r=4, w=1)),
     ),
-    "increment by a fraction": (InvalidRequest, "whole number", lambda kv: kv.counter("wrong").increment(1.5)),  # type: ignore[arg-type]
-    "increment by text": (InvalidRequest, "whole number", lambda kv: kv.counter("wrong").increment("1")),  # type: ignore[arg-type]
-    "increment by a truth": (InvalidRequest, "whole number", lambda kv: kv.counter("wrong").increment(True)),
+    "increment by a fraction": (InvalidRequest, "an integer", lambda kv: kv.counter("wrong").increment(1.5)),  # type: ignore[arg-type]
+    "increment by text": (InvalidRequest, "an integer", lambda kv: kv.counter("wrong").increment("1")),  # type: ignore[arg-type]
+    "increment by a truth": (InvalidRequest, "an integer", lambda kv: kv.counter("wrong").increment(True)),
     "increment by too much": (InvalidRequest, "2**63", lambda kv: kv.counter("wrong").increment(2**63)),
     "context that is none": (InvalidRequest, "`.context` of an entry", lambda kv: kv.put("wrong", 1, context="c")),  # type: ignore[arg-type]
     "time to live that is none": (InvalidRequest, "time to live", lambda kv: kv.put("wrong", 1, ttl=math.nan)),
     "time to live of text": (InvalidRequest, "time to live", lambda kv: kv.counter("wrong").increment(ttl="5")),  # type: ignore[arg-type]
-    "prefix that is no text": (InvalidRequest, "a prefix is", lambda kv: nothing(kv.scan(7))),  # type: ignore[arg-type]
+    "prefix that is no text": (InvalidRequest, "a prefix must be", lambda kv: nothing(kv.scan(7))),  # type: ignore[arg-type]
     "scan behind no key": (InvalidKey, "1 to 1024 bytes", lambda kv: nothing(kv.scan(after=""))),
-    "scan of no keys": (InvalidRequest, "a limit is", lambda kv: nothing(kv.scan(limit=0))),
-    "watched prefix that is no text": (InvalidRequest, "a prefix is", lambda kv: nothing(kv.watch(7))),  # type: ignore[arg-type]
+    "scan of no keys": (InvalidRequest, "limit must be", lambda kv: nothing(kv.scan(limit=0))),
+    "watched prefix that is no text": (InvalidRequest, "a prefix must be", lambda kv: nothing(kv.watch(7))),  # type: ignore[arg-type]
     "watched type that is none": (InvalidRequest, "unknown type", lambda kv: nothing(kv.watch(of_type=[]))),  # type: ignore[arg-type]
-    "token of a watch that is none": (InvalidRequest, "not a watch token", lambda kv: nothing(kv.watch(token=7))),  # type: ignore[arg-type]
-    "token of a session that is none": (InvalidRequest, "not the token", lambda kv: kv.session("x").get("wrong")),
+    "token of a watch that is none": (InvalidRequest, "invalid watch token", lambda kv: nothing(kv.watch(token=7))),  # type: ignore[arg-type]
+    "token of a session that is none": (
+        InvalidRequest,
+        "invalid session token",
+        lambda kv: kv.session("x").get("wrong"),
+    ),
     "name of a field that is none": (InvalidKey, "not int", lambda kv: kv.map("m").counter(7).increment()),  # type: ignore[arg-type]
     "key that is no UTF-8": (InvalidKey, "UTF-8", lambda kv: kv.put("caf\udce9", 1)),
-    "codec that is a type": (InvalidRequest, "of= takes a codec", lambda kv: kv.set("wrong", of=str).add("x")),  # type: ignore[arg-type]
-    "no members": (InvalidRequest, "one or more", lambda kv: kv.set("wrong").add()),
-    "members of more than an entry": (ValueTooLarge, "the limit is 524288", lambda kv: kv.set("wrong").add(*LARGE[:2])),
-    "members of more than a frame": (ValueTooLarge, "the limit is 524288", lambda kv: kv.gset("wrong").add(*LARGE)),
-    "removes of more than a frame": (ValueTooLarge, "the limit is 8388608", lambda kv: kv.set("w").remove(*LARGE)),
-    "elements of more than a frame": (ValueTooLarge, "the limit is 8388608", lambda kv: kv.hll("wrong").add(*LARGE)),
+    "codec that is a type": (InvalidRequest, "of= must be a codec", lambda kv: kv.set("wrong", of=str).add("x")),  # type: ignore[arg-type]
+    "no members": (InvalidRequest, "at least one", lambda kv: kv.set("wrong").add()),
+    "members of more than an entry": (
+        ValueTooLarge,
+        "at most 524288 bytes",
+        lambda kv: kv.set("wrong").add(*LARGE[:2]),
+    ),
+    "members of more than a frame": (ValueTooLarge, "at most 524288 bytes", lambda kv: kv.gset("wrong").add(*LARGE)),
+    "removes of more than a frame": (ValueTooLarge, "at most 8388608 bytes", lambda kv: kv.set("w").remove(*LARGE)),
+    "elements of more than a frame": (ValueTooLarge, "at most 8388608 bytes", lambda kv: kv.hll("wrong").add(*LARGE)),
     "too many elements": (InvalidRequest, "at most 10,000", lambda kv: kv.hll("wrong").add(*range(10_001))),
     "partition that there is not": (InvalidRequest, "are numbered from 0", lambda kv: kv.repair(partition=2**70)),
     "identity that is text": (InvalidRequest, "an identity is bytes", lambda kv: kv.inspect("text")),  # type: ignore[arg-type]
@@ -108,7 +116,7 @@ WRONG: dict[str, tuple[type[CrdtkvError], str, Act]] = {
     "many values that are a list": (InvalidRequest, "a dictionary", lambda kv: kv.put_many([1])),  # type: ignore[arg-type]
     "level that was made up": (
         InvalidRequest,
-        "no such level",
+        "level must be one of",
         lambda kv: kv.get("wrong", consistency=crdtkv.ConsistencyLevel(7)),  # type: ignore[arg-type]
     ),
 }
@@ -186,7 +194,7 @@ WITH_TIMEOUT: dict[str, Callable[[Client, Any], Awaitable[Any]]] = {
 @pytest.mark.parametrize("timeout", NO_TIMEOUTS, ids=repr)
 async def test_a_timeout_that_is_none_is_refused_at_once_by_every_call(eu: Client, timeout: Any) -> None:
     for act in WITH_TIMEOUT.values():
-        with pytest.raises(InvalidRequest, match="a timeout is in seconds, above 0"):
+        with pytest.raises(InvalidRequest, match="timeout must be greater than 0"):
             await act(eu, timeout)
     assert not (await eu.entry("wrong")).exists
 
@@ -266,7 +274,9 @@ async def test_a_bucket_with_an_impossible_name_is_refused_at_once(eu: Client, n
 
 async def test_connecting_to_nobody_says_where_it_tried() -> None:
     port = free_ports(1)[0]
-    with pytest.raises(NoNodeReachable, match=f"no node answers at 127.0.0.1:{port}: is the cluster running"):
+    with pytest.raises(
+        NoNodeReachable, match=f"no node answers at 127.0.0.1:{port}: check that the cluster is running"
+    ):
         await crdtkv.connect(f"127.0.0.1:{port}", timeout=0.5)
 
 
@@ -283,7 +293,7 @@ async def test_connecting_to_another_cluster_is_refused_with_both_names(cluster:
 
 
 async def test_connecting_to_an_unknown_data_center_is_refused(cluster: LocalCluster) -> None:
-    with pytest.raises(InvalidRequest, match="no data center 'mars' in the configuration: one of eu, us"):
+    with pytest.raises(InvalidRequest, match="no data center 'mars' in the configuration: must be one of eu, us"):
         await crdtkv.connect(cluster.config, datacenter="mars")
 
 

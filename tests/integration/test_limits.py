@@ -137,7 +137,7 @@ async def test_clients_beyond_the_places_are_told_why_and_get_in_when_one_has_le
     for stranger in late:
         error = await stranger.hears(ErrorReply)
         assert (error.id, error.code) == (0, "overloaded")
-        assert error.fields[0].startswith(f"too many connections, {PLACES} clients are connected to this node")
+        assert error.fields[0].startswith(f"too many connections: {PLACES} clients are connected to this node")
         await stranger.is_closed()
         stranger.close()
     assert await clients_at(small, "eu-1") == PLACES
@@ -154,7 +154,7 @@ async def test_a_client_that_is_let_in_nowhere_raises_what_it_was_told(small: Lo
     for node in ("eu-1", "eu-2", "eu-3"):
         inside += [await Stranger.greeting(small, node) for _ in range(PLACES - await clients_at(small, node))]
         await eventually(lambda node=node: clients_at(small, node), lambda count: count == PLACES)  # type: ignore[misc]
-    with pytest.raises(CrdtkvError, match="too many connections, 10 clients are connected to this node"):
+    with pytest.raises(CrdtkvError, match="too many connections: 10 clients are connected to this node"):
         async with crdtkv.connect(*addresses(small.config, "eu"), datacenter="eu") as another:
             await another.get("k")
     for stranger in inside:

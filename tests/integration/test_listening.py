@@ -144,5 +144,5 @@ async def test_insecure_alone_does_not_let_a_node_listen_beyond_loopback(cluster
 async def test_a_node_on_an_insecure_network_says_so(cluster: LocalCluster, tmp_path: Path) -> None:
     # It does not start, because eu-1 runs; what it says comes before.
     told = await program.run("node", "eu-1", "--insecure-network", "--data", tmp_path / "data", cwd=cluster.directory)
-    assert "this node runs open, without TLS and keys" in told.err
-    assert "another process of this node runs at" in told.complaint
+    assert "this node is running without TLS or authentication" in told.err
+    assert "this node is already running at" in told.complaint

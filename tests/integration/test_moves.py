@@ -22,7 +22,7 @@ async def test_linearizable_stays_in_its_data_center_and_every_move_is_told(clus
 
         eu = [node.name for node in cluster.config.datacenters["eu"].nodes]
         await asyncio.gather(*(cluster.nodes[name].stop() for name in eu))
-        with pytest.raises(crdtkv.NoNodeReachable, match="LINEARIZABLE holds within one data center only"):
+        with pytest.raises(crdtkv.NoNodeReachable, match="LINEARIZABLE requests cannot fail over"):
             await kv.get("pinned", consistency=crdtkv.LINEARIZABLE, timeout=1)
         assert moves == []
         assert await kv.get("elsewhere", "nothing") == "nothing"

@@ -59,7 +59,7 @@ async def test_a_page_shows_no_entry_outside_the_data_centers_of_its_bucket(clus
         await eu.bucket("home").put("secret", "at home")
     assert "at home" in (await page(cluster, "eu-1", "/key?bucket=home&key=secret"))[2]
     status, _, text = await page(cluster, "us-1", "/key?bucket=home&key=secret")
-    assert (status, "does not hold the bucket" in text) == (400, True)
+    assert (status, "does not store the bucket" in text) == (400, True)
 
 
 async def test_it_is_used_from_a_data_center_that_does_not_hold_it(cluster: LocalCluster) -> None:
@@ -103,19 +103,19 @@ async def test_an_operator_sees_who_holds_a_key(cluster: LocalCluster) -> None:
         await eu.bucket("west").put("seen", 1, consistency=crdtkv.EACH_QUORUM)
     shown = await run("inspect", "seen", "--bucket", "west", cwd=directory)
     assert shown.code == 0, shown.complaint
-    assert "all 2 home replicas hold the same" in shown.out
+    assert "all 2 home replicas agree" in shown.out
     assert "ap-1" in shown.out
     assert "no replica" in shown.out
     refused = await run("ring", "--key", "seen", "--bucket", "west", "--dc", "ap", cwd=directory)
-    assert "data center ap does not hold bucket 'west': it is in eu, us" in refused.complaint
+    assert "bucket 'west' is stored in eu, us, not in ap" in refused.complaint
     kept = await run("datacenter", "remove", "eu", cwd=directory)
-    assert "the bucket 'home' is only in eu" in kept.complaint
+    assert "bucket 'home' is stored only in eu" in kept.complaint
 
 
 async def test_a_bucket_that_must_stay_is_refused_elsewhere(cluster: LocalCluster) -> None:
     async with connected(cluster, "eu") as eu, connected(cluster, "ap") as ap:
         await eu.bucket("home").put("k", 1)
-        with pytest.raises(InvalidRequest, match=r"data center ap does not hold the bucket .home., .*: ask eu"):
+        with pytest.raises(InvalidRequest, match=r"data center ap does not store bucket .home. .*: connect to eu"):
             await ap.bucket("home").get("k")
 
 
@@ -129,7 +129,7 @@ async def test_a_watch_goes_to_a_data_center_that_holds_it(cluster: LocalCluster
                     break
                 await west.put("watched", 2)
     async with connected(cluster, "ap") as kv, kv.bucket("west").watch("watched") as watch:
-        with pytest.raises(InvalidRequest, match="data center ap does not hold this bucket"):
+        with pytest.raises(InvalidRequest, match="data center ap does not store this bucket"):
             await anext(watch)
 
 
@@ -153,4 +153,4 @@ async def test_the_placement_of_a_bucket_in_use_does_not_change(tmp_path: Path) 
         cwd=tmp_path,
     )
     assert refused.code != 0
-    assert "the placement of a bucket cannot change" in refused.complaint
+    assert "a bucket's placement cannot change" in refused.complaint

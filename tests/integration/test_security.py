@@ -143,7 +143,7 @@ async def test_links_of_a_denied_user_are_closed_and_he_does_not_get_in_again(se
             return False
 
         await eventually(is_out, bool)
-    with pytest.raises(Forbidden, match="does not accept this certificate"):
+    with pytest.raises(Forbidden, match="certificate is no longer accepted"):
         await secure.connect("web")
     secure.allow()
 

@@ -91,5 +91,5 @@ async def test_other_buckets_and_many_keys_are_in_the_session(eu: Client, us: Cl
 
 @pytest.mark.parametrize("token", ["", "no token", "AAAA", "ö"])
 async def test_what_is_no_token_is_refused(eu: Client, token: str) -> None:
-    with pytest.raises(InvalidRequest, match="not the token of a session"):
+    with pytest.raises(InvalidRequest, match="invalid session token"):
         eu.session(token)

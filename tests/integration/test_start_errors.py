@@ -58,9 +58,8 @@ async def test_without_insecure_a_node_does_not_start(cluster: LocalCluster, tmp
     outcome = await program.run("node", "eu-1", "--data", tmp_path / "data", cwd=cluster.directory)
     assert (outcome.code, outcome.out) == (2, "")
     assert outcome.complaint == (
-        "crdtkv: this node has no certificates: make them (`crdtkv cert`) and name their directory in "
-        "security.certificates, or, without TLS, listen on a loopback address with --insecure, or, on a network where "
-        "every process may read and write everything, use --insecure-network"
+        "crdtkv: this node has no certificates: create them with `crdtkv cert` and set security.certificates. "
+        "To run without TLS, use --insecure on a loopback address, or --insecure-network on a fully trusted network"
     )
     assert not (tmp_path / "data").exists()
 
@@ -78,8 +77,7 @@ async def test_a_port_in_use_is_told_with_what_to_do(cluster: LocalCluster, tmp_
         taken = listener.getsockname()[1]
         told = await refused(changed(cluster, tmp_path, port=taken, http_port=free_ports(1)[0]), tmp_path / "data")
     assert told == (
-        f"127.0.0.1:{taken}: cannot listen (Address already in use): stop what uses the port, or change it in "
-        "datacenters.yaml"
+        f"127.0.0.1:{taken}: cannot listen (Address already in use): free the port, or change it in datacenters.yaml"
     )
     await cluster.start_node("eu-1")
     await assert_still_serving(cluster)
@@ -90,7 +88,7 @@ async def test_an_http_port_in_use_is_told_with_what_to_do(cluster: LocalCluster
     with socket.create_server(("127.0.0.1", 0)) as listener:
         taken = listener.getsockname()[1]
         told = await refused(changed(cluster, tmp_path, port=free_ports(1)[0], http_port=taken), tmp_path / "data")
-    assert told.startswith(f"127.0.0.1:{taken}: the HTTP port cannot be used (Address already in use)")
+    assert told.startswith(f"127.0.0.1:{taken}: cannot listen on the HTTP port (Address already in use)")
     assert "change http_port in datacenters.yaml" in told
     await cluster.start_node("eu-1")
     await assert_still_serving(cluster)
@@ -99,7 +97,7 @@ async def test_an_http_port_in_use_is_told_with_what_to_do(cluster: LocalCluster
 async def test_a_node_that_runs_already_is_told_with_its_address(cluster: LocalCluster, tmp_path: Path) -> None:
     told = await refused(changed(cluster, tmp_path, port=free_ports(1)[0]), tmp_path / "data")
     running = cluster.config.datacenters["eu"].nodes[0]
-    assert told.startswith(f"another process of this node runs at {running.host}:{running.port} already: stop it first")
+    assert told.startswith(f"this node is already running at {running.host}:{running.port}: stop that process first")
     await assert_still_serving(cluster)
 
 
@@ -302,7 +300,7 @@ async def test_a_node_does_not_join_a_cluster_of_a_later_version(own_server: Pat
     told = await refused(own_server, own_server.parent / "data")
     found = await bucket.get("topology")
     await nc.close()
-    assert "the cluster has version 99" in told
+    assert "the cluster is at version 99" in told
     assert "install the version of crdtkv that the other nodes run" in told
     assert (found.value, found.revision) == (document, revision), "it was left alone"
 
@@ -345,6 +343,6 @@ async def test_up_does_not_begin_on_a_port_that_is_taken(cluster: LocalCluster, 
     (tmp_path / "datacenters.yaml").write_text(dump(ClusterConfig.model_validate(document)))
     outcome: Outcome = await program.run("up", "--data", tmp_path / "data", cwd=tmp_path)
     assert outcome.code in (2, 3)
-    assert "in use: stop what uses the port" in outcome.err
+    assert "in use: free the port" in outcome.err
     assert "Traceback" not in outcome.err
     await assert_still_serving(cluster)

@@ -109,7 +109,7 @@ async def test_values_come_through_the_codec_of_the_bucket_and_a_wrong_one_does_
         wrong = await anext(watch)
         assert wrong is not CAUGHT_UP
         assert not wrong.is_deleted
-        with pytest.raises(crdtkv.InvalidRequest, match="str is expected"):
+        with pytest.raises(crdtkv.InvalidRequest, match="must be str"):
             wrong.value  # noqa: B018
         assert await anext(watch) is CAUGHT_UP
         await eu.bucket("carts").put("w3:right", "text")

@@ -91,14 +91,14 @@ async def test_one_is_added_and_another_removed_under_load(files: Path) -> None:
         processes = {name: child.pid for name, child in running.nodes.items()}
         refused = await datacenter(files, "add", "ap")
         assert refused.code == 2
-        assert refused.complaint == "crdtkv: ap-1 of ap do not answer: start all its nodes first"
+        assert refused.complaint == "crdtkv: no response from ap-1 in ap: start all its nodes first"
         writing = [asyncio.create_task(write(name)) for name in ("eu", "us")]
         async with LocalCluster(three, files / "added", datacenters=["ap"]):
             await eventually(lambda: asyncio.sleep(0, len(acknowledged)), lambda count: count > 200)
             before = set(acknowledged)
             added = await datacenter(files, "add", "ap")
             assert added.code == 0, added.err
-            assert added.out.splitlines()[-1] == "ap holds what all others hold, and answers reads"
+            assert added.out.splitlines()[-1] == "ap has caught up and serves reads"
             assert before <= await held(three, "ap")
             assert (await datacenter(files, "add", "ap")).code == 0, "again changes nothing"
 
@@ -116,7 +116,7 @@ async def test_one_is_added_and_another_removed_under_load(files: Path) -> None:
             assert {name: running.nodes[name].pid for name in ("eu-1", "eu-2", "eu-3")} == {
                 name: processes[name] for name in ("eu-1", "eu-2", "eu-3")
             }
-            assert (await datacenter(files, "remove", "us")).out == "us is no part of the cluster\n"
+            assert (await datacenter(files, "remove", "us")).out == "us is not part of the cluster\n"
 
 
 async def test_a_lost_one_is_removed_and_added_again_with_empty_disks_only(files: Path) -> None:
@@ -131,12 +131,12 @@ async def test_a_lost_one_is_removed_and_added_again_with_empty_disks_only(files
             await eventually(lambda: held(three, "ap"), lambda keys: len(keys) == 100)
         refused = await datacenter(files, "remove", "us")
         assert refused.code == 2
-        assert "no node of ap answers" in refused.complaint
+        assert "no node in ap responds" in refused.complaint
         assert "crdtkv datacenter remove ap --lost" in refused.complaint
         async with LocalCluster(three, files / "us", datacenters=["us"]):
             refused = await datacenter(files, "remove", "ap")
             assert refused.complaint == (
-                "crdtkv: ap-1 of ap do not answer: start all its nodes first; if it is lost for good: "
+                "crdtkv: no response from ap-1 in ap: start all its nodes first; if it is permanently lost: "
                 "crdtkv datacenter remove ap --lost"
             )
             removed = await datacenter(files, "remove", "ap", "--lost")
@@ -155,7 +155,7 @@ async def test_two_lost_ones_are_removed_together(files: Path) -> None:
     three = load(files / "three.yaml")
     async with LocalCluster(three, files / "eu", datacenters=["eu"]):
         alone = await datacenter(files, "remove", "us", "--lost")
-        assert "no node of ap answers" in alone.complaint
+        assert "no node in ap responds" in alone.complaint
         removed = await datacenter(files, "remove", "us", "ap", "--lost")
         assert removed.code == 0, removed.err
         async with crdtkv.connect(*addresses(three, "eu"), datacenter="eu", failover=False) as kv:

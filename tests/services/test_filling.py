@@ -74,7 +74,7 @@ async def test_a_data_center_that_was_away_too_long_for_the_outboxes_catches_up(
         to_us = next(row for row in json.loads(lag.out) if (row["from"], row["to"]) == ("eu", "us"))
         assert (to_us["complete"], lag.code) == (False, 1)
         assert 0 < to_us["rows"] <= 300
-        assert "us may lack entries of eu: all entries are being compared" in lag.err
+        assert "us may lack entries of eu: a full comparison is in progress" in lag.err
         cluster.heal("eu", "us")
         await eventually(lambda: is_equal(tmp_path), bool)
         assert len(await held(config, "us")) == 1_000

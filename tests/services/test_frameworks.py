@@ -124,7 +124,8 @@ async def test_the_results_of_celery_are_in_all_data_centers(cluster: LocalClust
 
 
 @pytest.mark.parametrize(
-    ("url", "told"), [("crdtkv://", "host:port"), ("crdtkv://127.0.0.1:7401?dc=eu", "has no parameter 'dc'")]
+    ("url", "told"),
+    [("crdtkv://", "host:port"), ("crdtkv://127.0.0.1:7401?dc=eu", "parameter must be one of .*, not 'dc'")],
 )
 async def test_a_wrong_address_of_a_result_backend_is_told_as_by_connect(url: str, told: str) -> None:
     with pytest.raises(ImproperlyConfigured, match=told):

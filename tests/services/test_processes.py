@@ -134,7 +134,7 @@ async def test_nodes_that_stop_leave_no_request_without_an_answer(cluster: Local
         watching.cancel()
     assert (load.refused, load.unknown) == ({}, {})
     for name in NODES:  # the watch, too, left at once
-        assert "have not left" not in cluster.nodes[name].log_file.read_text()
+        assert "did not disconnect" not in cluster.nodes[name].log_file.read_text()
 
 
 async def count(watch: crdtkv.Watch) -> int:

@@ -86,7 +86,7 @@ async def test_nodes_join_are_replaced_and_leave_while_clients_write(tmp_path: P
             await ring.change("leave", "eu-1")
             async with asyncio.timeout(30):
                 await cluster.nodes["eu-1"].wait()
-            assert "it has given away what it had" in cluster.nodes["eu-1"].log_file.read_text()
+            assert "it has handed over its data" in cluster.nodes["eu-1"].log_file.read_text()
             await writes.more(100)
         assert writes.refused == {}
         await eventually(lambda: nodes_of(eu), lambda names: names == ["eu-3", "eu-4", "eu-5"])
@@ -103,9 +103,9 @@ async def test_a_change_waits_for_nats_and_for_a_node_that_is_down(tmp_path: Pat
         async with Load(kv, workers=2) as writes:
             begun = await ring.run("join", "eu-4", "--wait", "2")
             assert (begun.code, "not done yet" in begun.complaint) == (1, True), begun
-            assert "waits for eu-4" in (await ring.run("ring")).err
+            assert "waiting for eu-4" in (await ring.run("ring")).err
             refused = await ring.run("leave", "eu-1")
-            assert (refused.code, "is changing already" in refused.complaint) == (2, True), refused
+            assert (refused.code, "already in progress" in refused.complaint) == (2, True), refused
             await cluster.nats["eu"].stop()
             async with ring.node("eu-4"):
                 await writes.more(50)
@@ -157,7 +157,7 @@ async def test_nodes_join_and_leave_as_the_load_demands(tmp_path: Path) -> None:
             await eventually(lambda: weights(kv), lambda found: found.get("eu-4") == 1)
             assert (tmp_path / "eu-4.started").exists()
             told = await ring.run("rebalance", "--by", "disk", "--measure", "0.1")
-            assert (told.code, "nothing has to move" in told.out) == (0, True), told
+            assert (told.code, "nothing to move" in told.out) == (0, True), told
         await eventually(lambda: weights(kv), lambda found: "eu-4" not in found)
         await eventually(lambda: asyncio.to_thread((tmp_path / "eu-4.stopped").exists), bool)
         await writes.assert_kept(kv)
@@ -194,7 +194,7 @@ async def test_up_grows_to_the_least_number_of_nodes(tmp_path: Path) -> None:
 
         await eventually(nodes, lambda found: found == ["eu-1", "eu-2", "eu-3", "eu-4"])
     refused = await ring.run("up", "--data", str(tmp_path / "data"), "--autoscale", "5..4")
-    assert (refused.code, "for instance 3..5" in refused.complaint) == (2, True)
+    assert (refused.code, "such as 3..5" in refused.complaint) == (2, True)
 
 
 async def weights(kv: Client) -> dict[str, float]:

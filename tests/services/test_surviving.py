@@ -243,7 +243,7 @@ async def test_a_linearizable_register_is_one_while_nodes_are_killed_and_hang(fi
 
 
 async def test_linearizable_is_refused_for_other_types_and_without_a_majority(five: LocalCluster, kv: Client) -> None:
-    with pytest.raises(InvalidRequest, match="LINEARIZABLE is for registers"):
+    with pytest.raises(InvalidRequest, match="LINEARIZABLE requires a register"):
         await kv.counter("views").increment(consistency=LINEARIZABLE)
     names = homes(five, "lonely")
     await kv.put("lonely", 1, consistency=LINEARIZABLE)
@@ -295,4 +295,4 @@ async def test_what_waits_and_what_is_compared_is_shown_by_the_program(five: Loc
     assert "compared everything" in repaired.out
     wrong = await run("repair", "--partition", "1000000")
     assert wrong.code == 2
-    assert "partitions count from 0" in wrong.err
+    assert "--partition must be between 0" in wrong.err

@@ -117,17 +117,17 @@ def test_the_text_of_an_error_is_its_message_as_it_is() -> None:
 
 
 def test_quorum_errors_name_their_figures_and_the_next_step() -> None:
-    assert str(errors.Unavailable(2, 1)).startswith("2 replicas are required, 1 can answer: use a lower")
+    assert str(errors.Unavailable(2, 1)).startswith("2 replicas are required, 1 available: use a lower")
     assert str(errors.ReadTimeout(1, 2)).startswith("1 of 2 required replicas answered in time: retry")
-    assert str(errors.WriteTimeout(1, 2)).endswith("read the key before you repeat it")
-    assert "split it over several keys" in str(errors.ValueTooLarge(9, 8))
+    assert str(errors.WriteTimeout(1, 2)).endswith("read the key before retrying")
+    assert "split it across several keys" in str(errors.ValueTooLarge(9, 8))
 
 
 def test_a_counter_that_is_high_enough_tells_that_others_hold_the_rest() -> None:
     assert str(errors.InsufficientRights(7, 3, 10)).startswith(
-        "7 were requested, 10 are left, but only 3 may be taken here"
+        "cannot decrement by 7: 10 left, but only 3 available here"
     )
-    assert str(errors.InsufficientRights(11, 3, 10)) == "11 were requested, only 10 are left"
+    assert str(errors.InsufficientRights(11, 3, 10)) == "cannot decrement by 11: only 10 left"
 
 
 def test_a_replica_that_is_behind_has_written_nothing() -> None:

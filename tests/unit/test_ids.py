@@ -62,7 +62,7 @@ def test_keys_of_1_to_1024_bytes_are_accepted(key: str | bytes) -> None:
 @pytest.mark.parametrize("key", ["", b"", "x" * (MAX_KEY_BYTES + 1), "ü" * (MAX_KEY_BYTES // 2) + "x"])
 def test_a_key_out_of_bounds_is_refused_with_its_size(key: str | bytes) -> None:
     size = len(key if isinstance(key, bytes) else key.encode())
-    with pytest.raises(InvalidKey, match=f"1 to 1024 bytes, this one has {size}"):
+    with pytest.raises(InvalidKey, match=f"1 to 1024 bytes, not {size}"):
         key_bytes(key)
 
 
@@ -87,7 +87,7 @@ def test_names_of_letters_digits_dash_and_underscore_are_accepted(name: str) -> 
 def test_other_names_are_refused_and_named(name: object) -> None:
     with pytest.raises(InvalidKey) as caught:
         check_name("data center", name)  # type: ignore[arg-type]
-    assert str(caught.value) == f"a data center name matches [A-Za-z0-9_-]{{1,64}}, not {name!r}"
+    assert str(caught.value) == f"a data center name must match [A-Za-z0-9_-]{{1,64}}, not {name!r}"
 
 
 def test_an_identity_is_not_built_for_a_bad_bucket() -> None:

@@ -39,7 +39,7 @@ def test_lines_beyond_the_rate_are_left_out_and_told_of_with_the_next() -> None:
         None,
         None,
     ]
-    assert rate.admit("later", 110.0) == "later (3 such lines were left out before)"
+    assert rate.admit("later", 110.0) == "later (3 similar lines suppressed)"
     assert rate.admit("and again", 110.0) == "and again"
 
 

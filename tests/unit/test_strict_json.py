@@ -30,8 +30,8 @@ def test_what_is_no_json_is_told(text: str) -> None:
 @pytest.mark.parametrize(
     ("text", "why"),
     [
-        ('{"a": 1, "a": 1}', 'the name "a" is there twice'),
-        ('[{"b": {"\\u0061": 1, "a": 2}}]', 'the name "a" is there twice'),
+        ('{"a": 1, "a": 1}', 'the name "a" must appear only once'),
+        ('[{"b": {"\\u0061": 1, "a": 2}}]', 'the name "a" must appear only once'),
         ("1e400", "the number 1e400 is too large"),
         ("[-1e999]", "the number -1e999 is too large"),
         ("[" * 100_000 + "]" * 100_000, "nested too deeply"),

@@ -41,7 +41,7 @@ async def test_data_and_clients_of_a_release_survive_an_offline_upgrade(cluster,
     await cluster.start(CURRENT, *NODES)
     await cluster.converged()
     await cluster.program(CURRENT, "every_type", "check,remote:replicated", "check,remote,resume:pending")
-    assert f"has version {CLUSTER_VERSION}" in await cluster.cli(CURRENT, "upgrade")
+    assert f"now at version {CLUSTER_VERSION}" in await cluster.cli(CURRENT, "upgrade")
     await cluster.program(old, "every_type", "write:upgraded")
     await cluster.converged()
     await cluster.program(old, "every_type", "check,remote:upgraded", "check,resume:replicated")

@@ -19,17 +19,15 @@ _DAYS = 365.0
 
 Directory = Annotated[
     Path | None,
-    typer.Option(
-        "--directory", help="Where the files are; default security.certificates of the configuration, or certs."
-    ),
+    typer.Option("--directory", help="Certificate directory. Default: security.certificates, or certs."),
 ]
-Days = Annotated[float, typer.Option(min=0.01, help="How long it is valid.")]
-Overwrite = Annotated[bool, typer.Option("--overwrite", help="Replace a certificate that exists.")]
+Days = Annotated[float, typer.Option(min=0.01, help="Validity period in days.")]
+Overwrite = Annotated[bool, typer.Option("--overwrite", help="Replace an existing certificate.")]
 
 
 def register(app: typer.Typer) -> None:
     """Add the group of verbs."""
-    group = typer.Typer(no_args_is_help=True, help="Make and list the certificates of a cluster, for TLS.")
+    group = typer.Typer(no_args_is_help=True, help="Create and list TLS certificates.")
     for verb in (create_ca, create_node, create_client, create_operator, list_all):
         group.command("list" if verb is list_all else None)(verb)
     app.add_typer(group, name="cert")
@@ -38,27 +36,33 @@ def register(app: typer.Typer) -> None:
 
 def create_ca(
     renew: Annotated[
-        bool, typer.Option("--renew", help="Add a new authority; the one before stays trusted until you remove it.")
+        bool, typer.Option("--renew", help="Add a new CA; the previous one stays trusted until you remove it.")
     ] = False,
     days: Days = 3650.0,
     config: ConfigFile = CONFIG,
     directory: Directory = None,
 ) -> None:
-    """Make the authority that signs all certificates; keep ca.key on this machine only."""
+    """Create the certificate authority (CA).
+
+    The CA signs all other certificates. Keep ca.key on this machine only.
+    """
     from crdtkv.security.authority import create_authority
 
     cluster, directory = _place(config, directory)
-    say(f"wrote {create_authority(directory, cluster.cluster, days, renew)}, and its key")
+    say(f"wrote {create_authority(directory, cluster.cluster, days, renew)} and its key")
 
 
 def create_node(
-    names: Annotated[list[str] | None, typer.Argument(help="Nodes of the configuration; default all.")] = None,
+    names: Annotated[list[str] | None, typer.Argument(help="Node names. Default: all configured nodes.")] = None,
     days: Days = _DAYS,
     overwrite: Overwrite = False,
     config: ConfigFile = CONFIG,
     directory: Directory = None,
 ) -> None:
-    """Make the certificates of nodes; each node needs ca.crt and its own two files."""
+    """Create node certificates.
+
+    Each node needs ca.crt and its own certificate and key.
+    """
     cluster, directory = _place(config, directory)
     nodes = {node.name: node for node in Principal.of_nodes(cluster)}
     if unknown := [name for name in names or () if name not in nodes]:
@@ -73,7 +77,10 @@ def create_client(
     config: ConfigFile = CONFIG,
     directory: Directory = None,
 ) -> None:
-    """Make the certificate of a user, who may do what access.yaml says."""
+    """Create a client certificate.
+
+    The user's permissions are set in access.yaml.
+    """
     cluster, directory = _place(config, directory)
     _issue(directory, [Principal(cluster.cluster, CLIENT, user)], days, overwrite)
 
@@ -85,13 +92,13 @@ def create_operator(
     config: ConfigFile = CONFIG,
     directory: Directory = None,
 ) -> None:
-    """Make the certificate of an operator, who may do everything."""
+    """Create an operator certificate, with full access."""
     cluster, directory = _place(config, directory)
     _issue(directory, [Principal(cluster.cluster, OPERATOR, user)], days, overwrite)
 
 
 def list_all(config: ConfigFile = CONFIG, directory: Directory = None) -> None:
-    """Show whose certificates there are, and when they end."""
+    """List certificates and their expiry dates."""
     from crdtkv.security.authority import issued_in
 
     _, directory = _place(config, directory)
@@ -103,29 +110,27 @@ def list_all(config: ConfigFile = CONFIG, directory: Directory = None) -> None:
 
 
 def provision(
-    dc: Annotated[
-        list[str] | None, typer.Option(help="Only for this data center. Repeat the option to name more.")
-    ] = None,
+    dc: Annotated[list[str] | None, typer.Option(help="Only this data center; repeatable.")] = None,
     operator: Annotated[
-        list[str] | None, typer.Option(help="Make a certificate for this operator, too, if there is none.")
+        list[str] | None, typer.Option(help="Also create a certificate for this operator if it is missing.")
     ] = None,
     bundles: Annotated[
         Path | None,
-        typer.Option(help="Copy what each data center and each user needs into directories of their own in this one."),
+        typer.Option(help="Write one bundle of files per data center and per user under this directory."),
     ] = None,
     mounted_at: Annotated[
-        Path | None, typer.Option(help="Where a NATS server finds its files; default where they are written.")
+        Path | None, typer.Option(help="Certificate directory on the NATS hosts. Default: the output directory.")
     ] = None,
     days: Days = _DAYS,
     overwrite: Overwrite = False,
     config: ConfigFile = CONFIG,
     directory: Directory = None,
 ) -> None:
-    """Make the certificates that nodes and NATS servers lack, and the users of each NATS server.
+    """Create missing certificates and the NATS user lists.
 
-    The configuration of a NATS server needs a line for them: include nats.DC.conf, or with --bundles: include
-    nats-users.conf. Repeat this when nodes or operators were added, then let the servers read it (nats-server --signal
-    reload=PID). --overwrite replaces the certificates of the NATS servers.
+    Add `include nats.DC.conf` to each NATS server's configuration (`include nats-users.conf` with --bundles). After
+    adding nodes or operators, run this command again and reload the servers (nats-server --signal reload=PID).
+    --overwrite replaces the NATS server certificates.
     """
     from crdtkv.security import authority
     from crdtkv.security.bundles import write_bundles
@@ -137,7 +142,7 @@ def provision(
     for name in operator or ():
         Principal.from_uri(str(Principal(cluster.cluster, OPERATOR, name)))
     for file in authority.create_missing(directory, cluster, operator or (), days):
-        say(f"wrote {file}, and its key")
+        say(f"wrote {file} and its key")
     for name in datacenters:
         say(f"wrote {authority.provision(directory, cluster, name, days, overwrite, mounted_at)}")
     if bundles is not None:
@@ -155,4 +160,4 @@ def _issue(directory: Path, principals: list[Principal], days: float, overwrite:
 
     for principal in principals:
         Principal.from_uri(str(principal))  # the name is checked before anything is written
-        say(f"wrote {issue(directory, principal, days, overwrite)}, and its key")
+        say(f"wrote {issue(directory, principal, days, overwrite)} and its key")

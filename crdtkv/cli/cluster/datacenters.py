@@ -32,18 +32,18 @@ Name = Annotated[str, typer.Argument(help="The data center.")]
 
 def register(app: typer.Typer) -> None:
     """Add the verbs."""
-    verbs = typer.Typer(no_args_is_help=True, help="Add a data center to the running cluster, or remove one.")
+    verbs = typer.Typer(no_args_is_help=True, help="Add or remove a data center.")
     verbs.command()(add)
     verbs.command()(remove)
     app.add_typer(verbs, name="datacenter")
 
 
 def add(name: Name, wait: Wait = 3600.0, config: ConfigFile = CONFIG) -> None:
-    """Add a data center to the running cluster; exit code 0 when it holds everything.
+    """Add a data center to the running cluster.
 
-    Start its NATS server and its nodes first, with a configuration that names all data centers. No other node restarts.
-    The new one refuses reads until one other data center has given it all that it holds. After an interruption, the
-    same command continues.
+    First start its NATS server and nodes with a configuration that lists all data centers. Other nodes need no restart.
+    The new data center refuses reads until it has a full copy from another one. Exits with 0 once it has caught up. If
+    interrupted, run the command again to resume.
     """
     changing = _Changing(load(config), name)
     changing.check(needs_all_of=name)
@@ -54,8 +54,8 @@ def add(name: Name, wait: Wait = 3600.0, config: ConfigFile = CONFIG) -> None:
     has_entries = any(node["has_entries"] for node in _answers(changing.statuses, [name]))
     if has_entries and changing.was_removed() and changing.is_unknown():
         raise InvalidRequest(
-            f"{name} was removed, and its nodes have data from before: deleted keys would come back. Stop them, give "
-            "them and their NATS server empty directories, and start them again"
+            f"{name} was removed and its nodes hold stale data, so deleted keys would come back. Stop its nodes and "
+            "NATS server, then restart them with empty directories"
         )
     if not changing.is_known_everywhere():
         say(f"adding {name} to {', '.join(changing.others)}")
@@ -70,8 +70,8 @@ def add(name: Name, wait: Wait = 3600.0, config: ConfigFile = CONFIG) -> None:
         changing.fill()
     changing.send(name, "stay", name)  # aborts a removal that was not completed
     changing.follow(lambda statuses: not any(node["is_leaving"] for node in _answers(statuses, [name])))
-    changing.wait(f"{name} is being filled", wait, changing.comparisons_left)
-    say(f"{name} holds what all others hold, and answers reads")
+    changing.wait(f"{name} is catching up", wait, changing.comparisons_left)
+    say(f"{name} has caught up and serves reads")
     _tell_who_is_not_configured(changing.statuses)
 
 
@@ -83,11 +83,11 @@ def remove(
     wait: Wait = 3600.0,
     config: ConfigFile = CONFIG,
 ) -> None:
-    """Remove data centers from the running cluster; exit code 0 when all others have forgotten them.
+    """Remove data centers from the running cluster.
 
-    Each one stops serving clients and drains its outboxes; only then do the others stop replicating to it. Its
-    bcounter rights are not transferred, so spend them first. If interrupted, run the command again to resume, or run
-    `datacenter add` to abort the removal.
+    Each one stops serving clients and drains its outboxes; only then do the others stop replicating to it. Its bcounter
+    rights are not transferred, so spend them first. Exits with 0 once the removal is complete. If interrupted, run the
+    command again to resume, or run `datacenter add` to abort the removal.
     """
     if not lost:
         _check_others_hold(load(config), names)
@@ -104,14 +104,14 @@ def _check_others_hold(config: ClusterConfig, leaving: Sequence[str]) -> None:
     for bucket, placement in config.placements.items():
         if placement.datacenters and set(placement.datacenters) <= {*leaving}:
             raise InvalidRequest(
-                f"the bucket {bucket!r} is only in {placement}: copy its entries into another bucket first (`crdtkv "
-                "export`, `crdtkv import`), or lose them with --lost"
+                f"bucket {bucket!r} is stored only in {placement}: copy its entries to another bucket first (`crdtkv "
+                "export`, `crdtkv import`), or discard them with --lost"
             )
 
 
 def _remove(changing: "_Changing", name: str, lost: bool, wait: float) -> None:
     if changing.is_removed():
-        say(f"{name} is no part of the cluster")
+        say(f"{name} is not part of the cluster")
         return
     # An earlier call of this verb may have been interrupted while the others removed it.
     has_sent_all = changing.was_removed() and changing.is_leaving()
@@ -133,7 +133,7 @@ def _remove(changing: "_Changing", name: str, lost: bool, wait: float) -> None:
     changing.follow(
         lambda statuses: all(name not in node["datacenters"] for node in _answers(statuses, changing.others))
     )
-    say(f"{name} was removed: stop its nodes and its NATS server, and delete it from the configuration of all others")
+    say(f"{name} was removed: stop its nodes and its NATS server, and delete it from every configuration file")
 
 
 def check_configured(config: ClusterConfig, nodes: Iterable[dict[str, Any]]) -> None:
@@ -144,9 +144,7 @@ def check_configured(config: ClusterConfig, nodes: Iterable[dict[str, Any]]) -> 
     """
     missing = {datacenter for node in nodes for datacenter in node["datacenters"]}.difference(config.datacenters)
     if missing:
-        raise InvalidRequest(
-            f"the cluster has {', '.join(sorted(missing))}, too: name all data centers in the configuration"
-        )
+        raise InvalidRequest(f"the configuration must list every data center; missing: {', '.join(sorted(missing))}")
 
 
 def when_followed(
@@ -160,7 +158,7 @@ def when_followed(
     until_s = time.monotonic() + within_s
     while not is_done(ask()):
         if time.monotonic() >= until_s:
-            raise NoNodeReachable("the nodes have not followed the change: does NATS run? Then run this again")
+            raise NoNodeReachable("the nodes have not applied the change: check that NATS is running, then retry")
         time.sleep(_LOOK_EVERY_S)
 
 
@@ -182,7 +180,7 @@ class _Changing:
         self.others = [other for other in config.peers_of(name) if other not in without]
         if not self.others:
             raise InvalidRequest(
-                f"{name} is the only data center that is left: the configuration must name all of them"
+                f"{name} is the only remaining data center: check that the configuration lists all data centers"
             )
         self.statuses: Statuses = asyncio.run(ask_everybody(config))
 
@@ -195,23 +193,25 @@ class _Changing:
         for dc in self.others:
             if not _answers(self.statuses, [dc]):
                 raise InvalidRequest(
-                    f"no node of {dc} answers, and all data centers must agree: wait until it is back; if it is lost "
-                    f"for good, remove it first: crdtkv datacenter remove {dc} --lost"
+                    f"no node in {dc} responds, and all data centers must agree: wait for it to recover or, if it is "
+                    f"permanently lost, remove it first: crdtkv datacenter remove {dc} --lost"
                 )
             for node in _answers(self.statuses, [dc]):
                 if node["is_leaving"]:
                     raise InvalidRequest(
-                        f"{dc} is being removed: complete that first (crdtkv datacenter remove {dc}), or take it back "
+                        f"{dc} is being removed: finish the removal (crdtkv datacenter remove {dc}) or abort it "
                         f"(crdtkv datacenter add {dc})"
                     )
                 if node["is_being_filled"]:
-                    raise InvalidRequest(f"{dc} is being filled: wait until that is done (crdtkv datacenter add {dc})")
+                    raise InvalidRequest(
+                        f"{dc} is still catching up: wait for it to finish (crdtkv datacenter add {dc})"
+                    )
             check_configured(self._config, _answers(self.statuses, [dc]))
         silent = [name for name, node in self.statuses.get(needs_all_of or "", {}).items() if node is None]
         if silent:
-            problem = f"{', '.join(silent)} of {needs_all_of} do not answer: start all its nodes first"
+            problem = f"no response from {', '.join(silent)} in {needs_all_of}: start all its nodes first"
             if not self.is_unknown():
-                problem += f"; if it is lost for good: crdtkv datacenter remove {self._name} --lost"
+                problem += f"; if it is permanently lost: crdtkv datacenter remove {self._name} --lost"
             raise InvalidRequest(problem)
 
     def is_known_everywhere(self) -> bool:
@@ -257,7 +257,7 @@ class _Changing:
         while silent := self.send(self._name, "fill", self._name):
             if time.monotonic() >= until_s:
                 raise NoNodeReachable(
-                    f"{', '.join(silent)} of {self._name} do not answer: start them, then run this again"
+                    f"no response from {', '.join(silent)} in {self._name}: start all its nodes, then retry"
                 )
             time.sleep(_LOOK_EVERY_S)
 
@@ -279,10 +279,12 @@ class _Changing:
         until_s, shown = time.monotonic() + seconds, -1
         while count := left():
             if count != shown:
-                say(f"{what}: {count:,} to go")
+                say(f"{what}: {count:,} remaining")
                 shown = count
             if time.monotonic() >= until_s:
-                complain("not done yet: it continues by itself; run the same command again to wait for it")
+                complain(
+                    "not done yet: the change continues in the background; run the same command again to wait for it"
+                )
                 raise typer.Exit(EXIT_NO)
             time.sleep(_LOOK_EVERY_S)
             self.ask()
@@ -321,4 +323,4 @@ def _lacking(statuses: Statuses, datacenters: Iterable[str], *names: str) -> boo
 def _tell_who_is_not_configured(statuses: Statuses) -> None:
     """Name the data centers that nodes know only from their topology document."""
     for difference in sorted({line for node in _answers(statuses, statuses) for line in node["config_differs"]}):
-        complain(f"{difference}: change the configuration of all nodes; they need no restart for that")
+        complain(f"{difference}: update the configuration on all nodes; no restart is needed")

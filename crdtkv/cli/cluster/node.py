@@ -44,7 +44,7 @@ def node(
     name: Annotated[str, typer.Argument(help="The node's name in the configuration.")],
     config: ConfigFile = CONFIG,
     data: Annotated[
-        Path | None, typer.Option(envvar="CRDTKV_DATA", help="Data directory; default crdtkv-data/NAME.")
+        Path | None, typer.Option(envvar="CRDTKV_DATA", help="Data directory. Default: crdtkv-data/NAME.")
     ] = None,
     listen: Annotated[
         str | None,
@@ -81,7 +81,7 @@ def node(
     _log_to_stderr(log_format, name)
     if insecure_network:
         logging.getLogger("crdtkv.node").warning(
-            "this node runs open, without TLS and keys: every process on its network can read and write everything"
+            "this node is running without TLS or authentication: any process on its network can read and write all data"
         )
     sys.setswitchinterval(0.001)  # the fsync thread gets the interpreter back sooner
     gc.callbacks.append(ShortCollections())
@@ -98,13 +98,16 @@ def node(
 def demo(
     config: ConfigFile = CONFIG,
     keep: Annotated[Path | None, typer.Option(help="Keep the cluster's data and logs in this directory.")] = None,
-    secure: Annotated[bool, typer.Option("--secure", help="Use TLS, with certificates made for this run.")] = False,
+    secure: Annotated[bool, typer.Option("--secure", help="Use TLS with temporary certificates.")] = False,
     scale: Annotated[
         bool, typer.Option("--scale", help="Demonstrate autoscaling instead; takes about two minutes.")
     ] = False,
     web: Annotated[bool, typer.Option("--web", help="Run an interactive demo in the browser, until Ctrl-C.")] = False,
 ) -> None:
-    """Demonstrate crdtkv: start a cluster, cut its links, heal them, kill a node; about 20 seconds."""
+    """Run a 20-second demonstration.
+
+    Starts a cluster, partitions it, heals the partition and kills a node.
+    """
     from crdtkv.cli.demo.demonstration import Demonstration, Guarantees
     from crdtkv.cli.demo.scaling_demonstration import ADDED, Scaling
     from crdtkv.local.certificates import with_certificates
@@ -112,7 +115,7 @@ def demo(
     from crdtkv.local.ports import on_free_ports
 
     if scale and web:
-        raise InvalidRequest("--scale and --web are two demonstrations: choose one")
+        raise InvalidRequest("--scale and --web are mutually exclusive")
     os.umask(0o077)
     shown = load(config) if config != CONFIG or config.exists() else parse(example())
     if scale:
@@ -173,7 +176,7 @@ async def _serve_until_told(server: "NodeServer", name: str) -> int:
             raise server.failed.result()
     except CrdtkvError as error:
         if isinstance(error, DamagedStore) and server.failed.done():
-            complain(f"{name}: {error}: restarting with an empty store, which other replicas fill")
+            complain(f"{name}: {error}: restarting with an empty store, to be rebuilt from other replicas")
             return _AGAIN
         complain(f"{name}: {error}")
         return EXIT_NO if server.has_left else EXIT_CALL
@@ -191,9 +194,9 @@ def _require_openness(address: str, insecure: bool, insecure_network: bool) -> N
     if insecure_network or (insecure and is_loopback(address)):
         return
     raise ConfigError(
-        "this node has no certificates: make them (`crdtkv cert`) and name their directory in security.certificates, "
-        "or, without TLS, listen on a loopback address with --insecure, or, on a network where every process may read "
-        "and write everything, use --insecure-network" + (f" ({address} is not loopback)" if insecure else "")
+        "this node has no certificates: create them with `crdtkv cert` and set security.certificates. To run without "
+        "TLS, use --insecure on a loopback address, or --insecure-network on a fully trusted network"
+        + (f" ({address} is not loopback)" if insecure else "")
     )
 
 

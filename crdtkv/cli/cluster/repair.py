@@ -28,9 +28,10 @@ def register(app: typer.Typer) -> None:
 
 
 def hints(config: ConfigFile = CONFIG, json_output: Json = False) -> None:
-    """Show the hints that nodes store for others that were down; exit code 0 if there are none.
+    """Show the hints stored for unavailable nodes.
 
-    A row with "dropped" means that hints did not fit: an anti-entropy session repairs the target when it is back.
+    Exits with 0 if there are none. "dropped" means that hint storage overflowed; anti-entropy repairs the target node
+    when it returns.
     """
     told = asyncio.run(ask_everybody(load(config)))
     rows = [row for dc, nodes in told.items() for row in _hint_rows(dc, nodes)]
@@ -45,7 +46,7 @@ def hints(config: ConfigFile = CONFIG, json_output: Json = False) -> None:
 
 
 def repair(
-    partition: Annotated[int | None, typer.Option(help="Only this partition; default all.")] = None,
+    partition: Annotated[int | None, typer.Option(help="Only this partition. Default: all.")] = None,
     between: Annotated[
         tuple[str, str] | None, typer.Option(help="Compare two data centers with each other.", metavar="DC DC")
     ] = None,
@@ -54,16 +55,17 @@ def repair(
     dc: Datacenter = None,
     json_output: Json = False,
 ) -> None:
-    """Compare all replicas of a data center now, and repair the differences; exit code 0 when that is done.
+    """Compare replicas and repair any differences.
 
-    Anti-entropy does so continuously in the background. This starts it at once, and shows its progress. With --between
-    all nodes of the first data center compare all their entries with a majority of the replicas in the second.
+    Anti-entropy does this continuously in the background; this command starts a full pass in one data center and shows
+    its progress. With --between, every node in the first data center compares its entries with a majority of the
+    replicas in the second. Exits with 0 when the repair is complete.
     """
     peer = _other_datacenter(load(config), between, partition, dc)
 
     async def act(client: Client) -> dict[str, Any]:
         if partition is not None and not 0 <= partition < client.topology.partitions:
-            raise InvalidRequest(f"partitions count from 0 to {client.topology.partitions - 1}, not {partition}")
+            raise InvalidRequest(f"--partition must be between 0 and {client.topology.partitions - 1}, not {partition}")
         begun = await client.repair(partition, between=peer)
         before = {name: _repaired(node) for name, node in begun.items() if node is not None}
         began, shown = time.monotonic(), -1
@@ -71,7 +73,7 @@ def repair(
             status = await client.status()
             left = sum(_left(node, peer) for node in status.values() if node is not None)
             if left != shown and not json_output:
-                say(f"{left:,} comparisons of partitions to go")
+                say(f"{left:,} partition comparisons remaining")
                 shown = left
             if not left or time.monotonic() - began > wait:
                 break
@@ -88,11 +90,11 @@ def repair(
     if json_output:
         as_json({**done, "mended": done["repaired"]})  # `mended` is a deprecated alias
     else:
-        what = "compared everything" if not done["left"] else f"not done: {done['left']} comparisons to go"
+        what = "compared everything" if not done["left"] else f"not done: {done['left']} comparisons remaining"
         say(f"{what}; repaired {done['repaired']:,} differences in {done['seconds']:.1f} s")
         if done["silent"]:
             why = "did not answer" if peer is None else f"did not answer, or do not know {peer}"
-            say(f"{', '.join(done['silent'])} {why}, and compared nothing")
+            say(f"skipped {', '.join(done['silent'])}: {why}")
     if done["left"] or done["silent"]:
         raise typer.Exit(EXIT_NO)
 
@@ -108,12 +110,14 @@ def _other_datacenter(
     if between is None:
         return None
     if partition is not None or dc is not None:
-        raise InvalidRequest("--between compares all partitions of two data centers: leave out --partition and --dc")
+        raise InvalidRequest("--between cannot be combined with --partition or --dc")
     for name in between:
         if name not in config.datacenters:
-            raise InvalidRequest(f"no data center {name!r}: there are {', '.join(config.datacenters)}")
+            raise InvalidRequest(f"the data center must be one of {', '.join(config.datacenters)}, not {name!r}")
     if between[0] == between[1]:
-        raise InvalidRequest(f"{between[0]!r} twice: name two data centers, or use --dc to compare its replicas")
+        raise InvalidRequest(
+            f"--between must name two different data centers, got {between[0]!r} twice: use --dc to repair a single one"
+        )
     return between[1]
 
 

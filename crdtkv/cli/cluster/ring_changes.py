@@ -22,7 +22,7 @@ from crdtkv.ring.hash_ring import HashRing
 from crdtkv.ring.topology import RingNode, Topology
 
 Name = Annotated[str, typer.Argument(help="The node.")]
-DryRun = Annotated[bool, typer.Option("--dry-run", help="Only print what would move.")]
+DryRun = Annotated[bool, typer.Option("--dry-run", help="Show what would move, without changing anything.")]
 
 
 def register(app: typer.Typer) -> None:
@@ -34,42 +34,43 @@ def register(app: typer.Typer) -> None:
 
 
 def join(name: Name, dry_run: DryRun = False, wait: Wait = 3600.0, config: ConfigFile = CONFIG) -> None:
-    """Add a node to the ring of its data center; exit code 0 when it holds its share.
+    """Add a node to the ring.
 
-    Name the node in the configuration, and start it with that, before or after this command. The other nodes need no
-    restart.
+    Add the node to the configuration first, and start it before or after this command. Other nodes need no restart.
+    Exits with 0 once the node has received its data.
     """
     datacenter, added, weight = _described(load(config), name)
     _change(config, datacenter, Change("join", name, {name: weight}, added), dry_run, wait)
 
 
 def leave(
-    names: Annotated[list[str], typer.Argument(metavar="NAME...", help="The node; several leave in one change.")],
-    lost: Annotated[bool, typer.Option("--lost", help="It is down, and does not come back.")] = False,
+    names: Annotated[list[str], typer.Argument(metavar="NAME...", help="Nodes to remove in one ring change.")],
+    lost: Annotated[bool, typer.Option("--lost", help="The nodes are permanently down.")] = False,
     dry_run: DryRun = False,
     wait: Wait = 3600.0,
     config: ConfigFile = CONFIG,
     dc: Datacenter = None,
 ) -> None:
-    """Remove a node from the ring; exit code 0 when it has given away everything, and stops.
+    """Remove nodes from the ring.
 
-    With `--lost` the other nodes take over what it held, from its other replicas. Do not start it again with its disk.
+    Each node hands over its data and stops; the command then exits with 0. With --lost, the data is copied from the
+    remaining replicas instead. Never restart a lost node with its old disk.
     """
     change = Change("lost" if lost else "leave", weights=dict.fromkeys(names, 0.0))
     _change(config, _datacenter_of(load(config), names[0], dc), change, dry_run, wait)
 
 
 def replace(
-    name: Annotated[str, typer.Argument(metavar="LOST", help="The node that does not come back.")],
-    by: Annotated[str, typer.Option("--with", help="The new node, which takes its place.")],
+    name: Annotated[str, typer.Argument(metavar="LOST", help="The lost node.")],
+    by: Annotated[str, typer.Option("--with", help="The replacement node.")],
     dry_run: DryRun = False,
     wait: Wait = 3600.0,
     config: ConfigFile = CONFIG,
 ) -> None:
-    """Replace a node that is lost for good; exit code 0 when the new one holds everything.
+    """Replace a permanently lost node.
 
-    Name the new node in the configuration, in the zone of the lost one, and start it with that. No data moves between
-    the other nodes then.
+    Add the new node to the configuration, in the same zone as the lost one so that no data moves between other nodes,
+    and start it. Exits with 0 once the new node has received its data.
     """
     datacenter, added, _ = _described(load(config), by)
     _change(config, datacenter, Change("replace", name, added=added), dry_run, wait)
@@ -77,13 +78,16 @@ def replace(
 
 def set_weight(
     name: Name,
-    weight: Annotated[float, typer.Argument(help="Its share of the data relative to others; 0: it holds nothing.")],
+    weight: Annotated[float, typer.Argument(help="Relative share of the data; 0 for none.")],
     dry_run: DryRun = False,
     wait: Wait = 3600.0,
     config: ConfigFile = CONFIG,
     dc: Datacenter = None,
 ) -> None:
-    """Give a node more or less of the data; exit code 0 when that has moved."""
+    """Change a node's share of the data.
+
+    Exits with 0 once the data has moved.
+    """
     _change(config, _datacenter_of(load(config), name, dc), Change("weight", weights={name: weight}), dry_run, wait)
 
 
@@ -102,7 +106,7 @@ def _change(config: Path, datacenter: str | None, change: Change, dry_run: bool,
         return await carry_out(client, change, dry_run, wait)
 
     if not with_client(config, datacenter, None, 5.0, act):
-        complain("not done yet: the nodes continue by themselves; run the same command again to wait for it")
+        complain("not done yet: the change continues in the background; run the same command again to wait for it")
         raise typer.Exit(EXIT_NO)
 
 
@@ -118,8 +122,8 @@ def _show_plan(before: Topology, wanted: Topology) -> None:
         for node, count in zip(wanted.nodes, gained.values(), strict=True)
     ]
     copies = old.partitions * new.replication_factor
-    title = f"{before.datacenter}: {sum(gained.values()):,} of {copies:,} replicas of partitions move"
-    table(title, ("node", "weight", "weight then", "share", "share then", "replicas it gains"), rows)
+    title = f"{before.datacenter}: {sum(gained.values()):,} of {copies:,} partition replicas move"
+    table(title, ("node", "weight", "weight then", "share", "share then", "replicas gained"), rows)
 
 
 def _described(config: ClusterConfig, name: str) -> tuple[str, RingNode, float]:
@@ -130,7 +134,7 @@ def _described(config: ClusterConfig, name: str) -> tuple[str, RingNode, float]:
     """
     found = config.find_node(name)
     if found is None:
-        raise InvalidRequest(f"no node {name!r} in the configuration: name it there first, with its addresses")
+        raise InvalidRequest(f"no node {name!r} in the configuration: add it there first")
     datacenter, node = found
     return datacenter, ring_node(node), node.weight
 

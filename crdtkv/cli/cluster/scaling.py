@@ -32,9 +32,10 @@ class Resource(StrEnum):
     DISK = "disk"
 
 
-By = Annotated[Resource, typer.Option("--by", help="What is to be used equally.")]
+By = Annotated[Resource, typer.Option("--by", help="Resource to balance.")]
 Measured = Annotated[
-    float, typer.Option("--measure", help="Seconds to measure for.", callback=seconds(0, DAY_S, is_least_taken=False))
+    float,
+    typer.Option("--measure", help="Measurement period in seconds.", callback=seconds(0, DAY_S, is_least_taken=False)),
 ]
 
 
@@ -48,16 +49,17 @@ def rebalance(
     by: By = Resource.CPU,
     measure: Measured = 10.0,
     most: Annotated[
-        float, typer.Option("--max-moved", min=0.001, max=1, help="The share of the data that may move.")
+        float, typer.Option("--max-moved", min=0.001, max=1, help="Maximum fraction of the data to move.")
     ] = 0.1,
     dry_run: DryRun = False,
     wait: Wait = 3600.0,
     config: ConfigFile = CONFIG,
     dc: Datacenter = None,
 ) -> None:
-    """Give nodes weights by which all of them are used equally; exit code 0 when that has moved, or nothing has to.
+    """Adjust node weights to even out resource usage.
 
-    A weight changes by about a quarter at most: run it again, for instance every hour, until nothing has to move.
+    Each run changes a weight by at most about 25%, so repeat it (hourly, for example) until there is nothing to move.
+    Exits with 0 once the data has moved, or if the nodes are already balanced.
     """
     configured = only(load(config), dc)
 
@@ -66,16 +68,16 @@ def rebalance(
         use = {name: _share(used, by) for name, used in found.items()}
         in_ring = [node.name for node in client.topology.nodes if node.weight]
         if silent := [name for name in in_ring if name not in use]:
-            raise InvalidRequest(f"{', '.join(silent)}: no answer at the HTTP port of the configuration")
+            raise InvalidRequest(f"{', '.join(silent)}: no response on the configured HTTP port")
         weights = balanced(client.topology, use, most)
         _explain({name: use[name] for name in in_ring}, by, weights)
         if weights and by is Resource.DISK and not moved_share(client.topology, weights):
-            say("no other weights would move data: let another node join")
+            say("changing the weights would not move any data: add a node")
             return True
         return not weights or await carry_out(client, Change("weight", weights=weights), dry_run, wait)
 
     if not with_client(config, dc, None, 5.0, act):
-        complain("not done yet: the nodes continue by themselves; `crdtkv ring` shows how far they are")
+        complain("not done yet: the change continues in the background; `crdtkv ring` shows its progress")
         raise typer.Exit(EXIT_NO)
 
 
@@ -86,34 +88,34 @@ def _explain(use: Mapping[str, float], by: Resource, weights: Mapping[str, float
     used = f"{by.value} used"
     table("", ("node", used, "of the mean"), rows, right=(used, "of the mean"))
     if not weights:
-        say(f"all nodes are within {TOLERANCE:.0%} of the mean: nothing has to move")
+        say(f"all nodes are within {TOLERANCE:.0%} of the mean: nothing to move")
 
 
 def autoscale(
-    least: Annotated[int, typer.Option("--min", min=1, help="The smallest number of nodes.")],
-    most: Annotated[int, typer.Option("--max", min=1, help="The largest number of nodes.")],
+    least: Annotated[int, typer.Option("--min", min=1, help="Minimum number of nodes.")],
+    most: Annotated[int, typer.Option("--max", min=1, help="Maximum number of nodes.")],
     measure: Measured = 15.0,
     target: Annotated[
-        float, typer.Option(min=0.05, max=0.95, help="The share of a core that a node should use.")
+        float, typer.Option(min=0.05, max=0.95, help="Target CPU usage per node, as a fraction of one core.")
     ] = 0.6,
     start: Annotated[str, typer.Option(help="Command that starts a node; {node} is its name.")] = "",
     stop: Annotated[str, typer.Option(help="Command to run when a node has left; {node} is its name.")] = "",
     up_after: Annotated[
-        float, typer.Option(help="Seconds that a higher load must last.", callback=seconds(0, DAY_S))
+        float, typer.Option(help="Seconds of sustained high load before scaling out.", callback=seconds(0, DAY_S))
     ] = 60.0,
     down_after: Annotated[
-        float, typer.Option(help="Seconds that a lower load must last.", callback=seconds(0, DAY_S))
+        float, typer.Option(help="Seconds of sustained low load before scaling in.", callback=seconds(0, DAY_S))
     ] = 600.0,
     config: ConfigFile = CONFIG,
     dc: Datacenter = None,
 ) -> None:
-    """Let nodes join and leave as the load demands, until Ctrl-C.
+    """Add and remove nodes as the load changes.
 
-    The nodes that may join are those of the configuration that are not in the ring; the last of the file leaves first.
-    Without `--start` they have to run already, and wait.
+    Runs until interrupted. Configured nodes that are not in the ring are the spares; the last node in the file is
+    removed first. Without --start, the spares must already be running.
     """
     if least > most:
-        raise InvalidRequest(f"--min {least} is more than --max {most}")
+        raise InvalidRequest(f"--min must not exceed --max ({most}), got {least}")
     rules = ScalingRules(least, most, target, up_after, down_after)
 
     async def act(client: Client) -> None:

@@ -38,28 +38,23 @@ def register(app: typer.Typer) -> None:
 
 def up(
     config: ConfigFile = CONFIG,
-    data: Annotated[Path, typer.Option(help="The directory of the cluster's data.")] = Path("crdtkv-data"),
+    data: Annotated[Path, typer.Option(help="Data directory for the cluster.")] = Path("crdtkv-data"),
     cuttable: Annotated[bool, typer.Option("--cuttable", help="Allow `crdtkv cut` to cut links.")] = False,
-    dc: Annotated[
-        list[str] | None, typer.Option(help="Run only this data center. Repeat the option to name more. Default: all.")
-    ] = None,
-    secure: Annotated[
-        bool, typer.Option("--secure", help="Use TLS, with certificates made for this machine below --data.")
-    ] = False,
+    dc: Annotated[list[str] | None, typer.Option(help="Run only this data center; repeatable. Default: all.")] = None,
+    secure: Annotated[bool, typer.Option("--secure", help="Use TLS with certificates generated under --data.")] = False,
     autoscale: Annotated[
         str | None,
-        typer.Option(
-            metavar="MIN..MAX", help="Let nodes join and leave as the load demands, in each data center (`autoscale`)."
-        ),
+        typer.Option(metavar="MIN..MAX", help="Scale each data center with the load; see `crdtkv autoscale`."),
     ] = None,
 ) -> None:
-    """Run the whole cluster of a configuration on this machine, until Ctrl-C.
+    """Run a whole cluster on this machine.
 
-    Without a configuration it writes an example: two data centers of three nodes each.
+    Runs until interrupted. If there is no configuration file, writes an example with two data centers of three nodes
+    each.
     """
     if config == CONFIG and not config.exists():
         config.write_text(example(), encoding="utf-8")
-        say(f"wrote {config}, an example that you may change")
+        say(f"wrote an example configuration to {config}")
     os.umask(0o077)
     cluster_config = load(config)
     for name in dc or ():
@@ -85,7 +80,7 @@ def _rules(bounds: str) -> ScalingRules:
     """
     found = re.fullmatch(r"(\d{1,4})\.\.(\d{1,4})", bounds)
     if found is None or not 1 <= int(found[1]) <= int(found[2]):
-        raise InvalidRequest(f"--autoscale takes two numbers of nodes, for instance 3..5, not {bounds!r}")
+        raise InvalidRequest(f"--autoscale must be a range of node counts such as 3..5, not {bounds!r}")
     return ScalingRules(int(found[1]), int(found[2]))
 
 
@@ -133,11 +128,11 @@ async def _up(
             say("stopping …")
         await cluster.stop()
         if has_begun:
-            say("stopped; the data is kept, `crdtkv up` continues with it")
+            say("stopped; the data is kept for the next `crdtkv up`")
 
 
 def _openness(config: ClusterConfig) -> str:
-    return "with TLS" if config.security.certificates is not None else "open, without TLS, on loopback only"
+    return "with TLS" if config.security.certificates is not None else "no TLS, loopback only"
 
 
 async def _autoscaled(cluster: "LocalCluster", rules: ScalingRules) -> list[asyncio.Task[None]]:
@@ -162,7 +157,7 @@ async def _autoscaled(cluster: "LocalCluster", rules: ScalingRules) -> list[asyn
         async with connect(config, timeout=10) as client:
             await Autoscaler(client, rules, _MEASURE_S, LocalMachines(cluster), say, complain).run(lambda: config)
 
-    say(f"\n{rules.least} to {rules.most} nodes in each data center; a node should use {rules.target:.0%} of a core")
+    say(f"\n{rules.least} to {rules.most} nodes in each data center; target CPU usage is {rules.target:.0%} of a core")
     return [asyncio.create_task(follow(datacenter)) for datacenter in cluster.datacenters]
 
 
@@ -177,8 +172,8 @@ def _explain(config: ClusterConfig, cluster: "LocalCluster", config_path: str) -
     one = config.datacenters[first].nodes[0]
     where = "" if config_path == "datacenters.yaml" else f" --config {config_path}"
     for name in cluster.outside:
-        say(f"  {name} is not in the ring: it waits for `crdtkv join {name}{where}`")
-    say(f"\nsee what the cluster does, in a browser:\n  http://{host_and_port(one.host, one.http_port)}/")
+        say(f"  {name} is not in the ring: waiting for `crdtkv join {name}{where}`")
+    say(f"\nopen the dashboard:\n  http://{host_and_port(one.host, one.http_port)}/")
     look = f"nats --server {config.datacenters[first].nats.url} stream view CRDTKV_{config.cluster}_{first}"
     look += " --translate 'crdtkv decode'"
     if config.security.certificates is not None:
@@ -209,7 +204,7 @@ async def _watch(cluster: "LocalCluster", stopping: asyncio.Future[None]) -> Non
                 if code == EXIT_NO:
                     say(f"{name} has left the cluster")
                     continue
-                say(f"{name} has ended; restarting it")
+                say(f"{name} exited; restarting it")
                 restarting = asyncio.ensure_future(cluster.start_node(name))
                 await asyncio.wait([restarting, stopping], return_when=asyncio.FIRST_COMPLETED)
                 if not restarting.done():

@@ -25,10 +25,10 @@ def register(app: typer.Typer) -> None:
 
 
 def upgrade(config: ConfigFile = CONFIG) -> None:
-    """Raise the cluster version, after this version of crdtkv was installed on all nodes.
+    """Raise the cluster version after upgrading all nodes.
 
-    It installs nothing. It allows operations that earlier versions cannot read, such as `touch`. Afterwards no node can
-    go back to an earlier version. All nodes of all data centers must answer.
+    Enables features that earlier releases cannot read, such as `touch`; it installs nothing. Nodes cannot be downgraded
+    afterward. Every node in every data center must be reachable.
     """
     loaded = load(config)
 
@@ -38,14 +38,14 @@ def upgrade(config: ConfigFile = CONFIG) -> None:
     statuses = ask()
     version = lowest_version(statuses)
     if _are_upgraded(statuses):
-        say(f"the cluster has version {version}, the newest that this version of crdtkv supports")
+        say(f"the cluster is already at version {version}, the newest this release supports")
         return
     _check(statuses)
     check_configured(loaded, (node for _, _, node in answering(statuses)))
     asyncio.run(_raise(loaded))
     when_followed(ask, _are_upgraded)
     new = ", ".join(name for name, needed in NEEDS_CLUSTER_VERSION.items() if needed > version)
-    say(f"the cluster has version {CLUSTER_VERSION}" + (f"; new operations: {new}" if new else ""))
+    say(f"the cluster is now at version {CLUSTER_VERSION}" + (f"; new operations: {new}" if new else ""))
 
 
 def _are_upgraded(statuses: Statuses) -> bool:
@@ -63,14 +63,14 @@ def _check(statuses: Statuses) -> None:
     for datacenter, nodes in statuses.items():
         if all(node is None for node in nodes.values()):
             raise InvalidRequest(
-                f"no node of {datacenter} answers: wait until it is back; if it is lost for good, remove it first "
-                f"(`crdtkv datacenter remove {datacenter} --lost`)"
+                f"no node in {datacenter} responds: wait for it to recover or, if it is permanently lost, remove it "
+                f"first (`crdtkv datacenter remove {datacenter} --lost`)"
             )
     silent = [name for nodes in statuses.values() for name, node in nodes.items() if node is None]
     if silent:
         raise InvalidRequest(
-            f"{', '.join(silent)} do not answer, and may run an earlier version: start them; if one does not come "
-            "back, let it leave first (`crdtkv leave NODE --lost`)"
+            f"cannot check the version of {', '.join(silent)}: start unreachable nodes, or remove lost ones first "
+            "(`crdtkv leave NODE --lost`)"
         )
     older = [
         f"{name} ({node.get('version', 'unknown')})"
@@ -78,7 +78,9 @@ def _check(statuses: Statuses) -> None:
         if node.get("cluster_version_supported", 1) < CLUSTER_VERSION
     ]
     if older:
-        raise InvalidRequest(f"upgrade these nodes first, they run an earlier version of crdtkv: {', '.join(older)}")
+        raise InvalidRequest(
+            f"these nodes run an earlier version of crdtkv and must be upgraded first: {', '.join(older)}"
+        )
 
 
 async def _raise(config: ClusterConfig) -> None:

@@ -99,7 +99,10 @@ def members(
     timeout: Timeout = 5.0,
     json_output: Json = False,
 ) -> None:
-    """Print the members of a set or board, sorted, one per line; exit code 1 if there are none."""
+    """Print the members of a set or board.
+
+    Members are sorted, one per line. Exits with 1 if there are none.
+    """
     only_for("members", type_tag, (*SETS, "board"))
 
     async def act(client: Client) -> list[Any]:
@@ -149,7 +152,10 @@ def disable(
     timeout: Timeout = 5.0,
     json_output: Json = False,
 ) -> None:
-    """Turn a flag off; a concurrent enable wins for a flag, and loses for a dwflag."""
+    """Turn a flag off.
+
+    A concurrent enable wins in a flag and loses in a dwflag.
+    """
     only_for("disable", type_tag, FLAGS)
 
     async def act(client: Client) -> None:
@@ -174,7 +180,10 @@ def score(
     timeout: Timeout = 5.0,
     json_output: Json = False,
 ) -> None:
-    """Set or increment a board member's score, and print the result."""
+    """Set or increment a board member's score.
+
+    Prints the resulting score.
+    """
     who = parsed_member(member, text)
 
     async def act(client: Client) -> Number | None:
@@ -204,7 +213,10 @@ def ranking(
     timeout: Timeout = 5.0,
     json_output: Json = False,
 ) -> None:
-    """Print a board's ranks, members and scores; exit code 1 if there are none."""
+    """Print a board's ranks, members and scores.
+
+    Exits with 1 if there are none.
+    """
     if (start is not None or stop is not None) and (low is not None or high is not None):
         raise InvalidRequest("the range must be given by rank (--from, --to) or by score (--low, --high), not by both")
 

@@ -63,7 +63,10 @@ def field(
     timeout: Timeout = 5.0,
     json_output: Json = False,
 ) -> None:
-    """Read or write one field of a map; get exits with 1 if the field does not exist."""
+    """Read or write one field of a map.
+
+    `get` exits with 1 if the field does not exist.
+    """
     fields = fields_on(path)
     type_tag = fields[-1][0]
     values = parsed(type_tag, operation, arguments or [], text)

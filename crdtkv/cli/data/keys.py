@@ -57,7 +57,10 @@ def get(
     timeout: Timeout = 5.0,
     json_output: Json = False,
 ) -> None:
-    """Print the value of a key of any type; exit code 1 if it has none, or is a flag that is off."""
+    """Print the value of a key of any type.
+
+    Exits with 1 if the key has no value or is a flag that is off.
+    """
 
     async def act(client: Client) -> tuple[str, ValueEntry[Any]]:
         place: Bucket[Any] = client.bucket(bucket)
@@ -107,7 +110,10 @@ def delete(
     timeout: Timeout = 5.0,
     json_output: Json = False,
 ) -> None:
-    """Delete a key of any type but bcounter, or reset a counter; concurrent writes survive."""
+    """Delete a key, or reset a counter.
+
+    Concurrent writes survive. A bcounter cannot be deleted.
+    """
 
     async def act(client: Client) -> None:
         await client.bucket(bucket).of_type(type_tag, key).delete()
@@ -126,7 +132,10 @@ def delete_prefix(
     timeout: Timeout = 10.0,
     json_output: Json = False,
 ) -> None:
-    """Delete all keys with a prefix, except bcounters, after confirmation."""
+    """Delete all keys with a prefix.
+
+    Asks for confirmation, and skips bcounters.
+    """
     if not prefix:
         raise InvalidRequest("the prefix must not be empty: an empty prefix would delete all keys")
 
@@ -166,7 +175,10 @@ def incr(
     timeout: Timeout = 5.0,
     json_output: Json = False,
 ) -> None:
-    """Add to a counter and print the resulting value; exit code 1 if a bcounter has insufficient rights."""
+    """Add to a counter and print the result.
+
+    Exits with 1 if a bcounter has insufficient rights.
+    """
     only_for("incr", type_tag, ("counter", "bcounter"))
     if type_tag == "bcounter" and ttl is not None:
         raise InvalidRequest("a bcounter does not expire: omit --ttl")
@@ -195,7 +207,10 @@ def set_(
     timeout: Timeout = 5.0,
     json_output: Json = False,
 ) -> None:
-    """Write a number to a maxreg or minreg, and print the resulting maximum or minimum."""
+    """Write a number to a maxreg or minreg.
+
+    Prints the resulting maximum or minimum.
+    """
     only_for("set", type_tag, ("maxreg", "minreg"))
 
     async def act(client: Client) -> Number | None:

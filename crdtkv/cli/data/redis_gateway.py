@@ -47,7 +47,7 @@ def redis(
                 server = await gateway.serve(host, port)
             except OSError as error:
                 raise ConfigError(f"{host}:{port} cannot be used ({error.strerror}): choose another --port") from None
-            say(f"redis-cli -h {host} -p {port}     reads and writes bucket {bucket} of {home}; Ctrl-C ends this")
+            say(f"redis-cli -h {host} -p {port}     serving bucket {bucket} in {home}; press Ctrl-C to stop")
             async with server:
                 await stopped
                 gateway.close()

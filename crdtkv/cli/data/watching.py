@@ -16,7 +16,7 @@ from crdtkv.client.client import Client
 from crdtkv.crdt.registry import TYPES
 from crdtkv.ids import DEFAULT_BUCKET
 
-MARK = "--- these are the stored values; changes follow (Ctrl-C ends) ---"
+MARK = "--- end of stored values; changes follow (Ctrl-C to stop) ---"
 
 
 def register(app: typer.Typer) -> None:
@@ -36,7 +36,10 @@ def watch(
     timeout: Timeout = 5.0,
     json_output: Json = False,
 ) -> None:
-    """Print the current keys, a marker, then every change until interrupted. --json prints one object per line."""
+    """Print the current keys, then every change.
+
+    A marker separates the two. Runs until interrupted. --json prints one object per line.
+    """
 
     async def act(client: Client) -> None:
         task, loop = asyncio.current_task(), asyncio.get_running_loop()

@@ -44,7 +44,7 @@ class Demonstration:
         showing = asyncio.ensure_future(self._show())
         await asyncio.wait([showing, stopped], return_when=asyncio.FIRST_COMPLETED)
         if not showing.done():
-            say("\nstopped by you; ending all processes …")
+            say("\ninterrupted; stopping all processes …")
             showing.cancel()
             await asyncio.gather(showing, return_exceptions=True)
             return
@@ -68,8 +68,8 @@ class Demonstration:
         finally:
             await self._cluster.stop()
         say("")
-        table("What was just shown, measured on this machine", ("shown", "seconds"), self._proven)
-        say("\nEverything is stopped. `crdtkv up` keeps a cluster running; `crdtkv --help` shows what to do with it.")
+        table("Summary, measured on this machine", ("shown", "seconds"), self._proven)
+        say("\nThe cluster has stopped. Run `crdtkv up` to start your own, and `crdtkv --help` to list the commands.")
 
     def prove(self, what: str, began: float) -> None:
         """Print what was shown, and how long it took since `began`; it becomes a row of the closing table."""
@@ -112,7 +112,7 @@ class Writers:
         """
         for start in range(0, len(self.acknowledged), READ_AT_ONCE):
             values = await self._client.get_many(self.acknowledged[start : start + READ_AT_ONCE])
-            expect(all(value == key for key, value in values.items()), "every acknowledged write is there")
+            expect(all(value == key for key, value in values.items()), "every acknowledged write is readable")
 
     async def _write(self, worker: int) -> None:
         number = 0
@@ -159,7 +159,7 @@ class Guarantees(Demonstration):
 
     async def _cut_and_heal(self, here: Client, there: Client) -> None:
         one, other = self._one, self._other
-        say(f"\nCutting {one} and {other} apart; both go on …")
+        say(f"\nDisconnecting {one} from {other}; both keep serving …")
         self._cluster.cut(one, other)
         began = time.perf_counter()
         await asyncio.gather(here.put("user:1", {"name": "Ada King"}), there.put("user:1", {"name": "A. Lovelace"}))
@@ -170,9 +170,9 @@ class Guarantees(Demonstration):
             f"both sides took writes to the same keys: {one} has {mine['name']!r}, {other} {theirs['name']!r}", began
         )
         await asyncio.sleep(1)
-        expect(await here.get("user:1") == mine, "nothing crosses a cut")
+        expect(await here.get("user:1") == mine, "no write crosses the partition")
 
-        say("\nHealing the cut …")
+        say("\nHealing the partition …")
         self._cluster.heal(one, other)
         began = time.perf_counter()
         entries = await asyncio.gather(
@@ -206,12 +206,12 @@ class Guarantees(Demonstration):
             await asyncio.sleep(2)
             # New writes: those that the node had not answered may wait for it, in the worst case all of the workers'.
             outcomes = await here.put_many({f"without {victim}:{number}": number for number in range(100)})
-            expect(not any(outcomes.values()), "writes go on without the killed node")
+            expect(not any(outcomes.values()), "writes continue without the killed node")
             await self._cluster.start_node(victim)
         self.prove(f"{victim} killed and restarted: {writers}", began)
         began = time.perf_counter()
         await writers.check()
-        self.prove("what was written during the crash is read at LOCAL_QUORUM", began)
+        self.prove("writes made during the crash are readable at LOCAL_QUORUM", began)
 
     def _node_prefix(self) -> str:
         return self._cluster.config.datacenters[self._one].nodes[0].name.rpartition("-")[0]
@@ -234,7 +234,7 @@ async def until(
         if is_right(outcome):
             return outcome
         if time.monotonic() > deadline:
-            raise CrdtkvError(f"not as promised after {within_s:g} s: {outcome!r}")
+            raise CrdtkvError(f"check failed after {within_s:g} s: {outcome!r}")
         await asyncio.sleep(every_s)
 
 
@@ -245,4 +245,4 @@ def expect(is_so: bool, what: str) -> None:
         CrdtkvError: it is not.
     """
     if not is_so:
-        raise CrdtkvError(f"not as promised: {what}")
+        raise CrdtkvError(f"check failed: {what}")

@@ -46,12 +46,12 @@ class Scaling(Demonstration):
             autoscaler = Autoscaler(client, rules, MEASURE_S, LocalMachines(cluster), say, complain)
             scaling = asyncio.create_task(autoscaler.run(lambda: cluster.config))
             try:
-                say(f"\n{WORKERS} workers write; a node should use {TARGET:.0%} of a core …")
+                say(f"\n{WORKERS} workers are writing; target CPU usage is {TARGET:.0%} of a core …")
                 began = time.perf_counter()
                 async with Writers(client) as writers:
                     await _until_in_ring(client, most)
                 self.prove(f"{ADDED} nodes have joined: {writers}", began)
-                say("\nNobody writes …")
+                say("\nStopping the load …")
                 began = time.perf_counter()
                 await _until_in_ring(client, first)
                 self.prove(f"{ADDED} nodes have left", began)
@@ -60,7 +60,7 @@ class Scaling(Demonstration):
                 await asyncio.gather(scaling, return_exceptions=True)
             began = time.perf_counter()
             await writers.check()
-            self.prove(f"all {len(writers.acknowledged):,} acknowledged writes are read at LOCAL_QUORUM", began)
+            self.prove(f"all {len(writers.acknowledged):,} acknowledged writes are readable at LOCAL_QUORUM", began)
 
 
 async def _until_in_ring(client: Client, number: int) -> None:

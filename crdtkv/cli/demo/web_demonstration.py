@@ -53,7 +53,7 @@ class Playground(Demonstration):
             [port] = free_ports(1)
             face = HttpFace(HOST, port)
             stack.callback(face.close)
-            say(f"\nOpen http://{HOST}:{port}/ in a browser. Ctrl-C ends everything.")
+            say(f"\nOpen http://{HOST}:{port}/ in a browser. Press Ctrl-C to stop.")
             await face.serve(
                 Starlette(
                     routes=[
@@ -92,7 +92,7 @@ class Playground(Demonstration):
     async def _do(self, request: Request) -> Response:
         """Carry out what the visitor does. Other sites cannot send JSON here, nor use another name of this machine."""
         if request.headers.get("content-type") != "application/json" or not is_loopback(request.url.hostname or ""):
-            return PlainTextResponse("this is for the page only\n", 403)
+            return PlainTextResponse("only the demo page may use this route\n", 403)
         try:
             await self._done(json.loads(await request.body()))
         except (CrdtkvError, ValueError, KeyError, TypeError) as error:
@@ -115,4 +115,4 @@ class Playground(Demonstration):
             case "remove":
                 await kv.set("basket").remove(act["value"])
             case other:
-                raise InvalidRequest(f"nothing is called {other!r:.40} here")
+                raise InvalidRequest(f"unknown name {other!r:.40}")

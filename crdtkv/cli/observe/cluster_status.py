@@ -124,7 +124,7 @@ def ring(
 
     hash_ring, changing = with_client(config, dc, None, 5.0, act)
     if abort:
-        say(f"aborting: {changing}" if changing else "no change of the ring is under way")
+        say(f"aborting: {changing}" if changing else "no ring change is in progress")
         return
     topology = hash_ring.topology
     if key is None:
@@ -147,14 +147,14 @@ def ring(
             if changing:
                 complain(changing)
         for difference in differences(topology, load(config).first_topology(topology.datacenter)):
-            complain(f"the agreed ring is not as configured: {difference}")
+            complain(f"the ring differs from the configuration: {difference}")
         return
     identity = identity_of(bucket, type_tag, key)
     token = token_of(identity)
     partition = partition_of(token, topology.partitions)
     placement = load(config).placements.get(bucket, EVERYWHERE)
     if not placement.includes(topology.datacenter):
-        raise InvalidRequest(f"data center {topology.datacenter} does not hold bucket {bucket!r}: it is in {placement}")
+        raise InvalidRequest(f"bucket {bucket!r} is stored in {placement}, not in {topology.datacenter}")
     replicas = hash_ring.replicas_of(partition, placement.replication_factor)
     fallbacks = hash_ring.fallbacks(partition, placement.replication_factor)
     if json_output:
@@ -190,8 +190,8 @@ def lag(
             complain(f"{peer} may lack entries of {dc}: {_comparing(statuses, dc, peer)}; wait until that is done")
     for dc, names in strangers(cluster, statuses).items():
         complain(
-            f"{', '.join(names)} do not know the data center {dc!r}, and send it nothing: add it to the cluster "
-            f"(crdtkv datacenter add {dc}), or delete it from this configuration"
+            f"data center {dc!r} is unknown to {', '.join(names)} and receives no writes from there: add it to the "
+            f"cluster (crdtkv datacenter add {dc}), or delete it from this configuration"
         )
     if is_behind(rows):
         raise typer.Exit(EXIT_NO)
@@ -282,8 +282,8 @@ def _comparing(statuses: Statuses, one: str, other: str) -> str:
     }
     parts = [f"{name} {count:,}" for name, count in left.items() if count]
     if not parts:
-        return f"no node of {other} counts yet"
-    return f"all entries are being compared (comparisons of partitions to go: {', '.join(parts)})"
+        return f"no node in {other} has caught up yet"
+    return f"a full comparison is in progress (partition comparisons remaining: {', '.join(parts)})"
 
 
 def lag_rows(config: ClusterConfig, statuses: Statuses) -> list[LagRow]:

@@ -68,7 +68,7 @@ def _hot(statuses: Statuses) -> Iterator[str]:
 
 def _unknown(cluster: ClusterConfig, statuses: Statuses) -> Iterator[str]:
     for datacenter, names in strangers(cluster, statuses).items():
-        yield f"{', '.join(names)} do not know {datacenter}: add it (crdtkv datacenter add {datacenter})"
+        yield f"{datacenter} is unknown to {', '.join(names)}: add it (crdtkv datacenter add {datacenter})"
 
 
 def expiring_on_nodes(statuses: Statuses) -> Iterator[str]:

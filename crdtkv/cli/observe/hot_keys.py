@@ -20,9 +20,10 @@ def register(app: typer.Typer) -> None:
 
 
 def hot(config: ConfigFile = CONFIG, json_output: Json = False) -> None:
-    """Show the keys that are asked for most, with their share of all requests of their data center.
+    """Show the most requested keys.
 
-    Nodes count one request in 64, and show what they have counted in the last complete 10 seconds.
+    Lists each key's share of the requests in its data center. Nodes sample one request in 64 and report the last
+    complete 10-second window.
     """
     found = hottest(asyncio.run(ask_everybody(load(config))))
     if json_output:
@@ -30,7 +31,7 @@ def hot(config: ConfigFile = CONFIG, json_output: Json = False) -> None:
     elif found:
         table("", _COLUMNS, [(*list(one.values())[:-1], f"{one['share']:.0%}") for one in found])
     else:
-        say("no hot keys: none has 2 % of the requests of a node")
+        say("no hot keys: no key accounts for 2 % of a node's requests")
 
 
 def hottest(statuses: Statuses) -> list[dict[str, Any]]:

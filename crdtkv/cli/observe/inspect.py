@@ -76,7 +76,10 @@ def inspect(
     config: ConfigFile = CONFIG,
     json_output: Json = False,
 ) -> None:
-    """Show the stored entry of a key on every node, side by side; exit code 0 if all home replicas agree."""
+    """Compare a key's stored entry across nodes.
+
+    Exits with 0 if all home replicas agree.
+    """
     type_named(type_tag)
     identity = identity_of(bucket, type_tag, key)
     rows = asyncio.run(_ask_everybody(load(config), identity))
@@ -107,7 +110,7 @@ def verdict_on(rows: list[Holding]) -> Verdict:
         told = [f"{_name_of(encoded)} on {', '.join(nodes)}" for encoded, nodes in holders.items()]
         lines.append(f"home replicas differ: {'; '.join(told)}")
     elif holders:
-        lines.append(f"{which} home replicas hold {'the same' if None not in holders else 'nothing'}")
+        lines.append(f"{which} home replicas {'agree' if None not in holders else 'have no entry'}")
     if silent:
         lines.append(f"no answer from {', '.join(silent)}")
     return Verdict(len(holders) == 1 and answering == len(homes), lines)

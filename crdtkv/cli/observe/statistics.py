@@ -68,13 +68,16 @@ def register(app: typer.Typer) -> None:
 
 def stats(
     share: Annotated[
-        float, typer.Option(help="The share of the partitions to read; 1 reads everything.", min=0.0, max=1.0)
+        float, typer.Option(help="Fraction of the partitions to sample; 1 reads everything.", min=0.0, max=1.0)
     ] = 0.05,
     config: ConfigFile = CONFIG,
     dc: Datacenter = None,
     json_output: Json = False,
 ) -> None:
-    """Estimate how many keys and bytes there are by bucket and type, and show the largest that were found."""
+    """Estimate key counts and sizes by bucket and type.
+
+    Also lists the largest keys in the sample.
+    """
     placements = load(config).placements
 
     async def act(client: Client) -> tuple[int, int, Found]:

@@ -130,7 +130,7 @@ _HEAD = ("at", "datacenter", "reported_by", "kind")
 def conflicts(config: ConfigFile = CONFIG, json_output: Json = False) -> None:
     """Show recent conflicts between concurrent writes.
 
-    Each node remembers the last 50 that it has found since its start. `crdtkv events --kind conflict` prints new ones.
+    Each node keeps the last 50 it has detected since it started. `crdtkv events --kind conflict` prints new ones.
     """
     told = asyncio.run(ask_everybody(load(config)))
     found = [

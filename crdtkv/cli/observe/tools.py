@@ -28,39 +28,42 @@ def register(app: typer.Typer) -> None:
 
 
 def bench(
-    operations: Annotated[str | None, typer.Option("--op", help="put, get or incr; several with commas.")] = None,
+    operations: Annotated[str | None, typer.Option("--op", help="Comma-separated operations: put, get, incr.")] = None,
     workload: Annotated[
-        str | None, typer.Option(help="Instead of --op, core workloads of YCSB: a to f; several with commas.")
+        str | None, typer.Option(help="Comma-separated YCSB core workloads (a to f), instead of --op.")
     ] = None,
     level: LevelText = None,
-    workers: Annotated[str, typer.Option(help="Concurrent workers; several with commas.")] = "1,64,256",
+    workers: Annotated[str, typer.Option(help="Comma-separated numbers of concurrent workers.")] = "1,64,256",
     seconds: Annotated[
         float, typer.Option(help="Duration of each measurement.", callback=seconds_within(0.01, DAY_S))
     ] = 5.0,
     count: Annotated[
-        int | None, typer.Option("--operations", help="End each measurement after so many operations instead.", min=1)
+        int | None,
+        typer.Option("--operations", help="Stop each measurement after this many operations instead.", min=1),
     ] = None,
     value_bytes: Annotated[
-        int, typer.Option("--value-bytes", "--value-size", help="Size of a value.", min=0, max=MAX_VALUE_BYTES - 8)
+        int, typer.Option("--value-bytes", "--value-size", help="Value size in bytes.", min=0, max=MAX_VALUE_BYTES - 8)
     ] = 100,
-    keys: Annotated[int, typer.Option("--keys", "--records", help="Number of different keys.", min=1)] = 10_000,
+    keys: Annotated[int, typer.Option("--keys", "--records", help="Number of distinct keys.", min=1)] = 10_000,
     config: ConfigFile = CONFIG,
     dc: Datacenter = None,
     json_output: Json = False,
 ) -> None:
-    """Measure a running cluster from one client process: operations/s, latencies, CPU time per operation.
+    """Benchmark a running cluster from one client process.
 
-    Default levels: LOCAL_QUORUM for put, incr and all operations of a workload, ONE for get. Writes go to the bucket
-    `default`, keys `bench:…`. The workloads: a, half reads, half updates; b, 5 % updates; c, only reads; d, reads of
-    the latest records, 5 % inserts; e, scans of 1 to 100 records from a key on in ring order, 5 % inserts; f, half
-    reads, half read-modify-write (`update`). Records are chosen with YCSB's zipfian distribution, in d with its latest.
+    Reports throughput, latency and CPU time per operation. The default level is ONE for get, and LOCAL_QUORUM for put,
+    incr and workloads. Writes go to the keys `bench:…` in the bucket `default`.
+
+    Workloads: (a) 50% reads, 50% updates; (b) 5% updates; (c) read-only; (d) reads of recent records, 5% inserts; (e)
+    scans of 1 to 100 records in ring order, 5% inserts; (f) 50% reads, 50% read-modify-write (`update`). Keys follow
+    YCSB's zipfian distribution, or its "latest" distribution in (d).
     """
     from crdtkv.cli.processes import run_loop
     from crdtkv.loadgen.benchmark import Measurement, Plan, measure
 
     counts = workers.split(",")
     if not all(one.strip().isdecimal() and int(one) > 0 for one in counts):
-        raise InvalidRequest("--workers takes whole numbers from 1, with commas")
+        raise InvalidRequest(f"--workers must be comma-separated positive integers, not {workers!r}")
     plans = [
         Plan(one, level or ("ONE" if "get" in one.shares else "LOCAL_QUORUM"), int(number), seconds, count)
         for one in _loads(operations, workload)
@@ -82,22 +85,25 @@ def _loads(operations: str | None, names: str | None) -> "list[Workload]":
     from crdtkv.loadgen.workloads import YCSB, only
 
     if operations is not None and names is not None:
-        raise InvalidRequest("--op and --workload exclude each other")
+        raise InvalidRequest("--op and --workload are mutually exclusive")
     if names is not None:
         chosen = [name.strip().lower() for name in names.split(",")]
         if not set(chosen) <= set(YCSB):
-            raise InvalidRequest("--workload takes a to f")
+            raise InvalidRequest(f"--workload must be a letter from a to f, not {names!r}")
         return [YCSB[name] for name in chosen]
     kinds = [kind.strip() for kind in (operations or "put,get").split(",")]
     if not set(kinds) <= {"put", "get", "incr"}:
-        raise InvalidRequest("--op takes put, get and incr")
+        raise InvalidRequest(f"--op must be put, get or incr, not {operations!r}")
     return [only(kind) for kind in kinds]
 
 
 def decode(
-    file: Annotated[Path | None, typer.Argument(help="A payload; default standard input.")] = None,
+    file: Annotated[Path | None, typer.Argument(help="Message file. Default: standard input.")] = None,
 ) -> None:
-    """Print a crdtkv message as JSON: for `nats stream view STREAM --translate 'crdtkv decode'`."""
+    """Print a crdtkv message as JSON.
+
+    For use with `nats stream view STREAM --translate 'crdtkv decode'`.
+    """
     try:
         payload = file.read_bytes() if file is not None else sys.stdin.buffer.read()
     except OSError as error:

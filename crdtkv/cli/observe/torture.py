@@ -33,21 +33,25 @@ def register(app: typer.Typer) -> None:
 
 def torture(
     seconds: Annotated[
-        float, typer.Option(help="How long to write and read.", callback=seconds_within(1, DAY_S))
+        float, typer.Option(help="Duration of the workload in seconds.", callback=seconds_within(1, DAY_S))
     ] = 60.0,
     workers: Annotated[int, typer.Option(help="Concurrent workers in each data center.", min=1)] = 4,
     settle: Annotated[
         float,
-        typer.Option(help="How long to wait then until all data centers are equal.", callback=seconds_within(0, DAY_S)),
+        typer.Option(
+            help="Seconds to wait for the data centers to converge afterward.", callback=seconds_within(0, DAY_S)
+        ),
     ] = 300.0,
-    save: Annotated[Path | None, typer.Option(help="Store the history, for `python -m crdtkv.checking`.")] = None,
+    save: Annotated[Path | None, typer.Option(help="Save the history for `python -m crdtkv.checking`.")] = None,
     bucket: BucketName = DEFAULT_BUCKET,
     config: ConfigFile = CONFIG,
 ) -> None:
-    """Write and read a few keys in all data centers, and judge the results; exit code 1 if a guarantee does not hold.
+    """Check the consistency guarantees while you inject faults.
 
-    Meanwhile, break what you like: kill nodes, cut links, wipe a JetStream. Mend it before the end, because the last
-    reads wait until all data centers are equal. The keys begin with `torture:`, and are deleted when all is well.
+    Reads and writes a few keys in all data centers, then checks the history. Exits with 1 if a guarantee is violated.
+
+    While it runs, you can kill nodes, cut links or wipe JetStream. Repair the faults before it ends, because the final
+    reads wait for all data centers to converge. The keys begin with `torture:` and are deleted if the check passes.
     """
     cluster = load(config)
     history = asyncio.run(_tortured(cluster, bucket, seconds, workers, settle))
@@ -61,7 +65,7 @@ def torture(
     if violations:
         raise typer.Exit(EXIT_NO)
     if not any(operation.kind == "final" for operation in history):
-        complain("this says nothing about lost writes: the data centers were not equal in time (`crdtkv lag`)")
+        complain("could not check for lost writes: the data centers did not converge in time (`crdtkv lag`)")
         raise typer.Exit(EXIT_CLUSTER)
 
 
@@ -70,7 +74,7 @@ async def _tortured(
 ) -> list[Operation]:
     """Return the history of all clients; it ends with their last reads if all data centers are equal in time."""
     if bucket not in cluster.all_buckets:
-        raise UnknownBucket(f"unknown bucket {bucket!r}: one of {', '.join(cluster.all_buckets)}")
+        raise UnknownBucket(f"unknown bucket {bucket!r}: must be one of {', '.join(cluster.all_buckets)}")
     prefix, placement = f"torture:{time.time_ns():x}", cluster.all_buckets[bucket].placement
     async with contextlib.AsyncExitStack() as stack:
         recorders = []
@@ -84,7 +88,7 @@ async def _tortured(
             while (left_s := ends - time.monotonic()) > 0:
                 await asyncio.sleep(min(PROGRESS_EVERY_S, left_s))
                 complain(f"{max(0.0, ends - time.monotonic()):.0f} s to go: {_outcomes(_history(recorders))}")
-        complain("waiting until all data centers are equal …")
+        complain("waiting for the data centers to converge …")
         _, rows = await lag_after(cluster, settle_s)
         if not is_behind(rows):
             for recorder in recorders:
@@ -100,5 +104,5 @@ def _history(recorders: list[Recorder]) -> list[Operation]:
 
 def _outcomes(history: list[Operation]) -> str:
     outcomes = [operation.outcome for operation in history]
-    names = {"ok": "done", "fail": "refused", "info": "of unknown fate"}
+    names = {"ok": "done", "fail": "refused", "info": "with unknown outcome"}
     return ", ".join(f"{outcomes.count(outcome):,} {name}" for outcome, name in names.items())

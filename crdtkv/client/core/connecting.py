@@ -129,7 +129,8 @@ class Connect(Call):
             tried = ", ".join("{}:{}".format(*address) for address in self._addresses)
             whose = f" of data center {self._policy.home}" if self._policy.home and self._policy.others == () else ""
             error = NoNodeReachable(
-                f"no node{whose} answers at {tried}: is the cluster running, and does it want certificates?"
+                f"no node{whose} answers at {tried}: check that the cluster is running and whether it requires "
+                "certificates"
             )
         if error is None:
             policy = self._policy.with_home(routing.views[0].name)
@@ -146,7 +147,9 @@ class Connect(Call):
         unknown = [name for name in names if known and name not in known | met]
         if not unknown:
             return None
-        return InvalidRequest(f"no data center {unknown[0]!r:.80} in the cluster: one of {', '.join(sorted(known))}")
+        return InvalidRequest(
+            f"no data center {unknown[0]!r:.80} in the cluster: must be one of {', '.join(sorted(known))}"
+        )
 
 
 class _TopologyQuery:

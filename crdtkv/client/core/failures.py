@@ -14,7 +14,7 @@ class LinkLost(CrdtkvError):
     """The link broke before the answer; if `was_sent`, the node may have received the request. Internal."""
 
     def __init__(self, was_sent: bool) -> None:
-        super().__init__("the link to the node broke")
+        super().__init__("the connection to the node was lost")
         self.was_sent = was_sent
 
 

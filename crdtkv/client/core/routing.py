@@ -114,13 +114,13 @@ class Routing:
             raise ClosedError("the client is closed")
         if level.is_linearizable:
             raise NoNodeReachable(
-                f"no node of {self.views[0].name} is reachable now, and LINEARIZABLE holds within one data center "
-                "only: wait, or use another level"
+                f"no node in {self.views[0].name} is reachable, and LINEARIZABLE requests cannot fail over to another "
+                "data center: retry later, or use another level"
             )
         refused = next((link.refused for link in self.links.values() if link.refused is not None), None)
         if refused is not None:
             raise copy(refused)  # such as that the user is denied now
-        raise NoNodeReachable("no node is reachable now: is the cluster running?")
+        raise NoNodeReachable("no node is reachable: is the cluster running?")
 
     def count_in_flight(self, begun: int) -> None:
         """Use more or fewer coordinators, as the requests in flight require, with those that begin now."""

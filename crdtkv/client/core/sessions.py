@@ -94,8 +94,8 @@ class SessionRead(Call):
         if left_s <= self._pause_s:
             self.end(
                 error=StaleReplica(
-                    f"this data center has not received {parse_identity(self.identity)!r} as the session has seen it: "
-                    "wait, or read in the data center where it was written"
+                    f"this data center has not received the version of {parse_identity(self.identity)!r} that the "
+                    "session has seen: retry later, or read in the data center where it was written"
                 )
             )
             return

@@ -284,7 +284,7 @@ class Subscription(Call):
             return True
         if is_stuck and not is_held:
             here = self.view.name
-            text = f"data center {here} does not hold this bucket, and none that does can be reached: connect to one"
+            text = f"data center {here} does not store this bucket, and no data center that does is reachable"
             self.end(error=InvalidRequest(text))
             return True
         return False

@@ -72,9 +72,7 @@ class Window:
         It fails with `Overloaded` if too many requests wait, or at `until_s`; then it was not sent.
         """
         if len(self.waiting) >= QUEUE_MAX:
-            waiter.failed(
-                Overloaded(f"{QUEUE_MAX} requests of this client already wait for this node: send fewer at once")
-            )
+            waiter.failed(Overloaded(f"{QUEUE_MAX} requests are already queued for this node: reduce concurrency"))
             return
         self._tickets += 1
         ticket = self._tickets
@@ -112,4 +110,4 @@ class Window:
 
     def _too_late(self, ticket: int) -> None:
         waiter, _ = self.waiting.pop(ticket)
-        waiter.failed(Overloaded("the request waited in the client until its deadline, and was not sent"))
+        waiter.failed(Overloaded("the request timed out in the client's queue and was not sent"))

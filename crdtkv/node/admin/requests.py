@@ -81,9 +81,7 @@ class OperatorRequests:
         try:
             key = self._parts.keys.from_client(request.identity)
             if not self._parts.kernel.cluster.factor(key.shard):
-                raise InvalidRequest(
-                    "this data center does not hold the bucket: open the page of a node of one that does"
-                )
+                raise InvalidRequest("this data center does not store the bucket: open the dashboard in one that does")
         except CrdtkvError as error:
             step.effects.send(peer, ErrorReply.of(request.id, error))
         else:

@@ -4,7 +4,7 @@
     _find      if it is a retry: was an earlier try carried out? (`earlier_tries`)
     _read      if the operation depends on the current state: read a quorum first
     _make      mint the dot, at this node; a decrement may have to wait for rights
-    _replicate send the entry to the other replicas (`quorum_calls.writing`), and to other data centers (`datacenters`)
+    _replicate send the entry to the other replicas (`quorum_calls.writing`), and to other data centers (`geo_rpc`)
     stored     enough replicas have it on disk: answer the client with its dot (`failed`: with an error)
 
 A write is refused in the phase that detects the error. Before `_make` nothing was written.
@@ -146,7 +146,9 @@ class MutationFlow:
         level = placing.level(request.level) if quorum is None else quorum.level
         check_linearizable(level, key)
         if level.is_sloppy and key.type_tag == BoundedCounter.type_tag:
-            raise InvalidRequest(f"{level} is not for a bcounter, fallback replicas have no rights: use ONE")
+            raise InvalidRequest(
+                f"a bcounter does not support {level}, because fallback replicas have no rights: use ONE"
+            )
         if quorum is None:
             quorum = placing.write_quorum(requester, request, key, level)
             if quorum is None:
@@ -211,7 +213,7 @@ class MutationFlow:
         request, quorum = mutation.request, mutation.quorum
         try:
             if request.begin_by_ms and step.now.monotonic_s * 1000 > request.begin_by_ms:
-                raise Overloaded("the operation waited too long to be begun, and was not: retry")
+                raise Overloaded("the write expired before it started and was not applied: retry")
             if self._cluster.takes_no_writes:
                 raise Unavailable(quorum.required, 0)
             write = self._local.mutate(
@@ -325,15 +327,15 @@ class MutationFlow:
             self._check_version(request.operation)
         has_id = request.tried is not None or request.operation_id != b""
         if len(request.operation_id) != (ID_BYTES if has_id else 0):
-            raise InvalidRequest(f"an operation id has {ID_BYTES} bytes")
+            raise InvalidRequest(f"an operation id must be {ID_BYTES} bytes, not {len(request.operation_id)}")
 
     def _check_version(self, operation: str) -> None:
         """Refuse an operation that some nodes of the cluster may not support yet."""
         needed, version = NEEDS_CLUSTER_VERSION[operation], self._cluster.ring.topology.cluster_version
         if needed > version:
             raise InvalidRequest(
-                f"{operation} needs cluster version {needed}, and this cluster has version {version}: when all nodes "
-                "run this version of crdtkv, let an operator run `crdtkv upgrade`"
+                f"{operation} needs cluster version {needed}, but the cluster is at version {version}: upgrade all "
+                "nodes, then run `crdtkv upgrade`"
             )
 
     def _read_first(
@@ -362,7 +364,9 @@ class MutationFlow:
                 return 0
             return self._bucket_ttls_ms.get(key.identity.partition(b"\0")[0], 0)
         if is_bounded and request.ttl_ms:
-            raise InvalidRequest("a bcounter does not expire: rights to decrement it may be in use elsewhere")
+            raise InvalidRequest("a bcounter does not expire: other nodes may still hold rights to decrement it")
         if request.ttl_ms > MAX_TTL_MS:
-            raise InvalidRequest(f"a time to live is at most {MAX_TTL_MS // 1000} seconds")
+            raise InvalidRequest(
+                f"a time to live must be at most {MAX_TTL_MS // 1000} seconds, not {request.ttl_ms / 1000}"
+            )
         return request.ttl_ms

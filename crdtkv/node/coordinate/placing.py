@@ -164,7 +164,7 @@ def check_linearizable(level: ConsistencyLevel, key: PlacedKey) -> None:
         InvalidRequest: `LINEARIZABLE` is for registers only.
     """
     if level.is_linearizable and key.type_tag != Register.type_tag:
-        raise InvalidRequest(f"LINEARIZABLE is for registers, not for a {key.type_tag}: use LOCAL_QUORUM")
+        raise InvalidRequest(f"LINEARIZABLE requires a register, not a {key.type_tag}: use LOCAL_QUORUM")
 
 
 def deadline_of(requester: Requester, timeout_ms: int) -> float:

@@ -201,8 +201,8 @@ class GeoReplication(Scheduled):
         self._outbox.set_aside(outbox_seq)
         self._step.stats.count("outbox_rows_too_large")
         self._step.effects.notes.append(
-            f"{parse_identity(identity_in(storage_key))!r} has {size_bytes} bytes, but a message to other data centers "
-            f"holds {self._entry_bytes_max}: it is not sent until it is smaller; remove some of it"
+            f"{parse_identity(identity_in(storage_key))!r} is {size_bytes} bytes, over the replication limit of "
+            f"{self._entry_bytes_max}: it will not reach other data centers until you shrink it"
         )
 
     def confirmed(self, datacenter: str, message: Message) -> None:

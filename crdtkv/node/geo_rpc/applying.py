@@ -1,8 +1,8 @@
 """`Applier`: stores entries of another data center at a majority of their home replicas here.
 
-Entries arrive in messages of a stream (`geo.replication`), in exchanges (`geo.anti_entropy`) and in writes that wait
-for this data center (`remote_service`). This node merges those of
-which it is a home replica, and sends the results to the other home replicas, all in one message.
+Entries arrive in messages of a stream (`geo_replication.replication`), in exchanges (`geo_replication.anti_entropy`)
+and in writes that wait for this data center (`remote_service`). This node merges those of which it is a home replica,
+and sends the results to the other home replicas, all in one message.
 """
 
 from collections.abc import Callable, Sequence

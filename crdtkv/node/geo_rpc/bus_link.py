@@ -70,7 +70,7 @@ class BusLink:
         """
         datacenter = self._cluster.peer_of.get(node)
         if datacenter is None:
-            raise ProtocolError(f"{node!r} is no node of another data center")
+            raise ProtocolError(f"{node!r} is not a node in another data center")
         return datacenter
 
     def refuses(self, sender: BusSender) -> bool:

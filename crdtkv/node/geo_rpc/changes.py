@@ -68,9 +68,9 @@ class DatacenterChanges:
     def _why_it_stops(self, remover: str) -> str:
         here = self._cluster.datacenter
         return (
-            f"data center {here} was removed from the cluster, as {remover} says: this node's data is outdated, "
-            f"and deleted keys in it would come back. To add {here} again, give its nodes and its NATS server empty "
-            f"directories, start them, and run `crdtkv datacenter add {here}`"
+            f"data center {here} was removed from the cluster, according to {remover}: this node's data is stale and "
+            f"could resurrect deleted keys. To add {here} again, start its nodes and NATS server with empty "
+            f"directories, then run `crdtkv datacenter add {here}`"
         )
 
     def _wanted(self, known: Topology, request: DatacenterRequest) -> Topology:
@@ -78,7 +78,7 @@ class DatacenterChanges:
             return leaving(known, request.change == "leave")
         if request.name == self._cluster.datacenter:
             raise InvalidRequest(
-                f"{request.name} is the data center of this node: ask the others to {request.change} it"
+                f"{request.name} is this node's own data center: send the {request.change} request to another one"
             )
         if request.change == "remove":
             return without_peer(known, request.name) if request.name in self._cluster.peers else known
@@ -92,9 +92,9 @@ class DatacenterChanges:
                 node.name for node in peer.nodes if known.node(node.name) or self._is_elsewhere(node.name, peer.name)
             ]
             if taken:
-                raise InvalidRequest(f"the cluster has a node {taken[0]!r} already: names of nodes are unique")
+                raise InvalidRequest(f"node names must be unique: {taken[0]!r} already exists")
             return with_peer(known, peer)
-        raise InvalidRequest(f"{request.change!r:.40} is no change of data centers")
+        raise InvalidRequest(f"unknown data center change {request.change!r:.40}")
 
     def _is_elsewhere(self, node: str, datacenter: str) -> bool:
         return self._cluster.peer_of.get(node, datacenter) != datacenter

@@ -240,7 +240,7 @@ class Elsewhere:
 
     def _check_room(self) -> None:
         if self._bytes_in_flight >= BYTES_IN_FLIGHT:
-            raise Overloaded("too many entries wait for other data centers: back off and retry")
+            raise Overloaded("too many entries are waiting for other data centers: back off and retry")
 
     def _write(
         self,

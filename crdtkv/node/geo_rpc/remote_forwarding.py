@@ -92,14 +92,18 @@ class RemoteForwarding(Call):
         holders, bucket = self._cluster.holders(shard), identity.partition(b"\0")[0].decode()
         if isinstance(requester.peer, str) or bucket in self._refused:
             here, where = self._cluster.datacenter, ", ".join(holders)
-            why = "does not forward requests for it" if bucket in self._refused else "was taken for one that does"
-            raise InvalidRequest(f"data center {here} does not hold the bucket {bucket!r}, and {why}: ask {where}")
+            why = (
+                "does not forward requests for it"
+                if bucket in self._refused
+                else "cannot forward the request a second time"
+            )
+            raise InvalidRequest(f"data center {here} does not store bucket {bucket!r} and {why}: connect to {where}")
         if is_linearizable:
             holders = holders[:1]
         if not holders or not self._bus.is_up:
             raise Unavailable(1, 0, holders)
         if self.bytes_in_flight >= BYTES_IN_FLIGHT:
-            raise Overloaded("too many requests wait for other data centers: back off and retry")
+            raise Overloaded("too many requests are waiting for other data centers: back off and retry")
         if isinstance(request, MutateRequest) and request.tried is not None:
             request = self._retried(request, holders)
         _RemoteForward(self._kernel, self, requester, request, holders, deadline_s).begin()

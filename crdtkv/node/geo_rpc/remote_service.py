@@ -75,10 +75,10 @@ class RemoteService:
         try:
             key = self._keys.from_client(request.identity)
             if not self._cluster.factor(key.shard):
-                raise InvalidRequest(f"{self._cluster.datacenter} does not hold the bucket of this key")
+                raise InvalidRequest(f"{self._cluster.datacenter} does not store this key's bucket")
             entry = Entry.from_peer(request.entry, key.type_tag)
             if not self._may_serve:
-                raise Overloaded("the node takes no entries now: back off and retry")
+                raise Overloaded("the node is not accepting entries: back off and retry")
         except CrdtkvError as error:
             refuse(error)
         else:
@@ -130,7 +130,7 @@ class RemoteService:
 
         is_filled = not self._cluster.is_being_filled
         if not is_filled or not self._serves(sender, key):
-            refuse(ProtocolError("this node does not serve now"))
+            refuse(ProtocolError("this node is not serving requests"))
             return
         self._step.stats.count("geo_reads")
         self._quorum_calls.read(

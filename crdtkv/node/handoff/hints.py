@@ -151,7 +151,7 @@ class Hints:
         noted = {target: self._of.get(target, {}).get(storage_key) for target in targets}
         more_bytes = sum(len(contents[target]) - (row.size if row is not None else 0) for target, row in noted.items())
         if is_bounded and self._is_full(list(noted.values()).count(None), more_bytes):
-            raise Overloaded("the node stores too many hints for nodes that are down: retry when they are back")
+            raise Overloaded("the node's hint storage is full: retry when the unavailable nodes are back")
         for target, content in contents.items():
             self._store.put(rows.hint_row(storage_key, target), content)
             row = noted[target]

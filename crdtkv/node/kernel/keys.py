@@ -67,7 +67,7 @@ class KeyCheck:
             InvalidKey, InvalidRequest, UnknownBucket: the key is malformed, or its bucket or type does not exist.
         """
         if type(identity) is not bytes:
-            raise InvalidRequest("an identity is bytes")
+            raise InvalidRequest("an identity must be bytes")
         kind = self._last
         if kind is None or not identity.startswith(kind.prefix):
             kind = self._last = self._kind_for_client(identity)
@@ -99,7 +99,7 @@ class KeyCheck:
         bucket, nul, rest = prefix.partition(b"\0")
         type_tag, second_nul, _ = rest.partition(b"\0")
         if not nul or not second_nul:
-            raise InvalidRequest("a prefix names a bucket and a type")
+            raise InvalidRequest("a prefix must include a bucket and a type")
         self.from_client(identity_prefix(bucket.decode(errors="replace"), type_tag.decode(errors="replace")) + b"-")
         return self._shards.first_of(bucket)
 
@@ -128,7 +128,7 @@ class KeyCheck:
     def _placed(self, identity: bytes, kind: _Kind) -> PlacedKey:
         key_bytes = len(identity) - len(kind.prefix)
         if not 1 <= key_bytes <= MAX_KEY_BYTES:
-            raise InvalidKey(f"a key has 1 to {MAX_KEY_BYTES} bytes, this one has {key_bytes}")
+            raise InvalidKey(f"a key must be 1 to {MAX_KEY_BYTES} bytes, not {key_bytes}")
         storage_key = storage_key_of(identity)
         shard = partition_in(storage_key, self._shards.partitions) + kind.first_shard
         return PlacedKey(identity, storage_key, shard, kind.type_tag)
@@ -147,11 +147,11 @@ def prefixes_in(named: list[object]) -> tuple[bytes, ...]:
     """
     prefixes = tuple(dict.fromkeys(map(_checked_prefix, named[: MAX_PREFIXES + 1])))
     if not 1 <= len(prefixes) <= MAX_PREFIXES:
-        raise InvalidRequest(f"a request names 1 to {MAX_PREFIXES} prefixes")
+        raise InvalidRequest(f"a request must have 1 to {MAX_PREFIXES} prefixes, not {len(named)}")
     return prefixes
 
 
 def _checked_prefix(prefix: object) -> bytes:
     if type(prefix) is not bytes or len(prefix) > MAX_PREFIX_BYTES:
-        raise InvalidRequest("prefixes of identities are bytes")
+        raise InvalidRequest("identity prefixes must be bytes")
     return prefix

@@ -70,8 +70,8 @@ class RingFollower:
         self._store.put(rows.TOPOLOGY, topology.to_json())
         if topology.node(self._cluster.node) is None:
             step.effects.stop = (
-                f"{self._cluster.node} is no part of the ring of {topology.datacenter} any more: it has given away "
-                "what it had, or was replaced; delete its data directory"
+                f"{self._cluster.node} is no longer in the ring of {topology.datacenter}: it has handed over its data "
+                "or was replaced; delete its data directory"
             )
         step.effects.topology = topology
         step.effects.notes.append(f"ring epoch {topology.epoch}")
@@ -125,5 +125,5 @@ class RingFollower:
         topology, known = Topology.from_json(message.document), self._cluster.ring.topology
         ours = (known.cluster, known.datacenter, known.partitions)
         if (topology.cluster, topology.datacenter, topology.partitions) != ours or is_far_ahead(topology, known):
-            raise ProtocolError("a topology document of another ring")
+            raise ProtocolError("the topology document belongs to another ring")
         self.follow(topology)

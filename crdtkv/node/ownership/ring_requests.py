@@ -47,8 +47,9 @@ class RingRequests:
         known = self._cluster.ring.topology
         if not known.cluster_version <= request.version <= CLUSTER_VERSION:
             raise InvalidRequest(
-                f"{self._cluster.node} supports the cluster versions {known.cluster_version} to {CLUSTER_VERSION}, "
-                f"not {request.version}: a cluster's version is never lowered, and raised when all nodes support it"
+                f"the cluster version must be between {known.cluster_version} and {CLUSTER_VERSION} for "
+                f"{self._cluster.node}, not {request.version}: it cannot be lowered, and can be raised only when all "
+                "nodes support it"
             )
         if request.version != known.cluster_version:
             wanted = replace(known, epoch=known.epoch + 1, cluster_version=request.version)
@@ -66,7 +67,7 @@ class RingRequests:
         name = request.by if request.change == "replace" else request.name
         check_added(PeerDatacenter(known.datacenter, "nats://127.0.0.1", (PeerNode(name, request.host, request.port),)))
         if name in self._cluster.peer_of:
-            raise InvalidRequest(f"the cluster has a node {name!r} already: names of nodes are unique")
+            raise InvalidRequest(f"node names must be unique: {name!r} already exists")
         return RingNode(name, request.host, request.port, request.zone, 0.0)
 
 
@@ -79,9 +80,9 @@ def _weights_in(rows: list[object] | None) -> dict[str, float]:
     weights: dict[str, float] = {}
     for row in rows or ():
         if type(row) is not list or len(row) != 2 or type(row[0]) is not str or type(row[1]) is not int:
-            raise InvalidRequest("a weight is a node and a number of thousandths")
+            raise InvalidRequest(f"a weight must be a node name and an integer in thousandths, not {row!r:.80}")
         if not 0 <= row[1] <= 1000 * MAX_WEIGHT:
-            raise InvalidRequest(f"the weight of a node is from 0 to {MAX_WEIGHT}")
+            raise InvalidRequest(f"a node's weight must be between 0 and {MAX_WEIGHT}, not {row[1] / 1000}")
         weights[row[0]] = row[1] / 1000
     return weights
 
@@ -101,17 +102,16 @@ def check_nodes(cluster: ClusterView, wanted: Topology) -> None:
             continue
         if not cluster.is_alive(node.name):
             raise InvalidRequest(
-                f"{node.name} is down, and a change of the ring needs all nodes: start it; if it does not come back, "
-                f"use `crdtkv replace {node.name} --with NEW` or `crdtkv leave {node.name} --lost` (all lost nodes in "
-                "one command)"
+                f"{node.name} is down, and a ring change requires all nodes: start it or, if it is permanently lost, "
+                f"run `crdtkv replace {node.name} --with NEW` or `crdtkv leave {node.name} --lost` (list all lost "
+                "nodes in one command)"
             )
         # A learner waits for all other replicas, until one of them is known to be lost.
         if node.name in cluster.uncounted and not any(other.is_lost for other in wanted.nodes):
-            raise InvalidRequest(f"{node.name} is a learner: wait until it is filled (`crdtkv status`)")
+            raise InvalidRequest(f"{node.name} is a learner: wait for it to catch up (`crdtkv status`)")
     holding = sum(node.weight > 0 for node in known.nodes)
     after = sum(node.weight_after > 0 for node in wanted.nodes)
     if after < min(holding, known.replication_factor):
         raise InvalidRequest(
-            f"{after} nodes would be left for {known.replication_factor} replicas of each key: let another node join "
-            "first"
+            f"{after} nodes would be left for {known.replication_factor} replicas of each key: add another node first"
         )

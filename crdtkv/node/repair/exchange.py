@@ -7,7 +7,7 @@ everything that the other held when the exchange began, and the other one all th
 handoff and data centers that lack entries depend on that.
 
 A `Channel` carries the messages, and says how entries of the other node are stored: between replicas of a data center
-here (`anti_entropy`), between data centers at a majority of the home replicas (`geo.anti_entropy`).
+here (`anti_entropy`), between data centers at a majority of the home replicas (`geo_replication.anti_entropy`).
 """
 
 from abc import abstractmethod

@@ -3,7 +3,7 @@
 A mark is set when entries are known not to reach another data center by the stream, or to be missing here: outbox rows
 were dropped, another replica lost its outbox, a data center is new, or disks of this one are lost. It is stored in the
 same commit as the change that makes it necessary, and cleared when a session of anti-entropy between the data centers
-(`geo.anti_entropy`), begun after the mark was last set, is done.
+(`geo_replication.anti_entropy`), begun after the mark was last set, is done.
 
 There are two kinds. `GIVE`: the other data center may lack entries of this node; it is enough to compare each partition
 with a majority of its replicas there. `EXCHANGE`: this one may lack entries, too; every node there must be compared

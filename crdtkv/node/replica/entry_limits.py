@@ -19,7 +19,7 @@ REMOVALS: Final = frozenset(("delete", "remove", "disable"))
 
 def disk_is_full() -> InsufficientStorage:
     """Return the error that refuses an entry while free disk space is below the floor."""
-    return InsufficientStorage("the node's disk is almost full: free space; writes then resume by themselves")
+    return InsufficientStorage("the node's disk is almost full: writes resume automatically once you free space")
 
 
 class EntryLimits:

@@ -28,9 +28,8 @@ def keep_placements(store: Store, placements: Mapping[str, Placement], datacente
         before = known.get(bucket, EVERYWHERE if noted is None else placement)
         if not _is_same(before, placement, datacenters) and _has_entries(store, bucket):
             raise ConfigError(
-                f"buckets.{bucket}: its entries are in {before}, and the configuration places it in {placement}; the "
-                "placement of a bucket cannot change: restore it, and copy the entries into a new bucket (`crdtkv "
-                "export`, `crdtkv import`)"
+                f"buckets.{bucket}: stored in {before}, but configured for {placement}; a bucket's placement cannot "
+                "change: revert the setting, then copy the entries to a new bucket (`crdtkv export`, `crdtkv import`)"
             )
     document = json.dumps({bucket: [*placement] for bucket, placement in sorted({**known, **placements}.items())})
     if document.encode() != noted:

@@ -48,7 +48,7 @@ class Cursor(NamedTuple):
                 return Cursor(log, since)
             case [log, since, partition, bytes() as after] if _are_numbers(log, since, partition):
                 return Cursor(log, since, partition, after)
-        raise InvalidRequest("this is not a cursor: send the cursor of the last answer, or none")
+        raise InvalidRequest("invalid cursor: it must come from the previous response")
 
 
 def _are_numbers(*numbers: object) -> bool:

@@ -73,13 +73,15 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--nodes", type=sizes, default=[10, 100, 1000], metavar="N,…", help="10,100,1000")
     parser.add_argument("--datacenters", type=sizes, default=[2, 5, 10, 20], metavar="N,…", help="2,5,10,20")
     parser.add_argument("--partitions", type=_partitions, default=[256, 4096], metavar="N,…", help="256,4096")
-    parser.add_argument("--seconds", type=_number(MIN_SECONDS, 3600), default=30.0, help="of one run (30)")
+    parser.add_argument(
+        "--seconds", type=_number(MIN_SECONDS, 3600), default=30.0, help="duration of each run (default 30)"
+    )
     parser.add_argument("--seed", type=int, default=0)
-    parser.add_argument("--loss", type=_number(0, 0.5), default=0.0, help="share of messages that are lost (0)")
-    parser.add_argument("--jitter-ms", type=_number(0, 1000), default=0.0, help="up to so much more delay (0)")
+    parser.add_argument("--loss", type=_number(0, 0.5), default=0.0, help="fraction of messages to drop (default 0)")
+    parser.add_argument("--jitter-ms", type=_number(0, 1000), default=0.0, help="maximum extra delay (default 0)")
     parser.add_argument("--fanout", type=_count(1, 16), default=default.fanout, help=f"({default.fanout})")
     parser.add_argument("--rows-max", type=_count(1, 65_536), default=default.rows_max, help=f"({default.rows_max})")
-    parser.add_argument("--plot", type=Path, metavar="FILE.svg", help="draw it as well")
+    parser.add_argument("--plot", type=Path, metavar="FILE.svg", help="also save a plot")
     parser.add_argument("--json", action="store_true", help="print JSON")
     parser.add_argument("--time", action="store_true", help="add times and memory; they differ from run to run")
     return parser
@@ -89,7 +91,7 @@ def _number(low: float, high: float) -> Callable[[str], float]:
     def number(text: str) -> float:
         value = float(text)
         if not low <= value <= high:
-            raise argparse.ArgumentTypeError(f"{text} is not between {low:g} and {high:g}")
+            raise argparse.ArgumentTypeError(f"must be between {low:g} and {high:g}, not {text}")
         return value
 
     return number
@@ -112,5 +114,5 @@ def _counts(low: int, high: int) -> Callable[[str], list[int]]:
 def _partitions(text: str) -> list[int]:
     values = _counts(1, MAX_PARTITIONS)(text)
     if any(value & (value - 1) for value in values):
-        raise argparse.ArgumentTypeError(f"{text}: partitions are powers of two")
+        raise argparse.ArgumentTypeError(f"partitions must be a power of two, not {text}")
     return values

@@ -24,4 +24,4 @@ async def test_it_waits_while_no_node_answers(capsys: pytest.CaptureFixture[str]
         await asyncio.wait_for(
             Autoscaler(client, ScalingRules(1, 3), 0.01, Commands("", ""), say, complain).run(lambda: config), 0.1
         )
-    assert "no node answers, so nothing is changed" in capsys.readouterr().err
+    assert "no node responds; not scaling" in capsys.readouterr().err

@@ -89,7 +89,7 @@ def test_many_keys_that_come_once_all_count() -> None:
         (b"[1]", "line 3: a record must be a JSON object"),
         (b'{"key": "\xff", "value": 1}', "line 3: not UTF-8"),
         (b'{"key": "a", "value": NaN}', "line 3: not JSON"),
-        (b'{"key": "a", "key": "b", "value": 1}', 'the name "key" is there twice'),
+        (b'{"key": "a", "key": "b", "value": 1}', 'the name "key" must appear only once'),
         (b'{"key": "a", "value": ' + b"[" * 100_000 + b"]" * 100_000 + b"}", "line 3: .*nested too deeply"),
     ],
 )

@@ -67,10 +67,10 @@ def test_there_is_a_bound_on_keys(monkeypatch: pytest.MonkeyPatch) -> None:
         seen.check_room(identity)
         seen.read(identity, context(a=1))
     seen.check_room(b"b")
-    with pytest.raises(InvalidRequest, match="remembers at most"):
+    with pytest.raises(InvalidRequest, match="can track at most"):
         seen.check_room(b"c")
     other.read(b"c", context(a=1))
-    with pytest.raises(InvalidRequest, match="remembers at most"):
+    with pytest.raises(InvalidRequest, match="can track at most"):
         seen.take(other)
 
 

@@ -37,7 +37,7 @@ def test_keys_are_the_bytes_that_were_typed() -> None:
 
 @pytest.mark.parametrize("value", [math.inf, -math.inf, math.nan, 0, -1, 86_401, 1e17])
 def test_seconds_are_a_number_within_bounds(value: float) -> None:
-    with pytest.raises(InvalidRequest, match="--timeout takes seconds, above 0 and up to 86,400, not "):
+    with pytest.raises(InvalidRequest, match="--timeout must be above 0 and at most 86,400 seconds, not "):
         checked_seconds("--timeout", value, 0, 86_400, is_least_taken=False)
     assert checked_seconds("--wait", 0, 0, 86_400) == 0
     assert checked_seconds("--wait", 86_400, 0, 86_400) == 86_400
@@ -58,7 +58,7 @@ def test_a_member_is_shown_as_it_would_be_typed(member: Any) -> None:
 
 @pytest.mark.parametrize("text", ['{"a": 1}', '[1, {"a": 1}]'])
 def test_an_object_cannot_be_a_member(text: str) -> None:
-    with pytest.raises(InvalidRequest, match="cannot be a member"):
+    with pytest.raises(InvalidRequest, match="must not be a JSON object"):
         parsed_member(text)
     assert parsed_member(text, as_text=True) == text
 
@@ -66,7 +66,7 @@ def test_an_object_cannot_be_a_member(text: str) -> None:
 def test_numbers_are_finite_and_have_64_bits() -> None:
     assert [parsed_number(text) for text in ("3", "-3.5", "1e3")] == [3, -3.5, 1000.0]
     for text in ("x", "true", "NaN", str(2**63), '"3"', "null"):
-        with pytest.raises(InvalidRequest, match="a number is"):
+        with pytest.raises(InvalidRequest, match="a number must be"):
             parsed_number(text)
 
 
@@ -85,7 +85,7 @@ def test_every_value_has_some_json() -> None:
 
 def test_a_verb_says_what_it_is_for() -> None:
     only_for("put", "lww", ("register", "lww"))
-    with pytest.raises(InvalidRequest, match="put is for register or lww, not for set: choose with --type"):
+    with pytest.raises(InvalidRequest, match="--type must be register or lww for put, not set"):
         only_for("put", "set", ("register", "lww"))
     with pytest.raises(InvalidRequest, match="unknown type 'rope'"):
         only_for("put", "rope", ("register", "lww"))
@@ -130,7 +130,7 @@ def test_operations_of_fields_take_what_their_type_says() -> None:
         ("set", "add", [], "add of a set takes MEMBER…"),
         ("counter", "increment", ["1", "2"], r"increment of a counter takes \[NUMBER\]"),
         ("board", "set", ["ada"], "set of a board takes MEMBER NUMBER"),
-        ("board", "set", ["ada", "x"], "a number is"),
+        ("board", "set", ["ada", "x"], "a number must be"),
         ("flag", "enable", ["1"], "enable of a flag takes no arguments"),
         ("gset", "remove", ["x"], "a gset operation must be get, add or delete, not 'remove'"),
         ("map", "put", ["1"], "a map operation must be get or delete, not 'put'"),

@@ -76,9 +76,9 @@ def test_what_is_left_to_compare_counts_down_to_the_end_of_the_mark() -> None:
 def test_a_person_is_told_who_compares_what() -> None:
     statuses: Statuses = {"eu": {"eu-1": compared(**{"us-1": 1200})}, "us": {"us-1": node(peers=("eu",))}}
     assert _comparing(statuses, "eu", "us") == (
-        "all entries are being compared (comparisons of partitions to go: eu-1 1,200)"
+        "a full comparison is in progress (partition comparisons remaining: eu-1 1,200)"
     )
-    assert _comparing({"eu": {"eu-1": node()}, "us": {"us-1": None}}, "eu", "us") == "no node of us counts yet"
+    assert _comparing({"eu": {"eu-1": node()}, "us": {"us-1": None}}, "eu", "us") == "no node in us has caught up yet"
 
 
 def test_the_age_of_a_comparison_is_that_of_the_node_that_is_behind() -> None:

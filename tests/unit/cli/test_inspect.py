@@ -11,8 +11,8 @@ def rows(*held: Held | None, homes: int = 3) -> list[Holding]:
 
 
 def test_equal_bytes_on_all_home_replicas_are_agreement() -> None:
-    assert verdict_on(rows(SOME, SOME, SOME)) == (True, ["all 3 home replicas hold the same"])
-    assert verdict_on(rows(NOTHING, NOTHING, NOTHING)) == (True, ["all 3 home replicas hold nothing"])
+    assert verdict_on(rows(SOME, SOME, SOME)) == (True, ["all 3 home replicas agree"])
+    assert verdict_on(rows(NOTHING, NOTHING, NOTHING)) == (True, ["all 3 home replicas have no entry"])
 
 
 def test_who_holds_what_is_told_when_they_differ() -> None:
@@ -24,12 +24,12 @@ def test_who_holds_what_is_told_when_they_differ() -> None:
 
 
 def test_a_replica_that_does_not_answer_leaves_it_open() -> None:
-    assert verdict_on(rows(SOME, None, SOME)) == (False, ["2 of 3 home replicas hold the same", "no answer from eu-2"])
+    assert verdict_on(rows(SOME, None, SOME)) == (False, ["2 of 3 home replicas agree", "no answer from eu-2"])
     assert verdict_on(rows(None, None, None)) == (False, ["no answer from eu-1, eu-2, eu-3"])
 
 
 def test_the_answer_of_a_fallback_replica_is_no_disagreement() -> None:
-    assert verdict_on(rows(SOME, SOME, OTHER, homes=2)) == (True, ["all 2 home replicas hold the same"])
+    assert verdict_on(rows(SOME, SOME, OTHER, homes=2)) == (True, ["all 2 home replicas agree"])
     assert verdict_on(rows(SOME, SOME, None, homes=2)).is_agreed
 
 

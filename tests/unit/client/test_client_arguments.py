@@ -28,7 +28,7 @@ NO_NUMBERS: list[Any] = ["5", True, None, Decimal(3), Fraction(1, 3), timedelta(
     "timeout", [*NO_NUMBERS, math.inf, -math.inf, math.nan, 0, 0.0, -1, 86_401, 1e17, 10**400], ids=repr
 )
 def test_a_timeout_that_is_none_is_refused(timeout: Any) -> None:
-    with pytest.raises(InvalidRequest, match="in seconds, above 0 and at most 86,400"):
+    with pytest.raises(InvalidRequest, match="greater than 0 and at most 86,400 seconds"):
         checked_timeout(timeout)
 
 
@@ -43,7 +43,7 @@ def test_a_timeout_is_seconds_up_to_a_day(timeout: float) -> None:
     ids=repr,
 )
 def test_a_time_to_live_that_is_none_is_refused(ttl: Any) -> None:
-    with pytest.raises(InvalidRequest, match="a time to live is in seconds"):
+    with pytest.raises(InvalidRequest, match="a time to live must be between"):
         ttl_ms(ttl)
 
 
@@ -56,7 +56,7 @@ def test_a_time_to_live_is_for_ever_as_the_bucket_says_or_at_least_a_millisecond
 
 @pytest.mark.parametrize("amount", [*NO_NUMBERS, 1.0, 2**63, -(2**63), 2**64], ids=repr)
 def test_a_counter_is_changed_by_whole_numbers_of_63_bits(amount: Any) -> None:
-    with pytest.raises(InvalidRequest, match=r"whole number below 2\*\*63"):
+    with pytest.raises(InvalidRequest, match=r"an integer below 2\*\*63"):
         checked_whole(amount)
     assert [checked_whole(number) for number in (2**63 - 1, 1 - 2**63, 0)] == [2**63 - 1, 1 - 2**63, 0]
 
@@ -72,21 +72,21 @@ def test_a_prefix_that_no_key_has_is_refused(prefix: Any) -> None:
 
 @pytest.mark.parametrize("position", ["1", 1.0, True, object], ids=repr)
 def test_a_rank_is_a_whole_number_or_left_out(position: Any) -> None:
-    with pytest.raises(InvalidRequest, match="ranks are whole numbers"):
+    with pytest.raises(InvalidRequest, match="a rank must be an integer"):
         checked_rank(position)
     assert [checked_rank(good) for good in (None, 0, -1)] == [None, 0, -1]
 
 
 @pytest.mark.parametrize("end", [*NO_NUMBERS, math.nan], ids=repr)
 def test_scores_lie_between_numbers_the_infinite_among_them(end: Any) -> None:
-    with pytest.raises(InvalidRequest, match="between two numbers"):
+    with pytest.raises(InvalidRequest, match="bound must be a number"):
         checked_bound(end)
     assert checked_bound(-math.inf) == -math.inf
 
 
 def test_elements_are_bounded_in_number_and_in_what_they_take_together() -> None:
     check_elements([b"x"] * 10_000, 10_000)
-    with pytest.raises(InvalidRequest, match="one or more"):
+    with pytest.raises(InvalidRequest, match="at least one"):
         check_elements([], 10)
     with pytest.raises(InvalidRequest, match="at most 10,000"):
         check_elements([b"x"] * 10_001, 1 << 20)

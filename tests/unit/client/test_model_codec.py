@@ -191,7 +191,7 @@ class Careless:
 
 def test_whatever_a_codec_raises_is_an_error_of_this_package() -> None:
     codec: Codec[bytes] = Careless()
-    with pytest.raises(CrdtkvError, match="cannot store this: UnicodeDecodeError"):
+    with pytest.raises(CrdtkvError, match="cannot encode the value: UnicodeDecodeError"):
         encoded(codec, b"\xff")
     with pytest.raises(CrdtkvError, match="cannot read the stored value: AttributeError"):
         decoded(codec, encoded(crdtkv.CBOR, 7))

@@ -66,10 +66,13 @@ def test_a_url_may_have_data_center_level_and_timeout() -> None:
         ("", "host:port"),
         (",", "host:port"),
         ("eu-1:7401,eu-2", "there is no port in 'eu-2'"),
-        ("crdtkv://user:secret@eu-1:7401", "no user and no password"),
+        ("crdtkv://user:secret@eu-1:7401", "must not contain a user or password"),
         ("crdtkv://eu-1:7401/shop", "'/shop'"),
-        ("crdtkv://eu-1:7401/?dc=eu", "no parameter 'dc': one of datacenter, consistency, timeout"),
-        ("crdtkv://eu-1:7401/?timeout=1&timeout=2", "timeout twice"),
+        (
+            "crdtkv://eu-1:7401/?dc=eu",
+            "one of datacenter, consistency, timeout, failover, certificates, user, not 'dc'",
+        ),
+        ("crdtkv://eu-1:7401/?timeout=1&timeout=2", "timeout must appear only once"),
         ("crdtkv://eu-1:7401/?datacenter", "is not a URL"),
         ("crdtkv://[eu-1:7401", "is not a URL"),
         (7, "not 7"),
@@ -86,7 +89,7 @@ def test_the_error_for_a_wrong_address_explains_the_mistake(target: Any, says: s
 
 
 def test_addresses_that_contradict_each_other_are_refused() -> None:
-    with pytest.raises(InvalidRequest, match="different values of datacenter"):
+    with pytest.raises(InvalidRequest, match="must have the same datacenter"):
         resolved(("crdtkv://eu-1:7401/?datacenter=eu", "crdtkv://us-1:7501/?datacenter=us"), None)
 
 
@@ -102,7 +105,7 @@ def test_the_nodes_of_the_preferred_data_center_of_a_configuration_come_first(ta
     cluster, addresses, _ = resolved((target,), "us")
     assert cluster == "shop"
     assert [port for _, port in addresses] == [7501, 7502, 7503, 7401, 7402, 7403]
-    with pytest.raises(InvalidRequest, match="no data center 'mars' in the configuration: one of eu, us"):
+    with pytest.raises(InvalidRequest, match="no data center 'mars' in the configuration: must be one of eu, us"):
         resolved((target,), "mars")
 
 

@@ -205,5 +205,5 @@ def test_text_that_is_not_a_context_is_refused(text: Any) -> None:
 
 
 def test_a_context_with_fields_of_wrong_types_is_refused() -> None:
-    with pytest.raises(InvalidRequest, match="not a context that was read"):
+    with pytest.raises(InvalidRequest, match="invalid context"):
         ReadContext(IDENTITY, "seen").for_key(IDENTITY)  # type: ignore[arg-type]

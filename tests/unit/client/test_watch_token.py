@@ -51,12 +51,12 @@ def test_other_text_is_refused(text: str) -> None:
 
 @pytest.mark.parametrize("token", [None, 7, b"bytes", [], "caf\udce9"], ids=repr)
 def test_a_token_that_is_not_text_is_refused(token: Any) -> None:
-    with pytest.raises(InvalidRequest, match="not a watch token"):
+    with pytest.raises(InvalidRequest, match="invalid watch token"):
         parts_in(token, PREFIXES, 4)
 
 
 def test_a_cursor_longer_than_any_node_makes_is_refused_before_it_is_sent() -> None:
-    with pytest.raises(InvalidRequest, match="not a watch token"):
+    with pytest.raises(InvalidRequest, match="invalid watch token"):
         parts_in(to_token(PREFIXES, 4, [Part("eu-1", 0b11, b"x" * 5000)]), PREFIXES, 4)
 
 

@@ -152,16 +152,16 @@ def test_a_node_holds_63_bits_and_refuses_more() -> None:
 @pytest.mark.parametrize("amount", [0, -1, 2**63, 1.0, True, None, "1", b"\x01", [1]], ids=repr)
 def test_an_amount_that_is_no_positive_whole_number_is_refused(operation: str, amount: object) -> None:
     held = act(EMPTY, (A, 1), "increment", 10)
-    with pytest.raises(InvalidRequest, match="a whole number from 1"):
+    with pytest.raises(InvalidRequest, match="a positive integer"):
         act(held, (A, 2), operation, amount)
-    with pytest.raises(InvalidRequest, match="a whole number from 1"):
+    with pytest.raises(InvalidRequest, match="a positive integer"):
         act(held, (A, 2), "transfer", amount, B)
 
 
 @pytest.mark.parametrize("to", [A, A + "-3"])
 def test_nobody_gives_rights_to_itself(to: str) -> None:
     held = act(EMPTY, (A, 1), "increment", 10)
-    with pytest.raises(InvalidRequest, match="to another node"):
+    with pytest.raises(InvalidRequest, match="must be another node"):
         act(held, (A, 2), "transfer", 1, to)
 
 
@@ -171,7 +171,7 @@ def test_nobody_gives_rights_to_itself(to: str) -> None:
 def test_rights_are_given_to_nobody_who_cannot_exist(to: str) -> None:
     # Nobody could use them; and no replica could read an empty name back.
     held = act(EMPTY, (A, 1), "increment", 10)
-    with pytest.raises(InvalidRequest, match="is no node's incarnation"):
+    with pytest.raises(InvalidRequest, match="must be another node's incarnation"):
         act(held, (A, 2), "transfer", 1, to)
 
 
@@ -180,7 +180,7 @@ def test_rights_are_given_to_nobody_who_cannot_exist(to: str) -> None:
     [("set", [1]), ("", []), ("increment", []), ("increment", [1, 2]), ("transfer", [1]), ("transfer", [B, 1])],
 )
 def test_an_unknown_operation_is_refused(operation: str, arguments: list[object]) -> None:
-    with pytest.raises(InvalidRequest, match="a bcounter knows"):
+    with pytest.raises(InvalidRequest, match="a bcounter operation must be"):
         act(EMPTY, (A, 1), operation, *arguments)
 
 

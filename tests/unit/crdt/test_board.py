@@ -181,7 +181,7 @@ def test_a_score_that_is_no_finite_number_of_64_bits_is_refused(operation: str, 
     ],
 )
 def test_an_unknown_operation_is_refused(operation: str, arguments: list[object]) -> None:
-    with pytest.raises(InvalidRequest, match="a board knows set"):
+    with pytest.raises(InvalidRequest, match="a board operation must be set"):
         act(EMPTY, ("a", 1), operation, *arguments)
 
 

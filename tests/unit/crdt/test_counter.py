@@ -115,7 +115,7 @@ def test_an_amount_that_is_no_whole_number_in_range_is_refused(amount: object) -
     ("operation", "arguments"), [("put", [b""]), ("increment", []), ("increment", [1, 1]), ("delete", [1]), ("", [])]
 )
 def test_an_unknown_operation_is_refused(operation: str, arguments: list[object]) -> None:
-    with pytest.raises(InvalidRequest, match="a counter knows increment"):
+    with pytest.raises(InvalidRequest, match="a counter operation must be increment"):
         EMPTY.delta(operation, arguments, Event(Dot("a", 1), 1))
 
 

@@ -27,7 +27,7 @@ def test_every_type_is_found_by_its_tag() -> None:
 
 
 def test_an_unknown_type_is_refused_with_the_known_ones() -> None:
-    with pytest.raises(InvalidRequest, match="unknown type 'graph': this version knows register"):
+    with pytest.raises(InvalidRequest, match="unknown type 'graph': must be one of register"):
         Entry.empty("graph")
 
 

@@ -115,7 +115,7 @@ def test_a_blind_write_elsewhere_has_nothing_to_supersede(empty: Entry) -> None:
     ("operation", "arguments"), [("put", [b"\x01"]), ("", []), ("enable", [1]), ("disable", [None]), ("delete", [b""])]
 )
 def test_an_unknown_operation_is_refused(empty: Entry, operation: str, arguments: list[object]) -> None:
-    with pytest.raises(InvalidRequest, match="flag knows enable"):
+    with pytest.raises(InvalidRequest, match="flag operation must be enable"):
         act(empty, ("a", 1), operation, *arguments)
 
 

@@ -128,7 +128,7 @@ def test_what_is_no_list_of_elements_is_refused(arguments: list[object]) -> None
 
 @pytest.mark.parametrize(("operation", "arguments"), [("remove", [b"\x01"]), ("set", [1]), ("", []), ("delete", [1])])
 def test_an_unknown_operation_is_refused(operation: str, arguments: list[object]) -> None:
-    with pytest.raises(InvalidRequest, match=r"a hll knows add\(\) and delete\(\)"):
+    with pytest.raises(InvalidRequest, match=r"a hll operation must be add\(\) or delete\(\)"):
         act(EMPTY, ("a", 1), operation, *arguments)
 
 

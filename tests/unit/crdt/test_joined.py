@@ -145,7 +145,7 @@ def test_a_blind_write_elsewhere_has_nothing_to_supersede(empty: Entry) -> None:
 @both_kinds
 @pytest.mark.parametrize("number", NO_NUMBERS, ids=lambda number: f"{number!r:.20}")
 def test_what_is_no_finite_number_of_64_bits_is_refused(empty: Entry, number: object) -> None:
-    with pytest.raises(InvalidRequest, match="a number is a whole one"):
+    with pytest.raises(InvalidRequest, match="a number must be an integer"):
         act(empty, ("a", 1), "set", number)
 
 

@@ -70,7 +70,7 @@ def test_a_context_is_refused_because_the_last_writer_wins_anyway() -> None:
     [("increment", [1]), ("put", []), ("put", ["text"]), ("put", [b"", b""]), ("delete", [b""])],
 )
 def test_an_unknown_operation_or_argument_is_refused(operation: str, arguments: list[object]) -> None:
-    with pytest.raises(InvalidRequest, match="an lww knows put"):
+    with pytest.raises(InvalidRequest, match="an lww operation must be put"):
         EMPTY.delta(operation, arguments, Event(Dot("a", 1), 10))
 
 

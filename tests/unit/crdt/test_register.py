@@ -134,7 +134,7 @@ def test_a_blind_write_leaves_versions_that_are_as_new_or_newer() -> None:
     ],
 )
 def test_an_unknown_operation_or_argument_is_refused(operation: str, arguments: list[object]) -> None:
-    with pytest.raises(InvalidRequest, match="a register knows put"):
+    with pytest.raises(InvalidRequest, match="a register operation must be put"):
         EMPTY.delta(operation, arguments, Event(Dot("a", 1), 10))
 
 

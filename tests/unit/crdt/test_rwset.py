@@ -138,7 +138,7 @@ def test_what_is_no_list_of_elements_is_refused(operation: str, arguments: list[
 
 @pytest.mark.parametrize(("operation", "arguments"), [("put", [X]), ("", []), ("delete", [X])])
 def test_an_unknown_operation_is_refused(operation: str, arguments: list[object]) -> None:
-    with pytest.raises(InvalidRequest, match="an rwset knows add"):
+    with pytest.raises(InvalidRequest, match="an rwset operation must be add"):
         act(EMPTY, ("a", 1), operation, *arguments)
 
 

@@ -172,7 +172,7 @@ GROWING = Entry.empty("gset")
 
 def test_nothing_is_removed_from_a_grow_only_set() -> None:
     added = act(GROWING, ("a", 1), "add", X)
-    with pytest.raises(InvalidRequest, match="a gset knows add, delete, not 'remove'"):
+    with pytest.raises(InvalidRequest, match="a gset operation must be one of add, delete, not 'remove'"):
         act(added, ("a", 2), "remove", X)
 
 

@@ -153,7 +153,7 @@ def test_what_nobody_can_read_does_not_expire_and_supersedes_nothing() -> None:
 @pytest.mark.usefixtures("older")
 def test_operations_are_refused_by_who_does_not_know_the_type() -> None:
     for operation, arguments in (("add", [X]), ("delete", []), ("put", [X])):
-        with pytest.raises(InvalidRequest, match="this node does not know the type 'set': ask a newer one"):
+        with pytest.raises(InvalidRequest, match="this node does not support the type 'set': upgrade it"):
             act(received(FIRST), ("c", 1), operation, *arguments)
     with pytest.raises(InvalidRequest, match="unknown type 'set'"):
         Entry.empty("set")
@@ -204,5 +204,5 @@ def test_a_damaged_entry_or_bundle_is_refused_from_outside(wire: list[object]) -
 
 @pytest.mark.usefixtures("older")
 def test_an_entry_of_another_format_is_refused_though_its_type_is_unknown() -> None:
-    with pytest.raises(ProtocolError, match="an entry of format 3, this version knows 1 and 2"):
+    with pytest.raises(ProtocolError, match="unsupported entry format 3: this version supports 1 and 2"):
         Entry.from_bytes(cbor.encode([3, "set", [], [], [], None]))

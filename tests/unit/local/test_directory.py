@@ -59,9 +59,9 @@ def test_a_directory_in_which_a_node_runs_is_refused_and_so_is_that_of_a_single_
     with holding(tmp_path / "other", "crdtkv node other"):
         assert refusal(tmp_path).startswith(f"{tmp_path / 'other'}: in use by crdtkv node other, process ")
     own(tmp_path, "shop", "eu", "eu-1")
-    assert "is the directory of a single node" in refusal(tmp_path)
+    assert "belongs to a single node" in refusal(tmp_path)
 
 
 def test_no_node_may_have_the_directory_that_cuts_have(tmp_path: Path) -> None:
-    with pytest.raises(CrdtkvError, match="'cuts' cannot name a node or data center"):
+    with pytest.raises(CrdtkvError, match="'cuts' cannot be used as a node or data center"):
         check_directory(tmp_path, parse(TEXT.replace("eu-1", "cuts")))

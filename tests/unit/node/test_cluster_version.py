@@ -41,7 +41,7 @@ def test_an_operation_waits_until_the_cluster_is_upgraded(ring: Ring) -> None:
     refusal = touch(ring)
     assert isinstance(refusal, ErrorReply)
     assert refusal.code == "invalid_request"
-    assert "touch needs cluster version 2, and this cluster has version 1" in str(refusal.fields)
+    assert "touch needs cluster version 2, but the cluster is at version 1" in str(refusal.fields)
     assert isinstance(upgrade(ring, 2), StatusReply)
     assert isinstance(touch(ring), MutateReply)
     epoch = ring.topology.epoch

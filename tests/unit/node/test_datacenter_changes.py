@@ -216,7 +216,7 @@ def test_a_removed_data_center_that_comes_back_with_its_data_stops_and_an_empty_
     put(world, "us-1", "old")
     stopped = stands(world, "eu", is_known=False, was_removed=True)
     assert stopped is not None
-    assert "data center us was removed from the cluster, as eu says" in stopped
+    assert "data center us was removed from the cluster, according to eu" in stopped
     assert "crdtkv datacenter add us" in stopped
 
 
@@ -268,7 +268,7 @@ def test_a_data_center_that_is_added_again_is_where_the_operator_says() -> None:
     change(world, "eu-1", "add", "us", "nats://10.0.0.9:4222", moved)
     assert world.cores["eu-1"].peers["us"].nats_url == "nats://10.0.0.9:4222"
     differs = world.cores["eu-1"].status()["config_differs"]
-    assert "data center us: added again, with another address of its NATS than configured" in differs
+    assert "data center us: added again with a NATS address that differs from the configuration" in differs
 
 
 def test_the_removal_of_an_unknown_data_center_changes_nothing(world: World) -> None:
@@ -280,10 +280,10 @@ def test_the_removal_of_an_unknown_data_center_changes_nothing(world: World) -> 
 @pytest.mark.parametrize(
     ("kind", "name", "described", "told"),
     [
-        ("grow", "us", (), "is no change of data centers"),
-        ("add", "eu", ("nats://x", US_NODES), "is the data center of this node"),
-        ("remove", "eu", (), "is the data center of this node"),
-        ("add", "us", ("nats://x", [["eu-2", "127.0.0.1", 7401]]), "has a node 'eu-2' already"),
+        ("grow", "us", (), "unknown data center change"),
+        ("add", "eu", ("nats://x", US_NODES), "is this node's own data center"),
+        ("remove", "eu", (), "is this node's own data center"),
+        ("add", "us", ("nats://x", [["eu-2", "127.0.0.1", 7401]]), "'eu-2' already exists"),
         ("add", "us", ("nats://127.0.0.1:99999", US_NODES), "datacenters.us.nats.url must be nats://HOST:PORT"),
         ("add", "a b", ("nats://x", US_NODES), "datacenters.a b must match"),
         ("add", "us", ("nats://x", [["us 1", "127.0.0.1", 7401]]), "datacenters.us.nodes[0].name must match"),

@@ -31,7 +31,7 @@ def store_with(*buckets: str, **placements: Placement) -> MemoryStore:
 def test_a_bucket_with_entries_stays_where_it_is(before: Placement, now: Placement) -> None:
     store = store_with("carts", carts=before)
     keep_placements(store, {"carts": before}, ALL)
-    with pytest.raises(ConfigError, match=r"^buckets\.carts: its entries are in .* the placement of a bucket cannot"):
+    with pytest.raises(ConfigError, match=r"^buckets\.carts: stored in .* a bucket's placement cannot"):
         keep_placements(store, {"carts": now}, ALL)
     # A bucket that was taken out of the configuration still has its entries.
     keep_placements(store, {}, ALL)

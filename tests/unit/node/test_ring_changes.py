@@ -103,10 +103,10 @@ def test_a_write_that_has_read_under_the_ring_before_is_placed_again(ring: Ring)
     ("spoil", "told"),
     [
         (lambda ring: ring.change("leave", "eu-9"), "no node 'eu-9'"),
-        (lambda ring: [ring.change("leave", "eu-1"), ring.change("leave", "eu-2")][1], "is changing already"),
+        (lambda ring: [ring.change("leave", "eu-1"), ring.change("leave", "eu-2")][1], "already in progress"),
         (lambda ring: [ring.stop("eu-2"), ring.change("leave", "eu-1")][1], "eu-2 is down"),
         (lambda ring: ring.change("replace", "eu-2", by="eu-9"), "eu-2 is up"),
-        (lambda ring: ring.change("grow"), "no change of the ring"),
+        (lambda ring: ring.change("grow"), "unknown ring change"),
         (lambda ring: ring.change("join", "eu/9"), "name must match"),
     ],
 )

@@ -248,7 +248,7 @@ def test_the_longest_time_to_live_is_a_century_and_a_longer_one_is_refused(clust
     reply = cluster.try_to_mutate("put", b"lamps", ttl_ms=MAX_TTL_MS + 1)
     assert isinstance(reply, ErrorReply)
     assert reply.code == InvalidRequest.code
-    assert "a time to live is at most 3153600000 seconds" in str(reply.fields)
+    assert "a time to live must be at most 3153600000 seconds" in str(reply.fields)
 
 
 def test_a_bounded_counter_takes_no_time_to_live_and_none_from_its_bucket(cluster: Cluster) -> None:

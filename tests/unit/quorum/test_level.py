@@ -43,13 +43,13 @@ def test_explicit_counts_are_taken_as_they_are() -> None:
 def test_explicit_counts_past_the_number_of_replicas_are_refused() -> None:
     level = Quorum(r=4, w=1)
     assert level.write_quorum(3) == 1
-    with pytest.raises(InvalidRequest, match=r"Quorum\(r=4, w=1\) asks more replicas than the 3 there are"):
+    with pytest.raises(InvalidRequest, match=r"Quorum\(r=4, w=1\) must not exceed the replication factor of 3"):
         level.read_quorum(3)
 
 
 @pytest.mark.parametrize(("r", "w"), [(0, 1), (1, 0), (-1, 1), (1.0, 1), (True, 1), (1, True), ("1", 1), (None, 1)])
 def test_explicit_counts_are_whole_numbers_from_1(r: object, w: object) -> None:
-    with pytest.raises(InvalidRequest, match="whole numbers from 1"):
+    with pytest.raises(InvalidRequest, match="must be integers from 1"):
         Quorum(r, w)  # type: ignore[arg-type]
 
 
@@ -101,5 +101,5 @@ def test_a_level_is_named_by_text_only(text: object) -> None:
     ids=repr,
 )
 def test_a_level_that_no_node_would_know_cannot_be_made(made_up: tuple[Any, ...]) -> None:
-    with pytest.raises(InvalidRequest, match="no such level"):
+    with pytest.raises(InvalidRequest, match="level must be one of"):
         ConsistencyLevel(*made_up)

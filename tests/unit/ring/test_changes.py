@@ -74,7 +74,7 @@ def test_a_node_that_leaves_is_removed_when_it_says_that_it_has_nothing_left() -
 def test_the_same_change_again_changes_nothing_and_another_one_is_refused() -> None:
     joined = requested(FIRST, "join", "eu-4", added=FOURTH)
     assert requested(joined, "join", "eu-4", added=FOURTH) is joined
-    with pytest.raises(InvalidRequest, match="is changing already"):
+    with pytest.raises(InvalidRequest, match="already in progress"):
         requested(joined, "weight", weights={"eu-1": 2.0})
 
 
@@ -125,5 +125,5 @@ def test_a_change_that_is_taken_back_leaves_an_absent_node_its_way_back() -> Non
 def test_a_node_that_is_lost_in_the_middle_of_its_own_change_is_another_change() -> None:
     leaving = requested(ended(requested(FIRST, "join", added=FOURTH)), "leave", "eu-2")
     assert requested(leaving, "leave", "eu-2") is leaving
-    with pytest.raises(InvalidRequest, match="is changing already"):
+    with pytest.raises(InvalidRequest, match="already in progress"):
         requested(leaving, "lost", "eu-2")

@@ -23,5 +23,5 @@ def test_the_first_behind_a_place_is_found(chosen: set[int], start: int) -> None
 @pytest.mark.parametrize("bits", [b"", b"\0", b"\x10", b"\x01\0"], ids=repr)
 def test_what_is_no_set_of_these_partitions_is_refused(bits: bytes) -> None:
     assert from_bits(b"\x0f", 4) == 0b1111
-    with pytest.raises(InvalidRequest, match="a ring with 4"):
+    with pytest.raises(InvalidRequest, match="a ring of 4"):
         from_bits(bits, 4)

@@ -67,7 +67,7 @@ def test_what_the_configuration_lacks_is_told() -> None:
     ]
     assert unconfigured(changed, {"ap": AP}, [AP]) == []
     assert unconfigured(changed, {"ap": AP}, [peer("ap", "10.9.0.1")]) == [
-        "data center ap: added again, with another address of its NATS than configured"
+        "data center ap: added again with a NATS address that differs from the configuration"
     ]
 
 

@@ -105,7 +105,7 @@ def test_the_first_cluster_version_is_not_written_because_earlier_packages_refus
 
 
 def test_the_document_of_a_newer_cluster_says_what_to_install_whatever_else_it_has() -> None:
-    with pytest.raises(NewerCluster, match="has version 99, and this package supports up to 3: install"):
+    with pytest.raises(NewerCluster, match="is at version 99, but this release supports only up to 3: install"):
         Topology.from_json(changed(cluster_version=99, nodes="another form"))
 
 

@@ -62,5 +62,5 @@ def test_a_handshake_says_what_the_certificate_says() -> None:
     ],
 )
 def test_nobody_speaks_for_another_one(principal: Principal, hello: Hello) -> None:
-    with pytest.raises(ProtocolError, match="is not that of"):
+    with pytest.raises(ProtocolError, match=r"belongs to .*, not to"):
         principal.check(hello)

@@ -319,7 +319,7 @@ def test_lists_inside_a_message_are_nested_at_most_16_deep_in_all(version: int) 
 def test_a_frame_of_too_many_messages_is_refused(version: int) -> None:
     messages: list[Message] = [Beat(1)] * MAX_MESSAGES
     assert len(decode_frame(encode_frame(0, messages, version)).messages) == MAX_MESSAGES
-    with pytest.raises(ProtocolError, match=f"a frame of {MAX_MESSAGES + 1} messages, {MAX_MESSAGES} are allowed"):
+    with pytest.raises(ProtocolError, match=f"at most {MAX_MESSAGES} messages, not {MAX_MESSAGES + 1}"):
         decode_frame(encode_frame(0, [*messages, Beat(1)], version))
 
 

@@ -23,5 +23,5 @@ def test_what_else_may_answer_at_a_port_is_named(first: bytes, says: str) -> Non
 
 
 def test_any_other_length_that_is_too_long_is_told_as_one() -> None:
-    with pytest.raises(ProtocolError, match=f"a frame of {MAX_FRAME_BYTES + 1} bytes is announced"):
+    with pytest.raises(ProtocolError, match=f"a frame must be at most .* bytes, not {MAX_FRAME_BYTES + 1}"):
         list(FrameSplitter().feed((MAX_FRAME_BYTES + 1).to_bytes(4, "big")))

@@ -75,7 +75,7 @@ def test_the_largest_frame_goes_through_and_one_byte_more_does_not() -> None:
 def test_an_oversized_frame_is_refused_when_it_is_announced(length: int) -> None:
     splitter = FrameSplitter()
     assert list(splitter.feed(framed(b"good"))) == [b"good"]
-    with pytest.raises(ProtocolError, match=f"a frame of {length} bytes is announced"):
+    with pytest.raises(ProtocolError, match=f"a frame must be at most .* bytes, not {length}"):
         list(splitter.feed(length.to_bytes(4, "big")))
 
 
@@ -91,7 +91,7 @@ def test_what_follows_the_first_payload_is_held_to_the_limit_as_long_as_it_is_no
     splitter = FrameSplitter(HANDSHAKE_FRAME_BYTES)
     payloads = splitter.feed(framed(b"hello") + framed(bytes(5_000)))
     assert next(payloads) == b"hello"
-    with pytest.raises(ProtocolError, match="5000 bytes is announced, 4096 are allowed"):
+    with pytest.raises(ProtocolError, match="at most 4096 bytes, not 5000"):
         next(payloads)
 
 

@@ -104,5 +104,5 @@ def test_a_write_that_does_not_arrive_in_time_is_an_error_and_no_old_value() -> 
             reading.answer(entry(1))
         reading.stage.advance(0.05)
     assert isinstance(reading.result, StaleReplica)
-    assert "wait, or read in the data center where it was written" in str(reading.result)
+    assert "retry later, or read in the data center where it was written" in str(reading.result)
     assert len(reading.levels) > 2
