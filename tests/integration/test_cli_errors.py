@@ -77,7 +77,7 @@ async def test_a_configuration_that_is_missing_or_binary_is_refused(tmp_path: Pa
     missing = await program.run("get", "k", cwd=tmp_path)
     assert missing.code == 2
     assert "datacenters.yaml: there is no such file" in missing.complaint
-    (tmp_path / "datacenters.yaml").write_bytes(b"\xff\xfe\0\0")
+    (tmp_path / "datacenters.yaml").write_bytes(b"\x80\x81\0\0")
     binary = await program.run("get", "k", cwd=tmp_path)
     assert binary.code == 2
     assert "datacenters.yaml: cannot be read" in binary.complaint
