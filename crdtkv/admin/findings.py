@@ -131,17 +131,17 @@ def _drift(statuses: Statuses) -> Iterator[str]:
         (difference, name) for _, name, node in answering(statuses) for difference in _differences(node, statuses)
     )
     for difference, names in found.items():
-        yield f"{names[0]}: the agreed ring is not as configured: {difference}"
+        yield f"{names[0]}: the ring differs from the configuration: {difference}"
 
 
 def _silent(statuses: Statuses) -> Iterator[str]:
     for dc, nodes in statuses.items():
         silent = [name for name, node in nodes.items() if node is None]
         if silent and len(silent) == len(nodes):
-            yield f"no node of {dc} answers: are its machines up, and is the network to it?"
+            yield f"no node in {dc} responds: check its hosts and the network"
         for name in silent if len(silent) < len(nodes) else ():
             is_linked = any(name in node.get("peers_up", ()) for node in nodes.values() if node is not None)
-            problem = "hangs: it is connected, and does not answer" if is_linked else "is down, or cut off"
+            problem = "hangs: it is connected but does not respond" if is_linked else "is down or unreachable"
             yield (
                 f"{name} of {dc} {problem}. Check its log and restart it; if another node in {dc} fails first, "
                 "requests at LOCAL_QUORUM may fail"
@@ -171,7 +171,7 @@ def _slow_disks(statuses: Statuses) -> Iterator[str]:
 
 def _being_filled(statuses: Statuses) -> Iterator[str]:
     for dc in dict.fromkeys(dc for dc, _, node in answering(statuses) if node.get("is_being_filled")):
-        yield f"{dc} refuses reads until the other data centers have filled it: see `crdtkv lag`"
+        yield f"{dc} refuses reads until it has caught up with the other data centers: see `crdtkv lag`"
 
 
 def _tombstones_waiting(statuses: Statuses) -> list[str]:
@@ -181,7 +181,7 @@ def _tombstones_waiting(statuses: Statuses) -> list[str]:
         for who, count in node.get("tombstones", {}).get("waiting_for", {}).items():
             waiting[who] = waiting.get(who, 0) + count
     return [
-        f"{count:,} tombstones wait for {who}: they are kept until it answers and agrees"
+        f"{count:,} tombstones are waiting for {who}: they cannot be collected without its confirmation"
         for who, count in sorted(waiting.items())
     ]
 
@@ -189,7 +189,7 @@ def _tombstones_waiting(statuses: Statuses) -> list[str]:
 def _taken_over(statuses: Statuses) -> list[str]:
     names = {name for _, _, node in answering(statuses) for name in node.get("taken_over", ())}
     return [
-        f"{name} was down for long: other nodes have its share until it is up again, or removed"
+        f"{name} has been down for a long time: other nodes serve its partitions until it returns or is removed"
         for name in sorted(names)
     ]
 
@@ -208,7 +208,7 @@ def _lagging(statuses: Statuses) -> Iterator[str]:
             oldest[dc, peer] = max(oldest.get((dc, peer), 0.0), lag["age_s"])
     for (dc, peer), age_s in oldest.items():
         if age_s > LAG_S:
-            yield f"{peer} has not confirmed writes of {dc} for {age_s:.0f} s: see `crdtkv lag`"
+            yield f"{peer} has not confirmed writes from {dc} for {age_s:.0f} s: see `crdtkv lag`"
 
 
 def _clocks(statuses: Statuses) -> Iterator[str]:
@@ -229,8 +229,8 @@ def _disks(statuses: Statuses) -> Iterator[str]:
         if used and max(used.values()) - min(used.values()) > DISKS_DIFFER_PERCENT:
             most, least = max(used, key=used.__getitem__), min(used, key=used.__getitem__)
             yield (
-                f"the disks of {dc} are used unevenly, {most} {used[most]} % and {least} {used[least]} %: "
-                "unless other files are the cause, try `crdtkv rebalance --dry-run`"
+                f"disk usage in {dc} is uneven, {most} {used[most]} % and {least} {used[least]} %: unless other files "
+                "are the cause, try `crdtkv rebalance --dry-run`"
             )
 
 
@@ -246,8 +246,8 @@ def _not_upgraded(statuses: Statuses) -> Iterator[str]:
     version = lowest_version(statuses)
     if supported > version:
         yield (
-            f"all nodes that answer support cluster version {supported}, and the cluster has {version}: run `crdtkv "
-            "upgrade` once you no longer need to roll back"
+            f"all reachable nodes support cluster version {supported}, but the cluster is at version {version}: run "
+            "`crdtkv upgrade` once you no longer need to roll back"
         )
 
 
@@ -256,7 +256,10 @@ def _hints(statuses: Statuses) -> Iterator[str]:
     for _, name, node in answering(statuses):
         for target, kept in node.get("hints", {}).items():
             if target in up and kept["rows"] and kept.get("age_s", 0.0) > HINTS_S:
-                yield f"{name} has had hints for {target} for {kept['age_s']:.0f} s, although it is up: check its log"
+                yield (
+                    f"{name} has held hints for {target} for {kept['age_s']:.0f} s although that node is up: check "
+                    "its log"
+                )
 
 
 Examine = Callable[[Statuses], Iterable[str]]

@@ -49,9 +49,9 @@ from crdtkv.version import shown_version
 SECTIONS: dict[str, tuple[Any, ...]] = {
     "Run a cluster": (up, node, partition, redis_gateway),
     "Read and write": (keys, collections, fields, watching, import_export),
-    "Look": (cluster_status, top, doctor, inspect, hot_keys, statistics, streams),
+    "Monitor": (cluster_status, top, doctor, inspect, hot_keys, statistics, streams),
     "Change a cluster": (ring_changes, scaling, datacenters, upgrading, repair, data_loss),
-    "Protect": (certificates, backups),
+    "Security and backups": (certificates, backups),
     "Measure and debug": (tools, torture),
     "Help": (manual,),
 }
@@ -77,7 +77,7 @@ class _Sections(typer.core.TyperGroup):
 app = typer.Typer(
     name="crdtkv",
     cls=_Sections,
-    help="A CRDT-based, geo-replicated key-value store: it merges instead of losing.",
+    help="A CRDT-based, geo-replicated key-value store.",
     no_args_is_help=True,
     pretty_exceptions_enable=False,
     rich_markup_mode=None,
@@ -93,7 +93,7 @@ def _show_version(is_wanted: bool) -> None:
 @app.callback()
 def _program(
     version: Annotated[
-        bool, typer.Option("--version", help="Show the version and its build.", is_eager=True, callback=_show_version)
+        bool, typer.Option("--version", help="Show the version and build.", is_eager=True, callback=_show_version)
     ] = False,
 ) -> None:
     """Take the options that stand before a verb."""

@@ -87,7 +87,7 @@ class Admin:
     async def inspect(self, identity: bytes, timeout: float) -> dict[str, Held | None]:
         """Return each node's unmerged entry for a key."""
         if not isinstance(identity, bytes):
-            raise InvalidRequest(f"an identity is bytes (see ids.identity_of), not {type(identity).__name__}")
+            raise InvalidRequest(f"an identity must be bytes (see ids.identity_of), not {type(identity).__name__}")
         parse_identity(identity)
         answers = await self._answers(lambda number: InspectRequest(number, identity), timeout)
         return {name: Held(answers[name]) if name in answers else None for name in self._node_names}
@@ -113,7 +113,7 @@ class Admin:
     def _check_partition(self, partition: object) -> None:
         partitions = self._executor.view.ring.partitions
         if type(partition) is not int or not 0 <= partition < partitions:
-            raise InvalidRequest(f"partitions are numbered from 0 to {partitions - 1}: there is no {partition!r:.40}")
+            raise InvalidRequest(f"partition must be between 0 and {partitions - 1}, not {partition!r:.40}")
 
     @property
     def _node_names(self) -> list[str]:

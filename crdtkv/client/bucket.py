@@ -54,17 +54,17 @@ class Keys(Generic[V]):
         """Iterate over the keys with this prefix as `(key, entry)`, in ring order, not in key order.
 
         Keys are str if they are UTF-8, else bytes. A key that exists during the whole scan is returned exactly once; a
-        key that is written or deleted during the scan may be returned or not. The entry decodes its values on access,
-        so a value that the codec refuses does not end the scan.
+        key that is written or deleted during the scan may be missed. The entry decodes its values on access,
+        so a value that the codec rejects does not end the scan.
 
-        With `after` the scan begins behind that key in ring order, for example where an earlier scan ended; the key
+        With `after` the scan starts after that key in ring order, for example where an earlier scan ended; the key
         need not exist. With `limit` it ends after that many keys. `timeout` is in seconds per page (default: 10).
         Raises the errors of `get`.
         """
         behind = None
         if after is not None:
             if len(self._types) > 1:
-                raise InvalidRequest("`after` is for the keys of one type")
+                raise InvalidRequest("`after` requires a scan of a single type")
             behind = self._scope.ref(self._types[0], after).identity
         extent = scanning.Extent(self._prefixes(prefix), behind, checked_limit(limit))
         level = self._scope.level(consistency)
@@ -84,7 +84,7 @@ class Keys(Generic[V]):
                 call.
         """
         if not prefix_bytes(prefix):
-            raise InvalidRequest("an empty prefix would delete all keys: name a prefix")
+            raise InvalidRequest("the prefix must not be empty: an empty prefix would delete all keys")
         level = self._scope.level(consistency)
         if level.is_linearizable or level.spans_datacenters:
             level = LOCAL_QUORUM  # a scan has no other form of these
@@ -126,7 +126,7 @@ class Bucket(Keys[V], Container):
     ) -> V | Any:
         """Return the value of a key, `default` if it has none.
 
-        Of concurrent values it returns the one with the highest timestamp.
+        If there are concurrent values, it returns the one with the highest timestamp.
 
         Raises:
             Unavailable: too few replicas are alive for the level.
@@ -134,7 +134,7 @@ class Bucket(Keys[V], Container):
             Overloaded: the client or the nodes have too many requests in flight.
             NoNodeReachable: no node answers.
             StaleReplica (in a session): this data center did not receive in time what the session has seen.
-            InvalidKey, UnknownBucket, InvalidRequest: the call is wrong, or the codec refuses the value.
+            InvalidKey, UnknownBucket, InvalidRequest: an argument is invalid, or the codec rejects the value.
             ClosedError: the client was closed.
         """
         return await self._one(key)._value(default, consistency, timeout)
@@ -161,7 +161,7 @@ class Bucket(Keys[V], Container):
     ) -> ValueEntry[V]:
         """Return the value of a key with its siblings and causal context.
 
-        Raises the errors of `get`; a value that the codec refuses raises on access only.
+        Raises the errors of `get`; a value that the codec rejects raises on access only.
         """
         return await self._one(key).entry(consistency=consistency, timeout=timeout)
 
@@ -184,7 +184,7 @@ class Bucket(Keys[V], Container):
             WriteTimeout: the write may have been applied (`maybe_applied`).
             Unavailable, Overloaded, InsufficientStorage, NoNodeReachable, ClosedError: it was not applied.
             StaleReplica: no reachable replica has seen `context`; it was not applied.
-            ValueTooLarge, InvalidKey, UnknownBucket, InvalidRequest: the call is wrong; it was not applied.
+            ValueTooLarge, InvalidKey, UnknownBucket, InvalidRequest: an argument is invalid; it was not applied.
         """
         ref = self._scope.ref(self._type_tag, key)
         return await ref.write("put", [encoded(self._codec, value)], consistency, timeout, context, ttl)
@@ -207,7 +207,7 @@ class Bucket(Keys[V], Container):
     async def touch(
         self, key: str | bytes, *, ttl: Ttl = None, consistency: Level = None, timeout: float | None = None
     ) -> bool:
-        """Give a value another time to live, on `lww()` only; return whether there is one (`RegisterHandle.touch`)."""
+        """Reset a value's time to live, on `lww()` only; return whether it exists (`RegisterHandle.touch`)."""
         return await self._one(key).touch(ttl=ttl, consistency=consistency, timeout=timeout)
 
     async def delete_prefix(
@@ -230,14 +230,14 @@ class Bucket(Keys[V], Container):
 
         `change` gets the value, None if there is none. If there are siblings, it gets the result of `resolve`, or the
         latest sibling without `resolve`; the write replaces all of them. `resolve` gets the siblings, the latest first,
-        then an `Undecodable` for each sibling that the codec refuses. Without `resolve` a refused sibling raises an
+        then an `Undecodable` for each sibling that the codec rejects. Without `resolve` a refused sibling raises an
         error, because the write would lose it.
 
         A concurrent write is not overwritten: both values are kept as siblings, which the next update resolves. This
         is not a compare-and-set. Exception: on `lww()` the write has no context, so the latest write wins.
 
         Raises:
-            InvalidRequest: the codec refuses a stored value, and there is no `resolve`. Also the errors of `get` and
+            InvalidRequest: the codec rejects a stored value, and there is no `resolve`. Also the errors of `get` and
                 `put`.
         """
         found = await self.entry(key, consistency=consistency, timeout=timeout)
@@ -268,7 +268,7 @@ class Bucket(Keys[V], Container):
             InvalidRequest: `values` or `timeout` is invalid; nothing was written.
         """
         if not isinstance(values, Mapping):
-            raise InvalidRequest(f"put_many takes a dictionary of keys and values, not a {type(values).__name__}")
+            raise InvalidRequest(f"the argument of put_many must be a dictionary, not {type(values).__name__}")
         self._check_common(None, timeout)
         try:
             self._scope.level(consistency)
@@ -321,7 +321,7 @@ class Bucket(Keys[V], Container):
         """Watch the keys with this prefix: iterate over all keys, then `CAUGHT_UP`, then each key that changes.
 
         `of_type` selects one type (default: all types). With the `token` of an earlier watch of the same keys, the
-        watch continues behind it. Each partition is read at one replica of this data center; a change is returned as
+        watch resumes from there. Each partition is read at one replica of this data center; a change is returned as
         soon as it is durable there.
 
             async with kv.watch("user:") as watch:
@@ -338,7 +338,7 @@ class Bucket(Keys[V], Container):
         return Watch(self._scope.executor, prefixes, codecs, token)
 
     def bcounter(self, name: str | bytes) -> BoundedCounterHandle:
-        """Return the handle of a bounded counter: it never goes below 0."""
+        """Return a handle to a bounded counter: it never goes below 0."""
         return BoundedCounterHandle(self._at("bcounter", name))
 
     def lww(self) -> "Bucket[V]":
@@ -358,7 +358,7 @@ class Bucket(Keys[V], Container):
     @staticmethod
     def _check_keys(keys: object, method: str) -> None:
         if isinstance(keys, (str, bytes)) or not isinstance(keys, Iterable):
-            raise InvalidRequest(f"{method} takes several keys, not {keys!r:.40}")
+            raise InvalidRequest(f"the argument of {method} must be an iterable of keys, not {keys!r:.40}")
 
     def _check_common(self, consistency: Level, timeout: float | None) -> None:
         self._scope.executor.host.check_loop()
@@ -378,7 +378,7 @@ async def _each(keys: Iterable[Any], act: Any) -> dict[Any, Any]:
     try:
         distinct = dict.fromkeys(keys)
     except TypeError as error:
-        raise InvalidKey(f"a key is str or bytes: {error}") from None
+        raise InvalidKey(f"a key must be str or bytes: {error}") from None
     results: dict[Any, Any] = {}
 
     async def keep(key: Any) -> None:

@@ -95,13 +95,13 @@ class Client(Buckets):
             InvalidRequest: there is no such data center, or `written` is not the result of a write.
         """
         if not isinstance(written, Written):
-            raise InvalidRequest(f"wait_for takes the result of a write, not {written!r:.40}")
+            raise InvalidRequest(f"the argument of wait_for must be the result of a write, not {written!r:.40}")
         known = self._routing.views[0].datacenters
         if isinstance(datacenters, str) or not isinstance(datacenters, Iterable | None):
-            raise InvalidRequest("wait_for takes the names of data centers as a list")
+            raise InvalidRequest(f"datacenters must be a list of names, not {datacenters!r:.80}")
         names = sorted(known) if datacenters is None else list(datacenters)
         if not all(isinstance(name, str) for name in names):
-            raise InvalidRequest("wait_for takes the names of data centers as a list")
+            raise InvalidRequest(f"datacenters must be a list of names, not {datacenters!r:.80}")
         return await self._scope.executor.wait_for(written, names, timeout)
 
     async def status(self, timeout: float = 2.0) -> dict[str, dict[str, Any] | None]:

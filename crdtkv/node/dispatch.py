@@ -224,7 +224,7 @@ class Dispatch:
 
     def _refuse(self, client: int, request: Any) -> None:
         """Refuse a request because the answers to this client in this step would be too large."""
-        error = Overloaded("too much was asked for at once: read the answers, then ask again")
+        error = Overloaded("too much data was requested at once: read the pending responses, then retry")
         self._step.stats.count("client_requests_over_budget")
         self._step.effects.send(client, ErrorReply.of(request.id, error))
 

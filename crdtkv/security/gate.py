@@ -98,7 +98,7 @@ class Gate:
             count = len(message.identities) if kind is GetRequest else 1  # type: ignore[union-attr]
             if wait_ms := self._wait_ms(principal.name, count, now_s):
                 error = Overloaded(
-                    f"user {principal.name} makes more than {self._requests_per_s:g} requests/s", wait_ms
+                    f"user {principal.name} exceeded the limit of {self._requests_per_s:g} requests/s", wait_ms
                 )
                 self._refuse(passed, message, error)
             elif principal.role == OPERATOR or kind is TopologyRequest:
@@ -180,7 +180,7 @@ class Gate:
         first = getattr(request, "id", 0)
         count = len(request.identities) if type(request) is GetRequest else 1
         if len(passed.answers) + count > REFUSED_MAX:
-            raise ProtocolError(f"more than {REFUSED_MAX} requests at once that are refused: {error}")
+            raise ProtocolError(f"more than {REFUSED_MAX} requests were refused at once: {error}")
         passed.answers.extend(ErrorReply.of(first + number, error) for number in range(count))
 
     def _wait_ms(self, user: str, count: int, now_s: float) -> int:

@@ -81,7 +81,7 @@ def _keep_private(data: Path) -> None:
         data.mkdir(mode=0o700, parents=True, exist_ok=True)
         mode = stat.S_IMODE(data.stat().st_mode)
         if mode & 0o077:
-            log.warning("%s: other users can look into it (mode %03o): chmod 700 %s", data, mode, data)
+            log.warning("%s: accessible to other users (mode %03o): chmod 700 %s", data, mode, data)
 
 
 def _open(data: Path, config: StorageConfig) -> RocksStore:
@@ -116,4 +116,4 @@ def _set_aside(data: Path, reason: str, what: str = "damaged") -> None:
         (data / _STORE).rename(aside)
     except OSError as error:
         raise StorageError(f"{data / _STORE}: cannot be set aside: {error.strerror}") from None
-    log.error("the store was set aside as %s; other replicas fill this node again: %s", aside, reason)
+    log.error("the store was set aside as %s and will be rebuilt from other replicas: %s", aside, reason)

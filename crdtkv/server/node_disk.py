@@ -52,7 +52,7 @@ class NodeDisk:
         self.who = self._check.establish(self.store, secrets.randbits(64), self._boot)
         self._is_established = True
         if self.store.get(rows.POWER_LOSS) is not None:
-            log.warning("the last run may have ended by a power loss: comparing all entries with the other nodes")
+            log.warning("possible power loss during the last run: comparing all entries with the other nodes")
         if self.who.renewed_because:
             log.info("new incarnation %016x: %s", self.who.incarnation, self.who.renewed_because)
 
@@ -161,7 +161,7 @@ class NodeDisk:
         try:
             identity.save(self._record, self._owner, self.who)
         except StorageError as error:
-            log.warning("%s: the next start counts as one after a crash", error)
+            log.warning("%s: the next start will run crash recovery", error)
 
 
 def _present_boot() -> str:

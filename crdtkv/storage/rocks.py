@@ -284,15 +284,15 @@ def _opening_failed(directory: Path, error: Exception) -> StorageError:
     text = _in_one_line(error)
     if "Too many open files" in text:
         return StorageError(
-            f"{directory}: the process may not open more files: raise its limit (`ulimit -n`, LimitNOFILE=), or lower "
+            f"{directory}: too many open files: raise the limit (`ulimit -n`, LimitNOFILE=), or lower "
             "limits.connections_max"
         )
     if "hold by current process" in text or ("lock file" in text.lower() and "temporarily unavailable" in text):
         return StorageError(f"{directory}: in use by another process: stop that node first")
     if _is_damage(text):
         return DamagedStore(
-            f"{directory}: the database is damaged or not a database ({text}): move the directory away, and keep it "
-            "until the node has been filled again from its peers"
+            f"{directory}: the database is damaged or not a database ({text}): move the directory aside, and keep it "
+            "until the node has been rebuilt from its peers"
         )
     return StorageError(
         f"{directory}: the database cannot be opened ({text}): nothing was changed: remove the cause, and start again"

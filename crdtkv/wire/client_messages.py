@@ -75,7 +75,7 @@ class StatusRequest(NamedTuple):
 
 
 class SurveyRequest(NamedTuple):
-    """Request the status of all nodes of all data centers, or the entry that each holds of one key (`node.survey`).
+    """Request the status of all nodes of all data centers, or each node's entry for one key (`node.admin.survey`).
 
     Answered by `StatusReply`.
     """
@@ -254,7 +254,7 @@ class TopologyReply(NamedTuple):
 
 
 class StatusReply(NamedTuple):
-    """The status of the node, or a survey (`node.survey`), as JSON."""
+    """The status of the node, or a survey (`node.admin.survey`), as JSON."""
 
     id: int
     document: bytes

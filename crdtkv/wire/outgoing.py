@@ -162,7 +162,9 @@ class _Packing:
                 return
         if weight > self._room_bytes and weight > 2 * SMALL and type(message) in _CAN_WAIT:
             self._held_back += 1
-            self._give_up(message, Overloaded("the link has too much to send: read the answers, then ask again"))
+            self._give_up(
+                message, Overloaded("the connection's send buffer is full: read the pending responses, then retry")
+            )
             return
         self._room_bytes -= weight
         if self._batch and self._batch_bytes + weight > TARGET_FRAME_BYTES:

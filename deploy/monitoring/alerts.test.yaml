@@ -31,7 +31,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, dc: eu, datacenter: us }
             exp_annotations:
-              summary: "us has not confirmed writes of eu for 15m 0s"
+              summary: "us has not confirmed writes from eu for 15m 0s"
               action: See `crdtkv lag`. Nothing is lost; the outboxes keep the writes.
       - { eval_time: 9m, alertname: CrdtkvLostData, exp_alerts: [] }
       - eval_time: 13m

@@ -57,7 +57,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.datacenter }} has not confirmed writes of {{ $labels.dc }} for {{ $value | humanizeDuration }}"
+          summary: "{{ $labels.datacenter }} has not confirmed writes from {{ $labels.dc }} for {{ $value | humanizeDuration }}"
           action: See `crdtkv lag`. Nothing is lost; the outboxes keep the writes.
       - alert: CrdtkvNotEqual
         expr: max by (dc) (crdtkv_comparing_datacenters) > 0

@@ -156,7 +156,7 @@ def test_the_default_recovery_silently_drops_what_follows_damage(crashed: Path) 
 
 def test_our_options_refuse_to_open_over_damage_in_the_middle(crashed: Path) -> None:
     damage(only(crashed, "*.log"), 0.5)
-    with pytest.raises(StorageError, match=r"damaged or not a database .* move the directory away") as caught:
+    with pytest.raises(StorageError, match=r"damaged or not a database .* move the directory aside") as caught:
         RocksStore(crashed)
     assert "\n" not in str(caught.value)
     assert str(crashed) in str(caught.value)
@@ -330,7 +330,7 @@ def test_a_process_without_free_file_descriptors_calls_no_store_damaged(tmp_path
         )
         told.append(done.stdout.strip())
     assert not [line for line in told if line != "opened" and not line.startswith("StorageError ")]
-    advice = [line for line in told if "may not open more files" in line]
+    advice = [line for line in told if "too many open files: raise" in line]
     assert len(advice) >= 5, told
     assert all("ulimit -n" in line and "limits.connections_max" in line for line in advice)
     again = RocksStore(tmp_path / "db")

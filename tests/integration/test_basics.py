@@ -508,7 +508,7 @@ async def test_other_types_are_scanned_through_their_own_handles(eu: Client) -> 
     assert [key async for key, _ in eu.scan("typed:")] == []
     everything = [(entry.state.type_tag, key) async for key, entry in eu.keys_of(None).scan("typed:") if entry.state]
     assert sorted(everything) == [("counter", "typed:counter"), ("lww", "typed:lww")]
-    with pytest.raises(InvalidRequest, match="one type"):
+    with pytest.raises(InvalidRequest, match="a single type"):
         eu.keys_of(None).scan("typed:", after="typed:lww")
 
 

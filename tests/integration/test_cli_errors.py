@@ -373,7 +373,7 @@ async def test_a_data_center_that_running_nodes_do_not_know_is_told_with_what_to
     status = await run("status", "--config", file)
     assert (status.code, status.complaint.partition(":")[2]) == (
         1,
-        " no node of ap answers: are its machines up, and is the network to it?",
+        " no node in ap responds: check its hosts and the network",
     )
     hints = await run("hints", "--config", file)
     assert (hints.code, hints.err) == (0, "")

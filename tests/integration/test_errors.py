@@ -110,9 +110,9 @@ WRONG: dict[str, tuple[type[CrdtkvError], str, Act]] = {
     "removes of more than a frame": (ValueTooLarge, "at most 8388608 bytes", lambda kv: kv.set("w").remove(*LARGE)),
     "elements of more than a frame": (ValueTooLarge, "at most 8388608 bytes", lambda kv: kv.hll("wrong").add(*LARGE)),
     "too many elements": (InvalidRequest, "at most 10,000", lambda kv: kv.hll("wrong").add(*range(10_001))),
-    "partition that there is not": (InvalidRequest, "are numbered from 0", lambda kv: kv.repair(partition=2**70)),
-    "identity that is text": (InvalidRequest, "an identity is bytes", lambda kv: kv.inspect("text")),  # type: ignore[arg-type]
-    "many keys that are one": (InvalidRequest, "several keys", lambda kv: kv.get_many("wrong")),
+    "partition that there is not": (InvalidRequest, "must be between 0", lambda kv: kv.repair(partition=2**70)),
+    "identity that is text": (InvalidRequest, "identity must be bytes", lambda kv: kv.inspect("text")),  # type: ignore[arg-type]
+    "many keys that are one": (InvalidRequest, "iterable of keys", lambda kv: kv.get_many("wrong")),
     "many values that are a list": (InvalidRequest, "a dictionary", lambda kv: kv.put_many([1])),  # type: ignore[arg-type]
     "level that was made up": (
         InvalidRequest,

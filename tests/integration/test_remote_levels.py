@@ -103,7 +103,7 @@ async def test_a_wait_for_no_data_center_is_refused(eu: Client, wrong: object) -
 
 
 async def test_a_scan_reads_one_data_center(eu: Client) -> None:
-    with pytest.raises(crdtkv.InvalidRequest, match="reads one data center"):
+    with pytest.raises(crdtkv.InvalidRequest, match="limited to one data center"):
         _ = [row async for row in eu.scan("levels", consistency=crdtkv.EACH_QUORUM)]
 
 

@@ -149,7 +149,7 @@ async def test_a_damaged_database_is_told_with_what_to_do_and_left_alone(cluster
     (tmp_path / "db" / "CURRENT").write_text("MANIFEST-gone\n")
     told = await refused(cluster.directory / "datacenters.yaml", tmp_path)
     assert "damaged or not a database" in told
-    assert "move the directory away" in told
+    assert "move the directory aside" in told
     assert (tmp_path / "db" / "CURRENT").read_text() == "MANIFEST-gone\n"
 
 

@@ -44,7 +44,7 @@ async def test_it_shows_all_nodes_what_they_do_and_what_needs_attention(
     async def page() -> str:
         return (await browse(address(cluster, "eu-1")))[0]
 
-    shown = await eventually(page, lambda text: "us-2 of us is down, or cut off" in text)
+    shown = await eventually(page, lambda text: "us-2 of us is down or unreachable" in text)
     assert "5 of 6 nodes answer" in shown
     assert "no answer" in shown
 
@@ -75,7 +75,7 @@ async def test_a_monitor_gets_one_line_and_an_exit_code(cluster: LocalCluster, e
     await cluster.nodes["us-3"].kill()
     ill = await run("check", cwd=cluster.directory)
     assert ill.code == 2
-    assert ill.out.startswith("CRDTKV CRITICAL - us-3 of us is down, or cut off")
+    assert ill.out.startswith("CRDTKV CRITICAL - us-3 of us is down or unreachable")
     unknown = await run("check", "--config", "nowhere.yaml", cwd=cluster.directory)
     assert (unknown.code, unknown.out.partition(" - ")[0]) == (3, "CRDTKV UNKNOWN")
 
@@ -101,7 +101,7 @@ async def test_the_doctor_names_what_is_well_and_what_is_not(cluster: LocalClust
     await cluster.nodes["us-3"].kill()
     ill = await run("doctor", cwd=cluster.directory)
     assert ill.code == 1
-    assert ill.out.startswith("✗ all nodes answer\n    us-3 of us is down, or cut off")
+    assert ill.out.startswith("✗ all nodes answer\n    us-3 of us is down or unreachable")
     problems = await run("doctor", "--json", cwd=cluster.directory)
     assert [area for area, texts in problems.json.items() if texts] == ["all nodes answer"]
 

@@ -129,7 +129,7 @@ async def test_the_share_of_a_node_that_stays_down_is_taken_over_until_it_is_bac
             await cluster.nodes["eu-2"].kill()
             await eventually(lambda: weights(kv), lambda found: found["eu-2"] == 0)
             told = await ring.run("status")
-            assert (told.code, "eu-2 was down for long" in told.err) == (1, True), told
+            assert (told.code, "eu-2 has been down for a long time" in told.err) == (1, True), told
             await writes.more(50)
             await cluster.nodes["eu-2"].start()
             await eventually(lambda: weights(kv), lambda found: found["eu-2"] == 1)

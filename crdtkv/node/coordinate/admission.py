@@ -122,7 +122,7 @@ class Admission(Scheduled):
     def _refuse(self, peer: Peer, request: Any) -> None:
         step = self._step
         retry_after_ms = max(50, round(self.delay_s * 1000))
-        error = Overloaded("the node has more requests than it can begin in time: back off and retry", retry_after_ms)
+        error = Overloaded("the node is overloaded: back off and retry", retry_after_ms)
         count = len(request.identities) if isinstance(request, GetRequest) else 1
         step.stats.count("requests_refused", count)
         for number in range(request.id, request.id + count):

@@ -73,7 +73,7 @@ class Coordinator:
             try:
                 key = self._placing.keys.from_client(identity)
                 if not has_room:
-                    raise Overloaded("too much was read at once: read the answers, then ask again")
+                    raise Overloaded("too much data was requested at once: read the pending responses, then retry")
                 if self._cluster.factor(key.shard) != factor:
                     factor = self._cluster.factor(key.shard)
                     required = level.read_quorum(factor) if factor else 0
@@ -109,13 +109,15 @@ class Coordinator:
             prefixes, placements = placing.keys.check_prefixes(request.prefixes)
             shard = placements[0] + request.partition
             if request.partition >= ring.partitions:
-                raise InvalidRequest(f"there are {ring.partitions} partitions, none has number {request.partition}")
+                raise InvalidRequest(f"the partition must be less than {ring.partitions}, not {request.partition}")
             if len(placements) > 1:
-                raise InvalidRequest("a scan reads one bucket")
+                raise InvalidRequest("a scan must cover exactly one bucket")
             if level.is_linearizable:
-                raise InvalidRequest("a scan has no LINEARIZABLE form: read single registers, or scan at LOCAL_QUORUM")
+                raise InvalidRequest(
+                    "scans do not support LINEARIZABLE: read individual registers, or scan at LOCAL_QUORUM"
+                )
             if level.spans_datacenters:
-                raise InvalidRequest(f"a scan reads one data center: scan at LOCAL_QUORUM, not at {level}")
+                raise InvalidRequest(f"scans are limited to one data center: use LOCAL_QUORUM, not {level}")
             if placing.forward_elsewhere(requester, request, prefixes[0], shard):
                 return
             required = level.read_quorum(self._cluster.factor(shard))
@@ -208,7 +210,7 @@ class Coordinator:
         def read(encoded: bytes | None, _: bool) -> None:
             entry = Entry.from_replica(encoded, key.type_tag) if encoded is not None else None
             if entry is None or encoded is None or dot not in entry.context:
-                failed(StaleReplica("no replica in reach has the write"))
+                failed(StaleReplica("no reachable replica has the write"))
             else:
                 self._elsewhere.write_in(key, encoded, others, deadline_s, stored, failed)
 

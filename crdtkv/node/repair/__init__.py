@@ -6,5 +6,5 @@
 
 Invariant: a partition counts as compared only when this node holds all that the other replica held when the exchange
 began. Imported by hinted handoff (for targets whose hints were dropped), enrollment (learners compare all partitions),
-`geo` (for other data centers) and the core.
+`geo_replication` (for other data centers) and the core.
 """

@@ -77,7 +77,7 @@ class Watching(Scheduled):
             self._waiting.add(poll)
         else:
             self._refuse(
-                peer, request.id, Overloaded("this client or the node has too many watches: end some, or retry")
+                peer, request.id, Overloaded("this client or the node has too many watches: close some, or retry later")
             )
 
     def client_gone(self, client: int) -> None:
@@ -126,7 +126,9 @@ class Watching(Scheduled):
         for first in placements:
             if not self._cluster.factor(first):
                 where = ", ".join(self._cluster.holders(first))
-                raise InvalidRequest(f"data center {self._cluster.datacenter} does not hold this bucket: watch {where}")
+                raise InvalidRequest(
+                    f"data center {self._cluster.datacenter} does not store this bucket: watch {where}"
+                )
         mask = from_bits(request.partitions, self._cluster.ring.partitions)
         if mask & ~self._served(placements):
             raise Unavailable(1, 0)

@@ -22,7 +22,7 @@ def test_nothing_is_told_of_nodes_that_are_well_or_older() -> None:
 def test_each_difference_between_file_and_ring_is_told_once() -> None:
     one = {"config_differs": ["address of eu-1: agreed a:1, configured a:2"]}
     assert texts({"eu": {"eu-1": one, "eu-2": one}}) == [
-        "eu-1: the agreed ring is not as configured: address of eu-1: agreed a:1, configured a:2"
+        "eu-1: the ring differs from the configuration: address of eu-1: agreed a:1, configured a:2"
     ]
 
 
@@ -43,8 +43,8 @@ def test_a_node_added_after_another_read_its_file_is_not_told_to_leave():
 
 def test_a_whole_data_center_that_is_silent_is_one_finding() -> None:
     first, second = texts({"eu": {"eu-1": None, "eu-2": None}, "us": {"us-1": WELL, "us-2": None}})
-    assert first.startswith("no node of eu answers")
-    assert second.startswith("us-2 of us is down, or cut off")
+    assert first.startswith("no node in eu responds")
+    assert second.startswith("us-2 of us is down or unreachable")
 
 
 def test_a_node_that_is_linked_to_others_and_silent_hangs() -> None:
@@ -65,15 +65,15 @@ def test_a_node_that_is_linked_to_others_and_silent_hangs() -> None:
         ({"commit_ms": 40}, "", False),
         ({"is_being_filled": True}, "eu refuses reads until", True),
         ({"standing": "learner"}, "eu-1 is learner", False),
-        ({"taken_over": ["eu-9"]}, "eu-9 was down for long", False),
-        ({"tombstones": {"waiting_for": {"us": 1200}}}, "1,200 tombstones wait for us", False),
+        ({"taken_over": ["eu-9"]}, "eu-9 has been down for a long time", False),
+        ({"tombstones": {"waiting_for": {"us": 1200}}}, "1,200 tombstones are waiting for us", False),
         ({"lag": {"us": {"rows": 3, "age_s": 75.2}, "ap": {"rows": 1, "age_s": 2}}}, "us has not confirmed", False),
         ({"wall_ms": WELL["wall_ms"] - 9_000}, "the clock of eu-1 is off by -9 s", False),
         ({"disk_used_percent": 24}, "", False),
-        ({"disk_used_percent": 45}, "the disks of eu are used unevenly, eu-1 45 % and eu-2 0 %", False),
+        ({"disk_used_percent": 45}, "disk usage in eu is uneven, eu-1 45 % and eu-2 0 %", False),
         ({"version": "0.2.0"}, "the nodes run different versions (0.1.0 on eu-2, eu-3; 0.2.0 on eu-1)", False),
         ({"cluster_version_supported": 3}, "", False),
-        ({"hints": {"eu-2": {"rows": 2, "age_s": 75.0}}}, "eu-1 has had hints for eu-2 for 75 s", False),
+        ({"hints": {"eu-2": {"rows": 2, "age_s": 75.0}}}, "eu-1 has held hints for eu-2 for 75 s", False),
         ({"hints": {"eu-9": {"rows": 2, "age_s": 75.0}}}, "", False),
     ],
 )

@@ -124,7 +124,7 @@ def test_scans_and_waits_are_forwarded(world: World) -> None:
 def test_a_watch_is_told_where_the_bucket_is(world: World) -> None:
     request = WatchRequest(0, [identity_prefix("there", "register")], b"\1", b"", 10, 0)
     refused = answered(world, "eu-1", request)
-    assert refused.fields == ["data center eu does not hold this bucket: watch us"]
+    assert refused.fields == ["data center eu does not store this bucket: watch us"]
 
 
 def test_a_data_center_may_refuse_to_forward(world: World) -> None:
@@ -196,7 +196,7 @@ def test_a_bucket_may_have_another_number_of_replicas(world: World) -> None:
     assert holders(world, identity) == sorted({replicas[0] for replicas in homes})
     assert values(answered(world, "us-2", get(identity, "LOCAL_ALL"))) == ["Ada"]
     refused = answered(world, "eu-1", get(identity, "2,2"))
-    assert refused.fields == ["Quorum(r=2, w=2) asks more replicas than the 1 there are"]
+    assert refused.fields == ["Quorum(r=2, w=2) must not exceed the replication factor of 1"]
 
 
 def test_its_replicas_repair_each_other() -> None:

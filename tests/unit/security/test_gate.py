@@ -154,7 +154,7 @@ def test_what_is_no_request_of_clients_does_not_pass() -> None:
 
 def test_a_frame_with_very_many_refused_requests_ends_the_link() -> None:
     request = get(*[b""] * (REFUSED_MAX + 1))
-    with pytest.raises(ProtocolError, match="at once that are refused"):
+    with pytest.raises(ProtocolError, match="were refused at once"):
         gate().passed(user("web"), [request], 0.0)
 
 

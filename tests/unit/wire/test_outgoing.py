@@ -292,7 +292,7 @@ def test_small_messages_are_sent_however_little_room_there_is() -> None:
 
 def test_a_replica_is_told_that_the_link_is_congested_and_asks_again() -> None:
     assert sent(packed(1, [ReplicaEntry(5, bytes(MIB))], room_bytes=0)) == [
-        Refusal(5, CONGESTED, ["the link has too much to send: read the answers, then ask again", 0])
+        Refusal(5, CONGESTED, ["the connection's send buffer is full: read the pending responses, then retry", 0])
     ]
     (refusal,) = packed(1, [WriteReplica(6, b"i", bytes(MIB), 0)], room_bytes=0).returned
     assert (refusal.id, refusal.code) == (6, CONGESTED)  # type: ignore[union-attr]
