@@ -142,7 +142,7 @@ async def test_requests_that_cannot_be_carried_out_are_explained(cluster: LocalC
     assert "backup 'twice' already exists" in again.complaint
     one_of_three = await run("verify", made[2]["directory"])
     assert one_of_three.code == 1
-    assert "all data centers: 256 partitions have too few of their replicas here" in one_of_three.out
+    assert "all data centers: 256 partitions have too few replicas in the backup" in one_of_three.out
     assert (await run("create", "later", "--dc", "us")).code == 0
     assert "twice): pass --name" in (await run("verify", "us-1", "us-2")).complaint
     assert (await run("delete", "twice", "--dc", "us")).code == 0
@@ -187,7 +187,7 @@ async def test_a_bucket_that_is_elsewhere_is_missed(tmp_path: Path) -> None:
         us = await run("verify", *(f"us-{number}" for number in (1, 2, 3)))
         assert us.code == 1
         assert "buckets in eu (1 replicas each): 256 partitions have too few" in us.out
-        assert "buckets in all data centers: all writes" in us.out
+        assert "buckets in all data centers: the backup contains every write" in us.out
         assert (await run("verify", "eu-1", "eu-2")).code == 1
         assert (await run("verify", "eu-1", "eu-2", "eu-3")).code == 0
 

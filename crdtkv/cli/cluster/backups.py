@@ -66,10 +66,10 @@ def create(
     dc: Datacenter = None,
     json_output: Json = False,
 ) -> None:
-    """Checkpoint every node's store on its own disk; exit code 0 if all nodes succeed.
+    """Checkpoint every node's store on its own disk.
 
     Nodes keep serving. One data center (--dc) is enough if it stores every bucket. Copy the printed directories to
-    another machine. If a node did not answer, run the command again with the same name.
+    another machine. Exits with 0 if all nodes succeed; otherwise, run the command again with the same name.
     """
     chosen = check_name("backup", name or time.strftime("%Y-%m-%dT%H%M%S", time.gmtime()))
     listing, kept = _with_clients(load(config), dc, lambda clients: Catalog(clients.values()).create(chosen))
@@ -91,7 +91,10 @@ def delete(name: Name, config: ConfigFile = CONFIG, dc: Datacenter = None) -> No
 
 
 def verify(places: Places, name: OfName = None, json_output: Json = False) -> None:
-    """Read a whole backup; exit code 0 if it is intact and has every write that a quorum acknowledged before it."""
+    """Check that a backup is intact and complete.
+
+    Reads the whole backup. Exits with 0 if it has every write that a quorum acknowledged before it was taken.
+    """
     backup = _opened(places, name)
     kinds = backup.live_keys()
     missing = backup.missing_writes()
@@ -107,9 +110,9 @@ def verify(places: Places, name: OfName = None, json_output: Json = False) -> No
         table("", ("bucket", "type", "keys"), [[*kind, count] for kind, count in sorted(kinds.items())])
         for placement, count in missing.items():
             say(
-                f"buckets in {placement}: {count} partitions have too few of their replicas here: writes may be missing"
+                f"buckets in {placement}: {count} partitions have too few replicas in the backup: writes may be missing"
                 if count
-                else f"buckets in {placement}: all writes that a quorum acknowledged before the backup are here"
+                else f"buckets in {placement}: the backup contains every write that a quorum had acknowledged"
             )
     if any(missing.values()):
         raise typer.Exit(EXIT_NO)

@@ -78,7 +78,10 @@ def export(
     timeout: Timeout = 10.0,
     json_output: Json = False,
 ) -> None:
-    """Export the keys of a bucket, of all types, as JSON Lines in ring order."""
+    """Export a bucket as JSON Lines.
+
+    Includes keys of all types, in ring order.
+    """
 
     async def act(client: Client) -> int:
         _require_bucket(client, bucket)
@@ -101,4 +104,4 @@ def _has_ttl(config: Path, bucket: str) -> bool:
 
 def _require_bucket(client: Client, bucket: str) -> None:
     if bucket not in client.buckets:
-        raise UnknownBucket(f"unknown bucket {bucket!r}: one of {', '.join(client.buckets)}")
+        raise UnknownBucket(f"unknown bucket {bucket!r}: must be one of {', '.join(client.buckets)}")

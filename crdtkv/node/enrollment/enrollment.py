@@ -124,7 +124,7 @@ class Enrollment(Scheduled):
             self._store.put(rows.STARTS, (member.generation + 1).to_bytes(8, "big"))
             self._is_replacement = True
             if member.incarnation == self._replica.incarnation:
-                self._replica.renew_incarnation(f"others remember start {member.generation} of this very disk")
+                self._replica.renew_incarnation(f"other nodes have already seen start {member.generation} of this disk")
                 self.new_incarnation(self._replica.incarnation)
         self._waits_until = None
         self._judge()
@@ -196,8 +196,8 @@ class Enrollment(Scheduled):
             self._usurped_at = [at_s for at_s in self._usurped_at if at_s > now_s - USURPED_WITHIN_S] + [now_s]
             if len(self._usurped_at) >= USURPED_MAX:
                 self._step.effects.stop = (
-                    f"another process enters itself as {self._cluster.node}, last with the incarnation {known}: "
-                    "stop one of the two, or rename it"
+                    f"another process is enrolling as {self._cluster.node} (latest incarnation {known}): stop or "
+                    "rename one of the two"
                 )
         return is_usurped
 
@@ -238,7 +238,7 @@ class Enrollment(Scheduled):
             return
         entered = replace(mine, host=self._host, port=self._port, incarnation=self._incarnation, is_learner=is_learner)
         if is_learner and not mine.is_learner:
-            self._step.effects.notes.append("the topology document names another disk: entering as a learner")
+            self._step.effects.notes.append("the topology document lists another disk: enrolling as a learner")
             # The last disk that counted: nodes with an older document know this one (`ring.agreement`).
             entered = replace(entered, replaces=mine.incarnation)
         wanted = known.with_node(entered)

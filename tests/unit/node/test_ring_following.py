@@ -95,7 +95,7 @@ def test_a_node_that_another_process_of_its_name_replaces_again_and_again_stops(
             found = replace(cluster.topology.with_node(row), epoch=epoch)
             stops.append(core.handle([TopologyChanged(found)], cluster._now("eu-2")).stop)
     assert stops[: 2 * USURPED_MAX - 2] == [None] * (2 * USURPED_MAX - 2)
-    assert "another process enters itself as eu-2" in (stops[-2] or "")
+    assert "another process is enrolling as eu-2" in (stops[-2] or "")
 
 
 def test_a_client_is_not_sent_the_document_unasked(cluster: Cluster) -> None:
