@@ -14,7 +14,7 @@ demo: $(VENV)/.for-node            ## start a cluster of two data centers, cut a
 
 # Tests start hundreds of processes, which must not each compile the package.
 test night: export PYTHONDONTWRITEBYTECODE :=
-# Two runs, because tests on real processes mostly wait and get more workers (tests/conftest.py).
+# Two runs, because tests on real processes often wait and get more workers (tests/conftest.py).
 test: $(VENV)/.for-test            ## run the fast, deterministic tests, or pytest with PYTEST_ARGS
 ifdef PYTEST_ARGS
 	$(PYTEST) $(PYTEST_ARGS)

@@ -19,7 +19,7 @@ gc.set_threshold(50_000, 20, 100)
 
 # A worker may run a cluster of eight processes.
 MOST_WORKERS = 8
-#: Tests on real processes wait about half of the time, so these lanes get two workers per core.
+#: Tests on real processes often wait, so these lanes get three workers for every two cores.
 WAITING_LANES = {"integration", "services"}
 
 
@@ -30,7 +30,7 @@ def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
     if asked and not any(path.is_dir() for path in asked):
         return 0
     cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
-    workers = 2 * cores if asked and all(path.name in WAITING_LANES for path in asked) else cores
+    workers = 3 * cores // 2 if asked and all(path.name in WAITING_LANES for path in asked) else cores
     return min(workers, MOST_WORKERS) if workers > 1 else 0
 
 

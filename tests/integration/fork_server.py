@@ -57,7 +57,8 @@ def watch(request: list[Any], descriptors: list[int]) -> NoReturn:
     if process == 0:
         os.close(status)
         if is_child:
-            os.setsid()
+            # Not a session: Linux shares the CPU equally among sessions, so many nodes would starve the tests.
+            os.setpgid(0, 0)
             begin_child()
         run_program(directory, arguments, standard)
     for descriptor in standard:

@@ -169,7 +169,7 @@ async def test_the_disk_is_shown(cluster: LocalCluster) -> None:
 
 
 async def test_connected_clients_are_counted(cluster: LocalCluster, eu: Client) -> None:
-    assert (await samples(cluster, "eu-2"))["crdtkv_client_links", frozenset()] == 1
+    await eventually(lambda: samples(cluster, "eu-2"), lambda shown: shown["crdtkv_client_links", frozenset()] == 1)
 
 
 async def test_calls_that_never_reach_a_node_are_not_counted(cluster: LocalCluster, eu: Client) -> None:

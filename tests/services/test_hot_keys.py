@@ -7,9 +7,8 @@ import pytest
 
 from crdtkv import Client
 from crdtkv.local.cluster import LocalCluster
-
-from .program import run
-from .waiting import eventually
+from tests.integration.program import run
+from tests.integration.waiting import eventually
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 
@@ -26,16 +25,17 @@ async def test_a_hot_key_is_shown_with_its_share_and_read_at_all_its_replicas(
     await eu.put("front page", "news")
 
     async def read(random: Random) -> None:
-        # Each at another time: reads that begin together would share a request.
+        # Reads with equal timeouts could share a request. Many slow readers keep the rate up when latency is high.
+        timeout = 5 + random.random()
         while True:
-            await eu.get("front page" if random.random() < 0.9 else f"other:{random.random()}")
-            await asyncio.sleep(0.04 * random.random())
+            await eu.get("front page" if random.random() < 0.9 else f"other:{random.random()}", timeout=timeout)
+            await asyncio.sleep(0.6 * random.random())
 
     async def shown() -> list[tuple[str, str]]:
         found = await run("hot", "--json", cwd=cluster.directory)
         return [(one["datacenter"], one["key"]) for one in found.json if one["share"] > 0.5]
 
-    reading = asyncio.gather(*(read(Random(number)) for number in range(20)))
+    reading = asyncio.gather(*(read(Random(number)) for number in range(200)))
     try:
         await eventually(shown, lambda found: found == [("eu", "front page")])
         table = await run("hot", cwd=cluster.directory)

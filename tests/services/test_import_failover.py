@@ -1,0 +1,37 @@
+"""A large import survives the loss of a node."""
+
+import json
+from pathlib import Path
+
+import pytest
+
+from crdtkv import Client
+from crdtkv.local.cluster import LocalCluster
+from tests.integration import program
+from tests.integration.program import Outcome
+from tests.integration.test_cli_moving import counts
+from tests.integration.waiting import eventually, nothing_lags
+
+pytestmark = pytest.mark.asyncio(loop_scope="session")
+NEEDS_OWN_CLUSTER = True
+
+
+async def test_an_import_goes_on_while_a_node_is_killed_and_restarted(
+    cluster: LocalCluster, tmp_path: Path, eu: Client, us: Client
+) -> None:
+    values = {f"bumpy:{number}": number for number in range(8_000)}
+    file = tmp_path / "records"
+    file.write_text("".join(json.dumps({"key": key, "value": value}) + "\n" for key, value in values.items()))
+    process = await program.start("import", file, "--json", cwd=cluster.directory)
+    await eventually(lambda: eu.get("bumpy:1000"), lambda value: value == 1000)
+    await cluster.nodes["eu-2"].kill()
+    await cluster.start_node("eu-2")
+    out, err = await process.communicate()
+    written, unchanged, failed = counts(Outcome(process.returncode, out.decode(), err.decode()))
+    assert (written + unchanged, failed) == (len(values), 0)
+    assert await eu.get_many(values) == values
+    # A write that was told as of unknown fate is written again, so a value may be there twice, but no other one.
+    met = {key: set(entry.siblings) async for key, entry in eu.scan("bumpy:")}
+    assert met == {key: {value} for key, value in values.items()}
+    await nothing_lags(eu, us)
+    assert await us.get_many(values) == values
