@@ -137,7 +137,7 @@ async def test_insecure_alone_does_not_let_a_node_listen_beyond_loopback(cluster
         "node", "eu-1", "--insecure", "--listen", "0.0.0.0", "--data", tmp_path / "data", cwd=cluster.directory
     )
     assert told.code == 2
-    assert told.complaint.endswith("--insecure-network (0.0.0.0 is not loopback)")
+    assert told.complaint.endswith("--insecure-network on a fully trusted network (0.0.0.0 is not loopback)")
     assert not (tmp_path / "data").exists()
 
 
