@@ -53,6 +53,7 @@ nav:
   - Internals:
       - architecture.md
       - internals/data-model.md
+      - internals/storage.md
       - internals/write-path.md
       - internals/read-path.md
       - internals/repair.md

@@ -11,8 +11,8 @@ from typing import Any
 import cbor2
 
 import crdtkv
-from crdtkv.encoding.cbor import MAX_VALUE_BYTES
 from crdtkv.errors import without_errors
+from crdtkv.ids import MAX_VALUE_BYTES
 
 #: The most chunks that one row has in flight.
 CHUNKS_IN_FLIGHT = 16

@@ -262,6 +262,13 @@ def _hints(statuses: Statuses) -> Iterator[str]:
                 )
 
 
+def _indexing(statuses: Statuses) -> Iterator[str]:
+    for _, name, node in answering(statuses):
+        index = node.get("key_index", {})
+        if index.get("state") == "building":
+            yield f"{name} is building its key index ({index.get('percent', 0)}%): scans and range reads may be slow"
+
+
 Examine = Callable[[Statuses], Iterable[str]]
 #: By what is examined: the function that returns the findings.
 URGENT: dict[str, Examine] = {
@@ -278,6 +285,7 @@ OTHERS: dict[str, Examine] = {
     "all disks are confirmed as current": _unconfirmed_disks,
     "tombstones are collected": _tombstones_waiting,
     "no node is away for long": _taken_over,
+    "key indexes are complete": _indexing,
     "all nodes count": _learning,
     "no data center is more than a minute behind": _lagging,
     "clocks agree": _clocks,

@@ -63,6 +63,13 @@ class HotKeys(_Checked):
     keys: list[HotKey] = []
 
 
+class KeyIndex(_Checked):
+    """The state of a node's key index."""
+
+    state: Text = "off"
+    percent: int = 0
+
+
 class NodeStatus(_Checked):
     """The status of one node; `requests` has rows of kind, level, outcome, and counts by latency."""
 
@@ -97,6 +104,7 @@ class NodeStatus(_Checked):
     outbox_rows: int = 0
     lag: dict[Text, Lag] = {}
     tombstones: Tombstones = Tombstones()
+    key_index: KeyIndex = KeyIndex()
     merkle_built: bool = True
     hot_keys: HotKeys = HotKeys()
     requests: list[tuple[Text, Text, Text, list[int]]] = []

@@ -14,6 +14,7 @@ delete-prefix session:
 incr views 3
 set highest 42 --type maxreg
 scan user: --limit 20
+range order:2026-01 order:2026-02 --reverse --limit 20
 add cart:ada book lamp
 remove cart:ada lamp
 members cart:ada

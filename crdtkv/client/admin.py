@@ -7,7 +7,7 @@ import json
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, NamedTuple
 
-from crdtkv.client.arguments import checked_timeout
+from crdtkv.client.arguments import checked_timeout, prefix_bytes
 from crdtkv.client.core.asking import AskEach
 from crdtkv.client.request_executor import RequestExecutor
 from crdtkv.client.scanning import PAGE_ROWS, PAGE_TIMEOUT_S
@@ -93,12 +93,12 @@ class Admin:
         return {name: Held(answers[name]) if name in answers else None for name in self._node_names}
 
     async def entries_in(
-        self, partition: int, bucket: str, consistency: Level, timeout: float | None
+        self, partition: int, bucket: str, prefix: str | bytes, consistency: Level, timeout: float | None
     ) -> list[tuple[bytes, bytes]]:
         """Return a bucket's entries in one partition."""
         self._check_partition(partition)
         level = self._executor.level(consistency, bucket)
-        prefixes = tuple(identity_prefix(bucket, type_tag) for type_tag in TYPES)
+        prefixes = tuple(identity_prefix(bucket, type_tag) + prefix_bytes(prefix) for type_tag in TYPES)
         timeout_s = PAGE_TIMEOUT_S if timeout is None else checked_timeout(timeout)
         return await self._executor.scan(partition, prefixes, PAGE_ROWS, level, timeout_s)
 

@@ -20,13 +20,16 @@ from crdtkv.client.container import Container
 from crdtkv.client.entry import ReadContext, ValueEntry
 from crdtkv.client.for_each import for_each
 from crdtkv.client.handles import BoundedCounterHandle, RegisterHandle
+from crdtkv.client.ranges import RangeRead
 from crdtkv.client.value_ref import BucketScope, Level, Ttl, ValueRef
 from crdtkv.client.watching import Watch
 from crdtkv.client.written import Written
 from crdtkv.crdt.bounded_counter import BoundedCounter
 from crdtkv.crdt.registry import TYPES, type_named
 from crdtkv.errors import CrdtkvError, InvalidKey, InvalidRequest
+from crdtkv.ids import key_bytes
 from crdtkv.quorum.level import LOCAL_QUORUM
+from crdtkv.wire.key_range import LAST, KeyRange
 
 KeyType = TypeVar("KeyType", bound=str | bytes)
 
@@ -71,6 +74,44 @@ class Keys(Generic[V]):
         timeout_s = scanning.PAGE_TIMEOUT_S if timeout is None else checked_timeout(timeout)
         return scanning.scan(self._scope.executor, extent, level, timeout_s, self._codec)
 
+    def range(
+        self,
+        start: str | bytes | None = None,
+        end: str | bytes | None = None,
+        *,
+        prefix: str | bytes = "",
+        after: str | bytes | None = None,
+        reverse: bool = False,
+        limit: int | None = None,
+        consistency: Level = None,
+        timeout: float | None = None,
+    ) -> AsyncIterator[tuple[str | bytes, ValueEntry[V]]]:
+        """Iterate over the keys with `start <= key < end` as `(key, entry)`, in the order of their bytes.
+
+        A bound of None is open, and `prefix` narrows the range further. `reverse` returns the same keys in descending
+        order. To resume, repeat the call with the last key returned as `after`.
+
+        A range covers one type, and is not a snapshot. Guarantees, levels, `timeout` and errors are those of `scan`.
+        """
+        keys = self._key_range(start, end, prefix, after, reverse)
+        return self._range_read(keys, limit, consistency, timeout).items(self._codec)
+
+    def range_keys(
+        self,
+        start: str | bytes | None = None,
+        end: str | bytes | None = None,
+        *,
+        prefix: str | bytes = "",
+        after: str | bytes | None = None,
+        reverse: bool = False,
+        limit: int | None = None,
+        consistency: Level = None,
+        timeout: float | None = None,
+    ) -> AsyncIterator[str | bytes]:
+        """Iterate over the keys that `range` would return, without their values."""
+        keys = self._key_range(start, end, prefix, after, reverse)
+        return self._range_read(keys, limit, consistency, timeout).names()
+
     async def delete_prefix(
         self, prefix: str | bytes, *, consistency: Level = None, timeout: float | None = None
     ) -> int:
@@ -109,6 +150,32 @@ class Keys(Generic[V]):
                 await delete_found()
         await delete_found()
         return count
+
+    def _key_range(
+        self,
+        start: str | bytes | None,
+        end: str | bytes | None,
+        prefix: str | bytes,
+        after: str | bytes | None,
+        reverse: bool,
+    ) -> KeyRange:
+        if len(self._types) > 1:
+            raise InvalidRequest("a range must cover one type: pass its name to keys_of")
+        if type(reverse) is not bool:
+            raise InvalidRequest(f"reverse must be True or False, not {reverse!r:.40}")
+        head = self._scope.prefix(self._types[0])
+
+        def bound(key: str | bytes | None, default: bytes) -> bytes:
+            return default if key is None else head if key in ("", b"") else head + key_bytes(key)
+
+        keys = KeyRange(self._prefixes(prefix), bound(start, head), bound(end, LAST), reverse)
+        if keys.start > keys.stop:
+            raise InvalidRequest(f"start must not be above end, even in reverse: {start!r:.40} > {end!r:.40}")
+        return keys.after(bound(after, b""))
+
+    def _range_read(self, keys: KeyRange, limit: int | None, consistency: Level, timeout: float | None) -> RangeRead:
+        timeout_s = scanning.PAGE_TIMEOUT_S if timeout is None else checked_timeout(timeout)
+        return RangeRead(self._scope.executor, keys, checked_limit(limit), self._scope.level(consistency), timeout_s)
 
     def _prefixes(self, prefix: str | bytes) -> tuple[bytes, ...]:
         return tuple(self._scope.prefix(type_tag) + prefix_bytes(prefix) for type_tag in self._types)

@@ -200,10 +200,11 @@ class Client(Buckets):
         partition: int,
         bucket: str = DEFAULT_BUCKET,
         *,
+        prefix: str | bytes = "",
         consistency: Level = None,
         timeout: float | None = None,
     ) -> list[tuple[bytes, bytes]]:
-        """Return identity and entry of all keys of a bucket in one partition, tombstones included.
+        """Return identity and entry of a bucket's keys with a prefix in one partition, tombstones included.
 
         Keys are placed by hash, so a partition is a random sample of them.
 
@@ -211,7 +212,7 @@ class Client(Buckets):
             UnknownBucket, InvalidRequest: there is no such bucket or partition.
             ReadTimeout, Unavailable, Overloaded, NoNodeReachable, ClosedError: the read failed.
         """
-        return await self._admin.entries_in(partition, bucket, consistency, timeout)
+        return await self._admin.entries_in(partition, bucket, prefix, consistency, timeout)
 
     async def backups(
         self, action: str = "list", name: str = "", timeout: float = 60.0

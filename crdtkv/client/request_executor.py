@@ -10,7 +10,7 @@ from crdtkv.client.arguments import checked_timeout
 from crdtkv.client.core.datacenter import DatacenterView
 from crdtkv.client.core.observations import Observations
 from crdtkv.client.core.reading import Read
-from crdtkv.client.core.scanning import Page, PartitionScan
+from crdtkv.client.core.scanning import Page, PartitionScan, RangeScan
 from crdtkv.client.core.sessions import SessionRead
 from crdtkv.client.core.waiting import Restore, Wait
 from crdtkv.client.core.writing import Mutation, Write
@@ -18,6 +18,7 @@ from crdtkv.client.host import ClientHost
 from crdtkv.client.written import Written
 from crdtkv.quorum.level import ConsistencyLevel, level_named
 from crdtkv.wire.client_messages import MutateReply
+from crdtkv.wire.key_range import KeyRange
 
 
 class RequestExecutor:
@@ -111,6 +112,17 @@ class RequestExecutor:
     async def restore(self, identity: bytes, entry: bytes, timeout: float | None) -> None:
         """Merge an entry of a backup into a key. Raises the errors of `Client.restore`."""
         await self.host.run(Restore(identity, entry, self.timeout_s if timeout is None else checked_timeout(timeout)))
+
+    async def range_page(
+        self, keys: KeyRange, page_rows: int, keys_only: bool, level: ConsistencyLevel, timeout_s: float
+    ) -> Page | None:
+        """Read the first page of a range; return None if the cluster has no complete index yet.
+
+        Raises the errors of `entry`.
+        """
+        pages: list[Page] = []
+        await self.host.run(RangeScan(keys, keys_only, page_rows, level, timeout_s, self.observations, 0), pages.append)
+        return pages[0] if pages else None
 
     async def scan(
         self,

@@ -3,11 +3,14 @@
 Keys are placed by hash, so every partition may have keys with a prefix, and keys are returned in ring order. A scan
 with `after` begins in the partition of that key. A scan with `limit` reads one partition first; then it reads as many
 at a time as the missing keys require at the density of keys so far.
+
+A scan first tries to read its whole prefix as one page of a range, which saves a request for each partition.
 """
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator
+from contextlib import aclosing
 from typing import Any, NamedTuple
 
 from crdtkv.client.codecs import CBOR, Codec
@@ -15,11 +18,15 @@ from crdtkv.client.entry import ValueEntry
 from crdtkv.client.request_executor import RequestExecutor
 from crdtkv.client.values import shown_key
 from crdtkv.crdt.entry import Entry
+from crdtkv.errors import Unavailable
 from crdtkv.quorum.level import ConsistencyLevel
 from crdtkv.ring.token import partition_at, storage_key_of
+from crdtkv.wire.key_range import KeyRange
 
 PARTITIONS_AHEAD = 8
 PAGE_ROWS = 500
+#: The most keys of a prefix that is read as a range.
+FEW_KEYS = 128
 PAGE_TIMEOUT_S = 10.0
 
 _Found = list[tuple[bytes, Entry]]
@@ -42,6 +49,36 @@ async def scan(
 ) -> AsyncIterator[tuple[str | bytes, ValueEntry[Any]]]:
     """Yield (key, entry) pairs of the extent that are not tombstones."""
     executor.host.check_loop()
+    few = await _read_if_few(executor, extent, level, timeout_s)
+    if few is not None:
+        for identity, entry in few[: extent.limit]:
+            yield key_in(identity), ValueEntry(identity, entry, entry.state, codec)
+        return
+    async with aclosing(by_partition(executor, extent, level, timeout_s)) as found:
+        async for identity, entry in found:
+            yield key_in(identity), ValueEntry(identity, entry, entry.state, codec)
+
+
+async def _read_if_few(
+    executor: RequestExecutor, extent: Extent, level: ConsistencyLevel, timeout_s: float
+) -> _Found | None:
+    """Return all keys of the extent in ring order, or None if they must be read by partition."""
+    is_limited_session = extent.limit is not None and executor.observations.seen is not None
+    if extent.after is not None or is_limited_session:  # a session has to remember every key that it reads
+        return None
+    try:
+        page = await executor.range_page(KeyRange(extent.prefixes), FEW_KEYS, False, level, timeout_s)
+    except Unavailable:
+        return None  # each partition may still be available in some data center
+    if page is None or page.end is not None:
+        return None
+    return sorted(live(page.rows), key=lambda row: storage_key_of(row[0]))
+
+
+async def by_partition(
+    executor: RequestExecutor, extent: Extent, level: ConsistencyLevel, timeout_s: float
+) -> AsyncGenerator[tuple[bytes, Entry], None]:
+    """Yield the identities and entries of the extent that are not tombstones, one partition after another."""
     partitions = executor.view.ring.partitions
     _, after, limit = extent
     unread = iter(range(0 if after is None else partition_at(after, partitions), partitions))
@@ -61,7 +98,7 @@ async def scan(
                 if count == limit:
                     return
                 count += 1
-                yield shown_key(identity.split(b"\0", 2)[2]), ValueEntry(identity, entry, entry.state, codec)
+                yield identity, entry
             if count == limit:
                 return
             partitions_read += 1
@@ -87,5 +124,15 @@ async def _read_partition(
 ) -> _Found:
     page_rows = PAGE_ROWS if extent.limit is None else min(PAGE_ROWS, extent.limit)
     rows = await executor.scan(partition, extent.prefixes, page_rows, level, timeout_s, after, extent.limit)
+    return live(rows)
+
+
+def key_in(identity: bytes) -> str | bytes:
+    """Return the key of an identity as callers see it."""
+    return shown_key(identity.split(b"\0", 2)[2])
+
+
+def live(rows: list[tuple[bytes, bytes]]) -> _Found:
+    """Parse the entries of a page, and drop the tombstones."""
     entries = [(identity, Entry.from_bytes(encoded)) for identity, encoded in rows]
     return [(identity, entry) for identity, entry in entries if not entry.is_tombstone]

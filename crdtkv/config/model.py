@@ -93,6 +93,9 @@ class BucketConfig(Section):
 class StorageConfig(Section):
     """Memory and disk use of each node."""
 
+    memory_mib: int | None = Field(default=None, ge=5)
+    """Total memory for caches and memtables, including RocksDB's indexes and filters. If set, it overrides the next
+    three settings, whose defaults correspond to 160."""
     entry_cache_mib: int = Field(default=32, ge=0)
     """Size of the cache of decoded entries."""
     block_cache_mib: int = Field(default=64, ge=1)
@@ -100,7 +103,17 @@ class StorageConfig(Section):
     write_buffer_mib: int = Field(default=32, ge=1)
     """Size of a RocksDB memtable."""
     free_space_floor_mib: int = Field(default=256, ge=0)
-    """A node with less free disk space than this refuses writes."""
+    """A node with less free disk space than this, plus a reserve for compactions, refuses writes. 0 disables the
+    check."""
+
+    @property
+    def sized(self) -> "StorageConfig":
+        """These settings with `memory_mib` divided among the entry cache, the block cache and two memtables."""
+        if self.memory_mib is None:
+            return self
+        fifth = self.memory_mib // 5
+        sizes = {"entry_cache_mib": fifth, "block_cache_mib": 2 * fifth, "write_buffer_mib": fifth}
+        return self.model_copy(update=sizes)
 
 
 class GeoConfig(Section):
@@ -154,7 +167,9 @@ class RepairConfig(Section):
     interval_s: float = Field(default=1.0, gt=0)
     """Interval between Merkle tree comparisons, each with one other replica."""
     rebuild_s: float = Field(default=10.0, gt=0)
-    """Interval between rebuilds of a Merkle tree from disk, one partition at a time."""
+    """Pause between two shards of the scrub, which verifies Merkle trees and the key index against the disk."""
+    scrub_mib_per_s: float = Field(default=4.0, gt=0)
+    """Rate limit for the data that the scrub reads."""
     max_mib_per_s: float = Field(default=8.0, gt=0)
     """Rate limit for the data that repair sends."""
     read_share: float = Field(default=0.01, ge=0, le=1)

@@ -158,7 +158,7 @@ def verbs_of(client: Client, level: ConsistencyLevel, values: list[bytes]) -> Ca
         return client.counter(key_of(call.record)).increment(consistency=level)
 
     async def scan(call: Call) -> None:
-        found = client.scan(PREFIX, after=key_of(call.record), limit=call.length, consistency=level)
+        found = client.range(key_of(call.record), prefix=PREFIX, limit=call.length, consistency=level)
         async for _, entry in found:
             assert entry.value is not None
 

@@ -5,7 +5,7 @@ each leaf its entries. A leaf is the xor of the digests of its entries, the root
 undone, so a write costs two digests and never a scan; and it does not depend on order, so equal entries give equal
 trees.
 
-A tree is useful only if it covers all stored entries. After a start there are no trees: a tree is *built* by scanning
+A tree is useful only if it covers all stored entries. One that was not stored is *built* by scanning
 its shard in pieces, in key order. Writes during the scan are added at once if the scan has passed them, otherwise
 by the scan itself. Each tree is built again from time to time, beside the one in use. If the two differ, the disk does
 not hold what was written, and the new tree replaces the old one.
@@ -75,6 +75,20 @@ class _Building:
         self.tree = MerkleTree()
 
 
+class Unsaved:
+    """What has happened to a forest since it was last stored."""
+
+    __slots__ = ("changes", "pending", "trees")
+
+    def __init__(self) -> None:
+        #: Shard, leaf and difference.
+        self.changes: list[tuple[int, int, int]] = []
+        #: Shard, storage key and outdated digest of large entries; None once the digest is up to date.
+        self.pending: list[tuple[int, bytes, int | None]] = []
+        #: The shards whose trees were built, corrected or dropped.
+        self.trees: list[int] = []
+
+
 class MerkleForest:
     """The trees of all shards of a node, in a cluster of so many partitions.
 
@@ -88,6 +102,21 @@ class MerkleForest:
         self._pending: dict[int, dict[bytes, int]] = {}
         self._trees: dict[int, MerkleTree] = {}
         self._building: dict[int, _Building] = {}
+        #: None while the forest is not stored.
+        self.unsaved: Unsaved | None = None
+
+    @property
+    def shards(self) -> list[int]:
+        """The shards that have a tree."""
+        return [*self._trees]
+
+    def restore(self, trees: dict[int, MerkleTree], pending: dict[int, dict[bytes, int]]) -> None:
+        """Take stored trees, and the outdated digests in them."""
+        self._trees, self._pending = trees, pending
+
+    def without_pending(self, shard: int) -> MerkleTree | None:
+        """Return a shard's tree as it is stored: with the outdated digests of large entries."""
+        return self._trees.get(shard)
 
     def tree(self, shard: int) -> MerkleTree | None:
         """Return a shard's tree, None until it is built."""
@@ -100,16 +129,11 @@ class MerkleForest:
 
     def changed(self, shard: int, storage_key: bytes, before: int, after: int) -> None:
         """Update the trees after an entry was written or dropped, by the digests before and after; 0 for none."""
-        tree = self._trees.get(shard)
-        if not self._building and not self._pending:
-            if tree is not None:
-                tree.toggle(leaf_of(storage_key, self.partitions), before ^ after)
-            return
-        if tree is None and shard not in self._building:
-            return
         pending = self._pending.get(shard)
-        known = pending.pop(storage_key, None) if pending else None
-        self._replace(shard, storage_key, (before if known is None else known) ^ after)
+        if pending and storage_key in pending:
+            before = pending.pop(storage_key)
+            self._note_pending(shard, storage_key, None)
+        self._replace(shard, storage_key, before ^ after)
 
     def changed_largely(self, shard: int, storage_key: bytes, before: Callable[[], bytes | None]) -> None:
         """Note that a large entry was written; `before` returns the earlier bytes, None if there were none.
@@ -123,7 +147,9 @@ class MerkleForest:
             return
         if len(pending) == PENDING_MAX:
             self._take_digests(shard)  # for the other keys; the new entry of this one is not stored yet
-        self._pending.setdefault(shard, {})[storage_key] = _digest(storage_key, before())
+        known = _digest(storage_key, before())
+        self._pending.setdefault(shard, {})[storage_key] = known
+        self._note_pending(shard, storage_key, known)
 
     def begin(self, shard: int) -> None:
         """Begin to build a tree, from the shard's first key on."""
@@ -146,25 +172,38 @@ class MerkleForest:
         del self._building[shard]
         before = self._trees.get(shard)
         self._trees[shard] = building.tree
-        return before is None or before == building.tree
+        is_same = before is not None and before == building.tree
+        if not is_same and self.unsaved is not None:
+            self.unsaved.trees.append(shard)
+        return before is None or is_same
 
     def forget(self, shard: int) -> None:
         """Drop the trees of a shard that this node does not hold any more."""
         self._trees.pop(shard, None)
         self._building.pop(shard, None)
-        self._pending.pop(shard, None)
+        for storage_key in self._pending.pop(shard, {}):
+            self._note_pending(shard, storage_key, None)
+        if self.unsaved is not None:
+            self.unsaved.trees.append(shard)
+
+    def _note_pending(self, shard: int, storage_key: bytes, digest: int | None) -> None:
+        if self.unsaved is not None:
+            self.unsaved.pending.append((shard, storage_key, digest))
 
     def _take_digests(self, shard: int) -> None:
         """Compute the digests of changed large entries, and update a shard's trees."""
         pending = self._pending.pop(shard, None)
         for storage_key, known in pending.items() if pending else ():
             self._replace(shard, storage_key, known ^ _digest(storage_key, self.read(storage_key)))
+            self._note_pending(shard, storage_key, None)
 
     def _replace(self, shard: int, storage_key: bytes, difference: int) -> None:
         leaf = leaf_of(storage_key, self.partitions)
         tree, building = self._trees.get(shard), self._building.get(shard)
         if tree is not None:
             tree.toggle(leaf, difference)
+            if self.unsaved is not None:
+                self.unsaved.changes.append((shard, leaf, difference))
         # The scan itself will add entries after its cursor.
         if building is not None and storage_key <= building.cursor:
             building.tree.toggle(leaf, difference)

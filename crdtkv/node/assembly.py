@@ -50,11 +50,13 @@ from crdtkv.node.replica.comparison_marks import ComparisonMarks
 from crdtkv.node.replica.entry_limits import EntryLimits
 from crdtkv.node.replica.fence import Fence
 from crdtkv.node.replica.held_shards import HeldShards
+from crdtkv.node.replica.key_index import KeyIndex
 from crdtkv.node.replica.operations import Operations
 from crdtkv.node.replica.outbox import Outbox
 from crdtkv.node.replica.placements import keep_placements
 from crdtkv.node.replica.replica import Replica
 from crdtkv.node.replica.stored_entries import StoredEntries
+from crdtkv.node.replica.summaries import Summaries
 from crdtkv.node.rights.rights import Rights
 from crdtkv.node.tombstone_gc.collection import Collection
 from crdtkv.node.tombstone_gc.lost_fence import LostFence
@@ -95,6 +97,7 @@ class Parts:
     kernel: Kernel
     keys: KeyCheck
     replica: Replica
+    summaries: Summaries
     marks: ComparisonMarks
     outbox: Outbox
     anti_entropy: AntiEntropy
@@ -148,7 +151,16 @@ def assemble(settings: NodeSettings, host_store: Store, random: Random, now: Now
         store, marks, config.geo.outbox_max, now.monotonic_s, lambda key: cluster.holders(shards.shard_of(key))
     )
     forest = MerkleForest(settings.topology.partitions)
-    entries = StoredEntries(kernel.step, store, forest, EntryLimits(config.limits), config.storage.entry_cache_mib)
+    summaries = Summaries(cluster, store, forest, settings.incarnation, [*config.placements])
+    entries = StoredEntries(
+        kernel.step,
+        store,
+        forest,
+        KeyIndex(kernel, store),
+        summaries.tombstones,
+        EntryLimits(config.limits),
+        config.storage.sized.entry_cache_mib,
+    )
     replica = Replica(kernel, store, entries, outbox, settings.incarnation, random, config.limits)
     operations = Operations(kernel, store)
     comparison = TreeComparison(kernel, replica, store, keys, forest)
@@ -173,7 +185,6 @@ def assemble(settings: NodeSettings, host_store: Store, random: Random, now: Now
         LostShards(kernel, bus, (settings.run or 0) >> 1),
     )
     load = LoadMeter(kernel)
-    lost_outboxes = LostOutboxes(kernel, store, marks)
     membership = Membership(
         kernel,
         settings.starts,
@@ -181,7 +192,7 @@ def assemble(settings: NodeSettings, host_store: Store, random: Random, now: Now
         random,
         config.gossip,
         load.read,
-        lost_outboxes.incarnation_seen,
+        LostOutboxes(kernel, store, marks).incarnation_seen,
         enrollment.remembered,
     )
     selector = ReplicaSelector(kernel, random, membership.load_of)
@@ -212,6 +223,7 @@ def assemble(settings: NodeSettings, host_store: Store, random: Random, now: Now
         kernel=kernel,
         keys=keys,
         replica=replica,
+        summaries=summaries,
         marks=marks,
         outbox=outbox,
         anti_entropy=anti_entropy,
@@ -279,6 +291,7 @@ def assemble(settings: NodeSettings, host_store: Store, random: Random, now: Now
             geo_anti_entropy,
             geo,
             watching,
+            entries.index,
             # Behind all that may note one, so that the records of a step are written in it.
             operations,
         ),

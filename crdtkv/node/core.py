@@ -39,6 +39,7 @@ from crdtkv.wire.client_messages import (
     GetRequest,
     InspectRequest,
     MutateRequest,
+    RangeRequest,
     ScanRequest,
     StatusRequest,
     WaitRequest,
@@ -57,6 +58,7 @@ from crdtkv.wire.node_messages import (
     PositionNotice,
     PositionRemembered,
     ReadPartition,
+    ReadRange,
     ReadReplica,
     RightsRequest,
     RootsRequest,
@@ -80,6 +82,7 @@ class NodeCore:
             GetRequest: parts.coordinator.get,
             MutateRequest: parts.mutation_flow.mutate,
             ScanRequest: parts.coordinator.scan,
+            RangeRequest: parts.coordinator.read_range,
             WatchRequest: parts.watching.poll,
             **operator.handlers,
             InspectRequest: parts.service.inspect,
@@ -95,6 +98,7 @@ class NodeCore:
             KeepHint: parts.service.keep_hint,
             FindOperation: parts.service.find_operation,
             HandOff: parts.service.hand_off,
+            ReadRange: parts.service.read_range,
             ReadPartition: parts.service.read_partition,
             StatusRequest: operator.handlers[StatusRequest],
             InspectRequest: parts.service.inspect,
@@ -168,6 +172,7 @@ class NodeCore:
         if effects.new_incarnation is not None:
             parts.membership.new_incarnation(effects.new_incarnation)
         parts.bus.take_answers()
+        parts.summaries.save()
         parts.continuity.run_due()
         last_commit = parts.replica.entries.commits.commit()
         effects.after_commit = last_commit if parts.replica.entries.commits.has_undurable else 0
@@ -209,6 +214,7 @@ class NodeCore:
                 self.parts.ring.follow(topology)
             case DiskSpace(is_sufficient, used_percent):
                 self.parts.replica.entries.has_disk_space = is_sufficient
+                self.parts.replica.entries.index.is_paused = not is_sufficient
                 self.parts.load.disk_used_percent = used_percent
             case _:
                 self._bus.handle(event)

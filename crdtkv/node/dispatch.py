@@ -51,6 +51,7 @@ from crdtkv.wire.node_messages import (
     PositionNotice,
     PositionRemembered,
     ReadPartition,
+    ReadRange,
     ReadReplica,
     Refusal,
     ReplicaEntry,
@@ -79,7 +80,7 @@ _FORWARDED: Final = frozenset(ADMITTED)
 #: Requests whose answers another node counts in a quorum, or relies on.
 _COUNTED: Final = frozenset(
     (
-        ReadReplica, DigestRead, FindOperation, WriteReplica, WriteReplicas, ApplyEntries, KeepHint, HandOff,
+        ReadReplica, DigestRead, FindOperation, WriteReplica, WriteReplicas, ApplyEntries, KeepHint, HandOff, ReadRange,
         ReadPartition, GiveEntries, TombstonesRequest, DropTombstones, RightsRequest, RootsRequest, LeafRequest,
     )
 )  # fmt: skip
@@ -94,7 +95,7 @@ _CHARGES: dict[type, int] = {
     RepairRequest: 1024 * 1024,
 }
 #: Requests that a learner refuses. Only a node without the document that made it a learner sends them.
-_READS: Final = frozenset((ReadReplica, DigestRead, FindOperation, ReadPartition))
+_READS: Final = frozenset((ReadReplica, DigestRead, FindOperation, ReadPartition, ReadRange))
 #: Refused while other data centers fill this node: it would report keys as absent.
 _READS_OF_ENTRIES: Final = _READS - {FindOperation}
 

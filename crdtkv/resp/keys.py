@@ -8,7 +8,7 @@ from functools import partial
 from crdtkv.client.client import Client
 from crdtkv.crdt.entry import Entry
 from crdtkv.errors import InvalidRequest
-from crdtkv.ids import parse_identity
+from crdtkv.ids import MAX_KEY_BYTES, parse_identity
 from crdtkv.resp.replies import Reply, Status
 from crdtkv.resp.values import Arguments, Table
 
@@ -85,7 +85,7 @@ class Keys:
         return [*found]
 
     async def _in_partition(self, partition: int, pattern: bytes, kind: str) -> list[bytes]:
-        rows = await self._client.entries_in(partition, self._name)
+        rows = await self._client.entries_in(partition, self._name, prefix=literal_prefix(pattern))
         matches = re.compile(_expression_of(pattern), re.DOTALL).fullmatch
         keys = [(parse_identity(identity), encoded) for identity, encoded in rows]
         return [
@@ -95,6 +95,13 @@ class Keys:
             and matches(key.key)
             and not Entry.from_bytes(encoded).is_tombstone
         ]
+
+
+def literal_prefix(pattern: bytes) -> bytes:
+    """Return the bytes with which every key that matches a pattern begins."""
+    literal = re.match(rb"(?:\\.|[^*?[\\])*", pattern, re.DOTALL)
+    assert literal is not None
+    return re.sub(rb"\\(.)", rb"\1", literal[0], flags=re.DOTALL)[:MAX_KEY_BYTES]
 
 
 def _expression_of(pattern: bytes) -> bytes:

@@ -22,6 +22,7 @@ from crdtkv.wire.client_messages import (
     InspectRequest,
     MutateReply,
     MutateRequest,
+    RangeRequest,
     ScanRequest,
     TopologyRequest,
     WaitRequest,
@@ -145,7 +146,7 @@ class Gate:
 
     def _look_at(self, user: Principal, request: Message, passed: Passed) -> None:
         kind = type(request)
-        if kind is WatchRequest or kind is ScanRequest:
+        if kind is WatchRequest or kind is ScanRequest or kind is RangeRequest:
             action, wanted = READ, request.prefixes  # type: ignore[union-attr]
         elif kind in _ACTIONS:
             action = _ACTIONS[kind]

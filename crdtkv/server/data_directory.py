@@ -85,7 +85,7 @@ def _keep_private(data: Path) -> None:
 
 
 def _open(data: Path, config: StorageConfig) -> RocksStore:
-    return RocksStore(data / _STORE, config.block_cache_mib, config.write_buffer_mib)
+    return RocksStore(data / _STORE, config.sized.block_cache_mib, config.sized.write_buffer_mib)
 
 
 def _salvage(data: Path, config: StorageConfig) -> RocksStore:
@@ -100,7 +100,7 @@ def _salvage(data: Path, config: StorageConfig) -> RocksStore:
         kept.mkdir(exist_ok=True)
         for path in (data / _STORE).glob("*.log"):
             shutil.copy(path, kept)
-        store = RocksStore(data / _STORE, config.block_cache_mib, config.write_buffer_mib, salvages=True)
+        store = RocksStore(data / _STORE, config.sized.block_cache_mib, config.sized.write_buffer_mib, salvages=True)
     except OSError as error:
         raise StorageError(f"{kept}: cannot preserve the damaged log: {error.strerror}") from None
     except DamagedStore:

@@ -15,6 +15,7 @@ from crdtkv.ring.topology import Topology
 from crdtkv.server.data_directory import fence, open_store
 from crdtkv.server.run_marker import RunMarker
 from crdtkv.storage import identity, rows
+from crdtkv.storage.blob_policy import compaction_reserve_bytes
 from crdtkv.storage.start_check import StartCheck
 
 SPACE_CHECK_S = 1.0
@@ -111,7 +112,7 @@ class NodeDisk:
         self.store.sync()
 
     async def watch_space(self, put: Callable[[Event], None]) -> None:
-        """Report to the core when the disk is almost full, and when it has space again; runs until cancelled."""
+        """Regulate garbage collection, and report whether the disk has space for writes; runs until cancelled."""
         floor_bytes = self._config.free_space_floor_mib * 1024 * 1024
         told = DiskSpace(True)
         while True:
@@ -119,7 +120,12 @@ class NodeDisk:
                 usage = shutil.disk_usage(self.directory)
             except OSError as error:
                 raise StorageError(f"{self.directory}: cannot read the free space: {error.strerror}") from None
-            now = DiskSpace(usage.free >= floor_bytes, round(100 * usage.used / usage.total))
+            try:
+                self.store.regulate_collection()
+            except StorageError as error:
+                log.warning("%s", error)
+            reserve_bytes = compaction_reserve_bytes(self.store.figures()) if floor_bytes else 0
+            now = DiskSpace(usage.free >= floor_bytes + reserve_bytes, round(100 * usage.used / usage.total))
             if now.is_sufficient != told.is_sufficient:
                 log.warning(
                     "disk space is %s",

@@ -117,6 +117,14 @@ class NodeServer:
             ConfigError: a port is in use, or the node runs already.
             BusError: NATS may not carry a durable cluster.
         """
+        try:
+            await self._start()
+        except DamagedStore:
+            if (self._data / identity.FILE_NAME).exists():
+                mark_damaged(self._data)  # or every start would fail at the same block
+            raise
+
+    async def _start(self) -> None:
         on_stop = self._on_stop
         places = places_for_clients(self._config.limits.connections_max, len(self._config.nodes))
         self._clients = ClientLinks(places)

@@ -5,7 +5,7 @@ Committed batches wait in `_unsynced` until a `sync`; `crash` drops a suffix of 
 
 from bisect import bisect_left, insort
 
-from crdtkv.storage.store import SCAN_BYTES, Row
+from crdtkv.storage.store import SCAN_BYTES, Row, overlaid_keys
 
 Batch = dict[bytes, bytes | None]
 
@@ -41,6 +41,11 @@ class MemoryStore:
                 if len(found) == limit or size >= limit_bytes:
                     break
         return found
+
+    def scan_keys(self, start: bytes, stop: bytes, limit: int, reverse: bool = False) -> list[bytes]:
+        """See `Store.scan_keys`."""
+        buffered = {row: value for row, value in self._buffer.items() if start <= row < stop}
+        return overlaid_keys(self._between(start, stop), buffered, reverse)[:limit]
 
     def put(self, row: bytes, value: bytes) -> None:
         """Buffer a write."""

@@ -103,6 +103,10 @@ class PatchingStore:
                 return found
             start = raw[-1][0] + b"\0"
 
+    def scan_keys(self, start: bytes, stop: bytes, limit: int, reverse: bool = False) -> list[bytes]:
+        """See `Store.scan_keys`."""
+        return self._store.scan_keys(start, stop, limit, reverse)
+
     def put(self, row: bytes, value: bytes) -> None:
         """Buffer a write; for entries use `put_entry`."""
         self._store.put(row, value)

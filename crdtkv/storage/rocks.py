@@ -21,6 +21,7 @@ from pathlib import Path
 
 from rocksdict import (
     AccessType,
+    BlockBasedIndexType,
     BlockBasedOptions,
     Cache,
     Checkpoint,
@@ -34,7 +35,8 @@ from rocksdict import (
 )
 
 from crdtkv.errors import DamagedStore, StorageError
-from crdtkv.storage.store import SCAN_BYTES, Row
+from crdtkv.storage import blob_policy
+from crdtkv.storage.store import SCAN_BYTES, Row, overlaid_keys
 from crdtkv.storage.wal_tail import cut_off, zeroed_tail
 
 OPEN_FILES_MAX = 256
@@ -91,6 +93,7 @@ class RocksStore:
                 self._links.cleanup()
             raise _opening_failed(directory, error) from None
         self._unsynced = WriteOptions()
+        self._is_collecting = False
 
     def get(self, row: bytes) -> bytes | None:
         """Return a value, buffered or committed, None if there is none."""
@@ -112,6 +115,32 @@ class RocksStore:
             if len(found) == limit or size >= limit_bytes:
                 break
         return found
+
+    def scan_keys(self, start: bytes, stop: bytes, limit: int, reverse: bool = False) -> list[bytes]:
+        """See `Store.scan_keys`."""
+        if start >= stop:
+            return []
+        buffered = {row: value for row, value in self._buffer.items() if start <= row < stop}
+        options = ReadOptions()
+        options.set_iterate_upper_bound(stop)
+        found: list[bytes] = []
+        try:
+            iterator = self._db.iter(options)
+            if reverse:
+                iterator.seek_for_prev(stop)
+            else:
+                iterator.seek(start)
+            advance = iterator.prev if reverse else iterator.next
+            while len(found) < limit + len(buffered) and iterator.valid():
+                row = iterator.key()
+                if row < start:
+                    break
+                found.append(row)
+                advance()
+            iterator.status()
+        except Exception as error:
+            raise _reading_failed(f"{self.directory}: a scan is incomplete", error) from None
+        return overlaid_keys(found, buffered, reverse)[:limit] if buffered else found
 
     def put(self, row: bytes, value: bytes) -> None:
         """Buffer a write."""
@@ -179,10 +208,26 @@ class RocksStore:
             if self._links is not None:
                 self._links.cleanup()
 
+    def regulate_collection(self) -> None:
+        """Turn garbage collection of blob files on or off (`blob_policy`); call it regularly.
+
+        Raises:
+            StorageError: RocksDB could not store its options. Data is not affected.
+        """
+        wanted = blob_policy.should_collect(self.figures(), self._is_collecting)
+        if wanted != self._is_collecting:
+            try:
+                self._db.set_options({"enable_blob_garbage_collection": "true" if wanted else "false"})
+            except Exception as error:
+                raise StorageError(f"{self.directory}: changing options failed: {_in_one_line(error)}") from None
+            self._is_collecting = wanted
+
     def figures(self) -> dict[str, int]:
         """Return sizes and counts for metrics: bytes on disk, estimated rows, memtable and cache bytes."""
         names = {
             "sst_bytes": "rocksdb.total-sst-files-size",
+            "blob_bytes": "rocksdb.live-blob-file-size",
+            "blob_garbage_bytes": "rocksdb.live-blob-file-garbage-size",
             "estimated_rows": "rocksdb.estimate-num-keys",
             "memtable_bytes": "rocksdb.cur-size-all-mem-tables",
             "block_cache_bytes": "rocksdb.block-cache-usage",
@@ -256,7 +301,22 @@ def _options(block_cache_mib: int, write_buffer_mib: int) -> Options:
     options.set_bottommost_compression_type(DBCompressionType.zstd())
     options.set_keep_log_file_num(3)
     options.set_max_open_files(OPEN_FILES_MAX)
+    options.set_enable_blob_files(True)
+    options.set_min_blob_size(blob_policy.BLOB_BYTES_MIN)
+    options.set_blob_file_size(write_buffer_mib * _MIB)  # of one size, because collection picks a share by count
+    options.set_blob_compression_type(DBCompressionType.lz4())
+    options.set_blob_gc_age_cutoff(blob_policy.COLLECTED_SHARE)
+    options.set_blob_gc_force_threshold(blob_policy.STOP_AT)
+    # Tables without the large values are small, and every merge of level 0 rewrites the whole base level.
+    options.set_max_bytes_for_level_base(2 * write_buffer_mib * _MIB)
+    options.set_target_file_size_base(write_buffer_mib * _MIB)
+    options.set_max_compaction_bytes(blob_policy.COMPACTION_BYTES_MAX)
     blocks = BlockBasedOptions()
+    # Indexes and filters count against the cache, in pieces small enough to load on a miss.
+    blocks.set_cache_index_and_filter_blocks(True)
+    blocks.set_index_type(BlockBasedIndexType.two_level_index_search())
+    blocks.set_partition_filters(True)
+    blocks.set_pin_l0_filter_and_index_blocks_in_cache(True)
     blocks.set_bloom_filter(10, False)
     blocks.set_block_cache(Cache(block_cache_mib * _MIB))
     options.set_block_based_table_factory(blocks)
@@ -272,6 +332,8 @@ def _check_writable(directory: Path) -> None:
 
 
 def _is_damage(text: str) -> bool:
+    if text.startswith("IO error: No such file") and ".blob:" in text:
+        return True  # unlike a missing table, a missing blob file is noticed only by a read
     return text.startswith("Corruption") and not any(reason in text for reason in _NOT_DAMAGE)
 
 

@@ -2,13 +2,18 @@
 
 d <token 8> <identity>   an entry, by storage key: partitions are contiguous ranges
 e <length 2> <storage key> <number 4>   a patch of a large entry (`patching`)
+k <identity>             the key index, for ranges; the value is empty
+j <partition 2> <identity>   the key index by partition, for scans; the value is empty
+s <shard 8>              the snapshot of a Merkle tree: the first journal number that it lacks, and its leaves
+r <number 8>             the journal of Merkle trees: the leaf differences of one commit
+q <shard 8> <storage key>   the outdated digest that a tree contains for a large entry
 o <outbox_seq 8>         an outbox row: the storage key whose entry other data centers have not confirmed
 h <length 2> <storage key> <target>   a hint: the entry, or a reference to it, that a home replica has missed
 t <storage key>          a tombstone note: when this node wrote it, the digest of the entry, when the entry expires
 m <name>                 metadata of the node (identity, starts, those noted in the topology bucket, write actor,
                          a power loss, outbox numbering, fence, last topology, incarnations of other nodes, other data
                          centers, those to compare with, targets that need repair, the shards of which it may have
-                         entries, commit positions)
+                         entries, commit positions, progress of the key index, basis of the trees, tombstone count)
 p <minute 4> <number 8>  the operation records of one step, each its dot and timestamp, or the nodes it was forwarded
                          to; only minutes in which the node ran count (earlier versions: one row per operation id)
 x <number 8>             a dead letter: a message that could not be decoded
@@ -20,6 +25,8 @@ from crdtkv.ring.token import TOKEN_BITS, TOKEN_BYTES, partition_start
 
 _DATA: Final = b"d"
 _PATCH: Final = b"e"
+KEY_INDEX: Final = b"k"
+_PARTITION_INDEX: Final = b"j"
 _OUTBOX: Final = b"o"
 _HINT: Final = b"h"
 _TOMBSTONE: Final = b"t"
@@ -42,6 +49,10 @@ OUTBOX_NUMBERS: Final = _META + b"outbox-numbers"
 FENCE: Final = _META + b"fence"
 GEO_PEERS: Final = _META + b"geo-peers"
 PLACEMENTS: Final = _META + b"placements"
+INDEXED_UNTIL: Final = _META + b"indexed-until"
+SUMMARY_BASIS: Final = _META + b"summary-basis"
+TOMBSTONE_COUNT: Final = _META + b"tombstone-count"
+SCRUBBED: Final = _META + b"scrubbed"
 HELD_SHARDS: Final = _META + b"held-shards"
 
 #: The values of `POWER_LOSS`: until the node has taken another actor; for a minute from then on; until it has compared
@@ -54,6 +65,9 @@ PATCH_RANGE: Final = (_PATCH, b"f")
 DEAD_LETTER_RANGE: Final = (_DEAD_LETTER, b"y")
 HINT_RANGE: Final = (_HINT, b"i")
 NAMES_RANGE: Final = (_NAMES, b"o")
+PENDING_RANGE: Final = (b"q", b"r")
+JOURNAL_RANGE: Final = (b"r", b"s")
+TREE_RANGE: Final = (b"s", b"t")
 TOMBSTONE_RANGE: Final = (_TOMBSTONE, b"u")
 
 _NEEDS_REPAIR: Final = _META + b"needs-repair "
@@ -91,6 +105,26 @@ def position_row(node: str) -> bytes:
 def data_row(storage_key: bytes) -> bytes:
     """Return the row of a storage key's entry."""
     return _DATA + storage_key
+
+
+def partition_index(partition: int) -> bytes:
+    """Return what precedes the identity in the index rows of a partition."""
+    return _PARTITION_INDEX + partition.to_bytes(2, "big")
+
+
+def tree_row(shard: int) -> bytes:
+    """Return the row of the snapshot of a shard's Merkle tree."""
+    return TREE_RANGE[0] + shard.to_bytes(8, "big")
+
+
+def journal_row(number: int) -> bytes:
+    """Return a row of the journal of Merkle trees."""
+    return JOURNAL_RANGE[0] + number.to_bytes(8, "big")
+
+
+def pending_row(shard: int, storage_key: bytes) -> bytes:
+    """Return the row of a large entry whose digest in its tree is outdated."""
+    return PENDING_RANGE[0] + shard.to_bytes(8, "big") + storage_key
 
 
 def is_data(row: bytes) -> bool:

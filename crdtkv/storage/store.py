@@ -45,6 +45,16 @@ class Store(Protocol):
         """
         ...
 
+    def scan_keys(self, start: bytes, stop: bytes, limit: int, reverse: bool = False) -> list[bytes]:
+        """Return the first `limit` row keys with `start <= row < stop`, from the end if `reverse`.
+
+        Buffered writes are included.
+
+        Raises:
+            StorageError: not every row could be read.
+        """
+        ...
+
     def put(self, row: bytes, value: bytes) -> None:
         """Buffer a write."""
         ...
@@ -93,3 +103,8 @@ def scan_all(store: Store, start: bytes, stop: bytes, page_rows: int = 10_000) -
         if is_whole(found, page_rows):
             return
         start = found[-1][0] + b"\0"
+
+
+def overlaid_keys(committed: list[bytes], buffered: dict[bytes, bytes | None], reverse: bool) -> list[bytes]:
+    """Return sorted row keys after buffered writes; a buffered None is a deletion."""
+    return sorted([row for row in {*committed, *buffered} if buffered.get(row, b"") is not None], reverse=reverse)

@@ -152,6 +152,30 @@ class Keys(Generic[V]):
         consistency: Level = None,
         timeout: float | None = None,
     ) -> Iterator[tuple[str | bytes, ValueEntry[V]]]: ...
+    def range(
+        self,
+        start: str | bytes | None = None,
+        end: str | bytes | None = None,
+        *,
+        prefix: str | bytes = "",
+        after: str | bytes | None = None,
+        reverse: bool = False,
+        limit: int | None = None,
+        consistency: Level = None,
+        timeout: float | None = None,
+    ) -> Iterator[tuple[str | bytes, ValueEntry[V]]]: ...
+    def range_keys(
+        self,
+        start: str | bytes | None = None,
+        end: str | bytes | None = None,
+        *,
+        prefix: str | bytes = "",
+        after: str | bytes | None = None,
+        reverse: bool = False,
+        limit: int | None = None,
+        consistency: Level = None,
+        timeout: float | None = None,
+    ) -> Iterator[str | bytes]: ...
     def delete_prefix(self, prefix: str | bytes, *, consistency: Level = None, timeout: float | None = None) -> int: ...
 
 class Bucket(Keys[V], Container):
@@ -260,7 +284,13 @@ class Client(Buckets):
     def upgrade(self, cluster_version: int, timeout: float = 2.0) -> dict[str, dict[str, Any] | None]: ...
     def inspect(self, identity: bytes, timeout: float = 2.0) -> dict[str, Held | None]: ...
     def entries_in(
-        self, partition: int, bucket: str = DEFAULT_BUCKET, *, consistency: Level = None, timeout: float | None = None
+        self,
+        partition: int,
+        bucket: str = DEFAULT_BUCKET,
+        *,
+        prefix: str | bytes = "",
+        consistency: Level = None,
+        timeout: float | None = None,
     ) -> list[tuple[bytes, bytes]]: ...
     def backups(
         self, action: str = "list", name: str = "", timeout: float = 60.0

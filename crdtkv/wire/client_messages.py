@@ -62,6 +62,25 @@ class ScanRequest(NamedTuple):
     timeout_ms: int
 
 
+class RangeRequest(NamedTuple):
+    """Read the first `limit` keys of a range (`key_range.KeyRange`) of one bucket.
+
+    Answered by `ScanReply`, with rows in the order of the range. Its `next_after` is the storage key at which the page
+    ends, or empty if too few replicas have a complete index. With `keys_only`, entries are empty and tombstones are
+    omitted.
+    """
+
+    id: int
+    prefixes: list[object]
+    start: bytes
+    stop: bytes
+    reverse: bool
+    limit: int
+    keys_only: bool
+    level: str
+    timeout_ms: int
+
+
 class TopologyRequest(NamedTuple):
     """Request the ring and the buckets. Answered by `TopologyReply`."""
 
@@ -242,7 +261,8 @@ class TopologyReply(NamedTuple):
 
     `datacenters` are the names of all data centers of the cluster, `entry_bytes` is the size limit of entries,
     `elsewhere` are addresses of nodes of the other data centers, as `[[datacenter, [[host, port]…]]…]`; None and 0 from
-    an older node.
+    an older node. `elsewhere` ends with `["cluster_version", number]`, because that is the one place in this message
+    where 0.2.0 clients skip what they do not know.
     """
 
     id: int

@@ -16,6 +16,7 @@ from crdtkv.wire.client_messages import (
     InspectRequest,
     MutateReply,
     MutateRequest,
+    RangeRequest,
     RepairRequest,
     RingRequest,
     ScanReply,
@@ -61,6 +62,7 @@ from crdtkv.wire.node_messages import (
     PositionNotice,
     PositionRemembered,
     ReadPartition,
+    ReadRange,
     ReadReplica,
     Refusal,
     ReplicaEntry,
@@ -143,7 +145,7 @@ Message = (
     | TombstonesRequest | TombstonesReply | DropTombstones | TombstonesDropped
     | RightsRequest | MembersPush | MembersReply | TopologyNews | Refusal | GeoBatch | Confirm | RightsWanted
     | GiveEntries | EntriesTaken | BusSender | GeoWrite | GeoWritten | GeoRead | GeoEntry
-    | Probe | Probed | PositionNotice | PositionRemembered
+    | Probe | Probed | PositionNotice | PositionRemembered | RangeRequest | ReadRange
 )  # fmt: skip
 
 #: The number of each message on the wire. Numbers are never reused (earlier versions: 4, 24, 36, 37, 50, 51).
@@ -217,4 +219,6 @@ NUMBERS: dict[type, int] = {
     Probed: 66,
     PositionNotice: 76,
     PositionRemembered: 77,
+    RangeRequest: 78,
+    ReadRange: 79,
 }

@@ -152,6 +152,20 @@ class ReadPartition(NamedTuple):
     limit: int
 
 
+class ReadRange(NamedTuple):
+    """Request the first rows of a range (`key_range.KeyRange`) in all shards that the receiver serves.
+
+    Answered by `PartitionRows`, whose `end` is empty if the receiver's index is incomplete.
+    """
+
+    id: int
+    prefixes: list[object]
+    start: bytes
+    stop: bytes
+    reverse: bool
+    limit: int
+
+
 class PartitionRows(NamedTuple):
     """One page as `[[storage key, entry]…]`; `end` is the storage key up to which it is complete, None: to the end."""
 

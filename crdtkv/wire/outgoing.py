@@ -24,6 +24,7 @@ from crdtkv.wire.client_messages import (
     InspectRequest,
     MutateReply,
     MutateRequest,
+    RangeRequest,
     RepairRequest,
     ScanReply,
     ScanRequest,
@@ -82,7 +83,7 @@ _ANSWERS_TO_NODES: Final = frozenset(
 _FROM_CLIENTS: Final = frozenset(
     (
         GetRequest, MutateRequest, ScanRequest, WatchRequest, StatusRequest, SurveyRequest, TopologyRequest,
-        RepairRequest, InspectRequest, WaitRequest, GeoWrite, BackupRequest,
+        RepairRequest, InspectRequest, WaitRequest, GeoWrite, BackupRequest, RangeRequest,
     )
 )  # fmt: skip
 #: Messages that may be refused for lack of room: requests that were not begun, and answers to reads.

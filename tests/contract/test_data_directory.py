@@ -38,7 +38,7 @@ def test_a_directory_others_can_look_into_is_told_of_and_used(tmp_path: Path, ca
     tmp_path.chmod(0o755)
     open_store(tmp_path, CONFIG).close()
     (warning,) = caplog.messages
-    assert warning.endswith(f"other users can look into it (mode 755): chmod 700 {tmp_path}")
+    assert warning.endswith(f"accessible to other users (mode 755): chmod 700 {tmp_path}")
 
 
 def test_a_private_directory_is_not_told_of(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:

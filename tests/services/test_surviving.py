@@ -183,7 +183,7 @@ async def test_a_node_that_was_cut_off_catches_up(five: LocalCluster, kv: Client
     await judged(recorder, kv)
 
 
-@pytest.mark.parametrize("loss", ["wiped", "damaged", "restored"])
+@pytest.mark.parametrize("loss", ["wiped", "damaged", "unreadable", "restored"])
 async def test_a_node_whose_disk_forgot_is_a_learner_until_it_holds_everything(
     five: LocalCluster, kv: Client, loss: str
 ) -> None:
@@ -192,6 +192,7 @@ async def test_a_node_whose_disk_forgot_is_a_learner_until_it_holds_everything(
     mine = {key for key in values if "eu-2" in homes(five, key)}
     before = (await told(kv, "actor"))["eu-2"]
     home = five.directory / "eu-2"
+    set_aside = len(list(home.glob("db.damaged-*")))
     await five.nodes["eu-2"].stop()
     if loss == "restored":
         # A copy of everything, identity file included, from before the last start.
@@ -205,6 +206,12 @@ async def test_a_node_whose_disk_forgot_is_a_learner_until_it_holds_everything(
         mine |= {key for key in more if "eu-2" in homes(five, key)}
     elif loss == "wiped":
         five.wipe_node("eu-2")
+    elif loss == "unreadable":
+        # The store opens, but its topology cannot be read: this start fails, and the next one sets it aside.
+        for path in (home / "db").glob("*.blob"):
+            path.write_bytes(bytes(path.stat().st_size))
+        await five.start_node("eu-2", ready=False)
+        assert await asyncio.wait_for(five.nodes["eu-2"].wait(), 60)
     else:
         damage(home / "db")
     await five.start_node("eu-2", ready=False)
@@ -215,15 +222,15 @@ async def test_a_node_whose_disk_forgot_is_a_learner_until_it_holds_everything(
     status = (await kv.status())["eu-2"]
     assert status is not None
     assert status["counters"]["learners_promoted"] == 1
-    assert len(list(home.glob("db.damaged-*"))) == (loss != "wiped")
+    assert len(list(home.glob("db.damaged-*"))) == (0 if loss == "wiped" else set_aside + (loss != "restored"))
 
 
 def damage(store: Path) -> None:
-    """Flip bytes in the middle of everything the store has written."""
+    """Flip the second half of every log and table, so that the store does not open."""
     for path in [*store.glob("*.log"), *store.glob("*.sst")]:
         content = bytearray(path.read_bytes())
         middle = len(content) // 2
-        content[middle : middle + 64] = bytes(byte ^ 0xFF for byte in content[middle : middle + 64])
+        content[middle:] = bytes(byte ^ 0xFF for byte in content[middle:])
         path.write_bytes(content)
 
 

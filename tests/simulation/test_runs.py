@@ -45,7 +45,7 @@ def test_the_final_reads_wait_for_retries():
     world.stop(world.nodes["eu-1"])
     world.scheduler.after(0.2, lambda: world.start(world.nodes["eu-1"]))
     run._read_everything()
-    assert [read.values for read in run.history if read.kind == "final"] == [["x"], ["x"]]
+    assert [read.values for read in run.history if read.kind == "final"] == [["x"]] * 3  # get, scan, range
 
 
 @pytest.mark.parametrize("is_adopted", [False, True])

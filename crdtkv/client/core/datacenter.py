@@ -49,6 +49,8 @@ class DatacenterView:
         #: The names of all data centers, and the most bytes of an entry; empty and 0 if the node did not send them.
         self.datacenters = frozenset(str(name) for name in reply.datacenters or ())
         self.entry_bytes = reply.entry_bytes
+        #: The cluster version; 0 if the node is too old to send it.
+        self.cluster_version = _cluster_version_in(reply)
 
     def factor_of(self, prefix: bytes) -> int:
         """Return how many replicas a key with this prefix has in each data center that holds it."""
@@ -120,6 +122,14 @@ class DatacenterView:
 
     def _leads_here(self, contact: NodeLink) -> bool:
         return contact.server is not None and contact.server.datacenter == self.name
+
+
+def _cluster_version_in(reply: TopologyReply) -> int:
+    for item in reply.elsewhere or []:
+        match item:
+            case ["cluster_version", int() as version]:
+                return version
+    return 0
 
 
 def _placement_in(row: object) -> Placement:

@@ -1,4 +1,4 @@
-"""`PartitionScan`: a scan of the keys of one partition with some prefixes, page by page.
+"""Paged reads: `PartitionScan` reads one partition in ring order, and `RangeScan` a key range in key order.
 
 Each page is added to the effects when it is complete. In a session, the scan reads a key separately if the session has
 seen something of it that the page should have and lacks; the row is the join of both.
@@ -17,8 +17,9 @@ from crdtkv.crdt.entry import Entry
 from crdtkv.errors import CrdtkvError, InvalidRequest, ReadTimeout
 from crdtkv.quorum.level import ConsistencyLevel
 from crdtkv.quorum.read_call import join
-from crdtkv.ring.token import partition_at, storage_key_of
-from crdtkv.wire.client_messages import ScanReply, ScanRequest
+from crdtkv.ring.token import identity_in, partition_at, storage_key_of
+from crdtkv.wire.client_messages import RangeRequest, ScanReply, ScanRequest
+from crdtkv.wire.key_range import INDEXED_FROM, KeyRange
 
 
 class Page(NamedTuple):
@@ -34,8 +35,8 @@ class Page(NamedTuple):
     view: DatacenterView
 
 
-class PartitionScan(Call):
-    """The pages of one partition behind the storage key `after`, of at most `page_rows` rows; the result is None.
+class PagedScan(Call):
+    """The pages after the storage key `after`, of at most `page_rows` rows each; the result is None.
 
     With `enough`, the scan ends with the page after which it has at least that many rows that are not tombstones.
     `timeout_s` is per page.
@@ -49,8 +50,6 @@ class PartitionScan(Call):
 
     def __init__(
         self,
-        partition: int,
-        prefixes: tuple[bytes, ...],
         page_rows: int,
         level: ConsistencyLevel,
         timeout_s: float,
@@ -59,8 +58,6 @@ class PartitionScan(Call):
         enough: int | None = None,
     ) -> None:
         super().__init__()
-        self.partition = partition
-        self.prefixes = prefixes
         self.page_rows = page_rows
         self.level = level
         self.timeout_s = timeout_s
@@ -89,6 +86,9 @@ class PartitionScan(Call):
             self.end(error=error)
             return
         if isinstance(part, _PageCall):
+            if result.next_after == b"":  # no index
+                self.end()
+                return
             self._reply = result
             assert part.view is not None
             self._view = part.view
@@ -111,13 +111,20 @@ class PartitionScan(Call):
 
     def _ask(self) -> None:
         self._asked_at = self.parts.step.now
-        request = ScanRequest(0, self.partition, [*self.prefixes], self._after, self.page_rows, self.level.to_wire(), 0)
-        self._part = _PageCall(request, self.prefixes[0], self._partitions, self.level, self.timeout_s, self)
+        self._part = self._page_call()
         self._part.begin(self.parts)
 
-    @property
-    def _partitions(self) -> int:
-        return self.parts.routing.views[0].ring.partitions
+    def _page_call(self) -> "_PageCall":
+        """Return the request for the next page."""
+        raise NotImplementedError
+
+    def _sort(self, rows: list[tuple[bytes, bytes]]) -> None:
+        """Put the rows of a page in order."""
+        raise NotImplementedError
+
+    def _known_in_page(self, end: bytes | None) -> list[bytes]:
+        """Return the keys of the session that a page up to `end` must have."""
+        raise NotImplementedError
 
     def _page_is_complete(self) -> None:
         """Add the page to the effects; request the next one, or end."""
@@ -132,7 +139,7 @@ class PartitionScan(Call):
                 self.end(error=error)
                 return
         rows = [(identity, entry) for identity, entry in self._found.items() if entry is not None]
-        rows.sort(key=lambda row: storage_key_of(row[0]))
+        self._sort(rows)
         page = Page(self._after, end, rows, self._asked_at, self._view)
         self.parts.step.effects.pages += ((self, page),)
         if end is None or self._is_enough(rows):
@@ -143,13 +150,43 @@ class PartitionScan(Call):
 
     def _is_enough(self, rows: list[tuple[bytes, bytes]]) -> bool:
         """Count the rows of a page that are not tombstones; return whether the scan has `enough`."""
-        if self._enough is None:
-            return False
+        if not self._enough:
+            return self._enough == 0
         self._live_rows += sum(not Entry.from_bytes(encoded).is_tombstone for _, encoded in rows)
         return self._live_rows >= self._enough
 
+
+class PartitionScan(PagedScan):
+    """The keys of one partition that have one of the prefixes."""
+
+    def __init__(
+        self,
+        partition: int,
+        prefixes: tuple[bytes, ...],
+        page_rows: int,
+        level: ConsistencyLevel,
+        timeout_s: float,
+        observations: Observations,
+        after: bytes = b"",
+        enough: int | None = None,
+    ) -> None:
+        super().__init__(page_rows, level, timeout_s, observations, after, enough)
+        self.partition = partition
+        self.prefixes = prefixes
+
+    @property
+    def _partitions(self) -> int:
+        return self.parts.routing.views[0].ring.partitions
+
+    def _page_call(self) -> "_PageCall":
+        request = ScanRequest(0, self.partition, [*self.prefixes], self._after, self.page_rows, self.level.to_wire(), 0)
+        routed_as = identities_by_partition(self._partitions)[self.partition]
+        return _PageCall(request, self.prefixes[0], routed_as, self.level, self.timeout_s, self)
+
+    def _sort(self, rows: list[tuple[bytes, bytes]]) -> None:
+        rows.sort(key=lambda row: storage_key_of(row[0]))
+
     def _known_in_page(self, end: bytes | None) -> list[bytes]:
-        """Return the keys of the session that a page up to `end` must have."""
         seen = self._observations.seen
         if seen is None:
             return []
@@ -163,19 +200,59 @@ class PartitionScan(Call):
         ]
 
 
-class _PageCall(RoutedCall):
-    """The request for one page, routed like a request for a key of the partition."""
+class RangeScan(PagedScan):
+    """The keys of a range. It ends early, without a last page, if the cluster cannot answer from its indexes."""
 
     def __init__(
         self,
-        request: ScanRequest,
+        keys: KeyRange,
+        keys_only: bool,
+        page_rows: int,
+        level: ConsistencyLevel,
+        timeout_s: float,
+        observations: Observations,
+        enough: int | None = None,
+    ) -> None:
+        super().__init__(page_rows, level, timeout_s, observations, b"", enough)
+        self.keys = keys
+        self._keys_only = keys_only
+
+    def begin(self, parts: ClientParts) -> None:
+        """Request the first page, unless a node may be too old to understand the request."""
+        self.parts = parts
+        if all(view.cluster_version >= INDEXED_FROM for view in parts.routing.views):
+            self._ask()
+        else:
+            self.end()
+
+    def _page_call(self) -> "_PageCall":
+        prefixes, start, stop, reverse = self.keys.after(identity_in(self._after))
+        level = self.level.to_wire()
+        request = RangeRequest(0, [*prefixes], start, stop, reverse, self.page_rows, self._keys_only, level, 0)
+        return _PageCall(request, prefixes[0], max(prefixes[0], start), self.level, self.timeout_s, self)
+
+    def _sort(self, rows: list[tuple[bytes, bytes]]) -> None:
+        rows.sort(reverse=self.keys.reverse)
+
+    def _known_in_page(self, end: bytes | None) -> list[bytes]:
+        seen = self._observations.seen
+        covered = self.keys.after(identity_in(self._after)).through(identity_in(end or b""))
+        return [] if seen is None else [identity for identity in seen.contexts if covered.includes(identity)]
+
+
+class _PageCall(RoutedCall):
+    """The request for one page, routed like a request for the identity `routed_as`."""
+
+    def __init__(
+        self,
+        request: ScanRequest | RangeRequest,
         prefix: bytes,
-        partitions: int,
+        routed_as: bytes,
         level: ConsistencyLevel,
         timeout_s: float,
         owner: Owner,
     ) -> None:
-        super().__init__(identities_by_partition(partitions)[request.partition], level, timeout_s, owner)
+        super().__init__(routed_as, level, timeout_s, owner)
         self._request = request
         self._prefix = prefix
 

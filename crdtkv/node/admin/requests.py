@@ -62,7 +62,7 @@ class OperatorRequests:
             described_buckets(config),
             [*sorted([cluster.datacenter, *cluster.peers])],
             config.limits.entry_kib * 1024,
-            elsewhere,
+            [*elsewhere, ["cluster_version", cluster.ring.topology.cluster_version]],
         )
         self._parts.kernel.step.effects.send(peer, reply)
 

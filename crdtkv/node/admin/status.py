@@ -108,6 +108,7 @@ def status_of(parts: Parts, config: ClusterConfig, requests_waiting: int, starte
         "outbox_too_large": [repr(parse_identity(identity_in(key))) for key in parts.outbox.set_aside_keys[:10]],
         "comparing": parts.anti_entropy.full_comparisons,
         "comparing_elsewhere": parts.geo_anti_entropy.snapshot,
+        "key_index": parts.replica.entries.index.snapshot,
         "merkle_built": parts.anti_entropy.is_built,
         "lag": {
             # While a data center is marked for a comparison, the lag is a lower bound.

@@ -21,7 +21,7 @@ from crdtkv.errors import Overloaded
 from crdtkv.node.kernel.events import Peer
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.quorum.level import ONE
-from crdtkv.wire.client_messages import ErrorReply, GetRequest, MutateRequest, ScanRequest, WaitRequest
+from crdtkv.wire.client_messages import ErrorReply, GetRequest, MutateRequest, RangeRequest, ScanRequest, WaitRequest
 from crdtkv.wire.messages import Message
 
 #: The cost of one request in units of about ten microseconds; a read that one replica answers is one unit.
@@ -41,7 +41,7 @@ PASSED_OVER_MAX: Final = 1_000
 #: The most units that may wait, whatever the estimated delay.
 UNITS_MAX: Final = 100 * BUDGET_MAX
 
-ADMITTED: Final = (GetRequest, MutateRequest, ScanRequest, WaitRequest)
+ADMITTED: Final = (GetRequest, MutateRequest, ScanRequest, RangeRequest, WaitRequest)
 _ONE: Final = ONE.to_wire()
 
 
@@ -133,4 +133,4 @@ class Admission(Scheduled):
 def _units_of(request: Message) -> int:
     if isinstance(request, GetRequest):
         return len(request.identities) * (1 if request.level == _ONE else QUORUM_READ_UNITS)
-    return SCAN_UNITS if isinstance(request, ScanRequest) else WRITE_UNITS
+    return SCAN_UNITS if isinstance(request, (ScanRequest, RangeRequest)) else WRITE_UNITS

@@ -25,10 +25,20 @@ from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.kernel.requester import Requester, requester_of
 from crdtkv.node.quorum_calls.digest_reading import ClientRead, Shown
 from crdtkv.node.quorum_calls.quorum_calls import QuorumCalls
+from crdtkv.node.quorum_calls.ranging import UNINDEXED, RangePage
 from crdtkv.node.quorum_calls.scanning import MAX_PAGE_ROWS, PageRequest
 from crdtkv.node.replica.replica import Replica
 from crdtkv.quorum.level import ConsistencyLevel
-from crdtkv.wire.client_messages import EntriesReply, GetRequest, MutateReply, ScanReply, ScanRequest, WaitRequest
+from crdtkv.wire.client_messages import (
+    EntriesReply,
+    GetRequest,
+    MutateReply,
+    RangeRequest,
+    ScanReply,
+    ScanRequest,
+    WaitRequest,
+)
+from crdtkv.wire.key_range import INDEXED_FROM, KeyRange
 
 #: The largest answer to several reads, in bytes.
 RUN_BYTES = 256 * 1024
@@ -110,14 +120,7 @@ class Coordinator:
             shard = placements[0] + request.partition
             if request.partition >= ring.partitions:
                 raise InvalidRequest(f"the partition must be less than {ring.partitions}, not {request.partition}")
-            if len(placements) > 1:
-                raise InvalidRequest("a scan must cover exactly one bucket")
-            if level.is_linearizable:
-                raise InvalidRequest(
-                    "scans do not support LINEARIZABLE: read individual registers, or scan at LOCAL_QUORUM"
-                )
-            if level.spans_datacenters:
-                raise InvalidRequest(f"scans are limited to one data center: use LOCAL_QUORUM, not {level}")
+            _check_scan(level, placements)
             if placing.forward_elsewhere(requester, request, prefixes[0], shard):
                 return
             required = level.read_quorum(self._cluster.factor(shard))
@@ -139,6 +142,37 @@ class Coordinator:
                 ScanReply(request.id, self._as_of_now(rows), after),
                 is_durable=False,
             ),
+            failed=lambda error: requester.refuse(step, error),
+        )
+
+    def read_range(self, peer: Peer, request: RangeRequest) -> None:
+        """Answer with one page of a key range."""
+        step, placing = self._step, self._placing
+        requester = requester_of(step, peer, request.id, "scan", placing.label(request.level), b"")
+
+        def reply(found: list[tuple[bytes, bytes | None]], end: bytes | None) -> None:
+            shown = self._live_keys(found) if request.keys_only else self._as_of_now(found)
+            requester.reply(step, ScanReply(request.id, shown, end), is_durable=False)
+
+        try:
+            level = placing.level(request.level)
+            prefixes, placements = placing.keys.check_prefixes(request.prefixes)
+            _check_scan(level, placements)
+            if self._cluster.ring.topology.cluster_version < INDEXED_FROM:
+                reply([], UNINDEXED)
+                return
+            if placing.forward_elsewhere(requester, request, prefixes[0], placements[0]):
+                return
+            placing.check_filled(level.read_quorum(self._cluster.factor(placements[0])))
+            placing.check_load()
+        except CrdtkvError as error:
+            requester.refuse(step, error)
+            return
+        keys = KeyRange(prefixes, request.start, request.stop, request.reverse)
+        self._quorum_calls.read_range(
+            RangePage(keys, min(max(request.limit, 1), MAX_PAGE_ROWS), placements[0], level),
+            deadline_of(requester, request.timeout_ms),
+            then=reply,
             failed=lambda error: requester.refuse(step, error),
         )
 
@@ -285,8 +319,23 @@ class Coordinator:
             if requester.is_described(self._step):
                 requester.describe(self._step, "ok")
 
+    def _live_keys(self, rows: list[tuple[bytes, bytes | None]]) -> list[object]:
+        now = self._replica.expiry_now
+        return [
+            [identity, b""] for identity, entry in rows if entry and not Entry.from_bytes(entry).at(now).is_tombstone
+        ]
+
     def _as_of_now(self, rows: list[tuple[bytes, bytes | None]]) -> list[object]:
         return [[identity, self._replica.as_of_now(entry)] for identity, entry in rows]
+
+
+def _check_scan(level: ConsistencyLevel, placements: tuple[int, ...]) -> None:
+    if len(placements) > 1:
+        raise InvalidRequest("a scan must cover exactly one bucket")
+    if level.is_linearizable:
+        raise InvalidRequest("scans do not support LINEARIZABLE: read individual registers, or scan at LOCAL_QUORUM")
+    if level.spans_datacenters:
+        raise InvalidRequest(f"scans are limited to one data center: use LOCAL_QUORUM, not {level}")
 
 
 def _continues(before: Shown, result: Shown) -> bool:

@@ -14,6 +14,7 @@ from crdtkv.node.quorum_calls.applying import AppliedEntry, ApplyCall
 from crdtkv.node.quorum_calls.client_write import ClientWrite, Writer
 from crdtkv.node.quorum_calls.digest_reading import DigestReads
 from crdtkv.node.quorum_calls.hedging import Hedging
+from crdtkv.node.quorum_calls.ranging import RangeCall, RangePage, ReplicaSets
 from crdtkv.node.quorum_calls.reading import Failed, GetCall, Then
 from crdtkv.node.quorum_calls.replica_selector import ReplicaSelector
 from crdtkv.node.quorum_calls.scanning import PageRequest, ScanCall, ScanThen
@@ -36,6 +37,7 @@ class QuorumCalls(Scheduled):
         self._local = local
         self._store = store
         self._selector = selector
+        self._replica_sets = ReplicaSets(kernel.cluster)
         self._hedging = Hedging(selector.latencies)
         self.digest_reads = DigestReads(kernel, local, selector, self._hedging)
         self._shared_writes = SharedWrites(kernel, replica, local)
@@ -104,3 +106,7 @@ class QuorumCalls(Scheduled):
     ) -> None:
         """Read one page of a shard from `required` replicas."""
         ScanCall(self._kernel, self._store, self._selector, then, failed).start(page, shard, required, deadline_s)
+
+    def read_range(self, page: RangePage, deadline_s: float, then: ScanThen, failed: Failed) -> None:
+        """Read one page of a key range from a quorum of every shard."""
+        RangeCall(self._kernel, self._store, self._selector, self._replica_sets, page, then, failed).start(deadline_s)

@@ -14,12 +14,14 @@ from crdtkv.node.kernel.calls import BEHIND, MOVED
 from crdtkv.node.kernel.events import Peer
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import KeyCheck, PlacedKey, prefixes_in
+from crdtkv.node.quorum_calls.ranging import read_range
 from crdtkv.node.quorum_calls.scanning import MAX_PAGE_ROWS, read_page
 from crdtkv.node.replica.operations import Operations, Record
 from crdtkv.node.replica.replica import Replica
 from crdtkv.storage.store import Store
 from crdtkv.wire.client_messages import EntriesReply, ErrorReply, InspectRequest
 from crdtkv.wire.flat_rows import rows_of, writes_in
+from crdtkv.wire.key_range import KeyRange
 from crdtkv.wire.node_messages import (
     ApplyEntries,
     DigestRead,
@@ -30,6 +32,7 @@ from crdtkv.wire.node_messages import (
     OperationFound,
     PartitionRows,
     ReadPartition,
+    ReadRange,
     ReadReplica,
     Refusal,
     ReplicaEntry,
@@ -214,6 +217,13 @@ class ReplicaService:
             request.after,
             limit,
         )
+        answer = PartitionRows(request.id, [[storage_key, entry] for storage_key, entry in page], end)
+        self._step.effects.send_when_durable(node, answer)
+
+    def read_range(self, node: str, request: ReadRange) -> None:
+        """Answer with a page of a key range."""
+        keys = KeyRange(prefixes_in(request.prefixes), request.start, request.stop, request.reverse)
+        page, end = read_range(self._cluster, self._store, keys, min(max(request.limit, 1), MAX_PAGE_ROWS))
         answer = PartitionRows(request.id, [[storage_key, entry] for storage_key, entry in page], end)
         self._step.effects.send_when_durable(node, answer)
 

@@ -11,15 +11,19 @@ from crdtkv.errors import CrdtkvError, ReadTimeout, Unavailable
 from crdtkv.node.kernel.calls import Call
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.quorum_calls.replica_selector import ReplicaSelector
+from crdtkv.node.replica.key_index import entries_of, matching
 from crdtkv.quorum.read_call import join
 from crdtkv.quorum.tally import Outcome, tally_of
-from crdtkv.ring.token import TOKEN_BYTES, identity_in, token_in
+from crdtkv.ring.token import TOKEN_BYTES, identity_in, storage_key_of, token_in
 from crdtkv.storage import rows
-from crdtkv.storage.store import Store, is_whole
+from crdtkv.storage.store import SCAN_BYTES, Store, is_whole
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import PartitionRows, ReadPartition
 
 MAX_PAGE_ROWS = 1_000
+#: A page reads at most this many index rows for each row of its limit, which counts as at least `_SMALL_PAGE_ROWS`.
+INDEX_ROWS_PER_ROW = 32
+_SMALL_PAGE_ROWS = 64
 
 Page = tuple[list[tuple[bytes, bytes]], bytes | None]
 #: Called with `[(identity, entry)…]` and the next cursor, None after the last page.
@@ -42,6 +46,26 @@ def read_page(
     store: Store, partitions: int, partition: int, prefixes: tuple[bytes, ...], after: bytes, limit: int
 ) -> Page:
     """Return rows of a partition after `after` as `(storage key, entry)`, and the position up to which they go.
+
+    The index is in key order and a page in ring order, so the index helps only if all matches in the partition can be
+    sorted. If they are too many for that, or a large share of the partition, the data rows are filtered instead.
+    """
+    index, few = rows.partition_index(partition), max(limit, _SMALL_PAGE_ROWS)
+    identities = matching(store, index, prefixes, few)
+    if identities is None:
+        page, end = _filtered_page(store, partitions, partition, prefixes, after, limit)
+        if end is None or 4 * len(page) >= limit or 4 * sum([len(entry) for _, entry in page]) >= SCAN_BYTES:
+            return page, end
+        identities = matching(store, index, prefixes, few * INDEX_ROWS_PER_ROW)
+        if identities is None:
+            return page, end
+    return entries_of(store, sorted([key for key in map(storage_key_of, identities) if key > after]), limit)
+
+
+def _filtered_page(
+    store: Store, partitions: int, partition: int, prefixes: tuple[bytes, ...], after: bytes, limit: int
+) -> Page:
+    """Return a page by reading the data rows of the partition.
 
     The position is None at the end of the partition. It shows no key that was not asked for: if the page ends at a key
     with none of the prefixes, it is the token of that key, and the next page begins with it. `limit` bounds the rows
@@ -121,8 +145,7 @@ class ScanCall(Call):
         """Add the page of a replica."""
         if not isinstance(message, PartitionRows) or not self._tally.is_open(replica):
             return
-        page = [(row[0], row[1]) for row in message.rows if _is_row(row)]  # type: ignore[index]
-        self._take(replica, (page, message.end))
+        self._take(replica, page_in(message))
 
     def lost(self, replica: str) -> None:
         """Ask a spare replica instead of a lost one; fail if none is left."""
@@ -170,6 +193,11 @@ def _merged(pages: list[Page]) -> tuple[list[tuple[bytes, bytes | None]], bytes 
         for storage_key, entries in sorted(versions.items())
     ]
     return merged, end
+
+
+def page_in(message: PartitionRows) -> Page:
+    """Return the page in a replica's answer, without malformed rows."""
+    return [(row[0], row[1]) for row in message.rows if _is_row(row)], message.end  # type: ignore[index]
 
 
 def _is_row(row: object) -> bool:

@@ -12,7 +12,7 @@ Entries that are being written differ for a moment; repairing them changes nothi
 While the ring changes and no node is lost, nothing is at risk if that takes longer. Then a session yields to clients:
 if the other node has many requests, it pauses after each exchange for as long as that took.
 
-The trees are first built from the disk (`tree_builder`); a shard without a tree takes no part.
+Missing trees are built from the disk (`tree_builder`); a shard without a tree takes no part.
 """
 
 from collections.abc import Callable
@@ -52,7 +52,7 @@ class AntiEntropy(Scheduled):
         self._comparison = comparison
         self._forest: MerkleForest = comparison.forest
         self._config = config
-        self._builder = TreeBuilder(kernel, store, comparison.forest, config.rebuild_s, replica.entries.forget_cached)
+        self._builder = TreeBuilder(kernel, store, comparison.forest, config, replica.entries)
         self._exchange_at = kernel.step.now.monotonic_s + config.interval_s
         self._to_exchange: list[str] = []
         self._is_exchanging = False
@@ -179,8 +179,7 @@ class AntiEntropy(Scheduled):
             for name in self._cluster.replicas(shard):
                 if name != self._cluster.node and name not in lost:
                     shared.setdefault(name, []).append(shard)
-        if own != self._own:
-            self._builder.follow(own)
+        self._builder.follow(own)
         self._own, self._shared = own, shared
         self._full_comparisons = {
             peer: both

@@ -1,8 +1,8 @@
 """`StoredEntries`: the entries on this node's disk, and everything that changes with one of them.
 
-A change of an entry also changes its digest in the Merkle tree, the note of a tombstone, the log of changes that
-watchers follow, and the recent differences of a large entry, all in the commit of the present step. Nothing here knows
-why an entry changes: `replica` decides that.
+A change of an entry also changes its digest in the Merkle tree, the key index, the note of a tombstone, the log of
+changes that watchers follow, and the recent differences of a large entry, all in the commit of the present step.
+Nothing here knows why an entry changes: `replica` decides that.
 
 A read also returns whether its key is durable (`commits`); an answer with a key that is not durable is held back.
 """
@@ -19,6 +19,7 @@ from crdtkv.node.replica.change_log import ChangeLog
 from crdtkv.node.replica.commits import Commits
 from crdtkv.node.replica.entry_cache import NOTHING, EntryCache, Held
 from crdtkv.node.replica.entry_limits import EntryLimits, disk_is_full
+from crdtkv.node.replica.key_index import KeyIndex
 from crdtkv.node.replica.recent_deltas import Change, RecentDeltas
 from crdtkv.node.replica.tombstones import Tombstones
 from crdtkv.ring.token import identity_in
@@ -34,12 +35,20 @@ class StoredEntries:
     """The stored entries of one node, by storage key."""
 
     def __init__(
-        self, step: Step, store: PatchingStore, forest: MerkleForest, limits: EntryLimits, cache_mib: int
+        self,
+        step: Step,
+        store: PatchingStore,
+        forest: MerkleForest,
+        index: KeyIndex,
+        tombstones: Tombstones,
+        limits: EntryLimits,
+        cache_mib: int,
     ) -> None:
         self._step = step
         self._store = store
         self.limits = limits
-        self.tombstones = Tombstones(store)
+        self.index = index
+        self.tombstones = tombstones
         self.commits = Commits(store)
         self._dirty = self.commits.dirty
         self.changes = ChangeLog()
@@ -108,6 +117,8 @@ class StoredEntries:
         whole_bytes = self.limits.whole_entry_bytes
         if entry.size > whole_bytes or before.size > whole_bytes:
             self._put_large(key, entry, change)
+            if not before.size:
+                self.index.add(storage_key)
             held = Held(entry.size, 0, None, False, entry)
             self._examine(storage_key, held, entry)
             self._stored(storage_key, held)
@@ -130,6 +141,7 @@ class StoredEntries:
         """Drop an entry, which has this digest; its tombstone note stays."""
         self._forest.changed(shard, storage_key, digest, 0)
         self._store.delete(rows.data_row(storage_key))
+        self.index.remove(storage_key)
         self.recent.forget(storage_key)
         self._cache.put(storage_key, NOTHING)
         self.commits.touch(storage_key)
@@ -145,6 +157,8 @@ class StoredEntries:
         digest = entry_digest(storage_key, encoded)
         self._forest.changed(key.shard, storage_key, before.digest, digest)
         self._store.put(rows.data_row(storage_key), encoded)
+        if not before.size:
+            self.index.add(storage_key)
         self._stored(storage_key, Held(len(encoded), digest, encoded, is_noted, entry))
 
     def _put_large(self, key: PlacedKey, entry: Entry, change: Entry | None) -> None:

@@ -40,10 +40,10 @@ class Noted(NamedTuple):
 class Tombstones:
     """The notes of one node."""
 
-    def __init__(self, store: Store) -> None:
-        """Count the stored notes."""
+    def __init__(self, store: Store, count: int | None = None) -> None:
+        """Count the stored notes, unless their number is given."""
         self._store = store
-        self._count = sum(1 for _ in scan_all(store, *rows.TOMBSTONE_RANGE))
+        self._count = sum(1 for _ in scan_all(store, *rows.TOMBSTONE_RANGE)) if count is None else count
         #: By storage key: the digest of the tombstone that was dropped, and when (monotonic), the oldest first.
         self._dropped: OrderedDict[bytes, tuple[int, float]] = OrderedDict()
 

@@ -21,6 +21,7 @@ from crdtkv.node.kernel.events import Peer
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.kernel.keys import KeyCheck
 from crdtkv.node.quorum_calls.scanning import MAX_PAGE_ROWS, read_page
+from crdtkv.node.replica.key_index import partitions_with
 from crdtkv.node.replica.replica import Replica
 from crdtkv.node.watch.expiry_schedule import ExpirySchedule
 from crdtkv.node.watch.waiting_polls import Poll, WaitingPolls
@@ -171,7 +172,9 @@ class Watching(Scheduled):
         partitions = self._cluster.ring.partitions
         rows: list[object] = []
         size = 0
-        partition = first_in(poll.mask, start)
+        # Keys that a skipped partition gets later are in the log of changes.
+        mask = poll.mask & partitions_with(self._store, poll.prefixes, partitions)
+        partition = first_in(mask, start)
         for _ in range(MAX_PAGES):
             if partition is None or _is_full(poll, rows, size):
                 break
@@ -180,7 +183,7 @@ class Watching(Scheduled):
             rows += [[identity_in(storage_key), self._shown(storage_key, entry)] for storage_key, entry in page]
             size += sum(len(entry) for _, entry in page)
             if end is None:
-                partition, after = first_in(poll.mask, partition + 1), b""
+                partition, after = first_in(mask, partition + 1), b""
             else:
                 after = end
         live = self._live(since)

@@ -79,6 +79,7 @@ class ClientHost:
         for rank, datacenter in enumerate(self._datacenters):
             topology = self._world.topology_of(datacenter)
             reply = TopologyReply(0, topology.to_json(), described_buckets(self._world.config), [*self._datacenters], 0)
+            reply = reply._replace(elsewhere=[["cluster_version", topology.cluster_version]])
             contacts = tuple((node, 1) for node in self.given if self._datacenter(node) == datacenter)
             self.step(TopologySeen(datacenter, rank, self._shown(reply), contacts))
 

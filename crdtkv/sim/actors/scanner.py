@@ -15,17 +15,18 @@ from typing import Any
 from crdtkv.checking.history import Operation
 from crdtkv.client.core.calls import Call as CoreCall
 from crdtkv.client.core.observations import Observations
-from crdtkv.client.core.scanning import Page, PartitionScan
+from crdtkv.client.core.scanning import Page, PartitionScan, RangeScan
 from crdtkv.crdt.entry import Entry
 from crdtkv.errors import CrdtkvError
 from crdtkv.ids import identity_of, identity_prefix
 from crdtkv.quorum.level import level_named
-from crdtkv.ring.token import partition_in, storage_key_of
+from crdtkv.ring.token import identity_in, partition_in, storage_key_of
 from crdtkv.sim.actors.client_host import ClientHost
 from crdtkv.sim.actors.recorder import Recorder
 from crdtkv.sim.plan.workload import Call
 from crdtkv.sim.world.sim_world import SimWorld
 from crdtkv.sim.world.stored import violated
+from crdtkv.wire.key_range import KeyRange
 
 TIMEOUT_S = 4.0
 
@@ -41,6 +42,7 @@ class _Scan:
     reads: dict[bytes, Operation]
     earliest: dict[str, int]
     session: str
+    is_complete: bool = False
 
 
 class Scanner:
@@ -51,6 +53,7 @@ class Scanner:
         self._hosts = hosts
         self._world = world
         self._running: dict[CoreCall, _Scan] = {}
+        self._reverse = False
         #: The number of partitions whose scan has failed.
         self.failures = 0
 
@@ -60,13 +63,21 @@ class Scanner:
         return bool(self._running)
 
     def scan(self, call: Call) -> None:
-        """Begin to scan all keys of a type, all partitions at once."""
+        """Begin to scan all keys of a type, all partitions at once, and to read them as a range."""
         assert isinstance(call.argument, int)
         prefix, level = identity_prefix("default", call.type), level_named(call.level)
         observations = self._recorder.observations if call.kind == "scan" else Observations()
-        for partition, keys in self._by_partition(call.type).items():
+        by_partition = self._by_partition(call.type)
+        scans: list[tuple[CoreCall, dict[bytes, str]]] = [
+            (PartitionScan(partition, (prefix,), call.argument, level, TIMEOUT_S, observations), keys)
+            for partition, keys in by_partition.items()
+        ]
+        self._reverse = not self._reverse
+        whole = KeyRange((prefix,), reverse=self._reverse)
+        all_keys = {identity: key for keys in by_partition.values() for identity, key in keys.items()}
+        scans.append((RangeScan(whole, False, call.argument, level, TIMEOUT_S, observations), all_keys))
+        for scan, keys in scans:
             reads = {identity: self._recorder.begin(call, key) for identity, key in keys.items()}
-            scan = PartitionScan(partition, (prefix,), call.argument, level, TIMEOUT_S, observations)
             for read in reads.values():
                 read.session = ""
             self._running[scan] = _Scan(call, reads, self._recorder.earliest(), self._recorder.session)
@@ -77,11 +88,12 @@ class Scanner:
     def page(self, scan: CoreCall, page: Page) -> None:
         """Enter the rows of a page into the history, and the absence of all other keys between its ends."""
         running = self._running[scan]
-        rows = _checked(running, page)
+        rows = _checked(scan, running, page)
         self._world.count("scan_pages")
-        covered = {identity: read for identity, read in running.reads.items() if _is_within(identity, page)}
+        covered = {identity: read for identity, read in running.reads.items() if _is_within(scan, identity, page)}
         for identity, read in covered.items():
             self._found(running, read, rows.get(identity), page)
+        running.is_complete = page.end is None
         if page.end is not None:
             self._world.count("scan_pages_continued")
             running.reads = {identity: read for identity, read in running.reads.items() if identity not in covered}
@@ -91,8 +103,9 @@ class Scanner:
 
     def ended(self, scan: CoreCall, result: Any, error: CrdtkvError | None) -> None:
         """Handle that a scan has ended or failed."""
-        del self._running[scan]
-        if error is not None:
+        running = self._running.pop(scan)
+        # After all faults are healed, a range must be answered from the indexes.
+        if error is not None or (running.call.kind == "final" and not running.is_complete):
             self.failures += 1
 
     def _found(self, running: _Scan, read: Operation, encoded: bytes | None, page: Page) -> None:
@@ -117,14 +130,21 @@ class Scanner:
         return found
 
 
-def _checked(running: _Scan, page: Page) -> dict[bytes, bytes]:
+def _checked(scan: CoreCall, running: _Scan, page: Page) -> dict[bytes, bytes]:
     for identity, _ in page.rows:
-        if identity not in running.reads or not _is_within(identity, page):
+        if identity not in running.reads or not _is_within(scan, identity, page):
             violated("scan", f"{identity!r} is no key of the page {page.after!r}..{page.end!r}")
-    if page.end is not None and page.end <= page.after:
+    if page.end is not None and not _advances(scan, page, page.end):
         violated("scan", f"a page that begins behind {page.after!r} ends at {page.end!r}")
     return dict(page.rows)
 
 
-def _is_within(identity: bytes, page: Page) -> bool:
+def _advances(scan: CoreCall, page: Page, end: bytes) -> bool:
+    return _is_within(scan, identity_in(end), page) if isinstance(scan, RangeScan) else end > page.after
+
+
+def _is_within(scan: CoreCall, identity: bytes, page: Page) -> bool:
+    if isinstance(scan, RangeScan):
+        after, end = identity_in(page.after), identity_in(page.end or b"")
+        return end <= identity < (after or b"\xff") if scan.keys.reverse else after < identity <= (end or b"\xff")
     return page.after < storage_key_of(identity) and (page.end is None or storage_key_of(identity) <= page.end)

@@ -39,6 +39,7 @@ from crdtkv.wire.node_messages import (
     LeafRequest,
     PartitionRows,
     ReadPartition,
+    ReadRange,
     ReadReplica,
     ReplicaEntry,
     ReplicaSuperseded,
@@ -53,7 +54,7 @@ from crdtkv.wire.node_messages import (
 
 _SERVED = (
     ReadReplica, DigestRead, WriteReplica, KeepHint, HandOff, ReadPartition, RootsRequest, LeafRequest,
-    TombstonesRequest, DropTombstones,
+    TombstonesRequest, DropTombstones, ReadRange,
 )  # fmt: skip
 _SERVICE = (
     ReplicaEntry, DigestReply, ReplicaSuperseded, PartitionRows, RootsReply, LeafReply, TombstonesReply,

@@ -14,6 +14,7 @@ from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.replica.write_observer import MadeOperation
 from crdtkv.sim.monitors.collecting import Collecting
 from crdtkv.sim.monitors.coverage import Coverage
+from crdtkv.sim.monitors.derived_rows import DerivedRows
 from crdtkv.sim.monitors.durability import DurabilityMonitor
 from crdtkv.sim.monitors.durable_entries import DurableEntries
 from crdtkv.sim.monitors.home_replicas import HomeReplicas
@@ -51,6 +52,7 @@ class Monitors(WorldObserver):
             DurableEntries(world),
             self.operation_log,
             Superseding(world, homes),
+            DerivedRows(world),
             self.watch,
             self.times,
             self.coverage,

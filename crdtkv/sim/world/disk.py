@@ -68,6 +68,12 @@ class SimDisk(MemoryStore):
             raise self._failed("scan")
         return super().scan(start, stop, limit, limit_bytes)
 
+    def scan_keys(self, start: bytes, stop: bytes, limit: int, reverse: bool = False) -> list[bytes]:
+        """See `Store.scan_keys`."""
+        if self.failing == "scan":
+            raise self._failed("scan")
+        return super().scan_keys(start, stop, limit, reverse)
+
     def commit(self) -> None:
         """See `Store.commit`."""
         if not self._buffer:

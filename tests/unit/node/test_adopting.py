@@ -83,7 +83,8 @@ class Playing(Cluster):
         """Return all rows of all nodes, their Merkle roots and their clocks."""
         return {
             name: (
-                self.stores[name].scan(b"", b"\xff", 10_000),
+                # The journal and snapshots of the trees depend on how writes were grouped into commits.
+                [row for row in self.stores[name].scan(b"", b"\xff", 10_000) if row[0][:1] not in b"rs"],
                 core.parts.anti_entropy.roots(),
                 core.parts.replica.clock.last,
                 sorted((held.digest, held.is_noted) for held in core.parts.replica.entries._cache._held.values()),

@@ -18,6 +18,7 @@ from crdtkv.wire.client_messages import (
     GetRequest,
     MutateReply,
     MutateRequest,
+    RangeRequest,
     ScanReply,
     ScanRequest,
     WaitRequest,
@@ -115,6 +116,8 @@ def test_scans_and_waits_are_forwarded(world: World) -> None:
     page = answered(world, "eu-3", ScanRequest(0, 0, [prefix], b"", 10, "LOCAL_QUORUM", 4000))
     assert isinstance(page, ScanReply)
     assert [row[0] for row in page.rows] == [KEY]  # type: ignore[index]
+    ranged = answered(world, "eu-3", RangeRequest(0, [prefix], b"", b"\xff", False, 10, False, "LOCAL_QUORUM", 4000))
+    assert ranged.rows == page.rows
     waited = answered(world, "eu-2", WaitRequest(0, KEY, written.actor, written.counter, ["us"], 4000))
     assert isinstance(waited, MutateReply)
     refused = answered(world, "eu-2", WaitRequest(0, KEY, written.actor, written.counter, ["eu"], 4000))
@@ -131,7 +134,7 @@ def test_a_data_center_may_refuse_to_forward(world: World) -> None:
     refused = answered(world, "eu-1", put(identity_of("closed", "register", "k")))
     assert isinstance(refused, ErrorReply)
     assert refused.code == "invalid_request"
-    assert "does not forward requests for it: ask us" in str(refused.fields[0])
+    assert "does not forward requests for it: connect to us" in str(refused.fields[0])
 
 
 def test_nodes_that_are_down_there_are_not_used(world: World) -> None:

@@ -17,6 +17,7 @@ from crdtkv.wire.client_messages import (
     InspectRequest,
     MutateReply,
     MutateRequest,
+    RangeRequest,
     RepairRequest,
     RingRequest,
     ScanRequest,
@@ -74,6 +75,7 @@ ALLOWED: list[Message] = [
     put(key("carts", "1")),
     scan(b"carts\0register\0"),
     scan(b"default\0register\0user:"),
+    RangeRequest(10, [b"default\0register\0user:"], b"", b"\xff", False, 10, False, "ONE", 1000),
     scan(b"default\0set\0user:7"),
     watch(b"carts\0register\0", b"default\0register\0user:"),
     WaitRequest(10, key("carts", "1"), "eu-1.0", 1, [], 1000),
@@ -84,6 +86,7 @@ FORBIDDEN: list[Message] = [
     get(key("default", "order:1")),
     get("carts\0register\x001"),
     scan(b"default\0register\0"),
+    RangeRequest(10, [b"default\0register\0"], b"", b"\xff", False, 10, False, "ONE", 1000),
     scan(b"default\0register\0use"),
     scan(b"carts\0"),  # the types of another bucket might follow
     scan(b"carts"),

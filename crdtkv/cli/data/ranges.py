@@ -1,0 +1,57 @@
+"""`range`: keys in key order."""
+
+from typing import Annotated, Any
+
+import typer
+
+from crdtkv.cli.arguments import key_of
+from crdtkv.cli.options import CONFIG, BucketName, ConfigFile, Datacenter, Json, LevelText, Timeout, TypeName
+from crdtkv.cli.output import as_json, named, shown, table
+from crdtkv.cli.session import with_client
+from crdtkv.cli.showing import cell_of, fields_of
+from crdtkv.client.client import Client
+from crdtkv.ids import DEFAULT_BUCKET
+
+
+def register(app: typer.Typer) -> None:
+    """Add the command."""
+    app.command("range")(read_range)
+
+
+def read_range(
+    start: Annotated[str | None, typer.Argument(help="Lower bound, inclusive.", callback=key_of)] = None,
+    end: Annotated[str | None, typer.Argument(help="Upper bound, exclusive.", callback=key_of)] = None,
+    prefix: Annotated[str, typer.Option(help="List only keys with this prefix.", callback=key_of)] = "",
+    after: Annotated[str | None, typer.Option(help="Resume after this key.", callback=key_of)] = None,
+    reverse: Annotated[bool, typer.Option("--reverse", help="List in descending order.")] = False,
+    keys_only: Annotated[bool, typer.Option("--keys-only", help="Omit the values.")] = False,
+    limit: Annotated[int, typer.Option(help="Maximum number of keys; 0 for all.", min=0)] = 0,
+    bucket: BucketName = DEFAULT_BUCKET,
+    type_tag: TypeName = "register",
+    config: ConfigFile = CONFIG,
+    dc: Datacenter = None,
+    level: LevelText = None,
+    timeout: Timeout = 10.0,
+    json_output: Json = False,
+) -> None:
+    """List keys and their values in key order. With --json, one object per line."""
+    options: dict[str, Any] = {"prefix": prefix, "after": after, "reverse": reverse, "limit": limit or None}
+    rows: list[tuple[object, ...]] = []
+
+    async def list_keys(client: Client) -> None:
+        async for key in client.bucket(bucket).keys_of(type_tag).range_keys(start, end, **options):
+            if json_output:
+                as_json(named(key))
+            else:
+                rows.append((shown(key),))
+
+    async def list_entries(client: Client) -> None:
+        async for key, entry in client.bucket(bucket).keys_of(type_tag).range(start, end, **options):
+            if json_output:
+                as_json({**named(key), **fields_of(type_tag, entry)})
+            else:
+                rows.append((shown(key), cell_of(type_tag, entry)))
+
+    with_client(config, dc, level, timeout, list_keys if keys_only else list_entries)
+    if not json_output:
+        table("", ("key",) if keys_only else ("key", "value"), rows)

@@ -1,0 +1,78 @@
+"""Range reads in key order.
+
+A node merges each page from the key indexes of the replicas. While those are missing or incomplete, the client computes
+the page itself from a scan of the whole prefix: the result is the same, but the cost is that of the scan.
+"""
+
+from collections.abc import AsyncIterator
+from typing import Any, NamedTuple
+
+from crdtkv.client import scanning
+from crdtkv.client.codecs import Codec
+from crdtkv.client.entry import ValueEntry
+from crdtkv.client.request_executor import RequestExecutor
+from crdtkv.crdt.entry import Entry
+from crdtkv.quorum.level import ConsistencyLevel
+from crdtkv.ring.token import identity_in
+from crdtkv.wire.key_range import KeyRange
+
+#: The keys that one scan yields in the absence of an index. Up to twice as many entries are in memory.
+UNINDEXED_PAGE_ROWS = 10_000
+
+_Rows = list[tuple[bytes, Entry | None]]
+
+
+class RangeRead(NamedTuple):
+    """A range read with checked arguments."""
+
+    executor: RequestExecutor
+    keys: KeyRange
+    limit: int | None
+    level: ConsistencyLevel
+    timeout_s: float
+
+    async def items(self, codec: Codec[Any]) -> AsyncIterator[tuple[str | bytes, ValueEntry[Any]]]:
+        """Yield the keys with their entries."""
+        async for page in self._pages(keys_only=False):
+            for identity, entry in page:
+                assert entry is not None
+                yield scanning.key_in(identity), ValueEntry(identity, entry, entry.state, codec)
+
+    async def names(self) -> AsyncIterator[str | bytes]:
+        """Yield the keys. A session needs their entries nevertheless, to compare them with what it has seen."""
+        async for page in self._pages(keys_only=self.executor.observations.seen is None):
+            for identity, _ in page:
+                yield scanning.key_in(identity)
+
+    async def _pages(self, keys_only: bool) -> AsyncIterator[_Rows]:
+        self.executor.host.check_loop()
+        keys, left = self.keys, self.limit
+        page_rows = min(scanning.PAGE_ROWS, left or scanning.PAGE_ROWS)
+        while True:
+            page = await self.executor.range_page(keys, page_rows, keys_only, self.level, self.timeout_s)
+            if page is None:
+                found, end = await self._by_scan(keys, min(UNINDEXED_PAGE_ROWS, left or UNINDEXED_PAGE_ROWS))
+            else:
+                found = [(row[0], None) for row in page.rows] if keys_only else [*scanning.live(page.rows)]
+                end = identity_in(page.end or b"")
+            yield found[:left]
+            if not end or (left is not None and (left := left - len(found)) <= 0):
+                return
+            keys = keys.after(end)
+            page_rows = min(scanning.PAGE_ROWS, 2 * page_rows)  # a small limit must not crawl through tombstones
+
+    async def _by_scan(self, keys: KeyRange, count: int) -> tuple[_Rows, bytes]:
+        """Return the first keys of a range, and the last of them if more may follow."""
+
+        def first(rows: _Rows) -> _Rows:
+            return sorted(rows, key=lambda row: row[0], reverse=keys.reverse)[:count]
+
+        found: _Rows = []
+        extent = scanning.Extent(keys.prefixes)
+        async for identity, entry in scanning.by_partition(self.executor, extent, self.level, self.timeout_s):
+            if keys.includes(identity):
+                found.append((identity, entry))
+                if len(found) == 2 * count:
+                    found = first(found)
+        found = first(found)
+        return found, found[-1][0] if len(found) == count else b""

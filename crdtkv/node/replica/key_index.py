@@ -1,0 +1,136 @@
+"""`KeyIndex`: the stored keys in key order, so that a range or prefix read skips all other entries.
+
+Entries are stored in hash order. Each one, tombstones included, has two empty index rows: one sorted by identity, for
+ranges, and one sorted by partition and then identity, for scans. They are written in the commit that creates the entry
+and deleted in the commit that drops it; an overwrite does not touch them.
+
+Older releases do not maintain these rows, so the index exists only from the cluster version that they refuse to run
+under. Existing entries are then indexed in the background. The position of that backfill is stored with its rows, and
+readers ignore the index until it is complete.
+"""
+
+from typing import Any, Final
+
+from crdtkv.node.kernel.kernel import Kernel, Scheduled
+from crdtkv.ring.partition_set import mask_of
+from crdtkv.ring.token import TOP_BITS, identity_in, partition_at, partition_in, top_of
+from crdtkv.storage import rows
+from crdtkv.storage.store import SCAN_BYTES, Store, is_whole
+from crdtkv.wire.key_range import INDEXED_FROM, prefix_end
+
+BACKFILL_ROWS: Final = 500
+BACKFILL_PAUSE_S: Final = 0.01
+#: The value of `rows.INDEXED_UNTIL` once the backfill has passed every data row.
+_COMPLETE: Final = rows.DATA_RANGE[1]
+
+
+class KeyIndex(Scheduled):
+    """Writes the index of one store; the functions below read it."""
+
+    def __init__(self, kernel: Kernel, store: Store) -> None:
+        self._cluster = kernel.cluster
+        self._step = kernel.step
+        self._store = store
+        self._partitions = kernel.cluster.ring.partitions
+        #: The first data row that the backfill has not read; empty while there is no index.
+        self._until = store.get(rows.INDEXED_UNTIL) or b""
+        self._due_at = kernel.step.now.monotonic_s
+        #: Whether the backfill waits for disk space.
+        self.is_paused = False
+
+    @property
+    def snapshot(self) -> dict[str, Any]:
+        """The state of the index for `status`. Hashes are uniform, so the position measures the progress."""
+        if self._until == _COMPLETE:
+            return {"state": "ready", "percent": 100}
+        percent = 100 * top_of(rows.storage_key_in(self._until)) >> TOP_BITS
+        return {"state": "building" if self._until else "off", "percent": percent}
+
+    def add(self, storage_key: bytes) -> None:
+        """Index a new entry, in the store's current batch."""
+        if self._until:
+            for row in self._rows_of(storage_key):
+                self._store.put(row, b"")
+
+    def remove(self, storage_key: bytes) -> None:
+        """Remove a dropped entry, in the store's current batch."""
+        if self._until:
+            for row in self._rows_of(storage_key):
+                self._store.delete(row)
+
+    def restore_missing(self, storage_keys: list[bytes]) -> int:
+        """Write the rows that a complete index lacks for these stored entries; return their number."""
+        if self._until != _COMPLETE:
+            return 0
+        missing = [row for key in storage_keys for row in self._rows_of(key) if self._store.get(row) is None]
+        for row in missing:
+            self._store.put(row, b"")
+        return len(missing)
+
+    def next_timer(self) -> float | None:
+        """Return when the backfill continues."""
+        return self._due_at if self._is_building else None
+
+    def run_due(self) -> None:
+        """Index the next existing entries, unless the disk is almost full."""
+        now_s = self._step.now.monotonic_s
+        if not self._is_building or now_s < self._due_at:
+            return
+        self._due_at = now_s + BACKFILL_PAUSE_S
+        found = self._store.scan(self._until or rows.DATA_RANGE[0], _COMPLETE, BACKFILL_ROWS)
+        self._until = _COMPLETE if is_whole(found, BACKFILL_ROWS) else found[-1][0] + b"\0"
+        for row, _ in found:
+            self.add(rows.storage_key_in(row))
+        self._store.put(rows.INDEXED_UNTIL, self._until)
+
+    @property
+    def _is_building(self) -> bool:
+        if self._until == _COMPLETE or self.is_paused:
+            return False
+        return self._cluster.ring.topology.cluster_version >= INDEXED_FROM
+
+    def _rows_of(self, storage_key: bytes) -> list[bytes]:
+        identity, partition = identity_in(storage_key), partition_in(storage_key, self._partitions)
+        return [rows.KEY_INDEX + identity, rows.partition_index(partition) + identity]
+
+
+def is_indexed(store: Store) -> bool:
+    """Return whether the index covers every entry."""
+    return store.get(rows.INDEXED_UNTIL) == _COMPLETE
+
+
+def identities_between(store: Store, index: bytes, start: bytes, stop: bytes, limit: int, reverse: bool) -> list[bytes]:
+    """Return up to `limit` identities with `start <= identity < stop`; `index` is the row prefix of an index."""
+    return [row[len(index) :] for row in store.scan_keys(index + start, index + stop, limit, reverse)]
+
+
+def matching(store: Store, index: bytes, prefixes: tuple[bytes, ...], limit: int) -> list[bytes] | None:
+    """Return the identities with one of the prefixes; None if there are more than `limit`, or there is no index."""
+    if not is_indexed(store):
+        return None
+    found: list[bytes] = []
+    for prefix in prefixes:
+        found += identities_between(store, index, prefix, prefix_end(prefix), limit + 1 - len(found), False)
+        if len(found) > limit:
+            return None
+    return [*dict.fromkeys(found)]
+
+
+def partitions_with(store: Store, prefixes: tuple[bytes, ...], partitions: int) -> int:
+    """Return a mask of the partitions that may have keys with the prefixes; it is exact if the keys are few."""
+    found = matching(store, rows.KEY_INDEX, prefixes, 256)
+    return -1 if found is None else mask_of([partition_at(identity, partitions) for identity in found])
+
+
+def entries_of(store: Store, storage_keys: list[bytes], limit: int) -> tuple[list[tuple[bytes, bytes]], bytes | None]:
+    """Return a page of `(storage key, entry)` in the given order, and its last key if it lacks the remaining ones."""
+    page: list[tuple[bytes, bytes]] = []
+    size = 0
+    for storage_key in storage_keys:
+        if len(page) >= limit or size >= SCAN_BYTES:
+            return page, page[-1][0]
+        entry = store.get(rows.data_row(storage_key))
+        if entry is not None:
+            page.append((storage_key, entry))
+            size += len(entry)
+    return page, None

@@ -1,0 +1,59 @@
+"""`Summaries`: stores what a start would otherwise compute from all entries: Merkle trees and the tombstone count.
+
+Like the key index, they are kept only at a cluster version that older releases refuse to run under. A start discards
+them if the node has a new incarnation, because a disk that lost data may have lost any of it. It also does so if a
+bucket with entries was added to or removed from the configuration, because that changes which entries a tree covers.
+"""
+
+import json
+
+from crdtkv.merkle.forest import MerkleForest
+from crdtkv.node.kernel.cluster_view import ClusterView
+from crdtkv.node.replica.key_index import matching
+from crdtkv.node.replica.stored_trees import StoredTrees
+from crdtkv.node.replica.tombstones import Tombstones
+from crdtkv.storage import rows
+from crdtkv.storage.store import Store
+from crdtkv.wire.key_range import INDEXED_FROM
+
+
+class Summaries:
+    """The summaries of one store. Creating it loads the trees into `forest`."""
+
+    def __init__(
+        self, cluster: ClusterView, store: Store, forest: MerkleForest, incarnation: int, buckets: list[str]
+    ) -> None:
+        self._cluster = cluster
+        self._store = store
+        self._trees = StoredTrees(store, forest)
+        first_shards = {name: cluster.shards.first_of(name.encode()) for name in sorted(buckets)}
+        self._basis = json.dumps([incarnation, first_shards]).encode()
+        #: The stored tombstone count; None until summaries are stored.
+        self._count: int | None = None
+        stored = store.get(rows.SUMMARY_BASIS)
+        if stored is not None and _still_holds(store, stored, incarnation, first_shards) and self._trees.load():
+            self._count = int.from_bytes(store.get(rows.TOMBSTONE_COUNT) or b"", "big")
+            store.put(rows.SUMMARY_BASIS, self._basis)
+        elif stored is not None:
+            store.delete(rows.SUMMARY_BASIS)
+        self.tombstones = Tombstones(store, self._count)
+
+    def save(self) -> None:
+        """Add the step's changes to its commit; no entry may be written between this and the commit."""
+        if self._count is None:
+            if self._cluster.ring.topology.cluster_version < INDEXED_FROM:
+                return
+            self._trees.reset()
+            self._store.put(rows.SUMMARY_BASIS, self._basis)
+        self._trees.save()
+        count = len(self.tombstones)
+        if count != self._count:
+            self._count = count
+            self._store.put(rows.TOMBSTONE_COUNT, count.to_bytes(8, "big"))
+
+
+def _still_holds(store: Store, basis: bytes, incarnation: int, first_shards: dict[str, int]) -> bool:
+    earlier, before = json.loads(basis)
+    changed = [name for name in {**before, **first_shards} if before.get(name) != first_shards.get(name)]
+    prefixes = tuple([name.encode() + b"\0" for name in changed])
+    return earlier == incarnation and (not changed or matching(store, rows.KEY_INDEX, prefixes, 0) is not None)

@@ -1,0 +1,71 @@
+"""`DerivedRows`: the key index, the stored Merkle trees and the tombstone count match the entries (`derived-rows`).
+
+A mismatch stays on the disk, so it is enough to check after every start and after every few commits.
+"""
+
+from collections import defaultdict
+
+from crdtkv.hashing import entry_digest
+from crdtkv.merkle.forest import MerkleForest, MerkleTree, leaf_of
+from crdtkv.node.core import NodeCore
+from crdtkv.node.kernel.effects import Effects
+from crdtkv.node.kernel.events import Event
+from crdtkv.node.replica.key_index import is_indexed
+from crdtkv.node.replica.stored_trees import StoredTrees
+from crdtkv.ring.shards import Shards
+from crdtkv.ring.token import identity_in, partition_in
+from crdtkv.sim.monitors.monitor import Monitor
+from crdtkv.sim.world.stored import violated
+from crdtkv.sim.world.view import NodeView, WorldView
+from crdtkv.storage import rows
+from crdtkv.storage.memory import MemoryStore
+from crdtkv.storage.patching import PatchingStore
+from crdtkv.storage.store import Store, scan_all
+
+EVERY_COMMITS = 32
+
+
+class DerivedRows(Monitor):
+    """Checks copies of the disks, because reading a simulated disk may fail."""
+
+    def __init__(self, world: WorldView) -> None:
+        super().__init__(world)
+        self._checked: dict[str, tuple[NodeCore, int]] = {}
+
+    def stepped(self, node: NodeView, events: list[Event], effects: Effects) -> None:
+        """See `WorldObserver.stepped`."""
+        if node.core is None:
+            return
+        name, moment = node.place.node, (node.core, node.disk.commits // EVERY_COMMITS)
+        if self._checked.get(name) == moment:
+            return
+        self._checked[name] = moment
+        copy = MemoryStore()
+        for row, value in node.disk.committed(b"", b"\xff"):
+            copy.put(row, value)
+        if problem := mismatch(copy, node.core.parts.kernel.cluster.shards):
+            violated("derived-rows", f"{name}: {problem}")
+
+
+def mismatch(store: Store, shards: Shards) -> str:
+    """Describe a derived row that does not match the entries; return "" if there is none."""
+    entries = {row[1:]: entry for row, entry in scan_all(PatchingStore(store, 0), *rows.DATA_RANGE)}
+    index = {row for row, _ in scan_all(store, b"j", b"l")}
+    expected = {b"k" + identity_in(key) for key in entries}
+    expected |= {b"j" + partition_in(key, shards.partitions).to_bytes(2, "big") + identity_in(key) for key in entries}
+    if wrong := (index ^ expected if is_indexed(store) else index - expected):
+        return f"the index row {min(wrong)!r} does not match the entries"
+    if store.get(rows.SUMMARY_BASIS) is None:
+        return ""
+    count = int.from_bytes(store.get(rows.TOMBSTONE_COUNT) or b"", "big")
+    if count != len([*scan_all(store, *rows.TOMBSTONE_RANGE)]):
+        return f"the tombstone count {count} is wrong"
+    forest = MerkleForest(shards.partitions)
+    forest.read = entries.get
+    if not StoredTrees(store, forest).load():
+        return "the journal of the Merkle trees has a gap"
+    trees: dict[int, MerkleTree] = defaultdict(MerkleTree)
+    for key, entry in entries.items():
+        trees[shards.shard_of(key)].toggle(leaf_of(key, shards.partitions), entry_digest(key, entry))
+    differing = [shard for shard in forest.shards if forest.tree(shard) != trees[shard]]
+    return f"the stored trees of shards {differing} do not match the entries" if differing else ""
