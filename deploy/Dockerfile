@@ -13,7 +13,7 @@ COPY deploy/wheelhouse /wheelhouse
 # What crdtkv needs changes seldom: a layer of its own. These versions with these hashes, and no others.
 COPY requirements/node.txt requirements.txt
 RUN /opt/crdtkv/bin/pip install --no-cache-dir --disable-pip-version-check --only-binary :all: --require-hashes \
-    ${PIP_OPTIONS} --requirement requirements.txt
+    --no-binary nkeys ${PIP_OPTIONS} --requirement requirements.txt
 COPY pyproject.toml datacenters.yaml README.md LICENSE ./
 COPY crdtkv crdtkv
 # The source; or a wheel of `make wheel` in the wheelhouse, whose modules are compiled.
