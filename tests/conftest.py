@@ -20,7 +20,7 @@ gc.set_threshold(50_000, 20, 100)
 # A worker may run a cluster of eight processes.
 MOST_WORKERS = 8
 #: Tests on real processes often wait, so these lanes get three workers for every two cores.
-WAITING_LANES = {"integration", "services"}
+WAITING_LANES = {"integration"}
 
 
 @pytest.hookimpl(optionalhook=True)
