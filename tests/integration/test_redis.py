@@ -91,13 +91,13 @@ async def test_collections(redis: Redis, eu: Client) -> None:
 
 
 async def test_keys_are_found(redis: Redis) -> None:
-    names = {f"found:{number}" for number in range(40)}
+    names = {f"matched:{number}" for number in range(40)}
     await redis.mset(dict.fromkeys(names, "x"))
-    await redis.delete("found:0")
-    assert {key async for key in redis.scan_iter(match="found:*")} == names - {"found:0"}
-    assert set(await redis.keys("found:[^1-9]*")) == set()
-    assert set(await redis.keys("found:\\*")) == set()
-    assert set(await redis.keys("found:1?")) == {f"found:{number}" for number in range(10, 20)}
+    await redis.delete("matched:0")
+    assert {key async for key in redis.scan_iter(match="matched:*")} == names - {"matched:0"}
+    assert set(await redis.keys("matched:[^1-9]*")) == set()
+    assert set(await redis.keys("matched:\\*")) == set()
+    assert set(await redis.keys("matched:1?")) == {f"matched:{number}" for number in range(10, 20)}
 
 
 async def test_a_pipeline_keeps_the_order_of_each_key(redis: Redis) -> None:
