@@ -14,5 +14,5 @@ def only(config: ClusterConfig, datacenter: str | None) -> ClusterConfig:
     if datacenter is None:
         datacenter = next(iter(chosen))
     if datacenter not in chosen:
-        raise InvalidRequest(f"no data center {datacenter!r} in the configuration: one of {', '.join(chosen)}")
+        raise InvalidRequest(f"no data center {datacenter!r} in the configuration: must be one of {', '.join(chosen)}")
     return config.model_copy(update={"datacenters": {datacenter: chosen[datacenter]}})

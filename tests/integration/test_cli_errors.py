@@ -239,7 +239,7 @@ RECORDS: dict[str, tuple[str | bytes, str]] = {
     "nan": ('{"key": "k", "value": NaN}', "line 2: not JSON"),
     "name twice": (
         '{"key": "a", "key": "b", "value": 1}',
-        'line 2: unsupported JSON: the name "key" is there',
+        'line 2: unsupported JSON: the name "key" must appear only once',
     ),
     "deep": ('{"key": "k", "value": ' + "[" * 100_000 + "]" * 100_000 + "}", "line 2: unsupported JSON"),
 }

@@ -236,7 +236,7 @@ async def test_what_a_stranger_says_is_one_line_in_the_log_and_not_many_of_them(
         await stranger.is_closed()
         stranger.close()
     written = log_file.read_text()[before:]
-    assert "closed a link: protocol error: cluster" in written
+    assert "closed a link: protocol error: the peer must belong to cluster" in written
     assert "\x1b" not in written
     assert not [line for line in written.splitlines() if "FORGED" in line and "closed a link" not in line]
     assert written.count("closed a link") < 50
