@@ -174,7 +174,7 @@ async def test_a_node_that_stops_does_not_wait_long_for_a_client_that_does_not_l
     assert await exit_code(cluster, "us-2", signal.SIGTERM) == 0
     beating.cancel()
     writer.close()
-    assert "1 clients have not left within 5 s" in cluster.nodes["us-2"].log_file.read_text()
+    assert "1 clients did not disconnect within 5 s" in cluster.nodes["us-2"].log_file.read_text()
     await cluster.start_node("us-2")
 
 
@@ -318,7 +318,7 @@ async def test_a_directory_that_others_may_read_is_warned_of(tmp_path: Path) -> 
         async with asyncio.timeout(20):
             line = await process.stderr.readline()
         assert b"WARNING" in line
-        assert b"may read or write the stored data (mode 0755): chmod -R go= " in line
+        assert b"accessible to group or others (mode 0755): run chmod -R go= " in line
     finally:
         process.kill()
         await process.communicate()
