@@ -69,8 +69,8 @@ Survey = Callable[[bytes], Awaitable[bytes]]
 Endpoint = Callable[[Request], Awaitable[Response]]
 
 
-def why_not_ready(core: NodeCore) -> str | None:
-    """Return why a node should get no requests now, None if it should."""
+def why_not_ready(core: NodeCore, was_ready: bool = False) -> str | None:
+    """Return why a node should get no requests now, None if it should. One that `was_ready` has finished starting."""
     nodes = len(core.topology.nodes)
     replicas = min(core.topology.replication_factor, nodes)
     health = core.health
@@ -78,7 +78,7 @@ def why_not_ready(core: NodeCore) -> str | None:
     needed = majority(replicas)
     if health.standing != "member":
         return f"the node is {health.standing}: it must enroll and catch up first"
-    is_starting = time.monotonic() - core.started_s < LINKING_S
+    is_starting = not was_ready and time.monotonic() - core.started_s < LINKING_S
     if is_starting and health.learners:
         return f"{', '.join(health.learners)} still catching up, waiting up to {LINKING_S:g} s"
     if is_starting and linked < nodes:
@@ -117,6 +117,7 @@ class _Endpoints:
         self._figures = figures
         self._survey = survey
         self._is_draining = is_draining
+        self._was_ready = False
         self._access = access
 
     @property
@@ -139,8 +140,9 @@ class _Endpoints:
 
     async def readyz(self, request: Request) -> Response:
         """Answer whether the node should get requests."""
-        reason = "the node is shutting down" if self._is_draining() else why_not_ready(self._core)
+        reason = "the node is shutting down" if self._is_draining() else why_not_ready(self._core, self._was_ready)
         if reason is None:
+            self._was_ready = True
             return PlainTextResponse("ready\n")
         return PlainTextResponse(f"not ready: {reason}\n" if self._access.may_monitor(request) else "not ready\n", 503)
 

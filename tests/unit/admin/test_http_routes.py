@@ -76,3 +76,13 @@ async def test_a_waiting_node_is_healthy_but_not_ready_and_then_frees_its_port()
     async with asyncio.timeout(30), answering_probes(*address):
         assert [await code_of(path) for path in (b"/healthz", b"/readyz", b"/status")] == [200, 503, 503]
     socket.create_server(address).close()
+
+
+async def test_a_ready_node_stays_ready_when_a_peer_dies_soon_after_the_start():
+    cluster = Cluster(config(5))
+    core = cluster.cores["eu-1"]
+    core.started_s = float("inf")
+    app = application(core, list, survey, bool)
+    assert (await fetch(app, "/readyz", b""))[0] == 200
+    cluster.stop("eu-5")
+    assert (await fetch(app, "/readyz", b""))[0] == 200
