@@ -184,7 +184,7 @@ class LoopThread:
         self._thread_id = native.thread_id()
         _running.add(self)
         try:
-            with asyncio.Runner(loop_factory=native.new_event_loop) as runner:
+            with asyncio.Runner(loop_factory=native.EventLoop) as runner:
                 runner.run(self._serve(started))
         except Exception as error:
             if self._loop is not None:

@@ -1,7 +1,7 @@
 """Operating system threads and locks, also in a process that gevent has monkey-patched.
 
-The event loop must run in a real thread: as a greenlet, uvloop would never yield to gevent, and asyncio's loop would
-count as running in every greenlet, which Django rejects. Callers, on the other hand, must yield while they wait.
+The event loop must run in a real thread: as a greenlet, it would count as running in every greenlet, which Django
+rejects. Callers, on the other hand, must yield while they wait.
 """
 
 import _thread
@@ -12,8 +12,6 @@ import sys
 import threading
 from collections.abc import Callable
 from typing import Any
-
-from crdtkv.runtime import event_loop
 
 
 def has_greenlets() -> bool:
@@ -41,10 +39,11 @@ def start_thread(run: Callable[[], None], name: str = "crdtkv") -> None:
         threading.Thread(target=run, name=name, daemon=True).start()
 
 
-class _EventLoop(asyncio.SelectorEventLoop):
-    """An asyncio loop that resolves names without the default executor.
+class EventLoop(asyncio.SelectorEventLoop):
+    """The loop of the client's thread. It resolves names without a thread pool, because pools are joined at exit.
 
-    Python stops and joins executors before `atexit` functions run, and under gevent that join can hang.
+    Python joins its executors before `atexit` functions run, and under gevent that join can hang. uvloop's pool is
+    joined even in a forked child, which has none of its threads and crashes.
     """
 
     async def getaddrinfo(self, host: Any, port: Any, **options: Any) -> Any:
@@ -63,11 +62,6 @@ class _EventLoop(asyncio.SelectorEventLoop):
         if isinstance(found := await outcomes.get(), Exception):
             raise found
         return found
-
-
-def new_event_loop() -> asyncio.AbstractEventLoop:
-    """Return a loop for the client's thread: uvloop's if it is installed, except under gevent."""
-    return event_loop.new_event_loop() if sys.modules.get("uvloop") and not has_greenlets() else _EventLoop()
 
 
 class Wakeup:

@@ -121,6 +121,23 @@ if not child:
     assert (code, output.count("served\n")) == (0, 2), output
 
 
+async def test_a_child_exits_cleanly_after_its_parent_resolved_a_name(cluster):
+    """libuv resolves names in a thread pool, which it joins at exit, also in a child that has none of the threads."""
+    program = """
+import os, signal, sys, threading, crdtkv.sync
+kv = crdtkv.sync.connect(sys.argv[1])
+child = os.fork()
+signal.alarm(25 if child else 20)
+if child:
+    print(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))
+else:
+    for _ in range(8):  # these reuse the stacks of the parent's threads
+        threading.Thread(target=threading.Event().wait, daemon=True).start()
+"""
+    address = addresses(cluster.config, "eu")[0].replace("127.0.0.1", "localhost")
+    assert await output_of(sys.executable, "-W", "ignore::DeprecationWarning", "-c", program, address) == (0, "0\n")
+
+
 async def test_celery_prefork_workers_with_recycling_and_soft_time_limits(serve, cluster, tmp_path):
     (tmp_path / "queue").mkdir()
     broker = dict.fromkeys(["data_folder_in", "data_folder_out"], str(tmp_path / "queue"))
