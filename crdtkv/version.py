@@ -17,6 +17,8 @@ NEEDS_CLUSTER_VERSION: Final[Mapping[str, int]] = {"touch": 2}
 #: The cluster version from which on nodes send a write while they sync it. A node of an earlier version of the package
 #: does not notice a power loss, and could then give the dot of such a write to another one.
 SENT_WHILE_SYNCED: Final = 2
+#: The cluster version from which on clients may ask for tentative writes (`wire.attempts`).
+TENTATIVE_FROM: Final = 3
 #: `compiled` if the modules that decide are compiled (`make wheel`), `interpreted` if Python runs their source.
 BUILD = "interpreted" if hashing.__file__.endswith((".py", ".pyc")) else "compiled"
 

@@ -13,7 +13,7 @@ from typing import Any
 
 from crdtkv.loadgen.closed_loop import RecordMissing
 from crdtkv.local.ports import free_ports
-from peers.system import AbsentError, CarryOut, StartError, System, Verbs, children, listening, program
+from peers.system import AbsentError, CarryOut, Following, StartError, System, Verbs, children, listening, program
 
 # Children are started by fork and exec at once: gRPC, which is loaded later, need not prepare for that.
 os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
@@ -86,6 +86,15 @@ class Etcd(System):
 
         async with aio.insecure_channel(await self._leader()) as channel:
             yield _Verbs(channel, values)
+
+    @asynccontextmanager
+    async def follower_client(self, values: list[bytes]) -> AsyncIterator[Following]:
+        """Connect to the member after the leader."""
+        from grpc import aio
+
+        leader = self._addresses.index(await self._leader())
+        async with aio.insecure_channel(self._addresses[(leader + 1) % MEMBERS]) as channel:
+            yield leader, _Verbs(channel, values)
 
     async def _leader(self) -> str:
         import grpc

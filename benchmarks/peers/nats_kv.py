@@ -12,7 +12,7 @@ from typing import Any, ClassVar
 from crdtkv.loadgen.closed_loop import RecordMissing
 from crdtkv.loadgen.workloads import SCAN
 from crdtkv.local.ports import free_ports
-from peers.system import CarryOut, StartError, System, Verbs, children, listening, program
+from peers.system import CarryOut, Following, StartError, System, Verbs, children, listening, program
 
 SERVERS = 3
 TIMEOUT_S = 30.0
@@ -68,6 +68,17 @@ class NatsKv(System):
     @asynccontextmanager
     async def client(self, workers: int, variant: str, values: list[bytes]) -> AsyncIterator[CarryOut]:
         """Connect to the server that leads the bucket's stream."""
+        async with self._connected(await self._leader(), values) as verbs:
+            yield verbs
+
+    @asynccontextmanager
+    async def follower_client(self, values: list[bytes]) -> AsyncIterator[Following]:
+        """Connect to the server after the leader."""
+        leader = await self._leader()
+        async with self._connected((leader + 1) % SERVERS, values) as verbs:
+            yield leader, verbs
+
+    async def _leader(self) -> int:
         import nats
 
         connection = await nats.connect(self._urls)
@@ -77,7 +88,13 @@ class NatsKv(System):
             await connection.close()
         assert servers is not None
         assert servers.leader is not None
-        connection = await nats.connect(self._urls[int(servers.leader.removeprefix("n"))], allow_reconnect=False)
+        return int(servers.leader.removeprefix("n"))
+
+    @asynccontextmanager
+    async def _connected(self, server: int, values: list[bytes]) -> AsyncIterator[Verbs]:
+        import nats
+
+        connection = await nats.connect(self._urls[server], allow_reconnect=False)
         try:
             yield _Verbs(await connection.jetstream(timeout=TIMEOUT_S).key_value("bench"), values)
         finally:

@@ -23,6 +23,8 @@ from crdtkv.local.processes import Child
 START_TIMEOUT_S = 90.0
 
 CarryOut = Callable[[Call], Awaitable[object]]
+#: The position of the leader among the processes of a system, and a client of another server.
+Following = tuple[int, "Verbs"]
 
 
 class AbsentError(Exception):
@@ -66,6 +68,10 @@ class System(ABC):
     @abstractmethod
     def failures(self) -> tuple[type[Exception], ...]:
         """The exceptions by which an operation fails."""
+
+    def follower_client(self, values: list[bytes]) -> AbstractAsyncContextManager[Following]:
+        """Connect to a server that does not lead, for the time of a block."""
+        raise NotImplementedError
 
     def variants(self, operation: str) -> list[str]:
         """Return in which ways an operation is measured, "" for the only way."""

@@ -10,6 +10,7 @@ from crdtkv.node.coordinate.coordinator import Coordinator
 from crdtkv.node.coordinate.earlier_tries import EarlierTries
 from crdtkv.node.coordinate.hot_keys import HotKeys
 from crdtkv.node.coordinate.mutation_flow import MutationFlow
+from crdtkv.node.coordinate.offers import Offers
 from crdtkv.node.coordinate.placing import Placing
 from crdtkv.node.enrollment.continuity import Continuity
 from crdtkv.node.enrollment.enrollment import Disk, Enrollment
@@ -40,17 +41,20 @@ from crdtkv.node.ownership.absent_nodes import AbsentNodes
 from crdtkv.node.ownership.cleanup import Cleanup
 from crdtkv.node.ownership.ring_requests import RingRequests
 from crdtkv.node.ownership.takeover import Takeover
+from crdtkv.node.quorum_calls.attempt_service import AttemptService
 from crdtkv.node.quorum_calls.quorum_calls import QuorumCalls
 from crdtkv.node.quorum_calls.replica_selector import ReplicaSelector
 from crdtkv.node.quorum_calls.replica_service import ReplicaService
 from crdtkv.node.repair.anti_entropy import AntiEntropy
 from crdtkv.node.repair.power_loss import PowerLoss
 from crdtkv.node.repair.tree_comparison import TreeComparison
+from crdtkv.node.replica.attempt_fences import AttemptFences
 from crdtkv.node.replica.comparison_marks import ComparisonMarks
 from crdtkv.node.replica.entry_limits import EntryLimits
 from crdtkv.node.replica.fence import Fence
 from crdtkv.node.replica.held_shards import HeldShards
 from crdtkv.node.replica.key_index import KeyIndex
+from crdtkv.node.replica.open_offers import OpenOffers
 from crdtkv.node.replica.operations import Operations
 from crdtkv.node.replica.outbox import Outbox
 from crdtkv.node.replica.placements import keep_placements
@@ -109,6 +113,8 @@ class Parts:
     selector: ReplicaSelector
     quorum_calls: QuorumCalls
     service: ReplicaService
+    attempts: AttemptService
+    offers: Offers
     bus: BusLink
     all_nodes: AllNodes
     remote_service: RemoteService
@@ -131,7 +137,7 @@ class Parts:
     scheduled: tuple[Scheduled, ...]
 
 
-def assemble(settings: NodeSettings, host_store: Store, random: Random, now: Now) -> Parts:
+def assemble(settings: NodeSettings, host_store: Store, random: Random, now: Now) -> Parts:  # noqa: PLR0915
     """Build the parts of a node on the content of its store."""
     config, name, datacenter = settings.config, settings.node, settings.datacenter
     here = config.find_node(name)
@@ -168,6 +174,10 @@ def assemble(settings: NodeSettings, host_store: Store, random: Random, now: Now
     anti_entropy = AntiEntropy(kernel, replica, store, comparison, config.repair)
     hints = Hints(store, config.handoff.hints_max, config.handoff.hints_max_mib * 1024 * 1024, now.monotonic_s)
     local = LocalCopy(kernel, replica, hints, random)
+    attempt_fences = AttemptFences(kernel, store)
+    open_offers = OpenOffers(kernel, store, keys, replica.write_actor, attempt_fences)
+    attempts = AttemptService(kernel, local, operations, attempt_fences, open_offers, store, keys)
+    offers = Offers(kernel, replica, local, operations, open_offers, calls_max)
     delivery = HintDelivery(kernel, replica, hints, local, anti_entropy, keys, config.handoff)
     fence = Fence(store, bool(peers))
     bus = BusLink(kernel, fence)
@@ -236,7 +246,9 @@ def assemble(settings: NodeSettings, host_store: Store, random: Random, now: Now
         membership=membership,
         selector=selector,
         quorum_calls=quorum_calls,
-        service=ReplicaService(kernel, replica, local, operations, store, keys),
+        service=ReplicaService(kernel, replica, local, operations, attempts, store, keys),
+        attempts=attempts,
+        offers=offers,
         bus=bus,
         all_nodes=all_nodes,
         remote_service=remote_service,
@@ -256,7 +268,8 @@ def assemble(settings: NodeSettings, host_store: Store, random: Random, now: Now
             placing,
             local,
             quorum_calls,
-            EarlierTries(kernel, local, operations, quorum_calls),
+            EarlierTries(kernel, local, operations, attempts, quorum_calls),
+            offers,
             rights,
             elsewhere,
             bucket_ttls_ms,
@@ -273,7 +286,8 @@ def assemble(settings: NodeSettings, host_store: Store, random: Random, now: Now
         ring_requests=RingRequests(kernel),
         watching=watching,
         scheduled=(
-            # First: what the requests of this step have begun is sent before a replica can be found lost.
+            offers,
+            # Early: what the requests of this step have begun is sent before a replica can be found lost.
             quorum_calls,
             enrollment,
             PowerLoss(kernel, store, anti_entropy, operations),
@@ -286,12 +300,14 @@ def assemble(settings: NodeSettings, host_store: Store, random: Random, now: Now
             LostFence(kernel, all_nodes, fence),
             membership,
             rights,
-            # Again, for the decrements that the rights have let begin.
+            # Again, for the writes that have begun since.
             quorum_calls,
             geo_anti_entropy,
             geo,
             watching,
             entries.index,
+            attempt_fences,
+            open_offers,
             # Behind all that may note one, so that the records of a step are written in it.
             operations,
         ),

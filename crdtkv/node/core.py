@@ -62,6 +62,7 @@ from crdtkv.wire.node_messages import (
     ReadReplica,
     RightsRequest,
     RootsRequest,
+    SettleOffers,
     TombstonesRequest,
     WriteReplica,
     WriteReplicas,
@@ -96,7 +97,8 @@ class NodeCore:
             WriteReplicas: parts.service.write_replicas,
             ApplyEntries: parts.service.apply_entries,
             KeepHint: parts.service.keep_hint,
-            FindOperation: parts.service.find_operation,
+            FindOperation: parts.attempts.find_operation,
+            SettleOffers: parts.attempts.settle_offers,
             HandOff: parts.service.hand_off,
             ReadRange: parts.service.read_range,
             ReadPartition: parts.service.read_partition,
@@ -145,6 +147,11 @@ class NodeCore:
     def health(self) -> Health:
         """Whether this node should be sent requests, with the reasons."""
         return health_of(self.parts)
+
+    @property
+    def awaits_commit(self) -> bool:
+        """Whether `Durable` should cause a step; otherwise it need only precede the next event."""
+        return self.parts.offers.awaits_commit
 
     def handle(self, events: Sequence[Event], now: Now) -> Effects:
         """Handle events, commit once, and return the effects.

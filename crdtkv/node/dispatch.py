@@ -46,6 +46,7 @@ from crdtkv.wire.node_messages import (
     LeafRequest,
     MembersPush,
     MembersReply,
+    OffersSettled,
     OperationFound,
     PartitionRows,
     PositionNotice,
@@ -60,6 +61,7 @@ from crdtkv.wire.node_messages import (
     RightsRequest,
     RootsReply,
     RootsRequest,
+    SettleOffers,
     TombstonesDropped,
     TombstonesReply,
     TombstonesRequest,
@@ -73,7 +75,7 @@ _ANSWERS: Final = frozenset(
     (
         ReplicaSuperseded, ReplicaEntry, DigestReply, PartitionRows, RootsReply, LeafReply,
         EntriesTaken, EntriesReply, MutateReply, ScanReply, StatusReply, ErrorReply, TombstonesReply, TombstonesDropped,
-        OperationFound,
+        OperationFound, OffersSettled,
     )
 )  # fmt: skip
 _FORWARDED: Final = frozenset(ADMITTED)
@@ -82,6 +84,7 @@ _COUNTED: Final = frozenset(
     (
         ReadReplica, DigestRead, FindOperation, WriteReplica, WriteReplicas, ApplyEntries, KeepHint, HandOff, ReadRange,
         ReadPartition, GiveEntries, TombstonesRequest, DropTombstones, RightsRequest, RootsRequest, LeafRequest,
+        SettleOffers,
     )
 )  # fmt: skip
 #: Requests that only show something to operators, whatever ring the two nodes use.
@@ -95,9 +98,9 @@ _CHARGES: dict[type, int] = {
     RepairRequest: 1024 * 1024,
 }
 #: Requests that a learner refuses. Only a node without the document that made it a learner sends them.
-_READS: Final = frozenset((ReadReplica, DigestRead, FindOperation, ReadPartition, ReadRange))
+_READS: Final = frozenset((ReadReplica, DigestRead, FindOperation, SettleOffers, ReadPartition, ReadRange))
 #: Refused while other data centers fill this node: it would report keys as absent.
-_READS_OF_ENTRIES: Final = _READS - {FindOperation}
+_READS_OF_ENTRIES: Final = _READS - {FindOperation, SettleOffers}
 
 
 class Dispatch:

@@ -76,6 +76,12 @@ class ConsistencyLevel:
         """
         return self._count(self.write, replication_factor)
 
+    def allows_tentative(self, replication_factor: int) -> bool:
+        """Return whether a write needs another local replica, and can do without one of them."""
+        if self.is_sloppy or self.spans_datacenters or self.write >= replication_factor:
+            return False
+        return 2 <= self.write_quorum(replication_factor) < replication_factor
+
     def remote_quorum(self, others: int) -> int:
         """Return how many of the other data centers a request waits for."""
         if not self.spans_datacenters:

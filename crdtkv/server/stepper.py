@@ -100,8 +100,10 @@ class Stepper:
             return
         took_s = time.perf_counter() - self._sync_began
         self._core.stats.commits.observe(took_s)
-        # The core need not act on this event, only handle it before any other: it causes no step of its own.
-        self._inbox.append(Durable(self._group.durable, took_s))
+        if self._core.awaits_commit:
+            self.put(Durable(self._group.durable, took_s))
+        else:
+            self._inbox.append(Durable(self._group.durable, took_s))
         self._sync()
 
     def _arm(self) -> None:

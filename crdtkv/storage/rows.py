@@ -13,7 +13,8 @@ t <storage key>          a tombstone note: when this node wrote it, the digest o
 m <name>                 metadata of the node (identity, starts, those noted in the topology bucket, write actor,
                          a power loss, outbox numbering, fence, last topology, incarnations of other nodes, other data
                          centers, those to compare with, targets that need repair, the shards of which it may have
-                         entries, commit positions, progress of the key index, basis of the trees, tombstone count)
+                         entries, commit positions, progress of the key index, basis of the trees, tombstone count,
+                         open offers, fenced attempts)
 p <minute 4> <number 8>  the operation records of one step, each its dot and timestamp, or the nodes it was forwarded
                          to; only minutes in which the node ran count (earlier versions: one row per operation id)
 x <number 8>             a dead letter: a message that could not be decoded
@@ -75,6 +76,32 @@ NEEDS_REPAIR_RANGE: Final = (_NEEDS_REPAIR, _META + b"needs-repair!")
 
 _COMPARE: Final = _META + b"compare "
 COMPARE_RANGE: Final = (_COMPARE, _META + b"compare!")
+
+_OFFERS: Final = _META + b"offers "
+OFFERS_RANGE: Final = (_OFFERS, _META + b"offers!")
+
+_ATTEMPT_FENCE: Final = _META + b"attempt-fence "
+ATTEMPT_FENCE_RANGE: Final = (_ATTEMPT_FENCE, _META + b"attempt-fence!")
+
+
+def offers_row(number: int) -> bytes:
+    """Return the note of the tentative writes of one step."""
+    return _OFFERS + number.to_bytes(8, "big")
+
+
+def offers_in(row: bytes) -> int:
+    """Return the number of an `offers_row`."""
+    return int.from_bytes(row[len(_OFFERS) :], "big")
+
+
+def attempt_fence_row(operation_id: bytes) -> bytes:
+    """Return the row of the first attempt at an operation that is still allowed."""
+    return _ATTEMPT_FENCE + operation_id
+
+
+def fenced_in(row: bytes) -> bytes:
+    """Return the operation id of an `attempt_fence_row`."""
+    return row[len(_ATTEMPT_FENCE) :]
 
 
 def compare_row(datacenter: str) -> bytes:

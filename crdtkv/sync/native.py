@@ -47,6 +47,7 @@ class EventLoop(asyncio.SelectorEventLoop):
     """
 
     async def getaddrinfo(self, host: Any, port: Any, **options: Any) -> Any:
+        """Resolve a name in a thread of its own."""
         outcomes: asyncio.Queue[Any] = asyncio.Queue()
         resolve = _original("getaddrinfo", socket)
 

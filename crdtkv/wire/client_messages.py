@@ -31,6 +31,8 @@ class MutateRequest(NamedTuple):
     All tries of one operation have the same random `operation_id` (b"": it is never retried). `tried` are the nodes
     that earlier tries were sent to, if any may have been carried out. The receiver must not begin after `begin_by_ms`
     of its own monotonic clock (0: no limit), because the client then tries another node.
+
+    An attempt id (`attempts`) in the place of `operation_id` asks for a tentative write.
     """
 
     id: int

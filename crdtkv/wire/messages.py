@@ -57,6 +57,7 @@ from crdtkv.wire.node_messages import (
     LeafRequest,
     MembersPush,
     MembersReply,
+    OffersSettled,
     OperationFound,
     PartitionRows,
     PositionNotice,
@@ -71,6 +72,7 @@ from crdtkv.wire.node_messages import (
     RightsRequest,
     RootsReply,
     RootsRequest,
+    SettleOffers,
     TombstonesDropped,
     TombstonesReply,
     TombstonesRequest,
@@ -140,7 +142,7 @@ Message = (
     | EntriesReply | MutateReply | ScanReply | TopologyReply | StatusReply | ErrorReply | WatchRequest | WatchReply
     | ReadReplica | ReplicaEntry | DigestRead | DigestReply
     | WriteReplica | WriteReplicas | ApplyEntries | ReplicaWritten | ReplicaSuperseded
-    | FindOperation | OperationFound
+    | FindOperation | OperationFound | SettleOffers | OffersSettled
     | KeepHint | HandOff | ReadPartition | PartitionRows | RootsRequest | RootsReply | LeafRequest | LeafReply
     | TombstonesRequest | TombstonesReply | DropTombstones | TombstonesDropped
     | RightsRequest | MembersPush | MembersReply | TopologyNews | Refusal | GeoBatch | Confirm | RightsWanted
@@ -193,6 +195,8 @@ NUMBERS: dict[type, int] = {
     DigestReply: 48,
     FindOperation: 34,
     OperationFound: 35,
+    SettleOffers: 97,
+    OffersSettled: 98,
     RootsRequest: 40,
     RootsReply: 41,
     LeafRequest: 42,

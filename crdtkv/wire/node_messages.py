@@ -119,7 +119,10 @@ class KeepHint(NamedTuple):
 
 
 class FindOperation(NamedTuple):
-    """Request the record of an operation on this key. Answered by `OperationFound`."""
+    """Request the record of an operation on this key. Answered by `OperationFound`.
+
+    An attempt id (`attempts`) in the place of `operation_id` also fences all earlier attempts.
+    """
 
     id: int
     identity: bytes
@@ -132,6 +135,26 @@ class OperationFound(NamedTuple):
     id: int
     record: bytes
     entry: bytes | None
+
+
+class SettleOffers(NamedTuple):
+    """Fence these attempts, which the sender has offered for this key. Answered by `OffersSettled`."""
+
+    id: int
+    identity: bytes
+    attempt_ids: list[object]
+
+
+class OffersSettled(NamedTuple):
+    """The records that this node has of the operations, and its entry; all durable, as are the fences.
+
+    `is_complete` is false if the node may have passed on a write that a power loss then took from it.
+    """
+
+    id: int
+    records: list[object]
+    entry: bytes | None
+    is_complete: bool
 
 
 class HandOff(NamedTuple):

@@ -30,6 +30,7 @@ from crdtkv.wire.node_messages import (
     LeafRequest,
     MembersPush,
     MembersReply,
+    OffersSettled,
     OperationFound,
     PartitionRows,
     ReplicaEntry,
@@ -37,6 +38,7 @@ from crdtkv.wire.node_messages import (
     ReplicaWritten,
     RootsReply,
     RootsRequest,
+    SettleOffers,
     TombstonesDropped,
     TombstonesReply,
     TombstonesRequest,
@@ -121,7 +123,7 @@ _WEIGHERS: dict[type, Callable[[Any], int]] = {
 } | dict.fromkeys(
     (
         RootsRequest, RootsReply, MembersPush, MembersReply, TombstonesRequest, TombstonesReply, TombstonesDropped,
-        DigestReply,
+        DigestReply, SettleOffers, OffersSettled,
     ),
     _of_fields,
 )  # fmt: skip

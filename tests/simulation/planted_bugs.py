@@ -18,6 +18,9 @@ from .planted_in_power_losses import BUGS_OF_POWER_LOSSES, CLASSES_OF_POWER_LOSS
 from .planted_in_repair import BUGS_OF_REPAIR, CLASSES_OF_REPAIR
 from .planted_in_retries import (
     begun_after_its_time,
+    fenced_offer_accepted,
+    offer_kept_by_its_coordinator,
+    offers_forgotten_at_a_restart,
     operations_not_kept,
     retry_done_without_asking,
     session_that_forgets_its_writes,
@@ -34,6 +37,9 @@ BUGS: dict[Bug, int] = {
     retry_done_without_asking: 50,
     operations_not_kept: 50,
     begun_after_its_time: 200,
+    fenced_offer_accepted: 200,
+    offer_kept_by_its_coordinator: 200,
+    offers_forgotten_at_a_restart: 200,
     session_that_forgets_its_writes: 50,
     **BUGS_OF_GROUP_COMMIT,
     **BUGS_OF_CLIENTS,

@@ -5,6 +5,9 @@ from typing import Any
 from crdtkv.causality.seen import Seen
 from crdtkv.node.coordinate.mutation import Mutation
 from crdtkv.node.coordinate.mutation_flow import MutationFlow
+from crdtkv.node.coordinate.offers import Offer, Offers
+from crdtkv.node.quorum_calls.attempt_service import AttemptService
+from crdtkv.node.replica.open_offers import OpenOffers
 from crdtkv.node.replica.operations import Operations, Record
 
 from .planting import replaced
@@ -33,6 +36,29 @@ def begun_after_its_time() -> Any:
         make(self, mutation)
 
     return replaced(MutationFlow, "_make", wrong)
+
+
+def fenced_offer_accepted() -> Any:
+    """A replica accepts an attempt that it has fenced, so the operation is applied twice."""
+    return replaced(AttemptService, "refuses", lambda self, key, guarded: False)
+
+
+def offer_kept_by_its_coordinator() -> Any:
+    """A coordinator stores a put that no replica has accepted, so the value returns after its retry was replaced."""
+    make = Offers.make
+
+    def wrong(self: Offers, mutation: Mutation) -> Offer:
+        offer = make(self, mutation)
+        if mutation.request.operation == "put":
+            self._replica.merge(mutation.key, offer.write.entry)
+        return offer
+
+    return replaced(Offers, "make", wrong)
+
+
+def offers_forgotten_at_a_restart() -> Any:
+    """A restarted node does not know which dots it has offered."""
+    return replaced(OpenOffers, "_load", lambda self, keys: None)
 
 
 def session_that_forgets_its_writes() -> Any:

@@ -9,13 +9,18 @@ import math
 from collections.abc import Iterator, Sequence
 
 from crdtkv.client.core.node_link import NodeLink
+from crdtkv.crdt.registry import EXCLUSIVE
+from crdtkv.ids import parse_identity
+from crdtkv.quorum.level import ConsistencyLevel
 from crdtkv.ring.hash_ring import HashRing
 from crdtkv.ring.shards import EVERYWHERE, Placement
 from crdtkv.ring.topology import Topology
+from crdtkv.version import TENTATIVE_FROM
 from crdtkv.wire.client_messages import TopologyReply
 
 #: How long all nodes of a data center must be silent before requests go elsewhere.
 SILENT_S = 2.0
+_KINDS_MAX = 10_000
 
 
 class DatacenterView:
@@ -51,6 +56,22 @@ class DatacenterView:
         self.entry_bytes = reply.entry_bytes
         #: The cluster version; 0 if the node is too old to send it.
         self.cluster_version = _cluster_version_in(reply)
+        #: By the beginning of an identity and a level: whether such writes can be tentative.
+        self._tentative: dict[tuple[bytes, str], bool] = {}
+
+    def tentative_under(self, identity: bytes, level: ConsistencyLevel, level_text: str) -> int | None:
+        """Return the ring version under which a write can be tentative; None if it cannot be."""
+        kind = identity[: identity.find(b"\0", identity.find(b"\0") + 1) + 1]
+        can = self._tentative.get((kind, level_text))
+        if can is None:
+            can = (
+                self.cluster_version >= TENTATIVE_FROM
+                and parse_identity(identity).type_tag not in EXCLUSIVE
+                and level.allows_tentative(self.factor_here([kind]))
+            )
+            if len(self._tentative) < _KINDS_MAX:
+                self._tentative[kind, level_text] = can
+        return self.ring.topology.ring_version if can else None
 
     def factor_of(self, prefix: bytes) -> int:
         """Return how many replicas a key with this prefix has in each data center that holds it."""

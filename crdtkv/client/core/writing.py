@@ -1,10 +1,14 @@
 """`Write`: one operation, retried until its outcome is known, and applied at most once.
 
 An attempt without an answer may have been applied. So all attempts have one operation id, by which nodes recognize the
-operation (`node.replica.operations`). A retry has the names of the nodes that were tried; the new coordinator must ask
-these first. No two attempts could both begin: each has a time, by the node's clock, after which the node must not begin
-it. A retry that is sent earlier has one that has passed: the coordinator only searches the operation, and completes it
-if another node has it.
+operation (`node.replica.operations`). A retry has the names of the nodes that were tried.
+
+Where the level, the type and the cluster allow it, attempts are *tentative* (`wire.attempts`). The coordinator of a
+retry then fences the earlier attempts at the other replicas, so the client retries at once, without the silent node.
+
+Otherwise the new coordinator must ask the tried nodes first. No two such attempts could both begin: each has a time, by
+the node's clock, after which the node must not begin it. A retry that is sent earlier has one that has passed: the
+coordinator only searches the operation, and completes it if another node has it.
 
 A retry stays in the data center of the nodes that were tried, because others do not know the operation yet: if none of
 its nodes is reachable, the outcome stays unknown. Only an operation that changes nothing when it is applied twice
@@ -23,12 +27,20 @@ from crdtkv.client.core.node_link import GRACE_S, NodeLink
 from crdtkv.client.core.observations import Observations
 from crdtkv.client.core.parts import ClientParts
 from crdtkv.crdt.registry import REPEATABLE
-from crdtkv.errors import CrdtkvError, InvalidRequest, NoNodeReachable, Overloaded, Unavailable, WriteTimeout
+from crdtkv.errors import (
+    CrdtkvError,
+    InvalidRequest,
+    NoNodeReachable,
+    Overloaded,
+    StaleReplica,
+    Unavailable,
+    WriteTimeout,
+)
 from crdtkv.ids import parse_identity
 from crdtkv.quorum.level import ConsistencyLevel
+from crdtkv.wire.attempts import OPERATION_ID_BYTES, attempt_id
 from crdtkv.wire.client_messages import MutateReply, MutateRequest
 
-OPERATION_ID_BYTES = 16
 #: A node may begin an attempt this long after it was sent.
 BEGIN_WITHIN_S = 1.0
 #: Retries end this long after the first attempt; nodes remember operations for twice as long.
@@ -49,8 +61,9 @@ class Mutation(NamedTuple):
 class Write(RoutedCall):
     """One write with its retries; the result is the `MutateReply`, with the dot and the timestamp of the write."""
 
-    __slots__ = ("_began_at", "_link", "_may_begin", "_mutation", "_observations", "_observed", "_sent_at",
-                 "_settled_at", "_timeout", "_tried", "_tried_in", "_unknown_attempts", "operation_id")  # fmt: skip
+    __slots__ = ("_attempts", "_began_at", "_link", "_may_be_tentative", "_may_begin", "_mutation", "_observations",
+                 "_observed", "_ring_version", "_sent_at", "_settled_at", "_timeout", "_tried", "_tried_in",
+                 "_unknown_attempts", "operation_id")  # fmt: skip
 
     _began_at: float
     #: The time of the last attempt, and whether it may begin the operation.
@@ -79,7 +92,10 @@ class Write(RoutedCall):
         self._timeout: WriteTimeout | None = None
         #: No node begins an attempt of unknown outcome after this.
         self._settled_at = 0.0
-        self._unknown_attempts = 0
+        self._unknown_attempts = self._attempts = 0
+        #: The ring version under which the last attempt was tentative, as were all of unknown outcome; else None.
+        self._ring_version: int | None = None
+        self._may_be_tentative = True
 
     @property
     def operation(self) -> str:
@@ -136,7 +152,10 @@ class Write(RoutedCall):
         if self._timeout is not None and now + BEGIN_WITHIN_S > self._began_at + RETRY_WITHIN_S:
             raise self._timeout  # nodes are about to forget the operation
         left_s, mutation = self.deadline_s - now, self._mutation
-        self._may_begin = now >= self._settled_at
+        level = self.level.to_wire()
+        ring_version = self._ring_version = self._tentative_under(level)
+        self._attempts += 1
+        self._may_begin = ring_version is not None or now >= self._settled_at
         # The constructor of a named tuple takes three times as long.
         fields = (
             link.next_id(),
@@ -145,15 +164,26 @@ class Write(RoutedCall):
             mutation.arguments,
             mutation.context,
             self._observed,
-            self.level.to_wire(),
+            level,
             max(1, int(left_s * 1000)),
             mutation.ttl_ms,
-            self.operation_id,
+            self.operation_id if ring_version is None else attempt_id(self.operation_id, self._attempts, ring_version),
             [*self._tried] or None if self.view is self._tried_in else None,
             max(1, link.clock_ms(now + BEGIN_WITHIN_S)) if self._may_begin else _ONLY_SEARCHED,
         )
         self._sent_at = now
-        link.ask(tuple.__new__(MutateRequest, fields), self, left_s + GRACE_S, BEGIN_WITHIN_S)
+        patience_s = BEGIN_WITHIN_S if ring_version is None else 0.0
+        link.ask(tuple.__new__(MutateRequest, fields), self, left_s + GRACE_S, patience_s)
+
+    def _tentative_under(self, level: str) -> int | None:
+        """Return the ring version under which the next attempt is tentative, None if it is not."""
+        view = self.view
+        if view is None or not self._may_be_tentative:
+            return None
+        ring_version = view.tentative_under(self.identity, self.level, level)
+        if self._timeout is not None and (view is not self._tried_in or ring_version != self._ring_version):
+            return None  # the replicas that could fence the earlier attempts are not those of this ring
+        return ring_version
 
     def answered(self, reply: Any) -> None:
         """End with the acknowledgment."""
@@ -168,12 +198,15 @@ class Write(RoutedCall):
         if error is self._timeout:
             self.end(error=error)
             return
+        if isinstance(error, StaleReplica) and self._timeout is None:
+            self._may_be_tentative = False  # the node may use another ring
         is_unknown = isinstance(error, (NoAnswer, WriteTimeout)) or (isinstance(error, LinkLost) and error.was_sent)
         if is_unknown and self._may_begin:
             self._note_unknown(error)
             error = Unsettled(retry_at=0.0)  # other nodes may know the outcome
         elif self._timeout is not None and (is_unknown or isinstance(error, self._not_found)):
-            error = Unsettled(self._settled_at)  # the nodes that know the outcome may be back before the deadline
+            # The nodes that know the outcome may be back before the deadline.
+            error = Unsettled(self._settled_at if self._ring_version is None else 0.0)
         super().failed(error)
 
     def no_answer(self) -> CrdtkvError:

@@ -6,15 +6,19 @@ If it was, that write is completed under its own dot; it is never carried out tw
 from collections.abc import Callable
 
 from crdtkv.crdt.causal import Event
-from crdtkv.errors import CrdtkvError, Unavailable
+from crdtkv.crdt.registry import EXCLUSIVE
+from crdtkv.errors import CrdtkvError, Overloaded, StaleReplica, Unavailable
 from crdtkv.node.coordinate.mutation import Mutation
 from crdtkv.node.handoff.local_copy import LocalCopy
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import PlacedKey
+from crdtkv.node.quorum_calls.attempt_service import AttemptService
 from crdtkv.node.quorum_calls.finding_operations import FindCall
 from crdtkv.node.quorum_calls.quorum_calls import QuorumCalls
 from crdtkv.node.replica.operations import Operations, Record, encoded_record
-from crdtkv.quorum.level import majority
+from crdtkv.quorum.level import ConsistencyLevel, majority
+from crdtkv.version import TENTATIVE_FROM
+from crdtkv.wire.attempts import operation_in, ring_version_in
 
 #: Called with the record of an earlier try once this node holds its write, or with None if no node has seen it.
 Found = Callable[[Record | None], None]
@@ -23,19 +27,53 @@ Found = Callable[[Record | None], None]
 class EarlierTries:
     """The operations that this node knows, and the search for those that other nodes know."""
 
-    def __init__(self, kernel: Kernel, local: LocalCopy, operations: Operations, quorum_calls: QuorumCalls) -> None:
+    def __init__(
+        self,
+        kernel: Kernel,
+        local: LocalCopy,
+        operations: Operations,
+        attempts: AttemptService,
+        quorum_calls: QuorumCalls,
+    ) -> None:
         self._kernel = kernel
         self._cluster = kernel.cluster
         self._step = kernel.step
         self._local = local
         self._operations = operations
+        self._attempts = attempts
         self._quorum_calls = quorum_calls
+
+    def check_tentative(self, attempt_id: bytes, key: PlacedKey, level: ConsistencyLevel) -> None:
+        """Check that an attempt can be a tentative write here, now.
+
+        Raises:
+            StaleReplica: it cannot; the client then asks for an ordinary write.
+            Overloaded: a later attempt has fenced it.
+        """
+        cluster = self._cluster
+        if (
+            ring_version_in(attempt_id) != cluster.ring_version
+            or cluster.ring.topology.cluster_version < TENTATIVE_FROM
+            or key.type_tag in EXCLUSIVE
+            or not level.allows_tentative(cluster.factor(key.shard))
+        ):
+            raise StaleReplica("the client and the node use different rings: retry")
+        self.check_unfenced(attempt_id)
+
+    def check_unfenced(self, attempt_id: bytes) -> None:
+        """Check that an attempt may still begin.
+
+        Raises:
+            Overloaded: a later attempt has fenced it.
+        """
+        if self._attempts.is_fenced(attempt_id):
+            raise Overloaded("a retry has replaced this attempt, which was not applied")
 
     def note(self, operation_id: bytes, event: Event) -> bytes:
         """Store the record of an operation that is carried out now; return its bytes, b"" if it has no id."""
         if not operation_id:
             return b""
-        encoded = encoded_record(operation_id, event)
+        encoded = encoded_record(operation_in(operation_id), event)
         self._operations.note(encoded)
         return encoded
 
@@ -44,7 +82,7 @@ class EarlierTries:
         step, request = self._step, mutation.request
         assert request.tried is not None
         step.stats.count("operations_retried")
-        own = self._operations.find(request.operation_id)
+        own = self._attempts.recall(request.operation_id)
         if isinstance(own, Record) and self._has(mutation.key, own):
             found(own)
             return
@@ -59,7 +97,7 @@ class EarlierTries:
             request.operation_id,
             [name for name in request.tried if isinstance(name, str)],
             own,
-            isinstance(own, Record) or self._operations.vouches,
+            isinstance(own, Record) or self._attempts.vouches(mutation.key, request.operation_id),
             mutation.quorum.responsibles,
             mutation.deadline_s,
         )

@@ -6,16 +6,18 @@ from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.kernel.requester import Requester
 from crdtkv.node.kernel.step import Step
 from crdtkv.node.kernel.write_quorum import WriteQuorum
+from crdtkv.wire.attempts import attempt_in
 from crdtkv.wire.client_messages import MutateRequest
 
 
 class Mutation:
     """The request, its requester, and how it is carried out.
 
-    `read_first` is how many replicas to read before the write, 0 for none; `deadline_s` is monotonic.
+    `read_first` is how many replicas to read before the write, 0 for none; `deadline_s` is monotonic. `attempt` is the
+    number of the attempt if the write is tentative, else 0.
     """
 
-    __slots__ = ("deadline_s", "key", "quorum", "read_first", "request", "requester", "seen", "ttl_ms")
+    __slots__ = ("attempt", "deadline_s", "key", "quorum", "read_first", "request", "requester", "seen", "ttl_ms")
 
     def __init__(
         self,
@@ -36,6 +38,11 @@ class Mutation:
         self.read_first = read_first
         self.ttl_ms = ttl_ms
         self.deadline_s = deadline_s
+        self.attempt = attempt_in(request.operation_id)
+
+    def is_expired(self, now_s: float) -> bool:
+        """Return whether it is too late to begin the write."""
+        return now_s > self.deadline_s or 0 < self.request.begin_by_ms < now_s * 1000
 
     def refuse(self, step: Step, error: CrdtkvError) -> None:
         """Answer with an error."""

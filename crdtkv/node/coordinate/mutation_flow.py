@@ -3,7 +3,7 @@
     begin      check the request, place it on the ring, or forward it (`placing`)
     _find      if it is a retry: was an earlier try carried out? (`earlier_tries`)
     _read      if the operation depends on the current state: read a quorum first
-    _make      mint the dot, at this node; a decrement may have to wait for rights
+    _make      mint the dot, at this node; it may have to wait for tentative writes of the key (`offers`), or for rights
     _replicate send the entry to the other replicas (`quorum_calls.writing`), and to other data centers (`geo_rpc`)
     stored     enough replicas have it on disk: answer the client with its dot (`failed`: with an error)
 
@@ -31,23 +31,25 @@ from crdtkv.errors import (
 )
 from crdtkv.node.coordinate.earlier_tries import EarlierTries
 from crdtkv.node.coordinate.mutation import Mutation
+from crdtkv.node.coordinate.offers import Offers
 from crdtkv.node.coordinate.placing import UNKNOWN, Placing, check_linearizable, deadline_of
 from crdtkv.node.geo_rpc.remote_calls import Elsewhere
 from crdtkv.node.handoff.local_copy import LocalCopy
 from crdtkv.node.kernel.events import Peer
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import PlacedKey
-from crdtkv.node.kernel.requester import Requester, reply_when_durable, requester_of
+from crdtkv.node.kernel.requester import Requester, reply_all, requester_of
 from crdtkv.node.kernel.step import Step
 from crdtkv.node.kernel.write_quorum import WriteQuorum
 from crdtkv.node.quorum_calls.client_write import ClientWrite
 from crdtkv.node.quorum_calls.quorum_calls import QuorumCalls
-from crdtkv.node.replica.operations import ID_BYTES, Record
+from crdtkv.node.replica.operations import ID_BYTES, Record, encoded_record
 from crdtkv.node.replica.writes import Part
 from crdtkv.node.rights.rights import Rights
 from crdtkv.node.rights.rights_search import Waiting
 from crdtkv.quorum.level import majority
 from crdtkv.version import NEEDS_CLUSTER_VERSION
+from crdtkv.wire.attempts import attempt_in, guarded, operation_in
 from crdtkv.wire.client_messages import MutateReply, MutateRequest
 from crdtkv.wire.messages import Message
 
@@ -102,6 +104,7 @@ class MutationFlow:
         local: LocalCopy,
         quorum_calls: QuorumCalls,
         earlier_tries: EarlierTries,
+        offers: Offers,
         rights: Rights,
         elsewhere: Elsewhere,
         bucket_ttls_ms: dict[bytes, int],
@@ -112,6 +115,8 @@ class MutationFlow:
         self._local = local
         self._quorum_calls = quorum_calls
         self._earlier_tries = earlier_tries
+        self._offers = offers
+        offers.resume = self._resume
         self._rights = rights
         self._elsewhere = elsewhere
         self._bucket_ttls_ms = bucket_ttls_ms
@@ -149,6 +154,8 @@ class MutationFlow:
             raise InvalidRequest(
                 f"a bcounter does not support {level}, because fallback replicas have no rights: use ONE"
             )
+        if attempt_in(request.operation_id):
+            self._earlier_tries.check_tentative(request.operation_id, key, level)
         if quorum is None:
             quorum = placing.write_quorum(requester, request, key, level)
             if quorum is None:
@@ -205,6 +212,13 @@ class MutationFlow:
         self.begin(mutation.requester, mutation.request)
         return True
 
+    def _resume(self, mutation: Mutation) -> None:
+        """Continue a write that has waited for its key; place it again if the live replicas have changed."""
+        if self._cluster.write_quorums.get((mutation.key.shard, mutation.request.level)) is mutation.quorum:
+            self._make(mutation)
+        else:
+            self.begin(mutation.requester, mutation.request)
+
     def _make(self, mutation: Mutation) -> None:
         """Mint the dot, unless the client has given up this try by now."""
         if self._is_outdated(mutation):
@@ -212,10 +226,17 @@ class MutationFlow:
         step = self._step
         request, quorum = mutation.request, mutation.quorum
         try:
-            if request.begin_by_ms and step.now.monotonic_s * 1000 > request.begin_by_ms:
+            must_wait = self._offers.must_wait(mutation)
+            if mutation.is_expired(step.now.monotonic_s) and (request.begin_by_ms or must_wait):
                 raise Overloaded("the write expired before it started and was not applied: retry")
             if self._cluster.takes_no_writes:
                 raise Unavailable(quorum.required, 0)
+            if must_wait:
+                self._offers.wait(mutation)
+                return
+            if mutation.attempt:
+                self._offer(mutation)
+                return
             write = self._local.mutate(
                 mutation.key,
                 quorum.own,
@@ -233,6 +254,27 @@ class MutationFlow:
             mutation.refuse(step, error)
             return
         self._replicate(mutation, write.event, write.entry, write.part, write.made_on)
+
+    def _offer(self, mutation: Mutation) -> None:
+        """Make a tentative write, and send it to the other replicas."""
+        request = mutation.request
+        self._earlier_tries.check_unfenced(request.operation_id)
+        offer = self._offers.make(mutation)
+        made = offer.write
+        offer.record = encoded_record(operation_in(request.operation_id), made.event)
+        write = ClientWrite(
+            mutation.requester,
+            mutation.key,
+            made.entry,
+            made.event,
+            guarded(offer.record, request.operation_id, offer.builds_on),
+            _supersedes_before(mutation, made.event),
+            mutation.deadline_s,
+            self._outcome(mutation, offer.result),
+            None,
+            True,
+        )
+        self._quorum_calls.write(write, mutation.quorum, self, made.part, made.made_on)
 
     def _waits_for_rights(self, mutation: Mutation, amount: int) -> bool:
         """Queue a decrement until rights arrive, or most of its timeout has passed; return False if too many wait."""
@@ -271,7 +313,7 @@ class MutationFlow:
     ) -> None:
         requester, request, key = mutation.requester, mutation.request, mutation.key
         quorum, deadline_s = mutation.quorum, mutation.deadline_s
-        value = self._outcome(key, request)
+        value = self._outcome(mutation, None)
         both = None
         if quorum.level.spans_datacenters:
             both = _Both(
@@ -282,13 +324,16 @@ class MutationFlow:
             )
             self._elsewhere.write(key, entry.to_bytes(), quorum.level, deadline_s, both.elsewhere, both.failed)
         record = self._earlier_tries.note(request.operation_id, event)
-        supersede_before = surely_before(event.timestamp) if mutation.seen is None else 0
-        write = ClientWrite(requester, key, entry, event, record, supersede_before, deadline_s, value, both)
+        supersede_before = _supersedes_before(mutation, event)
+        write = ClientWrite(requester, key, entry, event, record, supersede_before, deadline_s, value, both, False)
         self._quorum_calls.write(write, quorum, self, part, made_on)
+
+    def accepted(self, writes: Sequence[ClientWrite], numbers: list[int], missed: Sequence[str]) -> bool:
+        """See `Writer.accepted`."""
+        return self._offers.accepted(writes, numbers, missed)
 
     def stored(self, writes: Sequence[ClientWrite]) -> None:
         """Answer writes that enough replicas have stored."""
-        # This node counts as a replica, so the answers wait for its own commit.
         answers: list[tuple[Requester, Message]] = []
         for write in writes:
             if write.remote is not None:
@@ -299,10 +344,13 @@ class MutationFlow:
                 # The constructor of a named tuple takes three times as long.
                 fields = (requester.id, event.timestamp, actor, counter, write.value, None)
                 answers.append((requester, tuple.__new__(MutateReply, fields)))
-        reply_when_durable(self._step, answers)
+        # This node counts for a tentative write only after its fsync; for others at once, so those answers must wait.
+        reply_all(self._step, answers, is_durable=writes[0].is_tentative)
 
     def failed(self, write: ClientWrite, error: CrdtkvError) -> None:
         """Answer a write that too few replicas have stored."""
+        if write.is_tentative:
+            self._offers.failed(write)
         if write.remote is not None:
             write.remote.failed(error)
         else:
@@ -314,11 +362,12 @@ class MutationFlow:
         reply = MutateReply(requester.id, event.timestamp, actor, counter, value, datacenters)
         requester.reply(self._step, reply, is_durable=False)
 
-    def _outcome(self, key: PlacedKey, request: MutateRequest) -> bytes | None:
+    def _outcome(self, mutation: Mutation, unstored: Entry | None) -> bytes | None:
         """Return the number that the operation has produced, as CBOR; None if the operation returns no number."""
+        request = mutation.request
         if not counts(request.operation, request.arguments):
             return None
-        number = outcome_of(self._local.state_now(key), request.operation, request.arguments)
+        number = outcome_of(self._local.state_now(mutation.key, unstored), request.operation, request.arguments)
         return cbor.encode_value(number) if number is not None else None
 
     def _check_writable(self, request: MutateRequest) -> None:
@@ -326,7 +375,7 @@ class MutationFlow:
         if request.operation in NEEDS_CLUSTER_VERSION:
             self._check_version(request.operation)
         has_id = request.tried is not None or request.operation_id != b""
-        if len(request.operation_id) != (ID_BYTES if has_id else 0):
+        if len(request.operation_id) != (ID_BYTES if has_id else 0) and not attempt_in(request.operation_id):
             raise InvalidRequest(f"an operation id must be {ID_BYTES} bytes, not {len(request.operation_id)}")
 
     def _check_version(self, operation: str) -> None:
@@ -370,3 +419,8 @@ class MutationFlow:
                 f"a time to live must be at most {MAX_TTL_MS // 1000} seconds, not {request.ttl_ms / 1000}"
             )
         return request.ttl_ms
+
+
+def _supersedes_before(mutation: Mutation, event: Event) -> int:
+    """Return the timestamp below which a blind write replaces versions at other replicas; 0 for any other write."""
+    return surely_before(event.timestamp) if mutation.seen is None else 0

@@ -62,9 +62,9 @@ class LocalCopy:
         """Return whether the stored entry of a home replica has seen all of a context."""
         return self._replica.has_seen(key.storage_key, context)
 
-    def state_now(self, key: PlacedKey) -> CausalState:
-        """Return the state of a key that a reader would see now; this node must hold an entry."""
-        entry, _ = self.entry(key)
+    def state_now(self, key: PlacedKey, unstored: Entry | None = None) -> CausalState:
+        """Return the state of a key that a reader would see now: of `unstored`, or else of this node's entry."""
+        entry = unstored or self.entry(key)[0]
         assert entry is not None
         return entry.at(self._replica.expiry_now).state
 

@@ -25,6 +25,10 @@ AGAIN_S = 0.05
 BEHIND = "behind"
 #: The code of a node that is no home replica of a key any more.
 MOVED = "moved"
+#: The code of a replica that refuses a tentative write: it has fenced the attempt, or lacks the write before it.
+FENCED = "fenced"
+#: The code of a node that cannot tell whether an operation that it has offered was accepted.
+IN_DOUBT = "in_doubt"
 
 
 class Call(Protocol):

@@ -85,20 +85,22 @@ def requester_of(step: Step, peer: Peer, number: int, kind: str, level: str, ide
     return Requester(peer, number, kind, level, step.arrived_s, identity, waits)
 
 
-def reply_when_durable(step: Step, answers: Sequence[tuple[Requester, Message]]) -> None:
-    """Answer several requests, with what may not be durable yet.
+def reply_all(step: Step, answers: Sequence[tuple[Requester, Message]], is_durable: bool) -> None:
+    """Answer several requests, as `Requester.reply` does.
 
     Consecutive requests of one kind that arrived together are counted together, unless they are described.
     """
+    effects = step.effects
+    send = effects.send_all if is_durable else effects.send_all_when_durable
     for _, group in groupby(answers, _origin_of):
         run = [*group]
         first = run[0][0]
-        step.effects.send_all_when_durable(first.peer, [message for _, message in run], SMALL * len(run))
+        send(first.peer, [message for _, message in run], SMALL * len(run))
         if step.times.traces or first.is_described(step):
             for requester, _ in run:
-                requester.ended(step, "ok", is_durable=False)
+                requester.ended(step, "ok", is_durable)
         else:
-            first.ended(step, "ok", is_durable=False, times=len(run))
+            first.ended(step, "ok", is_durable, times=len(run))
 
 
 def _origin_of(answer: tuple[Requester, Message]) -> tuple[Peer, str, str, float]:

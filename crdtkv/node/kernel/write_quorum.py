@@ -15,8 +15,8 @@ class WriteQuorum:
     """
 
     __slots__ = (
-        "counted", "has_fallbacks", "joint", "level", "own", "read_required", "required", "responsibles",
-        "ring_version",
+        "counted", "has_fallbacks", "joint", "level", "others", "own", "read_required", "required",
+        "responsibles", "ring_version",
     )  # fmt: skip
 
     def __init__(
@@ -39,4 +39,6 @@ class WriteQuorum:
         self.read_required = read_required
         self.joint = joint
         self.own = own
+        #: The names of the other responsible replicas.
+        self.others = tuple([one.node for one in responsibles if one.node != own.node])
         self.ring_version = ring_version

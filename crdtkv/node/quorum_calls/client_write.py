@@ -29,10 +29,14 @@ class ClientWrite:
 
     `record` is what replicas store of the operation (`node.replica.operations`), b"" if it has no id. They drop
     versions older than `supersede_before`; 0 stands for none. `value` is the number that the operation has produced, as
-    CBOR. `remote` is set if the write waits for other data centers, too.
+    CBOR. `remote` is set if the write waits for other data centers, too. If it `is_tentative`, this node does not
+    store it before another replica has, and `record` is guarded (`wire.attempts`).
     """
 
-    __slots__ = ("deadline_s", "entry", "event", "key", "record", "remote", "requester", "supersede_before", "value")
+    __slots__ = (
+        "deadline_s", "entry", "event", "is_tentative", "key", "record", "remote", "requester", "supersede_before",
+        "value",
+    )  # fmt: skip
 
     def __init__(
         self,
@@ -45,6 +49,7 @@ class ClientWrite:
         deadline_s: float,
         value: bytes | None,
         remote: RemotePart | None,
+        is_tentative: bool,
     ) -> None:
         self.requester = requester
         self.key = key
@@ -55,6 +60,7 @@ class ClientWrite:
         self.deadline_s = deadline_s
         self.value = value
         self.remote = remote
+        self.is_tentative = is_tentative
 
     @property
     def is_exclusive(self) -> bool:
@@ -74,6 +80,13 @@ class ClientWrite:
 
 class Writer(Protocol):
     """The part that answers the clients."""
+
+    def accepted(self, writes: Sequence[ClientWrite], numbers: list[int], missed: Sequence[str]) -> bool:
+        """Store tentative writes that another replica has stored, with hints for the `missed` replicas.
+
+        Return whether this node holds them all. If so, the calls `numbers` get its `ReplicaWritten` after the fsync.
+        """
+        ...
 
     def stored(self, writes: Sequence[ClientWrite]) -> None:
         """Answer writes that enough replicas have stored; this node's own commit may not be durable yet."""

@@ -6,6 +6,10 @@ record and the entry. The operation counts as unknown only when a majority of th
 every node that may have begun it: otherwise a write that only that node has would appear later, and the operation would
 have been carried out twice. Even when the result is certain, the call waits for silent nodes until `PATIENCE_S` after
 its start, because one of them may have the write.
+
+If all attempts were tentative, the search fences them at each node that answers, and one silent home replica does not
+matter. An attempt takes effect only through two of them, its coordinator and one that accepts it. The one that accepts
+has the record, and a coordinator that is in doubt refuses to answer.
 """
 
 from collections.abc import Callable, Sequence
@@ -18,6 +22,7 @@ from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.kernel.responsible import Responsible
 from crdtkv.node.replica.operations import HandedOn, Record, parsed_record
 from crdtkv.quorum.level import majority
+from crdtkv.wire.attempts import attempt_in
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import FindOperation, OperationFound
 
@@ -50,11 +55,16 @@ class FindCall(Call):
         responsibles: Sequence[Responsible],
         deadline_s: float,
     ) -> None:
-        """Ask all other nodes that may know the operation; `own` is what this node knows, if that `is_certain`."""
+        """Ask all other nodes that may know the operation; `own` is what this node knows, if that `is_certain`.
+
+        `operation_id` is an attempt id if all attempts are tentative.
+        """
         step = self._step
         self._operation_id = operation_id
         self._required = majority(self._cluster.factor(self._key.shard))
         self._counted = {responsible.node for responsible in responsibles if responsible.is_counted}
+        #: The replicas that may have accepted a tentative attempt; none if the attempts are not tentative.
+        self._homes = set(self._cluster.replicas(self._key.shard) if attempt_in(operation_id) else ())
         self._suspects = set(tried)
         self._strangers: set[str] = set()
         self._asked: set[str] = set()
@@ -63,7 +73,7 @@ class FindCall(Call):
         self._calls.set_timer(self._number, deadline_s, "deadline")
         if is_certain:
             self._take(self._cluster.node, own)
-        self._ask(self._counted | self._suspects)
+        self._ask(self._counted | self._suspects | self._homes)
         self._progress()
 
     def answered(self, replica: str, message: Message) -> None:
@@ -110,9 +120,10 @@ class FindCall(Call):
 
     def _progress(self) -> None:
         strangers = len(self._strangers & self._counted)
-        is_unknown = strangers >= self._required and self._suspects <= self._strangers
+        is_fenced = bool(self._homes) and len(self._homes - self._strangers) <= 1
+        is_unknown = strangers >= self._required and (is_fenced or self._suspects <= self._strangers)
         is_settled = is_unknown or self._known is not None
-        if self._asked and (self._is_patient or not is_settled):
+        if self._asked and ((self._is_patient and not is_fenced) or not is_settled):
             return
         self._calls.end(self._number)
         if is_settled:

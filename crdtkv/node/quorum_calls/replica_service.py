@@ -10,15 +10,17 @@ from crdtkv.causality.context import CausalContext
 from crdtkv.crdt.entry import Entry, parsed
 from crdtkv.errors import CrdtkvError, ProtocolError, StorageError
 from crdtkv.node.handoff.local_copy import LocalCopy
-from crdtkv.node.kernel.calls import BEHIND, MOVED
+from crdtkv.node.kernel.calls import BEHIND, FENCED, MOVED
 from crdtkv.node.kernel.events import Peer
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import KeyCheck, PlacedKey, prefixes_in
+from crdtkv.node.quorum_calls.attempt_service import AttemptService
 from crdtkv.node.quorum_calls.ranging import read_range
 from crdtkv.node.quorum_calls.scanning import MAX_PAGE_ROWS, read_page
-from crdtkv.node.replica.operations import Operations, Record
+from crdtkv.node.replica.operations import Operations
 from crdtkv.node.replica.replica import Replica
 from crdtkv.storage.store import Store
+from crdtkv.wire.attempts import is_guarded, unguarded
 from crdtkv.wire.client_messages import EntriesReply, ErrorReply, InspectRequest
 from crdtkv.wire.flat_rows import rows_of, writes_in
 from crdtkv.wire.key_range import KeyRange
@@ -26,10 +28,8 @@ from crdtkv.wire.node_messages import (
     ApplyEntries,
     DigestRead,
     DigestReply,
-    FindOperation,
     HandOff,
     KeepHint,
-    OperationFound,
     PartitionRows,
     ReadPartition,
     ReadRange,
@@ -51,13 +51,21 @@ class ReplicaService:
     """The requests of other nodes, and the inspection requests of clients."""
 
     def __init__(
-        self, kernel: Kernel, replica: Replica, local: LocalCopy, operations: Operations, store: Store, keys: KeyCheck
+        self,
+        kernel: Kernel,
+        replica: Replica,
+        local: LocalCopy,
+        operations: Operations,
+        attempts: AttemptService,
+        store: Store,
+        keys: KeyCheck,
     ) -> None:
         self._cluster = kernel.cluster
         self._step = kernel.step
         self._replica = replica
         self._local = local
         self._operations = operations
+        self._attempts = attempts
         self._store = store
         self._keys = keys
         self._written: list[object] = []
@@ -113,13 +121,17 @@ class ReplicaService:
         if not self._is_home(key):
             self._step.effects.send(node, Refusal(request.id, MOVED, []))
             return
+        record = unguarded(request.record)
+        if is_guarded(request.record) and self._attempts.refuses(key, request.record):
+            self._step.effects.send(node, Refusal(request.id, FENCED, []))
+            return
         if request.basis is not None and not self._replica.has_seen(
             key.storage_key, parsed(CausalContext.from_wire, request.basis)
         ):
             self._step.stats.count("deltas_refused")
             self._step.effects.send(node, Refusal(request.id, BEHIND, []))
             return
-        self._merge(node, request.id, key, request.entry, request.supersede_before, request.record)
+        self._merge(node, request.id, key, request.entry, request.supersede_before, record)
 
     def write_replicas(self, node: str, request: WriteReplicas) -> None:
         """Store the writes of another node's step; each fails alone.
@@ -130,13 +142,16 @@ class ReplicaService:
         for row in writes_in(request):
             try:
                 key = self._keys.from_peer(row.identity)
+                record = unguarded(row.record)
                 if not self._is_home(key):
                     self._step.effects.send(node, Refusal(row.id, MOVED, []))
+                elif is_guarded(row.record) and self._attempts.refuses(key, row.record):
+                    self._step.effects.send(node, Refusal(row.id, FENCED, []))
                 elif self._replica.adopt(key, row.entry, row.made_on, row.newest):
-                    self._operations.note(row.record)
+                    self._operations.note(record)
                     self._written.append(row.id)
                 else:
-                    self._merge(node, row.id, key, row.entry, row.supersede_before, row.record)
+                    self._merge(node, row.id, key, row.entry, row.supersede_before, record)
             except StorageError:
                 raise
             except CrdtkvError as error:
@@ -186,15 +201,6 @@ class ReplicaService:
         self._local.accept_hint(key, request.target, entry, request.is_unsent)
         self._operations.note(request.record)
         self._written.append(request.id)
-
-    def find_operation(self, node: str, request: FindOperation) -> None:
-        """Answer with the record of an operation, and the entry of its key; be silent if the record may be lost."""
-        key = self._keys.from_peer(request.identity)
-        known = self._operations.find(request.operation_id)
-        if not isinstance(known, Record) and not self._operations.vouches:
-            return
-        record, entry = (known.to_bytes(), self._local.read(key)[0]) if known is not None else (b"", None)
-        self._step.effects.send_when_durable(node, OperationFound(request.id, record, entry))
 
     def hand_off(self, node: str, request: HandOff) -> None:
         """Merge an entry that is in no outbox yet."""

@@ -11,6 +11,9 @@ The message leaves at the end of the step, while this node still syncs the write
 they are durable here, too. So a power loss may take writes that other replicas have (`repair.power_loss`). Only an
 exclusive write waits for the fsync (`ClientWrite`).
 
+Tentative writes share calls of their own. This node stores them at the first answer, and counts once it has synced
+them, unless the other replicas have formed the quorum by then.
+
 Source: Ongaro, "Consensus: Bridging Theory and Practice" (2014), section 10.2.1, for writing to all disks in parallel.
 """
 
@@ -45,21 +48,22 @@ class SharedWrites:
         self._replica = replica
         self._local = local
         #: The calls of this step.
-        self._open: dict[WriteQuorum, SharedPutCall] = {}
+        self._open: dict[tuple[WriteQuorum, bool], SharedPutCall] = {}
 
     def add(self, write: ClientWrite, quorum: WriteQuorum, writer: Writer, made_on: bytes) -> None:
         """Add a write to those of this step; `made_on` is as in `node.replica.replica.Write`.
 
-        This node's store must hold the entry already, and all replicas of the quorum must be home replicas.
+        This node's store must hold the entry unless it is tentative, and all replicas must be home replicas.
         """
-        for target in quorum.own.targets:
+        for target in () if write.is_tentative else quorum.own.targets:
             self._local.add_hint_ref(write.key, target)
-        call = self._open.get(quorum)
+        kind = (quorum, write.is_tentative)
+        call = self._open.get(kind)
         if call is None or call.is_sent:
-            call = self._open[quorum] = SharedPutCall(self._kernel, self._replica, self._local, quorum, writer)
+            call = self._open[kind] = SharedPutCall(self._kernel, self._replica, self._local, quorum, writer)
         call.add(write, made_on)
         if call.size >= MESSAGE_BYTES:
-            del self._open[quorum]
+            del self._open[kind]
             call.begin()
 
     def run_due(self) -> None:
@@ -96,6 +100,8 @@ class SharedPutCall(Call):
         #: Whether the message waits until the writes are durable here.
         self._is_held = False
         self._is_settled = False
+        #: Whether the writes are tentative, and no replica has stored them yet.
+        self._is_offered = False
         #: Whether answers matter after the clients were answered: a replica reports if it drops older versions.
         self._is_awaited = False
         self._started_s = kernel.step.now.monotonic_s
@@ -119,7 +125,7 @@ class SharedPutCall(Call):
         self.size += SMALL + len(identity) + len(entry)
 
     def begin(self) -> None:
-        """Send the message to the other replicas, unless it was sent; this node has stored the writes."""
+        """Send the message to the other replicas, unless it was sent."""
         if self.is_sent:
             return
         self.is_sent = True
@@ -131,12 +137,19 @@ class SharedPutCall(Call):
         self._rows = []
         self._calls.set_timer(self._numbers[0], min([write.deadline_s for write in self._writes]), SHARED)
         self._waiting.discard(self._node)
-        self._tally.ok(self._node)
+        self._is_offered = self._writes[0].is_tentative
+        if not self._is_offered:
+            self._tally.ok(self._node)
         self._progress()
 
     def answered(self, replica: str, message: Message) -> None:
         """Count a replica that has stored all writes; if it names only some, divide the call."""
-        if replica not in self._waiting or not isinstance(message, ReplicaWritten):
+        if not isinstance(message, ReplicaWritten):
+            return
+        if replica == self._node:
+            self._tally.ok(replica)
+            self._progress()
+        if replica not in self._waiting:
             return
         if message.ids != self._numbers:
             stored = {number for number in message.ids if type(number) is int}
@@ -151,6 +164,10 @@ class SharedPutCall(Call):
         self._waits.append(Wait("write", replica, self._started_s, now_s))
         self._waiting.discard(replica)
         self._tally.ok(replica)
+        if self._is_offered:
+            # If this node cannot store them, the other replicas decide; if they cannot, the deadline does.
+            self._is_offered = False
+            self._writer.accepted(self._writes, self._numbers, self._quorum.own.targets)
         self._progress()
 
     def lost(self, replica: str) -> None:
@@ -176,7 +193,7 @@ class SharedPutCall(Call):
             else:
                 call = PutCall(self._kernel, self._replica, self._local, write, self._quorum, self._writer)
                 self._calls.replace(number, call)
-                call.go_on(number, stored, self._waiting, self._is_settled, self._started_s)
+                call.go_on(number, stored, self._waiting, self._is_settled, self._is_offered, self._started_s)
         return self._numbers
 
     def _progress(self) -> None:
@@ -184,7 +201,7 @@ class SharedPutCall(Call):
             self._is_settled = True
             self._describe()
             self._writer.stored(self._writes)
-        if not self._waiting or (self._is_settled and not self._is_awaited):
+        if self._is_settled and not (self._waiting and self._is_awaited):
             self._calls.end_all(self._numbers)
 
     def _describe(self) -> None:

@@ -106,7 +106,7 @@ class StoreCall(Call):
             self._then()
         elif outcome is Outcome.IMPOSSIBLE:
             self._settle_as_failed()
-        if not self._waiting or (self._is_settled and not self._may_be_answered):
+        if self._is_settled and not (self._waiting and self._may_be_answered):
             self._calls.end(self._number)
 
     def _settle_as_failed(self) -> None:

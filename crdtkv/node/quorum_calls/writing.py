@@ -1,8 +1,8 @@
 """`PutCall`: sends an entry to the responsible replicas of its key.
 
-The coordinator has put the entry into its own store, and counts as an answer. A home replica that is absent, or lost on
-the way, gets a hint (`node.kernel.responsible` defines at which node). Entries from other data centers are carried by
-`applying`.
+The coordinator has put the entry into its own store, and counts as an answer; if the write is tentative, it does so
+after the first answer of another replica. A home replica that is absent, or lost on the way, gets a hint
+(`node.kernel.responsible` defines at which node). Entries from other data centers are carried by `applying`.
 
 The call of a blind write stays in the table until all replicas have answered or the deadline has passed, even after
 `then` was called: a replica that superseded older versions on its own reports that in its answer. So does the call of a
@@ -31,6 +31,8 @@ from crdtkv.wire.node_messages import KeepHint, ReplicaSuperseded, ReplicaWritte
 
 #: The purpose of the timer of a shared call (`shared_writing`).
 SHARED = "shared"
+#: No offer is sent again after this long, so that none outlives the fences against it.
+OFFERED_FOR_S = 30.0
 
 
 class PutCall(StoreCall):
@@ -56,6 +58,10 @@ class PutCall(StoreCall):
         self._write = write
         self._key = write.key
         self._quorum = quorum
+        self._writer = writer
+        #: Whether the write is tentative and no replica has stored it yet; the replicas that need a hint if one does.
+        self._is_offered = write.is_tentative
+        self._missed = [*quorum.own.targets]
         self._is_held_here = quorum.own.is_home
         self._may_be_answered = write.supersede_before > 0
         #: By replica: what it was sent, if that was no row of `WriteReplicas`.
@@ -68,7 +74,7 @@ class PutCall(StoreCall):
         return (self._key.storage_key,)
 
     def start(self, part: Part | None) -> None:
-        """Send the entry to all responsible replicas; this node's store must hold it already.
+        """Send the entry to all responsible replicas; this node's store must hold it, unless it is tentative.
 
         Home replicas that have seen the basis of `part` need only `part`.
         """
@@ -78,9 +84,10 @@ class PutCall(StoreCall):
         is_unsent = not any(responsible.is_home for responsible in quorum.responsibles)
         for name, is_home, _, targets in quorum.responsibles:
             if name == self._cluster.node:
-                self._tally.ok(name)
-                for target in targets if is_home else ():
-                    self._local.add_hint_ref(self._key, target)
+                if not self._is_offered:
+                    self._tally.ok(name)
+                    for target in targets if is_home else ():
+                        self._local.add_hint_ref(self._key, target)
                 continue
             self._waiting.add(name)
             if not is_home:
@@ -93,11 +100,18 @@ class PutCall(StoreCall):
         self.progress()
 
     def go_on(
-        self, number: int, stored: Sequence[str], waiting: Collection[str], is_settled: bool, started_s: float
+        self,
+        number: int,
+        stored: Sequence[str],
+        waiting: Collection[str],
+        is_settled: bool,
+        is_offered: bool,
+        started_s: float,
     ) -> None:
         """Continue a write of a shared call: some replicas have `stored` it, others were sent it and have not answered.
 
-        `is_settled` says whether its client was answered, `started_s` when the replicas were asked.
+        `is_settled` says whether its client was answered, `is_offered` whether it is tentative and not accepted yet,
+        and `started_s` when the replicas were asked.
         """
         quorum = self._quorum
         self._number = number
@@ -106,14 +120,22 @@ class PutCall(StoreCall):
             self._tally.ok(name)
         self._waiting = set(waiting)
         self._is_settled = is_settled
+        self._is_offered = is_offered
         self._started_s = started_s
         self._calls.set_timer(number, self._write.deadline_s, "deadline")
 
     def answered(self, replica: str, message: Message) -> None:
         """Count the answer of a replica; merge the entry of one that superseded older versions."""
         kind = type(message)
+        if replica == self._cluster.node:
+            self._tally.ok(replica)
+            self.progress()
         if replica not in self._waiting or (kind is not ReplicaWritten and kind is not ReplicaSuperseded):
             return
+        if self._is_offered:
+            self._is_offered = False
+            if not self._writer.accepted([self._write], [self._number], self._missed):
+                self._tally.fail(self._cluster.node)
         if isinstance(message, ReplicaSuperseded):
             self._learn(message.entry)
         self.stored(replica)
@@ -121,7 +143,7 @@ class PutCall(StoreCall):
     def refused(self, replica: str, code: str) -> None:
         """Send more to a replica that has not seen the basis; ask again after a transient refusal; else give it up."""
         if code == BEHIND and replica in self._waiting and self._has_more_for(replica):
-            self._send(replica, self._messages[replica])
+            self.send_to(replica)
         else:
             super().refused(replica, code)
 
@@ -132,11 +154,16 @@ class PutCall(StoreCall):
 
     def send_to(self, replica: str) -> None:
         """Send again what the replica was sent, or the whole entry."""
-        self._send(replica, self._messages.get(replica) or self._whole())
+        if self._is_offered and self._step.now.monotonic_s - self._started_s > OFFERED_FOR_S:
+            self.lost(replica)
+        else:
+            self._send(replica, self._messages.get(replica) or self._whole())
 
     def remember(self, replica: str) -> None:
         """Store a hint for a home replica that may lack the entry."""
-        if self._is_held_here and replica in self._cluster.replicas(self._key.shard):
+        if self._is_offered:
+            self._missed.append(replica)
+        elif self._is_held_here and replica in self._cluster.replicas(self._key.shard):
             self._local.add_hint_ref(self._key, replica)
 
     def _send(self, replica: str, message: WriteReplica | KeepHint) -> None:

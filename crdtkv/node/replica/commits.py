@@ -11,6 +11,7 @@ class Commits:
     def __init__(self, store: Store) -> None:
         self._store = store
         self.number = 0
+        self.last_durable = 0
         #: The last commit that changed each dirty key.
         self.dirty: dict[bytes, int] = {}
         self._undurable: deque[tuple[int, list[bytes]]] = deque()
@@ -20,6 +21,11 @@ class Commits:
     def has_undurable(self) -> bool:
         """Whether any write so far could still be lost."""
         return bool(self._undurable) or self._store.has_writes
+
+    @property
+    def covering(self) -> int:
+        """The number of the commit that contains the last write so far."""
+        return self.number + 1 if self._store.has_writes else self.number
 
     @property
     def has_dirty_keys(self) -> bool:
@@ -46,6 +52,7 @@ class Commits:
 
     def durable(self, commit: int) -> None:
         """Note that all commits up to this number are durable."""
+        self.last_durable = max(self.last_durable, commit)
         while self._undurable and self._undurable[0][0] <= commit:
             number, touched = self._undurable.popleft()
             for storage_key in touched:

@@ -80,6 +80,11 @@ class Replica:
         return self._write_actor.name
 
     @property
+    def write_actor(self) -> WriteActor:
+        """The actors under which this node mints dots."""
+        return self._write_actor
+
+    @property
     def incarnation(self) -> int:
         """The incarnation of this node."""
         return self._write_actor.incarnation
@@ -140,7 +145,7 @@ class Replica:
         entries, storage_key = self.entries, key.storage_key
         before = entries.held(storage_key)
         stored = before.entry or entries.get(storage_key) or Entry.empty(key.type_tag)
-        actor = self._write_actor.name_for(storage_key, stored.context)
+        actor = self._write_actor.unreserved_name_for(storage_key, stored.context, self._step.now.wall_ms)
         write, merged = self.made(actor, stored, operation, arguments, seen, observed, ttl_ms, before)
         entries.put(key, merged, write.delta)
         self.send_elsewhere(key)
@@ -233,8 +238,8 @@ class Replica:
         self.clock.observe(incoming.state.newest(), self._step.now.wall_ms)
         merged = before.merge(incoming) if before is not None else incoming
         trimmed = None
-        if supersede_before:
-            actor = self._write_actor.name_for(key.storage_key, merged.context)
+        if supersede_before and merged.state.without_older(supersede_before) is not None:
+            actor = self._write_actor.unreserved_name_for(key.storage_key, merged.context, self._step.now.wall_ms)
             dot = Dot(actor, merged.context.highest(actor) + 1)
             trimmed = merged.without_older(supersede_before, Event(dot, supersede_before))
         result = trimmed or merged

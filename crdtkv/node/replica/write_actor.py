@@ -13,6 +13,9 @@ noted, and its older actors are not continued.
 
 A power loss may take writes that other replicas have received. Their dots must not be used again, and nobody knows of
 which keys they are. So the node writes all keys under a new actor from then on.
+
+The dots of a tentative write reach other replicas before this store. While its key is `reserved`, they are no sign of
+lost data, and any other operation of this node on the key takes a new actor.
 """
 
 from crdtkv.causality.context import CausalContext
@@ -34,6 +37,8 @@ class WriteActor:
         #: The first renewal whose actor may be continued; for some keys a later one.
         self._continued_from = 0
         self._from: dict[bytes, int] = {}
+        #: By storage key: the actor of tentative writes (`open_offers`).
+        self.reserved: dict[bytes, Actor] = {}
         value = store.get(rows.ACTOR)
         is_mine = value is not None and int.from_bytes(value[:8], "big") == incarnation
         if value is not None and is_mine:
@@ -57,6 +62,17 @@ class WriteActor:
             return self.name
         return actor_name(self._node, self.incarnation, last)
 
+    def unreserved_name_for(self, storage_key: bytes, context: CausalContext, wall_ms: int) -> Actor:
+        """Return the actor of a dot that is stored at once; see `name_for`."""
+        self.abandon(storage_key, wall_ms)
+        return self.name_for(storage_key, context)
+
+    def abandon(self, storage_key: bytes, wall_ms: int) -> None:
+        """Continue a reserved key under a new actor, in the store's current batch."""
+        if self.reserved.pop(storage_key, None) is not None:
+            self.renew(wall_ms)
+            self._give_up(storage_key)
+
     def has_lost(
         self, storage_key: bytes, known: CausalContext, incoming: CausalContext, is_exclusive: bool = False
     ) -> bool:
@@ -70,7 +86,7 @@ class WriteActor:
             if not actor.startswith(self._first):
                 continue
             renewals, before = renewals_of(actor), known.highest(actor)
-            if incoming.highest(actor) <= before:
+            if incoming.highest(actor) <= before or actor == self.reserved.get(storage_key):
                 continue
             if renewals < self._continued_from:
                 if is_exclusive and before > 0:
@@ -83,11 +99,9 @@ class WriteActor:
         return False
 
     def brings_back(self, known: CausalContext, incoming: CausalContext) -> bool:
-        """Return whether an entry from elsewhere has seen own dots that a power loss has taken here."""
-        return self._continued_from > 0 and any(
-            actor.startswith(self._first)
-            and renewals_of(actor) < self._continued_from
-            and incoming.highest(actor) > known.highest(actor)
+        """Return whether an entry from elsewhere has seen own dots that this store lacks, and so its outbox too."""
+        return any(
+            actor.startswith(self._first) and incoming.highest(actor) > known.highest(actor)
             for actor in incoming.actors()
         )
 

@@ -1,7 +1,7 @@
 """`DurabilityMonitor`: no message of a node shows data that a power loss could take.
 
 - An answer that a node sends before its fsync contains no own dot and no stored entry that is not durable. Nor does a
-  write that uses up rights. A message before the fsync acknowledges nothing.
+  write that uses up rights. A message before the fsync acknowledges nothing, except a tentative write.
 - An answer to a client (the dot of its write, or the entry that it has read) is durable on as many home replicas as its
   consistency level says.
 - `learner-catch-up`: a node whose disk has lost data answers no read that counts, and does not propose to become a
@@ -27,6 +27,7 @@ from crdtkv.sim.world.expanded import expanded
 from crdtkv.sim.world.stored import descends, has, parse, violated
 from crdtkv.sim.world.view import NodeView, WorldView
 from crdtkv.storage import rows
+from crdtkv.wire.attempts import attempt_in
 from crdtkv.wire.client_messages import EntriesReply, GetRequest, InspectRequest, MutateReply, MutateRequest
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import (
@@ -74,6 +75,8 @@ class DurabilityMonitor(Monitor):
         self._asked: dict[_Asked, tuple[bytes, str]] = {}
         #: In the same way: how many other data centers the node knew at a write.
         self._known: dict[_Asked, int] = {}
+        #: The requests for tentative writes.
+        self._tentative: set[_Asked] = set()
         #: In the same way: the keys of a digest read, with their digests.
         self._compared: dict[_Asked, list[tuple[bytes, bytes]]] = {}
         #: Of each node whose disk has lost data, by row: the entries that the other replicas held when it started.
@@ -100,7 +103,11 @@ class DurabilityMonitor(Monitor):
         }
         for peer, messages in effects.at_once.items():
             for message in expanded(messages):
-                if not (isinstance(message, MutateReply) and (message.actor, message.counter) in passed_on):
+                # Other replicas may form the quorum of a tentative write; `sent` counts the disks.
+                if not isinstance(message, MutateReply) or not (
+                    (message.actor, message.counter) in passed_on
+                    or (node.place.node, node.process, peer, message.id) in self._tentative
+                ):
                     self._leaves_at_once(node, peer, message)
         if effects.held_proposal is not None and self._world.plan.lost_disks == 1:
             self._may_count_again(node, effects.held_proposal)
@@ -199,6 +206,8 @@ class DurabilityMonitor(Monitor):
             match message:
                 case MutateRequest():
                     self._asked[*where, message.id] = (message.identity, message.level)
+                    if attempt_in(message.operation_id):
+                        self._tentative.add((*where, message.id))
                     self._known[*where, message.id] = len(set(self._world.plan.holders).intersection(node.core.peers))
                 case ReadReplica() | WriteReplica() | InspectRequest():
                     self._asked[*where, message.id] = (message.identity, "")

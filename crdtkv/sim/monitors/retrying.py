@@ -15,6 +15,7 @@ from crdtkv.sim.world.expanded import expanded
 from crdtkv.sim.world.stored import violated
 from crdtkv.sim.world.view import NodeView, WorldView
 from crdtkv.storage.memory import Batch
+from crdtkv.wire.attempts import is_guarded
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import KeepHint, WriteReplica
 
@@ -32,9 +33,9 @@ class Retrying(Monitor):
         self._operations[operation_id] = operation
 
     def sent(self, node: NodeView, peer: Peer, messages: list[Message]) -> None:
-        """Take the operation records in messages; whatever is sent is durable."""
+        """Take the operation records in messages, except those of tentative writes, which may come to nothing."""
         for message in expanded(messages):
-            if isinstance(message, WriteReplica | KeepHint) and message.record:
+            if isinstance(message, WriteReplica | KeepHint) and message.record and not is_guarded(message.record):
                 self._take(message.record)
 
     def durable(self, node: NodeView, batch: Batch) -> None:

@@ -18,6 +18,7 @@ import cbor2
 from crdtkv.causality.context import CausalContext
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import HybridTimestamp
+from crdtkv.node.coordinate import settling
 from crdtkv.node.handoff.hint_delivery import BATCH_HINTS
 from crdtkv.node.kernel.effects import Effects
 from crdtkv.node.kernel.events import DiskSpace, Event
@@ -27,7 +28,7 @@ from crdtkv.ring.token import identity_in, storage_key_of
 from crdtkv.sim.monitors.collecting import Collecting
 from crdtkv.sim.monitors.home_replicas import HomeReplicas
 from crdtkv.sim.monitors.monitor import Monitor
-from crdtkv.sim.world.stored import Stored, descends, parse, violated
+from crdtkv.sim.world.stored import Stored, descends, has, parse, violated
 from crdtkv.sim.world.stream import UNFINISHED_MAX
 from crdtkv.sim.world.view import NodeView, WorldView
 from crdtkv.storage import rows
@@ -41,18 +42,17 @@ class StepInvariants(Monitor):
         super().__init__(world)
         self._homes = homes
         self._collecting = collecting
-        #: By node and data row: the last dot that the node made for the key; and the rows that it wrote in this step.
+        #: By node and data row: the last dot that the node made for the key.
         self._made: dict[tuple[str, bytes], Dot] = {}
-        self._writes: dict[str, set[bytes]] = {}
         self._highest_wall_ms: dict[str, int] = {}
         #: The nodes whose disk is full throughout their present step.
         self._full: set[str] = set()
         limits, geo = world.config.limits, world.config.geo
         peers = len(world.config.datacenters) - 1
         keys = len(world.plan.keys)
-        # Besides clients' requests these are calls: an anti-entropy exchange, a collection round, a batch of hints, and
-        # the entries of other data centers, of which a node fetches a bounded number.
-        self._calls_max = limits.calls_in_flight_max + 2 + BATCH_HINTS
+        # Besides clients' requests these are calls: an anti-entropy exchange, a collection round, a batch of hints,
+        # unsettled offers, and the entries of other data centers, of which a node fetches a bounded number.
+        self._calls_max = limits.calls_in_flight_max + 2 + BATCH_HINTS + min(keys, settling.CALLS_MAX)
         self._calls_max += UNFINISHED_MAX * min(geo.batch_max, keys) * peers
         self._hints_max = world.config.handoff.hints_max
         self._outbox_max = geo.outbox_max
@@ -61,6 +61,7 @@ class StepInvariants(Monitor):
         """Check that a disk has lost data."""
         if not self._loses_data:
             violated("unique-dots", f"{node.place.node} took a new incarnation for no reason: {reason}")
+        self._made = {made: dot for made, dot in self._made.items() if made[0] != node.place.node}
 
     def made(self, node: NodeView, key: PlacedKey, operation: MadeOperation) -> None:
         """Note an operation of a client."""
@@ -75,14 +76,11 @@ class StepInvariants(Monitor):
         self._made.pop((node.place.node, rows.data_row(storage_key)), None)
 
     def _wrote(self, node: NodeView, key: PlacedKey, dot: Dot) -> None:
-        row = rows.data_row(key.storage_key)
-        self._made[node.place.node, row] = dot
-        self._writes.setdefault(node.place.node, set()).add(row)
+        self._made[node.place.node, rows.data_row(key.storage_key)] = dot
 
     def stepping(self, node: NodeView, events: list[Event]) -> None:
         """Note whether the disk is full throughout this step."""
         assert node.core is not None
-        self._writes.pop(node.place.node, None)
         if node.core.parts.replica.entries.has_disk_space or any(type(event) is DiskSpace for event in events):
             self._full.discard(node.place.node)
         else:
@@ -147,10 +145,11 @@ class StepInvariants(Monitor):
             violated("monotonic-context", f"{node.place.node} {row!r}: {stored.vector} after {before.vector}")
         if node.place.node not in self._homes.of(node.place.datacenter, row) and before is None:
             violated("placement", f"{node.place.node} stores {row!r}, and is no home replica of it")
-        if node.core is not None and self._holders(node) and row in self._writes.get(node.place.node, ()):
+        dot = self._made.get((node.place.node, row))
+        is_own = dot is not None and has(stored, dot) and (before is None or not has(before, dot))
+        if is_own and node.core is not None and self._holders(node):
             is_given_up = all(_is_marked(node, batch, peer) for peer in self._holders(node))
             if not is_given_up and not self._is_in_outbox(node, batch, row):
-                dot = self._made[node.place.node, row]
                 violated("outbox", f"{node.place.node} wrote {row!r} {dot} without an outbox row")
 
     def _outbox_row_deleted(self, node: NodeView, batch: Batch, outbox_row: bytes) -> None:

@@ -117,7 +117,9 @@ class Cluster:
                 continue
             effects = self.cores[at].handle([event], self._now(at))
             self.stores[at].sync()
-            if effects.after_commit:
+            if effects.after_commit and self.cores[at].awaits_commit:
+                queue.append((at, Durable(effects.after_commit)))
+            elif effects.after_commit:
                 self.cores[at].handle([Durable(effects.after_commit)], self._now(at))
             if effects.held_proposal is not None:
                 queue.extend(self.proposed(effects.held_proposal))

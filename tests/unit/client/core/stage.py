@@ -28,7 +28,8 @@ def topology(datacenter: str = "eu", nodes: int = 3, epoch: int = 1, learners: t
 
 def topology_reply(ring: Topology, number: int = 0) -> TopologyReply:
     """Return the answer of a node to a `TopologyRequest`."""
-    return TopologyReply(number, ring.to_json(), [["default", "LOCAL_QUORUM"]], ["eu", "us"], 0)
+    reply = TopologyReply(number, ring.to_json(), [["default", "LOCAL_QUORUM"]], ["eu", "us"], 0)
+    return reply._replace(elsewhere=[["cluster_version", ring.cluster_version]])
 
 
 class Stage:

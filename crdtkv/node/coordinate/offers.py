@@ -1,0 +1,254 @@
+"""`Offers`: tentative writes, which their coordinator stores only after another replica has accepted them.
+
+Until then the write exists in this node's memory and in its messages, and no read, repair or outbox can see it. So a
+client whose coordinator has died need not wait for it: once all other replicas have fenced the attempt, it can never
+take effect, and a retry may start afresh (`quorum_calls.finding_operations`).
+
+The writes of a key in one step form a batch, each made on the one before. A replica accepts one only if it has its
+predecessor (`wire.attempts`). Later writes of the key wait until the batch is closed. If no replica is known to have
+accepted its last write, the batch is *unsettled*, and `settling` finds out what became of it.
+"""
+
+from collections import deque
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from crdtkv.crdt.entry import Entry
+from crdtkv.errors import InsufficientStorage, Overloaded
+from crdtkv.node.coordinate.mutation import Mutation
+from crdtkv.node.coordinate.settling import Settling
+from crdtkv.node.handoff.local_copy import LocalCopy
+from crdtkv.node.kernel.kernel import Kernel, Scheduled
+from crdtkv.node.kernel.keys import PlacedKey
+from crdtkv.node.kernel.write_quorum import WriteQuorum
+from crdtkv.node.quorum_calls.client_write import ClientWrite
+from crdtkv.node.replica.entry_cache import Held
+from crdtkv.node.replica.open_offers import Batch, OpenOffers
+from crdtkv.node.replica.operations import Operations
+from crdtkv.node.replica.replica import Replica
+from crdtkv.node.replica.writes import Write
+from crdtkv.wire.node_messages import ReplicaWritten
+
+#: How long a write waits for its key to be settled; then the key gets a new actor.
+SETTLE_WAIT_S: Final = 0.5
+CHECK_EVERY_S: Final = 0.05
+
+
+class Offer:
+    """One tentative write: `base` is the entry that it was made on, None for a new key, and `result` the entry after.
+
+    `builds_on` is the counter of its predecessor in the batch, 0 for the first.
+    """
+
+    __slots__ = ("base", "builds_on", "is_failed", "record", "result", "write")
+
+    def __init__(self, base: Entry | None, write: Write, result: Entry, builds_on: int) -> None:
+        self.base = base
+        self.write = write
+        self.result = result
+        self.builds_on = builds_on
+        self.record = b""
+        self.is_failed = False
+
+
+class _Pending:
+    """A batch in flight; the first `stored` of its offers are accepted and stored."""
+
+    __slots__ = ("batch", "offers", "quorum", "stored")
+
+    def __init__(self, batch: Batch, quorum: WriteQuorum) -> None:
+        self.batch = batch
+        self.quorum = quorum
+        self.offers: list[Offer] = []
+        self.stored = 0
+
+
+class Offers(Scheduled):
+    """The tentative writes of one coordinator, and the writes that wait for them; at most `waiting_max` do."""
+
+    def __init__(
+        self,
+        kernel: Kernel,
+        replica: Replica,
+        local: LocalCopy,
+        operations: Operations,
+        open_offers: OpenOffers,
+        waiting_max: int,
+    ) -> None:
+        self._cluster = kernel.cluster
+        self._step = kernel.step
+        self._calls = kernel.calls
+        self._replica = replica
+        self._local = local
+        self._operations = operations
+        self._open = open_offers
+        self._settling = Settling(kernel, local, operations, open_offers, self._wake)
+        self._pending: dict[bytes, _Pending] = {}
+        self._waiting: dict[bytes, list[Mutation]] = {}
+        self._room = waiting_max
+        self._check_at_s = 0.0
+        #: Commits that store accepted writes and are not durable yet, each with the numbers of the writes' calls.
+        self._syncing: deque[tuple[int, list[int]]] = deque()
+        #: Continues a write that has waited; set by `MutationFlow`.
+        self.resume: Callable[[Mutation], None] | None = None
+
+    @property
+    def awaits_commit(self) -> bool:
+        """Whether a write in flight may reach its quorum by this node's next fsync."""
+        return any(self._calls.get(number) is not None for _, numbers in self._syncing for number in numbers)
+
+    def must_wait(self, mutation: Mutation) -> bool:
+        """Return whether the key of a write has an open batch that the write cannot join."""
+        storage_key = mutation.key.storage_key
+        if storage_key not in self._open.batches:
+            return False
+        pending = self._pending.get(storage_key)
+        return not (
+            mutation.attempt
+            and pending is not None
+            and pending.batch.row == self._open.row
+            and pending.quorum is mutation.quorum
+            and storage_key in self._replica.write_actor.reserved
+            and self._replica.entries.get(storage_key) is pending.offers[0].base
+        )
+
+    def wait(self, mutation: Mutation) -> None:
+        """Resume a write when the batch of its key is closed.
+
+        Raises:
+            Overloaded: too many writes wait.
+        """
+        if not self._room:
+            raise Overloaded("too many writes are waiting for earlier writes of their keys: back off and retry")
+        self._room -= 1
+        self._waiting.setdefault(mutation.key.storage_key, []).append(mutation)
+
+    def make(self, mutation: Mutation) -> Offer:
+        """Make a tentative write that need not wait.
+
+        Raises:
+            InvalidRequest, StaleReplica, InsufficientStorage, ValueTooLarge: nothing was made.
+        """
+        replica, key, request, quorum = self._replica, mutation.key, mutation.request, mutation.quorum
+        self._local.check_disk_space()
+        pending = self._pending.get(key.storage_key)
+        if pending is None:
+            before = replica.entries.held(key.storage_key)
+            base, builds_on = before.entry or replica.entries.get(key.storage_key), 0
+        else:
+            last = pending.offers[-1]
+            before, base, builds_on = self._held(key, last.result), last.result, last.write.event.dot.counter
+        stored = base or Entry.empty(key.type_tag)
+        actor = pending.batch.actor if pending else replica.write_actor.name_for(key.storage_key, stored.context)
+        operation, arguments, seen, ttl_ms = request.operation, request.arguments, mutation.seen, mutation.ttl_ms
+        write, result = replica.made(actor, stored, operation, arguments, seen, request.observed, ttl_ms, before)
+        if pending is None:
+            pending = self._pending[key.storage_key] = _Pending(self._open.open(key, actor, quorum.others), quorum)
+        offer = Offer(base, write, result, builds_on)
+        pending.offers.append(offer)
+        pending.batch.attempt_ids.append(request.operation_id)
+        replica.note_made(key, write, stored, operation, arguments, seen, ttl_ms)
+        return offer
+
+    def accepted(self, writes: Sequence[ClientWrite], numbers: list[int], missed: Sequence[str]) -> bool:
+        """See `Writer.accepted`."""
+        is_stored = True
+        closed: list[bytes] = []
+        for write in writes:
+            pending = self._pending.get(write.key.storage_key)
+            count = _position(pending, write) + 1
+            if pending is None or not count or not self._store(pending, count):
+                is_stored = is_stored and self._has(write)
+                self.failed(write)
+            elif count == len(pending.offers):
+                del self._pending[write.key.storage_key]
+                self._open.close(pending.batch)
+                closed.append(write.key.storage_key)
+            else:
+                self._end_if_failed(pending)
+            for target in missed if missed and self._has(write) else ():
+                self._local.add_hint_ref(write.key, target)
+        if is_stored:
+            self._syncing.append((self._replica.entries.commits.covering, numbers))
+        for storage_key in closed if self._waiting else ():
+            self._wake(storage_key)
+        return is_stored
+
+    def failed(self, write: ClientWrite) -> None:
+        """Note that this node will not learn from the call of a write that it was accepted."""
+        pending = self._pending.get(write.key.storage_key)
+        position = _position(pending, write)
+        if pending is not None and position >= 0:
+            pending.offers[position].is_failed = True
+            self._end_if_failed(pending)
+
+    def next_timer(self) -> float | None:
+        """Return when waiting writes or unsettled batches are looked at."""
+        return self._check_at_s if self._waiting or self._settling.has_work else None
+
+    def run_due(self) -> None:
+        """Count this node for the writes that it has synced, settle batches, and end overlong waits."""
+        while self._syncing and self._syncing[0][0] <= self._replica.entries.commits.last_durable:
+            self._calls.written(self._cluster.node, ReplicaWritten([*self._syncing.popleft()[1]]))
+        now_s = self._step.now.monotonic_s
+        if now_s < self._check_at_s:
+            return
+        self._check_at_s = now_s + CHECK_EVERY_S
+        self._settling.run()
+        for storage_key, mutations in [*self._waiting.items()]:
+            if storage_key in self._pending:
+                if any(mutation.is_expired(now_s) for mutation in mutations):
+                    self._wake(storage_key)  # the others wait again
+            elif now_s - mutations[0].requester.started_s >= SETTLE_WAIT_S:
+                self._settling.give_up(storage_key)
+
+    def _store(self, pending: _Pending, count: int) -> bool:
+        """Store the first `count` offers of a batch; return False if this node cannot."""
+        replica, key = self._replica, pending.batch.key
+        while pending.stored < count:
+            if not self._cluster.serves(key.shard):
+                return False
+            offer = pending.offers[pending.stored]
+            try:
+                if replica.entries.get(key.storage_key) is offer.base:
+                    replica.entries.put(key, offer.result, offer.write.delta)
+                else:
+                    replica.merge(key, offer.write.delta)
+            except InsufficientStorage:
+                return False
+            replica.send_elsewhere(key)
+            self._operations.note(offer.record)
+            pending.stored += 1
+        return True
+
+    def _has(self, write: ClientWrite) -> bool:
+        stored = self._replica.entries.get(write.key.storage_key)
+        return stored is not None and write.event.dot in stored.context
+
+    def _end_if_failed(self, pending: _Pending) -> None:
+        """Hand a batch over to `settling` if no call can tell more about it."""
+        if all(offer.is_failed for offer in pending.offers[pending.stored :]):
+            del self._pending[pending.batch.key.storage_key]
+            self._settling.add(pending.batch)
+            self._check_at_s = 0.0
+
+    def _wake(self, storage_key: bytes) -> None:
+        mutations = self._waiting.pop(storage_key, [])
+        self._room += len(mutations)
+        assert self.resume is not None
+        for mutation in mutations:
+            self.resume(mutation)
+
+    def _held(self, key: PlacedKey, entry: Entry) -> Held:
+        """Return how a replica holds an entry once it has accepted it."""
+        digest = 0 if self._replica.limits.is_large(entry) else entry.digest(key.storage_key)
+        return Held(entry.size, digest, None, False, entry)
+
+
+def _position(pending: _Pending | None, write: ClientWrite) -> int:
+    """Return the position of a write in a batch; -1 if it is stored already, or belongs to an earlier batch."""
+    if pending is not None:
+        for position in range(pending.stored, len(pending.offers)):
+            if pending.offers[position].write.event is write.event:
+                return position
+    return -1

@@ -1,0 +1,98 @@
+"""`AttemptService`: what this node knows and promises about attempts at operations."""
+
+from crdtkv.errors import ProtocolError
+from crdtkv.node.handoff.local_copy import LocalCopy
+from crdtkv.node.kernel.calls import IN_DOUBT
+from crdtkv.node.kernel.kernel import Kernel
+from crdtkv.node.kernel.keys import KeyCheck, PlacedKey
+from crdtkv.node.replica.attempt_fences import AttemptFences
+from crdtkv.node.replica.open_offers import OpenOffers
+from crdtkv.node.replica.operations import HandedOn, Operations, Record, parsed_record
+from crdtkv.storage import rows
+from crdtkv.storage.store import Store
+from crdtkv.wire.attempts import ATTEMPT_ID_BYTES, attempt_in, guard_in, operation_in, unguarded
+from crdtkv.wire.node_messages import FindOperation, OffersSettled, OperationFound, Refusal, SettleOffers
+
+
+class AttemptService:
+    """Answers the coordinators of retries, and coordinators that settle their offers."""
+
+    def __init__(
+        self,
+        kernel: Kernel,
+        local: LocalCopy,
+        operations: Operations,
+        fences: AttemptFences,
+        open_offers: OpenOffers,
+        store: Store,
+        keys: KeyCheck,
+    ) -> None:
+        self._step = kernel.step
+        self._local = local
+        self._operations = operations
+        self._fences = fences
+        self._open = open_offers
+        self._store = store
+        self._keys = keys
+
+    def recall(self, request_id: bytes) -> Record | HandedOn | None:
+        """Return what this node knows of an operation. Given an attempt id, fence the earlier attempts first."""
+        if attempt_in(request_id):
+            self._fences.fence(operation_in(request_id), attempt_in(request_id))
+        return self._operations.find(operation_in(request_id))
+
+    def vouches(self, key: PlacedKey, request_id: bytes) -> bool:
+        """Return whether an operation of which this node has no record was not carried out through it."""
+        return self._operations.vouches and not self._open.is_in_doubt(key.storage_key, operation_in(request_id))
+
+    def is_fenced(self, attempt_id: bytes) -> bool:
+        """Return whether a later attempt has fenced this one."""
+        return len(self._fences) > 0 and self._fences.refuses(attempt_id, attempt_in(attempt_id))
+
+    def refuses(self, key: PlacedKey, guarded: bytes) -> bool:
+        """Return whether the tentative write of a guarded record is fenced, or builds on one that this node lacks.
+
+        Raises:
+            ProtocolError: the record is malformed.
+        """
+        attempt, builds_on = guard_in(guarded)
+        if self._fences.refuses(guarded, attempt):
+            self._step.stats.count("offers_fenced")
+            return True
+        if not builds_on:
+            return False
+        record, (entry, _) = parsed_record(unguarded(guarded)), self._local.entry(key)
+        return entry is None or not isinstance(record, Record) or entry.context.vector[record.actor] < builds_on
+
+    def find_operation(self, node: str, request: FindOperation) -> None:
+        """Answer with the record of an operation, and the entry of its key; be silent if the record may be lost."""
+        key = self._keys.from_peer(request.identity)
+        known = self.recall(request.operation_id)
+        if not isinstance(known, Record) and not self.vouches(key, request.operation_id):
+            if self._operations.vouches:
+                self._step.effects.send(node, Refusal(request.id, IN_DOUBT, []))
+            return
+        record, entry = (known.to_bytes(), self._local.read(key)[0]) if known is not None else (b"", None)
+        self._step.effects.send_when_durable(node, OperationFound(request.id, record, entry))
+
+    def settle_offers(self, node: str, request: SettleOffers) -> None:
+        """Fence the attempts that a node has offered, and answer with all that this node has accepted.
+
+        Raises:
+            ProtocolError: an attempt id is malformed.
+        """
+        key = self._keys.from_peer(request.identity)
+        if not self._operations.vouches:
+            return
+        records: list[object] = []
+        for attempt_id in request.attempt_ids:
+            if type(attempt_id) is not bytes or not attempt_in(attempt_id):
+                raise ProtocolError(f"an attempt id must be {ATTEMPT_ID_BYTES} bytes, with a number above 0")
+            self._fences.fence(operation_in(attempt_id), attempt_in(attempt_id) + 1)
+            known = self._operations.find(operation_in(attempt_id))
+            if isinstance(known, Record):
+                records.append(known.to_bytes())
+        is_complete = self._store.get(rows.POWER_LOSS) is None
+        self._step.effects.send_when_durable(
+            node, OffersSettled(request.id, records, self._local.read(key)[0], is_complete)
+        )

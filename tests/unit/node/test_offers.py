@@ -1,0 +1,258 @@
+"""Tentative writes: a retry replaces an attempt whose coordinator is silent, and the operation counts once."""
+
+import pytest
+
+from crdtkv.crdt.entry import Entry
+from crdtkv.ids import identity_of
+from crdtkv.node.coordinate.offers import SETTLE_WAIT_S
+from crdtkv.node.kernel.events import Durable, Received
+from crdtkv.storage import rows
+from crdtkv.wire.attempts import attempt_id
+from crdtkv.wire.client_messages import ErrorReply, MutateReply, MutateRequest
+from crdtkv.wire.node_messages import ReplicaWritten
+from tests.unit.node.several_nodes import CLIENT, KEY, Cluster, config, is_write
+
+HITS = identity_of("default", "counter", "hits")
+K, B, C = "eu-1", "eu-2", "eu-3"
+
+
+class Offering(Cluster):
+    """Three nodes, and a network that can hold messages back."""
+
+    def __init__(self, datacenters=("eu",)):
+        super().__init__(config(3, datacenters))
+        self.held = []
+
+    def request(self, name, attempt=1, tried=None, key=HITS, what=("increment", 1), level="LOCAL_QUORUM", ring=0):
+        self._requests += 1
+        operation = attempt_id(name.encode().ljust(16), attempt, ring)
+        return MutateRequest(self._requests, key, what[0], [*what[1:]], None, 0, level, 2000, None, operation, tried)
+
+    def send(self, at, *requests):
+        """Return the answers so far."""
+        self.answers.clear()
+        self.handle(at, Received(CLIENT, 0, [*requests]))
+        return [*self.answers]
+
+    def hold(self, is_held):
+        def loses(sender, receiver, message):
+            if is_held(sender, receiver, message):
+                self.held.append((sender, receiver, message))
+                return True
+            return False
+
+        self.loses = loses
+
+    def hold_offers(self):
+        self.hold(lambda sender, _, message: sender == K and is_write(message))
+
+    def isolate(self, node):
+        self.hold(lambda sender, receiver, _: node in (sender, receiver))
+
+    def release(self):
+        held, self.held, self.loses = self.held, [], lambda *_: False
+        for sender, receiver, message in held:
+            self.handle(receiver, Received(sender, self.topology.epoch, [message]))
+
+    def heal(self):
+        self.held.clear()
+        self.release()
+
+    def counts(self):
+        return [Entry.from_bytes(self.stored(name, HITS)).state.value for name in (K, B, C)]
+
+    def actors(self, key=HITS):
+        return len(self.read(key, at=B).context.actors())
+
+
+@pytest.fixture
+def cluster():
+    return Offering()
+
+
+def writer(answers):
+    [reply] = answers
+    assert isinstance(reply, MutateReply), reply
+    return reply.actor[:4]
+
+
+def refusal(answers):
+    [reply] = answers
+    assert isinstance(reply, ErrorReply), reply
+    return reply.code
+
+
+def test_an_offer_is_invisible_until_another_replica_has_it():
+    cluster = Offering(("eu", "us"))
+    cluster.hold_offers()
+    assert cluster.send(K, cluster.request("x")) == []
+    assert cluster.read(HITS, at=K, level="ONE") is None
+    assert (cluster.holders(HITS), len(cluster.cores[K].parts.outbox)) == ([], 0)
+    cluster.release()
+    assert writer(cluster.answers) == K
+    assert (cluster.counts(), len(cluster.cores[K].parts.outbox)) == ([1, 1, 1], 1)
+    assert cluster.stores[K].scan(*rows.OFFERS_RANGE, 1) == []
+
+
+def test_two_other_replicas_acknowledge_without_the_coordinators_fsync(cluster):
+    cluster.hold(lambda _, __, message: isinstance(message, ReplicaWritten))
+    cluster.send(K, cluster.request("x"))
+    first, second = (Received(sender, cluster.topology.epoch, [message]) for sender, _, message in cluster.held)
+    core, now = cluster.cores[K], cluster._now(K)
+    assert CLIENT not in core.handle([first], now).at_once
+    assert writer(core.handle([second], now).at_once[CLIENT]) == K
+
+
+def test_with_one_other_replica_the_answer_waits_for_the_coordinators_fsync(cluster):
+    cluster.stop(C)
+    cluster.hold(lambda _, __, message: isinstance(message, ReplicaWritten))
+    cluster.send(K, cluster.request("x"))
+    [(_, _, written)] = cluster.held
+    core, now = cluster.cores[K], cluster._now(K)
+    effects = core.handle([Received(B, cluster.topology.epoch, [written])], now)
+    assert CLIENT not in effects.at_once | effects.held
+    assert core.awaits_commit
+    assert writer(core.handle([Durable(effects.after_commit)], now).at_once[CLIENT]) == K
+    assert len(core.parts.hints) == 1
+
+
+def test_a_retry_needs_no_dead_coordinator_which_returns_under_its_old_actor(cluster):
+    writer(cluster.send(K, cluster.request("before")))
+    cluster.hold_offers()
+    cluster.send(K, cluster.request("x"))
+    cluster.stop(K)
+    assert writer(cluster.send(B, cluster.request("x", 2, [K]))) == B
+    cluster.heal()
+    cluster.start(K)
+    cluster.run(1)
+    assert writer(cluster.send(K, cluster.request("after"))) == K
+    assert (cluster.counts(), cluster.actors()) == ([3, 3, 3], 2)
+
+
+def test_a_retry_completes_an_attempt_that_one_replica_has_accepted(cluster):
+    cluster.hold(lambda sender, receiver, _: receiver == K or (sender, receiver) == (K, B))
+    cluster.send(K, cluster.request("x"))
+    cluster.stop(K)
+    assert writer(cluster.send(B, cluster.request("x", 2, [K]))) == K
+    cluster.heal()
+    cluster.start(K)
+    cluster.run(1)
+    writer(cluster.send(K, cluster.request("after")))
+    assert (cluster.counts(), cluster.actors(), cluster.counted("incarnations_renewed")) == ([2, 2, 2], 1, 0)
+
+
+@pytest.mark.parametrize("restarted", [(), (B, C)])
+def test_late_offers_are_refused_with_those_that_build_on_them(cluster, restarted):
+    cluster.isolate(K)
+    cluster.send(K, cluster.request("x"), cluster.request("y", what=("increment", 10)))
+    assert writer(cluster.send(B, cluster.request("x", 2, [K]))) == B
+    for name in restarted:
+        del cluster.cores[name]
+        cluster.start(name)
+    cluster.release()
+    cluster.run(3)
+    assert cluster.counts() == [1, 1, 1]
+    assert writer(cluster.send(K, cluster.request("y", 2, [K], what=("increment", 10)))) == K
+    assert cluster.counts() == [11, 11, 11]
+
+
+def test_a_late_put_does_not_return_after_its_retry_was_deleted(cluster):
+    put = {"key": KEY, "what": ("put", b"\x01")}
+    cluster.isolate(K)
+    cluster.send(K, cluster.request("x", **put))
+    writer(cluster.send(B, cluster.request("x", 2, [K], **put)))
+    cluster.now_s += 0.1
+    cluster.loses = lambda sender, receiver, _: K in (sender, receiver)
+    cluster.stop(K)
+    cluster.mutate("delete", at=B, level="LOCAL_QUORUM")
+    cluster.start(K)
+    cluster.release()
+    cluster.run(3)
+    assert cluster.read().is_tombstone
+
+
+def test_a_coordinator_that_answered_a_retry_does_not_begin_the_earlier_attempt(cluster):
+    cluster.stop(C)
+    assert writer(cluster.send(B, cluster.request("x", 2, [K]))) == B
+    assert refusal(cluster.send(K, cluster.request("x"))) == "overloaded"
+    assert cluster.read(HITS, at=K, level="LOCAL_QUORUM").state.value == 1
+
+
+@pytest.mark.parametrize("is_given_up", [False, True])
+def test_a_retry_waits_while_the_only_replica_with_the_write_is_down(cluster, is_given_up):
+    cluster.hold(lambda sender, receiver, message: sender == C or (receiver == B and is_write(message)))
+    cluster.send(K, cluster.request("x"))
+    cluster.stop(C)
+    if is_given_up:
+        cluster.run(200)
+    assert refusal(cluster.send(B, cluster.request("x", 2, [K]))) == "unavailable"
+    cluster.heal()
+    cluster.start(C)
+    assert writer(cluster.send(B, cluster.request("x", 3, [K]))) == K
+    assert cluster.counts() == [1, 1, 1]
+
+
+def test_writes_of_a_key_wait_for_its_batch_and_keep_their_order(cluster):
+    cluster.hold_offers()
+    cluster.send(K, cluster.request("x"))
+    at_one = MutateRequest(99, HITS, "increment", [10], None, 0, "ONE", 2000)
+    assert cluster.send(K, at_one, cluster.request("y"), cluster.request("z")) == []
+    cluster.release()
+    assert sorted(reply.counter for reply in cluster.answers) == [1, 2, 3, 4]
+    assert (cluster.counts(), cluster.actors()) == ([13, 13, 13], 1)
+
+
+def test_a_lone_node_writes_an_unsettled_key_under_a_new_actor():
+    cluster = Offering(("eu", "us"))
+    cluster.hold(lambda _, receiver, __: receiver == K)
+    cluster.send(K, cluster.request("x"))
+    cluster.stop(B)
+    cluster.stop(C)
+    assert cluster.send(K, MutateRequest(99, HITS, "increment", [10], None, 0, "ONE", 2000)) == []
+    cluster.run(SETTLE_WAIT_S + 0.25)
+    assert writer(cluster.answers) == K
+    cluster.heal()
+    cluster.start(B)
+    cluster.start(C)
+    assert cluster.read(HITS, at=K).state.value == 11
+    assert (cluster.actors(), cluster.counted("incarnations_renewed")) == (2, 0)
+
+
+def test_a_write_that_only_other_replicas_stored_enters_the_outbox_after_a_restart():
+    cluster = Offering(("eu", "us"))
+    cluster.hold(lambda _, receiver, __: receiver == K)
+    cluster.send(K, cluster.request("x"))
+    cluster.stop(K)
+    cluster.heal()
+    cluster.start(K)
+    cluster.run(0.25)
+    assert (cluster.counts(), len(cluster.cores[K].parts.outbox)) == ([1, 1, 1], 1)
+
+
+def test_superseding_during_an_offer_takes_no_offered_dot(cluster):
+    cluster.hold(lambda _, receiver, message: receiver != K and is_write(message))
+    cluster.mutate("put", b"\x01", at=K, level="ONE")
+    cluster.held.clear()
+    cluster.now_s += 1
+    cluster.send(K, cluster.request("x", key=KEY, what=("put", b"\x02")))
+    cluster.mutate("put", b"\x03", at=B, level="ONE")
+    cluster.release()
+    assert sorted(version.value for version in cluster.read().state.versions) == [b"\x02", b"\x03"]
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [{"ring": 1}, {"level": "ONE"}, {"level": "LOCAL_ALL"}, {"key": identity_of("default", "bcounter", "stock")}],
+    ids=str,
+)
+def test_an_attempt_that_cannot_be_tentative_is_refused(cluster, fields):
+    assert refusal(cluster.send(K, cluster.request("x", **fields))) == "stale_replica"
+
+
+def test_fences_are_dropped_after_some_minutes(cluster):
+    writer(cluster.send(B, cluster.request("x", 2, [K])))
+    for _ in range(5):
+        assert cluster.stores[C].scan(*rows.ATTEMPT_FENCE_RANGE, 1) or cluster.now_s > 103 + 120
+        cluster.now_s += 60
+        cluster.run(0.25)
+    assert cluster.stores[C].scan(*rows.ATTEMPT_FENCE_RANGE, 1) == []
