@@ -12,6 +12,7 @@ Run: python benchmarks coordinator_loss kill pause blackhole [--runs 20] [--peer
 
 import argparse
 import asyncio
+import gc
 import os
 import signal
 import statistics
@@ -182,6 +183,7 @@ async def measure_crdtkv(directory: Path, options: argparse.Namespace) -> dict[t
                 await cluster.start_node(name)
         for number in range(options.runs):
             for fault in options.faults:
+                gc.collect()
                 result = await run_crdtkv(fault, number, cluster, groups, options)
                 print(f"crdtkv {fault} {number}: {result}", flush=True)
                 results.setdefault(("crdtkv", fault), []).append(result)
@@ -261,6 +263,7 @@ def main() -> None:
         if IN_NAMESPACE not in os.environ:
             os.execvpe("unshare", ["unshare", "--net", sys.executable, *sys.argv], os.environ | {IN_NAMESPACE: "1"})
         subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+    gc.disable()  # a full collection of the recorded history would stall all workers
     with asyncio.Runner(loop_factory=new_event_loop) as runner:
         print_table(runner.run(measure(options)))
 

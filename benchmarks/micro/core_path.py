@@ -29,6 +29,7 @@ from crdtkv.node.replica.fence import begin_at_zero
 from crdtkv.ring.hash_ring import HashRing
 from crdtkv.ring.token import storage_key_of
 from crdtkv.storage.rocks import RocksStore
+from crdtkv.wire.attempts import attempt_id
 from crdtkv.wire.client_messages import GetRequest, MutateRequest
 from crdtkv.wire.codec import decode_frame, encode_frame
 from crdtkv.wire.messages import Message
@@ -125,7 +126,7 @@ def puts(first: int, keys: list[bytes], without_ids: bool) -> list[Message]:
             0,
             "LOCAL_QUORUM",
             5000,
-            operation_id=b"" if without_ids else token_bytes(16),
+            operation_id=b"" if without_ids else attempt_id(token_bytes(16), 1, 0),
         )
         for n, key in enumerate(keys)
     ]

@@ -3,8 +3,8 @@
 A node is *suspected* if requests are in flight to it and it has sent nothing for `SUSPECT_S`, or for
 `SUSPECT_ROUND_TRIPS` usual round trips if that is longer, but at most `SUSPECT_MAX_S`; until it sends something again.
 Other nodes are then preferred, and requests to the suspected one end with `NoAnswer`, so that they are retried
-elsewhere: reads at once, writes when the node would not begin them any more (`patience_s`). Every request ends at its
-own deadline in any case.
+elsewhere: reads and tentative writes at once, other writes when the node would not begin them any more (`patience_s`).
+Every request ends at its own deadline in any case.
 
 Silence counts only while this process runs: after a pause of the process, answers may be waiting to be read.
 """
@@ -12,8 +12,8 @@ Silence counts only while this process runs: after a pause of the process, answe
 import heapq
 from collections.abc import Iterator
 
-SWEEP_S = 0.1
-SUSPECT_S = 0.25
+SWEEP_S = 0.05
+SUSPECT_S = 0.2
 SUSPECT_ROUND_TRIPS = 4
 SUSPECT_MAX_S = 2.0
 

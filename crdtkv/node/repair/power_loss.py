@@ -1,9 +1,9 @@
 """`PowerLoss`: what a node does after a start that may follow a power loss.
 
 A node sends a write to other replicas while it still syncs it (`quorum_calls.shared_writing`). So after a power loss
-others may hold writes of this node that its disk has lost. No client was told that they succeeded. The node compares
-all shards with the others, which brings these writes back, and puts them into its outbox again (`replica.replica`). For
-a minute it cannot say that an operation is unknown (`replica.operations`).
+others may hold writes of this node that its disk has lost; it counted in none of their quorums. The node compares all
+shards with the others, which brings these writes back, and puts them into its outbox again (`replica.replica`). For a
+minute it cannot say that an operation is unknown (`replica.operations`).
 
 The note of the power loss stays on the disk until all of that is done. `WriteActor` prevents that a dot is used twice.
 """

@@ -5,7 +5,6 @@ from dataclasses import replace
 import pytest
 
 from crdtkv import ANY, EACH_QUORUM, LINEARIZABLE, LOCAL_ALL, LOCAL_QUORUM, ONE, Quorum, StaleReplica, Unavailable
-from crdtkv.client.core.events import TopologySeen
 from crdtkv.client.core.observations import Observations
 from crdtkv.client.core.silence import SUSPECT_S, SWEEP_S
 from crdtkv.client.core.writing import Mutation, Write
@@ -65,7 +64,7 @@ def test_a_write_that_a_node_cannot_make_tentative_is_repeated_as_an_ordinary_on
 
 def test_after_a_ring_change_a_retry_only_searches_while_the_first_attempt_may_begin():
     stage, write, first, _ = first_attempt()
-    stage.step(TopologySeen("eu", 0, topology_reply(replace(RING, epoch=2, ring_version=1))))
+    stage.core.routing.current.learn(topology_reply(replace(RING, epoch=2, ring_version=1)))
     stage.down(first)
     stage.advance(0.03)
     _, retry = stage.take_any(MutateRequest)
