@@ -13,6 +13,7 @@ OPERATION_ID_BYTES: Final = 16
 ATTEMPT_ID_BYTES: Final = 24
 #: A record is an operation id, a timestamp and a counter, then the name of an actor, which has no NUL.
 _ACTOR_AT: Final = 32
+_BUILDS_ON_NONE: Final = bytes(8)
 
 
 def attempt_id(operation_id: bytes, attempt: int, ring_version: int) -> bytes:
@@ -49,6 +50,11 @@ def unguarded(record: bytes) -> bytes:
     """Return a record without its guard, if it has one."""
     at = record.find(b"\0", _ACTOR_AT)
     return record if at < 0 else record[:at]
+
+
+def is_first_of_batch(record: bytes) -> bool:
+    """Return whether the write of a guarded record builds on no other."""
+    return record.endswith(_BUILDS_ON_NONE)
 
 
 def guard_in(record: bytes) -> tuple[int, int]:

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from crdtkv.node.coordinate.mutation_flow import _Both
+from crdtkv.node.coordinate.spanning_write import SpanningWrite
 from crdtkv.node.geo_rpc.remote_calls import RemoteRead, RemoteWrite
 from crdtkv.node.geo_rpc.remote_service import RemoteService
 from crdtkv.quorum.level import ConsistencyLevel
@@ -13,23 +13,23 @@ from .planting import Bug, replaced
 def acknowledged_when_this_data_center_has_it() -> Any:
     """A write at a level of several data centers does not wait for the others."""
 
-    def wrong(self: _Both) -> None:
+    def wrong(self: SpanningWrite) -> None:
         self._elsewhere = []
         self._is_here = True
         self._progress()
 
-    return replaced(_Both, "here", wrong)
+    return replaced(SpanningWrite, "here", wrong)
 
 
 def acknowledged_when_the_others_have_it() -> Any:
     """A write at a level of several data centers does not wait for its own."""
-    elsewhere = _Both.elsewhere
+    elsewhere = SpanningWrite.elsewhere
 
-    def wrong(self: _Both, datacenters: list[str]) -> None:
+    def wrong(self: SpanningWrite, datacenters: list[str]) -> None:
         self._is_here = True
         elsewhere(self, datacenters)
 
-    return replaced(_Both, "elsewhere", wrong)
+    return replaced(SpanningWrite, "elsewhere", wrong)
 
 
 def each_means_one() -> Any:

@@ -16,8 +16,7 @@ from crdtkv.node.quorum_calls.attempt_service import AttemptService
 from crdtkv.node.quorum_calls.finding_operations import FindCall
 from crdtkv.node.quorum_calls.quorum_calls import QuorumCalls
 from crdtkv.node.replica.operations import Operations, Record, encoded_record
-from crdtkv.quorum.level import ConsistencyLevel, majority
-from crdtkv.version import TENTATIVE_FROM
+from crdtkv.quorum.level import majority
 from crdtkv.wire.attempts import operation_in, ring_version_in
 
 #: Called with the record of an earlier try once this node holds its write, or with None if no node has seen it.
@@ -43,20 +42,14 @@ class EarlierTries:
         self._attempts = attempts
         self._quorum_calls = quorum_calls
 
-    def check_tentative(self, attempt_id: bytes, key: PlacedKey, level: ConsistencyLevel) -> None:
-        """Check that an attempt can be a tentative write here, now.
+    def check_tentative(self, attempt_id: bytes, key: PlacedKey, is_allowed: bool) -> None:
+        """Check that an attempt can be a tentative write here, now; `is_allowed` says whether its level can.
 
         Raises:
             StaleReplica: it cannot; the client then asks for an ordinary write.
             Overloaded: a later attempt has fenced it.
         """
-        cluster = self._cluster
-        if (
-            ring_version_in(attempt_id) != cluster.ring_version
-            or cluster.ring.topology.cluster_version < TENTATIVE_FROM
-            or key.type_tag in EXCLUSIVE
-            or not level.allows_tentative(cluster.factor(key.shard))
-        ):
+        if not is_allowed or key.type_tag in EXCLUSIVE or ring_version_in(attempt_id) != self._cluster.ring_version:
             raise StaleReplica("the client and the node use different rings: retry")
         self.check_unfenced(attempt_id)
 

@@ -6,7 +6,6 @@ from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.kernel.requester import Requester
 from crdtkv.node.kernel.step import Step
 from crdtkv.node.kernel.write_quorum import WriteQuorum
-from crdtkv.wire.attempts import attempt_in
 from crdtkv.wire.client_messages import MutateRequest
 
 
@@ -29,6 +28,7 @@ class Mutation:
         read_first: int,
         ttl_ms: int,
         deadline_s: float,
+        attempt: int,
     ) -> None:
         self.requester = requester
         self.request = request
@@ -38,7 +38,7 @@ class Mutation:
         self.read_first = read_first
         self.ttl_ms = ttl_ms
         self.deadline_s = deadline_s
-        self.attempt = attempt_in(request.operation_id)
+        self.attempt = attempt
 
     def is_expired(self, now_s: float) -> bool:
         """Return whether it is too late to begin the write."""

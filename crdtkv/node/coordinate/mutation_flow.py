@@ -10,7 +10,7 @@
 A write is refused in the phase that detects the error. Before `_make` nothing was written.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 from crdtkv.causality.context import CausalContext, from_client
@@ -27,19 +27,18 @@ from crdtkv.errors import (
     InvalidRequest,
     Overloaded,
     Unavailable,
-    WriteTimeout,
 )
 from crdtkv.node.coordinate.earlier_tries import EarlierTries
 from crdtkv.node.coordinate.mutation import Mutation
 from crdtkv.node.coordinate.offers import Offers
 from crdtkv.node.coordinate.placing import UNKNOWN, Placing, check_linearizable, deadline_of
+from crdtkv.node.coordinate.spanning_write import SpanningWrite
 from crdtkv.node.geo_rpc.remote_calls import Elsewhere
 from crdtkv.node.handoff.local_copy import LocalCopy
 from crdtkv.node.kernel.events import Peer
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.kernel.requester import Requester, reply_all, requester_of
-from crdtkv.node.kernel.step import Step
 from crdtkv.node.kernel.write_quorum import WriteQuorum
 from crdtkv.node.quorum_calls.client_write import ClientWrite
 from crdtkv.node.quorum_calls.quorum_calls import QuorumCalls
@@ -56,42 +55,6 @@ from crdtkv.wire.messages import Message
 MAX_TTL_MS: Final = 100 * 365 * 86_400 * 1000
 #: The share of its timeout that a decrement may wait for rights; the rest is for the write.
 RIGHTS_SHARE: Final = 0.75
-
-
-class _Both:
-    """A write that waits for this data center and for others; it ends once."""
-
-    def __init__(self, step: Step, here: str, requester: Requester, then: Callable[[list[str]], None]) -> None:
-        self._step = step
-        self._here = here
-        self._requester = requester
-        self._then = then
-        self._is_here = False
-        self._elsewhere: list[str] | None = None
-        self._is_over = False
-
-    def here(self) -> None:
-        """Note that enough replicas of this data center have the write."""
-        self._is_here = True
-        self._progress()
-
-    def elsewhere(self, datacenters: list[str]) -> None:
-        """Note the other data centers that have the write."""
-        self._elsewhere = datacenters
-        self._progress()
-
-    def failed(self, error: CrdtkvError) -> None:
-        """Answer with the first error."""
-        if not self._is_over:
-            self._is_over = True
-            if isinstance(error, WriteTimeout) and error.missing and not self._is_here:
-                error = WriteTimeout(error.received - 1, error.required, [self._here, *error.missing])
-            self._requester.refuse(self._step, error)
-
-    def _progress(self) -> None:
-        if self._is_here and self._elsewhere is not None and not self._is_over:
-            self._is_over = True
-            self._then(self._elsewhere)
 
 
 class MutationFlow:
@@ -154,8 +117,10 @@ class MutationFlow:
             raise InvalidRequest(
                 f"a bcounter does not support {level}, because fallback replicas have no rights: use ONE"
             )
-        if attempt_in(request.operation_id):
-            self._earlier_tries.check_tentative(request.operation_id, key, level)
+        attempt = attempt_in(request.operation_id)
+        if attempt:
+            is_allowed = quorum.allows_tentative if quorum else self._cluster.allows_tentative(key.shard, level)
+            self._earlier_tries.check_tentative(request.operation_id, key, is_allowed)
         if quorum is None:
             quorum = placing.write_quorum(requester, request, key, level)
             if quorum is None:
@@ -175,6 +140,7 @@ class MutationFlow:
             read_first,
             self._ttl_ms(key, request),
             deadline_of(requester, request.timeout_ms),
+            attempt,
         )
 
     def _find(self, mutation: Mutation) -> None:
@@ -316,7 +282,7 @@ class MutationFlow:
         value = self._outcome(mutation, None)
         both = None
         if quorum.level.spans_datacenters:
-            both = _Both(
+            both = SpanningWrite(
                 self._step,
                 self._cluster.datacenter,
                 requester,

@@ -23,7 +23,7 @@ from crdtkv.ring.hash_ring import HashRing
 from crdtkv.ring.peers import peers_of
 from crdtkv.ring.shards import EVERYWHERE, Placement, Shards, is_undeclared
 from crdtkv.ring.topology import FILLING, PeerDatacenter, PeerNode
-from crdtkv.version import SENT_WHILE_SYNCED
+from crdtkv.version import SENT_WHILE_SYNCED, TENTATIVE_FROM
 
 
 class Replicas(NamedTuple):
@@ -359,8 +359,13 @@ class ClusterView:
                 joint,
                 own,
                 self.ring_version,
+                self.allows_tentative(shard, level),
             )
         return found
+
+    def allows_tentative(self, shard: int, level: ConsistencyLevel) -> bool:
+        """Return whether writes to a shard can be tentative at a level."""
+        return self._ring.topology.cluster_version >= TENTATIVE_FROM and level.allows_tentative(self.factor(shard))
 
     def homes(self, shard: int) -> Replicas:
         """Return the home replicas of a shard, all names sorted: equal for shards that have the same."""

@@ -15,7 +15,7 @@ class WriteQuorum:
     """
 
     __slots__ = (
-        "counted", "has_fallbacks", "joint", "level", "others", "own", "read_required", "required",
+        "allows_tentative", "counted", "has_fallbacks", "joint", "level", "others", "own", "read_required", "required",
         "responsibles", "ring_version",
     )  # fmt: skip
 
@@ -30,6 +30,7 @@ class WriteQuorum:
         joint: Joint | None,
         own: Responsible,
         ring_version: int,
+        allows_tentative: bool,
     ) -> None:
         self.level = level
         self.responsibles = responsibles
@@ -42,3 +43,4 @@ class WriteQuorum:
         #: The names of the other responsible replicas.
         self.others = tuple([one.node for one in responsibles if one.node != own.node])
         self.ring_version = ring_version
+        self.allows_tentative = allows_tentative

@@ -10,7 +10,7 @@ from crdtkv.node.replica.open_offers import OpenOffers
 from crdtkv.node.replica.operations import HandedOn, Operations, Record, parsed_record
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store
-from crdtkv.wire.attempts import ATTEMPT_ID_BYTES, attempt_in, guard_in, operation_in, unguarded
+from crdtkv.wire.attempts import ATTEMPT_ID_BYTES, attempt_in, guard_in, is_first_of_batch, operation_in, unguarded
 from crdtkv.wire.node_messages import FindOperation, OffersSettled, OperationFound, Refusal, SettleOffers
 
 
@@ -47,7 +47,7 @@ class AttemptService:
 
     def is_fenced(self, attempt_id: bytes) -> bool:
         """Return whether a later attempt has fenced this one."""
-        return len(self._fences) > 0 and self._fences.refuses(attempt_id, attempt_in(attempt_id))
+        return not self._fences.is_empty and self._fences.refuses(attempt_id, attempt_in(attempt_id))
 
     def refuses(self, key: PlacedKey, guarded: bytes) -> bool:
         """Return whether the tentative write of a guarded record is fenced, or builds on one that this node lacks.
@@ -55,6 +55,8 @@ class AttemptService:
         Raises:
             ProtocolError: the record is malformed.
         """
+        if self._fences.is_empty and is_first_of_batch(guarded):
+            return False
         attempt, builds_on = guard_in(guarded)
         if self._fences.refuses(guarded, attempt):
             self._step.stats.count("offers_fenced")

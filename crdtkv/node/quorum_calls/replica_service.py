@@ -20,7 +20,7 @@ from crdtkv.node.quorum_calls.scanning import MAX_PAGE_ROWS, read_page
 from crdtkv.node.replica.operations import Operations
 from crdtkv.node.replica.replica import Replica
 from crdtkv.storage.store import Store
-from crdtkv.wire.attempts import is_guarded, unguarded
+from crdtkv.wire.attempts import unguarded
 from crdtkv.wire.client_messages import EntriesReply, ErrorReply, InspectRequest
 from crdtkv.wire.flat_rows import rows_of, writes_in
 from crdtkv.wire.key_range import KeyRange
@@ -122,7 +122,7 @@ class ReplicaService:
             self._step.effects.send(node, Refusal(request.id, MOVED, []))
             return
         record = unguarded(request.record)
-        if is_guarded(request.record) and self._attempts.refuses(key, request.record):
+        if record != request.record and self._attempts.refuses(key, request.record):
             self._step.effects.send(node, Refusal(request.id, FENCED, []))
             return
         if request.basis is not None and not self._replica.has_seen(
@@ -145,7 +145,7 @@ class ReplicaService:
                 record = unguarded(row.record)
                 if not self._is_home(key):
                     self._step.effects.send(node, Refusal(row.id, MOVED, []))
-                elif is_guarded(row.record) and self._attempts.refuses(key, row.record):
+                elif record != row.record and self._attempts.refuses(key, row.record):
                     self._step.effects.send(node, Refusal(row.id, FENCED, []))
                 elif self._replica.adopt(key, row.entry, row.made_on, row.newest):
                     self._operations.note(record)

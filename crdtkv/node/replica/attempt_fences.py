@@ -33,8 +33,10 @@ class AttemptFences(Scheduled):
         self._minutes: deque[set[bytes]] = deque([set(self._first)])
         self._minute_ends_at = kernel.step.now.monotonic_s + MINUTE_S
 
-    def __len__(self) -> int:
-        return len(self._first)
+    @property
+    def is_empty(self) -> bool:
+        """Whether nothing is fenced."""
+        return not self._first
 
     def fence(self, operation_id: bytes, before: int) -> None:
         """Refuse the attempts below a number from now on; the promise holds once the step's commit is durable."""

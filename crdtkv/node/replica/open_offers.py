@@ -9,7 +9,7 @@ which keys to settle, and need not take a new actor.
 
 from typing import Any, Final
 
-from crdtkv.encoding import cbor
+from crdtkv.encoding import messagepack
 from crdtkv.ids import Actor
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.kernel.keys import KeyCheck, PlacedKey
@@ -100,7 +100,7 @@ class OpenOffers(Scheduled):
         for batch in self._new:
             flat += (batch.key.identity, batch.actor, batch.epoch, " ".join(batch.targets), b"".join(batch.attempt_ids))
         if self.row in self._open_in:
-            self._store.put(rows.offers_row(self.row), cbor.encode_flat(flat))
+            self._store.put(rows.offers_row(self.row), messagepack.encode(flat))
         self._new = []
         self.row += 1
 
@@ -114,7 +114,7 @@ class OpenOffers(Scheduled):
         for row, value in [*scan_all(self._store, *rows.OFFERS_RANGE)]:
             number = rows.offers_in(row)
             self.row = number + 1
-            flat: list[Any] = cbor.decode_own(value)
+            flat: list[Any] = messagepack.decode(value, len(value))
             for at in range(0, len(flat), _WIDTH):
                 identity, actor, epoch, targets, ids = flat[at : at + _WIDTH]
                 batch = Batch(keys.from_peer(identity), actor, epoch, tuple(targets.split()), number)
