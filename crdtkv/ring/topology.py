@@ -181,6 +181,10 @@ class Topology:
         nodes = [replace(node, next_weight=None, leaves=False, is_lost=False) for node in self.nodes]
         return replace(self, nodes=tuple(nodes), datacenters=(), ring_version=0, phase="", ready=(), cluster_version=1)
 
+    def versions_for_clients(self) -> list[object]:
+        """Return the versions that `for_clients` hides from older clients, as `TopologyReply.elsewhere` has them."""
+        return [["ring_version", self.ring_version], ["cluster_version", self.cluster_version]]
+
     def to_json(self) -> bytes:
         """Return the document as it is stored in the KV bucket, readable for operators.
 

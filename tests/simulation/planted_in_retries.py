@@ -40,7 +40,7 @@ def begun_after_its_time() -> Any:
 
 def fenced_offer_accepted() -> Any:
     """A replica accepts an attempt that it has fenced, so the operation is applied twice."""
-    return replaced(AttemptService, "refuses", lambda self, key, guarded: False)
+    return replaced(AttemptService, "refusal", lambda self, key, guarded: "")
 
 
 def offer_kept_by_its_coordinator() -> Any:

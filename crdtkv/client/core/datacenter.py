@@ -55,7 +55,8 @@ class DatacenterView:
         self.datacenters = frozenset(str(name) for name in reply.datacenters or ())
         self.entry_bytes = reply.entry_bytes
         #: The cluster version; 0 if the node is too old to send it.
-        self.cluster_version = _cluster_version_in(reply)
+        self.cluster_version = _version_in(reply, "cluster_version")
+        self._ring_version = _version_in(reply, "ring_version")
         #: By the beginning of an identity and a level: whether such writes can be tentative.
         self._tentative: dict[tuple[bytes, str], bool] = {}
 
@@ -71,7 +72,7 @@ class DatacenterView:
             )
             if len(self._tentative) < _KINDS_MAX:
                 self._tentative[kind, level_text] = can
-        return self.ring.topology.ring_version if can else None
+        return self._ring_version if can else None
 
     def factor_of(self, prefix: bytes) -> int:
         """Return how many replicas a key with this prefix has in each data center that holds it."""
@@ -145,10 +146,10 @@ class DatacenterView:
         return contact.server is not None and contact.server.datacenter == self.name
 
 
-def _cluster_version_in(reply: TopologyReply) -> int:
+def _version_in(reply: TopologyReply, name: str) -> int:
     for item in reply.elsewhere or []:
         match item:
-            case ["cluster_version", int() as version]:
+            case [str() as named, int() as version] if named == name:
                 return version
     return 0
 

@@ -198,7 +198,7 @@ class Write(RoutedCall):
         if error is self._timeout:
             self.end(error=error)
             return
-        if isinstance(error, StaleReplica) and self._timeout is None:
+        if isinstance(error, StaleReplica):
             self._may_be_tentative = False  # the node may use another ring
         is_unknown = isinstance(error, (NoAnswer, WriteTimeout)) or (isinstance(error, LinkLost) and error.was_sent)
         if is_unknown and self._may_begin:

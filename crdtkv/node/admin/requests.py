@@ -62,7 +62,7 @@ class OperatorRequests:
             described_buckets(config),
             [*sorted([cluster.datacenter, *cluster.peers])],
             config.limits.entry_kib * 1024,
-            [*elsewhere, ["cluster_version", cluster.ring.topology.cluster_version]],
+            [*elsewhere, *cluster.ring.topology.versions_for_clients()],
         )
         self._parts.kernel.step.effects.send(peer, reply)
 

@@ -240,6 +240,7 @@ class MutationFlow:
             None,
             True,
         )
+        offer.sent = write
         self._quorum_calls.write(write, mutation.quorum, self, made.part, made.made_on)
 
     def _waits_for_rights(self, mutation: Mutation, amount: int) -> bool:

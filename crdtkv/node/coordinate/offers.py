@@ -29,7 +29,7 @@ from crdtkv.node.replica.replica import Replica
 from crdtkv.node.replica.writes import Write
 from crdtkv.wire.node_messages import ReplicaWritten
 
-#: How long a write waits for its key to be settled; then the key gets a new actor.
+#: How long a write waits for its key to be settled, and an ordinary one for offers; then the key gets a new actor.
 SETTLE_WAIT_S: Final = 0.5
 CHECK_EVERY_S: Final = 0.05
 
@@ -37,10 +37,12 @@ CHECK_EVERY_S: Final = 0.05
 class Offer:
     """One tentative write: `base` is the entry that it was made on, None for a new key, and `result` the entry after.
 
-    `builds_on` is the counter of its predecessor in the batch, 0 for the first.
+    `builds_on` is the counter of its predecessor in the batch, 0 for the first. `sent` is what its call carries.
     """
 
-    __slots__ = ("base", "builds_on", "is_failed", "record", "result", "write")
+    __slots__ = ("base", "builds_on", "is_failed", "record", "result", "sent", "write")
+
+    sent: ClientWrite
 
     def __init__(self, base: Entry | None, write: Write, result: Entry, builds_on: int) -> None:
         self.base = base
@@ -102,13 +104,15 @@ class Offers(Scheduled):
         storage_key = mutation.key.storage_key
         if storage_key not in self._open.batches:
             return False
+        is_reserved = storage_key in self._replica.write_actor.reserved
+        if not mutation.attempt:
+            return is_reserved and self._step.now.monotonic_s - mutation.requester.started_s < SETTLE_WAIT_S
         pending = self._pending.get(storage_key)
         return not (
-            mutation.attempt
-            and pending is not None
+            pending is not None
             and pending.batch.row == self._open.row
             and pending.quorum is mutation.quorum
-            and storage_key in self._replica.write_actor.reserved
+            and is_reserved
             and self._replica.entries.get(storage_key) is pending.offers[0].base
         )
 
@@ -180,6 +184,8 @@ class Offers(Scheduled):
         position = _position(pending, write)
         if pending is not None and position >= 0:
             pending.offers[position].is_failed = True
+            for offer in pending.offers[position + 1 :]:
+                offer.sent.is_stranded = True
             self._end_if_failed(pending)
 
     def next_timer(self) -> float | None:
@@ -197,7 +203,7 @@ class Offers(Scheduled):
         self._settling.run()
         for storage_key, mutations in [*self._waiting.items()]:
             if storage_key in self._pending:
-                if any(mutation.is_expired(now_s) for mutation in mutations):
+                if any(one.is_expired(now_s) or not self.must_wait(one) for one in mutations):
                     self._wake(storage_key)  # the others wait again
             elif now_s - mutations[0].requester.started_s >= SETTLE_WAIT_S:
                 self._settling.give_up(storage_key)
@@ -213,7 +219,7 @@ class Offers(Scheduled):
                 if replica.entries.get(key.storage_key) is offer.base:
                     replica.entries.put(key, offer.result, offer.write.delta)
                 else:
-                    replica.merge(key, offer.write.delta)
+                    replica.merge(key, offer.write.entry if offer.write.part is None else offer.write.delta)
             except InsufficientStorage:
                 return False
             replica.send_elsewhere(key)

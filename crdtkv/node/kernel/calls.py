@@ -17,15 +17,17 @@ TICK_S = 0.001
 #: The longest timeout of a request.
 MAX_TIMEOUT_MS = 10 * 60 * 1000
 
-#: Transient refusals: a node is about to follow a ring epoch or to enroll, or a link is congested. After `AGAIN_S` the
-#: request is sent again.
-TRANSIENT_REFUSALS = frozenset(("wrong_epoch", "quarantined", CONGESTED))
+#: The code of a replica that lacks the tentative write on which another one builds.
+OUT_OF_ORDER = "out_of_order"
+#: Transient refusals: a node is about to follow a ring epoch or to enroll, a link is congested, or a write has
+#: overtaken another. After `AGAIN_S` the request is sent again.
+TRANSIENT_REFUSALS = frozenset(("wrong_epoch", "quarantined", CONGESTED, OUT_OF_ORDER))
 AGAIN_S = 0.05
 #: The code of a replica that refuses a partial delta because it has not seen the basis of the delta.
 BEHIND = "behind"
 #: The code of a node that is no home replica of a key any more.
 MOVED = "moved"
-#: The code of a replica that refuses a tentative write: it has fenced the attempt, or lacks the write before it.
+#: The code of a replica that refuses a tentative write, because it has fenced the attempt.
 FENCED = "fenced"
 #: The code of a node that cannot tell whether an operation that it has offered was accepted.
 IN_DOUBT = "in_doubt"

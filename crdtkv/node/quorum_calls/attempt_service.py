@@ -2,7 +2,7 @@
 
 from crdtkv.errors import ProtocolError
 from crdtkv.node.handoff.local_copy import LocalCopy
-from crdtkv.node.kernel.calls import IN_DOUBT
+from crdtkv.node.kernel.calls import FENCED, IN_DOUBT, OUT_OF_ORDER
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import KeyCheck, PlacedKey
 from crdtkv.node.replica.attempt_fences import AttemptFences
@@ -49,22 +49,23 @@ class AttemptService:
         """Return whether a later attempt has fenced this one."""
         return not self._fences.is_empty and self._fences.refuses(attempt_id, attempt_in(attempt_id))
 
-    def refuses(self, key: PlacedKey, guarded: bytes) -> bool:
-        """Return whether the tentative write of a guarded record is fenced, or builds on one that this node lacks.
+    def refusal(self, key: PlacedKey, guarded: bytes) -> str:
+        """Return the code with which this node refuses the tentative write of a guarded record; "" if it accepts it.
 
         Raises:
             ProtocolError: the record is malformed.
         """
         if self._fences.is_empty and is_first_of_batch(guarded):
-            return False
+            return ""
         attempt, builds_on = guard_in(guarded)
         if self._fences.refuses(guarded, attempt):
             self._step.stats.count("offers_fenced")
-            return True
+            return FENCED
         if not builds_on:
-            return False
+            return ""
         record, (entry, _) = parsed_record(unguarded(guarded)), self._local.entry(key)
-        return entry is None or not isinstance(record, Record) or entry.context.vector[record.actor] < builds_on
+        has_it = entry is not None and isinstance(record, Record) and entry.context.vector[record.actor] >= builds_on
+        return "" if has_it else OUT_OF_ORDER
 
     def find_operation(self, node: str, request: FindOperation) -> None:
         """Answer with the record of an operation, and the entry of its key; be silent if the record may be lost."""

@@ -34,8 +34,8 @@ class ClientWrite:
     """
 
     __slots__ = (
-        "deadline_s", "entry", "event", "is_tentative", "key", "record", "remote", "requester", "supersede_before",
-        "value",
+        "deadline_s", "entry", "event", "is_stranded", "is_tentative", "key", "record", "remote", "requester",
+        "supersede_before", "value",
     )  # fmt: skip
 
     def __init__(
@@ -61,6 +61,8 @@ class ClientWrite:
         self.value = value
         self.remote = remote
         self.is_tentative = is_tentative
+        #: Whether it builds on a tentative write that has failed, so that it is not worth sending again.
+        self.is_stranded = False
 
     @property
     def is_exclusive(self) -> bool:

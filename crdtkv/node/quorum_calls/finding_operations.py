@@ -116,7 +116,9 @@ class FindCall(Call):
     def _ask(self, nodes: set[str]) -> None:
         for name in sorted((nodes & self._cluster.alive) - self._asked - self._strangers - {self._cluster.node}):
             self._asked.add(name)
-            self._step.effects.send(name, FindOperation(self._number, self._key.identity, self._operation_id))
+            # This node counts as fenced only once its own fence is durable.
+            request = FindOperation(self._number, self._key.identity, self._operation_id)
+            self._step.answer(name, request, is_durable=not self._homes)
 
     def _progress(self) -> None:
         strangers = len(self._strangers & self._counted)

@@ -10,7 +10,7 @@ from crdtkv.causality.context import CausalContext
 from crdtkv.crdt.entry import Entry, parsed
 from crdtkv.errors import CrdtkvError, ProtocolError, StorageError
 from crdtkv.node.handoff.local_copy import LocalCopy
-from crdtkv.node.kernel.calls import BEHIND, FENCED, MOVED
+from crdtkv.node.kernel.calls import BEHIND, MOVED
 from crdtkv.node.kernel.events import Peer
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import KeyCheck, PlacedKey, prefixes_in
@@ -122,8 +122,8 @@ class ReplicaService:
             self._step.effects.send(node, Refusal(request.id, MOVED, []))
             return
         record = unguarded(request.record)
-        if record != request.record and self._attempts.refuses(key, request.record):
-            self._step.effects.send(node, Refusal(request.id, FENCED, []))
+        if record != request.record and (code := self._attempts.refusal(key, request.record)):
+            self._step.effects.send(node, Refusal(request.id, code, []))
             return
         if request.basis is not None and not self._replica.has_seen(
             key.storage_key, parsed(CausalContext.from_wire, request.basis)
@@ -145,8 +145,8 @@ class ReplicaService:
                 record = unguarded(row.record)
                 if not self._is_home(key):
                     self._step.effects.send(node, Refusal(row.id, MOVED, []))
-                elif record != row.record and self._attempts.refuses(key, row.record):
-                    self._step.effects.send(node, Refusal(row.id, FENCED, []))
+                elif record != row.record and (code := self._attempts.refusal(key, row.record)):
+                    self._step.effects.send(node, Refusal(row.id, code, []))
                 elif self._replica.adopt(key, row.entry, row.made_on, row.newest):
                     self._operations.note(record)
                     self._written.append(row.id)

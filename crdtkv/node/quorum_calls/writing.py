@@ -23,6 +23,7 @@ from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.write_quorum import WriteQuorum
 from crdtkv.node.quorum_calls.client_write import ClientWrite, Writer
 from crdtkv.node.quorum_calls.storing import StoreCall
+from crdtkv.node.replica.recent_deltas import Change
 from crdtkv.node.replica.replica import Replica
 from crdtkv.node.replica.writes import Part
 from crdtkv.quorum.tally import tally_of
@@ -154,7 +155,8 @@ class PutCall(StoreCall):
 
     def send_to(self, replica: str) -> None:
         """Send again what the replica was sent, or the whole entry."""
-        if self._is_offered and self._step.now.monotonic_s - self._started_s > OFFERED_FOR_S:
+        is_futile = self._write.is_stranded or self._step.now.monotonic_s - self._started_s > OFFERED_FOR_S
+        if self._is_offered and is_futile:
             self.lost(replica)
         else:
             self._send(replica, self._messages.get(replica) or self._whole())
@@ -189,6 +191,8 @@ class PutCall(StoreCall):
             self._replica.entries.recent.all_of(self._key.storage_key) if replica not in self._sent_recent else None
         )
         self._sent_recent.add(replica)
+        if recent is not None and self._is_offered:  # it is not among the stored changes
+            recent = Change(recent.basis, recent.delta.merge(Entry.from_bytes(sent.entry)))
         is_enough = recent is not None and recent.makes_up(self._write.entry.context)
         if recent is not None and is_enough and recent.basis.to_wire() != sent.basis:
             self._messages[replica] = sent._replace(entry=recent.delta.to_bytes(), basis=list(recent.basis.to_wire()))

@@ -74,7 +74,8 @@ class OpenOffers(Scheduled):
 
     def give_up(self, batch: Batch, is_outcome_known: bool) -> None:
         """Drop a batch whose dots may exist elsewhere: the key gets a new actor."""
-        self._write_actor.abandon(batch.key.storage_key, self._step.now.wall_ms)
+        has_entry = self._store.get(rows.data_row(batch.key.storage_key)) is not None
+        self._write_actor.abandon(batch.key.storage_key, self._step.now.wall_ms, has_entry)
         self._step.stats.count("offers_abandoned")
         if not is_outcome_known:
             for attempt in batch.attempt_ids:

@@ -10,7 +10,8 @@ All records of a step share one row, because the cost of a commit grows with its
 record) maps each operation id to the row of its record; a start builds the index from the rows.
 
 A power loss may take records of operations that other nodes were sent. So for a minute after it, in which clients may
-retry such operations, this node does not say that it has not seen an operation.
+retry such operations, this node does not say that it has not seen an operation. Nor does a learner, which has lost
+its records with its disk, until a minute after its promotion.
 
 Source: Lee et al., "Implementing Linearizability at Large Scale and Low Latency" (RIFL, 2015).
 """
@@ -124,6 +125,7 @@ class Operations(Scheduled):
     """The records of one node."""
 
     def __init__(self, kernel: Kernel, store: Store) -> None:
+        self._cluster = kernel.cluster
         self._step = kernel.step
         self._store = store
         #: A start continues in the minute of the last run, which then takes longer.
@@ -133,7 +135,9 @@ class Operations(Scheduled):
         self._noted_in: int | None = None
         #: From when on an operation that this node does not know was not begun by it.
         self.vouches_from_s = 0.0
-        if store.get(rows.POWER_LOSS) == rows.IS_RECENT and len(kernel.cluster.ring.topology.nodes) > 1:
+        self._has_lost_records = store.get(rows.OPERATIONS_LOST) is not None
+        is_forgetful = self._has_lost_records or store.get(rows.POWER_LOSS) == rows.IS_RECENT
+        if is_forgetful and len(kernel.cluster.ring.topology.nodes) > 1:
             self.vouches_from_s = kernel.step.now.monotonic_s + MINUTE_S
         self._drop_at = 0.0
         self._dropped_until = rows.operations_from(0)
@@ -187,6 +191,7 @@ class Operations(Scheduled):
             self._index(self._minute).add(self._noted, self._number)
             self._noted = []
             self._number += 1
+        self._note_lost_records()
         now_s = self._step.now.monotonic_s
         if now_s < self._drop_at:
             return
@@ -203,6 +208,17 @@ class Operations(Scheduled):
             for row, _ in self._store.scan(self._dropped_until, stop, DROPPED_AT_ONCE):
                 self._store.delete(row)
                 self._dropped_until = row
+
+    def _note_lost_records(self) -> None:
+        """Keep a node from vouching while it is a learner, and for a minute after that, through restarts."""
+        if self._cluster.node in self._cluster.ring.learners:
+            self.vouches_from_s = self._step.now.monotonic_s + MINUTE_S
+            if not self._has_lost_records:
+                self._has_lost_records = True
+                self._store.put(rows.OPERATIONS_LOST, b"")
+        elif self._has_lost_records and self.vouches:
+            self._has_lost_records = False
+            self._store.delete(rows.OPERATIONS_LOST)
 
     def _load(self) -> None:
         """Index the records that are stored."""

@@ -67,10 +67,15 @@ class WriteActor:
         self.abandon(storage_key, wall_ms)
         return self.name_for(storage_key, context)
 
-    def abandon(self, storage_key: bytes, wall_ms: int) -> None:
-        """Continue a reserved key under a new actor, in the store's current batch."""
-        if self.reserved.pop(storage_key, None) is not None:
+    def abandon(self, storage_key: bytes, wall_ms: int, has_entry: bool = True) -> None:
+        """Continue a reserved key under another actor, in the store's current batch.
+
+        A key without an entry needs no note: it is new, and `has_lost` notes it if the reserved dots turn up.
+        """
+        actor = self.reserved.pop(storage_key, None)
+        if actor == self.name:
             self.renew(wall_ms)
+        if actor is not None and has_entry:
             self._give_up(storage_key)
 
     def has_lost(

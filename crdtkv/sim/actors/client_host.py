@@ -78,8 +78,9 @@ class ClientHost:
             return
         for rank, datacenter in enumerate(self._datacenters):
             topology = self._world.topology_of(datacenter)
-            reply = TopologyReply(0, topology.to_json(), described_buckets(self._world.config), [*self._datacenters], 0)
-            reply = reply._replace(elsewhere=[["cluster_version", topology.cluster_version]])
+            document = topology.for_clients().to_json()
+            reply = TopologyReply(0, document, described_buckets(self._world.config), [*self._datacenters], 0)
+            reply = reply._replace(elsewhere=topology.versions_for_clients())
             contacts = tuple((node, 1) for node in self.given if self._datacenter(node) == datacenter)
             self.step(TopologySeen(datacenter, rank, self._shown(reply), contacts))
 

@@ -2,25 +2,29 @@
 
 import pytest
 
+from crdtkv.client.core.datacenter import DatacenterView
 from crdtkv.crdt.entry import Entry
+from crdtkv.encoding.cbor import encode_value
 from crdtkv.ids import identity_of
 from crdtkv.node.coordinate.offers import SETTLE_WAIT_S
 from crdtkv.node.kernel.events import Durable, Received
+from crdtkv.quorum.level import LOCAL_QUORUM
 from crdtkv.storage import rows
+from crdtkv.storage.memory import MemoryStore
 from crdtkv.wire.attempts import attempt_id
-from crdtkv.wire.client_messages import ErrorReply, MutateReply, MutateRequest
+from crdtkv.wire.client_messages import ErrorReply, MutateReply, MutateRequest, TopologyRequest
 from crdtkv.wire.node_messages import ReplicaWritten
-from tests.unit.node.several_nodes import CLIENT, KEY, Cluster, config, is_write
+from tests.unit.node.several_nodes import CLIENT, KEY, Ring, is_write
 
 HITS = identity_of("default", "counter", "hits")
 K, B, C = "eu-1", "eu-2", "eu-3"
 
 
-class Offering(Cluster):
+class Offering(Ring):
     """Three nodes, and a network that can hold messages back."""
 
     def __init__(self, datacenters=("eu",)):
-        super().__init__(config(3, datacenters))
+        super().__init__(3, datacenters=datacenters)
         self.held = []
 
     def request(self, name, attempt=1, tried=None, key=HITS, what=("increment", 1), level="LOCAL_QUORUM", ring=0):
@@ -150,8 +154,8 @@ def test_late_offers_are_refused_with_those_that_build_on_them(cluster, restarte
         del cluster.cores[name]
         cluster.start(name)
     cluster.release()
-    cluster.run(3)
-    assert cluster.counts() == [1, 1, 1]
+    cluster.run(1)
+    assert (cluster.counts(), [type(answer) for answer in cluster.answers[1:]]) == ([1, 1, 1], [ErrorReply] * 2)
     assert writer(cluster.send(K, cluster.request("y", 2, [K], what=("increment", 10)))) == K
     assert cluster.counts() == [11, 11, 11]
 
@@ -247,6 +251,80 @@ def test_superseding_during_an_offer_takes_no_offered_dot(cluster):
 )
 def test_an_attempt_that_cannot_be_tentative_is_refused(cluster, fields):
     assert refusal(cluster.send(K, cluster.request("x", **fields))) == "stale_replica"
+
+
+def test_clients_learn_the_ring_version_after_a_change(cluster):
+    cluster.change("weight", K, 500)
+    cluster.run(10)
+    [reply] = cluster.send(K, TopologyRequest(1))
+    ring = DatacenterView("eu", 0, reply).tentative_under(HITS, LOCAL_QUORUM, "LOCAL_QUORUM")
+    assert ring > 0
+    assert writer(cluster.send(K, cluster.request("x", ring=ring))) == K
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_replica_that_lost_its_disk_does_not_deny_what_it_had_accepted(cluster, restarts):
+    cluster.hold(lambda sender, receiver, message: (sender, receiver) == (K, B) and is_write(message))
+    writer(cluster.send(K, cluster.request("x")))
+    cluster.heal()
+    cluster.stop(C)
+    cluster.stores[C] = MemoryStore()
+    cluster.start(C, incarnation=77)
+    cluster.run(3)
+    if restarts:
+        cluster.stop(C)
+        cluster.start(C, incarnation=77)
+    assert cluster.cores[C].parts.kernel.cluster.counts
+    cluster.stop(K)
+    cluster.send(B, cluster.request("x", 2, [K]))
+    cluster.run(3)
+    assert refusal(cluster.answers) == "unavailable"
+    cluster.run(60)
+    assert writer(cluster.send(B, cluster.request("y", 2, [K]))) == B
+    assert cluster.read(HITS, at=B, level="LOCAL_QUORUM").state.value == 2
+
+
+def test_an_offer_that_overtakes_its_predecessor_is_sent_again(cluster):
+    cluster.isolate(C)
+    large = encode_value(b"v" * 70_000)
+    cluster.send(K, *(cluster.request(str(len(one)), key=KEY, what=("put", one)) for one in (b"\x01", large)))
+    cluster.run(0.25)
+    assert [type(answer) for answer in cluster.answers] == [MutateReply] * 2
+
+
+def test_a_replica_that_is_behind_on_a_large_set_gets_the_missing_changes_only(cluster):
+    big = identity_of("default", "set", "big")
+    cluster.mutate("add", *(encode_value(f"{number:060}") for number in range(200)), at=K, key=big)
+    cluster.hold(lambda sender, receiver, _: (sender, receiver) == (C, B))
+    writer(cluster.send(C, cluster.request("w", key=big, what=("add", encode_value("w")))))
+    cluster.isolate(C)
+    cluster.sent.clear()
+    cluster.send(K, *(cluster.request(name, key=big, what=("add", encode_value(name))) for name in "xy"))
+    cluster.run(0.25)
+    assert [type(answer) for answer in cluster.answers] == [MutateReply] * 2
+    assert max(len(write.entry) for _, write in cluster.writes_sent()) < 500
+    assert cluster.stored(B, big) == cluster.stored(K, big)
+
+
+def test_a_write_at_one_does_not_wait_long_for_silent_replicas(cluster):
+    cluster.isolate(K)
+    cluster.send(K, cluster.request("x"))
+    cluster.send(K, MutateRequest(99, HITS, "increment", [10], None, 0, "ONE", 1000))
+    cluster.run(SETTLE_WAIT_S + 0.25)
+    assert writer(cluster.answers) == K
+    cluster.release()
+    assert cluster.counts() == [11, 11, 11]
+
+
+def test_new_keys_that_cannot_be_settled_leave_no_rows(cluster):
+    cluster.isolate(K)
+    cluster.send(K, *(cluster.request(name, key=identity_of("default", "counter", name)) for name in "xyz"))
+    cluster.stop(B)
+    cluster.stop(C)
+    cluster.now_s += 200
+    cluster.run(0.25)
+    assert cluster.counted("offers_abandoned") == 3
+    assert cluster.stores[K].scan(*rows.NAMES_RANGE, 1) + cluster.stores[K].scan(*rows.OFFERS_RANGE, 1) == []
 
 
 def test_fences_are_dropped_after_some_minutes(cluster):

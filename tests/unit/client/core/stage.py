@@ -28,8 +28,8 @@ def topology(datacenter: str = "eu", nodes: int = 3, epoch: int = 1, learners: t
 
 def topology_reply(ring: Topology, number: int = 0) -> TopologyReply:
     """Return the answer of a node to a `TopologyRequest`."""
-    reply = TopologyReply(number, ring.to_json(), [["default", "LOCAL_QUORUM"]], ["eu", "us"], 0)
-    return reply._replace(elsewhere=[["cluster_version", ring.cluster_version]])
+    reply = TopologyReply(number, ring.for_clients().to_json(), [["default", "LOCAL_QUORUM"]], ["eu", "us"], 0)
+    return reply._replace(elsewhere=ring.versions_for_clients())
 
 
 class Stage:

@@ -13,7 +13,7 @@ from crdtkv.wire.attempts import attempt_id, attempt_in
 from crdtkv.wire.client_messages import MutateRequest
 from tests.unit.client.core.stage import KEY, Stage, topology, topology_reply
 
-RING = replace(topology(), cluster_version=3)
+RING = replace(topology(), cluster_version=3, ring_version=6)
 
 
 def first_attempt(ring=RING, level=LOCAL_QUORUM, key=KEY):
@@ -25,7 +25,7 @@ def first_attempt(ring=RING, level=LOCAL_QUORUM, key=KEY):
 @pytest.mark.parametrize("level", [LOCAL_QUORUM, LINEARIZABLE, Quorum(1, 2)], ids=repr)
 def test_a_write_that_can_do_without_one_replica_is_tentative(level):
     _, write, _, sent = first_attempt(level=level)
-    assert sent.operation_id == attempt_id(write.operation_id, 1, 0)
+    assert sent.operation_id == attempt_id(write.operation_id, 1, 6)
 
 
 @pytest.mark.parametrize(
@@ -48,7 +48,7 @@ def test_a_retry_may_begin_as_soon_as_the_coordinator_is_lost_or_silent(is_kille
     stage.down(first) if is_killed else stage.advance(SUSPECT_S + SWEEP_S)
     stage.advance(0.03)
     second, retry = stage.take_any(MutateRequest)
-    assert (second != first, retry.tried, retry.operation_id) == (True, [first], attempt_id(write.operation_id, 2, 0))
+    assert (second != first, retry.tried, retry.operation_id) == (True, [first], attempt_id(write.operation_id, 2, 6))
     assert retry.begin_by_ms > stage.now * 1000
     stage.refuse(second, retry, Unavailable(2, 1))
     stage.advance(0.05)
@@ -62,9 +62,19 @@ def test_a_write_that_a_node_cannot_make_tentative_is_repeated_as_an_ordinary_on
     assert stage.take_any(MutateRequest)[1].operation_id == write.operation_id
 
 
+def test_a_retry_that_a_node_cannot_make_tentative_searches_as_an_ordinary_one():
+    stage, write, first, _ = first_attempt()
+    stage.down(first)
+    stage.advance(0.03)
+    stage.refuse(*stage.take_any(MutateRequest), StaleReplica("another ring"))
+    stage.advance(0.05)
+    _, retry = stage.take_any(MutateRequest)
+    assert (retry.operation_id, retry.tried, retry.begin_by_ms) == (write.operation_id, [first], 1)
+
+
 def test_after_a_ring_change_a_retry_only_searches_while_the_first_attempt_may_begin():
     stage, write, first, _ = first_attempt()
-    stage.core.routing.current.learn(topology_reply(replace(RING, epoch=2, ring_version=1)))
+    stage.core.routing.current.learn(topology_reply(replace(RING, epoch=2, ring_version=7)))
     stage.down(first)
     stage.advance(0.03)
     _, retry = stage.take_any(MutateRequest)
