@@ -5,7 +5,7 @@ are killed and restarted before anything is read. Restart CPU is the total of al
 ready. Write amplification counts the bytes that one node sends to the disk, log included, per byte of value (Linux
 only). The operating system's page cache stays warm.
 
-Run: python benchmarks growth [--keys 20000 200000 2000000] [--value-bytes 1000] [--memory-mib 160]
+Run: python benchmarks growth [--keys 20000 200000 2000000] [--value-bytes 1000] [--memory-mib 160] [--plot FILE.svg]
 """
 
 import argparse
@@ -21,6 +21,7 @@ from pathlib import Path
 import crdtkv
 from cluster.one_datacenter import config_of
 from crdtkv.autoscale.utilisation import cpu_seconds
+from crdtkv.cli.processes import run_loop
 from crdtkv.client.for_each import for_each
 from crdtkv.config.model import StorageConfig
 from crdtkv.local.cluster import LocalCluster
@@ -28,6 +29,11 @@ from crdtkv.local.cluster import LocalCluster
 NODES = 3
 WORKERS = 128
 FEW = 10
+PANELS = {
+    "Operations per second": ("puts/s", "quorum gets/s"),
+    "Milliseconds": ("one quorum get, ms", "scan of 10 keys, ms", "range of 10 keys, ms"),
+    "CPU seconds, three nodes": ("restart CPU, s",),
+}
 
 
 def key_of(number: int) -> str:
@@ -41,10 +47,15 @@ def written_bytes(cluster: LocalCluster) -> int:
     return int(counters.split("\nwrite_bytes:")[1].split()[0])
 
 
+def peak_mib(pid: int) -> float:
+    """Return the highest resident memory of a process."""
+    return int(Path(f"/proc/{pid}/status").read_text().split("VmHWM:")[1].split()[0]) / 1024
+
+
 async def median_ms(act: Callable[[], Awaitable[object]]) -> float:
     """Return the median duration of sequential calls."""
     times = []
-    for _ in range(21):
+    for _ in range(101):
         began = time.perf_counter()
         await act()
         times.append(time.perf_counter() - began)
@@ -53,10 +64,14 @@ async def median_ms(act: Callable[[], Awaitable[object]]) -> float:
 
 async def fill(cluster: LocalCluster, numbers: range, value_bytes: int) -> dict[str, float]:
     """Add keys, and return the write figures."""
+    slowest_s = 0.0
     async with crdtkv.connect(cluster.config, timeout=60) as kv:
 
         async def put(number: int) -> None:
+            nonlocal slowest_s
+            began = time.perf_counter()
             await kv.put(key_of(number), random.randbytes(value_bytes))
+            slowest_s = max(slowest_s, time.perf_counter() - began)
 
         for number in range(FEW):
             await kv.put(f"few:{number}", random.randbytes(value_bytes), consistency="LOCAL_ALL")
@@ -64,18 +79,21 @@ async def fill(cluster: LocalCluster, numbers: range, value_bytes: int) -> dict[
         await for_each(numbers, put, WORKERS)
         return {
             "puts/s": len(numbers) / (time.perf_counter() - began),
+            "slowest put, ms": 1000 * slowest_s,
             "write amplification": (written_bytes(cluster) - before) / (len(numbers) * value_bytes),
+            "peak memory of a node, MiB": max(peak_mib(node.pid) for node in cluster.nodes.values()),
         }
 
 
 async def restart(cluster: LocalCluster) -> dict[str, float]:
     """Kill and restart all nodes, and return what that cost."""
     await asyncio.gather(*(node.kill() for node in cluster.nodes.values()))
+    disk_bytes = sum(file.stat().st_size for file in (cluster.directory / "eu-1").rglob("*"))
     await asyncio.gather(*map(cluster.start_node, cluster.nodes))
     async with crdtkv.connect(cluster.config) as kv:
         while not all(node and node["merkle_built"] for node in (await kv.status()).values()):  # noqa: ASYNC110
             await asyncio.sleep(0.2)
-    return {"restart CPU, s": cpu_seconds(cluster.config)}
+    return {"disk of a node, MiB": disk_bytes / 2**20, "restart CPU, s": cpu_seconds(cluster.config)}
 
 
 async def read(kv: crdtkv.Client, keys: int) -> dict[str, float]:
@@ -107,8 +125,25 @@ async def read(kv: crdtkv.Client, keys: int) -> dict[str, float]:
     }
 
 
-async def main(sizes: list[int], value_bytes: int, memory_mib: int) -> None:
-    """Print the figures of each size as soon as they are known."""
+def draw(results: dict[int, dict[str, float]], file: Path) -> None:
+    """Plot rates, latencies and the cost of a restart over the number of keys; requires matplotlib."""
+    import matplotlib as mpl
+    from matplotlib.figure import Figure
+
+    figure = Figure(figsize=(11, 3.2), layout="constrained")
+    for panel, (unit, names) in zip(figure.subplots(1, len(PANELS)), PANELS.items(), strict=True):
+        for name in names:
+            panel.plot([*results], [one[name] for one in results.values()], marker="o", label=name.split(",")[0])
+        panel.set(xscale="log", xlabel="Keys", ylabel=unit, ylim=(0, 1.5 * panel.get_ylim()[1]))
+        panel.spines[["top", "right"]].set_visible(False)
+        panel.legend(frameon=False, loc="upper left")
+    with mpl.rc_context({"svg.fonttype": "none"}):
+        figure.savefig(file)
+
+
+async def main(sizes: list[int], value_bytes: int, memory_mib: int) -> dict[int, dict[str, float]]:
+    """Print the figures of each size as soon as they are known, and return them all."""
+    results = {}
     config = config_of(1, NODES).model_copy(update={"storage": StorageConfig(memory_mib=memory_mib)})
     with tempfile.TemporaryDirectory(prefix="crdtkv-growth-") as directory:
         needed = 1.5 * NODES * sizes[-1] * (value_bytes + 200)
@@ -121,7 +156,9 @@ async def main(sizes: list[int], value_bytes: int, memory_mib: int) -> None:
                     figures |= await read(kv, keys)
                 print(f"{keys:,} keys")
                 for name, figure in figures.items():
-                    print(f"  {name:<34}{figure:>10,.1f}", flush=True)
+                    print(f"  {name:<34}{figure:>12,.2f}", flush=True)
+                results[keys] = figures
+    return results
 
 
 if __name__ == "__main__":
@@ -129,7 +166,10 @@ if __name__ == "__main__":
     parser.add_argument("--keys", type=int, nargs="+", default=[20_000, 200_000, 2_000_000])
     parser.add_argument("--value-bytes", type=int, default=1000)
     parser.add_argument("--memory-mib", type=int, default=160)
+    parser.add_argument("--plot", type=Path, metavar="FILE.svg")
     arguments = parser.parse_args()
     if min(arguments.keys) <= FEW or arguments.value_bytes < 1:
         parser.error(f"--keys must be above {FEW}, and --value-bytes above 0")
-    asyncio.run(main(sorted(set(arguments.keys)), arguments.value_bytes, arguments.memory_mib))
+    measured = run_loop(main(sorted(set(arguments.keys)), arguments.value_bytes, arguments.memory_mib))
+    if arguments.plot:
+        draw(measured, arguments.plot)

@@ -78,6 +78,11 @@ def values_of(state: CausalState, codec: Codec[Any] = CBOR) -> list[Any]:
 
 def read_of(state: CausalState | None, codec: Codec[V]) -> Read[V]:
     """Return all values of a state, and the stored values that the codec refuses."""
+    if type(state) is Register and len(state.versions) == 1:
+        try:
+            return Read([decoded(codec, state.versions[0].value)], [], None, True)
+        except CrdtkvError as error:
+            return Read([], [Undecodable(state.versions[0].value, error)], error, True)
     if state is None or state.is_empty:
         return Read([], [])
     values: list[Any] = []

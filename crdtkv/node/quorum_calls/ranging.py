@@ -195,6 +195,9 @@ class RangeCall(Call):
 
 
 def _merged(pages: list[Page], keys: KeyRange, limit: int) -> tuple[list[tuple[bytes, bytes | None]], bytes | None]:
+    first, end = pages[0]
+    if len(first) <= limit and all(page == pages[0] for page in pages[1:]):  # replicas of the same shards that agree
+        return [(identity_in(storage_key), entry) for storage_key, entry in first], end
     ends = sorted([identity_in(end) for _, end in pages if end is not None], reverse=keys.reverse)
     covered = keys.through(ends[0]) if ends else keys
     versions: dict[bytes, list[bytes]] = {}
