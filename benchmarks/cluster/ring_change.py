@@ -40,7 +40,7 @@ from crdtkv.ring.token import storage_key_of
 VALUE = "v" * 100
 FILLERS = 256
 READERS = 500
-RECEIVED = "crdtkv_merkle_repaired_total"
+RECEIVED = ("crdtkv_merkle_repaired_total", "crdtkv_entries_copied_total")
 AWAY_S = 10.0
 Disturbing = Coroutine[object, object, None] | None
 
@@ -106,13 +106,13 @@ async def lost(kv: crdtkv.Client, keys: list[str]) -> int:
 
 
 def received(config: ClusterConfig, name: str) -> int:
-    """Return how many entries a node has merged or sent in comparisons with others."""
+    """Return how many entries a node has copied, or merged or sent in comparisons with others."""
     found = config.find_node(name)
     assert found is not None
     url = f"http://127.0.0.1:{found[1].http_port}/metrics"
     with urllib.request.urlopen(url, timeout=10) as answer:
         lines = answer.read().decode().splitlines()
-    return next(int(float(line.split()[1])) for line in lines if line.startswith(RECEIVED))
+    return sum(int(float(line.split()[1])) for line in lines if line.startswith(RECEIVED))
 
 
 async def disturb(stop: Callable[[], Awaitable[None]], start: Callable[[], Awaitable[None]], after_s: float) -> None:
