@@ -7,19 +7,20 @@ began is there if enough replicas are (`missing_writes`).
 
 import json
 import time
+from bisect import bisect_right
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
 from functools import reduce
-from heapq import merge
-from itertools import chain, groupby, islice
+from itertools import chain, islice
 from operator import itemgetter
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from crdtkv.causality.hybrid_clock import from_wall_ms
 from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.plain_values import PlainValues
 from crdtkv.errors import ConfigError, StorageError
-from crdtkv.ids import parse_identity
+from crdtkv.ids import identity_prefix, parse_identity
 from crdtkv.node.handoff.hints import entry_in
 from crdtkv.node.replica.placements import placements_in
 from crdtkv.quorum.level import majority
@@ -87,24 +88,30 @@ class NodeBackup:
         """The placements of all buckets."""
         return placements_in(self._store)
 
-    def read(self) -> Iterator[Row]:
-        """Yield storage keys and entries, in order.
+    def read(self) -> tuple[Iterator[list[Row]], Iterator[list[Row]]]:
+        """Return the rows of the stored entries, and those of the hints: each in order, in pages that are not empty.
 
-        Raises:
-            StorageError: not everything could be read.
+        The iterators raise `StorageError` if not everything could be read.
         """
-        for row, entry in merge(scan_all(self._entries, *rows.DATA_RANGE, _PAGE_ROWS), self._hinted()):
-            self.entries += 1
-            yield rows.storage_key_in(row), entry
+        return self._stored(), self._hinted()
 
-    def _hinted(self) -> Iterator[Row]:
-        """Yield the entries of hints, under the rows in which a home replica would hold them."""
+    def _stored(self) -> Iterator[list[Row]]:
+        start, stop = rows.DATA_RANGE
+        while found := self._entries.scan(start, stop, _PAGE_ROWS):
+            self.entries += len(found)
+            start = found[-1][0] + b"\0"
+            yield found
+
+    def _hinted(self) -> Iterator[list[Row]]:
+        """Yield the entries of hints in one page, under the rows in which a home replica would hold them."""
         found: list[Row] = []
         for row, value in scan_all(self._store, *rows.HINT_RANGE, _PAGE_ROWS):
             entry = entry_in(value)
             if entry is not None:
                 found.append((rows.data_row(rows.hint_in(row)[0]), entry))
-        yield from sorted(found)
+        self.entries += len(found)
+        if found:
+            yield sorted(found)
 
 
 class Backup(NamedTuple):
@@ -119,13 +126,19 @@ class Backup(NamedTuple):
             StorageError: not everything could be read.
         """
         beginnings = tuple(f"{bucket}\0".encode() for bucket in buckets)
-        for storage_key, entries in groupby(merge(*(node.read() for node in self.nodes)), itemgetter(0)):
+        plain = PlainValues(lambda encoded, _: Entry.from_bytes(encoded))
+        kind, type_tag = b"", ""  # bucket and type of the last key
+        for storage_key, versions in _by_key([pages for node in self.nodes for pages in node.read()]):
             identity = identity_in(storage_key)
             if beginnings and not identity.startswith(beginnings):
                 continue
-            if not parse_identity(identity).key.startswith(prefix):
+            if not kind or not identity.startswith(kind):
+                key = parse_identity(identity)
+                kind, type_tag = identity_prefix(key.bucket, key.type_tag), key.type_tag
+            if not identity.startswith(prefix, len(kind)):
                 continue
-            entry = _joined({encoded for _, encoded in entries})
+            is_plain = len(versions) == 1 and plain.timestamp(versions[0], type_tag)
+            entry = Entry.lasting(versions[0], type_tag) if is_plain else _joined(versions)
             if entry.expires_at != 0:
                 yield identity, entry
 
@@ -237,5 +250,25 @@ def _missing_in(copies: list[tuple[NodeBackup, HashRing]], factor: int) -> int:
     return sum(count <= wanted - majority(wanted) for count, wanted in zip(held, replicas, strict=True))
 
 
-def _joined(encoded: set[bytes]) -> Entry:
+def _by_key(sources: list[Iterator[list[Row]]]) -> Iterator[tuple[bytes, list[bytes]]]:
+    """Yield each storage key in order, with its distinct entries; each source yields sorted pages, none empty."""
+    waiting = [(page, source) for source in sources if (page := next(source, []))]
+    while waiting:
+        last = min(page[-1][0] for page, _ in waiting)
+        found: dict[bytes, list[bytes]] = {}
+        for page, _ in waiting:
+            count = bisect_right(page, last, key=itemgetter(0))
+            for row, entry in page[:count]:
+                versions = found.get(row)
+                if versions is None:
+                    found[row] = [entry]
+                elif entry not in versions:
+                    versions.append(entry)
+            del page[:count]
+        for row in sorted(found):
+            yield rows.storage_key_in(row), found[row]
+        waiting = [(rest, source) for page, source in waiting if (rest := page or next(source, []))]
+
+
+def _joined(encoded: list[bytes]) -> Entry:
     return reduce(Entry.merge, map(Entry.from_bytes, sorted(encoded)))

@@ -1,71 +1,122 @@
 """`Restore`: merges the entries of a backup into every data center that stores their bucket.
 
-A merge never replaces a newer write or deletion, so each key is read first to report what the merge did.
+Entries travel in pages, and the node that stores a page reports what each merge did. Those that it leaves out are sent
+alone, as are bounded counters, and all entries before cluster version 3; each of these keys is read first for the
+report. A merge never replaces a newer write or deletion.
 """
 
 import asyncio
 import time
-from collections.abc import Iterable, Mapping
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator, Mapping
 
+from crdtkv.backup.pages import Page, pages_of
 from crdtkv.backup.tally import Tally
 from crdtkv.causality.hybrid_clock import from_wall_ms
 from crdtkv.client.client import Client
+from crdtkv.client.core.waiting import RestorePage
 from crdtkv.client.for_each import for_each
 from crdtkv.client.handles import BoundedCounterHandle
 from crdtkv.crdt.bounded_counter import BoundedCounter
 from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.merge_outcome import SUPERSEDED, UNCHANGED, WRITTEN, merge_outcome
 from crdtkv.errors import CrdtkvError, InvalidKey, InvalidRequest, ProtocolError, UnknownBucket, ValueTooLarge
 from crdtkv.ids import parse_identity
-from crdtkv.ring.shards import Placement
+from crdtkv.ring.shards import Placement, Shards
+from crdtkv.wire.bulk_messages import BULK_FROM
 
-WORKERS = 256
-#: The timeout of one key; long enough for a node to restart.
+#: The most pages in flight, and the most keys of each that are in flight alone.
+PAGES_AT_ONCE = 4
+KEYS_AT_ONCE = 64
+#: The timeout of one page or key; long enough for a node to restart.
 RESTORE_S = 60.0
 #: Errors that concern one key. Any other error would fail the remaining keys too, and ends the restore.
 _OF_ONE_KEY = (InvalidKey, InvalidRequest, UnknownBucket, ValueTooLarge, ProtocolError)
 
 
 class Restore:
-    """One restore; `clients` are by data center, `placements` by bucket."""
+    """One restore at up to `mib_per_s`; `clients` are by data center, `placements` by bucket."""
 
-    def __init__(self, clients: Mapping[str, Client], placements: Mapping[str, Placement], tally: Tally) -> None:
+    def __init__(
+        self, clients: Mapping[str, Client], placements: Mapping[str, Placement], tally: Tally, mib_per_s: float
+    ) -> None:
         self._clients = clients
         self._placements = placements
         self._tally = tally
+        self._bytes_per_s = mib_per_s * 1024 * 1024
+        self._next_at = 0.0
 
     async def run(self, entries: Iterable[tuple[bytes, Entry]]) -> None:
         """Merge all entries."""
+        shards = Shards(next(iter(self._clients.values())).topology.partitions, self._placements)
+        await for_each(pages_of(self._unexpired(entries), shards), self._restore_page, PAGES_AT_ONCE)
 
-        async def restore(found: tuple[bytes, Entry]) -> None:
-            try:
-                self._tally.count(await self._restore(*found))
-            except _OF_ONE_KEY as error:
-                self._tally.fail(repr(parse_identity(found[0])), error)
+    def _unexpired(self, entries: Iterable[tuple[bytes, Entry]]) -> Iterator[tuple[bytes, Entry]]:
+        for found in entries:
+            if found[1].expires_at is not None and _visible(found[1]).is_tombstone:
+                self._tally.count("expired")
+            else:
+                yield found
 
-        await for_each(entries, restore, WORKERS)
+    async def _restore_page(self, page: Page) -> None:
+        now_s = time.monotonic()
+        begins_at = max(self._next_at, now_s)
+        self._next_at = begins_at + page.size / self._bytes_per_s
+        await asyncio.sleep(begins_at - now_s)
+        alone = [found for found in page.entries if found[1].type_tag == BoundedCounter.type_tag]
+        together = [found for found in page.entries if found[1].type_tag != BoundedCounter.type_tag]
+        outcomes = await self._outcomes(together) if together else []
+        for outcome, count in Counter(filter(None, outcomes)).items():
+            self._tally.count(outcome, count)
+        alone += [found for found, outcome in zip(together, outcomes, strict=True) if not outcome]
+        await for_each(alone, self._restore_alone, min(KEYS_AT_ONCE, len(alone)))
+
+    async def _outcomes(self, entries: list[tuple[bytes, Entry]]) -> list[str]:
+        """Merge entries of one shard everywhere; return the outcome of each, "" if it must be sent alone."""
+        identity = entries[0][0]
+        rows: list[object] = [item for key, entry in entries for item in (key, entry.to_bytes())]
+        try:
+            executors = [client._scope.executor for client in self._holders(identity)]
+            if any(executor.view.cluster_version < BULK_FROM for executor in executors):
+                return [""] * len(entries)
+            calls = [executor.host.run(RestorePage(identity, rows, RESTORE_S)) for executor in executors]
+            first, *others = [reply.outcomes for reply in await asyncio.gather(*calls)]
+        except _OF_ONE_KEY:
+            return [""] * len(entries)
+        return [_overall(outcomes) for outcomes in zip(first, *others, strict=True)] if others else list(first)
+
+    async def _restore_alone(self, found: tuple[bytes, Entry]) -> None:
+        try:
+            self._tally.count(await self._restore(*found))
+        except _OF_ONE_KEY as error:
+            self._tally.fail(repr(parse_identity(found[0])), error)
 
     async def _restore(self, identity: bytes, entry: Entry) -> str:
-        visible = entry.at(from_wall_ms(int(time.time() * 1000)))
-        if visible.is_tombstone:
-            return "expired"
-        key = parse_identity(identity)
-        placement = self._placements.get(key.bucket)
-        if placement is None:
-            raise UnknownBucket(f"bucket {key.bucket!r} is in the backup, but not in this cluster's configuration")
-        clients = [client for datacenter, client in self._clients.items() if placement.includes(datacenter)]
+        key, clients = parse_identity(identity), self._holders(identity)
         if isinstance(entry.state, BoundedCounter):
             return await _restore_bounded(clients[0].bucket(key.bucket).bcounter(key.key), entry.state.value)
-        outcomes = await asyncio.gather(*(_outcome_in(client, identity, visible) for client in clients))
+        outcomes = await asyncio.gather(*(_outcome_in(client, identity, _visible(entry)) for client in clients))
         await asyncio.gather(*(client.restore(identity, entry.to_bytes(), timeout=RESTORE_S) for client in clients))
-        return next(one for one in ("superseded", "written", "unchanged") if one in outcomes)
+        return _overall(outcomes)
+
+    def _holders(self, identity: bytes) -> list[Client]:
+        """Return the clients of the data centers that store a key's bucket."""
+        bucket = parse_identity(identity).bucket
+        placement = self._placements.get(bucket)
+        if placement is None:
+            raise UnknownBucket(f"bucket {bucket!r} is in the backup, but not in this cluster's configuration")
+        return [client for datacenter, client in self._clients.items() if placement.includes(datacenter)]
 
 
-def merge_outcome(present: Entry, restored: Entry) -> str:
-    """Return whether merging `restored` changes the value, finds it there, or loses against a newer one."""
-    before = present.state.to_wire()
-    if present.merge(restored).state.to_wire() != before:
-        return "written"
-    return "unchanged" if restored.state.to_wire() == before else "superseded"
+def _visible(entry: Entry) -> Entry:
+    return entry.at(from_wall_ms(int(time.time() * 1000)))
+
+
+def _overall(outcomes: Collection[str]) -> str:
+    """Return the outcome of a key, given that in each data center."""
+    if "" in outcomes:
+        return ""
+    return SUPERSEDED if SUPERSEDED in outcomes else WRITTEN if WRITTEN in outcomes else UNCHANGED
 
 
 async def _outcome_in(client: Client, identity: bytes, entry: Entry) -> str:
@@ -73,16 +124,16 @@ async def _outcome_in(client: Client, identity: bytes, entry: Entry) -> str:
     try:
         found = await client.bucket(key.bucket).of_type(key.type_tag, key.key).entry(consistency="LOCAL_QUORUM")
     except CrdtkvError:
-        return "written"  # a range that lost its replicas cannot be read, and is what a restore is for
-    return "written" if found.state is None else merge_outcome(Entry(found.state, found.context.seen), entry)
+        return WRITTEN  # a range that lost its replicas cannot be read, and is what a restore is for
+    return WRITTEN if found.state is None else merge_outcome(Entry(found.state, found.context.seen), entry)
 
 
 async def _restore_bounded(counter: BoundedCounterHandle, value: int) -> str:
     """Restore only the value: the rights in the backup may belong to nodes that no longer exist."""
     present = await counter.entry(consistency="LOCAL_QUORUM", timeout=RESTORE_S)
     if (present.value or 0) == value:
-        return "unchanged"
+        return UNCHANGED
     if present.context.seen:
-        return "superseded"
+        return SUPERSEDED
     await counter.increment(value, consistency="LOCAL_QUORUM", timeout=RESTORE_S)
-    return "written"
+    return WRITTEN

@@ -15,9 +15,9 @@ class Tally:
         self.failures: list[str] = []
         self._progress = progress
 
-    def count(self, outcome: str) -> None:
-        """Count one record."""
-        self.counts[outcome] = self.counts.get(outcome, 0) + 1
+    def count(self, outcome: str, records: int = 1) -> None:
+        """Count one record, or several."""
+        self.counts[outcome] = self.counts.get(outcome, 0) + records
         self._progress(sum(self.counts.values()))
 
     def fail(self, place: str, error: CrdtkvError) -> None:

@@ -14,22 +14,28 @@ import pytest_asyncio
 
 import crdtkv
 from crdtkv import Client
+from crdtkv.backup import restoring
 from crdtkv.backup.backup_files import backup_in
 from crdtkv.backup.catalog import Catalog
 from crdtkv.backup.record_writer import write_record
+from crdtkv.backup.tally import Tally
 from crdtkv.config.loader import load
 from crdtkv.config.model import ClusterConfig
+from crdtkv.crdt.entry import Entry
 from crdtkv.errors import ConfigError, InvalidRequest
+from crdtkv.ids import identity_of
 from crdtkv.local.cluster import LocalCluster
 from crdtkv.local.ports import on_free_ports
 from crdtkv.server.backups import ABOUT, STORE
 from crdtkv.storage import identity
 from crdtkv.storage.rocks import RocksStore
+from crdtkv.version import CLUSTER_VERSION
 from tests.integration import program
 from tests.integration.conftest import DATACENTERS
 from tests.integration.program import Outcome
 from tests.integration.test_cli_moving import content, fill
 from tests.integration.waiting import eventually
+from tests.unit.node.bulk_data import plain, written
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 NEEDS_OWN_CLUSTER = True
@@ -82,6 +88,21 @@ async def test_a_cluster_of_another_size_gets_everything_back(
             assert await kv.get("trip:deleted") is None
     async with crdtkv.connect(other.config) as kv:
         assert await kv.bcounter("trip:bounded").decrement(5) == 0  # by the rights of the node that there is
+
+
+@pytest.mark.parametrize("has_pages", [True, False])
+async def test_keys_are_counted_alike_in_pages_and_alone(
+    other: LocalCluster, has_pages: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if not has_pages:
+        monkeypatch.setattr(restoring, "BULK_FROM", CLUSTER_VERSION + 1)  # as in a cluster that is not upgraded yet
+    damaged = Entry.lasting(written("register", "put", b"\x01").to_bytes() + b"\0", "register")
+    entries = [*(plain(20) | plain(3, "unknown")).items(), (identity_of("default", "register", "damaged"), damaged)]
+    async with crdtkv.connect(other.config) as kv:
+        for outcome in ("written", "unchanged"):
+            tally = Tally()
+            await restoring.Restore({"us": kv}, other.config.placements, tally, 64).run(entries)
+            assert {name: count for name, count in tally.counts.items() if count} == {outcome: 20, "failed": 4}
 
 
 async def test_newer_values_and_deletions_stay_and_an_export_brings_the_old_ones_back(

@@ -4,8 +4,8 @@ The document names, for every node, the incarnation of its disk. If a node's own
 wiped, restored, damaged or swapped, or the node has detected a loss: writes that it once acknowledged may be gone.
 Until the document names the new incarnation, the node is *quarantined*: it serves no requests, because others would
 count its answers. It enters itself as a *learner*, by compare-and-set; from then on it takes writes and counts in no
-quorum. A learner compares all its partitions with every other replica, in anti-entropy sessions, and merges the entries
-it lacks. When all sessions are done it holds everything that was acknowledged before, and enters itself as a member.
+quorum. A learner copies its partitions, then compares them with every other replica in anti-entropy sessions. When all
+sessions are done it holds everything that was acknowledged before, and enters itself as a member.
 
 A node without an incarnation in the document, at the first start of a cluster, enters its incarnation and counts at
 once, unless its disk replaces an earlier one: the bucket may be lost, and the document be that of a first start
@@ -221,6 +221,7 @@ class Enrollment(Scheduled):
             self._learning_from = peers
             for peer in peers:
                 self._anti_entropy.begin_full_comparison(peer)
+            self._anti_entropy.copy_first(self._anti_entropy.own)
         elif self.lost.shards:
             self.lost.search()
         elif not self._anti_entropy.full_comparisons:

@@ -2,13 +2,16 @@
 
 Entries arrive in messages of a stream (`geo_replication.replication`), in exchanges (`geo_replication.anti_entropy`)
 and in writes that wait for this data center (`remote_service`). This node merges those of which it is a home replica,
-and sends the results to the other home replicas, all in one message.
+and sends the results to the other home replicas, all in one message. A plain value (`crdt.plain_values`) of a key that
+is new here is stored and sent on as it is, so filling a data center and restoring a backup parse almost nothing.
 """
 
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
+from crdtkv.causality.hybrid_clock import HybridTimestamp
 from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.plain_values import PlainValues
 from crdtkv.errors import CrdtkvError, InsufficientStorage
 from crdtkv.node.kernel.cluster_view import Replicas
 from crdtkv.node.kernel.kernel import Kernel
@@ -21,11 +24,20 @@ APPLY_TIMEOUT_S = 5.0
 
 
 class ArrivedEntry(NamedTuple):
-    """An entry of another data center; `is_part` if it is a part whose basis this node, a home replica, has seen."""
+    """An entry of another data center; `is_part` if it is a part whose basis this node, a home replica, has seen.
+
+    `plain_at` is its timestamp if it is known to be a plain value, else 0.
+    """
 
     key: PlacedKey
     entry: Entry
     is_part: bool = False
+    plain_at: HybridTimestamp = 0
+
+    @property
+    def newest(self) -> HybridTimestamp:
+        """The highest timestamp in the entry."""
+        return self.plain_at or self.entry.state.newest()
 
 
 class Applier:
@@ -36,6 +48,17 @@ class Applier:
         self._step = kernel.step
         self._replica = replica
         self._quorum_calls = quorum_calls
+        self._plain = PlainValues(Entry.from_peer)
+
+    def checked(self, key: PlacedKey, encoded: bytes, is_part: bool = False) -> ArrivedEntry:
+        """Check the bytes of an entry that enters this data center.
+
+        Raises:
+            ProtocolError: it is not an entry, of another type, or not in canonical form.
+        """
+        plain_at = self._plain.timestamp(encoded, key.type_tag)
+        entry = Entry.lasting(encoded, key.type_tag) if plain_at else Entry.from_peer(encoded, key.type_tag)
+        return ArrivedEntry(key, entry, is_part, plain_at)
 
     def apply(
         self,
@@ -61,8 +84,8 @@ class Applier:
 
     def _merged(self, arrived: ArrivedEntry, is_home: bool) -> AppliedEntry:
         """Merge an entry here, if this node is a home replica; return what the others must store."""
-        key, entry, is_part = arrived
-        if not is_home:
+        key, entry, is_part, plain_at = arrived
+        if not is_home or (plain_at and self._replica.take_over(key, entry.to_bytes(), plain_at)):
             return AppliedEntry(key, entry.to_bytes(), b"", 0)
         result, made_on = self._replica.merge_from_elsewhere(key, entry)
         if is_part and not made_on:

@@ -1,17 +1,21 @@
 """`HandoverCall`: gives the home replicas what they lack of one page of entries.
 
-It goes to all home replicas at once: first the digests, then the entries that each wants, in the messages of
-anti-entropy (`repair.exchange`). A page counts as handed over when every home replica has all of it on disk.
+It goes to all home replicas at once: first the digests (`repair.shard_pages`), then the entries that each lacks. A page
+counts as handed over when every home replica has all of it on disk. Before cluster version 3 the digests travel with
+their keys, as in anti-entropy (`repair.exchange`).
 """
 
 from collections.abc import Callable, Sequence
+from typing import Any
 
+from crdtkv.errors import ProtocolError
 from crdtkv.merkle.forest import LEAVES
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.repair.exchange import ListeningCall
 from crdtkv.node.repair.tree_comparison import Digests, TreeComparison, in_messages
+from crdtkv.wire.bulk_messages import BULK_FROM, CheckHeld
 from crdtkv.wire.messages import Message
-from crdtkv.wire.node_messages import EntriesTaken, GiveEntries, LeafReply, LeafRequest
+from crdtkv.wire.node_messages import DigestReply, EntriesTaken, GiveEntries, LeafReply, LeafRequest
 
 
 class HandoverCall(ListeningCall):
@@ -22,6 +26,8 @@ class HandoverCall(ListeningCall):
         self._comparison = comparison
         self._shard = shard
         self._ended = ended
+        self._is_bulk = kernel.cluster.ring.topology.cluster_version >= BULK_FROM
+        self._digests: list[Any] = []
         #: By home replica: how many answers it owes.
         self._owed: dict[str, int] = {}
 
@@ -29,7 +35,12 @@ class HandoverCall(ListeningCall):
         """Send the digests of the entries after a storage key, up to `end`."""
         self.listen()
         self._owed = dict.fromkeys(homes, 1)
-        request = LeafRequest(self.number, self._shard, 0, LEAVES - 1, after, end, [*digests], only_gives=True)
+        self._digests = [*digests]
+        request: Message
+        if self._is_bulk:
+            request = CheckHeld(self.number, self._shard, after, end, b"".join([row[1] for row in self._digests]))
+        else:
+            request = LeafRequest(self.number, self._shard, 0, LEAVES - 1, after, end, [*digests], only_gives=True)
         for name in homes:
             self._step.effects.send_when_durable(name, request)
 
@@ -40,6 +51,8 @@ class HandoverCall(ListeningCall):
         self._heard_at = self._step.now.monotonic_s
         if isinstance(message, LeafReply):
             self._give(replica, message.wanted)
+        elif isinstance(message, DigestReply):
+            self._give(replica, [self._storage_key_at(position) for position in message.different])
         elif not isinstance(message, EntriesTaken):
             return
         elif not message.is_whole:
@@ -57,6 +70,11 @@ class HandoverCall(ListeningCall):
     def fail(self) -> None:
         """End the handover: the page is not handed over."""
         self._end(is_whole=False)
+
+    def _storage_key_at(self, position: object) -> object:
+        if type(position) is not int or not 0 <= position < len(self._digests):
+            raise ProtocolError(f"a page of {len(self._digests)} entries has no position {position!r:.40}")
+        return self._digests[position][0]
 
     def _give(self, replica: str, wishes: Sequence[object]) -> None:
         """Send the entries that a home replica wants."""

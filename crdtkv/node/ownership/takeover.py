@@ -2,7 +2,8 @@
 
 In each phase it compares all shards that it shares with each other node, once from the beginning of the phase on
 (`repair.anti_entropy`): so it is filled, and knows that all others have entered the phase. Then it enters itself as
-ready. Nodes that are lost or taken over are not asked; one that is down is waited for.
+ready. Nodes that are lost or taken over are not asked; one that is down is waited for. The first phase begins with a
+copy of the gained shards (`repair.copying`), which leaves little to the comparison.
 
 A node that gives a shard away may have noted that another data center lacks entries of it (`comparison_marks`). So the
 nodes that gain shards compare themselves with all other data centers, too, after the change.
@@ -14,7 +15,7 @@ from crdtkv.node.repair.anti_entropy import AntiEntropy
 from crdtkv.node.replica.comparison_marks import GIVE, ComparisonMarks
 from crdtkv.node.replica.intact import without_intact_replica
 from crdtkv.ring.changes import with_ready
-from crdtkv.ring.topology import JOINT
+from crdtkv.ring.topology import FILLING, JOINT
 
 PROPOSE_EVERY_S = 1.0
 
@@ -69,6 +70,7 @@ class Takeover(Scheduled):
             self._propose_at = 0.0
             for peer in peers:
                 self._anti_entropy.begin_full_comparison(peer)
+            self._anti_entropy.copy_first(self._gained() if topology.phase == FILLING else [])
         elif not self.waits_for and now_s >= self._propose_at and not self._may_lack_entries:
             self._propose_at = now_s + PROPOSE_EVERY_S
             if without_intact_replica(self._cluster):
@@ -77,3 +79,7 @@ class Takeover(Scheduled):
                 self._marks.set_all(GIVE)
             wanted = with_ready(topology, self._cluster.node, self._cluster.movers)
             self._step.effects.held_proposal = Proposal(topology, wanted)
+
+    def _gained(self) -> list[int]:
+        cluster = self._cluster
+        return [shard for shard in self._anti_entropy.own if cluster.node not in cluster.replica_set(shard).before]

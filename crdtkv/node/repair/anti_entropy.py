@@ -12,16 +12,18 @@ Entries that are being written differ for a moment; repairing them changes nothi
 While the ring changes and no node is lost, nothing is at risk if that takes longer. Then a session yields to clients:
 if the other node has many requests, it pauses after each exchange for as long as that took.
 
+A node that gains shards, or has lost its disk, copies them first (`copying`), and begins no exchange meanwhile.
+
 Missing trees are built from the disk (`tree_builder`); a shard without a tree takes no part.
 """
 
 from collections.abc import Callable
 
 from crdtkv.config.model import RepairConfig
-from crdtkv.crdt.entry import Entry
 from crdtkv.errors import InsufficientStorage
 from crdtkv.merkle.forest import MerkleForest
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
+from crdtkv.node.repair.copying import Copying
 from crdtkv.node.repair.exchange import Bounds, ExchangeCall, Findings, Taken, answer
 from crdtkv.node.repair.tree_builder import TreeBuilder
 from crdtkv.node.repair.tree_comparison import Item, TreeComparison
@@ -53,6 +55,7 @@ class AntiEntropy(Scheduled):
         self._forest: MerkleForest = comparison.forest
         self._config = config
         self._builder = TreeBuilder(kernel, store, comparison.forest, config, replica.entries)
+        self._copying = Copying(kernel, replica, store, comparison.keys, config.max_mib_per_s)
         self._exchange_at = kernel.step.now.monotonic_s + config.interval_s
         self._to_exchange: list[str] = []
         self._is_exchanging = False
@@ -109,9 +112,20 @@ class AntiEntropy(Scheduled):
             self._began_before_its_comparison = self._is_exchanging
             self._exchange_at = min(self._exchange_at, self._step.now.monotonic_s + PAUSE_S)
 
+    @property
+    def shards_to_copy(self) -> int:
+        """The number of shards that this node has still to copy."""
+        return len(self._copying)
+
+    def copy_first(self, shards: list[int]) -> None:
+        """Copy these shards before the sessions that were just begun compare them: this node may have none of them."""
+        self._copying.begin(shards)
+
     def next_timer(self) -> float:
         """Return when the next work is due."""
-        return self._builder.due_at if self._is_exchanging else min(self._builder.due_at, self._exchange_at)
+        if self._is_exchanging or self._copying.is_waiting:
+            return self._builder.due_at
+        return min(self._builder.due_at, max(self._exchange_at, self._copying.due_at))
 
     def run_due(self) -> None:
         """Build trees and begin an exchange, if it is time; called at the end of every step."""
@@ -119,9 +133,10 @@ class AntiEntropy(Scheduled):
         if now_s >= self._builder.due_at:
             self._follow_ring()
             self._builder.build()
-        if now_s >= self._exchange_at and not self._is_exchanging:
+        if now_s >= self._exchange_at and now_s >= self._copying.due_at and not self._is_exchanging:
             self._follow_ring()
-            self._begin_exchange(now_s)
+            if not self._copy(now_s):
+                self._begin_exchange(now_s)
 
     def asked(self, node: str, request: Message) -> None:
         """Answer a request of another node's exchange.
@@ -152,8 +167,7 @@ class AntiEntropy(Scheduled):
             if item.basis is not None and not self._replica.has_seen(item.storage_key, item.basis):
                 continue
             try:
-                if not self._replica.take_over(key, item.entry) and self._replica.is_news(key, item.entry):
-                    self._replica.merge(key, Entry.from_replica(item.entry, key.type_tag))
+                self._replica.take(key, item.entry)
             except InsufficientStorage:
                 continue
             merged += 1
@@ -180,12 +194,25 @@ class AntiEntropy(Scheduled):
                 if name != self._cluster.node and name not in lost:
                     shared.setdefault(name, []).append(shard)
         self._builder.follow(own)
+        self._copying.keep(own)
         self._own, self._shared = own, shared
         self._full_comparisons = {
             peer: both
             for peer, left in self._full_comparisons.items()
             if (both := left.intersection(shared.get(peer, [])))
         }
+
+    def _copy(self, now_s: float) -> bool:
+        """Request the next pages of the shards that are copied; return whether exchanges wait for that."""
+        if len(self._copying):
+            if not self._full_comparisons:
+                self._copying.keep(())
+            elif not self.is_built:  # building a tree would read the copied entries again
+                self._exchange_at = now_s + PAUSE_S
+                return True
+            elif self._replica.entries.has_disk_space:
+                self._copying.request_pages(self._full_comparisons, self._may_take_longer)
+        return self._copying.is_waiting
 
     def _begin_exchange(self, now_s: float) -> None:
         self._exchange_at = now_s + self._config.interval_s
@@ -235,6 +262,8 @@ class AntiEntropy(Scheduled):
                 continue
             if peer in self._full_comparisons:
                 return peer
-            if not self._can_continue_session and not self._cluster.fills_itself(peer):
+            # Entries that are brought to a learner would make its copy of their shard look complete.
+            is_learning = self._cluster.counts and peer in self._cluster.ring.learners
+            if not self._can_continue_session and not self._cluster.fills_itself(peer) and not is_learning:
                 return peer
         return None

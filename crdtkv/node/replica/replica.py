@@ -18,6 +18,7 @@ from crdtkv.config.model import LimitsConfig
 from crdtkv.crdt.causal import Event
 from crdtkv.crdt.conflicts import CONFLICTING, conflict_in
 from crdtkv.crdt.entry import Entry, check_head, may_expire
+from crdtkv.crdt.plain_values import PlainValues
 from crdtkv.crdt.registry import CLEARED, EXCLUSIVE, TYPES
 from crdtkv.errors import InsufficientStorage, StaleReplica, Unavailable
 from crdtkv.hashing import DIGEST_BYTES, digest_of
@@ -69,6 +70,7 @@ class Replica:
         self.clock = HybridClock(limits.clock_drift_max_s * 1000, self._collected_until)
         self.conflicts = Conflicts(kernel.step)
         self.limits = entries.limits
+        self._plain = PlainValues(Entry.from_replica)
         self.observer: WriteObserver | None = None
         #: The peers that must confirm this disk before it writes a bounded counter, and whether this step wrote one.
         self.unconfirmed_by: list[str] = []
@@ -299,25 +301,39 @@ class Replica:
         self.entries.put_lasting(key, before, encoded)
         return True
 
-    def take_over(self, key: PlacedKey, encoded: bytes) -> bool:
-        """Store an entry of another replica as it is, if this node has none of the key; else return False.
-
-        A merge would do the same and cost several times as much. Return False also if it would do more: a tombstone, or
-        an entry that expires, has a note, and a dot of this node may be evidence that it has lost data.
+    def take(self, key: PlacedKey, encoded: bytes) -> None:
+        """Merge the bytes of another replica's entry, with as little work as they need.
 
         Raises:
             ProtocolError: it is not an entry, or of another type.
             InsufficientStorage: the disk is almost full; nothing was written.
         """
-        if key.type_tag not in TYPES or len(encoded) > self.limits.whole_entry_bytes or may_expire(encoded):
-            return False
+        if not self.take_over(key, encoded) and self.is_news(key, encoded):
+            self.merge(key, Entry.from_replica(encoded, key.type_tag))
+
+    def take_over(self, key: PlacedKey, encoded: bytes, plain_at: HybridTimestamp = 0) -> bool:
+        """Store an entry of another replica as it is, if this node has none of the key; else return False.
+
+        A merge would do the same and cost several times as much. Return False also if it would do more: a tombstone, or
+        an entry that expires, has a note, and a dot of this node may be evidence that it has lost data.
+        `plain_at` is the timestamp of a plain value that the caller has checked (`crdt.plain_values`).
+
+        Raises:
+            ProtocolError: it is not an entry, or of another type.
+            InsufficientStorage: the disk is almost full; nothing was written.
+        """
         before = self.entries.held(key.storage_key)
-        if before.size or self._write_actor.is_named_in(encoded):
+        if before.size or len(encoded) > self.limits.whole_entry_bytes or self._write_actor.is_named_in(encoded):
             return False
-        entry = Entry.unchecked(encoded, key.type_tag)
-        if entry.expires_at is not None:
-            return False
-        self.clock.observe(entry.state.newest(), self._step.now.wall_ms)
+        newest = plain_at or self._plain.timestamp(encoded, key.type_tag)
+        if not newest:
+            if key.type_tag not in TYPES or may_expire(encoded):
+                return False
+            entry = Entry.from_replica(encoded, key.type_tag)
+            if entry.expires_at is not None:
+                return False
+            newest = entry.state.newest()
+        self.clock.observe(newest, self._step.now.wall_ms)
         self.entries.put_lasting(key, before, encoded)
         return True
 
@@ -420,7 +436,7 @@ class Replica:
             return False  # its rights may not be given away yet
         if digest_of(storage_key, encoded) != digest:
             return False
-        if self._write_actor.is_named_in(encoded) and Entry.from_bytes(encoded).context.highest(self.actor):
+        if self.actor.encode() in encoded and Entry.from_bytes(encoded).context.highest(self.actor):
             self.renew_actor()
         if self.observer is not None:
             self.observer.cleaning(storage_key)

@@ -1,0 +1,211 @@
+"""`Copying`: fills a new or emptied replica with pages of entries, before it compares anything.
+
+A comparison with a node that has nothing only finds out, at great cost, that everything differs. So such a node first
+reads each shard from one other replica, page by page (`shard_pages`). An entry of a key that it lacks is stored as it
+is; any other is merged, so concurrent writes are safe.
+
+Copying is only a shortcut. It marks nothing as compared: the anti-entropy session that follows finds whatever it has
+missed, so it may give up a shard at any time. It does so at a page of which most keys are here already. Pages are small
+until one brings new keys, which makes it cheap to pass over shards that are complete, as after a restart. The positions
+in the unfinished ones are stored with their pages.
+"""
+
+from collections.abc import Callable, Collection
+from typing import Any, Final
+
+from crdtkv.encoding import cbor
+from crdtkv.errors import InsufficientStorage, ProtocolError
+from crdtkv.node.kernel.calls import AGAIN_S, TRANSIENT_REFUSALS
+from crdtkv.node.kernel.kernel import Kernel
+from crdtkv.node.kernel.keys import KeyCheck
+from crdtkv.node.repair.exchange import ListeningCall
+from crdtkv.node.replica.replica import Replica
+from crdtkv.ring.token import identity_in
+from crdtkv.storage import rows
+from crdtkv.storage.store import Store
+from crdtkv.wire.bulk_messages import BULK_FROM, PAGE_ROWS, ReadShard
+from crdtkv.wire.messages import Message
+from crdtkv.wire.node_messages import PartitionRows
+
+FIRST_PAGE_ROWS: Final = 32
+#: A low rate limit makes pages smaller, so that it also holds over short times.
+ROWS_PER_MIB_PER_S: Final = 16
+#: The most pages in flight, each of another shard: sources read the next ones while this node stores one.
+PAGES_IN_FLIGHT: Final = 3
+
+
+class _PageCall(ListeningCall):
+    """One request for a page. `ended` is called once: with the page, or with the code of a refusal ("": silence)."""
+
+    def __init__(
+        self, kernel: Kernel, shard: int, source: str, ended: Callable[["_PageCall", PartitionRows | str], None]
+    ) -> None:
+        super().__init__(kernel)
+        self.shard = shard
+        self.source = source
+        self.began_s = kernel.step.now.monotonic_s
+        self._ended = ended
+
+    def answered(self, replica: str, message: Message) -> None:
+        """End with the page."""
+        if replica == self.source and isinstance(message, PartitionRows):
+            self._end(message)
+
+    def refused(self, replica: str, code: str) -> None:
+        """End with the refusal."""
+        if replica == self.source:
+            self._end(code)
+
+    def lost(self, replica: str) -> None:
+        """End if the source is lost."""
+        self.refused(replica, "")
+
+    def fail(self) -> None:
+        """End: the source is silent."""
+        self._end("")
+
+    def _end(self, result: PartitionRows | str) -> None:
+        self._calls.end(self.number)
+        self._ended(self, result)
+
+
+class Copying:
+    """The shards that one node has still to copy. `due_at` is when the rate limit allows the next page."""
+
+    def __init__(self, kernel: Kernel, replica: Replica, store: Store, keys: KeyCheck, mib_per_s: float) -> None:
+        self._kernel = kernel
+        self._cluster = kernel.cluster
+        self._step = kernel.step
+        self._replica = replica
+        self._store = store
+        self._keys = keys
+        self._bytes_per_s = mib_per_s * 1024 * 1024
+        self._page_rows = max(2, min(PAGE_ROWS, int(mib_per_s * ROWS_PER_MIB_PER_S)))
+        #: By shard, in the order in which they are copied: the sources that have failed.
+        self._left: dict[int, list[str]] = {}
+        stored = store.get(rows.COPIED_UNTIL)
+        #: By unfinished shard: the storage key up to which it was copied.
+        self._after: dict[int, bytes] = dict(cbor.decode(stored)) if stored is not None else {}
+        self._in_flight: set[int] = set()
+        self._refusals = 0
+        self._yields = False
+        #: Whether most keys of the last page were new here.
+        self._was_new = False
+        self.due_at = 0.0
+
+    def __len__(self) -> int:
+        """Return the number of shards that are left."""
+        return len(self._left)
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether a page is in flight."""
+        return bool(self._in_flight)
+
+    def begin(self, shards: list[int]) -> None:
+        """Copy these shards, if all nodes support it; unfinished ones first."""
+        if self._cluster.ring.topology.cluster_version >= BULK_FROM:
+            # From the last one down: the exchanges that other nodes may begin go up.
+            in_order = [shard for shard in shards if shard in self._after] + sorted(shards, reverse=True)
+            self._left = {shard: [] for shard in in_order}
+            self.keep(self._left)
+
+    def keep(self, shards: Collection[int]) -> None:
+        """Give up all other shards."""
+        wanted = set(shards)
+        self._left = {shard: failed for shard, failed in self._left.items() if shard in wanted}
+        for shard in [shard for shard in self._after if shard not in wanted]:
+            self._note_position(shard, None)
+
+    def request_pages(self, peers: Collection[str], may_take_longer: bool) -> None:
+        """Request the next pages from those of the peers that are alive.
+
+        If it `may_take_longer`, copying yields to the clients of a busy source: it works half of the time.
+        """
+        self._yields = may_take_longer
+        for shard, failed in self._left.items():
+            if len(self._in_flight) >= PAGES_IN_FLIGHT:
+                return
+            source = None if shard in self._in_flight else self._source_of(shard, peers, failed)
+            if source is None:
+                continue
+            self._in_flight.add(shard)
+            after = self._after.get(shard, b"")
+            call = _PageCall(self._kernel, shard, source, self._ended)
+            call.listen()
+            limit = self._page_rows if after or self._was_new else min(self._page_rows, FIRST_PAGE_ROWS)
+            self._step.effects.send(source, ReadShard(call.number, shard, after, limit))
+
+    def _source_of(self, shard: int, peers: Collection[str], failed: list[str]) -> str | None:
+        """Return a replica that should have all of a shard; another one after each refusal."""
+        cluster = self._cluster
+        sources = [
+            name
+            for name in cluster.replica_set(shard).before
+            if name in peers and name in cluster.alive and name not in cluster.ring.learners and name not in failed
+        ]
+        return sources[(shard + self._refusals) % len(sources)] if sources else None
+
+    def _ended(self, call: _PageCall, result: PartitionRows | str) -> None:
+        """Store a page, or note that its source has failed.
+
+        Raises:
+            CrdtkvError: the page is malformed; its source is not asked for this shard again.
+        """
+        shard, now_s = call.shard, self._step.now.monotonic_s
+        self._in_flight.discard(shard)
+        failed = self._left.get(shard)
+        if failed is None or not self._cluster.is_home(shard):
+            return
+        if isinstance(result, str) and result in TRANSIENT_REFUSALS:
+            self._refusals += 1
+            self.due_at = max(self.due_at, now_s + AGAIN_S)
+            return
+        failed.append(call.source)
+        if isinstance(result, str):
+            return
+        try:
+            size_bytes = self._take(shard, result)
+        except InsufficientStorage:
+            size_bytes = 0  # the page is requested again when there is room
+        failed.pop()
+        self.due_at = max(self.due_at, call.began_s) + size_bytes / self._bytes_per_s
+        if self._yields and call.source in self._cluster.busy:
+            self.due_at = max(self.due_at, 2 * now_s - call.began_s)
+
+    def _take(self, shard: int, page: PartitionRows) -> int:
+        """Store the entries of a page, and go on after it if most of them were new; return its size in bytes."""
+        if page.end is not None and page.end <= self._after.get(shard, b""):
+            raise ProtocolError("a page ends after the key at which it begins")
+        replica, entries = self._replica, self._replica.entries
+        items: list[Any] = page.rows
+        new = size_bytes = 0
+        for item in items:
+            if type(item) is not list or len(item) != 2 or type(item[0]) is not bytes or type(item[1]) is not bytes:
+                raise ProtocolError("a row is [storage key, entry]")
+            key, encoded = self._keys.from_peer(identity_in(item[0])), item[1]
+            size_bytes += len(key.storage_key) + len(encoded)
+            if key.shard != shard:
+                continue  # the configuration of the source places the bucket elsewhere
+            if not entries.held(key.storage_key).size:
+                new += 1
+            replica.take(key, encoded)
+        self._step.stats.count("entries_copied", new)
+        if items:
+            self._was_new = 2 * new >= len(items)
+        is_done = page.end is None or 2 * new < len(items)
+        if is_done:
+            del self._left[shard]
+        self._note_position(shard, None if is_done else page.end)
+        return size_bytes
+
+    def _note_position(self, shard: int, after: bytes | None) -> None:
+        """Store how far a shard is copied, in the store's current batch; None if it is not continued."""
+        if after is not None:
+            self._after[shard] = after
+        elif self._after.pop(shard, None) is None:
+            return
+        if self._after:
+            self._store.put(rows.COPIED_UNTIL, cbor.encode([[*pair] for pair in self._after.items()]))
+        else:
+            self._store.delete(rows.COPIED_UNTIL)

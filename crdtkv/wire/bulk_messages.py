@@ -1,0 +1,49 @@
+"""The messages that move whole pages of entries: to a new replica, from a former one, and from a backup."""
+
+from typing import Final, NamedTuple
+
+#: The cluster version from which on they are sent; earlier nodes would ignore them.
+BULK_FROM: Final = 3
+#: The bounds of a page: entries, and their bytes. The entry that reaches the second one is the last.
+PAGE_ROWS: Final = 1_000
+PAGE_BYTES: Final = 512 * 1024
+
+
+class ReadShard(NamedTuple):
+    """Request up to `limit` entries of a shard after a storage key, as they are stored. Answered by `PartitionRows`."""
+
+    id: int
+    shard: int
+    after: bytes
+    limit: int
+
+
+class CheckHeld(NamedTuple):
+    """Ask which of some entries of a shard the receiver lacks. Answered by `DigestReply`.
+
+    Their storage keys are after `after`, up to `end` (None: the end of the shard); `digests` has 16 bytes for each.
+    """
+
+    id: int
+    shard: int
+    after: bytes
+    end: bytes | None
+    digests: bytes
+
+
+class RestoreEntries(NamedTuple):
+    """Merge entries of a backup, all of one shard, at a majority of the home replicas. Answered by `EntriesRestored`.
+
+    `rows` is `[identity, entry, identity, …]`.
+    """
+
+    id: int
+    rows: list[object]
+    timeout_ms: int
+
+
+class EntriesRestored(NamedTuple):
+    """For each entry, what its merge did (`crdt.merge_outcome`); "" if it was left out, and must be sent alone."""
+
+    id: int
+    outcomes: list[object]
