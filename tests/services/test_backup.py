@@ -35,7 +35,7 @@ from tests.integration.conftest import DATACENTERS
 from tests.integration.program import Outcome
 from tests.integration.test_cli_moving import content, fill
 from tests.integration.waiting import eventually
-from tests.unit.node.bulk_data import plain, written
+from tests.unit.node.bulk_data import plain
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 NEEDS_OWN_CLUSTER = True
@@ -96,7 +96,7 @@ async def test_keys_are_counted_alike_in_pages_and_alone(
 ) -> None:
     if not has_pages:
         monkeypatch.setattr(restoring, "BULK_FROM", CLUSTER_VERSION + 1)  # as in a cluster that is not upgraded yet
-    damaged = Entry.lasting(written("register", "put", b"\x01").to_bytes() + b"\0", "register")
+    damaged = Entry.lasting(plain(1).popitem()[1].to_bytes() + b"\0", "register")
     entries = [*(plain(20) | plain(3, "unknown")).items(), (identity_of("default", "register", "damaged"), damaged)]
     async with crdtkv.connect(other.config) as kv:
         for outcome in ("written", "unchanged"):
