@@ -76,7 +76,7 @@ def progress(nodes: list[dict[str, Any]]) -> str:
     """Return how far a change of the ring has come, by the status of nodes; "" if none is under way."""
     changing = [node["ring_change"] for node in nodes if node["ring_change"]]
     if changing:
-        left = sum(sum(node["comparing"].values()) for node in nodes)
+        left = sum(sum(node["comparing"].values()) + node.get("copying", 0) for node in nodes)
         waits = sorted({name for change in changing for name in change["waits_for"]})
         return (
             f"{changing[0]['change']}: {changing[0]['phase']}, waiting for {', '.join(waits) or 'NATS'} ({left:,} "

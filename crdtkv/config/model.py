@@ -170,8 +170,8 @@ class RepairConfig(Section):
     """Pause between two shards of the scrub, which verifies Merkle trees and the key index against the disk."""
     scrub_mib_per_s: float = Field(default=4.0, gt=0)
     """Rate limit for the data that the scrub reads."""
-    max_mib_per_s: float = Field(default=8.0, gt=0)
-    """Rate limit for the data that repair sends."""
+    max_mib_per_s: float = Field(default=64.0, gt=0)
+    """Rate limit for the data that repair sends, that a new replica copies, and that a restore merges."""
     read_share: float = Field(default=0.01, ge=0, le=1)
     """Fraction of single-replica reads that trigger a background read repair."""
 

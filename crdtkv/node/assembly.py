@@ -24,6 +24,7 @@ from crdtkv.node.geo_rpc.changes import DatacenterChanges
 from crdtkv.node.geo_rpc.remote_calls import Elsewhere
 from crdtkv.node.geo_rpc.remote_forwarding import RemoteForwarding
 from crdtkv.node.geo_rpc.remote_service import RemoteService
+from crdtkv.node.geo_rpc.restoring import Restoring
 from crdtkv.node.handoff.hint_delivery import HintDelivery
 from crdtkv.node.handoff.hints import Hints
 from crdtkv.node.handoff.local_copy import LocalCopy
@@ -45,6 +46,7 @@ from crdtkv.node.quorum_calls.replica_selector import ReplicaSelector
 from crdtkv.node.quorum_calls.replica_service import ReplicaService
 from crdtkv.node.repair.anti_entropy import AntiEntropy
 from crdtkv.node.repair.power_loss import PowerLoss
+from crdtkv.node.repair.shard_pages import ShardPages
 from crdtkv.node.repair.tree_comparison import TreeComparison
 from crdtkv.node.replica.comparison_marks import ComparisonMarks
 from crdtkv.node.replica.entry_limits import EntryLimits
@@ -112,6 +114,8 @@ class Parts:
     bus: BusLink
     all_nodes: AllNodes
     remote_service: RemoteService
+    restoring: Restoring
+    pages: ShardPages
     remote_forwarding: RemoteForwarding
     datacenter_changes: DatacenterChanges
     rights: Rights
@@ -240,6 +244,8 @@ def assemble(settings: NodeSettings, host_store: Store, random: Random, now: Now
         bus=bus,
         all_nodes=all_nodes,
         remote_service=remote_service,
+        restoring=Restoring(kernel, replica, keys, applier, calls_max),
+        pages=ShardPages(kernel, store, entries.commits),
         remote_forwarding=remote_forwarding,
         datacenter_changes=DatacenterChanges(kernel, store, marks),
         rights=rights,

@@ -35,6 +35,7 @@ from crdtkv.node.kernel.events import (
 from crdtkv.node.kernel.stats import Stats
 from crdtkv.ring.topology import PeerDatacenter, Topology
 from crdtkv.storage.store import Store
+from crdtkv.wire.bulk_messages import CheckHeld, ReadShard, RestoreEntries
 from crdtkv.wire.client_messages import (
     GetRequest,
     InspectRequest,
@@ -88,6 +89,7 @@ class NodeCore:
             InspectRequest: parts.service.inspect,
             WaitRequest: parts.coordinator.wait,
             GeoWrite: parts.remote_service.restore,
+            RestoreEntries: parts.restoring.restore,
         }
         from_node: dict[type, Callable[[str, Any], None]] = {
             ReadReplica: parts.service.read_replica,
@@ -105,6 +107,8 @@ class NodeCore:
             RootsRequest: parts.anti_entropy.asked,
             LeafRequest: parts.anti_entropy.asked,
             GiveEntries: parts.anti_entropy.asked,
+            ReadShard: parts.pages.read,
+            CheckHeld: parts.pages.check,
             TombstonesRequest: parts.collection.asked,
             DropTombstones: parts.collection.drop,
             RightsRequest: parts.rights.asked,

@@ -54,6 +54,7 @@ SUMMARY_BASIS: Final = _META + b"summary-basis"
 TOMBSTONE_COUNT: Final = _META + b"tombstone-count"
 SCRUBBED: Final = _META + b"scrubbed"
 HELD_SHARDS: Final = _META + b"held-shards"
+COPIED_UNTIL: Final = _META + b"copied-until"
 
 #: The values of `POWER_LOSS`: until the node has taken another actor; for a minute from then on; until it has compared
 #: its entries with all other nodes.

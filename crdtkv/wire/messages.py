@@ -7,6 +7,7 @@ travel as their stored bytes.
 
 from typing import NamedTuple
 
+from crdtkv.wire.bulk_messages import CheckHeld, EntriesRestored, ReadShard, RestoreEntries
 from crdtkv.wire.client_messages import (
     BackupRequest,
     DatacenterRequest,
@@ -144,6 +145,7 @@ Message = (
     | KeepHint | HandOff | ReadPartition | PartitionRows | RootsRequest | RootsReply | LeafRequest | LeafReply
     | TombstonesRequest | TombstonesReply | DropTombstones | TombstonesDropped
     | RightsRequest | MembersPush | MembersReply | TopologyNews | Refusal | GeoBatch | Confirm | RightsWanted
+    | ReadShard | CheckHeld | RestoreEntries | EntriesRestored
     | GiveEntries | EntriesTaken | BusSender | GeoWrite | GeoWritten | GeoRead | GeoEntry
     | Probe | Probed | PositionNotice | PositionRemembered | RangeRequest | ReadRange
 )  # fmt: skip
@@ -199,6 +201,10 @@ NUMBERS: dict[type, int] = {
     LeafReply: 43,
     GiveEntries: 54,
     EntriesTaken: 55,
+    ReadShard: 85,
+    CheckHeld: 86,
+    RestoreEntries: 87,
+    EntriesRestored: 88,
     MembersPush: 44,
     MembersReply: 45,
     TopologyNews: 46,

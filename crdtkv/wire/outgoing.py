@@ -16,6 +16,7 @@ from typing import Any, Final
 
 from crdtkv.errors import CrdtkvError, Overloaded, ProtocolError, ValueTooLarge
 from crdtkv.ring.token import storage_key_of
+from crdtkv.wire.bulk_messages import EntriesRestored, RestoreEntries
 from crdtkv.wire.client_messages import (
     BackupRequest,
     EntriesReply,
@@ -72,7 +73,7 @@ NO_BOUND: Final = 1 << 62
 CONGESTED: Final = "congested"
 
 _ANSWERS_TO_CLIENTS: Final = frozenset(
-    (EntriesReply, MutateReply, ScanReply, WatchReply, StatusReply, TopologyReply, ErrorReply)
+    (EntriesReply, MutateReply, ScanReply, WatchReply, StatusReply, TopologyReply, ErrorReply, EntriesRestored)
 )
 _ANSWERS_TO_NODES: Final = frozenset(
     (
@@ -83,7 +84,7 @@ _ANSWERS_TO_NODES: Final = frozenset(
 _FROM_CLIENTS: Final = frozenset(
     (
         GetRequest, MutateRequest, ScanRequest, WatchRequest, StatusRequest, SurveyRequest, TopologyRequest,
-        RepairRequest, InspectRequest, WaitRequest, GeoWrite, BackupRequest, RangeRequest,
+        RepairRequest, InspectRequest, WaitRequest, GeoWrite, BackupRequest, RangeRequest, RestoreEntries,
     )
 )  # fmt: skip
 #: Messages that may be refused for lack of room: requests that were not begun, and answers to reads.

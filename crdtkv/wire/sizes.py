@@ -8,6 +8,7 @@ frame can be sent (`crdtkv.wire.outgoing`).
 from collections.abc import Callable
 from typing import Any, Final
 
+from crdtkv.wire.bulk_messages import CheckHeld, EntriesRestored, RestoreEntries
 from crdtkv.wire.client_messages import (
     EntriesReply,
     GetRequest,
@@ -121,7 +122,7 @@ _WEIGHERS: dict[type, Callable[[Any], int]] = {
 } | dict.fromkeys(
     (
         RootsRequest, RootsReply, MembersPush, MembersReply, TombstonesRequest, TombstonesReply, TombstonesDropped,
-        DigestReply,
+        DigestReply, CheckHeld, RestoreEntries, EntriesRestored,
     ),
     _of_fields,
 )  # fmt: skip

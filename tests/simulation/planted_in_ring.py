@@ -2,9 +2,12 @@
 
 from typing import Any
 
+from crdtkv.crdt.entry import Entry
 from crdtkv.node.kernel.cluster_view import ClusterView, Replicas
 from crdtkv.node.ownership.handover import HandoverCall
 from crdtkv.node.ownership.takeover import Takeover
+from crdtkv.node.repair.copying import Copying
+from crdtkv.node.repair.shard_pages import ShardPages
 from crdtkv.node.replica.replica import Replica
 
 from .planting import Bug, replaced
@@ -40,6 +43,27 @@ def shard_dropped_before_the_handover() -> Any:
     return replaced(HandoverCall, "start", wrong)
 
 
+def former_entries_taken_for_held() -> Any:
+    """A home replica tells a former one that it holds all entries of a page."""
+    check = ShardPages.check
+    return replaced(ShardPages, "check", lambda self, node, request: check(self, node, request._replace(digests=b"")))
+
+
+def copied_entry_stored_over_a_write() -> Any:
+    """A new replica stores an entry of a page as it is, although a write of the key has arrived before."""
+
+    def wrong(self: Replica, key: Any, encoded: bytes) -> None:
+        self.entries.put(key, Entry.from_replica(encoded, key.type_tag), None)
+
+    take = Copying._take
+
+    def taking(self: Copying, shard: int, page: Any) -> int:
+        with replaced(Replica, "take", wrong):
+            return take(self, shard, page)
+
+    return replaced(Copying, "_take", taking)
+
+
 def actor_kept_after_a_shard_is_dropped() -> Any:
     """A node forgets how far it has counted, and counts on under the same actor."""
     return replaced(Replica, "renew_actor", lambda self: None)
@@ -51,6 +75,8 @@ BUGS_OF_THE_RING: dict[Bug, int] = {
     pending_replica_counted: 50,
     ring_taken_over_without_comparing: 50,
     shard_dropped_before_the_handover: 50,
+    former_entries_taken_for_held: 150,
+    copied_entry_stored_over_a_write: 150,
     actor_kept_after_a_shard_is_dropped: 50,
 }
 CLASSES_OF_THE_RING: dict[Bug, str] = dict.fromkeys(BUGS_OF_THE_RING, "ring")

@@ -8,6 +8,7 @@ from crdtkv.client.core.failures import NoAnswer
 from crdtkv.client.core.node_link import GRACE_S, NodeLink
 from crdtkv.errors import CrdtkvError, WriteTimeout
 from crdtkv.quorum.level import LOCAL_QUORUM
+from crdtkv.wire.bulk_messages import RestoreEntries
 from crdtkv.wire.client_messages import WaitRequest
 from crdtkv.wire.datacenter_messages import GeoWrite, GeoWritten
 from crdtkv.wire.messages import Message
@@ -89,6 +90,24 @@ class Restore(_Repeatable):
             self.end()
         else:
             self.failed(NoAnswer())
+
+    def no_answer(self) -> CrdtkvError:
+        """Return `WriteTimeout`: fewer than a majority have confirmed."""
+        return WriteTimeout(0, self.level.write_quorum(self.parts.routing.views[0].factor_of(self.identity)))
+
+
+class RestorePage(_Repeatable):
+    """Merges entries of a backup that are in the shard of `identity`; the result is the `EntriesRestored`."""
+
+    __slots__ = ("_rows",)
+
+    def __init__(self, identity: bytes, rows: list[object], timeout_s: float) -> None:
+        super().__init__(identity, timeout_s)
+        self._rows = rows
+
+    def request(self, number: int, timeout_ms: int) -> Message:
+        """Return the request."""
+        return RestoreEntries(number, self._rows, timeout_ms)
 
     def no_answer(self) -> CrdtkvError:
         """Return `WriteTimeout`: fewer than a majority have confirmed."""

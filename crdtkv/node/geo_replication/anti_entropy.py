@@ -19,7 +19,6 @@ from collections.abc import Callable, Sequence
 
 from crdtkv.causality.hybrid_clock import wall_ms_of
 from crdtkv.config.model import GeoConfig
-from crdtkv.crdt.entry import Entry
 from crdtkv.errors import CrdtkvError, ProtocolError
 from crdtkv.node.geo_rpc.applying import Applier, ArrivedEntry
 from crdtkv.node.geo_rpc.bus_link import BusLink
@@ -171,9 +170,8 @@ class GeoAntiEntropy(Scheduled):
             if key.shard != shard:
                 continue  # the configuration of the other node places the bucket elsewhere
             if item.basis is None or self._replica.has_seen(key.storage_key, item.basis):
-                entry = Entry.from_peer(item.entry, key.type_tag)
-                arrived.append(ArrivedEntry(key, entry, item.basis is not None))
-                overdue += 0 < wall_ms_of(entry.state.newest()) < overdue_ms
+                arrived.append(self._applier.checked(key, item.entry, item.basis is not None))
+                overdue += 0 < wall_ms_of(arrived[-1].newest) < overdue_ms
                 size_bytes += len(item.entry)
         if not arrived:
             then(Taken(0, 0, is_whole=not items))

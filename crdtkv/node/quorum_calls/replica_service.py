@@ -155,8 +155,8 @@ class ReplicaService:
             if not self._is_home(key):
                 self._step.effects.send(node, Refusal(request.id, MOVED, []))
                 return
-            if not self._replica.adopt(key, entry, made_on, newest) and self._replica.is_news(key, entry):
-                self._replica.merge(key, Entry.from_replica(entry, key.type_tag))
+            if not self._replica.adopt(key, entry, made_on, newest):
+                self._replica.take(key, entry)
         self._written.append(request.id)
 
     def _is_home(self, key: PlacedKey) -> bool:

@@ -18,6 +18,7 @@ from crdtkv.sim.world.view import NodeView
 REQUIRED: Mapping[str, str] = {
     "read_repairs": "a quorum read wrote back to a replica that lacked something",
     "merkle_repaired": "anti-entropy found a difference between two replicas and repaired it",
+    "entries_copied": "a new replica or a learner copied a page of a shard",
     "hints_kept": "a hint was stored for a replica that was down",
     "hints_delivered": "a hint was delivered, and dropped when its target had it durably",
     "hints_dropped": "a hint did not fit, and its target was marked as needing repair",

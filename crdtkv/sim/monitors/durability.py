@@ -27,6 +27,7 @@ from crdtkv.sim.world.expanded import expanded
 from crdtkv.sim.world.stored import descends, has, parse, violated
 from crdtkv.sim.world.view import NodeView, WorldView
 from crdtkv.storage import rows
+from crdtkv.wire.bulk_messages import CheckHeld, ReadShard
 from crdtkv.wire.client_messages import EntriesReply, GetRequest, InspectRequest, MutateReply, MutateRequest
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import (
@@ -54,7 +55,7 @@ from crdtkv.wire.node_messages import (
 
 _SERVED = (
     ReadReplica, DigestRead, WriteReplica, KeepHint, HandOff, ReadPartition, RootsRequest, LeafRequest,
-    TombstonesRequest, DropTombstones, ReadRange,
+    TombstonesRequest, DropTombstones, ReadRange, ReadShard, CheckHeld,
 )  # fmt: skip
 _SERVICE = (
     ReplicaEntry, DigestReply, ReplicaSuperseded, PartitionRows, RootsReply, LeafReply, TombstonesReply,

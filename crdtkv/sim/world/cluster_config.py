@@ -23,7 +23,8 @@ def config_of(shape: Shape, datacenters: tuple[str, ...]) -> ClusterConfig:
             "gossip": {"interval_s": shape.gossip_interval_s},
             "membership": {"remove_after_s": shape.remove_after_s or None},
             "handoff": {"hints_max": shape.hints_max},
-            "repair": {"read_share": shape.read_share},
+            # The low rate makes a new replica copy pages of two entries.
+            "repair": {"read_share": shape.read_share, "max_mib_per_s": 0.125 if shape.partitions <= 2 else 64},
             "buckets": {
                 "default": {
                     "datacenters": list(datacenters[: shape.holders]) or None,

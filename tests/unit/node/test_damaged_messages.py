@@ -22,6 +22,7 @@ from crdtkv.node.geo_rpc.remote_calls import RemoteCall
 from crdtkv.node.kernel.events import BusMessage, BusUp, Durable, Event, Received, StreamMessage
 from crdtkv.ring.partition_set import to_bits
 from crdtkv.ring.token import storage_key_of
+from crdtkv.wire.bulk_messages import CheckHeld, ReadShard
 from crdtkv.wire.client_messages import (
     GetRequest,
     InspectRequest,
@@ -274,6 +275,8 @@ def of_another_node(cluster: Cluster, random: Random, number: int) -> list[Messa
     tombstone: list[object] = [key, bytes(16), WALL_MS << 16]
     return [
         ApplyEntries(number, row * 2),
+        ReadShard(number, 0, key, 10),
+        CheckHeld(number, 0, b"", key, bytes(32)),
         KeepHint(number, random.choice(cluster.names), register, entry, True, random.randbytes(40)),
         HandOff(number, register, entry),
         ReplicaSuperseded(number, entry),
