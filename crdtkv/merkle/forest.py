@@ -13,8 +13,8 @@ not hold what was written, and the new tree replaces the old one.
 The digest of a large entry costs more than a small change of it. So for large entries only the key is noted, with the
 digest that the tree contains, and the new digest is computed when the tree is read: once for all changes since.
 
-The tree is flat on purpose: two levels of 256 compare 65,536 leaves at 256 shards, some 15 entries each at a million
-keys, and the roots of all shards that two nodes share fit into one message.
+Roots and leaves have the same shape on every node, whatever its size or release. In a large shard each leaf is divided
+into `segments`. Their depth is chosen when the tree is built, so a tree grows and shrinks by being built again.
 
 Source: DeCandia et al., "Dynamo" (2007), section 4.7; Merkle (1988).
 """
@@ -23,7 +23,8 @@ from collections.abc import Callable
 from typing import Final
 
 from crdtkv.hashing import DIGEST_BYTES, entry_digest
-from crdtkv.ring.token import TOP_BITS, partition_start, top_of
+from crdtkv.merkle.segments import DEPTH_MAX, Segments, position_of
+from crdtkv.ring.token import partition_start
 
 LEAF_BITS: Final = 8
 LEAVES: Final = 1 << LEAF_BITS
@@ -32,16 +33,19 @@ PENDING_MAX: Final = 64
 
 
 class MerkleTree:
-    """The leaves of one shard."""
+    """The leaves and segments of one shard. Trees of different depths are equal if their leaves are."""
 
-    __slots__ = ("leaves", "root")
+    __slots__ = ("leaves", "root", "segments")
 
-    def __init__(self) -> None:
+    def __init__(self, depth: int = 0) -> None:
         self.root = 0
         self.leaves = [0] * LEAVES
+        self.segments = Segments(depth)
 
     def __eq__(self, other: object) -> bool:
-        return isinstance(other, MerkleTree) and self.leaves == other.leaves
+        if not isinstance(other, MerkleTree) or self.leaves != other.leaves:
+            return False
+        return self.segments.depth != other.segments.depth or self.segments.matches(other.segments)
 
     __hash__ = None  # type: ignore[assignment]
 
@@ -59,10 +63,12 @@ class MerkleTree:
         theirs = [leaf_bytes[at : at + DIGEST_BYTES] for at in range(0, len(leaf_bytes), DIGEST_BYTES)]
         return [n for n, leaf in enumerate(self.leaves) if leaf.to_bytes(DIGEST_BYTES, "big") != theirs[n]]
 
-    def toggle(self, leaf: int, digest: int) -> None:
-        """Add the digest of an entry, or remove it."""
-        self.leaves[leaf] ^= digest
+    def toggle(self, position: int, digest: int) -> None:
+        """Add the digest of the entry at a position (`position_of`), or remove it."""
+        self.leaves[position >> DEPTH_MAX] ^= digest
         self.root ^= digest
+        if self.segments.depth:
+            self.segments.toggle(position, digest)
 
 
 class _Building:
@@ -70,9 +76,9 @@ class _Building:
 
     __slots__ = ("cursor", "tree")
 
-    def __init__(self) -> None:
+    def __init__(self, depth: int) -> None:
         self.cursor = b""
-        self.tree = MerkleTree()
+        self.tree = MerkleTree(depth)
 
 
 class Unsaved:
@@ -81,11 +87,11 @@ class Unsaved:
     __slots__ = ("changes", "pending", "trees")
 
     def __init__(self) -> None:
-        #: Shard, leaf and difference.
+        #: Shard, position and difference.
         self.changes: list[tuple[int, int, int]] = []
         #: Shard, storage key and outdated digest of large entries; None once the digest is up to date.
         self.pending: list[tuple[int, bytes, int | None]] = []
-        #: The shards whose trees were built, corrected or dropped.
+        #: The shards whose trees were built, resized, corrected or dropped.
         self.trees: list[int] = []
 
 
@@ -151,10 +157,10 @@ class MerkleForest:
         self._pending.setdefault(shard, {})[storage_key] = known
         self._note_pending(shard, storage_key, known)
 
-    def begin(self, shard: int) -> None:
-        """Begin to build a tree, from the shard's first key on."""
+    def begin(self, shard: int, depth: int = 0) -> None:
+        """Begin to build a tree with segments of this depth, from the shard's first key on."""
         self._take_digests(shard)
-        self._building[shard] = _Building()
+        self._building[shard] = _Building(depth)
 
     def scanned(self, shard: int, found: list[tuple[bytes, bytes]], end: bytes | None) -> bool | None:
         """Add the next piece of a scan, `(storage key, entry)` as stored now, complete up to `end` (None: the end).
@@ -165,17 +171,18 @@ class MerkleForest:
         self._take_digests(shard)
         building = self._building[shard]
         for storage_key, entry in found:
-            building.tree.toggle(leaf_of(storage_key, self.partitions), entry_digest(storage_key, entry))
+            building.tree.toggle(position_of(storage_key, self.partitions), entry_digest(storage_key, entry))
         if end is not None:
             building.cursor = end
             return None
         del self._building[shard]
         before = self._trees.get(shard)
-        self._trees[shard] = building.tree
-        is_same = before is not None and before == building.tree
-        if not is_same and self.unsaved is not None:
-            self.unsaved.trees.append(shard)
-        return before is None or is_same
+        is_same = before is None or before == building.tree
+        if before is None or not is_same or before.segments.depth != building.tree.segments.depth:
+            self._trees[shard] = building.tree
+            if self.unsaved is not None:
+                self.unsaved.trees.append(shard)
+        return is_same
 
     def forget(self, shard: int) -> None:
         """Drop the trees of a shard that this node does not hold any more."""
@@ -198,15 +205,15 @@ class MerkleForest:
             self._note_pending(shard, storage_key, None)
 
     def _replace(self, shard: int, storage_key: bytes, difference: int) -> None:
-        leaf = leaf_of(storage_key, self.partitions)
+        position = position_of(storage_key, self.partitions)
         tree, building = self._trees.get(shard), self._building.get(shard)
         if tree is not None:
-            tree.toggle(leaf, difference)
+            tree.toggle(position, difference)
             if self.unsaved is not None:
-                self.unsaved.changes.append((shard, leaf, difference))
+                self.unsaved.changes.append((shard, position, difference))
         # The scan itself will add entries after its cursor.
         if building is not None and storage_key <= building.cursor:
-            building.tree.toggle(leaf, difference)
+            building.tree.toggle(position, difference)
 
 
 def _nothing(_: bytes) -> bytes | None:
@@ -219,7 +226,7 @@ def _digest(storage_key: bytes, entry: bytes | None) -> int:
 
 def leaf_of(storage_key: bytes, partitions: int) -> int:
     """Return the leaf of a storage key within its shard."""
-    return (top_of(storage_key) * partitions * LEAVES >> TOP_BITS) & (LEAVES - 1)
+    return position_of(storage_key, partitions) >> DEPTH_MAX
 
 
 def leaf_range(partition: int, leaf: int, partitions: int) -> tuple[int, int]:

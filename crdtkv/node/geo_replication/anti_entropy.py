@@ -16,6 +16,7 @@ A node that does not count yet takes no part: its own data center has to fill it
 """
 
 from collections.abc import Callable, Sequence
+from typing import Final
 
 from crdtkv.causality.hybrid_clock import wall_ms_of
 from crdtkv.config.model import GeoConfig
@@ -31,7 +32,7 @@ from crdtkv.node.replica.comparison_marks import EXCHANGE, GIVE, ComparisonMarks
 from crdtkv.node.replica.replica import Replica
 from crdtkv.ring.token import identity_in
 from crdtkv.wire.messages import Message
-from crdtkv.wire.node_messages import EntriesTaken, LeafReply, LeafRequest, RootsReply
+from crdtkv.wire.node_messages import EntriesTaken, LeafReply, LeafRequest, RootsReply, SegmentsRequest
 
 #: Trees, entries and bytes of an exchange outside sessions, and within.
 _SMALL = (8, 1_000, 512 * 1024)
@@ -42,6 +43,7 @@ OVERDUE_MS = 30_000
 RETRY_S = 2.0
 #: How long a node that did not answer is passed over in favor of others, unless it is heard from.
 SKIP_S = 30.0
+_OF_A_SHARD: Final = (LeafRequest, LeafReply, SegmentsRequest)
 
 
 class GeoAntiEntropy(Scheduled):
@@ -63,7 +65,8 @@ class GeoAntiEntropy(Scheduled):
         self._cluster = kernel.cluster
         self._step = kernel.step
         self._replica = replica
-        self._comparison = comparison
+        self._comparison = comparison.for_other_datacenters()
+        self.bookmarks = self._comparison.bookmarks
         self._applier = applier
         self._anti_entropy = anti_entropy
         self.marks = marks
@@ -121,7 +124,7 @@ class GeoAntiEntropy(Scheduled):
             CrdtkvError: it is malformed, or the sender is unknown.
         """
         datacenter = self._bus.datacenter_of(sender)
-        if isinstance(message, LeafRequest | LeafReply) and not self._cluster.shares(message.shard, datacenter):
+        if isinstance(message, _OF_A_SHARD) and not self._cluster.shares(message.shard, datacenter):
             raise ProtocolError(f"shard {message.shard} is not replicated to {datacenter!r}")
         self._pairs[datacenter].heard(sender)
         if isinstance(message, RootsReply | LeafReply | EntriesTaken):
@@ -357,6 +360,8 @@ class _Pair:
     def _begin_session(self, pause_s: float = 0.0) -> None:
         shards, epoch = self._geo.shards(self._datacenter), self._cluster.epoch
         self._session = _Session(self._geo.marks, self._datacenter, self.nodes, shards, epoch)
+        for node in self.nodes:
+            self._geo.bookmarks.restart(node, shards)
         self._next_at = self._step.now.monotonic_s + pause_s
         self._step.stats.count("geo_sessions")
         self._step.report("comparison_began", peer=self._datacenter)
@@ -381,7 +386,7 @@ class _Pair:
             session.note(findings)
             if session.is_given:
                 self._geo.marks.filled_by(self._datacenter)
-            if session.is_done or findings.compared or findings.has_repaired:
+            if session.is_done or findings.compared or findings.has_repaired or findings.has_advanced:
                 self._next_at = now_s + pause_s
         elif findings.is_cut_short and findings.overdue:
             self._next_at = now_s + pause_s

@@ -1,10 +1,11 @@
 """`ExchangeCall`: one anti-entropy exchange with another node, in flight.
 
-First the roots are compared, then the leaves of trees that differ, then the digests of entries in leaves that differ;
-then the entries are exchanged. Entries that the other node lacks are sent and must be acknowledged; entries that this
-node lacks are merged. A shard counts as *compared* only when all of that has happened. Then this node holds
-everything that the other held when the exchange began, and the other one all that this node held; learners, hinted
-handoff and data centers that lack entries depend on that.
+First the roots are compared, then the leaves of trees that differ, then their segments, then the digests of the entries
+in the spans that still differ; then the entries are exchanged. Entries that the other node lacks are sent and must be
+acknowledged; entries that this node lacks are merged. A shard counts as *compared* only when all of that has happened
+for all of its keys, which may take several exchanges (`spans`). Then this node holds everything that the other held
+when the first of them began, and the other one all that this node held; learners, hinted handoff and data centers that
+lack entries depend on that.
 
 A `Channel` carries the messages, and says how entries of the other node are stored: between replicas of a data center
 here (`anti_entropy`), between data centers at a majority of the home replicas (`geo_replication.anti_entropy`).
@@ -13,28 +14,44 @@ here (`anti_entropy`), between data centers at a majority of the home replicas (
 from abc import abstractmethod
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
+from heapq import heappop, heappush
 from typing import ClassVar, NamedTuple, Protocol
 
 from crdtkv.errors import ProtocolError
 from crdtkv.hashing import DIGEST_BYTES
 from crdtkv.merkle.forest import LEAVES
+from crdtkv.merkle.segments import LEAF_WIDTH
 from crdtkv.node.kernel.calls import Call
 from crdtkv.node.kernel.kernel import Kernel
+from crdtkv.node.repair.spans import Bookmark, Span, leaf_spans, span_in
 from crdtkv.node.repair.tree_comparison import Item, TreeComparison, in_messages
 from crdtkv.wire.messages import Message
-from crdtkv.wire.node_messages import EntriesTaken, GiveEntries, LeafReply, LeafRequest, RootsReply, RootsRequest
+from crdtkv.wire.node_messages import (
+    ANY_LEAF,
+    READS_SPANS,
+    EntriesTaken,
+    GiveEntries,
+    LeafReply,
+    LeafRequest,
+    RootsReply,
+    RootsRequest,
+    SegmentsRequest,
+)
 
 LEAF_COST = 2
-#: Above this number all leaves of a tree between the first and the last that differ are compared, in few messages.
-MANY_LEAVES = LEAVES // 4
+#: What a full page counts as at least, in entries, because it may consist of rows of other shards.
+PAGE_COST = 250
+#: One request for segments may be in flight for this many entries of the bounds. More would find spans in vain.
+ENTRIES_PER_DESCENT = 128
 #: An exchange, or a handover, fails when all other nodes have been silent for so long.
 SILENCE_S = 5.0
+_FIRST = Bookmark()
 
 
 class Bounds(NamedTuple):
     """The bounds of one exchange: trees with differences, entries compared and their bytes, and the largest entry.
 
-    Each leaf counts as `LEAF_COST` entries, because the other node may hold entries there that this one lacks.
+    Each request counts as `LEAF_COST` entries, because the other node may hold entries there that this one lacks.
     """
 
     trees: int
@@ -88,6 +105,8 @@ def answer(channel: Channel, comparison: TreeComparison, node: str, request: Mes
         case LeafRequest():
             # An entry that differs may have been written in this very step.
             channel.send(node, comparison.leaf_reply(request, channel.bounds.entry_bytes), comparison.is_durable)
+        case SegmentsRequest():
+            channel.send(node, comparison.trees.reply(request), comparison.is_durable)
         case GiveEntries(number, shard, entries):
 
             def taken(taken: Taken) -> None:
@@ -102,7 +121,7 @@ def answer(channel: Channel, comparison: TreeComparison, node: str, request: Mes
 class Findings:
     """The result of an exchange.
 
-    In each of the `compared` shards both nodes hold all that the other held when the exchange began. Of those that
+    In each of the `compared` shards both nodes hold all that the other held when its pass began. Of those that
     are `unheld` the other node is no replica. `is_unfilled` says that the other node itself waits to be filled.
     """
 
@@ -115,12 +134,14 @@ class Findings:
     moved_bytes: int = 0
     #: Whether an entry was stored, here or there.
     has_repaired: bool = False
+    #: Whether a pass has moved on, and waits for the next exchange.
+    has_advanced: bool = False
     is_unfilled: bool = False
 
     @property
     def is_cut_short(self) -> bool:
         """Whether there was more to repair than one exchange can."""
-        return self.differences > 0 and len(self.compared) + len(self.unheld) < len(self.asked)
+        return (self.differences > 0 or self.has_advanced) and len(self.compared) + len(self.unheld) < len(self.asked)
 
 
 class ListeningCall(Call):
@@ -167,24 +188,36 @@ class ExchangeCall(ListeningCall):
     ) -> None:
         super().__init__(kernel)
         self._comparison = comparison
+        self._trees = comparison.trees
         self._shards = kernel.cluster.shards
+        self._bookmarks = comparison.bookmarks.of(peer, kernel.cluster.epoch)
         self._channel = channel
         self._bounds = channel.bounds
         self._entries_left = self._bounds.entries
         self._bytes_left = self._bounds.size_bytes
         self._ended = ended
         self._findings = Findings(peer)
-        self._compared: set[int] = set()
+        #: The shards that are equal or whose passes this exchange continues, and those in which it left something out.
+        self._taken_up: set[int] = set()
+        self._incomplete: set[int] = set()
+        #: A heap of the spans still to be compared, each with the rank of its shard in the request, and the shard.
+        self._spans: list[tuple[int, bytes, bytes, int, int]] = []
+        self._ranks: dict[int, int] = {}
+        #: By shard: where its pass must continue at the latest.
+        self._stopped_at: dict[int, bytes] = {}
+        self._uses_spans = False
+        self._has_other_buckets = False
+        self._was_refused = False
         self._waiting = 0
         self._has_ended = False
 
     def start(self, shards: list[int]) -> None:
         """Send the roots of these shards."""
         self.listen()
-        trees = [self._comparison.forest.tree(shard) for shard in shards]
-        self._findings.asked = shards
+        trees = [self._trees.tree(shard) for shard in shards]
+        asked = self._findings.asked = [shard for shard, tree in zip(shards, trees, strict=True) if tree is not None]
         roots = b"".join(tree.root_bytes for tree in trees if tree is not None)
-        self._send(RootsRequest(self.number, list(shards), roots))
+        self._send(RootsRequest(self.number, list(asked), roots))
 
     def answered(self, replica: str, message: Message) -> None:
         """Continue with the answer; end the exchange after the last one."""
@@ -200,7 +233,7 @@ class ExchangeCall(ListeningCall):
                 if message.is_whole:
                     self._findings.has_repaired = True
                 else:
-                    self._compared.discard(message.shard)
+                    self._refused(message.shard)
             case _:
                 return
         self._done()
@@ -218,44 +251,93 @@ class ExchangeCall(ListeningCall):
         asked = self._findings.asked
         self._findings.is_unfilled = reply.is_being_filled
         self._findings.unheld = set(asked).intersection(number for number in reply.unheld if type(number) is int)
-        self._compared = set(asked).difference(
+        self._taken_up = set(asked).difference(
             self._findings.unheld, (number for number in reply.left if type(number) is int)
         )
+        self._uses_spans = self._comparison.uses_spans and READS_SPANS in reply.left
+        self._has_other_buckets = any(type(item) is bytes and item != self._trees.fingerprint for item in reply.left)
+        differing: set[int] = set()
         for number, item in enumerate(reply.trees):
             match item:
                 case [int() as shard, bytes() as leaves] if len(leaves) == LEAVES * DIGEST_BYTES:
-                    tree = self._comparison.forest.tree(shard)
-                    if tree is None or number >= self._bounds.trees:
-                        self._compared.discard(shard)
-                        continue
-                    for differing in _ranges(tree.differing(leaves)):
-                        self._ask_for(shard, differing)
+                    differing.add(shard)
+                    if number >= self._bounds.trees or not self._begin(shard, leaves):
+                        self._taken_up.discard(shard)
                 case _:
-                    self._compared.clear()
+                    self._taken_up.clear()
                     raise ProtocolError("a tree is [shard, its leaves]")
+        for shard in self._taken_up - differing:
+            self._bookmarks.pop(shard, None)
 
-    def _ask_for(self, shard: int, leaves: range) -> None:
-        """Send the digests of a range of leaves, within the bounds of the exchange."""
-        after: bytes | None = b""
-        self._entries_left -= LEAF_COST * len(leaves)
-        while after is not None:
-            if self._entries_left <= 0 or self._bytes_left <= 0:
-                self._compared.discard(shard)
+    def _begin(self, shard: int, leaves: bytes) -> bool:
+        """Queue the leaves that differ from these; return False if the shard cannot be compared."""
+        tree = self._trees.tree(shard) if shard in self._taken_up else None
+        if tree is None:
+            return False
+        self._ranks.setdefault(shard, len(self._ranks))
+        is_divisible = self._uses_spans and self._trees.width(shard) < LEAF_WIDTH
+        partition = self._shards.partition_of(shard)
+        for span in leaf_spans(partition, self._shards.partitions, tree.differing(leaves), is_divisible):
+            self._queue(shard, span)
+        return True
+
+    def _bookmark(self, shard: int) -> Bookmark:
+        return self._bookmarks.get(shard, _FIRST)
+
+    def _queue(self, shard: int, span: Span) -> None:
+        if shard in self._ranks and span.end > max(span.after, self._bookmark(shard).after):
+            heappush(self._spans, (self._ranks[shard], span.after, span.end, span.width, shard))
+
+    def _ask(self) -> None:
+        """Send requests for the first spans, within the bounds of the exchange."""
+        while self._spans and self._entries_left > 0 and self._bytes_left > 0:
+            if self._spans[0][3] and self._waiting > self._bounds.entries // ENTRIES_PER_DESCENT:
                 return
-            digests, end, size = self._comparison.digests(shard, leaves, after)
-            self._entries_left -= len(digests)
+            _, after, end, width, shard = heappop(self._spans)
+            self._entries_left -= LEAF_COST
+            request = self._trees.request(self.number, shard, Span(after, end, width))
+            if request is not None:
+                self._send(request)
+                continue
+            after = max(after, self._bookmark(shard).after)
+            digests, until, size = self._comparison.digests(shard, range(LEAVES), after, end)
+            self._entries_left -= len(digests) if until is None else max(len(digests), PAGE_COST)
             self._bytes_left -= size
-            self._send(LeafRequest(self.number, shard, leaves[0], leaves[-1], after, end, list(digests)))
-            after = end
+            first, last = (ANY_LEAF, ANY_LEAF) if self._uses_spans else (0, LEAVES - 1)
+            self._send(LeafRequest(self.number, shard, first, last, after, until or end, list(digests)))
+            if until is not None:
+                self._queue(shard, Span(until, end))
 
     def _mend(self, reply: LeafReply) -> None:
         shard = reply.shard
-        if not reply.is_whole:
-            self._compared.discard(shard)
-        if reply.entries:
+        items = [Item.from_wire(item) for item in reply.entries]
+        # With another configuration, the other node may have a bucket in this shard that is in another one here.
+        entries: list[object] = [item.to_wire() for item in items if self._trees.covers(shard, item.storage_key)]
+        if not reply.is_whole or len(entries) < len(items):
+            self._incomplete.add(shard)
+        if items and not reply.is_whole and not self._uses_spans:
+            self._stop_at(shard, items[-1].storage_key)  # such a node does not say where its answer ends
+        wishes: list[object] = []
+        for wish in reply.wanted:
+            span = span_in(wish)
+            if span is None:
+                wishes.append(wish)
+            else:
+                self._queue(shard, span)
+        self._entries_left -= len(items)
+        self._bytes_left -= sum([len(item.entry) for item in items])
+        if entries:
             self._waiting += 1
-            self._channel.take(shard, reply.entries, lambda taken: self._taken(shard, taken))
-        self._give(shard, reply.wanted)
+            self._channel.take(shard, entries, lambda taken: self._taken(shard, taken))
+        self._give(shard, wishes)
+
+    def _stop_at(self, shard: int, after: bytes) -> None:
+        after = max(after, self._bookmark(shard).after)
+        self._stopped_at[shard] = min(after, self._stopped_at.get(shard, after))
+
+    def _refused(self, shard: int) -> None:
+        self._incomplete.add(shard)
+        self._was_refused = True
 
     def _taken(self, shard: int, taken: Taken) -> None:
         """Count what was stored here; note that this may come after the end of the exchange."""
@@ -267,7 +349,7 @@ class ExchangeCall(ListeningCall):
         self._findings.overdue += taken.overdue
         self._findings.moved_bytes += taken.size_bytes
         if not taken.is_whole:
-            self._compared.discard(shard)
+            self._refused(shard)
         self._done()
 
     def _give(self, shard: int, wishes: list[object]) -> None:
@@ -278,8 +360,8 @@ class ExchangeCall(ListeningCall):
     def _wanted(self, shard: int, wishes: list[object]) -> Iterator[Item]:
         """Yield the wanted entries, and count them; skip any that is too large or in another shard."""
         for item in filter(None, map(self._comparison.wished, wishes)):
-            if len(item.entry) > self._bounds.entry_bytes or self._shards.shard_of(item.storage_key) != shard:
-                self._compared.discard(shard)
+            if len(item.entry) > self._bounds.entry_bytes or not self._trees.covers(shard, item.storage_key):
+                self._incomplete.add(shard)
                 continue
             self._findings.differences += 1
             self._findings.moved_bytes += len(item.entry)
@@ -290,27 +372,31 @@ class ExchangeCall(ListeningCall):
         self._channel.send(self._findings.peer, message, is_durable)
 
     def _done(self) -> None:
-        """Note that one answer, or one commit, has come; end after the last."""
+        """Note that one answer, or one commit, has come; continue, or end after the last."""
         self._waiting -= 1
+        self._ask()
         if self._waiting <= 0:
-            self._findings.compared = self._compared
+            self._conclude()
             self._end()
+
+    def _conclude(self) -> None:
+        """Note which passes are complete, and where the others continue."""
+        for _, after, _, _, shard in self._spans:
+            self._stop_at(shard, after)
+        for shard in self._taken_up:
+            before = self._bookmarks.pop(shard, _FIRST)
+            is_whole = before.is_whole and shard not in self._incomplete and not self._has_other_buckets
+            if shard in self._stopped_at:
+                self._bookmarks[shard] = Bookmark(self._stopped_at[shard], is_whole)
+                if self._stopped_at[shard] > before.after and not self._was_refused:
+                    self._findings.has_advanced = True
+            elif is_whole:
+                self._findings.compared.add(shard)
+        if self._has_other_buckets:
+            self._comparison.report_other_buckets(self._findings.peer)
 
     def _end(self) -> None:
         if not self._has_ended:
             self._has_ended = True
             self._calls.end(self.number)
             self._ended(self._findings)
-
-
-def _ranges(leaves: list[int]) -> list[range]:
-    """Return the numbers of leaves, ascending, as ranges without gaps; as one range if they are many."""
-    if len(leaves) > MANY_LEAVES:
-        return [range(leaves[0], leaves[-1] + 1)]
-    found: list[range] = []
-    for leaf in leaves:
-        if found and found[-1].stop == leaf:
-            found[-1] = range(found[-1].start, leaf + 1)
-        else:
-            found.append(range(leaf, leaf + 1))
-    return found

@@ -1,23 +1,32 @@
-"""`TreeBuilder`: builds the Merkle trees that a node lacks, and scrubs the others, by scanning its disk.
+"""`TreeBuilder`: builds the Merkle trees that a node lacks, and scrubs and resizes the others, by scanning its disk.
 
-Missing trees are built first, a piece at a time, so that no step takes long. Then the *scrub* rebuilds one tree after
-another at a limited rate. It reads every entry, so it finds damaged blocks, and corrects trees and index rows that do
-not match the disk.
+Missing trees are built first, a piece at a time, so that no step takes long. Then the *scrub* rebuilds one partition
+after another at a limited rate. It reads every entry, so it finds damaged blocks, and corrects trees and index rows
+that do not match the disk. One scan builds the trees of all shards of a partition, undeclared buckets included.
+
+Tokens are uniform, so the first page of a scan shows how large the partition is. That sets the depth of the new trees'
+segments; writes need not count anything. Rows of other shards count too, because repair has to read past them.
 """
 
 from crdtkv.config.model import RepairConfig
-from crdtkv.merkle.forest import MerkleForest
+from crdtkv.merkle.forest import LEAVES, MerkleForest
+from crdtkv.merkle.segments import DEPTH_MAX, POSITIONS, position_of
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.replica.stored_entries import StoredEntries
+from crdtkv.ring.shards import is_undeclared
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store, is_whole
 
-#: One step scans at most this many rows, and this many shards; then a pause follows.
+#: One step scans at most this many rows, and this many partitions; then a pause follows.
 BUILD_ROWS = 500
-BUILD_SHARDS = 64
+BUILD_PARTITIONS = 64
 BUILD_PAUSE_S = 0.01
 #: The rate limit counts a row as at least this large, because small rows cost CPU time rather than disk bandwidth.
 ROW_BYTES_MIN = 1024
+#: For the size of segments, a larger entry counts once for each of this many bytes.
+ENTRY_BYTES = 4096
+#: The most segments in the declared shards of a node: 64 MiB. Beyond that, segments hold more entries.
+SEGMENTS_MAX = 1 << 23
 
 
 class TreeBuilder:
@@ -32,26 +41,33 @@ class TreeBuilder:
         self._forest = forest
         self._config = config
         self._entries = entries
-        self._own = forest.shards
+        #: The shards that should have a tree, by partition in ascending order.
+        self._own: dict[int, list[int]] = {}
+        self._segments_max = SEGMENTS_MAX
         self._to_build: list[int] = []
         self._cursors: dict[int, bytes] = {}
         scrubbed = store.get(rows.SCRUBBED)
         self._scrubbed = -1 if scrubbed is None else int.from_bytes(scrubbed, "big")
-        #: Whether the shard being scrubbed takes several steps; then a restart resumes after it.
+        #: Whether the partition being scrubbed takes several steps; then a restart resumes after it.
         self._is_long = False
+        #: Whether its trees are growing; then the next ones probably should, too.
+        self._is_growing = False
         self.due_at = kernel.step.now.monotonic_s + config.rebuild_s
         self.follow(kernel.cluster.own_shards())
 
     def follow(self, own: list[int]) -> None:
         """Take the shards of this node from now on."""
-        before, self._own = self._own, sorted(own)
-        if before == self._own:
+        wanted: dict[int, list[int]] = {}
+        for shard in sorted(own, key=self._shards.partition_of):
+            wanted.setdefault(self._shards.partition_of(shard), []).extend(self._shards.with_undeclared(shard))
+        if wanted and wanted == self._own:
             return
-        staying = frozenset(own)
-        for shard in before:
-            if shard not in staying:
+        for shard in [*self._forest.shards, *[one for at in self._cursors for one in self._own[at]]]:
+            if shard not in wanted.get(self._shards.partition_of(shard), ()):
                 self._forest.forget(shard)
-        self._to_build = [shard for shard in own if not self._forest.is_built(shard)]
+        self._own = wanted
+        self._segments_max = SEGMENTS_MAX // max(len(own), 1)
+        self._to_build = [at for at, shards in wanted.items() if not all(map(self._forest.is_built, shards))]
         self._cursors = {}
         if self._to_build:
             self.due_at = self._step.now.monotonic_s
@@ -63,8 +79,8 @@ class TreeBuilder:
 
     def _build_missing(self) -> float:
         left = BUILD_ROWS
-        for _ in range(BUILD_SHARDS):
-            if not self._to_build or left <= 0:
+        for _ in range(BUILD_PARTITIONS):
+            if not self._to_build or left < BUILD_ROWS // 2:  # a short page would give a poor estimate
                 break
             left -= len(self._build_some(self._to_build[0], left))
             if self._to_build[0] not in self._cursors:
@@ -72,38 +88,62 @@ class TreeBuilder:
         return BUILD_PAUSE_S if self._to_build else self._config.rebuild_s
 
     def _scrub(self) -> float:
-        shard = next((one for one in self._own if one > self._scrubbed), self._own[0])
-        page = self._build_some(shard, BUILD_ROWS)
+        partition = min([at for at in self._own if at > self._scrubbed] or self._own)
+        page = self._build_some(partition, BUILD_ROWS)
         if missing := self._entries.index.restore_missing([storage_key for storage_key, _ in page]):
-            self._step.effects.notes.append(f"the key index lacked {missing} rows of shard {shard}: corrected")
+            self._step.effects.notes.append(f"the key index lacked {missing} rows of partition {partition}: corrected")
         size = sum([max(len(entry), ROW_BYTES_MIN) for _, entry in page])
         pause_s = size / (self._config.scrub_mib_per_s * 1024 * 1024)
-        if shard in self._cursors:
+        if partition in self._cursors:
             self._is_long = True
             return max(pause_s, BUILD_PAUSE_S)
-        self._scrubbed = shard
-        if self._is_long:  # small shards are soon verified again, and an idle node should not write
+        self._scrubbed = partition
+        if self._is_long:  # small partitions are soon verified again, and an idle node should not write
             self._is_long = False
-            self._store.put(rows.SCRUBBED, shard.to_bytes(8, "big"))
-        return max(pause_s, self._config.rebuild_s)
+            self._store.put(rows.SCRUBBED, partition.to_bytes(8, "big"))
+        return max(pause_s, BUILD_PAUSE_S if self._is_growing else self._config.rebuild_s)
 
-    def _build_some(self, shard: int, limit: int) -> list[tuple[bytes, bytes]]:
-        """Scan the next piece of a shard; return the rows that were read."""
-        start, stop = rows.partition_range(self._shards.partition_of(shard), self._shards.partitions)
-        cursor = self._cursors.pop(shard, None)
-        if cursor is None:
-            self._forest.begin(shard)
-        else:
-            start = rows.data_row(cursor) + b"\0"
-        found = self._store.scan(start, stop, limit)
+    def _build_some(self, partition: int, limit: int) -> list[tuple[bytes, bytes]]:
+        """Scan the next piece of a partition; return the rows that were read."""
+        start, stop = rows.partition_range(partition, self._shards.partitions)
+        cursor = self._cursors.pop(partition, None)
+        found = self._store.scan(start if cursor is None else rows.data_row(cursor) + b"\0", stop, limit)
         page = [(rows.storage_key_in(row), entry) for row, entry in found]
         end = None if is_whole(found, limit) else page[-1][0]
-        is_equal = self._forest.scanned(shard, self._shards.rows_of(shard, page), end)
+        if cursor is None:
+            self._begin(partition, self._depth_for(page, end))
         if end is not None:
-            self._cursors[shard] = end
-        elif not is_equal:
-            # The caches do not match the disk: drop them, so that entries of peers are compared with the disk.
-            self._entries.forget_cached()
-            self._step.stats.count("merkle_trees_corrected")
-            self._step.effects.notes.append(f"the tree of shard {shard} did not match the disk: corrected")
+            self._cursors[partition] = end
+        by_shard: dict[int, list[tuple[bytes, bytes]]] = {}
+        for row in page:
+            by_shard.setdefault(self._shards.shard_of(row[0]), []).append(row)
+        for shard in self._own[partition]:
+            if self._forest.scanned(shard, by_shard.get(shard, []), end) is False:
+                self._corrected(shard)
         return page
+
+    def _depth_for(self, page: list[tuple[bytes, bytes]], end: bytes | None) -> int:
+        """Return the depth for a partition whose first page this is; `end` is its last key, unless it is the whole."""
+        entries = sum([max(len(entry), ENTRY_BYTES) for _, entry in page]) / ENTRY_BYTES
+        if end is not None:
+            entries *= POSITIONS / (position_of(end, self._shards.partitions) + 1)
+        wanted = entries / self._config.segment_entries
+        depth = 0
+        while depth < DEPTH_MAX and LEAVES << depth < wanted and LEAVES << (depth + 1) <= self._segments_max:
+            depth += 1
+        return depth
+
+    def _begin(self, partition: int, depth: int) -> None:
+        self._is_growing = False
+        for shard in self._own[partition]:
+            before = self._forest.without_pending(shard)
+            if before is not None and before.segments.depth < depth:
+                self._is_growing = True
+            self._forest.begin(shard, depth)
+
+    def _corrected(self, shard: int) -> None:
+        # The caches do not match the disk: drop them, so that entries of peers are compared with the disk.
+        self._entries.forget_cached()
+        self._step.stats.count("merkle_trees_corrected")
+        name = f"undeclared buckets in partition {self._shards.partition_of(shard)}" if is_undeclared(shard) else ""
+        self._step.effects.notes.append(f"the tree of {name or f'shard {shard}'} did not match the disk: corrected")

@@ -1,8 +1,9 @@
 """`TreeComparison`: one node's side of anti-entropy exchanges: its roots, digests and entries.
 
-A request carries the Merkle roots of shards; the answer has the leaves of the trees that differ. For each range of
-leaves that differ a request carries the digests of their entries; the answer has the entries that the requester lacks
-or holds in another version, and the keys that the answering node wants in return. No entry is changed here.
+A request carries the Merkle roots of shards; the answer has the leaves of the trees that differ. Segments narrow those
+down (`compared_trees`). For each span that differs a request carries the digests of its entries; the answer has the
+entries that the requester lacks or holds in another version, and the keys that the answering node wants in return. No
+entry is changed here.
 """
 
 from collections.abc import Iterable, Iterator
@@ -12,13 +13,18 @@ from crdtkv.causality.context import CausalContext
 from crdtkv.crdt.entry import parsed
 from crdtkv.errors import ProtocolError
 from crdtkv.hashing import DIGEST_BYTES, digest_of
+from crdtkv.logs.log_text import LineRate
 from crdtkv.merkle.forest import LEAVES, MerkleForest, leaf_range
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import KeyCheck
+from crdtkv.node.repair.compared_trees import ComparedTrees
+from crdtkv.node.repair.spans import Bookmarks, Span
 from crdtkv.node.replica.replica import Replica
+from crdtkv.ring.token import TOKEN_BYTES
 from crdtkv.storage import rows
-from crdtkv.storage.store import SCAN_BYTES, Store, is_whole
-from crdtkv.wire.node_messages import LeafReply, LeafRequest, RootsReply, RootsRequest
+from crdtkv.storage.store import SCAN_BYTES, Store, is_whole, scan_all
+from crdtkv.wire.key_range import INDEXED_FROM
+from crdtkv.wire.node_messages import ANY_LEAF, READS_SPANS, LeafReply, LeafRequest, RootsReply, RootsRequest
 
 #: The bounds of one request and its answer: rows, bytes of entries.
 ROWS_A_REQUEST = 1_000
@@ -77,20 +83,52 @@ class _Known(NamedTuple):
 
 
 class TreeComparison:
-    """The roots, digests and entries of one node."""
+    """The roots, digests and entries of one node, for its own data center if `is_local`, else for others."""
 
-    def __init__(self, kernel: Kernel, replica: Replica, store: Store, keys: KeyCheck, forest: MerkleForest) -> None:
+    def __init__(
+        self,
+        kernel: Kernel,
+        replica: Replica,
+        store: Store,
+        keys: KeyCheck,
+        forest: MerkleForest,
+        is_local: bool = True,
+    ) -> None:
+        self._kernel = kernel
         self._cluster = kernel.cluster
         self._calls = kernel.calls
         self._replica = replica
         self._store = store
         self.keys = keys
         self.forest = forest
+        self.trees = ComparedTrees(kernel.cluster, store, forest, is_local)
+        self.bookmarks = Bookmarks()
+        self._lines = LineRate(lines_max=1, interval_s=60.0)
+
+    def for_other_datacenters(self) -> "TreeComparison":
+        """Return the comparison that leaves out undeclared buckets."""
+        return TreeComparison(self._kernel, self._replica, self._store, self.keys, self.forest, is_local=False)
+
+    @property
+    def uses_spans(self) -> bool:
+        """Whether the cluster version allows segments and spans on the wire."""
+        return self._cluster.ring.topology.cluster_version >= INDEXED_FROM
 
     @property
     def is_durable(self) -> bool:
         """Whether everything that an answer may contain is durable."""
         return not self._replica.entries.commits.has_undurable
+
+    def report_other_buckets(self, peer: str) -> None:
+        """Log why no comparison with a node completes."""
+        step = self._kernel.step
+        line = self._lines.admit(
+            f"{peer} declares other bucket placements than this node: learners and ring changes wait until both have "
+            "been restarted with the same buckets",
+            step.now.monotonic_s,
+        )
+        if line is not None:
+            step.effects.notes.append(line)
 
     def roots_reply(self, request: RootsRequest, trees_max: int) -> RootsReply:
         """Return the leaves of up to `trees_max` trees that differ, and the shards that were not compared.
@@ -111,7 +149,7 @@ class TreeComparison:
             if type(shard) is not int or not self._holds(shard):
                 unheld.append(shard)
                 continue
-            tree = self.forest.tree(shard) if is_settled else None
+            tree = self.trees.tree(shard) if is_settled else None
             if tree is None:
                 left.append(shard)
             elif tree.root_bytes != request.roots[number * DIGEST_BYTES : (number + 1) * DIGEST_BYTES]:
@@ -119,27 +157,30 @@ class TreeComparison:
                     trees.append([shard, tree.leaf_bytes()])
                 else:
                     left.append(shard)
+        if self.trees.fingerprint:
+            left.append(self.trees.fingerprint)
+        if trees and self.uses_spans:
+            left.append(READS_SPANS)
         return RootsReply(request.id, trees, left, unheld, self._cluster.is_being_filled)
 
     def leaf_reply(self, request: LeafRequest, entry_bytes_max: int) -> LeafReply:
         """Return the entries that the other node lacks, and the keys that this node wants.
 
-        An entry above `entry_bytes_max` is left out.
+        An entry above `entry_bytes_max` is left out. If a request for `ANY_LEAF` covers more than one answer can, the
+        answer also wants the rest of the span.
 
         Raises:
             ProtocolError: the digests are malformed, or there is no such leaf.
         """
         theirs = _parsed_digests(request.digests)
-        exists = self._cluster.shards.placement_of(request.shard) is not None
-        if not exists or not request.first <= request.last < LEAVES:
-            raise ProtocolError(f"no leaves {request.first} to {request.last} in shard {request.shard}")
-        leaves = range(request.first, request.last + 1)
-        mine, end = self._rows(request.shard, leaves, request.after, request.end)
+        # Up to `end` this node may hold a few rows or bytes more than the other one, which has chosen it.
+        pages = 1 if request.end is None else 2
+        mine, until, _ = self._rows(request.shard, self._leaves_in(request), request.after, request.end, pages)
         held: dict[bytes, bytes] = {}
         entries: list[object] = []
         size = 0
-        is_whole_reply = end is None or end == request.end
-        for storage_key, entry in mine:
+        is_whole_reply, can_continue = True, request.first == ANY_LEAF
+        for number, (storage_key, entry) in enumerate(mine):
             digest = held[storage_key] = digest_of(storage_key, entry)
             known = theirs.get(storage_key)
             if known is not None and known.digest == digest:
@@ -147,35 +188,40 @@ class TreeComparison:
             missing = None if request.only_gives else self._lacking(storage_key, entry, known)
             if missing is None:
                 continue
-            if len(missing.entry) <= entry_bytes_max and (not entries or size + len(missing.entry) <= REPLY_BYTES):
+            is_allowed = len(missing.entry) <= entry_bytes_max
+            if is_allowed and (not entries or size + len(missing.entry) <= REPLY_BYTES):
                 entries.append(missing.to_wire())
                 size += len(missing.entry)
+            elif is_allowed and can_continue:
+                until = mine[number - 1][0]
+                break
             else:
                 is_whole_reply = False
-        wanted: list[object] = []
-        if size <= REPLY_BYTES:
-            wanted = [
-                wish
-                for storage_key, known in theirs.items()
-                if held.get(storage_key) != known.digest and (wish := self._wish(storage_key, known)) is not None
-            ]
-        else:  # one large entry fills the answer
-            is_whole_reply = False
-        return LeafReply(request.id, request.shard, entries, wanted, is_whole_reply)
+        rest: list[object] = []
+        if until is not None and until != request.end:
+            if can_continue and request.end is not None:
+                rest = [Span(until, request.end).to_wire()]
+                theirs = {storage_key: known for storage_key, known in theirs.items() if storage_key <= until}
+            else:
+                is_whole_reply = False
+        wanted, is_all = self._wishes(request, theirs, held)
+        if size > REPLY_BYTES and wanted:  # one large entry fills the answer
+            wanted, is_all = [], False
+        return LeafReply(request.id, request.shard, entries, wanted + rest, is_whole_reply and is_all)
 
     def digests(
-        self, shard: int, leaves: range, after: bytes, with_undeclared: bool = False
+        self, shard: int, leaves: range, after: bytes, end: bytes | None = None
     ) -> tuple[Digests, bytes | None, int]:
-        """Return this node's digests of leaves after a storage key, and the last complete key (None: complete).
+        """Return a page of this node's digests in leaves, after a storage key and up to `end`.
 
-        The third item is the size of the entries in bytes. `with_undeclared` is as in `Shards.rows_of`.
+        The second item is where the page ends (None: it is the last one), the third the number of bytes read.
         """
-        found, end = self._rows(shard, leaves, after, None, with_undeclared)
+        found, until, size = self._rows(shard, leaves, after, end, 1)
         digests: Digests = [
             [storage_key, digest_of(storage_key, entry), *self._seen(storage_key, entry)]
             for storage_key, entry in found
         ]
-        return digests, end, sum([len(entry) for _, entry in found])
+        return digests, until, size
 
     def wished(self, wish: object) -> Item | None:
         """Return this node's entry of a wanted key, or the part that the other node lacks; None for no entry.
@@ -189,6 +235,29 @@ class TreeComparison:
             return Item(storage_key, part.to_bytes(), seen)
         encoded = self._replica.entries.encoded(storage_key)
         return Item(storage_key, encoded, None) if encoded is not None else None
+
+    def _leaves_in(self, request: LeafRequest) -> range:
+        if self._cluster.shards.placement_of(request.shard) is not None:
+            if request.first == request.last == ANY_LEAF:
+                return range(LEAVES)
+            if request.first <= request.last < LEAVES:
+                return range(request.first, request.last + 1)
+        raise ProtocolError(f"no leaves {request.first} to {request.last} in shard {request.shard}")
+
+    def _wishes(
+        self, request: LeafRequest, theirs: dict[bytes, _Known], held: dict[bytes, bytes]
+    ) -> tuple[list[object], bool]:
+        """Return the wishes for the entries that differ, and False if this node has one of them in another shard."""
+        wanted: list[object] = []
+        is_all = True
+        for storage_key, known in theirs.items():
+            if held.get(storage_key) == known.digest:
+                continue
+            if not request.only_gives and not self.trees.covers(request.shard, storage_key):
+                is_all = False
+            elif (wish := self._wish(storage_key, known)) is not None:
+                wanted.append(wish)
+        return wanted, is_all
 
     def _holds(self, shard: int) -> bool:
         return shard >= 0 and self._cluster.is_home(shard)
@@ -222,8 +291,9 @@ class TreeComparison:
         return [storage_key, entry.context.to_wire()]
 
     def _rows(
-        self, shard: int, leaves: range, after: bytes, end: bytes | None, with_undeclared: bool = False
-    ) -> tuple[list[tuple[bytes, bytes]], bytes | None]:
+        self, shard: int, leaves: range, after: bytes, end: bytes | None, pages: int
+    ) -> tuple[list[tuple[bytes, bytes]], bytes | None, int]:
+        """Return the rows of a shard, where the scan stopped (None: at the end), and the number of bytes read."""
         shards = self._cluster.shards
         partition = shards.partition_of(shard)
         first, _ = leaf_range(partition, leaves[0], shards.partitions)
@@ -233,12 +303,17 @@ class TreeComparison:
             start = max(start, rows.data_row(after) + b"\0")
         if end is not None:
             stop = min(stop, rows.data_row(end) + b"\0")
-        # Up to `end` this node may hold a few rows or bytes more than the other one, which has chosen it.
-        limit, limit_bytes = (ROWS_A_REQUEST, SCAN_BYTES) if end is None else (2 * ROWS_A_REQUEST, 2 * SCAN_BYTES)
-        found = self._store.scan(start, stop, limit, limit_bytes)
+        limit, limit_bytes = pages * ROWS_A_REQUEST, pages * SCAN_BYTES
+        found = self._store.scan(start, stop, limit, limit_bytes) if start < stop else []
+        until = None if is_whole(found, limit, limit_bytes) else rows.storage_key_in(found[-1][0])
+        if until is not None and not self.trees.covers(shard, until):
+            # The other node may not be allowed to see this key: stop after its token instead.
+            until = until[:TOKEN_BYTES] + b"\xff"
+            found += scan_all(self._store, found[-1][0] + b"\0", rows.data_row(until))
+        covered = self.trees.covered(shard)
         page = [(rows.storage_key_in(row), entry) for row, entry in found]
-        end = None if is_whole(found, limit, limit_bytes) else page[-1][0]
-        return shards.rows_of(shard, page, with_undeclared), end
+        size = sum([len(entry) for _, entry in page])
+        return [row for row in page if shards.shard_of(row[0]) in covered], until, size
 
 
 def _parsed_digests(digests: list[object]) -> dict[bytes, _Known]:

@@ -6,6 +6,8 @@ They are those of this node under the present ring, and those that it held befor
 
 from crdtkv.encoding import cbor
 from crdtkv.node.kernel.cluster_view import ClusterView
+from crdtkv.node.replica.placements import placements_in
+from crdtkv.ring.shards import is_undeclared
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store
 
@@ -25,7 +27,15 @@ class HeldShards:
         """Note the shards of this node under the present ring, in the store's current batch."""
         own = frozenset(self._cluster.own_shards())
         self._set(self._held | own)
+        if self._cluster.is_leaving and self._has_lost_track():
+            self._set(self._held | frozenset(range(self._cluster.shards.partitions)))
         self.leftover = sorted(self._held - own)
+
+    def add_placement(self, first: int) -> None:
+        """Note that entries of undeclared buckets now belong to the placement that begins with this shard."""
+        partitions = self._cluster.shards.partitions
+        self._set(self._held | frozenset([first + shard for shard in self._held if shard < partitions]))
+        self.follow()
 
     def released(self, shard: int) -> None:
         """Note that no entry of a shard is left, in the store's current batch."""
@@ -36,6 +46,13 @@ class HeldShards:
         """Release a shard after all others."""
         self.leftover.remove(shard)
         self.leftover.append(shard)
+
+    def _has_lost_track(self) -> bool:
+        """Return whether a removed bucket had its own number of replicas; its entries may be in any partition."""
+        return any(
+            placement.replication_factor > 0 and is_undeclared(self._cluster.shards.first_of(bucket.encode()))
+            for bucket, placement in placements_in(self._store).items()
+        )
 
     def _set(self, held: frozenset[int]) -> None:
         if held != self._held:

@@ -153,6 +153,11 @@ class Outbox:
         self._queued.pop(outbox_seq, None)
         self._rows[outbox_seq].sent_at = None
 
+    def abandon(self, storage_key: bytes) -> None:
+        """Delete the row of a key, if it has one, because other nodes will give its entry to the other data centers."""
+        if storage_key in self._newest:
+            self._forget(self._newest[storage_key])
+
     def set_aside(self, outbox_seq: int) -> None:
         """Set aside a row whose entry is too large to be sent; the next write of its key replaces it."""
         self.withhold(outbox_seq)

@@ -16,6 +16,9 @@ from crdtkv.storage import rows
 from crdtkv.storage.store import Store
 from crdtkv.wire.key_range import INDEXED_FROM
 
+#: Summaries of another format are discarded.
+_FORMAT = 2
+
 
 class Summaries:
     """The summaries of one store. Creating it loads the trees into `forest`."""
@@ -27,7 +30,7 @@ class Summaries:
         self._store = store
         self._trees = StoredTrees(store, forest)
         first_shards = {name: cluster.shards.first_of(name.encode()) for name in sorted(buckets)}
-        self._basis = json.dumps([incarnation, first_shards]).encode()
+        self._basis = json.dumps([[_FORMAT, incarnation], first_shards]).encode()
         #: The stored tombstone count; None until summaries are stored.
         self._count: int | None = None
         stored = store.get(rows.SUMMARY_BASIS)
@@ -56,4 +59,6 @@ def _still_holds(store: Store, basis: bytes, incarnation: int, first_shards: dic
     earlier, before = json.loads(basis)
     changed = [name for name in {**before, **first_shards} if before.get(name) != first_shards.get(name)]
     prefixes = tuple([name.encode() + b"\0" for name in changed])
-    return earlier == incarnation and (not changed or matching(store, rows.KEY_INDEX, prefixes, 0) is not None)
+    return earlier == [_FORMAT, incarnation] and (
+        not changed or matching(store, rows.KEY_INDEX, prefixes, 0) is not None
+    )

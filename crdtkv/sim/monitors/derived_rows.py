@@ -3,10 +3,9 @@
 A mismatch stays on the disk, so it is enough to check after every start and after every few commits.
 """
 
-from collections import defaultdict
-
 from crdtkv.hashing import entry_digest
-from crdtkv.merkle.forest import MerkleForest, MerkleTree, leaf_of
+from crdtkv.merkle.forest import MerkleForest, MerkleTree
+from crdtkv.merkle.segments import position_of
 from crdtkv.node.core import NodeCore
 from crdtkv.node.kernel.effects import Effects
 from crdtkv.node.kernel.events import Event
@@ -64,8 +63,10 @@ def mismatch(store: Store, shards: Shards) -> str:
     forest.read = entries.get
     if not StoredTrees(store, forest).load():
         return "the journal of the Merkle trees has a gap"
-    trees: dict[int, MerkleTree] = defaultdict(MerkleTree)
+    stored = {shard: tree for shard in forest.shards if (tree := forest.tree(shard)) is not None}
+    trees = {shard: MerkleTree(tree.segments.depth) for shard, tree in stored.items()}
     for key, entry in entries.items():
-        trees[shards.shard_of(key)].toggle(leaf_of(key, shards.partitions), entry_digest(key, entry))
-    differing = [shard for shard in forest.shards if forest.tree(shard) != trees[shard]]
+        if (shard := shards.shard_of(key)) in trees:
+            trees[shard].toggle(position_of(key, shards.partitions), entry_digest(key, entry))
+    differing = [shard for shard in stored if stored[shard] != trees[shard]]
     return f"the stored trees of shards {differing} do not match the entries" if differing else ""

@@ -7,6 +7,7 @@ from hypothesis import strategies as st
 
 from crdtkv.hashing import DIGEST_BYTES, entry_digest
 from crdtkv.merkle.forest import LEAVES, PENDING_MAX, MerkleForest, MerkleTree, leaf_of, leaf_range
+from crdtkv.merkle.segments import DEPTH_MAX, LEAF_WIDTH, boundary, position_of
 from crdtkv.ring.token import partition_at, partition_of, storage_key_of
 
 PARTITIONS = 2
@@ -25,6 +26,7 @@ class Node:
         self.forest = MerkleForest(partitions)
         self.forest.read = self.stored.get
         self.cursors: dict[int, bytes] = {}
+        self.depth = 0
 
     def shard(self, key: bytes) -> int:
         return partition_at(key, self.forest.partitions)
@@ -48,7 +50,7 @@ class Node:
     def scan(self, partition: int, limit: int) -> bool | None:
         """Take one step of building a partition's tree."""
         if partition not in self.cursors:
-            self.forest.begin(partition)
+            self.forest.begin(partition, self.depth)
             self.cursors[partition] = b""
         rows = [
             (at, entry)
@@ -76,13 +78,18 @@ def fresh(node: Node) -> list[MerkleTree | None]:
     """Return the trees that building from nothing gives now."""
     other = Node(node.forest.partitions)
     other.stored = dict(node.stored)
-    return other.build()
+    for partition in range(node.forest.partitions):
+        tree = node.forest.without_pending(partition)
+        other.depth = tree.segments.depth if tree is not None else 0
+        assert other.scan(partition, len(node.stored) + 1)
+    return [other.forest.tree(partition) for partition in range(node.forest.partitions)]
 
 
 steps = st.lists(
     st.one_of(
         st.tuples(st.sampled_from(("write", "large")), st.sampled_from(KEYS), st.binary(min_size=1, max_size=3)),
         st.tuples(st.just("look"), st.integers(0, PARTITIONS - 1), st.none()),
+        st.tuples(st.just("resize"), st.sampled_from((0, 1, 5, DEPTH_MAX)), st.none()),
         st.tuples(st.just("drop"), st.sampled_from(KEYS), st.none()),
         st.tuples(st.just("scan"), st.integers(0, PARTITIONS - 1), st.integers(1, 4)),
     ),
@@ -100,6 +107,8 @@ def test_however_writes_and_scans_meet_a_tree_in_use_is_what_building_anew_gives
             node.write_large(what, value)
         elif kind == "drop":
             node.drop(what)
+        elif kind == "resize":
+            node.depth = what
         elif kind == "look":
             node.forest.tree(what)
         else:
@@ -222,6 +231,24 @@ def test_a_token_lies_in_the_range_of_its_leaf(token: int, partitions: int) -> N
     storage_key = token.to_bytes(8, "big") + b"key"
     first, end = leaf_range(partition_of(token, partitions), leaf_of(storage_key, partitions), partitions)
     assert first <= token < end
+
+
+@given(st.integers(0, 2**64 - 1), st.sampled_from([1, 8, 256, 65_536]))
+def test_a_key_lies_between_the_boundaries_of_its_position(token: int, partitions: int) -> None:
+    storage_key = token.to_bytes(8, "big") + b"key"
+    partition, position = partition_of(token, partitions), position_of(storage_key, partitions)
+    assert boundary(partition, position, partitions) < storage_key < boundary(partition, position + 1, partitions)
+
+
+@given(st.dictionaries(st.integers(0, LEAF_WIDTH - 1), st.integers(1, 2**128 - 1)), st.integers(3, DEPTH_MAX))
+def test_trees_of_different_depths_agree_on_the_pieces_that_both_have(digests: dict[int, int], depth: int) -> None:
+    shallow, deep = MerkleTree(3), MerkleTree(depth)
+    for offset, digest in digests.items():
+        shallow.toggle(7 * LEAF_WIDTH + offset, digest)
+        deep.toggle(7 * LEAF_WIDTH + offset, digest)
+    eighths = (7 * LEAF_WIDTH, LEAF_WIDTH // 8, 8)
+    assert shallow.segments.digests(*eighths) == deep.segments.digests(*eighths)
+    assert deep.segments.digests(7 * LEAF_WIDTH, LEAF_WIDTH, 1) == [deep.leaves[7] % 2**64]
 
 
 def test_the_leaves_of_a_partition_follow_each_other() -> None:

@@ -1,6 +1,5 @@
 """Data centers find what they hold differently, and repair it on both sides, whatever the streams have done."""
 
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -21,7 +20,7 @@ from crdtkv.storage import rows
 from crdtkv.storage.patching import PatchingStore
 from crdtkv.wire.codec import decode_frame, encode_frame
 from crdtkv.wire.datacenter_messages import BusSender
-from crdtkv.wire.node_messages import EntriesTaken, GiveEntries, LeafRequest, RootsReply, RootsRequest
+from crdtkv.wire.node_messages import EntriesTaken, GiveEntries, LeafRequest, RootsReply, RootsRequest, SegmentsRequest
 from tests.unit.node.two_datacenters import NAMES, World
 
 pytestmark = pytest.mark.interpreted  # methods are replaced
@@ -184,12 +183,7 @@ def test_an_exchange_reads_a_bounded_number_of_bytes() -> None:
     reads: list[int] = []
     comparison = world.cores["eu-1"].parts.geo_anti_entropy._comparison
     digests = comparison.digests
-    world.cores["eu-1"].parts.geo_anti_entropy._comparison = SimpleNamespace(  # type: ignore[assignment]
-        digests=lambda *where: counted(digests(*where), reads),
-        forest=comparison.forest,
-        wished=comparison.wished,
-        is_durable=True,
-    )
+    comparison.digests = lambda *where: counted(digests(*where), reads)
     world.step("eu-1")
     world.sync("eu-1")
     world.flow()
@@ -428,6 +422,13 @@ def test_large_entries_travel_as_differences_where_their_basis_is_there(monkeypa
         [BusSender("eu-1"), GiveEntries(1, 0, [[storage_key_of(key(1)), b"entry"]])],
         [BusSender("eu-1"), GiveEntries(1, 0, [[b"short", b"entry"]])],
         [BusSender("eu-1"), GiveEntries(1, 0, [b"entry"])],
+        [BusSender("eu-1"), SegmentsRequest(1, 7, 0, 1 << 15, bytes(16))],
+        [BusSender("eu-1"), SegmentsRequest(1, 0, 0, 1 << 15, bytes(17))],
+        [BusSender("eu-1"), SegmentsRequest(1, 0, 0, 1 << 16, bytes(16))],
+        [BusSender("eu-1"), SegmentsRequest(1, 0, 0, 0, bytes(16))],
+        [BusSender("eu-1"), SegmentsRequest(1, 0, 1, 2, bytes(16))],
+        [BusSender("eu-1"), SegmentsRequest(1, 0, 1 << 24, 2, bytes(16))],
+        [BusSender("eu-1"), SegmentsRequest(1, 0, 0, 1, bytes(8 * 64))],
         [RootsRequest(1, [0], bytes(16))],
     ],
 )

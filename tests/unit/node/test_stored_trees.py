@@ -28,6 +28,8 @@ def test_trees_match_the_entries_after_any_prefix_of_the_commits(seed, forgets):
                 random.choice((node.write, node.write_large))(random.choice(KEYS), random.randbytes(2))
             node.drop(random.choice(KEYS))
             shard = random.randrange(PARTITIONS)
+            if random.random() < 0.03:
+                node.depth = random.choice((0, 1, 4))
             if random.random() < 0.2:
                 assert node.scan(shard, 3) is not False
             if forgets and random.random() < 0.02:
@@ -37,7 +39,7 @@ def test_trees_match_the_entries_after_any_prefix_of_the_commits(seed, forgets):
             store.put(b"a", b"%d" % number)
             store.commit()
             states.append((dict(node.stored), sorted(node.forest.shards)))
-        assert len(store.scan_keys(*rows.JOURNAL_RANGE, 10_000)) <= PARTITIONS * CHANGES_PER_SNAPSHOT
+        assert len(store.scan_keys(*rows.JOURNAL_RANGE, 10_000)) <= PARTITIONS * 9 * CHANGES_PER_SNAPSHOT
         last = random.randrange(len(states))
         store.crash(last + 1)
         node = Node()
@@ -58,14 +60,23 @@ def filled(count=100, **sections):
 
 @pytest.mark.parametrize("count", [100, 2000])
 def test_a_start_after_a_crash_reads_no_entries_or_tombstone_notes(count):
-    cluster = filled(count)
+    cluster = filled(count, repair=QUIET | {"rebuild_s": 0.25, "segment_entries": 0.5})
+    for key in numbered(b"expires", count // 10):
+        cluster.mutate("put", b"\x01", key=HEAD + key, ttl_ms=3_600_000)
+    cluster.run(4)
+    cluster.mutate("put", b"\x01", key=HEAD + b"after the scrub")
+    depth = cluster.parts.anti_entropy._forest.tree(0).segments.depth
+    assert (depth > 0) == (count > 100)
+    cluster.config = Counted().config
     roots = cluster.parts.anti_entropy.roots()
     cluster.restart()
     assert cluster.parts.anti_entropy.roots() == roots
-    assert len(cluster.parts.replica.entries.tombstones) == 5
+    assert len(cluster.parts.replica.entries.tombstones) == 5 + count // 10
+    assert cluster.parts.anti_entropy._forest.tree(0).segments.depth == depth
     assert cluster.reads[b"d"] <= 1  # whether the store is empty
     assert cluster.reads[b"t"] == 0
-    assert cluster.reads.total() < 60
+    assert cluster.reads.total() - cluster.reads[b"r"] - cluster.reads[b"p"] < 90
+    assert cluster.mismatch() == ""
 
 
 @pytest.mark.parametrize("loss", ["incarnation", "journal"])

@@ -5,18 +5,23 @@ import pytest
 from crdtkv.ids import identity_of
 from crdtkv.merkle.forest import LEAVES
 from crdtkv.node.kernel.events import BusMessage, Received
-from crdtkv.node.replica.comparison_marks import GIVE
+from crdtkv.node.replica.comparison_marks import EXCHANGE, GIVE
+from crdtkv.ring.token import storage_key_of
+from crdtkv.ring.topology import FILLING
+from crdtkv.storage.memory import MemoryStore
 from crdtkv.wire.client_messages import MutateReply, MutateRequest
 from crdtkv.wire.codec import encode_for_bus
 from crdtkv.wire.datacenter_messages import BusSender, GeoRead
-from crdtkv.wire.node_messages import LeafRequest
+from crdtkv.wire.node_messages import LeafRequest, MembersPush, MembersReply
 from tests.unit.node.several_nodes import CLIENT, GRACE_S, Ring, config
 from tests.unit.node.test_placement import ADA, EU, US, answered, holders, put
+from tests.unit.node.test_scanning import entry
 from tests.unit.node.two_datacenters import NAMES, World
 
 KEY = identity_of("patients", "register", "private-key")
 EU_ONLY = {"patients": {"datacenters": ["eu"]}}
 EVERYWHERE = {"patients": {}}
+GOSSIP = (MembersPush, MembersReply)
 OFTEN = {"compare_interval_s": 1.0}
 
 
@@ -110,3 +115,138 @@ def test_a_leaving_node_hands_over_undeclared_buckets():
     ring.change("leave", leaving)
     ring.run(20)
     assert ring.holders(KEY) == [name for name in ring.names if name != leaving]
+
+
+def restart(ring, names, buckets):
+    ring.config = config(len(ring.names), buckets=buckets)
+    for name in names:
+        ring.stop(name)
+        ring.start(name)
+    ring.run(3)
+
+
+def written_to_a_majority(buckets):
+    """Return a ring, the two replicas that have acknowledged a write, and the one that has missed it."""
+    ring = Ring(buckets=buckets)
+    first, second, third = ring.homes
+    ring.loses = lambda sender, receiver, message: third in (sender, receiver) and not isinstance(message, GOSSIP)
+    ring.mutate("put", ADA, key=KEY, at=first, level="LOCAL_QUORUM")
+    assert ring.holders(KEY) == sorted([first, second])
+    return ring, first, second, third
+
+
+@pytest.mark.parametrize(
+    ("buckets", "unaware"),
+    [
+        (EVERYWHERE, "learner"),
+        (EVERYWHERE, "source"),
+        (EVERYWHERE, "all"),
+        (EU_ONLY, "learner"),
+        (EU_ONLY, "source"),
+        (EU_ONLY, "all"),
+        (EU_ONLY | {"other": {"datacenters": ["eu"]}}, "learner"),
+    ],
+)
+def test_a_learner_counts_only_when_it_has_the_buckets_that_some_node_does_not_declare(buckets, unaware):
+    ring, learner, source, stale = written_to_a_majority(buckets)
+    ring.loses = lambda sender, receiver, message: (
+        {sender, receiver} == {source, stale} and not isinstance(message, GOSSIP)
+    )
+    names = {"learner": [learner], "source": [source], "all": ring.names}[unaware]
+    without = {name: bucket for name, bucket in buckets.items() if name != "patients"}
+    ring.stop(learner)
+    restart(ring, [name for name in names if name != learner], without)
+    ring.config = config(buckets=without if learner in names else buckets)
+    ring.stores[learner] = MemoryStore()
+    ring.start(learner, incarnation=77)
+    is_waiting = buckets is not EVERYWHERE and unaware != "all"
+    for _ in range(60):
+        ring.run(0.25)
+        assert ring.cores[learner].parts.enrollment.state != "member" or ring.stored(learner, KEY)
+    assert ring.cores[learner].parts.enrollment.state == ("learner" if is_waiting else "member")
+
+    ring.config = config(buckets=buckets)
+    for name in names:
+        ring.stop(name)
+        ring.start(name, incarnation=77 if name == learner else 0)
+    ring.run(10)
+    assert ring.cores[learner].parts.enrollment.state == "member"
+    ring.stop(source)
+    assert ring.read(KEY, at=stale, level="LOCAL_QUORUM") is not None
+
+
+@pytest.mark.parametrize("buckets", [EVERYWHERE, EU_ONLY])
+def test_a_node_that_gains_a_shard_has_its_undeclared_buckets_before_it_counts(buckets):
+    ring, leaving, _, _ = written_to_a_majority(buckets)
+    gaining = ring.fallback
+    # Only the comparisons of the change can fill it: the cleanup comes after its end.
+    ring.loses = lambda sender, receiver, message: isinstance(message, LeafRequest) and message.only_gives
+    unaware = [name for name in ring.names if name != gaining] if buckets is EVERYWHERE else [gaining]
+    restart(ring, unaware, {})
+    ring.change("leave", leaving)
+    ring.run(10)
+    assert ring.topology.phase == ("" if buckets is EVERYWHERE else FILLING)
+    assert (gaining in ring.holders(KEY)) == (buckets is EVERYWHERE)
+    restart(ring, unaware, buckets)
+    ring.run(10)
+    assert ring.topology.phase == ""
+    assert gaining in ring.holders(KEY)
+
+
+def test_entries_that_spread_while_their_bucket_was_undeclared_return_to_its_replicas():
+    buckets = {"patients": {"replication_factor": 2}}
+    ring = Ring(buckets=buckets)
+    ring.mutate("put", ADA, key=KEY)
+    replicas = ring.holders(KEY)
+    restart(ring, ring.names, {})
+    assert ring.holders(KEY) == sorted(ring.homes) != replicas
+    restart(ring, ring.names, buckets)
+    assert ring.holders(KEY) == replicas
+
+
+@pytest.mark.parametrize("replicas", [3, 4])
+def test_outbox_rows_of_a_removed_bucket_do_not_block_a_leave(replicas):
+    buckets = {"patients": {"replication_factor": 4}} if replicas == 4 else EVERYWHERE
+    ring = Ring(datacenters=("eu", "us"), buckets=buckets)
+    leaving = ring.fallback if replicas == 4 else ring.homes[0]
+    ring.mutate("put", ADA, key=KEY, at=leaving)
+    ring.config = config(4, ("eu", "us"))
+    for name in ring.names:
+        ring.stop(name)
+        ring.start(name)
+    ring.run(3)
+    assert len(ring.cores[leaving].parts.outbox) == 1
+    ring.change("leave", leaving)
+    ring.run(20)
+    assert ring.topology.node(leaving) is None
+    assert ring.holders(KEY) == [name for name in ring.names if name != leaving]
+
+
+def test_a_write_whose_outbox_row_is_gone_crosses_when_its_bucket_is_declared_again():
+    world = Tapped(buckets=EVERYWHERE)
+    world.cores["eu-1"].parts.geo.bus_changed(False)
+    answered(world, "eu-1", put(KEY))
+    world.restart(["eu-1", "eu-2"], {})
+    world.cores["eu-1"].parts.outbox.abandon(storage_key_of(KEY))
+    world.settle(2)
+    assert holders(world, KEY) == EU
+    world.restart(["eu-2"], EVERYWHERE)
+    world.settle(5)
+    assert set(US) <= set(holders(world, KEY))
+
+
+@pytest.mark.parametrize(
+    ("buckets", "asking", "other"), [(EU_ONLY, "us-1", "eu"), (EU_ONLY, "eu-1", "us"), ({}, "eu-1", "us")]
+)
+def test_many_keys_that_stay_at_home_neither_block_a_comparison_nor_appear_in_it(buckets, asking, other):
+    world = Tapped(buckets=buckets)
+    keys = [identity_of("patients", "register", f"private-key-{number}") for number in range(60)]
+    keys += [identity_of("default", "register", f"k{number}") for number in range(150)]
+    parts = world.cores["eu-1"].parts
+    for key in keys:
+        parts.replica.merge(parts.keys.from_peer(key), entry("v" * (60_000 if b"private" in key else 1), 1))
+    world.cores[asking].parts.marks.set(other, EXCHANGE)
+    world.settle(5)
+    assert not world.cores[asking].parts.marks
+    assert all("us-1" in holders(world, key) for key in keys[60:])
+    assert b"private-key" not in world.crossed

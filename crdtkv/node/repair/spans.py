@@ -1,0 +1,87 @@
+"""`Span` and `Bookmarks`: the key ranges in which two replicas may differ, and how far exchanges have compared them.
+
+An exchange is bounded, but a shard's differences, and even one leaf, are not. So a shard is compared in a *pass* from
+its first key to its last, which may take many exchanges. A bookmark says where the next one continues. The shard counts
+as compared when a pass ends that has left nothing out; each side then holds what the other held when the pass began.
+
+Bookmarks live in memory, and are dropped whenever a caller needs a comparison "from now on".
+"""
+
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from crdtkv.merkle.forest import LEAVES
+from crdtkv.merkle.segments import LEAF_WIDTH, boundary
+
+#: If more leaves than this differ in a tree without segments, all from the first to the last are one span.
+MANY_LEAVES = LEAVES // 4
+
+
+class Span(NamedTuple):
+    """The storage keys with `after < key <= end`.
+
+    If both nodes may be able to narrow it down by their segments, `width` is its number of positions, else 0.
+    """
+
+    after: bytes
+    end: bytes
+    width: int = 0
+
+    def to_wire(self) -> list[object]:
+        """Return the span as `LeafReply.wanted` has it."""
+        return [self.after, self.end, self.width]
+
+
+def span_in(wish: object) -> Span | None:
+    """Return the span that an item of `LeafReply.wanted` names; None if it is another kind of wish."""
+    if isinstance(wish, list) and [type(item) for item in wish] == [bytes, bytes, int]:
+        return Span(wish[0], wish[1], wish[2])
+    return None
+
+
+def spans_of(partition: int, partitions: int, firsts: list[int], width: int, is_divisible: bool) -> list[Span]:
+    """Return the spans of `width` positions that begin at `firsts`; neighbors that are not divisible are joined."""
+    found: list[Span] = []
+    for first in firsts:
+        after, end = boundary(partition, first, partitions), boundary(partition, first + width, partitions)
+        if not is_divisible and found and found[-1].end == after:
+            after = found.pop().after
+        found.append(Span(after, end, width if is_divisible else 0))
+    return found
+
+
+def leaf_spans(partition: int, partitions: int, leaves: list[int], is_divisible: bool) -> list[Span]:
+    """Return the spans of differing leaves, given in ascending order."""
+    if not is_divisible and len(leaves) > MANY_LEAVES:
+        return spans_of(
+            partition, partitions, [leaves[0] * LEAF_WIDTH], (leaves[-1] + 1 - leaves[0]) * LEAF_WIDTH, False
+        )
+    return spans_of(partition, partitions, [leaf * LEAF_WIDTH for leaf in leaves], LEAF_WIDTH, is_divisible)
+
+
+class Bookmark(NamedTuple):
+    """An unfinished pass: it has compared the keys up to `after`, and `is_whole` if it has left nothing out."""
+
+    after: bytes = b""
+    is_whole: bool = True
+
+
+class Bookmarks:
+    """The unfinished passes of one node: at most one for each peer and shard."""
+
+    def __init__(self) -> None:
+        self._epoch = 0
+        self._by_peer: dict[str, dict[int, Bookmark]] = {}
+
+    def of(self, peer: str, epoch: int) -> dict[int, Bookmark]:
+        """Return the bookmarks for a peer, by shard, for an exchange to update. A new epoch drops all of them."""
+        if epoch != self._epoch:
+            self._epoch, self._by_peer = epoch, {}
+        return self._by_peer.setdefault(peer, {})
+
+    def restart(self, peer: str, shards: Iterable[int]) -> None:
+        """Make the next passes over these shards begin at their first keys, whatever an exchange in flight finds."""
+        kept = dict(self._by_peer.get(peer, {}))
+        for shard in shards:
+            kept.pop(shard, None)
+        self._by_peer[peer] = kept

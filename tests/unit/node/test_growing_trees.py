@@ -1,0 +1,157 @@
+"""Trees grow with the data, so a difference costs the same at any size; and a leaf of any size is compared."""
+
+from dataclasses import replace
+from itertools import count, islice
+
+import pytest
+
+from crdtkv.merkle.forest import LEAVES, leaf_of
+from crdtkv.node.kernel.events import Durable
+from crdtkv.node.repair.tree_builder import SEGMENTS_MAX
+from crdtkv.node.replica.comparison_marks import GIVE
+from crdtkv.ring.token import storage_key_of
+from crdtkv.storage import rows
+from crdtkv.wire.codec import decode_frame
+from crdtkv.wire.node_messages import ANY_LEAF, LeafRequest, SegmentsRequest
+from tests.unit.node.counted_rows import HEAD, QUIET, Counted, numbered
+from tests.unit.node.test_scanning import entry
+from tests.unit.node.two_datacenters import World
+
+MISSED = numbered(b"missed", 10)
+LARGE = entry("v" * 400_000, 1)
+
+
+def store(core, keys, value=None):
+    value = value or entry("v", 1)
+    for key in keys:
+        core.parts.replica.merge(core.parts.keys.from_peer(HEAD + key), value)
+
+
+def resize(core, segment_entries):
+    """Scrub the only partition with this setting; return the depth of its tree."""
+    builder = core.parts.anti_entropy._builder
+    builder._config = builder._config.model_copy(update={"segment_entries": segment_entries})
+    builder.build()
+    while builder._cursors:
+        builder.build()
+    builder.due_at = float("inf")
+    return core.parts.anti_entropy._forest.tree(0).segments.depth
+
+
+def compare(cluster, asking, asked, seconds=1):
+    cluster.reads.clear()
+    cluster.cores[asking].parts.anti_entropy.begin_full_comparison(asked)
+    cluster.run(seconds)
+    return not cluster.cores[asking].parts.anti_entropy.full_comparisons
+
+
+def pair(version=3):
+    cluster = Counted(3, version, partitions=1)
+    cluster.stop("eu-3")
+    return cluster, cluster.cores["eu-1"], cluster.cores["eu-2"]
+
+
+def uses_new_forms(messages):
+    return any(
+        isinstance(one, SegmentsRequest) or (isinstance(one, LeafRequest) and one.first == ANY_LEAF) for one in messages
+    )
+
+
+def test_ten_differences_cost_no_more_among_ten_times_the_keys_whichever_tree_is_deeper():
+    cluster, one, other = pair()
+    reads = {}
+    for keys in (numbered(b"k", 400), numbered(b"more", 3600)):
+        store(one, keys)
+        store(other, keys)
+        for settings in ((2, 2), (2, 0.01), (0.01, 2), (0.01, 0.01)):
+            depths = resize(one, settings[0]), resize(other, settings[1])
+            missed = [b"%r %r " % (len(keys), settings) + key for key in MISSED]
+            store(one, missed[:5])
+            store(other, missed[5:])
+            assert compare(cluster, "eu-1", "eu-2")
+            reads.setdefault(settings, []).append(cluster.reads[b"d"])
+            assert all(cluster.holders(HEAD + key) == ["eu-1", "eu-2"] for key in missed)
+    assert min(depths) > 5, "the last trees took two requests to descend"
+    assert all(large <= 2 * small for small, large in reads.values()), reads
+    assert cluster.mismatch() == ""
+    assert cluster.counted("merkle_trees_corrected") == 0
+
+
+@pytest.mark.parametrize("remote_version", [2, 3])
+def test_data_centers_use_segments_only_if_both_are_upgraded(remote_version):
+    world = World()
+    world._topologies["us"] = topology = replace(world._topologies["us"], cluster_version=remote_version, epoch=99)
+    for name in ("us-1", "us-2", "us-3"):
+        world.crash(name)
+        world.start(name)
+    assert world.cores["us-1"].topology == topology
+    for core in world.cores.values():
+        store(core, numbered(b"k", 600))
+        assert resize(core, 0.1) > 0
+    store(world.cores["eu-1"], MISSED)
+    digests = []
+    deliver = world.deliver_bus
+    world.deliver_bus = lambda index: (digests.extend(decode_frame(world.bus[index][1]).messages), deliver(index))
+    world.cores["eu-1"].parts.marks.set("us", GIVE)
+    world.settle(3)
+    assert not world.cores["eu-1"].parts.marks
+    assert all(world.stores["us-2"].get(rows.data_row(storage_key_of(HEAD + key))) for key in MISSED)
+    assert uses_new_forms(digests) == (remote_version == 3)
+    compared = sum(len(one.digests) for one in digests if isinstance(one, LeafRequest))
+    assert (compared < 15) == (remote_version == 3)
+
+
+def test_a_tree_grows_and_shrinks_with_its_partition_within_the_memory_bound():
+    cluster = Counted(partitions=1, repair=QUIET | {"rebuild_s": 0.25, "segment_entries": 1})
+    forest = cluster.parts.anti_entropy._forest
+    assert forest.tree(0).segments.depth == 0
+    cluster.fill(numbered(b"k", 1500))
+    cluster.run(3)
+    assert LEAVES << forest.tree(0).segments.depth == 2048
+    assert LEAVES << resize(cluster.cores["eu-1"], 1e-9) == SEGMENTS_MAX
+    assert resize(cluster.cores["eu-1"], 32) == 0
+    cluster.handle("eu-1", Durable(0))
+    assert len(cluster.stores["eu-1"].scan_keys(*rows.TREE_RANGE, 100)) == 2, "no page is left"
+    assert cluster.mismatch() == ""
+
+
+def in_one_leaf(number):
+    keys = (b"k%d" % suffix for suffix in count())
+    found = islice((key for key in keys if leaf_of(storage_key_of(HEAD + key), 1) == 7), number)
+    return sorted(found, key=lambda key: storage_key_of(HEAD + key))
+
+
+@pytest.mark.parametrize("version", [2, 3])
+@pytest.mark.parametrize("lacking", ["asking", "asked"])
+@pytest.mark.parametrize("missing", [1, 16])
+def test_a_leaf_larger_than_an_exchange_is_compared_to_its_end(version, lacking, missing):
+    cluster, one, other = pair(version)
+    keys = in_one_leaf(16)
+    store(other if lacking == "asking" else one, keys, LARGE)
+    store(one if lacking == "asking" else other, keys[:-missing], LARGE)
+    cluster.sent.clear()
+    assert compare(cluster, "eu-1", "eu-2", seconds=8)
+    assert all(cluster.holders(HEAD + key) == ["eu-1", "eu-2"] for key in keys)
+    assert uses_new_forms(message for *_, message in cluster.sent) == (version == 3)
+
+
+def test_a_session_does_not_continue_a_pass_that_began_before_it():
+    cluster, one, other = pair()
+    early, *keys = in_one_leaf(17)
+    store(one, keys, LARGE)
+    store(other, keys[:-1], LARGE)
+    assert not compare(cluster, "eu-1", "eu-2", seconds=0.25)
+    store(other, [early])
+    assert compare(cluster, "eu-1", "eu-2", seconds=4)
+    assert cluster.holders(HEAD + early) == ["eu-1", "eu-2"]
+
+
+def test_an_entry_too_large_to_cross_holds_up_no_key_after_it_and_no_session_ends():
+    world = World()
+    first, *keys = in_one_leaf(14)
+    store(world.cores["eu-1"], [first], entry("v" * 4_200_000, 1))
+    store(world.cores["eu-1"], keys, LARGE)
+    world.cores["eu-1"].parts.marks.set("us", GIVE)
+    world.settle(6)
+    assert world.stores["us-1"].get(rows.data_row(storage_key_of(HEAD + keys[-1])))
+    assert world.cores["eu-1"].parts.marks.kind("us") == GIVE
