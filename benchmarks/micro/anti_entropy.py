@@ -3,7 +3,7 @@
 The replicas of one data center hold the same `--keys` entries; after a start they build their Merkle trees from the
 disk. Then one replica misses the last write of 10, 1,000 and 100,000 of them (half of them it lacks, half it has in an
 older version), and anti-entropy runs until all are equal again. All replicas are in this process and exchange encoded
-frames (`mending/replicas.py`); every commit is fsynced.
+frames (`repair/replicas.py`); every commit is fsynced.
 
 Columns: *to it*, *from it*: bytes of frames to and from that replica. *entries*: the part of them that
 `repair.max_mib_per_s` bounds; *limit implies*: how long these take at that rate. *CPU*: of all nodes together. *work*:
@@ -11,7 +11,10 @@ wall time of all steps, one after the other; *busiest*: of the busiest node alon
 between exchanges. *longest step*: mostly a full garbage collection, of the objects of all nodes; a node alone has one
 third of them.
 
+`--growth KEYS` instead compares the cost of ten differences among KEYS and ten times as many (`repair/growth.py`).
+
 Run: python benchmarks anti_entropy [--keys 1000000] [--differences 10,1000,100000] [--nodes 3] [--memory]
+     python benchmarks anti_entropy --growth 20000
 """
 
 import argparse
@@ -26,6 +29,7 @@ from crdtkv.config.model import ClusterConfig
 from crdtkv.storage.memory import MemoryStore
 from crdtkv.storage.rocks import RocksStore
 from crdtkv.storage.store import Store
+from micro.repair.growth import print_growth
 from micro.repair.replicas import Replicas
 from micro.repair.rows import differing, fill, lose
 
@@ -129,6 +133,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--keys", type=int, default=1_000_000)
     parser.add_argument("--differences", default="0,10,1000,100000")
+    parser.add_argument("--growth", type=int, metavar="KEYS", help="print how the cost grows from KEYS to 10 x KEYS")
     parser.add_argument("--value-bytes", type=int, default=100)
     parser.add_argument("--nodes", type=int, choices=(2, 3), default=3)
     parser.add_argument("--max-mib-per-s", type=float, default=None, help="instead of the configured rate limit")
@@ -137,7 +142,10 @@ def main() -> None:
     parser.add_argument("--directory", type=Path, default=None, help="on the disk to measure")
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory(dir=arguments.directory) as directory:
-        run(arguments, Path(directory))
+        if arguments.growth:
+            print_growth(arguments.growth, arguments.value_bytes, Path(directory))
+        else:
+            run(arguments, Path(directory))
 
 
 if __name__ == "__main__":

@@ -13,6 +13,7 @@ Run: python benchmarks geo_anti_entropy [--keys 1000000] [--differences 10,1000,
 import argparse
 import heapq
 import time
+from collections.abc import Mapping
 from dataclasses import replace
 from itertools import count
 from random import Random
@@ -23,40 +24,39 @@ from crdtkv.node.core import NodeCore
 from crdtkv.node.kernel.events import BusMessage, BusUp, Durable, Event, Now, PeerUp, Received
 from crdtkv.node.replica.comparison_marks import GIVE
 from crdtkv.node.replica.fence import begin_at_zero
+from crdtkv.node.replica.key_index import is_indexed
 from crdtkv.storage.memory import MemoryStore
+from crdtkv.storage.store import Store
 from crdtkv.wire.codec import decode_frame, encode_frame
 from micro.repair.rows import differing, fill, lose
 
 COLUMNS = ("us lacks", "bytes", "messages", "exchanges", "CPU", "elapsed")
 
 
+def configuration(names: list[str], **sections: object) -> ClusterConfig:
+    """Return a cluster of these nodes, in which nothing happens at intervals unless `sections` say so."""
+    datacenters = {
+        dc: {
+            "nats": {"url": f"nats://{dc}"},
+            "nodes": [{"name": name, "port": 1, "http_port": 1} for name in names if name[:2] == dc],
+        }
+        for dc in dict.fromkeys(name[:2] for name in names)
+    }
+    quiet = {"repair": {"rebuild_s": 3600}, "gossip": {"interval_s": 3600}, "geo": {"compare_interval_s": 3600}}
+    return ClusterConfig.model_validate({"datacenters": datacenters, **quiet, **sections})
+
+
 class DataCenters:
     """The nodes of `eu` and `us`, and the messages under way."""
 
-    def __init__(self, arguments: argparse.Namespace, stores: dict[str, MemoryStore]) -> None:
+    def __init__(self, config: ClusterConfig, delay_s: float, stores: Mapping[str, Store]) -> None:
         self.stores = stores
-        self.delay_s = arguments.delay_ms / 1000
+        self.delay_s = delay_s
         self.bytes_sent = self.messages = 0
         self.cpu_s = 0.0
         self._began, self._skipped_s = time.perf_counter(), 0.0
         self._numbers = count()
         self._arriving: list[tuple[float, int, str, Event]] = []
-        config = ClusterConfig.model_validate(
-            {
-                "datacenters": {
-                    dc: {
-                        "nats": {"url": f"nats://{dc}"},
-                        "nodes": [
-                            {"name": f"{dc}-{n}", "port": 1, "http_port": 1} for n in range(1, arguments.nodes + 1)
-                        ],
-                    }
-                    for dc in ("eu", "us")
-                },
-                "repair": {"rebuild_s": 3600},
-                "gossip": {"interval_s": 3600},
-                "geo": {"compare_interval_s": 3600, "compare_max_mib_per_s": arguments.max_mib_per_s},
-            }
-        )
         self.cores: dict[str, NodeCore] = {}
         for number, name in enumerate(stores, 1):
             topology = config.first_topology(name[:2])
@@ -72,6 +72,7 @@ class DataCenters:
                     self._put(0.0, name, PeerUp(other))
             self._put(0.0, name, BusUp())
         self._run(lambda: all(core.parts.anti_entropy.is_built for core in self.cores.values()))
+        self._run(lambda: all(map(is_indexed, stores.values())))
 
     @property
     def elapsed_s(self) -> float:
@@ -154,7 +155,9 @@ def main() -> None:
     stores = {name: MemoryStore() for name in names}
     entry_bytes = fill(stores.values(), arguments.keys, arguments.value_bytes)
     print(f"{arguments.keys:,} keys of {entry_bytes} bytes; {arguments.delay_ms:g} ms one way")
-    both = DataCenters(arguments, stores)
+    geo = {"compare_interval_s": 3600, "compare_max_mib_per_s": arguments.max_mib_per_s}
+    config, delay_s = configuration(names, geo=geo), arguments.delay_ms / 1000
+    both = DataCenters(config, delay_s, stores)
     print(f"| {' | '.join(COLUMNS)} |\n|{'---|' * len(COLUMNS)}")
     shuffled = Random(2).sample(range(arguments.keys), arguments.keys)
     for text in arguments.differences.split(","):
@@ -164,7 +167,7 @@ def main() -> None:
                 lose(both.cores[name], stores[name], numbers, arguments.value_bytes)
         print(both.repair(numbers, f"{int(text):,}"), flush=True)
     empty = {name: stores[name] if name[:2] == "eu" else MemoryStore() for name in names}
-    both = DataCenters(arguments, empty)
+    both = DataCenters(config, delay_s, empty)
     print(both.repair(list(range(0, arguments.keys, 997)), "everything"), flush=True)
 
 

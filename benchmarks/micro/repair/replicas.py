@@ -61,7 +61,7 @@ class Replicas:
         self._skipped_s = 0.0
         self._looked_at = 0
         first = config.first_topology(datacenter)
-        entered = [replace(node, incarnation=f"{number:016x}") for number, node in enumerate(first.nodes)]
+        entered = [replace(node, incarnation=f"{number:016x}") for number, node in enumerate(first.nodes, 1)]
         topology = replace(first, nodes=tuple(entered))
         self.cores: dict[str, NodeCore] = {}
         for number, (name, store) in enumerate(stores.items(), 1):

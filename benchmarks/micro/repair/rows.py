@@ -17,7 +17,6 @@ from crdtkv.crdt.register import Register, Version
 from crdtkv.encoding import cbor
 from crdtkv.hashing import entry_digest
 from crdtkv.ids import actor_name, identity_of
-from crdtkv.merkle.forest import leaf_of
 from crdtkv.node.core import NodeCore
 from crdtkv.ring.token import partition_in, storage_key_of
 from crdtkv.storage import rows
@@ -83,6 +82,4 @@ def differing(stores: Iterable[Store], numbers: Iterable[int]) -> Iterator[int]:
 
 def _toggle(core: NodeCore, key: bytes, difference: int) -> None:
     forest = core.parts.anti_entropy._forest
-    tree = forest.tree(partition_in(key, forest.partitions))
-    assert tree is not None
-    tree.toggle(leaf_of(key, forest.partitions), difference)
+    forest.changed(partition_in(key, forest.partitions), key, difference, 0)
