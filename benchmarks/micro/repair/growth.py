@@ -20,7 +20,7 @@ from micro.repair.rows import differing, fill, lose
 
 DIFFERENCES = 10
 ROUNDS = 20
-FLAT = 1e12
+FLAT = {"segment_entries": 1e12}
 #: CPU milliseconds, entries read, and kB sent.
 Cost = tuple[float, float, float]
 
@@ -40,12 +40,12 @@ class CountingStore(RocksStore):
 def print_growth(keys: int, value_bytes: int, directory: Path) -> None:
     """Print a table of the costs, each the median of some rounds."""
     print(f"| {DIFFERENCES} differences | keys | CPU ms | entries read | kB sent |\n|---|---|---|---|---|")
-    for title, other, segment_entries in (("local", "eu-2", 32), ("remote", "us-1", 32), ("local, flat", "eu-2", FLAT)):
+    for title, other, settings in (("local", "eu-2", {}), ("remote", "us-1", {}), ("local, flat", "eu-2", FLAT)):
         costs = []
         for count in (keys, 10 * keys):
             stores = {name: CountingStore(directory / f"{title} {count} {name}") for name in ("eu-1", other)}
             fill(stores.values(), count, value_bytes)
-            repair = {"interval_s": 3600, "rebuild_s": 3600, "segment_entries": segment_entries}
+            repair = {"interval_s": 3600, "rebuild_s": 3600, **settings}
             config = configuration([*stores], partitions=1, repair=repair)
             cores, mend = (_local if other == "eu-2" else _remote)(config, stores)
             costs.append(_median_cost(cores[other], stores, mend, count, value_bytes))

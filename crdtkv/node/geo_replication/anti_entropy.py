@@ -16,7 +16,6 @@ A node that does not count yet takes no part: its own data center has to fill it
 """
 
 from collections.abc import Callable, Sequence
-from typing import Final
 
 from crdtkv.causality.hybrid_clock import wall_ms_of
 from crdtkv.config.model import GeoConfig
@@ -43,7 +42,7 @@ OVERDUE_MS = 30_000
 RETRY_S = 2.0
 #: How long a node that did not answer is passed over in favor of others, unless it is heard from.
 SKIP_S = 30.0
-_OF_A_SHARD: Final = (LeafRequest, LeafReply, SegmentsRequest)
+_OF_A_SHARD = (LeafRequest, LeafReply, SegmentsRequest)
 
 
 class GeoAntiEntropy(Scheduled):

@@ -45,7 +45,6 @@ PAGE_COST = 250
 ENTRIES_PER_DESCENT = 128
 #: An exchange, or a handover, fails when all other nodes have been silent for so long.
 SILENCE_S = 5.0
-_FIRST = Bookmark()
 
 
 class Bounds(NamedTuple):
@@ -206,7 +205,6 @@ class ExchangeCall(ListeningCall):
         #: By shard: where its pass must continue at the latest.
         self._stopped_at: dict[int, bytes] = {}
         self._uses_spans = False
-        self._has_other_buckets = False
         self._was_refused = False
         self._waiting = 0
         self._has_ended = False
@@ -255,7 +253,9 @@ class ExchangeCall(ListeningCall):
             self._findings.unheld, (number for number in reply.left if type(number) is int)
         )
         self._uses_spans = self._comparison.uses_spans and READS_SPANS in reply.left
-        self._has_other_buckets = any(type(item) is bytes and item != self._trees.fingerprint for item in reply.left)
+        if any(type(item) is bytes and item != self._trees.fingerprint for item in reply.left):
+            self._incomplete.update(asked)
+            self._comparison.report_other_buckets(self._findings.peer)
         differing: set[int] = set()
         for number, item in enumerate(reply.trees):
             match item:
@@ -282,7 +282,7 @@ class ExchangeCall(ListeningCall):
         return True
 
     def _bookmark(self, shard: int) -> Bookmark:
-        return self._bookmarks.get(shard, _FIRST)
+        return self._bookmarks.get(shard, Bookmark())
 
     def _queue(self, shard: int, span: Span) -> None:
         if shard in self._ranks and span.end > max(span.after, self._bookmark(shard).after):
@@ -309,8 +309,7 @@ class ExchangeCall(ListeningCall):
                 self._queue(shard, Span(until, end))
 
     def _mend(self, reply: LeafReply) -> None:
-        shard = reply.shard
-        items = [Item.from_wire(item) for item in reply.entries]
+        shard, items = reply.shard, [Item.from_wire(item) for item in reply.entries]
         # With another configuration, the other node may have a bucket in this shard that is in another one here.
         entries: list[object] = [item.to_wire() for item in items if self._trees.covers(shard, item.storage_key)]
         if not reply.is_whole or len(entries) < len(items):
@@ -383,17 +382,15 @@ class ExchangeCall(ListeningCall):
         """Note which passes are complete, and where the others continue."""
         for _, after, _, _, shard in self._spans:
             self._stop_at(shard, after)
-        for shard in self._taken_up:
-            before = self._bookmarks.pop(shard, _FIRST)
-            is_whole = before.is_whole and shard not in self._incomplete and not self._has_other_buckets
+        for shard in sorted(self._taken_up):
+            before = self._bookmarks.pop(shard, Bookmark())
+            is_whole = before.is_whole and shard not in self._incomplete
             if shard in self._stopped_at:
                 self._bookmarks[shard] = Bookmark(self._stopped_at[shard], is_whole)
                 if self._stopped_at[shard] > before.after and not self._was_refused:
                     self._findings.has_advanced = True
             elif is_whole:
                 self._findings.compared.add(shard)
-        if self._has_other_buckets:
-            self._comparison.report_other_buckets(self._findings.peer)
 
     def _end(self) -> None:
         if not self._has_ended:
