@@ -133,7 +133,7 @@ class Findings:
     moved_bytes: int = 0
     #: Whether an entry was stored, here or there.
     has_repaired: bool = False
-    #: Whether a pass has moved on, and waits for the next exchange.
+    #: Whether a pass has moved on without leaving anything out, and waits for the next exchange.
     has_advanced: bool = False
     is_unfilled: bool = False
 
@@ -205,7 +205,6 @@ class ExchangeCall(ListeningCall):
         #: By shard: where its pass must continue at the latest.
         self._stopped_at: dict[int, bytes] = {}
         self._uses_spans = False
-        self._was_refused = False
         self._waiting = 0
         self._has_ended = False
 
@@ -231,7 +230,7 @@ class ExchangeCall(ListeningCall):
                 if message.is_whole:
                     self._findings.has_repaired = True
                 else:
-                    self._refused(message.shard)
+                    self._incomplete.add(message.shard)
             case _:
                 return
         self._done()
@@ -334,10 +333,6 @@ class ExchangeCall(ListeningCall):
         after = max(after, self._bookmark(shard).after)
         self._stopped_at[shard] = min(after, self._stopped_at.get(shard, after))
 
-    def _refused(self, shard: int) -> None:
-        self._incomplete.add(shard)
-        self._was_refused = True
-
     def _taken(self, shard: int, taken: Taken) -> None:
         """Count what was stored here; note that this may come after the end of the exchange."""
         if self._has_ended:
@@ -348,7 +343,7 @@ class ExchangeCall(ListeningCall):
         self._findings.overdue += taken.overdue
         self._findings.moved_bytes += taken.size_bytes
         if not taken.is_whole:
-            self._refused(shard)
+            self._incomplete.add(shard)
         self._done()
 
     def _give(self, shard: int, wishes: list[object]) -> None:
@@ -387,7 +382,7 @@ class ExchangeCall(ListeningCall):
             is_whole = before.is_whole and shard not in self._incomplete
             if shard in self._stopped_at:
                 self._bookmarks[shard] = Bookmark(self._stopped_at[shard], is_whole)
-                if self._stopped_at[shard] > before.after and not self._was_refused:
+                if self._stopped_at[shard] > before.after and shard not in self._incomplete:
                     self._findings.has_advanced = True
             elif is_whole:
                 self._findings.compared.add(shard)
