@@ -6,6 +6,7 @@ from itertools import count, islice
 import pytest
 
 from crdtkv.merkle.forest import LEAVES, leaf_of
+from crdtkv.node.geo_replication.anti_entropy import RETRY_S
 from crdtkv.node.kernel.events import Durable
 from crdtkv.node.repair.tree_builder import SEGMENTS_MAX
 from crdtkv.node.replica.comparison_marks import GIVE
@@ -152,6 +153,6 @@ def test_an_entry_too_large_to_cross_holds_up_no_key_after_it_and_no_session_end
     store(world.cores["eu-1"], [first], entry("v" * 4_200_000, 1))
     store(world.cores["eu-1"], keys, LARGE)
     world.cores["eu-1"].parts.marks.set("us", GIVE)
-    world.settle(6)
+    world.settle(8 * RETRY_S)  # a session pauses after an exchange that repairs nothing
     assert world.stores["us-1"].get(rows.data_row(storage_key_of(HEAD + keys[-1])))
     assert world.cores["eu-1"].parts.marks.kind("us") == GIVE
