@@ -167,9 +167,11 @@ class RepairConfig(Section):
     interval_s: float = Field(default=1.0, gt=0)
     """Interval between Merkle tree comparisons, each with one other replica."""
     rebuild_s: float = Field(default=10.0, gt=0)
-    """Pause between two shards of the scrub, which verifies Merkle trees and the key index against the disk."""
+    """Pause between two partitions of the scrub, which verifies Merkle trees and the key index against the disk."""
     scrub_mib_per_s: float = Field(default=4.0, gt=0)
     """Rate limit for the data that the scrub reads."""
+    segment_entries: float = Field(default=16.0, gt=0)
+    """Most entries that repair should read to find one difference. Lower values make Merkle trees larger."""
     max_mib_per_s: float = Field(default=8.0, gt=0)
     """Rate limit for the data that repair sends."""
     read_share: float = Field(default=0.01, ge=0, le=1)

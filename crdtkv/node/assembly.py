@@ -47,6 +47,7 @@ from crdtkv.node.repair.anti_entropy import AntiEntropy
 from crdtkv.node.repair.power_loss import PowerLoss
 from crdtkv.node.repair.tree_comparison import TreeComparison
 from crdtkv.node.replica.comparison_marks import ComparisonMarks
+from crdtkv.node.replica.declarations import follow_declarations
 from crdtkv.node.replica.entry_limits import EntryLimits
 from crdtkv.node.replica.fence import Fence
 from crdtkv.node.replica.held_shards import HeldShards
@@ -165,10 +166,10 @@ def assemble(settings: NodeSettings, host_store: Store, random: Random, now: Now
     operations = Operations(kernel, store)
     comparison = TreeComparison(kernel, replica, store, keys, forest)
     held = HeldShards(cluster, store)
+    follow_declarations(cluster, store, config.placements, marks, held)
     anti_entropy = AntiEntropy(kernel, replica, store, comparison, config.repair)
     hints = Hints(store, config.handoff.hints_max, config.handoff.hints_max_mib * 1024 * 1024, now.monotonic_s)
     local = LocalCopy(kernel, replica, hints, random)
-    delivery = HintDelivery(kernel, replica, hints, local, anti_entropy, keys, config.handoff)
     fence = Fence(store, bool(peers))
     bus = BusLink(kernel, fence)
     continuity = Continuity(kernel, replica, store, settings.run, config.collection.gc_grace_s)
@@ -281,7 +282,7 @@ def assemble(settings: NodeSettings, host_store: Store, random: Random, now: Now
             takeover,
             cleanup,
             AbsentNodes(kernel, membership, config.membership.remove_after_s),
-            delivery,
+            HintDelivery(kernel, replica, hints, local, anti_entropy, keys, config.handoff),
             collection,
             LostFence(kernel, all_nodes, fence),
             membership,

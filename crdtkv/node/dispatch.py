@@ -60,6 +60,7 @@ from crdtkv.wire.node_messages import (
     RightsRequest,
     RootsReply,
     RootsRequest,
+    SegmentsRequest,
     TombstonesDropped,
     TombstonesReply,
     TombstonesRequest,
@@ -82,6 +83,7 @@ _COUNTED: Final = frozenset(
     (
         ReadReplica, DigestRead, FindOperation, WriteReplica, WriteReplicas, ApplyEntries, KeepHint, HandOff, ReadRange,
         ReadPartition, GiveEntries, TombstonesRequest, DropTombstones, RightsRequest, RootsRequest, LeafRequest,
+        SegmentsRequest,
     )
 )  # fmt: skip
 #: Requests that only show something to operators, whatever ring the two nodes use.

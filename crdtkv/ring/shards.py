@@ -8,8 +8,8 @@ The number of a placement is a hash of its text. So two nodes with different con
 another, and a new bucket leaves the numbers of all others as they are.
 
 A bucket that is missing from a node's configuration is *undeclared* there, for example during a rolling restart that
-adds it. Its placement is unknown, so its keys get negative shard numbers, which belong to no placement and no Merkle
-tree. The node stores such entries for its own data center, but never exchanges them with another one.
+adds it. Its placement is unknown, so its keys get negative shard numbers, which belong to no placement. The node
+stores and repairs such entries within its own data center, but never exchanges them with another one.
 """
 
 from collections.abc import Mapping
@@ -77,15 +77,9 @@ class Shards:
         """Return the placement of a shard, None if no bucket has it."""
         return self.placements.get(shard - shard % self.partitions)
 
-    def rows_of(
-        self, shard: int, page: list[tuple[bytes, bytes]], with_undeclared: bool = False
-    ) -> list[tuple[bytes, bytes]]:
-        """Return the rows of a shard, of those `(storage key, entry)` of its partition.
-
-        `with_undeclared` adds undeclared buckets to a shard of the default placement, whose home replicas they share.
-        """
-        also = shard - self.partitions if with_undeclared and shard < self.partitions else shard
-        return [row for row in page if self.shard_of(row[0]) in (shard, also)]
+    def with_undeclared(self, shard: int) -> tuple[int, ...]:
+        """Return a shard and, if it has the default placement, that of undeclared buckets, which has its replicas."""
+        return (shard, shard - self.partitions) if 0 <= shard < self.partitions else (shard,)
 
 
 def is_undeclared(shard: int) -> bool:

@@ -4,8 +4,8 @@ d <token 8> <identity>   an entry, by storage key: partitions are contiguous ran
 e <length 2> <storage key> <number 4>   a patch of a large entry (`patching`)
 k <identity>             the key index, for ranges; the value is empty
 j <partition 2> <identity>   the key index by partition, for scans; the value is empty
-s <shard 8>              the snapshot of a Merkle tree: the first journal number that it lacks, and its leaves
-r <number 8>             the journal of Merkle trees: the leaf differences of one commit
+s <shard 8> [<page 2>]   a snapshot of a Merkle tree's leaves, or of a page of its segments (`stored_trees`)
+r <number 8>             the journal of Merkle trees: the differences of one commit
 q <shard 8> <storage key>   the outdated digest that a tree contains for a large entry
 o <outbox_seq 8>         an outbox row: the storage key whose entry other data centers have not confirmed
 h <length 2> <storage key> <target>   a hint: the entry, or a reference to it, that a home replica has missed
@@ -49,6 +49,7 @@ OUTBOX_NUMBERS: Final = _META + b"outbox-numbers"
 FENCE: Final = _META + b"fence"
 GEO_PEERS: Final = _META + b"geo-peers"
 PLACEMENTS: Final = _META + b"placements"
+DECLARED_BUCKETS: Final = _META + b"declared-buckets"
 INDEXED_UNTIL: Final = _META + b"indexed-until"
 SUMMARY_BASIS: Final = _META + b"summary-basis"
 TOMBSTONE_COUNT: Final = _META + b"tombstone-count"

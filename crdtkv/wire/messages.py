@@ -71,6 +71,7 @@ from crdtkv.wire.node_messages import (
     RightsRequest,
     RootsReply,
     RootsRequest,
+    SegmentsRequest,
     TombstonesDropped,
     TombstonesReply,
     TombstonesRequest,
@@ -144,7 +145,7 @@ Message = (
     | KeepHint | HandOff | ReadPartition | PartitionRows | RootsRequest | RootsReply | LeafRequest | LeafReply
     | TombstonesRequest | TombstonesReply | DropTombstones | TombstonesDropped
     | RightsRequest | MembersPush | MembersReply | TopologyNews | Refusal | GeoBatch | Confirm | RightsWanted
-    | GiveEntries | EntriesTaken | BusSender | GeoWrite | GeoWritten | GeoRead | GeoEntry
+    | SegmentsRequest | GiveEntries | EntriesTaken | BusSender | GeoWrite | GeoWritten | GeoRead | GeoEntry
     | Probe | Probed | PositionNotice | PositionRemembered | RangeRequest | ReadRange
 )  # fmt: skip
 
@@ -197,6 +198,7 @@ NUMBERS: dict[type, int] = {
     RootsReply: 41,
     LeafRequest: 42,
     LeafReply: 43,
+    SegmentsRequest: 80,
     GiveEntries: 54,
     EntriesTaken: 55,
     MembersPush: 44,

@@ -190,6 +190,7 @@ class RootsReply(NamedTuple):
 
     `left` are the shards that were not compared: they did not fit, or have no tree here yet. Of those in `unheld`
     this node is no replica. `is_being_filled` says that the sender's data center lacks entries, which others will give.
+    Releases ignore items of `left` that are no numbers: `READS_SPANS`, and the fingerprint of the sender's buckets.
     """
 
     id: int
@@ -197,6 +198,25 @@ class RootsReply(NamedTuple):
     left: list[object]
     unheld: list[object]
     is_being_filled: bool = False
+
+
+#: In `RootsReply.left`: the sender answers `SegmentsRequest`, and `LeafRequest` for `ANY_LEAF`.
+READS_SPANS = "spans"
+#: As `first` and `last` of a `LeafRequest`: all leaves, and the answer may want the rest of the span.
+ANY_LEAF = 256
+
+
+class SegmentsRequest(NamedTuple):
+    """Compare consecutive pieces of a leaf, each of `width` positions from `first` on; `digests` has 8 bytes for each.
+
+    Answered by a `LeafReply` that wants the spans that differ.
+    """
+
+    id: int
+    shard: int
+    first: int
+    width: int
+    digests: bytes
 
 
 class LeafRequest(NamedTuple):
@@ -220,7 +240,7 @@ class LeafReply(NamedTuple):
     """Differences: `entries` that the requester lacks, and the `wanted` keys that it should send.
 
     `entries` are `[[storage key, entry]…]`; a partial delta has its basis as a third item. `is_whole` says that nothing
-    was left out for lack of room.
+    was left out for lack of room. A wanted `[after, end, width]` is a span that the requester should compare next.
     """
 
     id: int

@@ -37,6 +37,7 @@ from crdtkv.wire.node_messages import (
     ReplicaWritten,
     RootsReply,
     RootsRequest,
+    SegmentsRequest,
     TombstonesDropped,
     TombstonesReply,
     TombstonesRequest,
@@ -121,7 +122,7 @@ _WEIGHERS: dict[type, Callable[[Any], int]] = {
 } | dict.fromkeys(
     (
         RootsRequest, RootsReply, MembersPush, MembersReply, TombstonesRequest, TombstonesReply, TombstonesDropped,
-        DigestReply,
+        DigestReply, SegmentsRequest,
     ),
     _of_fields,
 )  # fmt: skip

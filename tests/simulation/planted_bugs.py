@@ -25,6 +25,7 @@ from .planted_in_retries import (
 from .planted_in_ring import BUGS_OF_THE_RING, CLASSES_OF_THE_RING
 from .planted_in_scans import BUGS_OF_SCANS, CLASSES_OF_SCANS
 from .planted_in_shared_writes import BUGS_OF_SHARED_WRITES, CLASSES_OF_SHARED_WRITES
+from .planted_in_trees import BUGS_OF_TREES
 from .planted_in_types import BUGS_OF_TYPES, CLASSES_OF_TYPES
 from .planted_in_watches import BUGS_OF_WATCHES
 from .planting import Bug
@@ -49,6 +50,7 @@ BUGS: dict[Bug, int] = {
     **BUGS_OF_POWER_LOSSES,
     **BUGS_OF_SCANS,
     **BUGS_OF_SHARED_WRITES,
+    **BUGS_OF_TREES,
     **BUGS_OF_TYPES,
     **BUGS_OF_WATCHES,
 }

@@ -21,6 +21,7 @@ from crdtkv.node.replica.outbox import Outbox
 from crdtkv.node.replica.replica import Replica
 from crdtkv.node.rights.rights import Rights
 from crdtkv.ring.changes import left
+from crdtkv.ring.shards import is_undeclared
 from crdtkv.ring.token import identity_in
 
 #: The pause between pages; and before a page is tried again, a shard is read again, or a proposal is repeated.
@@ -95,9 +96,9 @@ class Cleanup(Scheduled):
     def _hand_over(self, shard: int) -> None:
         """Hand over the next page of a shard, then drop it."""
         after = self._after
-        digests, end, _ = self._comparison.digests(shard, range(LEAVES), after, with_undeclared=True)
+        digests, end, _ = self._comparison.digests(shard, range(LEAVES), after)
         if self._give_rights(digests):
-            digests, end, _ = self._comparison.digests(shard, range(LEAVES), after, with_undeclared=True)
+            digests, end, _ = self._comparison.digests(shard, range(LEAVES), after)
         if not digests:
             self._read_up_to(shard, end)
             return
@@ -131,6 +132,8 @@ class Cleanup(Scheduled):
         for storage_key, digest, *_ in digests:
             assert isinstance(storage_key, bytes)
             assert isinstance(digest, bytes)
+            if is_undeclared(self._cluster.shards.shard_of(storage_key)):
+                self._outbox.abandon(storage_key)  # it cannot be sent; see `replica.declarations`
             if self._outbox.waits_with(storage_key) or not self._replica.release(storage_key, digest):
                 self._has_kept = True
 

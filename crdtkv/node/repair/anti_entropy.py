@@ -105,6 +105,7 @@ class AntiEntropy(Scheduled):
             wanted = [shard for shard in shared if self._cluster.shards.partition_of(shard) == partition]
         if wanted:
             self._full_comparisons.setdefault(peer, set()).update(wanted)
+            self._comparison.bookmarks.restart(peer, wanted)
             self.unfilled.discard(peer)
             self._began_before_its_comparison = self._is_exchanging
             self._exchange_at = min(self._exchange_at, self._step.now.monotonic_s + PAUSE_S)

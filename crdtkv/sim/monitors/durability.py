@@ -46,6 +46,7 @@ from crdtkv.wire.node_messages import (
     ReplicaWritten,
     RootsReply,
     RootsRequest,
+    SegmentsRequest,
     TombstonesDropped,
     TombstonesReply,
     TombstonesRequest,
@@ -54,7 +55,7 @@ from crdtkv.wire.node_messages import (
 
 _SERVED = (
     ReadReplica, DigestRead, WriteReplica, KeepHint, HandOff, ReadPartition, RootsRequest, LeafRequest,
-    TombstonesRequest, DropTombstones, ReadRange,
+    TombstonesRequest, DropTombstones, ReadRange, SegmentsRequest,
 )  # fmt: skip
 _SERVICE = (
     ReplicaEntry, DigestReply, ReplicaSuperseded, PartitionRows, RootsReply, LeafReply, TombstonesReply,

@@ -31,6 +31,7 @@ class Shape:
     gc_grace_s: float = GC_GRACE_S
     read_share: float = 0.01
     compare_interval_s: float = NO_COMPARISONS_S
+    segment_entries: float = 16.0
     watchers: int = 0
     watch_log_max: int = 50_000
     holders: int = 0

@@ -95,6 +95,7 @@ def _simpler(shape: Shape) -> Iterator[Shape]:
         "entry_cache_mib",
         "whole_entry_bytes",
         "watch_log_max",
+        "segment_entries",
     ):
         if getattr(shape, name) != getattr(plain, name):
             yield replace(shape, **{name: getattr(plain, name)})

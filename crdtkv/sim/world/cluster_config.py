@@ -23,7 +23,11 @@ def config_of(shape: Shape, datacenters: tuple[str, ...]) -> ClusterConfig:
             "gossip": {"interval_s": shape.gossip_interval_s},
             "membership": {"remove_after_s": shape.remove_after_s or None},
             "handoff": {"hints_max": shape.hints_max},
-            "repair": {"read_share": shape.read_share},
+            "repair": {
+                "read_share": shape.read_share,
+                "segment_entries": shape.segment_entries,
+                "rebuild_s": 10.0 if shape.segment_entries >= 1 else 0.5,  # the scrub resizes the trees
+            },
             "buckets": {
                 "default": {
                     "datacenters": list(datacenters[: shape.holders]) or None,

@@ -53,12 +53,11 @@ def test_a_shard_that_no_bucket_has_is_not_taken_for_another() -> None:
     assert Shards(PARTITIONS).placement_of(theirs + 3) is None
 
 
-def test_a_page_of_a_partition_is_shared_out_among_its_shards() -> None:
-    shards = Shards(1, {"carts": WEST})
-    page = sorted((key(bucket, str(number)), b"") for bucket in ("carts", "default") for number in range(5))
-    by_shard = [shards.rows_of(first, page) for first in shards.placements]
-    assert sorted(row for rows in by_shard for row in rows) == page
-    assert [len(rows) for rows in by_shard] == [5, 5]
+def test_undeclared_buckets_go_with_the_default_placement_only() -> None:
+    shards = Shards(PARTITIONS, {"carts": WEST})
+    undeclared, placed = shards.shard_of(key("other", "k")), shards.shard_of(key("carts", "k"))
+    assert undeclared in shards.with_undeclared(shards.partition_of(undeclared))
+    assert shards.with_undeclared(placed) == (placed,)
 
 
 @pytest.mark.parametrize(
