@@ -62,6 +62,7 @@ from crdtkv.wire.node_messages import (
     RightsRequest,
     RootsReply,
     RootsRequest,
+    SegmentsRequest,
     SettleOffers,
     TombstonesDropped,
     TombstonesReply,
@@ -85,7 +86,7 @@ _COUNTED: Final = frozenset(
     (
         ReadReplica, DigestRead, FindOperation, WriteReplica, WriteReplicas, ApplyEntries, KeepHint, HandOff, ReadRange,
         ReadPartition, GiveEntries, TombstonesRequest, DropTombstones, RightsRequest, RootsRequest, LeafRequest,
-        SettleOffers, ReadShard, CheckHeld,
+        SettleOffers, ReadShard, CheckHeld, SegmentsRequest,
     )
 )  # fmt: skip
 #: Requests that only show something to operators, whatever ring the two nodes use.

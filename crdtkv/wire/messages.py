@@ -73,6 +73,7 @@ from crdtkv.wire.node_messages import (
     RightsRequest,
     RootsReply,
     RootsRequest,
+    SegmentsRequest,
     SettleOffers,
     TombstonesDropped,
     TombstonesReply,
@@ -148,7 +149,7 @@ Message = (
     | TombstonesRequest | TombstonesReply | DropTombstones | TombstonesDropped
     | RightsRequest | MembersPush | MembersReply | TopologyNews | Refusal | GeoBatch | Confirm | RightsWanted
     | ReadShard | CheckHeld | RestoreEntries | EntriesRestored
-    | GiveEntries | EntriesTaken | BusSender | GeoWrite | GeoWritten | GeoRead | GeoEntry
+    | SegmentsRequest | GiveEntries | EntriesTaken | BusSender | GeoWrite | GeoWritten | GeoRead | GeoEntry
     | Probe | Probed | PositionNotice | PositionRemembered | RangeRequest | ReadRange
 )  # fmt: skip
 
@@ -203,6 +204,7 @@ NUMBERS: dict[type, int] = {
     RootsReply: 41,
     LeafRequest: 42,
     LeafReply: 43,
+    SegmentsRequest: 80,
     GiveEntries: 54,
     EntriesTaken: 55,
     ReadShard: 85,

@@ -39,6 +39,7 @@ from crdtkv.wire.node_messages import (
     ReplicaWritten,
     RootsReply,
     RootsRequest,
+    SegmentsRequest,
     SettleOffers,
     TombstonesDropped,
     TombstonesReply,
@@ -124,7 +125,7 @@ _WEIGHERS: dict[type, Callable[[Any], int]] = {
 } | dict.fromkeys(
     (
         RootsRequest, RootsReply, MembersPush, MembersReply, TombstonesRequest, TombstonesReply, TombstonesDropped,
-        DigestReply, SettleOffers, OffersSettled, CheckHeld, RestoreEntries, EntriesRestored,
+        DigestReply, SettleOffers, OffersSettled, CheckHeld, RestoreEntries, EntriesRestored, SegmentsRequest,
     ),
     _of_fields,
 )  # fmt: skip

@@ -48,6 +48,7 @@ from crdtkv.wire.node_messages import (
     ReplicaWritten,
     RootsReply,
     RootsRequest,
+    SegmentsRequest,
     TombstonesDropped,
     TombstonesReply,
     TombstonesRequest,
@@ -56,7 +57,7 @@ from crdtkv.wire.node_messages import (
 
 _SERVED = (
     ReadReplica, DigestRead, WriteReplica, KeepHint, HandOff, ReadPartition, RootsRequest, LeafRequest,
-    TombstonesRequest, DropTombstones, ReadRange, ReadShard, CheckHeld,
+    TombstonesRequest, DropTombstones, ReadRange, ReadShard, CheckHeld, SegmentsRequest,
 )  # fmt: skip
 _SERVICE = (
     ReplicaEntry, DigestReply, ReplicaSuperseded, PartitionRows, RootsReply, LeafReply, TombstonesReply,

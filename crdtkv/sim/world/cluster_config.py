@@ -23,8 +23,12 @@ def config_of(shape: Shape, datacenters: tuple[str, ...]) -> ClusterConfig:
             "gossip": {"interval_s": shape.gossip_interval_s},
             "membership": {"remove_after_s": shape.remove_after_s or None},
             "handoff": {"hints_max": shape.hints_max},
-            # The low rate makes a new replica copy pages of two entries.
-            "repair": {"read_share": shape.read_share, "max_mib_per_s": 0.125 if shape.partitions <= 2 else 64},
+            "repair": {
+                "read_share": shape.read_share,
+                "segment_entries": shape.segment_entries,
+                "rebuild_s": 10.0 if shape.segment_entries >= 1 else 0.5,  # the scrub resizes the trees
+                "max_mib_per_s": 0.125 if shape.partitions <= 2 else 64,  # the low rate copies pages of two entries
+            },
             "buckets": {
                 "default": {
                     "datacenters": list(datacenters[: shape.holders]) or None,
