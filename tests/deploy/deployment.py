@@ -17,6 +17,7 @@ from typing import Any
 from testcontainers.compose import DockerCompose
 
 from crdtkv.checking.history import Operation, read_lines
+from tests.integration.waiting import eventually
 
 ROOT = Path(__file__).parents[2]
 DATACENTERS = ("eu", "us", "ap")
@@ -94,6 +95,7 @@ class Deployment:
 
     def stop(self) -> None:
         """Remove everything that was made, data and images too."""
+        _run(*self._compose.compose_command_property, "stop", "--timeout", "0")
         self._compose.stop(down=True)
         _run("docker", "rmi", "--force", *(f"crdtkv/{name}:{self.project}" for name in ("node", "client")))
 
@@ -121,24 +123,20 @@ class Deployment:
         return json.loads(await run("docker", "inspect", await self.container(service)))[0]
 
     async def healthy(self, *services: str) -> None:
-        """Wait until containers are healthy."""
-        async with asyncio.timeout(PATIENCE_S):
-            await asyncio.gather(*map(self._healthy, services))
+        """Wait until containers pass their health check, which Docker itself runs only every ten seconds."""
+        for service in services:
+            container = await self.container(service)
+            await run("docker", "exec", container, "sh", "-c", "until crdtkv-healthcheck; do sleep 0.5; done")
 
-    async def _healthy(self, service: str) -> None:
-        # The engine is listened to, not asked again and again: that takes as much of a small machine as a node does.
-        filters = ("--filter", f"container={await self.container(service)}", "--filter", "event=health_status")
-        command = ("docker", "events", "--since", str(int(time.time())), *filters)
-        events = await asyncio.create_subprocess_exec(*command, stdin=DEVNULL, stdout=PIPE)
-        assert events.stdout is not None
-        try:
-            if (await self.inspect(service))["State"]["Health"]["Status"] == "healthy":
-                return
-            while b"health_status: healthy" not in (line := await events.stdout.readline()):
-                assert line, f"the engine says nothing more of {service}"
-        finally:
-            events.kill()
-            await events.communicate()
+    async def unreached(self, datacenter: str, *others: str) -> None:
+        """Wait until every node of a data center reports that it has no connection to the others."""
+
+        async def reported() -> list[list[str]]:
+            await asyncio.sleep(1)
+            nodes = json.loads(await self.in_client("sh", "-c", "crdtkv status --json || true"))[datacenter]
+            return [sorted(node["unreached_datacenters"]) if node else [] for node in nodes.values()]
+
+        await eventually(reported, lambda nodes: all(names == sorted(others) for names in nodes), PATIENCE_S)
 
     async def script(self, name: str, *datacenters: str) -> str:
         """Run `deploy/cut` or `deploy/heal`."""
@@ -196,8 +194,7 @@ class Workload:
             *command, *self._arguments, stdin=PIPE, stdout=PIPE, stderr=PIPE, limit=limit
         )
         try:
-            for datacenter in DATACENTERS:
-                await self.more(datacenter, 50)
+            await self.more(50, *DATACENTERS)
         except BaseException:
             await self._break_off()
             raise
@@ -215,9 +212,9 @@ class Workload:
         self.errors = err.decode()
         self.history = list(read_lines(out.decode().splitlines()))
 
-    async def more(self, datacenter: str, count: int) -> None:
-        """Wait until that many more calls have succeeded in a data center."""
-        await self._ordered(f"more {datacenter} {count}")
+    async def more(self, count: int, *datacenters: str) -> None:
+        """Wait until that many more calls have succeeded in each of the data centers."""
+        await self._ordered(f"more {count} {' '.join(datacenters)}")
 
     async def _break_off(self) -> None:
         """Let the workload end at once: it does when nobody gives it orders any more."""

@@ -221,14 +221,12 @@ async def test_a_data_center_that_is_cut_off_goes_on_and_merges_when_healed(depl
     async with Workload(deployment, "cut", LEVELS) as load:
         assert "eu and us are disconnected" in await deployment.script("cut", "eu")
         await deployment.crdtkv("put", "only-here", "1", "--dc", "eu")
-        for datacenter in DATACENTERS:
-            await load.more(datacenter, 300)
+        await asyncio.gather(load.more(300, *DATACENTERS), deployment.unreached("eu", "us", "ap"))
         # Nothing crosses: nobody has confirmed it.
         with pytest.raises(AssertionError, match="get only-here --dc us: 1\n"):
             await deployment.crdtkv("get", "only-here", "--dc", "us")
         await deployment.script("heal")
-        for datacenter in DATACENTERS:
-            await load.more(datacenter, 100)
+        await load.more(100, *DATACENTERS)
     await assert_good(deployment, load, "cut")
     assert await deployment.crdtkv("get", "only-here", "--dc", "us") == "1\n"
 
@@ -237,13 +235,13 @@ async def test_a_killed_node_is_replaced_by_one_with_an_empty_disk(deployment: D
     async with Workload(deployment, "killed", LEVELS) as load:
         await deployment.compose("kill", "eu-2")
         await deployment.crdtkv("put", "without-eu-2", "1", "--dc", "eu")
-        await load.more("eu", 300)
+        await load.more(300, "eu")
         await deployment.compose("rm", "--force", "--stop", "eu-2")
         await run("docker", "volume", "rm", f"{deployment.project}_eu-2")
         await deployment.compose("up", "--detach", "--no-deps", "eu-2")
-        await load.more("eu", 100)
+        await load.more(100, "eu")
         await deployment.healthy("eu-2")
-        await load.more("eu", 100)
+        await load.more(100, "eu")
     # It is healthy, so it counts, so it holds what the others hold.
     told = json.loads(await deployment.crdtkv("inspect", "without-eu-2", "--json"))
     (there,) = [node for node in told["nodes"] if node["node"] == "eu-2"]
@@ -255,11 +253,10 @@ async def test_a_data_center_that_is_killed_whole_comes_back_with_everything(dep
     whole = ("us-1", "us-2", "us-3", "nats-us")
     async with Workload(deployment, "whole", LEVELS) as load:
         await deployment.compose("kill", *whole)
-        await load.more("eu", 200)
-        await load.more("ap", 200)
+        await load.more(200, "eu", "ap")
         await deployment.compose("up", "--detach", "--no-deps", *whole)
         await deployment.healthy(*whole[:3])
-        await load.more("us", 100)
+        await load.more(100, "us")
     await assert_good(deployment, load, "whole")
 
 
@@ -268,12 +265,13 @@ async def test_nodes_that_are_stopped_under_load_end_in_order_and_leave_no_reque
 ) -> None:
     # Many at once and without a pause: something is always on its way when a node stops. None comes back meanwhile.
     async with Workload(deployment, "stopped", WITHOUT_ONE, timeout_s=DEADLINE_S, workers=16, pause_s=0) as load:
-        for name in ("ap-1", "ap-2"):
+        stopped = ("ap-1", "us-2")
+        for name in stopped:
             await deployment.compose("stop", name)
             state = (await deployment.inspect(name))["State"]
             assert (state["ExitCode"], state["OOMKilled"]) == (0, False)
-            await load.more("ap", 500)
-            await asyncio.sleep(AWAY_S)
+        await asyncio.gather(load.more(500, "ap", "us"), asyncio.sleep(AWAY_S))
+        for name in stopped:
             await deployment.compose("start", name)
             await deployment.healthy(name)
     assert unanswered(load, DEADLINE_S) == [], load.errors
@@ -285,6 +283,6 @@ async def test_replacing_containers_one_by_one_leaves_no_request_unanswered(depl
         for name in ("eu-1", "eu-2", "eu-3"):
             await deployment.compose("up", "--detach", "--no-deps", "--force-recreate", name)
             await deployment.healthy(name)
-            await load.more(name.partition("-")[0], 50)
+            await load.more(50, "eu")
     assert unanswered(load, 10) == [], load.errors
     await assert_good(deployment, load, "rolling")

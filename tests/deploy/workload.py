@@ -1,8 +1,8 @@
 """Clients in every data center that write and read until they are stopped; runs in the client container.
 
-It reads lines from standard input and answers each with one line: `more DATACENTER COUNT` when that many more calls
-have succeeded there; `stop` when nothing lags any more and everything was read once more. Then it prints the history,
-one operation per line, for `crdtkv.checking`.
+It reads lines from standard input and answers each with one line: `more COUNT DATACENTER...` when that many more
+calls have succeeded in each; `stop` when nothing lags any more and everything was read once more. Then it prints the
+history, one operation per line, for `crdtkv.checking`.
 
     python3 -m tests.deploy.workload PREFIX LEVELS TIMEOUT_S WORKERS PAUSE_S
 """
@@ -40,8 +40,7 @@ async def work(prefix: str, levels: list[str], timeout_s: float, workers: int, p
                 await working.enter_async_context(recorder)
             await follow_orders(recorders)
         await nothing_lags(*clients)
-        for recorder in recorders.values():
-            await recorder.read_everything()
+        await asyncio.gather(*(recorder.read_everything() for recorder in recorders.values()))
     return list(recorders.values())
 
 
@@ -49,8 +48,8 @@ async def follow_orders(recorders: dict[str, Recorder]) -> None:
     while (order := await asyncio.to_thread(sys.stdin.readline)) != "stop\n":
         if not order:
             raise EOFError("nobody gives orders any more")
-        _, datacenter, count = order.split()
-        await recorders[datacenter].more(int(count), PATIENCE_S)
+        _, count, *datacenters = order.split()
+        await asyncio.gather(*(recorders[name].more(int(count), PATIENCE_S) for name in datacenters))
         print("done", flush=True)
 
 
