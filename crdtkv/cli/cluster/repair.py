@@ -6,7 +6,6 @@ from typing import Annotated, Any
 
 import typer
 
-from crdtkv.cli.observe.cluster_status import ask_everybody, comparisons_left
 from crdtkv.cli.options import CONFIG, ConfigFile, Datacenter, Json, Wait
 from crdtkv.cli.output import EXIT_NO, as_json, say, table
 from crdtkv.cli.session import with_client
@@ -14,6 +13,8 @@ from crdtkv.client.client import Client
 from crdtkv.config.loader import load
 from crdtkv.config.model import ClusterConfig
 from crdtkv.errors import InvalidRequest
+from crdtkv.operations.lag import comparisons_left
+from crdtkv.operations.survey import ask_everybody
 
 _HINTS = ("datacenter", "node", "for", "rows", "bytes", "oldest_s", "dropped")
 _LOOK_EVERY_S = 0.2

@@ -1,7 +1,6 @@
 """`status`, `check`, `ring`, `lag`: the state of a running cluster."""
 
 import asyncio
-import time
 from typing import Annotated, Any
 
 import typer
@@ -10,22 +9,18 @@ from crdtkv.admin.findings import Statuses, answering, bus_problems, findings, n
 from crdtkv.cli.arguments import key_of
 from crdtkv.cli.options import CONFIG, BucketName, ConfigFile, Datacenter, Json, TypeName, Wait
 from crdtkv.cli.output import EXIT_NO, as_json, complain, named, say, shown, table
-from crdtkv.cli.session import connect_to, in_each, with_client
+from crdtkv.cli.session import with_client
 from crdtkv.client.client import Client
 from crdtkv.client.ring_change import progress
 from crdtkv.config.loader import load
-from crdtkv.config.model import ClusterConfig
-from crdtkv.errors import CrdtkvError, InvalidRequest, NoNodeReachable
+from crdtkv.errors import CrdtkvError, InvalidRequest
 from crdtkv.ids import DEFAULT_BUCKET, identity_of
+from crdtkv.operations.lag import comparisons_left, is_behind, lag_after, strangers
+from crdtkv.operations.survey import ask_everybody
 from crdtkv.ring.agreement import differences
 from crdtkv.ring.hash_ring import HashRing
 from crdtkv.ring.shards import EVERYWHERE
 from crdtkv.ring.token import partition_of, token_of
-
-_CONNECT_S = 2.0
-
-#: See `lag_rows`.
-LagRow = tuple[str, str, int, float, int, bool, float | None]
 
 
 def register(app: typer.Typer) -> None:
@@ -201,30 +196,6 @@ _RING = ("node", "address", "zone", "weight", "share")
 _LAG = ("from", "to", "rows", "oldest_s", "silent_nodes", "complete", "compared_s")
 
 
-async def lag_after(config: ClusterConfig, wait_s: float) -> tuple[Statuses, list[LagRow]]:
-    """Wait until no data center is behind, at most `wait_s` seconds; return the status of all nodes, and the lag."""
-    deadline = time.monotonic() + wait_s
-    while True:
-        statuses = await ask_everybody(config)
-        rows = lag_rows(config, statuses)
-        if not is_behind(rows) or time.monotonic() >= deadline:
-            return statuses, rows
-        await asyncio.sleep(0.5)
-
-
-async def ask_everybody(config: ClusterConfig) -> Statuses:
-    """Return the status of every node of every data center, None for a node that does not answer."""
-
-    async def ask(dc: str) -> dict[str, dict[str, Any] | None]:
-        try:
-            async with connect_to(config, dc, timeout=_CONNECT_S) as client:
-                return await client.status()
-        except NoNodeReachable:
-            return {node.name: None for node in config.datacenters[dc].nodes}
-
-    return await in_each(config.datacenters, ask)
-
-
 def _seen_by_others(name: str, nodes: dict[str, dict[str, Any] | None]) -> str:
     """Return the state of a node in the tables of the others: `alive`, or how many report another one."""
     members = [node.get("members", {}) for other, node in nodes.items() if node is not None and other != name]
@@ -256,22 +227,6 @@ def _status_row(dc: str, name: str, node: dict[str, Any] | None, others_say: str
     ]
 
 
-def strangers(config: ClusterConfig, statuses: Statuses) -> dict[str, list[str]]:
-    """Return, by data center of the configuration, the nodes of others that answer and have no such data center."""
-    return names_by(
-        (peer, name)
-        for dc, name, node in answering(statuses)
-        for peer in config.peers_of(dc)
-        if peer not in node.get("lag", {})
-    )
-
-
-def comparisons_left(node: dict[str, Any], peer: str) -> int:
-    """Return the partitions that a node has still to compare with another data center, at least 1 before the end."""
-    left = sum(node.get("comparing_elsewhere", {}).get(peer, {}).get("left", {}).values())
-    return left or int(not node.get("lag", {}).get(peer, {}).get("is_complete", True))
-
-
 def _comparing(statuses: Statuses, one: str, other: str) -> str:
     """Return what two data centers have still to compare, for a person."""
     left = {
@@ -284,51 +239,6 @@ def _comparing(statuses: Statuses, one: str, other: str) -> str:
     if not parts:
         return f"no node in {other} has caught up yet"
     return f"a full comparison is in progress (partition comparisons remaining: {', '.join(parts)})"
-
-
-def lag_rows(config: ClusterConfig, statuses: Statuses) -> list[LagRow]:
-    """Return per pair of data centers: rows not confirmed, age of the oldest, nodes without data, completeness.
-
-    The last item is the age of the last comparison, in seconds.
-    """
-    rows = []
-    for dc, nodes in statuses.items():
-        answers = [node for node in nodes.values() if node is not None]
-        for peer in config.peers_of(dc):
-            lags = [node["lag"][peer] for node in answers if peer in node.get("lag", {})]
-            count = sum(lag["rows"] for lag in lags)
-            oldest = max((lag["age_s"] for lag in lags), default=0.0)
-            # A node without the other data center in its configuration has no lag for it.
-            is_complete = _is_complete(dc, answers, peer, statuses[peer])
-            rows.append((dc, peer, count, oldest, len(nodes) - len(lags), is_complete, _compared_s(answers, peer)))
-    return rows
-
-
-def is_behind(rows: list[LagRow]) -> bool:
-    """Return whether a data center may lack something of another one."""
-    return any(row[2] or row[4] or not row[5] for row in rows)
-
-
-def _compared_s(senders: list[dict[str, Any]], to: str) -> float | None:
-    """Return how long ago all nodes had compared all their entries with a data center; None if one never has."""
-    ages = [node.get("comparing_elsewhere", {}).get(to, {}).get("compared_s") for node in senders]
-    known = [age for age in ages if age is not None]
-    return max(known) if known and len(known) == len(ages) else None
-
-
-def _is_complete(dc: str, senders: list[dict[str, Any]], to: str, receivers: dict[str, dict[str, Any] | None]) -> bool:
-    """Return whether all entries of a data center were confirmed by another one, or are in an outbox.
-
-    The lag does not count rows that were dropped: all entries are compared instead. And a data center that has lost
-    disks had confirmed entries that are lost now.
-    """
-    answers = [node for node in receivers.values() if node is not None]
-    waits_to_be_filled = any(dc in node.get("unfilled", ()) for node in answers)
-    if answers and all(node.get("standing", "member") != "member" for node in answers):
-        return False  # no node there counts yet
-    return not waits_to_be_filled and all(
-        node["lag"][to]["is_complete"] for node in senders if to in node.get("lag", {})
-    )
 
 
 def _duration(seconds: float) -> str:

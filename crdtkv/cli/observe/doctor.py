@@ -8,12 +8,13 @@ from pathlib import Path
 import typer
 
 from crdtkv.admin.findings import OTHERS, URGENT, Statuses, answering, findings
-from crdtkv.cli.observe.cluster_status import ask_everybody, strangers
 from crdtkv.cli.observe.hot_keys import hottest
 from crdtkv.cli.options import CONFIG, ConfigFile, Json
 from crdtkv.cli.output import EXIT_NO, as_json, escaped, say
 from crdtkv.config.loader import load
 from crdtkv.config.model import ClusterConfig
+from crdtkv.operations.lag import strangers
+from crdtkv.operations.survey import ask_everybody
 
 #: A key with this share of the requests of a data center, and so many a second, is a problem.
 HOT_SHARE = 0.5

@@ -6,10 +6,10 @@ from typing import Any
 import typer
 
 from crdtkv.admin.findings import Statuses
-from crdtkv.cli.observe.cluster_status import ask_everybody
 from crdtkv.cli.options import CONFIG, ConfigFile, Json
 from crdtkv.cli.output import as_json, say, table
 from crdtkv.config.loader import load
+from crdtkv.operations.survey import ask_everybody
 
 _COLUMNS = ("datacenter", "bucket", "type", "key", "reads/s", "writes/s", "share")
 

@@ -16,7 +16,6 @@ from crdtkv.admin.entries import digest_text, siblings_in
 from crdtkv.causality.hybrid_clock import from_wall_ms, wall_ms_of
 from crdtkv.cli.options import CONFIG, BucketName, ConfigFile, Json, Key, TypeName
 from crdtkv.cli.output import EXIT_NO, as_json, escaped, named, say, table, value_text
-from crdtkv.cli.session import connect_to
 from crdtkv.cli.showing import FLAGS, cell_of, document_of
 from crdtkv.client.client import Held
 from crdtkv.client.entry import ValueEntry
@@ -26,6 +25,7 @@ from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.registry import type_named
 from crdtkv.errors import NoNodeReachable
 from crdtkv.ids import DEFAULT_BUCKET, identity_of, parse_identity
+from crdtkv.operations.survey import connect_to
 from crdtkv.ring.hash_ring import HashRing
 from crdtkv.ring.shards import EVERYWHERE
 from crdtkv.ring.token import partition_at

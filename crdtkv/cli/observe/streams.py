@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from crdtkv.cli.observe.cluster_status import ask_everybody
 from crdtkv.cli.observe.tools import describe
 from crdtkv.cli.options import CONFIG, ConfigFile, Datacenter, Json
 from crdtkv.cli.output import EXIT_NO, as_json, complain, say, table
@@ -18,6 +17,7 @@ from crdtkv.config.loader import load
 from crdtkv.config.selection import only
 from crdtkv.encoding.json_text import json_text
 from crdtkv.errors import BusError, ProtocolError
+from crdtkv.operations.survey import ask_everybody
 
 if TYPE_CHECKING:
     from crdtkv.bus.inspection import StreamFigures

@@ -19,12 +19,12 @@ from crdtkv.cli.observe.hot_keys import hottest
 from crdtkv.cli.options import CONFIG, DAY_S, ConfigFile
 from crdtkv.cli.output import escaped
 from crdtkv.cli.processes import stop_signal
-from crdtkv.cli.session import connect_to, in_each
 from crdtkv.client.client import Client
 from crdtkv.config.loader import load
 from crdtkv.config.model import ClusterConfig
 from crdtkv.errors import ConfigError, CrdtkvError, Forbidden, ProtocolError
 from crdtkv.node.kernel.stats import BUCKETS_S
+from crdtkv.operations.survey import connect_to, in_each
 
 READS = ("get", "scan")
 #: Kinds that are no requests of their own: another node counts them too, or they wait for an earlier write.

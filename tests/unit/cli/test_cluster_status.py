@@ -5,16 +5,13 @@ from typing import Any
 from crdtkv.admin.findings import Statuses
 from crdtkv.cli.cluster.repair import _hint_rows
 from crdtkv.cli.observe.cluster_status import (
-    _compared_s,
     _comparing,
     _seen_by_others,
     _status_row,
     _versions,
-    comparisons_left,
-    lag_rows,
-    strangers,
 )
 from crdtkv.config.loader import parse
+from crdtkv.operations.lag import _compared_s, comparisons_left, lag_rows, strangers
 
 CONFIG = parse("""
 datacenters:

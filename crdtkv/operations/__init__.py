@@ -1,0 +1,1 @@
+"""Administrative tasks that span data centers, built on the client. They print nothing; `cli` does."""
