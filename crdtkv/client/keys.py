@@ -1,0 +1,182 @@
+"""`Keys`: scans, ranges and deletes over the keys of a bucket."""
+
+from collections.abc import AsyncIterator, Iterable
+from typing import Any, Generic
+
+from crdtkv.client import scanning
+from crdtkv.client.arguments import checked_limit, checked_timeout, prefix_bytes
+from crdtkv.client.codecs import CBOR, Codec, V
+from crdtkv.client.entry import ValueEntry
+from crdtkv.client.for_each import for_each
+from crdtkv.client.ranges import RangeRead
+from crdtkv.client.value_ref import BucketScope, Level, ValueRef
+from crdtkv.crdt.bounded_counter import BoundedCounter
+from crdtkv.errors import CrdtkvError, InvalidKey, InvalidRequest
+from crdtkv.ids import key_bytes
+from crdtkv.quorum.level import LOCAL_QUORUM
+from crdtkv.wire.key_range import LAST, KeyRange
+
+#: The most requests that one `put_many` or `get_many` has in flight.
+MANY_IN_FLIGHT = 256
+
+
+class Keys(Generic[V]):
+    """The keys of one bucket with some types."""
+
+    def __init__(self, scope: BucketScope, types: Iterable[str], codec: Codec[V] = CBOR) -> None:
+        self._scope = scope
+        self._types = tuple(types)
+        self._codec = codec
+
+    def scan(
+        self,
+        prefix: str | bytes = "",
+        *,
+        after: str | bytes | None = None,
+        limit: int | None = None,
+        consistency: Level = None,
+        timeout: float | None = None,
+    ) -> AsyncIterator[tuple[str | bytes, ValueEntry[V]]]:
+        """Iterate over the keys with this prefix as `(key, entry)`, in ring order, not in key order.
+
+        Keys are str if they are UTF-8, else bytes. A key that exists during the whole scan is returned exactly once; a
+        key that is written or deleted during the scan may be missed. The entry decodes its values on access,
+        so a value that the codec rejects does not end the scan.
+
+        With `after` the scan starts after that key in ring order, for example where an earlier scan ended; the key
+        need not exist. With `limit` it ends after that many keys. `timeout` is in seconds per page (default: 10).
+        Raises the errors of `get`.
+        """
+        behind = None
+        if after is not None:
+            if len(self._types) > 1:
+                raise InvalidRequest(f"`after` requires a scan of a single type, not of {len(self._types)} types")
+            behind = self._scope.ref(self._types[0], after).identity
+        extent = scanning.Extent(self._prefixes(prefix), behind, checked_limit(limit))
+        level = self._scope.level(consistency)
+        timeout_s = scanning.PAGE_TIMEOUT_S if timeout is None else checked_timeout(timeout)
+        return scanning.scan(self._scope.executor, extent, level, timeout_s, self._codec)
+
+    def range(
+        self,
+        start: str | bytes | None = None,
+        end: str | bytes | None = None,
+        *,
+        prefix: str | bytes = "",
+        after: str | bytes | None = None,
+        reverse: bool = False,
+        limit: int | None = None,
+        consistency: Level = None,
+        timeout: float | None = None,
+    ) -> AsyncIterator[tuple[str | bytes, ValueEntry[V]]]:
+        """Iterate over the keys with `start <= key < end` as `(key, entry)`, in the order of their bytes.
+
+        A bound of None is open, and `prefix` narrows the range further. `reverse` returns the same keys in descending
+        order. To resume, repeat the call with the last key returned as `after`.
+
+        A range covers one type, and is not a snapshot. Guarantees, levels, `timeout` and errors are those of `scan`.
+        """
+        keys = self._key_range(start, end, prefix, after, reverse)
+        return self._range_read(keys, limit, consistency, timeout).items(self._codec)
+
+    def range_keys(
+        self,
+        start: str | bytes | None = None,
+        end: str | bytes | None = None,
+        *,
+        prefix: str | bytes = "",
+        after: str | bytes | None = None,
+        reverse: bool = False,
+        limit: int | None = None,
+        consistency: Level = None,
+        timeout: float | None = None,
+    ) -> AsyncIterator[str | bytes]:
+        """Iterate over the keys that `range` would return, without their values."""
+        keys = self._key_range(start, end, prefix, after, reverse)
+        return self._range_read(keys, limit, consistency, timeout).names()
+
+    async def delete_prefix(
+        self, prefix: str | bytes, *, consistency: Level = None, timeout: float | None = None
+    ) -> int:
+        """Delete all keys with this prefix; return how many. A key that is written during the call may stay.
+
+        Bounded counters stay, because they cannot be deleted.
+
+        Raises:
+            InvalidRequest: the prefix is empty, which would delete everything.
+            CrdtkvError: a key could not be deleted, as by `delete`; others may have been (`maybe_applied`). Repeat the
+                call.
+        """
+        if not prefix_bytes(prefix):
+            raise InvalidRequest("the prefix must not be empty: an empty prefix would delete all keys")
+        level = self._scope.level(consistency)
+        if level.is_linearizable or level.spans_datacenters:
+            level = LOCAL_QUORUM  # a scan has no other form of these
+        types = [type_tag for type_tag in self._types if type_tag != BoundedCounter.type_tag]
+        if not types:
+            return 0
+        count = 0
+        found: list[ValueRef] = []
+
+        async def delete_found() -> None:
+            for error in (await each_key(found, lambda ref: ref.write("delete", [], consistency, timeout))).values():
+                if isinstance(error, CrdtkvError):
+                    error.maybe_applied = True
+                    raise error
+            found.clear()
+
+        async for key, entry in Keys(self._scope, types).scan(prefix, consistency=level, timeout=timeout):
+            assert entry.state is not None
+            found.append(self._scope.ref(entry.state.type_tag, key))
+            count += 1
+            if len(found) == MANY_IN_FLIGHT:
+                await delete_found()
+        await delete_found()
+        return count
+
+    def _key_range(
+        self,
+        start: str | bytes | None,
+        end: str | bytes | None,
+        prefix: str | bytes,
+        after: str | bytes | None,
+        reverse: bool,
+    ) -> KeyRange:
+        if len(self._types) > 1:
+            raise InvalidRequest(f"a range must cover one type, not {len(self._types)}: pass its name to keys_of")
+        if type(reverse) is not bool:
+            raise InvalidRequest(f"reverse must be True or False, not {reverse!r:.40}")
+        head = self._scope.prefix(self._types[0])
+
+        def bound(key: str | bytes | None, default: bytes) -> bytes:
+            return default if key is None else head if key in ("", b"") else head + key_bytes(key)
+
+        keys = KeyRange(self._prefixes(prefix), bound(start, head), bound(end, LAST), reverse)
+        if keys.start > keys.stop:
+            raise InvalidRequest(f"start must not be above end, even in reverse: {start!r:.40} > {end!r:.40}")
+        return keys.after(bound(after, b""))
+
+    def _range_read(self, keys: KeyRange, limit: int | None, consistency: Level, timeout: float | None) -> RangeRead:
+        timeout_s = scanning.PAGE_TIMEOUT_S if timeout is None else checked_timeout(timeout)
+        return RangeRead(self._scope.executor, keys, checked_limit(limit), self._scope.level(consistency), timeout_s)
+
+    def _prefixes(self, prefix: str | bytes) -> tuple[bytes, ...]:
+        return tuple(self._scope.prefix(type_tag) + prefix_bytes(prefix) for type_tag in self._types)
+
+
+async def each_key(keys: Iterable[Any], act: Any) -> dict[Any, Any]:
+    """Run `act` for each distinct key, `MANY_IN_FLIGHT` at a time; return its result or `CrdtkvError` by key."""
+    try:
+        distinct = dict.fromkeys(keys)
+    except TypeError as error:
+        raise InvalidKey(f"a key must be str or bytes: {error}") from None
+    results: dict[Any, Any] = {}
+
+    async def keep(key: Any) -> None:
+        try:
+            results[key] = await act(key)
+        except CrdtkvError as error:
+            results[key] = error
+
+    await for_each(distinct, keep, min(MANY_IN_FLIGHT, len(distinct)))
+    return results
