@@ -8,7 +8,7 @@ import codecs
 import re
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, TypeVar, get_args, get_origin
 
 import yaml
 from pydantic import BaseModel, ValidationError
@@ -31,7 +31,6 @@ _PHRASES = {
     "finite_number": "must be a finite number",
     "string_too_short": "must not be empty",
     "missing": "is required",
-    "extra_forbidden": "is not a known field",
     "string_pattern_mismatch": "must match {pattern}",
     "too_short": "must have at least {min_length} item",
     "literal_error": "must be one of {expected}",
@@ -136,12 +135,12 @@ def _checked(text: str, source: str, model: type[M], field: str) -> M:
         # Such as an invalid date, a tag that does not fit its value, or too many nested brackets.
         raise ConfigError(f"{source}: not valid YAML: {' '.join(str(error).split())}") from None
     if not mistakes and not isinstance(document, dict):
-        mistakes = [f"must be a mapping with the field {field!r}"]
+        mistakes = [f"must be a mapping with the field {field!r}, got {_kind_of(document)}"]
     if not mistakes:
         try:
             return model.model_validate(document)
         except ValidationError as error:
-            mistakes = [_sentence(item) for item in error.errors()]
+            mistakes = [_sentence(item, model) for item in error.errors()]
     raise ConfigError("\n".join(f"{source}: {mistake}" for mistake in mistakes))
 
 
@@ -193,7 +192,7 @@ def check_added(datacenter: PeerDatacenter) -> None:
     try:
         ClusterConfig.model_validate({"datacenters": {datacenter.name: described}})
     except ValidationError as error:
-        raise InvalidRequest("; ".join(_sentence(item) for item in error.errors())) from None
+        raise InvalidRequest("; ".join(_sentence(item, ClusterConfig) for item in error.errors())) from None
 
 
 def dump(config: ClusterConfig) -> str:
@@ -201,7 +200,7 @@ def dump(config: ClusterConfig) -> str:
     return yaml.safe_dump(config.model_dump(mode="json", exclude_defaults=True), sort_keys=False)
 
 
-def _sentence(item: Any) -> str:
+def _sentence(item: Any, model: type[BaseModel]) -> str:
     context = item.get("ctx") or {}
     if item["type"] == "value_error":  # an error of our validators, with its own path
         text = str(context["error"])
@@ -209,12 +208,24 @@ def _sentence(item: Any) -> str:
             return f"{_path(item['loc'])} {text}, got {_shown(item['input'])}"
         path, _, text = text.partition(": ")
         return f"{path} {text}"
+    if item["type"] == "extra_forbidden":
+        known = ", ".join(_fields_at(model, item["loc"][:-1]))
+        return f"{_path(item['loc'])} is not a known field: must be one of {known}"
     if item["type"] == "boolean":
         return f"{_path(item['loc'])} {item['msg']}"
     context = {name: f"{value:.15g}" if isinstance(value, float) else value for name, value in context.items()}
     phrase = _PHRASES[item["type"]].format(**context) if item["type"] in _PHRASES else item["msg"].lower()
-    value = "" if item["type"] in ("missing", "extra_forbidden") else f", got {_shown(item['input'])}"
+    value = "" if item["type"] == "missing" else f", got {_shown(item['input'])}"
     return f"{_path(item['loc'])} {phrase}{value}"
+
+
+def _fields_at(annotation: Any, location: tuple[str | int, ...]) -> list[str]:
+    """Return the field names of the mapping at a location within a type."""
+    if isinstance(annotation, type) and issubclass(annotation, BaseModel):
+        fields = annotation.model_fields
+        return _fields_at(fields[str(location[0])].annotation, location[1:]) if location else [*fields]
+    rest = location[1:] if get_origin(annotation) in (dict, list, tuple) else location
+    return [name for inner in get_args(annotation) for name in _fields_at(inner, rest)]
 
 
 def _shown(value: object) -> str:
@@ -226,6 +237,11 @@ def _shown(value: object) -> str:
     else:
         text = "no value" if value is None else repr(redacted(value)) if isinstance(value, str) else str(value)
     return text if len(text) <= 120 else f"{text[:120]}…"
+
+
+def _kind_of(document: object) -> str:
+    """Describe a document that is not a mapping, without its text: the wrong file may hold a secret."""
+    return "an empty file" if document is None else "a list" if isinstance(document, list) else "a single value"
 
 
 def _path(location: tuple[str | int, ...]) -> str:

@@ -28,7 +28,8 @@ def check_directory(directory: Path, config: ClusterConfig) -> None:
     for name in names:
         if name in RESERVED:
             raise ConfigError(
-                f"{name!r} cannot be used as a node or data center name in a local cluster: choose another name"
+                f"{name!r} cannot be used as a node or data center name in a local cluster: "
+                f"it must not be one of {', '.join(sorted(RESERVED))}"
             )
     if (directory / FILE_NAME).exists():
         raise StorageError(f"{directory}: belongs to a single node: choose another --data directory")

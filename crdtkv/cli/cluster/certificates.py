@@ -66,7 +66,7 @@ def create_node(
     cluster, directory = _place(config, directory)
     nodes = {node.name: node for node in Principal.of_nodes(cluster)}
     if unknown := [name for name in names or () if name not in nodes]:
-        raise InvalidRequest(f"no node {unknown[0]!r} in the configuration")
+        raise InvalidRequest(f"no node {unknown[0]!r} in the configuration: must be one of {', '.join(nodes)}")
     _issue(directory, [nodes[name] for name in names or nodes], days, overwrite)
 
 

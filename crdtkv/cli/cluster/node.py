@@ -122,7 +122,9 @@ def demo(
         shown = only(shown, None)
         shown = with_nodes(shown, len(shown.nodes) + ADDED)
     elif len(shown.datacenters) < 2:
-        raise ConfigError("the demonstration needs a configuration with at least two data centers")
+        raise ConfigError(
+            f"the demonstration requires at least two data centers, got only {', '.join(shown.datacenters)}"
+        )
     moved = on_free_ports(shown)
     show: Callable[[ClusterConfig, Path], Demonstration] = Scaling if scale else Guarantees
     if web:

@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from crdtkv.config.loader import dump, load, parse
-from crdtkv.config.model import ClusterConfig
+from crdtkv.config.loader import dump, load, load_access, parse
+from crdtkv.config.model import ClusterConfig, NodeConfig, StorageConfig
 from crdtkv.errors import ConfigError
 
 EXAMPLE = Path(__file__).parents[3] / "datacenters.yaml"
@@ -124,7 +124,6 @@ def test_what_is_dumped_is_loaded_again_as_it_was() -> None:
         ({"host": "7"}, "datacenters.eu.nodes[2].host must be text (put it in quotes)"),
         ({"zone": "'a b'"}, "datacenters.eu.nodes[2].zone must match ^[A-Za-z0-9_-]{1,64}$"),
         ({"zone": "1"}, "datacenters.eu.nodes[2].zone must be text (put it in quotes)"),
-        ({"weight": "1, rack: r7"}, "datacenters.eu.nodes[2].rack is not a known field"),
         ({"replication_factor": "0"}, "datacenters.eu.replication_factor must be >= 1"),
         ({"replication_factor": "10"}, "datacenters.eu.replication_factor must be <= 9"),
         *(({"url": url}, f"datacenters.eu.nats.url {NATS_URL}") for url in NO_NATS_URLS),
@@ -177,7 +176,6 @@ def test_what_is_dumped_is_loaded_again_as_it_was() -> None:
         ({"more": "repair: { read_share: 2 }"}, "repair.read_share must be <= 1"),
         ({"more": "limits: 5"}, "limits must be a mapping"),
         ({"more": "storage: { write_buffer_mib: }"}, "storage.write_buffer_mib must be a whole number"),
-        ({"more": "colour: red"}, "colour is not a known field"),
     ],
     ids=str,
 )
@@ -389,3 +387,31 @@ def test_a_file_saved_on_windows_is_read_with_paths_relative_to_it(tmp_path, enc
     path = tmp_path / "cluster.yaml"
     path.write_text(text_with(url="nats://n, credentials: eu.creds"), encoding=encoding, newline="\r\n")
     assert load(path).datacenters["eu"].nats.credentials == str(tmp_path / "eu.creds")
+
+
+@pytest.mark.parametrize(
+    ("changes", "path", "section"),
+    [
+        ({"more": "colour: red"}, "colour", ClusterConfig),
+        ({"more": "storage: { size: 1 }"}, "storage.size", StorageConfig),
+        ({"weight": "1, rack: r7"}, "datacenters.eu.nodes[2].rack", NodeConfig),
+    ],
+)
+def test_an_unknown_field_is_reported_with_the_known_ones(changes, path, section):
+    known = ", ".join(section.model_fields)
+    assert mistakes(text_with(**changes)) == [f"{path} is not a known field: must be one of {known}"]
+
+
+@pytest.mark.parametrize(
+    ("text", "ending"),
+    [
+        ("roles: { shop: [{ bucket: a, allow: [read], keys: b }] }", "must be one of bucket, prefix, allow"),
+        ("a-secret-token", "must be a mapping with the field 'roles', got a single value"),
+        ("", "got an empty file"),
+    ],
+)
+def test_an_access_list_of_another_shape_is_reported_without_its_text(tmp_path, text, ending):
+    (tmp_path / "access.yaml").write_text(text)
+    with pytest.raises(ConfigError) as caught:
+        load_access(tmp_path / "access.yaml")
+    assert str(caught.value).endswith(ending)
