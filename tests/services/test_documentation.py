@@ -82,7 +82,9 @@ class Reader:
             await self._run("crdtkv", "lag", "--wait", "30")
         if command == "make demo":
             assert "\n\t$(BIN)/crdtkv demo --secure\n" in (REPOSITORY / "Makefile").read_text()
-            command = "crdtkv demo --secure"
+            output = await self._run("bash", "-c", "crdtkv demo --secure && echo succeeded")
+            assert output.endswith("\nsucceeded\n"), output
+            return output.removesuffix("succeeded\n")
         return await self._run("bash", "-c", self._renumbered(command, self._used))
 
     async def _python(self, block: Block) -> str:
