@@ -223,14 +223,12 @@ async def test_a_lag_that_stays_exits_with_1(run: Run, cluster: LocalCluster, eu
 
 async def test_a_node_that_does_not_answer_is_shown_and_exits_with_1(run: Run, cluster: LocalCluster) -> None:
     await cluster.nodes["us-1"].kill()
-    status = await run("status", "--json")
+    status, table, lag = await asyncio.gather(run("status", "--json"), run("status"), run("lag", "--json"))
     assert status.code == 1
     assert status.json["us"]["us-1"] is None
     assert status.json["us"]["us-2"] is not None
-    table = await run("status")
     assert table.code == 1
     assert "no answer" in table.out
-    lag = await run("lag", "--json")
     assert lag.code == 1
     assert lag.json[1]["silent_nodes"] == 1
     await cluster.start_node("us-1")

@@ -360,22 +360,19 @@ async def test_a_data_center_that_running_nodes_do_not_know_is_told_with_what_to
     document["datacenters"]["ap"] = added
     file = tmp_path / "more.yaml"
     file.write_text(dump(ClusterConfig.model_validate(document)))
-    lag = await run("lag", "--config", file)
+    calls = (["lag"], ["lag", "--json"], ["status"], ["hints"])  # each waits for ap
+    lag, lag_json, status, hints = await asyncio.gather(*(run(*call, "--config", file) for call in calls))
     assert lag.code == 1
     assert lag.complaint == (
         "crdtkv: data center 'ap' is unknown to eu-1, eu-2, eu-3, us-1, us-2, us-3 and receives no writes from there: "
         "add it to the cluster (crdtkv datacenter add ap), or delete it from this configuration"
     )
-    rows = {
-        (row["from"], row["to"]): row["silent_nodes"] for row in (await run("lag", "--config", file, "--json")).json
-    }
+    rows = {(row["from"], row["to"]): row["silent_nodes"] for row in lag_json.json}
     assert (rows["eu", "ap"], rows["ap", "eu"]) == (3, 1)
-    status = await run("status", "--config", file)
     assert (status.code, status.complaint.partition(":")[2]) == (
         1,
         " no node in ap responds: check its hosts and the network",
     )
-    hints = await run("hints", "--config", file)
     assert (hints.code, hints.err) == (0, "")
 
 

@@ -1,6 +1,9 @@
-"""Runs the tests that Django has for all caches on `crdtkv.django.Cache`: python django_contract.py SOURCE LOCATION.
+"""Runs the tests that Django has for all caches on `crdtkv.django.Cache`.
 
-SOURCE is an unpacked source distribution of Django, LOCATION the address of a node.
+    python django_contract.py SOURCE LOCATION BUCKET HALF
+
+SOURCE is an unpacked source distribution of Django, LOCATION the address of a node. HALF, 0 or 1, selects every second
+test. Many tests sleep, so the halves run at once, each in its own bucket.
 """
 
 import sys
@@ -12,7 +15,7 @@ from django.test import TestCase, override_settings
 from django.test.runner import DiscoverRunner
 
 
-def main(source: str, location: str) -> int:
+def main(source: str, location: str, bucket: str, half: str) -> int:
     """Return 0 if all tests pass."""
     sys.path.insert(0, f"{source}/tests")
     settings.configure(
@@ -26,7 +29,11 @@ def main(source: str, location: str) -> int:
     from cache import tests
 
     caches = tests.caches_setting_for_tests(
-        base={"BACKEND": "crdtkv.django.Cache", "LOCATION": location, "OPTIONS": {"datacenter": "eu"}},
+        base={
+            "BACKEND": "crdtkv.django.Cache",
+            "LOCATION": location,
+            "OPTIONS": {"datacenter": "eu", "bucket": bucket},
+        },
         exclude={"cull", "zero_cull"},  # there is no greatest number of entries, as with Redis
     )
 
@@ -36,9 +43,10 @@ def main(source: str, location: str) -> int:
 
     runner = DiscoverRunner()
     databases = runner.setup_databases()
-    outcome = unittest.TextTestRunner().run(unittest.defaultTestLoader.loadTestsFromTestCase(Contract))
+    cases = [*unittest.defaultTestLoader.loadTestsFromTestCase(Contract)]
+    outcome = unittest.TextTestRunner().run(unittest.TestSuite(cases[int(half) :: 2]))
     runner.teardown_databases(databases)
-    return int(not outcome.wasSuccessful() or outcome.testsRun < 50)
+    return int(not outcome.wasSuccessful() or outcome.testsRun < 25)
 
 
 if __name__ == "__main__":

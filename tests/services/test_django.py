@@ -1,5 +1,6 @@
 """`crdtkv.django.Cache` passes the tests that Django has for all caches, and keeps sessions."""
 
+import asyncio
 import sys
 from pathlib import Path
 
@@ -15,10 +16,11 @@ pytestmark = pytest.mark.asyncio(loop_scope="session")
 
 
 async def test_the_contract_of_django(cluster: LocalCluster, tmp_path: Path) -> None:
-    unpacked = await source_of("django", tmp_path)
+    unpacked = await source_of("django", tmp_path, only="tests/cache/")
     contract = Path(__file__).with_name("django_contract.py")
-    code, output = await output_of(sys.executable, contract, unpacked, addresses(cluster.config, "eu")[0])
-    assert code == 0, output
+    command = (sys.executable, contract, unpacked, addresses(cluster.config, "eu")[0])
+    for code, output in await asyncio.gather(output_of(*command, "default", "0"), output_of(*command, "carts", "1")):
+        assert code == 0, output
 
 
 async def test_a_session_is_there_in_the_other_data_center(cluster: LocalCluster, us: Client) -> None:
