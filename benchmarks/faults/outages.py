@@ -26,11 +26,11 @@ from pathlib import Path
 from cluster.program import carried_out
 
 import crdtkv
-from crdtkv.cli.observe.cluster_status import ask_everybody
 from crdtkv.config.loader import dump, load
 from crdtkv.config.model import ClusterConfig
 from crdtkv.local.cluster import LocalCluster
 from crdtkv.local.ports import on_free_ports
+from crdtkv.operations.survey import ask_everybody
 from crdtkv.storage.files import write_whole
 
 CONFIG = Path(__file__).parents[2] / "datacenters.yaml"

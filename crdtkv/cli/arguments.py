@@ -1,5 +1,6 @@
 """Command line arguments as values: JSON, or else plain text."""
 
+import json
 import math
 import os
 from collections.abc import Callable
@@ -117,5 +118,7 @@ def either(names: tuple[str, ...]) -> str:
 
 def _as_tuple(value: Any) -> Any:
     if isinstance(value, dict):
-        raise InvalidRequest("a member must not be a JSON object: use a list, or pass it as text (--text)")
+        raise InvalidRequest(
+            f"a member must not be a JSON object, got {json.dumps(value):.40}: use a list, or pass it as text (--text)"
+        )
     return tuple(_as_tuple(inner) for inner in value) if isinstance(value, list) else value

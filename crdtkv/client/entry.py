@@ -46,7 +46,7 @@ class ReadContext:
             case [int() as version, bytes() as identity, wire] if version is not True and version == _FORMAT:
                 if is_identity(identity):
                     return cls(identity, CausalContext.from_wire(wire))
-        raise InvalidRequest("invalid context: it must come from a read")
+        raise InvalidRequest(f"invalid context: it must come from a read, got {text!r:.40}")
 
     def for_key(self, identity: bytes) -> WireContext:
         """Return the context in its wire format, for a request about the key `identity`.

@@ -40,7 +40,7 @@ def parts_in(token: str, prefixes: Sequence[bytes], partitions: int) -> list[Par
             if digest != _digest(prefixes) or counted != partitions:
                 raise InvalidRequest("the token belongs to another watch: bucket, type and prefix must be the same")
             return _parts(rows, partitions)
-    raise InvalidRequest("invalid watch token")
+    raise InvalidRequest(f"invalid watch token: it must be the token of an earlier watch, got {token!r:.40}")
 
 
 def _parts(rows: list[object], partitions: int) -> list[Part]:
@@ -55,7 +55,7 @@ def _parts(rows: list[object], partitions: int) -> list[Part]:
                 seen |= mask
                 parts.append(Part(node, mask, cursor))
             case _:
-                raise InvalidRequest("invalid watch token")
+                raise InvalidRequest(f"invalid watch token: a part must be [node, partitions, cursor], got {row!r:.40}")
     return parts
 
 

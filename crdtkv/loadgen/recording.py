@@ -58,6 +58,7 @@ class Recorder:
         self._workers = workers
         self._contexts: dict[bytes, Any] = {}
         self._is_over = False
+        self._succeeded = 0
         self._tasks: list[asyncio.Task[None]] = []
         self._changed = asyncio.Event()
         self.history: list[Operation] = []
@@ -74,9 +75,9 @@ class Recorder:
 
     async def more(self, count: int, patience_s: float = 60) -> None:
         """Wait until that many more calls have succeeded."""
-        goal = self._succeeded() + count
+        goal = self._succeeded + count
         async with asyncio.timeout(patience_s):
-            while self._succeeded() < goal:
+            while self._succeeded < goal:
                 self._changed.clear()
                 await self._changed.wait()
 
@@ -92,9 +93,6 @@ class Recorder:
                     operation = await self._call(kind, type_tag, key, None, "LOCAL_ALL")
                     if operation.outcome != "ok":
                         raise Unavailable(self._replicas, 0)
-
-    def _succeeded(self) -> int:
-        return sum(operation.outcome == "ok" for operation in self.history)
 
     async def _work(self) -> None:
         random = self._random
@@ -145,6 +143,7 @@ class Recorder:
                 reply = await executor.mutate(identity, kind, arguments, wire, level, self._timeout_s)
                 operation.dot, operation.timestamp = (reply.actor, reply.counter), reply.timestamp
             operation.outcome = "ok"
+            self._succeeded += 1
         except CrdtkvError as error:
             self.errors[type(error).__name__] += 1
             operation.outcome = "info" if error.maybe_applied else "fail"

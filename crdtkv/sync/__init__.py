@@ -10,7 +10,7 @@ One client serves all threads and greenlets of a process. A forked worker (gunic
 import functools
 from typing import Any
 
-from crdtkv.client import bucket, buckets, client, connecting, container, handles, session, watching
+from crdtkv.client import bucket, buckets, client, connecting, container, handles, keys, session, watching
 from crdtkv.sync.mirror import lazy_client, mirrored
 
 BoardHandle = mirrored(handles.BoardHandle)
@@ -22,7 +22,7 @@ Container = mirrored(container.Container)
 CounterHandle = mirrored(handles.CounterHandle)
 FlagHandle = mirrored(handles.FlagHandle)
 Handle = mirrored(handles.Handle)
-Keys = mirrored(bucket.Keys)
+Keys = mirrored(keys.Keys)
 MapHandle = mirrored(container.MapHandle)
 NumberHandle = mirrored(handles.NumberHandle)
 RegisterHandle = mirrored(handles.RegisterHandle)

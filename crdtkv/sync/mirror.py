@@ -16,11 +16,12 @@ from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator
 from typing import Any, TypeVar
 
 from crdtkv.client.arguments import checked_timeout
-from crdtkv.client.bucket import Bucket, Keys
+from crdtkv.client.bucket import Bucket
 from crdtkv.client.client import Client
 from crdtkv.client.connecting import Connecting
 from crdtkv.client.container import Container
 from crdtkv.client.handles import Handle
+from crdtkv.client.keys import Keys
 from crdtkv.client.session import Session
 from crdtkv.client.watching import Watch
 from crdtkv.errors import CrdtkvError, InvalidRequest

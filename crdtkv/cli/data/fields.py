@@ -136,7 +136,9 @@ def parsed(type_tag: str, operation: str, arguments: list[str], as_text: bool = 
     least = sum(not word.startswith("[") for word in words)
     many = words[-1:] * (len(arguments) - len(words)) if shapes[operation].endswith("…") else []
     if not least <= len(arguments) <= len(words) + len(many):
-        raise InvalidRequest(f"{operation} of a {type_tag} takes {shapes[operation] or 'no arguments'}")
+        raise InvalidRequest(
+            f"{operation} of a {type_tag} takes {shapes[operation] or 'no arguments'}, got {arguments!r:.60}"
+        )
     return [_parsed_one(word, argument, as_text) for word, argument in zip([*words, *many], arguments, strict=False)]
 
 

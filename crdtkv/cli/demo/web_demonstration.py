@@ -115,4 +115,4 @@ class Playground(Demonstration):
             case "remove":
                 await kv.set("basket").remove(act["value"])
             case other:
-                raise InvalidRequest(f"unknown name {other!r:.40}")
+                raise InvalidRequest(f"the action must be cut, heal, write, like, add or remove, not {other!r:.40}")
