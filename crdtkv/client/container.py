@@ -1,6 +1,6 @@
 """`Container`: named values of all types. A bucket contains keys, a map contains fields."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
 from crdtkv.client.arguments import checked_codec
@@ -18,8 +18,11 @@ from crdtkv.client.handles import (
     SetHandle,
     SketchHandle,
 )
-from crdtkv.client.value_ref import Level, ValueRef
-from crdtkv.crdt.map import Map
+from crdtkv.client.map_changes import change_of
+from crdtkv.client.value_ref import Level, Ttl, ValueRef
+from crdtkv.client.values import fields_of
+from crdtkv.client.written import Written
+from crdtkv.crdt.map import ANY_TYPE
 from crdtkv.crdt.registry import type_named
 from crdtkv.ids import key_bytes
 
@@ -91,7 +94,8 @@ class Container:
 class MapHandle(Container, Handle[dict[str | bytes, Any]]):
     """A map (`map`). Its fields have handles, like keys; `delete` on a field's handle removes the field.
 
-    `value`, `keys` and `items` each read the whole map once and return a snapshot.
+    `value`, `keys` and `items` each read the whole map once and return a snapshot. Other reads fetch only
+    what they return.
     """
 
     def lww(self, name: str | bytes, of: Codec[V] = CBOR) -> RegisterHandle[V]:
@@ -131,14 +135,49 @@ class MapHandle(Container, Handle[dict[str | bytes, Any]]):
         """
         wanted = key_bytes(name)
         type_tag = type_named(of_type).type_tag if of_type is not None else None
-        _, state = await self._ref.read(consistency, timeout)
-        fields = [field for field, _ in state.shown()] if isinstance(state, Map) else []
-        return any(field.name == wanted and type_tag in (None, field.type_tag) for field in fields)
+        [types] = await self._ref.query("types", [wanted], consistency, timeout)
+        return bool(types) if type_tag is None else type_tag in types
 
     async def size(self, *, consistency: Level = None, timeout: float | None = None) -> int:
         """Return the number of fields."""
-        _, state = await self._ref.read(consistency, timeout)
-        return sum(1 for _ in state.shown()) if isinstance(state, Map) else 0
+        return int(await self._ref.query("size", (), consistency, timeout))
+
+    async def select(
+        self, *names: str | bytes, consistency: Level = None, timeout: float | None = None
+    ) -> dict[str | bytes, Any]:
+        """Return a snapshot of the fields of up to 10,000 names, in the form of `value`; absent ones are left out.
+
+        Raises:
+            InvalidKey: a name is not a valid key.
+        """
+        _, fields = await self._ref.read_fields(ANY_TYPE, [key_bytes(name) for name in names], consistency, timeout)
+        return fields_of(fields)
+
+    async def update(
+        self,
+        *,
+        put: Mapping[Any, Any] | None = None,
+        increment: Mapping[Any, int] | None = None,
+        add: Mapping[Any, Iterable[Any]] | None = None,
+        remove: Mapping[Any, Iterable[Any]] | None = None,
+        delete: Iterable[str | bytes] = (),
+        of: Codec[Any] = CBOR,
+        ttl: Ttl = None,
+        consistency: Level = None,
+        timeout: float | None = None,
+    ) -> Written:
+        """Change several fields atomically: no reader in any data center sees only some of the changes.
+
+        By field name, `put` writes registers, `increment` adds to counters, and `add` and `remove` change add-wins
+        sets. `delete` removes the fields of these names, whatever their type. Removals take effect first. `of` encodes
+        the values and members. The cluster must be at version 3.
+
+        Raises:
+            InvalidRequest: there is no change, there are more than 10,000, or an argument has the wrong type.
+            InvalidKey: a name is not a valid key.
+        """
+        operation, arguments = change_of(put, increment, add, remove, delete, checked_codec(of))
+        return await self._ref.write(operation, arguments, consistency, timeout, ttl=ttl)
 
     def _at(self, type_tag: str, name: str | bytes) -> ValueRef:
         return self._ref.field(type_tag, name)

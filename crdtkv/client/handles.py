@@ -11,22 +11,21 @@ Reads raise the errors of `Bucket.get`, for example `Unavailable` and `ReadTimeo
 """
 
 import asyncio
-from collections.abc import Hashable
+from collections.abc import Hashable, Mapping
 from typing import Any, Generic
 
 from typing_extensions import TypeVar
 
-from crdtkv.client.arguments import MAX_ELEMENTS_BYTES, check_elements, checked_bound, checked_rank, checked_whole
+from crdtkv.client.arguments import MAX_ELEMENTS_BYTES, check_elements, checked_whole
+from crdtkv.client.board_queries import Section, read_section
 from crdtkv.client.codecs import CBOR, Codec, V, encoded
 from crdtkv.client.entry import ReadContext, ValueEntry
 from crdtkv.client.value_ref import Level, Ttl, ValueRef
 from crdtkv.client.values import element_bytes, element_value, value_of
 from crdtkv.client.written import Written
-from crdtkv.crdt.board import Board
 from crdtkv.crdt.hll import HyperLogLog, count_of_all
 from crdtkv.crdt.number import Number, checked_number
-from crdtkv.crdt.remove_wins_set import RemoveWinsSet
-from crdtkv.crdt.sets import AddWinsSet
+from crdtkv.crdt.queries import HIGHEST_FIRST
 from crdtkv.encoding import cbor
 from crdtkv.errors import InvalidRequest
 from crdtkv.wire.client_messages import MutateReply
@@ -182,17 +181,12 @@ class SetHandle(Handle[set[M]], Generic[M]):
         return set(await self._value((), consistency, timeout))
 
     async def contains(self, member: M, *, consistency: Level = None, timeout: float | None = None) -> bool:
-        """Return whether `member` is in the set. The call reads the whole set."""
-        element = element_bytes(member, self._codec)
-        return element in await self._stored(consistency, timeout)
+        """Return whether `member` is in the set."""
+        return any(await self._ref.query("has", [element_bytes(member, self._codec)], consistency, timeout))
 
     async def size(self, *, consistency: Level = None, timeout: float | None = None) -> int:
         """Return the number of members in the store, where 1, 1.0 and True are three members."""
-        return len(await self._stored(consistency, timeout))
-
-    async def _stored(self, consistency: Level, timeout: float | None) -> list[bytes]:
-        _, state = await self._ref.read(consistency, timeout)
-        return state.members if isinstance(state, (AddWinsSet, RemoveWinsSet)) else []
+        return int(await self._ref.query("size", (), consistency, timeout))
 
     def _encoded(self, members: tuple[M, ...], limit_bytes: int = MAX_ELEMENTS_BYTES) -> list[object]:
         elements = [element_bytes(member, self._codec) for member in members]
@@ -320,6 +314,17 @@ class BoardHandle(Handle[dict[M, Number]], Generic[M]):
         arguments: list[object] = [element_bytes(member, self._codec), checked_number(score)]
         return await self._ref.write("set", arguments, consistency, timeout, ttl=ttl)
 
+    async def set_many(
+        self, scores: Mapping[M, Number], *, ttl: Ttl = None, consistency: Level = None, timeout: float | None = None
+    ) -> Written:
+        """Set the scores of 1 to 10,000 members atomically. Needs cluster version 3; raises the errors of `set`."""
+        if not isinstance(scores, Mapping):
+            raise InvalidRequest(f"scores must be a mapping from member to score, not {scores!r:.40}")
+        members = [element_bytes(member, self._codec) for member in scores]
+        check_elements(members, self._ref.entry_bytes)
+        pairs = zip(members, map(checked_number, scores.values()), strict=True)
+        return await self._ref.write("set", [part for pair in pairs for part in pair], consistency, timeout, ttl=ttl)
+
     async def increment(
         self,
         member: M,
@@ -337,9 +342,11 @@ class BoardHandle(Handle[dict[M, Number]], Generic[M]):
         reply = await self._ref.change("increment", arguments, consistency, timeout, ttl=ttl)
         return _value_in(reply)  # type: ignore[no-any-return]
 
-    async def remove(self, member: M, *, consistency: Level = None, timeout: float | None = None) -> Written:
-        """Remove a member. A concurrent `set` or `increment` of it survives."""
-        return await self._ref.write("remove", [element_bytes(member, self._codec)], consistency, timeout)
+    async def remove(self, member: M, *more: M, consistency: Level = None, timeout: float | None = None) -> Written:
+        """Remove members atomically; several need cluster version 3. A concurrent `set` or `increment` survives."""
+        members = [element_bytes(one, self._codec) for one in (member, *more)]
+        check_elements(members, MAX_ELEMENTS_BYTES)
+        return await self._ref.write("remove", [*members], consistency, timeout)
 
     async def ranking(
         self, start: int = 0, stop: int | None = None, *, consistency: Level = None, timeout: float | None = None
@@ -351,8 +358,7 @@ class BoardHandle(Handle[dict[M, Number]], Generic[M]):
         Raises:
             InvalidRequest: a rank is not an int, or the codec rejects one of these members.
         """
-        ranks = slice(checked_rank(start), checked_rank(stop))
-        return self._decoded((await self._stored(consistency, timeout))[ranks])
+        return await self._section(Section(start=start, stop=stop), consistency, timeout)
 
     async def between(
         self, low: Number, high: Number, *, consistency: Level = None, timeout: float | None = None
@@ -362,26 +368,25 @@ class BoardHandle(Handle[dict[M, Number]], Generic[M]):
         Raises:
             InvalidRequest: `low` or `high` is not a number, or the codec rejects one of these members.
         """
-        low, high = checked_bound(low), checked_bound(high)
-        return self._decoded([pair for pair in await self._stored(consistency, timeout) if low <= pair[1] <= high])
+        return await self._section(Section(low, high), consistency, timeout)
 
     async def score(self, member: M, *, consistency: Level = None, timeout: float | None = None) -> Number | None:
         """Return a member's score, None if the member does not exist."""
-        element = element_bytes(member, self._codec)
-        return dict(await self._stored(consistency, timeout)).get(element)
+        [score] = await self._ref.query("scores", [element_bytes(member, self._codec)], consistency, timeout)
+        return score  # type: ignore[no-any-return]
 
     async def rank(self, member: M, *, consistency: Level = None, timeout: float | None = None) -> int | None:
         """Return a member's rank, 0 for the highest score, None if the member does not exist."""
-        element = element_bytes(member, self._codec)
-        elements = [one for one, _ in await self._stored(consistency, timeout)]
-        return elements.index(element) if element in elements else None
+        arguments = HIGHEST_FIRST, element_bytes(member, self._codec)
+        return await self._ref.query("rank", arguments, consistency, timeout)  # type: ignore[no-any-return]
 
-    async def _stored(self, consistency: Level, timeout: float | None) -> list[tuple[bytes, Number]]:
-        _, state = await self._ref.read(consistency, timeout)
-        return state.ranking() if isinstance(state, Board) else []
+    async def size(self, *, consistency: Level = None, timeout: float | None = None) -> int:
+        """Return the number of members."""
+        return int(await self._ref.query("size", (), consistency, timeout))
 
-    def _decoded(self, ranking: list[tuple[bytes, Number]]) -> list[tuple[M, Number]]:
-        return [(element_value(element, self._codec), score) for element, score in ranking]
+    async def _section(self, section: Section, consistency: Level, timeout: float | None) -> list[tuple[M, Number]]:
+        rows = await read_section(self._ref, section, consistency, timeout)
+        return [(element_value(element, self._codec), score) for _, element, score in rows]
 
 
 def _value_in(reply: MutateReply) -> Any:

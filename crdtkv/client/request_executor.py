@@ -9,6 +9,7 @@ from typing import Any
 from crdtkv.client.arguments import checked_timeout
 from crdtkv.client.core.datacenter import DatacenterView
 from crdtkv.client.core.observations import Observations
+from crdtkv.client.core.querying import QueryRead
 from crdtkv.client.core.reading import Read
 from crdtkv.client.core.scanning import Page, PartitionScan, RangeScan
 from crdtkv.client.core.sessions import SessionRead
@@ -16,8 +17,10 @@ from crdtkv.client.core.waiting import Restore, Wait
 from crdtkv.client.core.writing import Mutation, Write
 from crdtkv.client.host import ClientHost
 from crdtkv.client.written import Written
+from crdtkv.crdt.queries import Query
+from crdtkv.encoding import cbor
 from crdtkv.quorum.level import ConsistencyLevel, level_named
-from crdtkv.wire.client_messages import MutateReply
+from crdtkv.wire.client_messages import MutateReply, QueryReply
 from crdtkv.wire.key_range import KeyRange
 
 
@@ -77,6 +80,22 @@ class RequestExecutor:
         except asyncio.CancelledError:
             self.host.cancel(call)
             raise
+
+    async def query(self, identity: bytes, query: Query, level: ConsistencyLevel, timeout: float | None) -> Any:
+        """Return the result of a query about one key. Raises the errors of `entry`."""
+        timeout_s = self.timeout_s if timeout is None else checked_timeout(timeout)
+        call: QueryRead | SessionRead
+        if self.observations.seen is None:
+            call = QueryRead(identity, query, level, timeout_s)
+        else:
+            call = SessionRead(identity, level, timeout_s, self.observations, None, query)
+        try:
+            reply: QueryReply = await self.host.begin(call)
+        except asyncio.CancelledError:
+            self.host.cancel(call)
+            raise
+        self.observations.observe(reply.newest)
+        return cbor.decode_value(reply.result)
 
     async def mutate(
         self,

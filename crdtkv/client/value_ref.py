@@ -1,6 +1,6 @@
 """`ValueRef`: a reference to a value, which is a key or a field of a map; it reads and changes the value."""
 
-from collections.abc import Coroutine
+from collections.abc import Coroutine, Sequence
 from datetime import timedelta
 from typing import Any, NamedTuple
 
@@ -10,10 +10,12 @@ from crdtkv.client.request_executor import RequestExecutor
 from crdtkv.client.written import Written
 from crdtkv.crdt.causal import CausalState
 from crdtkv.crdt.entry import Entry
-from crdtkv.crdt.map import Map
-from crdtkv.errors import InvalidRequest
+from crdtkv.crdt.map import Field, Map
+from crdtkv.crdt.queries import Query
+from crdtkv.errors import InvalidRequest, ProtocolError
 from crdtkv.ids import check_name, identity_prefix, key_bytes
 from crdtkv.quorum.level import ConsistencyLevel
+from crdtkv.version import NEEDS_CLUSTER_VERSION, SEVERAL_AT_ONCE
 from crdtkv.wire.client_messages import MutateReply
 
 Level = ConsistencyLevel | str | None
@@ -22,7 +24,10 @@ Ttl = float | timedelta | None
 
 
 class Found(NamedTuple):
-    """The result of a read: the entry of the key and the state of the referenced value, None where there is none."""
+    """The result of a read: the entry of the key and the state of the referenced value, None where there is none.
+
+    The entry of a field has the context of its key, and no other fields.
+    """
 
     entry: Entry | None
     state: CausalState | None
@@ -66,7 +71,7 @@ class BucketScope:
 class ValueRef:
     """A key or, with a `path`, a field of the map at that key. `path` has type tag and name of each nested field."""
 
-    def __init__(self, scope: BucketScope, identity: bytes, type_tag: str, path: tuple[object, ...]) -> None:
+    def __init__(self, scope: BucketScope, identity: bytes, type_tag: str, path: tuple[Any, ...]) -> None:
         self.scope = scope
         self.identity = identity
         self.type_tag = type_tag
@@ -87,18 +92,40 @@ class ValueRef:
         """The most bytes that the elements of one call may take, because one entry has to hold them."""
         return self.scope.executor.view.entry_bytes or MAX_ELEMENTS_BYTES
 
+    @property
+    def changes_several(self) -> bool:
+        """Whether the cluster can change several fields of a map, or members of a board, in one operation."""
+        return self.scope.executor.view.cluster_version >= NEEDS_CLUSTER_VERSION[SEVERAL_AT_ONCE]
+
     async def read(self, consistency: Level, timeout: float | None) -> Found:
         """Read the value. Raises the errors of `RequestExecutor.entry`."""
         executor = self.scope.executor
+        if self._path:
+            field = Field(self._path[-2], self._path[-1])
+            parent = ValueRef(self.scope, self.identity, Map.type_tag, self._path[:-2])
+            excerpt, fields = await parent.read_fields(field.type_tag, [field.name], consistency, timeout)
+            return Found(excerpt, fields.fields.get(field))
         encoded = await executor.entry(self.identity, self.scope.level(consistency), timeout)
         if encoded is None:
             return Found(None, None)
         entry = Entry.from_bytes(encoded)
         executor.observations.observe(entry.state.newest())
-        state: CausalState | None = entry.state
-        for start in range(0, len(self._path), 2):
-            state = state.fields.get(self._path[start : start + 2]) if isinstance(state, Map) else None  # type: ignore[call-overload]
-        return Found(entry, state)
+        return Found(entry, entry.state)
+
+    async def read_fields(
+        self, type_tag: str, names: Sequence[bytes], consistency: Level, timeout: float | None
+    ) -> tuple[Entry, Map]:
+        """Read some fields of the map; return them as an entry with the key's context, and as its state."""
+        excerpt = Entry.from_bytes(await self.query("fields", [type_tag, *names], consistency, timeout))
+        fields = excerpt.state
+        if not isinstance(fields, Map):
+            raise ProtocolError(f"the fields of a map were answered with a {excerpt.type_tag}")
+        return excerpt, fields
+
+    async def query(self, kind: str, arguments: Sequence[object], consistency: Level, timeout: float | None) -> Any:
+        """Return the result of a query (`crdt.queries`) about the value. Raises the errors of `read`."""
+        query = Query(self._path, kind, tuple(arguments))
+        return await self.scope.executor.query(self.identity, query, self.scope.level(consistency), timeout)
 
     async def write(
         self,
@@ -134,7 +161,7 @@ class ValueRef:
             if not isinstance(context, ReadContext):
                 raise InvalidRequest(f"context must be the `.context` of an entry, not {context!r:.40}")
             wire = context.for_key(self.identity)
-        if self._path:
+        if self._path or (self.type_tag == Map.type_tag and operation != "delete"):
             operation, arguments = "update", [list(self._path), operation, *arguments]
         level = self.scope.level(consistency)
         return self.scope.executor.mutate(self.identity, operation, arguments, wire, level, timeout, ttl_ms(ttl))

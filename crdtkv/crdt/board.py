@@ -6,19 +6,20 @@ with a set is added to it; and a member that is removed at one node and scored c
 exactly the concurrent scores. Scores that were set are stored under dots, increments in `slots`, which stay, invisible,
 when a member is removed.
 
-Members of equal score are ordered by their encoding. A delta holds the one member of the call.
+Members of equal score are ordered by their encoding. A delta holds the members of the call.
 """
 
 from collections.abc import Iterable, Mapping
-from typing import ClassVar, Final, NamedTuple, Self
+from typing import Any, ClassVar, Final, NamedTuple, Self
 
 from crdtkv.causality.context import CausalContext
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import HybridTimestamp
 from crdtkv.crdt.causal import Delta, Event, is_counter
-from crdtkv.crdt.dotted import Payload, elements_from_wire, superseding, survivors
+from crdtkv.crdt.dotted import Payload, dots_for, elements_from_wire, elements_of, superseding, survivors
 from crdtkv.crdt.number import Number, checked_number
 from crdtkv.crdt.parts import Parts
+from crdtkv.crdt.ranking import Ranking, Scored
 from crdtkv.crdt.slots import (
     Slots,
     incremented,
@@ -81,7 +82,12 @@ class Board(Parts[bytes, Score]):
     operations: ClassVar[frozenset[str]] = frozenset(("set", "increment", "remove", "delete"))
     has_partial_deltas: ClassVar[bool] = True
     takes_context: ClassVar[bool] = False
-    __slots__ = ()
+    __slots__ = ("_rankings",)
+
+    def __init__(self, parts: Mapping[bytes, Score] | None = None) -> None:
+        super().__init__(parts)
+        #: The rankings that were asked for, by `by_text`.
+        self._rankings: dict[bool, Ranking] = {}
 
     @property
     def scores(self) -> Mapping[bytes, Score]:
@@ -98,8 +104,18 @@ class Board(Parts[bytes, Score]):
 
     def ranking(self) -> list[tuple[bytes, Number]]:
         """Return members and scores, the highest score first; of equals the smaller encoding."""
-        shown = [(member, score.value) for member, score in self.scores.items() if score.is_shown]
-        return sorted(shown, key=lambda pair: (-pair[1], pair[0]))
+        return sorted(_shown(self.scores.items()), key=lambda pair: (-pair[1], pair[0]))
+
+    def ranked(self, by_text: bool) -> Ranking:
+        """Return the visible members in one of the two orders."""
+        if by_text not in self._rankings:
+            self._rankings[by_text] = Ranking(by_text).changed((), _shown(self.scores.items()))
+        return self._rankings[by_text]
+
+    def score_of(self, member: bytes) -> Number | None:
+        """Return the score of a member, None if a reader does not see it."""
+        score = self.scores.get(member)
+        return score.value if score is not None and score.is_shown else None
 
     def dots(self) -> Iterable[Dot]:
         """Return the dots of all members."""
@@ -107,7 +123,7 @@ class Board(Parts[bytes, Score]):
 
     def newest(self) -> HybridTimestamp:
         """Return the highest timestamp of a set."""
-        return self._newest(_newest_set)
+        return self._newest()
 
     @classmethod
     def needs_quorum_read(cls, operation: str, arguments: list[object]) -> bool:
@@ -134,26 +150,24 @@ class Board(Parts[bytes, Score]):
     def apply(
         self, context: CausalContext, operation: str, arguments: list[object], event: Event, seen: CausalContext | None
     ) -> Delta:
-        """Carry out `set member score`, `increment member amount`, `remove member` or `delete`."""
+        """Carry out `set member score…`, `increment member amount`, `remove member…` or `delete`."""
         if seen is not None:
             raise InvalidRequest("a board's operations take no context")
         match operation, arguments:
-            case "set", [bytes() as member, score]:
-                before = self.scores.get(member, _NO_SCORE)
-                sets = {event.dot: SetScore(event.timestamp, checked_number(score))}
-                return self._delta(member, before, Score(sets, reset(before.slots)), event)
+            case "set", [bytes(), _, *_] if len(arguments) % 2 == 0:
+                return self._set(arguments, event)
             case "increment", [bytes() as member, amount]:
                 before = self.scores.get(member, _NO_SCORE)
                 slots = incremented(before.slots, event.dot, checked_number(amount))
-                return self._delta(member, Score({}, before.slots), Score({}, slots), event)
-            case "remove", [bytes() as member]:
-                before = self.scores.get(member, _NO_SCORE)
-                return self._delta(member, before, Score({}, reset(before.slots)), event)
+                held = [*slot_dots(before.slots), *slot_dots(slots)]
+                return Delta(Board({member: Score({}, slots)}), superseding(held, None, [event.dot]))
+            case "remove", [bytes(), *_]:
+                return self._replaced({one: {} for one in elements_of(arguments, operation)}, [event.dot])
             case "delete", []:
                 scores = {member: Score({}, reset(score.slots)) for member, score in self.scores.items() if score.slots}
                 return Delta(Board(scores), context.with_dot(event.dot))
         raise InvalidRequest(
-            "a board operation must be set(member, score), increment(member, amount), remove(member) or delete(), "
+            "a board operation must be set(member, score, …), increment(member, amount), remove(member…) or delete(), "
             f"not {operation!r} with {len(arguments)} arguments"
         )
 
@@ -179,15 +193,40 @@ class Board(Parts[bytes, Score]):
             scores[member] = score
         return cls(scores)
 
-    @staticmethod
-    def _delta(member: bytes, before: Score, after: Score, event: Event) -> Delta:
-        held = [*before.sets, *slot_dots(before.slots), *slot_dots(after.slots)]
-        scores = {} if after == _NO_SCORE else {member: after}
-        return Delta(Board(scores), superseding(held, None, [event.dot]))
+    def _set(self, arguments: list[object], event: Event) -> Delta:
+        """Set scores, each under a dot of its own. The last score of a repeated member counts."""
+        dots = dots_for(elements_of(arguments[::2], "set"), event)
+        scores = dict(zip(arguments[::2], map(checked_number, arguments[1::2]), strict=True))
+        sets = {member: {dot: SetScore(event.timestamp, scores[member])} for member, dot in dots.items()}
+        return self._replaced(sets, [*dots.values()])
+
+    def _replaced(self, sets: dict[bytes, dict[Dot, SetScore]], new: list[Dot]) -> Delta:
+        """Return the delta that replaces all that these members hold; a member without a set is removed."""
+        scores: dict[bytes, Score] = {}
+        held: list[Dot] = []
+        for member, written in sets.items():
+            before = self.scores.get(member, _NO_SCORE)
+            held += before.dots()
+            if written or before.slots:
+                scores[member] = Score(written, reset(before.slots))
+        return Delta(Board(scores), superseding(held, None, new))
+
+    def _hand_down(self, result: Any, changes: Mapping[bytes, Score | None]) -> None:
+        super()._hand_down(result, changes)
+        if self._rankings:
+            removed = _shown([(member, self.scores.get(member)) for member in changes])
+            added = _shown(changes.items())
+            result._rankings = {order: ranking.changed(removed, added) for order, ranking in self._rankings.items()}
+
+    def _is_shown(self, part: Score) -> bool:
+        return part.is_shown
+
+    def _newest_in(self, part: Score) -> HybridTimestamp:
+        return max((one.timestamp for one in part.sets.values()), default=0)
 
 
-def _newest_set(score: Score) -> HybridTimestamp:
-    return max((one.timestamp for one in score.sets.values()), default=0)
+def _shown(scores: Iterable[tuple[bytes, Score | None]]) -> list[Scored]:
+    return [(member, score.value) for member, score in scores if score is not None and score.is_shown]
 
 
 def _set_from_wire(parts: list[object]) -> SetScore:

@@ -6,6 +6,9 @@ remove has seen are dropped, concurrent writes stay. A field exists as long as i
 
 A field's operation must not affect other fields. So its context is the dots of its own field.
 
+A `batch` changes several fields of one map in one delta, so no reader sees some of its steps without the others. Each
+step has dots of its own and acts on the state before the batch: they merge as concurrent operations do.
+
 Counters and boards keep their slots after a reset, and a delete of an `lww` field is a write as well: such a field
 stays in the state, invisible, until the whole map is deleted and collected. These types take no context; deleting a map
 with a context removes such a field if it is unchanged since it was read, and keeps it otherwise.
@@ -14,18 +17,22 @@ Source: Almeida, Shoker, Baquero (2018), section 7.4.4 (ORMap); Riak's map.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
-from typing import ClassVar, NamedTuple, Self
+from typing import ClassVar, Final, NamedTuple, Self
 
 from crdtkv.causality.context import CausalContext
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import HybridTimestamp
 from crdtkv.crdt.causal import CausalState, Delta, Event
-from crdtkv.crdt.dotted import superseding
+from crdtkv.crdt.dotted import MAX_ELEMENTS, superseding
 from crdtkv.crdt.parts import Parts
 from crdtkv.errors import InvalidRequest
 from crdtkv.ids import MAX_KEY_BYTES, Actor
 
 MAX_DEPTH = 8
+#: In place of a type: all fields of a name.
+ANY_TYPE: Final = ""
+#: The operations on several fields of a map. They follow `update` and the path to that map, which may be empty.
+OF_SEVERAL_FIELDS: Final = ("batch", "remove")
 
 
 class Field(NamedTuple):
@@ -67,21 +74,28 @@ class Map(Parts[Field, CausalState]):
         """Iterate over the visible fields, sorted."""
         return ((field, self.fields[field]) for field in sorted(self.fields) if not self.fields[field].is_empty)
 
+    def named(self, type_tag: str, name: bytes) -> list[Field]:
+        """Return the fields of a name and type (or `ANY_TYPE`) in the state, visible or not."""
+        fields = [Field(one, name) for one in (FIELD_TYPES if type_tag == ANY_TYPE else [type_tag])]
+        return [field for field in fields if field in self.fields]
+
     def dots(self) -> Iterable[Dot]:
         """Return the dots of all fields."""
         return [dot for state in self.fields.values() for dot in state.dots()]
 
     def newest(self) -> HybridTimestamp:
         """Return the highest timestamp of any field."""
-        return self._newest(_newest_of)
+        return self._newest()
 
     @classmethod
     def needs_quorum_read(cls, operation: str, arguments: list[object]) -> bool:
         """Return the answer of the field's type; true for a put into a field, because it replaces the current value."""
-        if operation != "update" or len(arguments) < 2:
+        if operation != "update" or len(arguments) < 2 or arguments[1] == "put":
             return True
         inner, *rest = arguments[1:]
-        return inner == "put" or _type_at_end(arguments[0]).needs_quorum_read(str(inner), rest)
+        if arguments[0] == [] and inner in OF_SEVERAL_FIELDS:
+            return True
+        return _type_at_end(arguments[0]).needs_quorum_read(str(inner), rest)
 
     def merge(self, mine: CausalContext, other: Self, theirs: CausalContext) -> Self:
         """Join field by field; a blank field is dropped."""
@@ -98,15 +112,20 @@ class Map(Parts[Field, CausalState]):
         if operation != "update" or len(arguments) < 2 or type(arguments[0]) is not list:
             return ()
         state: CausalState = self
-        for field in path_of(arguments[0]):
+        for field in path_of(arguments[0]) if arguments[0] else []:
             assert isinstance(state, Map)
             state = state._at(field)
+        if isinstance(state, Map) and arguments[1] == "batch":
+            steps = state._steps(arguments[2:])
+            return [dot for field, inner, rest in steps for dot in state._at(field).carried_dots(inner, rest, actor)]
         return state.carried_dots(str(arguments[1]), arguments[2:], actor)
 
     def apply(
         self, context: CausalContext, operation: str, arguments: list[object], event: Event, seen: CausalContext | None
     ) -> Delta:
         """Carry out `update path operation argument…` or `delete`; a path is `[type, name, …]`, field by field."""
+        if operation == "update" and len(arguments) > 1 and arguments[0] == [] and arguments[1] in OF_SEVERAL_FIELDS:
+            return self._changed(str(arguments[1]), arguments[2:], event, seen)
         match operation, arguments:
             case "update", [list() as path, str() as inner, *rest]:
                 return self._update(path_of(path), inner, rest, event, seen)
@@ -182,6 +201,8 @@ class Map(Parts[Field, CausalState]):
         if rest:
             assert isinstance(state, Map)
             delta = state._update(rest, operation, arguments, event, seen)
+        elif isinstance(state, Map) and operation in OF_SEVERAL_FIELDS:
+            delta = state._changed(operation, arguments, event, seen)
         else:
             if operation == "touch":
                 raise InvalidRequest(
@@ -195,9 +216,57 @@ class Map(Parts[Field, CausalState]):
             delta = state.apply(own, operation, arguments, event, read)
         return Delta(Map({} if delta.state.is_blank else {field: delta.state}), delta.context)
 
+    def _changed(self, operation: str, arguments: list[object], event: Event, seen: CausalContext | None) -> Delta:
+        """Carry out `batch step…`, or `remove name…`, which deletes the fields of these names."""
+        if seen is not None:
+            raise InvalidRequest("a change of several fields takes no context")
+        if operation == "remove":
+            arguments = [[ANY_TYPE, name, "delete"] for name in arguments]
+        actor, counter = event.dot
+        by_field: dict[Field, Delta] = {}
+        for field, inner, rest in self._steps(arguments):
+            delta = self._update([field], inner, rest, Event(Dot(actor, counter), event.timestamp), None)
+            counter = max(counter, delta.context.highest(actor)) + 1
+            other = by_field.get(field)
+            if other is not None:
+                joined = other.state.merge(other.context, delta.state, delta.context)
+                delta = Delta(joined, other.context.merge(delta.context))
+            by_field[field] = delta
+        fields: dict[Field, CausalState] = {}
+        dots = [event.dot]
+        for delta in by_field.values():
+            assert isinstance(delta.state, Map)
+            fields.update(delta.state.fields)
+            dots += delta.context.dots()
+        return Delta(Map(fields), CausalContext(cloud=dots))
 
-def _newest_of(state: CausalState) -> HybridTimestamp:
-    return state.newest()
+    def _steps(self, wire: list[object]) -> list[tuple[Field, str, list[object]]]:
+        """Parse steps, each `[type, name, operation, argument…]`; a delete of `ANY_TYPE` applies to visible fields."""
+        if not 1 <= len(wire) <= MAX_ELEMENTS:
+            raise InvalidRequest(f"a change of several fields must have 1 to {MAX_ELEMENTS} steps, not {len(wire)}")
+        steps: dict[tuple[Field, str], list[object]] = {}
+        for step in wire:
+            if type(step) is not list or len(step) < 3 or type(step[2]) is not str or step[2] == "batch":
+                raise InvalidRequest("a step must be [type, name, operation, argument…]")
+            if step[0] == ANY_TYPE and step[2] == "delete":
+                name = _field(Map.type_tag, step[1]).name
+                fields = [field for field in self.named(ANY_TYPE, name) if self.shows(field)]
+            else:
+                fields = [_field(step[0], step[1])]
+                if step[0] == Map.type_tag and step[2] != "delete":
+                    raise InvalidRequest("a step can only delete a nested map")
+            for field in fields:
+                # Two increments of one actor cannot be concurrent: the second would replace the first.
+                if (field, step[2]) in steps:
+                    raise InvalidRequest(f"a change must not {step[2]:.40} the same field twice")
+                steps[field, step[2]] = step[3:]
+        return [(field, operation, rest) for (field, operation), rest in steps.items()]
+
+    def _is_shown(self, part: CausalState) -> bool:
+        return not part.is_empty
+
+    def _newest_in(self, part: CausalState) -> HybridTimestamp:
+        return part.newest()
 
 
 def _dots_of(state: CausalState) -> Iterable[Dot]:

@@ -10,6 +10,7 @@ Chunk boundaries depend on the history of a state; nothing that leaves this node
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, ItemsView, Iterable, Iterator, Mapping, ValuesView
+from itertools import accumulate
 from typing import Any, Generic, TypeVar
 
 from crdtkv.crdt.part_views import PartItems, PartValues
@@ -69,12 +70,14 @@ class Chunk(Generic[K, S]):
 class PartChunks(Mapping[K, S], Generic[K, S]):
     """Parts by key, immutable; iteration is in the order of keys."""
 
-    __slots__ = ("_firsts", "_length", "chunks")
+    __slots__ = ("_firsts", "_length", "_starts", "chunks")
 
     def __init__(self, chunks: list[Chunk[K, S]]) -> None:
         self.chunks = chunks
         self._firsts: list[Any] = [chunk.keys[0] for chunk in chunks]
-        self._length = sum(len(chunk.keys) for chunk in chunks)
+        #: The position of the first part of each chunk, and the length.
+        self._starts: list[int] = [0, *accumulate([len(chunk.keys) for chunk in chunks])]
+        self._length = self._starts[-1]
 
     @classmethod
     def of(cls, parts: Mapping[K, S], encodings: Mapping[K, bytes]) -> "PartChunks[K, S]":
@@ -97,6 +100,21 @@ class PartChunks(Mapping[K, S], Generic[K, S]):
             done = number + 1
         chunks += self.chunks[done:]
         return PartChunks(chunks)
+
+    def count_below(self, key: K) -> int:
+        """Return the number of parts with a smaller key."""
+        number = bisect_right(self._firsts, key) - 1
+        return self._starts[number] + bisect_left(self.chunks[number].keys, key) if number >= 0 else 0
+
+    def between(self, start: int, stop: int) -> list[S]:
+        """Return the parts from one position up to, but excluding, another; neither may be negative."""
+        found: list[S] = []
+        for number in range(bisect_right(self._starts, start) - 1, len(self.chunks)):
+            first = self._starts[number]
+            if first >= stop:
+                break
+            found += self.chunks[number].states[max(0, start - first) : stop - first]
+        return found
 
     def __len__(self) -> int:
         return self._length

@@ -5,10 +5,11 @@ passes it on to the states that are made from it. Merging a delta only touches t
 the parts are stored in chunks, which states share (`part_chunks`): then a merge does not even copy them.
 
 A dot never moves to another part. So the states that are made from one another share one index of dots (`part_index`).
+What queries need of the whole, such as the number of visible parts, is computed once and then updated by merges.
 """
 
 from collections.abc import Callable, Iterable, Mapping
-from typing import ClassVar, Generic, Self, TypeVar
+from typing import Any, ClassVar, Generic, Self, TypeVar
 
 from crdtkv.causality.context import CausalContext
 from crdtkv.causality.dot import Dot
@@ -26,17 +27,33 @@ FEW_DOTS = 256
 CHUNKED_PARTS = 64
 
 
+class Unexpired:
+    """A state without what has expired from `since` up to `until`, given `expiries`; None if nothing has."""
+
+    __slots__ = ("expiries", "since", "state", "until")
+
+    def __init__(self, expiries: object, since: HybridTimestamp, until: HybridTimestamp, state: Any) -> None:
+        self.expiries = expiries
+        self.since = since
+        self.until = until
+        self.state = state
+
+
 class Parts(Generic[K, S]):
-    """States by key; immutable except for encodings, which are made on first use."""
+    """States by key; immutable except for results that are computed on first use."""
 
     #: The number of items of a part in the wire form.
     part_width: ClassVar[int] = 2
-    __slots__ = ("_encoded", "_index", "parts")
+    __slots__ = ("_count", "_encoded", "_index", "_latest", "parts", "unexpired")
 
     def __init__(self, parts: Mapping[K, S] | None = None) -> None:
         self.parts: Mapping[K, S] = parts or {}
         self._encoded: dict[K, bytes] = {}
         self._index: PartIndex[K] | None = None
+        self._count: int | None = None
+        self._latest: HybridTimestamp | None = None
+        #: Kept here for `queries`, so that it lives as long as the state.
+        self.unexpired: Unexpired | None = None
 
     @property
     def is_blank(self) -> bool:
@@ -53,6 +70,18 @@ class Parts(Generic[K, S]):
             parts = self.parts = PartChunks.of(parts, self._encoded)
             self._encoded = {}
         return parts
+
+    @property
+    def count(self) -> int:
+        """The number of parts that a reader sees."""
+        if self._count is None:
+            self._count = sum(map(self._is_shown, self.parts.values()))
+        return self._count
+
+    def shows(self, key: K) -> bool:
+        """Return whether a reader sees a part."""
+        part = self.parts.get(key)
+        return part is not None and self._is_shown(part)
 
     def without_older(self, timestamp: HybridTimestamp) -> Self | None:
         """Return None: no type with parts drops older versions."""
@@ -76,12 +105,15 @@ class Parts(Generic[K, S]):
             fresh.append(part)
         return [b"".join(fresh)]
 
-    def _newest(self, newest_of: Callable[[S], HybridTimestamp]) -> HybridTimestamp:
-        """Return the highest result of `newest_of` over the parts, 0 if there are none."""
-        chunked = self.chunked
-        if chunked is None:
-            return max(map(newest_of, self.parts.values()), default=0)
-        return max((chunk.newest(newest_of) for chunk in chunked.chunks), default=0)
+    def _newest(self) -> HybridTimestamp:
+        """Return the highest timestamp in any part, 0 if there is none."""
+        if self._latest is None:
+            chunked = self.chunked
+            if chunked is None:
+                self._latest = max(map(self._newest_in, self.parts.values()), default=0)
+            else:
+                self._latest = max((chunk.newest(self._newest_in) for chunk in chunked.chunks), default=0)
+        return self._latest
 
     def _joined(
         self,
@@ -134,10 +166,31 @@ class Parts(Generic[K, S]):
             result._encoded = {key: encoded for key, encoded in self._encoded.items() if key not in changes}
             return result
         result = type(self)(chunked.changed(changes))
+        self._hand_down(result, changes)
         index = result._index = self._index
         if index is not None:
             index.add((dot, key) for key, part in changes.items() if part is not None for dot in dots_of(part))
         return result
+
+    def _hand_down(self, result: Any, changes: Mapping[K, S | None]) -> None:
+        """Update what is known of the whole for `result`, the state with these changes."""
+        count, latest = self._count, self._latest
+        if count is None and latest is None:
+            return
+        replaced = [part for key in changes if (part := self.parts.get(key)) is not None]
+        added = [part for part in changes.values() if part is not None]
+        if count is not None:
+            result._count = count - sum(map(self._is_shown, replaced)) + sum(map(self._is_shown, added))
+        if latest is not None:
+            newest = max(map(self._newest_in, added), default=0)
+            if newest >= latest or max(map(self._newest_in, replaced), default=0) < latest:
+                result._latest = max(latest, newest)
+
+    def _is_shown(self, part: S) -> bool:
+        return True
+
+    def _newest_in(self, part: S) -> HybridTimestamp:
+        return 0
 
     def _encode_part(self, key: K, part: S) -> bytes:
         return b"".join(map(cbor.encode, self._part_to_wire(key, part)))

@@ -8,7 +8,7 @@ from crdtkv.crdt.flags import DisableWinsFlag, EnableWinsFlag
 from crdtkv.crdt.hll import HyperLogLog
 from crdtkv.crdt.joined import MaxRegister, MinRegister
 from crdtkv.crdt.lww import LastWriterWins
-from crdtkv.crdt.map import FIELD_TYPES, Map
+from crdtkv.crdt.map import FIELD_TYPES, OF_SEVERAL_FIELDS, Map
 from crdtkv.crdt.register import Register
 from crdtkv.crdt.remove_wins_set import RemoveWinsSet
 from crdtkv.crdt.sets import AddWinsSet, GrowOnlySet
@@ -56,6 +56,20 @@ EXCLUSIVE = frozenset((BoundedCounter.type_tag,))
 CLEARED = frozenset((DisableWinsFlag.type_tag, RemoveWinsSet.type_tag, Map.type_tag))
 
 OPERATIONS: frozenset[str] = frozenset().union(*(state_type.operations for state_type in TYPES.values()))
+
+
+def changes_several(type_tag: str, operation: str, arguments: list[object]) -> bool:
+    """Return whether an operation is one on several fields of a map or members of a board, which older nodes lack."""
+    name: object = operation
+    changed: object = type_tag
+    count = len(arguments)
+    if type_tag == Map.type_tag and operation == "update" and count > 1:
+        path, name, count = arguments[0], arguments[1], count - 2
+        if type(path) is list and len(path) > 1:
+            changed = path[-2]
+    if changed == Board.type_tag:
+        return (name == "set" and count > 2) or (name == "remove" and count > 1)
+    return changed == Map.type_tag and name in OF_SEVERAL_FIELDS
 
 
 def type_named(type_tag: str) -> type[CausalState]:

@@ -12,7 +12,7 @@ from typing import ClassVar
 
 from crdtkv.causality.context import CausalContext
 from crdtkv.crdt.causal import Delta, Event
-from crdtkv.crdt.dotted import DottedGroups, Payload, dots_for, elements_of, superseding
+from crdtkv.crdt.dotted import Dotted, DottedGroups, Payload, dots_for, elements_of, superseding
 from crdtkv.crdt.marks import MARKS, is_on
 from crdtkv.errors import InvalidRequest
 
@@ -37,6 +37,9 @@ class RemoveWinsSet(DottedGroups[bool]):
     def members(self) -> list[bytes]:
         """The members, sorted by their encoding."""
         return sorted(element for element, marks in self.groups.items() if is_on(marks))
+
+    def _is_shown(self, part: Dotted[bool]) -> bool:
+        return is_on(part)
 
     @classmethod
     def needs_quorum_read(cls, operation: str, arguments: list[object]) -> bool:

@@ -5,6 +5,9 @@ A client sends them to any node; a node that is no replica forwards the same mes
 
 from typing import NamedTuple
 
+from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.queries import Query, answer
+from crdtkv.encoding import cbor
 from crdtkv.errors import CrdtkvError
 
 
@@ -17,6 +20,16 @@ class GetRequest(NamedTuple):
 
     id: int
     identities: list[object]
+    level: str
+    timeout_ms: int
+
+
+class QueryRequest(NamedTuple):
+    """Read one key as `GetRequest` does, and evaluate a query (`crdt.queries`) on it. Answered by `QueryReply`."""
+
+    id: int
+    identity: bytes
+    query: list[object]
     level: str
     timeout_ms: int
 
@@ -213,6 +226,20 @@ class EntriesReply(NamedTuple):
 
     id: int
     entries: list[object]
+
+
+class QueryReply(NamedTuple):
+    """The result of a query as CBOR, with the causal context and the highest timestamp of the whole entry."""
+
+    id: int
+    result: bytes
+    context: list[object]
+    newest: int
+
+    @classmethod
+    def of(cls, number: int, entry: Entry, query: Query, now: int) -> "QueryReply":
+        """Return the answer to request `number`, as a reader sees the entry at the hybrid time `now`."""
+        return cls(number, cbor.encode(answer(entry, query, now)), [*entry.context.to_wire()], entry.state.newest())
 
 
 class MutateReply(NamedTuple):

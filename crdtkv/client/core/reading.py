@@ -5,6 +5,7 @@ a time and node is enough.
 """
 
 from copy import copy
+from typing import Any
 
 from crdtkv.client.core.calls import RoutedCall
 from crdtkv.client.core.node_link import NodeLink, Reader
@@ -27,9 +28,18 @@ class Read(RoutedCall):
             self._link = link
             link.window.wait(self, self.deadline_s)
         elif self._retries is None:
-            link.read(self, self.level.to_wire(), int(self.timeout_s * 1000) or 1)
+            self.send_first(link)
         else:
             self.send_late(link, self)
+
+    @property
+    def question(self) -> object:
+        """What the read asks of the key; None for the whole entry."""
+        return None
+
+    def send_first(self, link: NodeLink) -> None:
+        """Send the first attempt, with the full timeout."""
+        link.read(self, self.level.to_wire(), int(self.timeout_s * 1000) or 1)
 
     def placed(self) -> None:
         """Send the read: the window of the link has room."""
@@ -38,7 +48,7 @@ class Read(RoutedCall):
         except CrdtkvError as error:
             self.failed(error)
 
-    def answered(self, entry: bytes | None) -> None:
+    def answered(self, entry: Any) -> None:
         """End with the entry as the result."""
         self.end(entry)
 
@@ -53,9 +63,9 @@ class Read(RoutedCall):
         link.read(reader, self.level.to_wire(), max(1, int(left_s * 10) * 100))
 
     def _share(self, link: NodeLink) -> None:
-        """Join a read of the same key, level and timeout that is not sent yet, or begin one."""
+        """Join a read of the same key, level, timeout and question that is not sent yet, or begin one."""
         routing = self.parts.routing
-        kind = self.identity, self.level.to_wire(), self.timeout_s
+        kind = self.identity, self.level.to_wire(), self.timeout_s, self.question
         shared = routing.hot_reads.unsent.get(kind)
         if shared is not None:
             shared.readers.append(self)
@@ -71,7 +81,7 @@ class Read(RoutedCall):
 class SharedRead:
     """One request of a hot key for all reads that begin before it is sent, so that each sees all earlier writes."""
 
-    def __init__(self, first: Read, link: NodeLink, kind: tuple[bytes, str, float]) -> None:
+    def __init__(self, first: Read, link: NodeLink, kind: tuple[bytes, str, float, object]) -> None:
         self.identity = first.identity
         self.readers = [first]
         self.link = link
@@ -93,7 +103,7 @@ class SharedRead:
         except CrdtkvError as error:
             self.failed(error)
 
-    def answered(self, entry: bytes | None) -> None:
+    def answered(self, entry: Any) -> None:
         """End all reads with the entry."""
         for reader in self.readers:
             reader.answered(entry)

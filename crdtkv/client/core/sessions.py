@@ -11,16 +11,22 @@ from crdtkv.causality.context import EMPTY, CausalContext
 from crdtkv.client.core.calls import Call, Owner
 from crdtkv.client.core.observations import Observations
 from crdtkv.client.core.parts import ClientParts
+from crdtkv.client.core.querying import QueryRead
 from crdtkv.client.core.reading import Read
 from crdtkv.client.core.retries import FIRST_PAUSE_S, LONGEST_PAUSE_S
-from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.entry import Entry, parsed
+from crdtkv.crdt.queries import Query
 from crdtkv.errors import CrdtkvError, InvalidRequest, ReadTimeout, StaleReplica, Unavailable
 from crdtkv.ids import parse_identity
 from crdtkv.quorum.level import LOCAL_QUORUM, ConsistencyLevel
+from crdtkv.wire.client_messages import QueryReply
 
 
 class SessionRead(Call):
-    """One read in a session; the result is that of `Read`. `is_repeated` is true after the first repetition."""
+    """One read in a session; the result is that of `Read`, or with a `query` that of `QueryRead`.
+
+    `is_repeated` is true after the first repetition.
+    """
 
     _reading: Read
 
@@ -31,10 +37,12 @@ class SessionRead(Call):
         timeout_s: float,
         observations: Observations,
         owner: Owner | None = None,
+        query: Query | None = None,
     ) -> None:
         super().__init__(owner)
         self.identity = identity
         self.level = level
+        self._query = query
         self._timeout_s = timeout_s
         self._observations = observations
         self._pause_s = FIRST_PAUSE_S
@@ -68,7 +76,7 @@ class SessionRead(Call):
             else:
                 self.end(error=error)
             return
-        context = context_of(result)
+        context = parsed(CausalContext.from_wire, result.context) if type(result) is QueryReply else context_of(result)
         if self._observations.is_shown(self.identity, context):
             self._observations.read(self.identity, context)
             self.end(result)
@@ -109,7 +117,10 @@ class SessionRead(Call):
         return LOCAL_QUORUM if asks_fewer or level.is_sloppy else level
 
     def _read(self, level: ConsistencyLevel, timeout_s: float) -> None:
-        self._reading = Read(self.identity, level, timeout_s, self)
+        if self._query is None:
+            self._reading = Read(self.identity, level, timeout_s, self)
+        else:
+            self._reading = QueryRead(self.identity, self._query, level, timeout_s, self)
         traces = self.parts.routing.traces
         if self in traces:
             traces[self._reading] = traces[self]

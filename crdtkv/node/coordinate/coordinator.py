@@ -1,4 +1,4 @@
-"""`Coordinator`: handles the reads and scans of clients (`mutation_flow` handles the writes).
+"""`Coordinator`: handles the reads, queries and scans of clients (`mutation_flow` handles the writes).
 
 Every request takes the same steps: check it, place it on the ring, forward it if other nodes answer for the key
 (`placing`), refuse it if the level cannot be met or the node is full, and only then begin a call.
@@ -15,6 +15,7 @@ from collections.abc import Sequence
 
 from crdtkv.causality.dot import Dot
 from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.queries import Query, query_from_wire
 from crdtkv.errors import CrdtkvError, InvalidRequest, Overloaded, ReadTimeout, StaleReplica, Unavailable
 from crdtkv.node.coordinate.background_read_repair import BackgroundReadRepair
 from crdtkv.node.coordinate.placing import UNKNOWN, Placing, check_linearizable, deadline_of
@@ -33,6 +34,8 @@ from crdtkv.wire.client_messages import (
     EntriesReply,
     GetRequest,
     MutateReply,
+    QueryReply,
+    QueryRequest,
     RangeRequest,
     ScanReply,
     ScanRequest,
@@ -110,6 +113,26 @@ class Coordinator:
             has_room = step.effects.has_room_for(peer)
         self._answer_run(peer, request, run_id, run, level.name)
 
+    def query(self, peer: Peer, request: QueryRequest) -> None:
+        """Read a key as `get` does, and answer with the result of a query in place of the entry."""
+        step, cluster, entries = self._step, self._cluster, self._replica.entries
+        requester = requester_of(step, peer, request.id, "get", self._placing.label(request.level), request.identity)
+        try:
+            level = self._placing.level(request.level)
+            key = self._placing.keys.from_client(request.identity)
+            query = query_from_wire(key.type_tag, request.query)
+            factor = cluster.factor(key.shard)
+            required = level.read_quorum(factor) if factor else 0
+            is_alone = required == 1 and not level.spans_datacenters and not level.is_linearizable
+            if is_alone and not cluster.refuses_reads and cluster.answers_alone(key.shard):
+                entry = entries.get(key.storage_key)
+                self._answer_query(requester, key, query, entry, entries.commits.is_durable(key.storage_key))
+                self._background.answered([key.identity], 0, 1)
+            else:
+                self._get_with_others(requester, key, level, required, request.timeout_ms, query)
+        except CrdtkvError as error:
+            requester.refuse(step, error)
+
     def scan(self, peer: Peer, request: ScanRequest) -> None:
         """Answer with one page of one partition."""
         step, placing, ring = self._step, self._placing, self._cluster.ring
@@ -183,28 +206,30 @@ class Coordinator:
         level: ConsistencyLevel,
         required: int,
         timeout_ms: int,
+        query: Query | None = None,
     ) -> None:
         check_linearizable(level, key)
         if not self._cluster.serves(key.shard):
-            request = GetRequest(requester.id, [key.identity], level.to_wire(), timeout_ms)
+            request = (
+                GetRequest(requester.id, [key.identity], level.to_wire(), timeout_ms)
+                if query is None
+                else QueryRequest(requester.id, key.identity, query.to_wire(), level.to_wire(), timeout_ms)
+            )
             if self._placing.forward_elsewhere(
                 requester, request, key.identity, key.shard, level.is_linearizable
             ) or self._placing.forward(requester, request, key.shard, level, required):
                 return
         self._placing.check_filled(required)
         self._placing.check_load()
+        read = ClientRead(requester, key, level.is_sloppy, required, deadline_of(requester, timeout_ms), query)
         if level.spans_datacenters:
-            self._get_everywhere(requester, key, level, required, deadline_of(requester, timeout_ms))
-            return
-        read = ClientRead(requester, key, level.is_sloppy, required, deadline_of(requester, timeout_ms))
-        if not self._quorum_calls.digest_reads.add(read, self):
+            self._get_everywhere(read, level)
+        elif not self._quorum_calls.digest_reads.add(read, self):
             self.read_in_full(read)
 
-    def _get_everywhere(
-        self, requester: Requester, key: PlacedKey, level: ConsistencyLevel, required: int, deadline_s: float
-    ) -> None:
+    def _get_everywhere(self, read: ClientRead, level: ConsistencyLevel) -> None:
         """Read a key in other data centers, and merge what they hold here; then read it here at the level."""
-        step = self._step
+        step, requester, key, required = self._step, read.requester, read.key, read.required
         self._elsewhere.check(key, level)
         if not self._cluster.serves(key.shard):
             raise Unavailable(required, 0)
@@ -224,9 +249,9 @@ class Coordinator:
                 failed(error)
                 return
             # The quorum read repairs the other replicas here before it answers.
-            self.read_in_full(ClientRead(requester, key, False, required, deadline_s))
+            self.read_in_full(read)
 
-        self._elsewhere.read(key, level, deadline_s, arrived, failed)
+        self._elsewhere.read(key, level, read.deadline_s, arrived, failed)
 
     def wait(self, peer: Peer, request: WaitRequest) -> None:
         """Answer when an earlier write is durable at a majority here, and in each of the requested data centers."""
@@ -265,16 +290,23 @@ class Coordinator:
         """Answer reads of which enough replicas hold the same entry, consecutive ones of a client in one message."""
         run: list[object] = []
         run_bytes = 0
-        for position, result in enumerate(results):
+        whole: list[Shown] = []
+        for result in results:
+            read = result.read
+            if read.query is None:
+                whole.append(result)
+            else:
+                self._answer_query(read.requester, read.key, read.query, result.entry, result.is_durable)
+        for position, result in enumerate(whole):
             is_traced = bool(self._step.times.traces)
-            if run and (run_bytes >= RUN_BYTES or is_traced or not _continues(results[position - 1], result)):
-                self._show_run(results[position - len(run)], run)
+            if run and (run_bytes >= RUN_BYTES or is_traced or not _continues(whole[position - 1], result)):
+                self._show_run(whole[position - len(run)], run)
                 run, run_bytes = [], 0
-            entry = self._replica.as_of_now(result.entry)
+            entry = None if result.entry is None else self._replica.as_of_now(result.entry.to_bytes())
             run.append(entry)
             run_bytes += len(entry or b"")
         if run:
-            self._show_run(results[-len(run)], run)
+            self._show_run(whole[-len(run)], run)
 
     def read_in_full(self, read: ClientRead, answered: Sequence[str] = ()) -> None:
         """Read a key of which the replicas may hold different entries; those that have `answered` are asked first."""
@@ -282,18 +314,39 @@ class Coordinator:
         if read.deadline_s <= step.now.monotonic_s:
             requester.refuse(step, ReadTimeout(len(answered), read.required))
             return
+        query = read.query
+
+        def then_large(entry: Entry | None, is_durable: bool) -> None:
+            assert query is not None
+            self._answer_query(requester, key, query, entry, is_durable)
+
+        def then(encoded: bytes | None, is_durable: bool) -> None:
+            if query is None:
+                requester.reply(step, EntriesReply(requester.id, [self._replica.as_of_now(encoded)]), is_durable)
+            else:
+                then_large(None if encoded is None else Entry.from_bytes(encoded), is_durable)
+
         self._quorum_calls.read(
             key,
             self._cluster.responsibles(key.shard, read.is_sloppy),
             read.required,
             read.deadline_s,
-            then=lambda entry, is_durable: requester.reply(
-                step, EntriesReply(requester.id, [self._replica.as_of_now(entry)]), is_durable
-            ),
+            then=then,
             failed=lambda error: requester.refuse(step, error),
             first=answered,
             waits=requester.waits,
+            then_large=None if query is None else then_large,
         )
+
+    def _answer_query(
+        self, requester: Requester, key: PlacedKey, query: Query, entry: Entry | None, is_durable: bool
+    ) -> None:
+        try:
+            reply = QueryReply.of(requester.id, entry or Entry.empty(key.type_tag), query, self._replica.expiry_now)
+        except CrdtkvError as error:
+            requester.refuse(self._step, error)
+            return
+        requester.reply(self._step, reply, is_durable)
 
     def _answer_run(self, peer: Peer, request: GetRequest, first_id: int, entries: list[object], level: str) -> None:
         """Answer consecutive reads with one message."""

@@ -14,6 +14,8 @@ Source: Lakshman and Malik, "Cassandra: A Decentralized Structured Storage Syste
 from collections.abc import Sequence
 from typing import NamedTuple, Protocol
 
+from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.queries import Query
 from crdtkv.errors import ProtocolError
 from crdtkv.node.handoff.local_copy import LocalCopy
 from crdtkv.node.kernel.calls import TRANSIENT_REFUSALS
@@ -33,20 +35,21 @@ READS_MAX = 1_024
 
 
 class ClientRead(NamedTuple):
-    """The read of one key that this node coordinates; `deadline_s` is monotonic."""
+    """The read of one key that this node coordinates; `deadline_s` is monotonic. A `query` is answered from it."""
 
     requester: Requester
     key: PlacedKey
     is_sloppy: bool
     required: int
     deadline_s: float
+    query: Query | None = None
 
 
 class Shown(NamedTuple):
     """A read and its result: the entry (None: never written), and whether it is durable at this node."""
 
     read: ClientRead
-    entry: bytes | None
+    entry: Entry | None
     is_durable: bool
 
 
@@ -89,8 +92,7 @@ class DigestReads:
         if call is None:
             call = DigestReadCall(self._kernel, self._selector, self._hedging, reader)
             self._open[replicas, read.required] = call
-        encoded, digest = (None, b"") if own is None else (own.to_bytes(), own.digest_bytes(key.storage_key))
-        call.add(Shown(read, encoded, is_durable), digest)
+        call.add(Shown(read, own, is_durable), b"" if own is None else own.digest_bytes(key.storage_key))
         if call.is_full:
             self._begin(replicas, read.required, call)
             del self._open[replicas, read.required]

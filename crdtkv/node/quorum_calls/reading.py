@@ -4,10 +4,9 @@
 this node's own entry without one. Phases: asking, then (only if answers differed) repairing (`read_repair`), then done.
 Most reads of small entries end before it begins, by digests (`digest_reading`).
 
-A replica sends only the part of a large entry that this node has not seen. The request carries the context of this
-node's entry. A replica that holds the same or less answers without an entry; one that holds more sends the new part, if
-it has kept that. A read before an operation (`is_for_write`) needs only the part that this node has not seen, and
-repairs nothing: no client sees its result, and the write that follows includes all of it.
+A replica sends only the part of a large entry that this node has not seen (`large_reading`). A read before an operation
+(`is_for_write`) returns only that part, and repairs nothing: no client sees its result, and the write that follows
+includes all of it.
 """
 
 from collections.abc import Callable, Collection, Sequence
@@ -21,15 +20,17 @@ from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.kernel.responsible import Responsible
 from crdtkv.node.quorum_calls.asking import AskingCall
 from crdtkv.node.quorum_calls.hedging import Hedging
+from crdtkv.node.quorum_calls.large_reading import LargeRead, LargeRepairCall
 from crdtkv.node.quorum_calls.read_repair import RepairCall
 from crdtkv.node.quorum_calls.replica_selector import ReplicaSelector
-from crdtkv.quorum.read_call import OLDER, ReadCall
+from crdtkv.quorum.read_call import ReadCall
 from crdtkv.quorum.tally import Outcome
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import ReadReplica, ReplicaEntry
 
 #: Called with the merged entry (None: never written) and whether it is durable where it was read.
 Then = Callable[[bytes | None, bool], None]
+ThenEntry = Callable[[Entry, bool], None]
 Failed = Callable[[CrdtkvError], None]
 
 
@@ -59,11 +60,12 @@ class GetCall(AskingCall[ReadCall]):
         self._repair: RepairCall | None = None
         self._again: list[str] = []
         self._own: Entry | None = None
-        #: This node's entry, merged with the new parts of the answers.
-        self._known: Entry | None = None
+        self._large: LargeRead | None = None
+        self._merged_large: Entry | None = None
+        #: Called in place of `then` with a large result, which is then not encoded.
+        self.then_large: ThenEntry | None = None
         self._is_own_durable = True
         self._own_seen: list[object] | None = None
-        self._is_own_known = False
 
     def start(
         self, responsibles: Sequence[Responsible], required: int, deadline_s: float, first: Sequence[str] = ()
@@ -80,7 +82,14 @@ class GetCall(AskingCall[ReadCall]):
         order = self._selector.ordered(tuple(self._responsibles), required)
         if first:
             order.sort(key=lambda name: name not in first)
-        self.begin(self._responsibles, ReadCall(order, required, joint), deadline_s)
+        if self._is_for_write or self._cluster.node in self._responsibles:
+            own, self._is_own_durable = self._local.entry(self._key)
+            if own is not None and self._local.is_large(own):
+                self._own, self._own_seen = own, list(own.context.to_wire())
+                if not self._is_for_write:
+                    self._large = LargeRead(order, required, joint, own)
+                    self._is_durable = self._is_own_durable
+        self.begin(self._responsibles, self._large or ReadCall(order, required, joint), deadline_s)
 
     @property
     def storage_keys(self) -> Collection[bytes]:
@@ -94,8 +103,13 @@ class GetCall(AskingCall[ReadCall]):
 
     def answered(self, replica: str, message: Message) -> None:
         """Count the answer of a replica."""
-        if isinstance(message, ReplicaEntry):
-            self._answer(replica, self._entry_in(message))
+        if not isinstance(message, ReplicaEntry):
+            return
+        if self._large is not None:
+            self._large.take(replica, message)
+        else:
+            self._read.answer(replica, self._entry_in(message))
+        self._counted(replica)
 
     def refused(self, replica: str, code: str) -> None:
         """Ask again after a transient refusal; treat another refusal as a loss."""
@@ -119,13 +133,16 @@ class GetCall(AskingCall[ReadCall]):
     def ask(self, replica: str) -> None:
         """Request the entry of a replica, or read this node's own."""
         step = self._step
-        if replica == self._cluster.node:
+        if replica != self._cluster.node:
+            self._asked_at[replica] = step.now.monotonic_s
+            step.effects.send(replica, ReadReplica(self._number, self._key.identity, self._own_seen))
+        elif self._large is not None:
+            self.answered(replica, ReplicaEntry(self._number, None, True))
+        else:
             entry, is_durable = self._local.entry(self._key)
             self._is_durable = self._is_durable and is_durable
-            self._answer(replica, None if entry is None or self._is_for_write else entry.to_bytes())
-        else:
-            self._asked_at[replica] = step.now.monotonic_s
-            step.effects.send(replica, ReadReplica(self._number, self._key.identity, self._seen_here()))
+            self._read.answer(replica, None if entry is None or self._is_for_write else entry.to_bytes())
+            self._counted(replica)
 
     def go_on(self, spare: str | None) -> None:
         """Continue after the failure of a replica, with `spare` in its place if there is one."""
@@ -143,37 +160,20 @@ class GetCall(AskingCall[ReadCall]):
         received = self._repair.received if self._repair is not None else self._read.received
         self._failed(ReadTimeout(received, self._read.required))
 
-    def _seen_here(self) -> list[object] | None:
-        """Return the context of this node's entry if that is large, so that replicas omit the part it has seen."""
-        if not self._is_own_known:
-            self._is_own_known = True
-            own, self._is_own_durable = self._local.entry(self._key)
-            if own is not None and self._local.is_large(own):
-                self._own, self._own_seen = own, list(own.context.to_wire())
-        return self._own_seen
-
     def _entry_in(self, message: ReplicaEntry) -> bytes | None:
-        """Return the entry of an answer; `OLDER` if the replica lacks a part of this node's entry."""
+        """Return the entry of an answer; a part stays a part if this node still holds what it is relative to."""
         own, encoded = self._own, message.entry
-        if own is None or not (message.is_same or message.is_older or message.is_part):
+        if own is None or encoded is None or not message.is_part:
             return encoded
-        if self._is_for_write:
-            held = self._local.entry(self._key)[0]
-            if encoded is None or (held is not None and held.context.descends(own.context)):
-                return encoded
-        if message.is_same:
-            return own.to_bytes()
+        held = self._local.entry(self._key)[0]
+        if held is not None and held.context.descends(own.context):
+            return encoded
         # The entry of this node becomes part of the result.
         self._is_durable = self._is_durable and self._is_own_durable
-        if encoded is None:
-            return OLDER
-        known = own.merge(Entry.from_replica(encoded, self._key.type_tag))
-        self._known = known if self._known is None else self._known.merge(known)
-        return OLDER if message.is_older and not self._is_for_write else known.to_bytes()
+        return own.merge(Entry.from_replica(encoded, self._key.type_tag)).to_bytes()
 
-    def _answer(self, replica: str, entry: bytes | None) -> None:
+    def _counted(self, replica: str) -> None:
         self.note_answer(replica)
-        self._read.answer(replica, entry)
         # A hedged answer during a repair counts only if one of the others cannot be repaired.
         if self._read.outcome is Outcome.REACHED and self._repair is None:
             self._conclude()
@@ -182,15 +182,18 @@ class GetCall(AskingCall[ReadCall]):
         """Return the result, if all replicas that answered have it; else write it back first."""
         if self._asked_at:
             self.wait_no_more()
-        known = None if self._is_for_write else self._known or self._own
-        self._merged, stale = self._read.result(known)
-        if stale and self._merged is not None and not self._is_for_write:
+        if self._large is not None:
+            self._merged_large, stale = self._large.merged, self._large.stale()
+        else:
+            self._merged, stale = self._read.result()
+        if stale and not self._is_for_write:
             self._write_back(stale, self._merged)
         else:
             self._finish()
 
-    def _write_back(self, stale: list[str], merged: bytes) -> None:
-        self._repair = RepairCall(
+    def _write_back(self, stale: list[str], merged: bytes | None) -> None:
+        kind = RepairCall if self._large is None else LargeRepairCall
+        self._repair = repair = kind(
             self._kernel,
             self._local,
             self._key,
@@ -200,11 +203,18 @@ class GetCall(AskingCall[ReadCall]):
             self._ask_instead_of,
             self._finish,
         )
-        self._repair.start(stale, merged, self._is_durable)
+        if self._large is not None and isinstance(repair, LargeRepairCall):
+            repair.start_with(stale, self._large, self._is_durable)
+        else:
+            assert merged is not None
+            repair.start(stale, merged, self._is_durable)
 
     def _repaired(self, replica: str) -> None:
-        assert self._merged is not None
-        self._read.repaired(replica, self._merged)
+        if self._large is not None and self._merged_large is not None:
+            self._large.seen[replica] = self._merged_large.context
+        else:
+            assert self._merged is not None
+            self._read.repaired(replica, self._merged)
         if replica == self._cluster.node:
             self._is_durable = False
 
@@ -218,7 +228,11 @@ class GetCall(AskingCall[ReadCall]):
 
     def _finish(self) -> None:
         self._end()
-        self._then(self._merged, self._is_durable)
+        large = self._merged_large
+        if large is not None and self.then_large is not None:
+            self.then_large(large, self._is_durable)
+        else:
+            self._then(self._merged if large is None else large.to_bytes(), self._is_durable)
 
     def _end(self) -> None:
         self._calls.end(self._number)

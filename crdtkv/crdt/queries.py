@@ -1,0 +1,189 @@
+"""Queries: questions about a collection whose answer costs what it contains, not what the collection holds.
+
+A query is `[path, kind, argument…]`. The path leads to a field of a map, and is empty for the key itself. `answer` is
+the only evaluator: nodes apply it to the result of a read, and clients to the whole entry if a node is too old.
+
+| kind   | of          | arguments                     | result                                                     |
+|--------|-------------|-------------------------------|------------------------------------------------------------|
+| size   | all         |                               | the number of members or fields                            |
+| has    | sets        | member…                       | a boolean for each                                         |
+| scores | board       | member…                       | a score or None for each                                   |
+| rank   | board       | order, member                 | its position, or None                                      |
+| count  | board       | order, low, high              | the number of members with such a score                    |
+| range  | board       | order, low, high, start, stop | a slice of those: `[first position, member, score, …]`     |
+| types  | map         | name…                         | for each, the types of the fields of that name             |
+| fields | map         | type ("" for any), name…      | an encoded entry with these fields and the key's context   |
+
+Queries for named parts apply expiry to those parts alone. The others need the collection without its expired values,
+which is computed once and kept with the state until the next value expires.
+"""
+
+import math
+from typing import Any, Final, NamedTuple
+
+from crdtkv.causality.hybrid_clock import HybridTimestamp
+from crdtkv.crdt.board import Board
+from crdtkv.crdt.causal import CausalState
+from crdtkv.crdt.dotted import MAX_ELEMENTS
+from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.expiries import expiries_of
+from crdtkv.crdt.map import ANY_TYPE, FIELD_TYPES, Field, Map, path_of
+from crdtkv.crdt.parts import Parts, Unexpired
+from crdtkv.crdt.registry import type_named
+from crdtkv.errors import InvalidRequest
+
+#: The cluster version from which all nodes answer queries.
+QUERIED_FROM: Final = 3
+#: The orders of a board (`ranking`): the native one, and that of Redis in both directions.
+HIGHEST_FIRST: Final = 0
+BY_TEXT: Final = 1
+BY_TEXT_REVERSED: Final = 2
+
+_SETS: Final = ("set", "rwset", "gset")
+#: By kind: the types, and a letter for each argument (`_fits`). A final `*` stands for any number of byte strings.
+_KINDS: Final[dict[str, tuple[tuple[str, ...], str]]] = {
+    "size": ((*_SETS, "board", "map"), ""),
+    "has": (_SETS, "*"),
+    "scores": (("board",), "*"),
+    "rank": (("board",), "ob"),
+    "count": (("board",), "onn"),
+    "range": (("board",), "onnii"),
+    "types": (("map",), "*"),
+    "fields": (("map",), "t*"),
+}
+_NO_END: Final = 2**63
+
+
+class Query(NamedTuple):
+    """One query; `path` is `(type, name, type, name, …)`."""
+
+    path: tuple[Any, ...]
+    kind: str
+    arguments: tuple[Any, ...]
+
+    def to_wire(self) -> list[object]:
+        """Return `[path, kind, argument…]`."""
+        return [[*self.path], self.kind, *self.arguments]
+
+
+def query_from_wire(type_tag: str, wire: list[Any]) -> Query:
+    """Parse a query about a key of this type.
+
+    Raises:
+        InvalidRequest: it is malformed, or does not apply to the type.
+    """
+    if len(wire) < 2 or type(wire[0]) is not list or type(wire[1]) is not str or wire[1] not in _KINDS:
+        raise InvalidRequest(f"a query must be [path, kind, argument…], with one of the kinds {', '.join(_KINDS)}")
+    path, kind, arguments = wire[0], wire[1], wire[2:]
+    if path:
+        if type_tag != Map.type_tag:
+            raise InvalidRequest("only maps have fields")
+        type_tag = path_of(path)[-1].type_tag
+    types, letters = _KINDS[kind]
+    if type_tag not in types:
+        raise InvalidRequest(f"the query {kind} does not apply to a {type_tag}")
+    if letters.endswith("*"):
+        letters = letters[:-1]
+        if len(arguments) - len(letters) > MAX_ELEMENTS:
+            raise InvalidRequest(f"a query must name at most {MAX_ELEMENTS} members or fields")
+        letters += "b" * (len(arguments) - len(letters))
+    if len(arguments) != len(letters) or not all(map(_fits, letters, arguments)):
+        raise InvalidRequest(f"the query {kind} has wrong arguments")
+    return Query(tuple(path), kind, tuple(arguments))
+
+
+def _fits(letter: str, argument: Any) -> bool:
+    """Return whether an argument is bytes, an order, a number, an index, or a type."""
+    kind = type(argument)
+    if letter == "b":
+        return kind is bytes
+    if letter == "o":
+        return kind is int and argument in (HIGHEST_FIRST, BY_TEXT, BY_TEXT_REVERSED)
+    if letter == "n":
+        return kind is int or (kind is float and not math.isnan(argument))
+    if letter == "i":
+        return kind is int or argument is None
+    return kind is str and (argument == ANY_TYPE or argument in FIELD_TYPES)
+
+
+def answer(entry: Entry, query: Query, now: HybridTimestamp) -> object:
+    """Return the result of a valid query, as a reader sees the entry at a hybrid time."""
+    state: Any = _state_at(entry.state, query.path)
+    kind, arguments = query.kind, query.arguments
+    if kind == "has":
+        members = _excerpt(entry, state, [*arguments], now).state
+        assert isinstance(members, Parts)
+        return [members.shows(member) for member in arguments]
+    if kind == "scores":
+        board = _excerpt(entry, state, [*arguments], now).state
+        assert isinstance(board, Board)
+        return [board.score_of(member) for member in arguments]
+    if kind == "types":
+        named = [state.named(ANY_TYPE, name) for name in arguments]
+        found = _excerpt(entry, state, [field for fields in named for field in fields], now).state
+        assert isinstance(found, Map)
+        return [[field.type_tag for field in fields if found.shows(field)] for fields in named]
+    if kind == "fields":
+        wanted = [field for name in arguments[1:] for field in state.named(arguments[0], name)]
+        return _excerpt(entry, state, wanted, now).to_bytes()
+    state = _unexpired(entry, state, now)
+    if kind == "size":
+        return state.count
+    return _rank(state, arguments[0], arguments[1]) if kind == "rank" else _range(state, arguments)
+
+
+def _state_at(state: CausalState, path: tuple[Any, ...]) -> CausalState:
+    """Return the state at the end of a path, a blank one if there is none."""
+    for start in range(0, len(path), 2):
+        assert isinstance(state, Map)
+        found = state.fields.get(Field(path[start], path[start + 1]))
+        state = type_named(path[start])() if found is None else found
+    return state
+
+
+def _excerpt(entry: Entry, state: Any, keys: list[Any], now: HybridTimestamp) -> Entry:
+    """Return an entry with only these parts of a state. It has the context of the whole, so it must not be merged."""
+    some = type(state)({key: part for key in keys if (part := state.parts.get(key)) is not None})
+    return Entry(some, entry.context, expiries_of(some, entry.expiries)).at(now)
+
+
+def _unexpired(entry: Entry, state: Any, now: HybridTimestamp) -> Any:
+    """Return a collection in an entry without the values that have expired."""
+    expiries = entry.expiries
+    if not expiries:
+        return state
+    known: Unexpired | None = state.unexpired
+    if known is None or known.expiries is not expiries or not known.since <= now < known.until:
+        until, visible = min(expiries.values()), None
+        if until <= now:
+            until = min([at for at in expiries.values() if at > now], default=_NO_END)
+            visible = state.without(entry.expired(now))
+        known = state.unexpired = Unexpired(expiries, now, until, visible)
+    return state if known.state is None else known.state
+
+
+def _rank(board: Board, order: int, member: bytes) -> int | None:
+    score = board.score_of(member)
+    if score is None:
+        return None
+    ranking = board.ranked(order != HIGHEST_FIRST)
+    rank = ranking.rank((member, score))
+    return len(ranking) - 1 - rank if order == BY_TEXT_REVERSED else rank
+
+
+def _range(board: Board, arguments: tuple[Any, ...]) -> object:
+    """Answer `count`, or `range` if the arguments include a slice."""
+    ranking = board.ranked(arguments[0] != HIGHEST_FIRST)
+    first, end = ranking.span(arguments[1], arguments[2])
+    if len(arguments) == 3:
+        return end - first
+    start, stop, _ = slice(arguments[3], arguments[4]).indices(end - first)
+    if arguments[0] == BY_TEXT_REVERSED:
+        position, found = len(ranking) - end + start, ranking.between(end - stop, end - start)[::-1]
+    else:
+        position, found = first + start, ranking.between(first + start, first + stop)
+    result: list[object] = [position]
+    for member, score in found:
+        result.append(member)
+        result.append(score)
+    return result
