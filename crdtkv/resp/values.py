@@ -1,17 +1,23 @@
 """Conversion between the bytes of Redis and stored values, and what all groups of commands share."""
 
+import contextlib
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Any
 
+from crdtkv.client.codecs import CBOR
+from crdtkv.client.values import element_bytes, element_value
 from crdtkv.crdt.number import Number
+from crdtkv.encoding import cbor, strict_json
 from crdtkv.encoding.json_text import json_text
-from crdtkv.errors import InvalidRequest
+from crdtkv.errors import CrdtkvError, InvalidRequest
 from crdtkv.resp.replies import Reply
 
 Arguments = list[bytes]
 Command = Callable[[Arguments], Awaitable[Reply]]
 #: By name: the least number of arguments, and the command.
 Table = dict[str, tuple[int, Command]]
+#: The first bytes of numbers, lists, true, false and null.
+_JSON_STARTS = b"-0123456789[tfn"
 
 
 def value_of(argument: bytes) -> str | bytes:
@@ -32,6 +38,27 @@ def bytes_of(value: Any) -> bytes:
         case int() | float() if not isinstance(value, bool):
             return str(value).encode()
     return json_text(value).encode()
+
+
+def stored_member(argument: bytes) -> bytes:
+    """Return the encoding under which the gateway stores a member."""
+    return element_bytes(value_of(argument), CBOR)
+
+
+def shown_member(member: bytes) -> bytes:
+    """Return an encoded member as Redis shows it."""
+    return bytes_of(element_value(member, CBOR))
+
+
+def spellings(argument: bytes) -> list[bytes]:
+    """Return the encodings of the members that are shown as `argument`: Python programs store more than text."""
+    found = {stored_member(argument): None, cbor.encode_value(argument): None}
+    if argument[:1] in _JSON_STARTS:
+        with contextlib.suppress(ValueError, CrdtkvError, strict_json.NoJson, strict_json.Lossy):
+            member = cbor.encode_value(strict_json.loads(argument.decode()))
+            if shown_member(member) == argument:
+                found[member] = None
+    return [*found]
 
 
 def number(argument: bytes) -> Number:

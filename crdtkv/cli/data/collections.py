@@ -1,18 +1,22 @@
 """`add`, `remove`, `members`, `enable`, `disable`, `score`, `ranking`: sets, sketches, flags and boards."""
 
+import math
 from typing import Annotated, Any
 
 import typer
 
 from crdtkv.cli.arguments import no_nan, only_for, parsed_member, parsed_number
+from crdtkv.cli.data import queries
 from crdtkv.cli.options import CONFIG, AsText, BucketName, ConfigFile, Datacenter, Json, Key, LevelText, Timeout, Ttl
 from crdtkv.cli.output import EXIT_NO, as_json, complain, done, named, say, shown
 from crdtkv.cli.session import with_client
 from crdtkv.cli.showing import FLAGS, RANKING, SETS, Ranked, members_of, print_members, print_ranking, ranked
+from crdtkv.client.board_queries import Section, read_section
 from crdtkv.client.client import Client
-from crdtkv.client.handles import RemovableSetHandle
+from crdtkv.client.codecs import CBOR
+from crdtkv.client.values import element_value
 from crdtkv.crdt.number import Number
-from crdtkv.encoding.json_text import in_order
+from crdtkv.encoding.json_text import in_order, member_text
 from crdtkv.errors import InvalidRequest
 from crdtkv.ids import DEFAULT_BUCKET
 
@@ -30,9 +34,12 @@ def register(app: typer.Typer) -> None:
     app.command()(add)
     app.command()(remove)
     app.command()(members)
+    app.command()(queries.contains)
+    app.command()(queries.size)
     app.command()(enable)
     app.command()(disable)
     app.command()(score)
+    app.command()(queries.rank)
     app.command()(ranking)
 
 
@@ -77,13 +84,10 @@ def remove(
 
     async def act(client: Client) -> None:
         gone = [parsed_member(member, text) for member in members]
-        handle = client.bucket(bucket).of_type(type_tag, key)
-        if isinstance(handle, RemovableSetHandle):
-            await handle.remove(*gone)
-            return
-        board = client.bucket(bucket).board(key)
-        for member in gone:
-            await board.remove(member)
+        handle: Any = client.bucket(bucket).of_type(type_tag, key)
+        is_one_call = type_tag != "board" or handle._ref.changes_several
+        for some in [gone] if is_one_call else [[member] for member in gone]:
+            await handle.remove(*some)
 
     with_client(config, dc, level, timeout, act)
     done(json_output, key, f"removed {len(members)} from {shown(key)}")
@@ -169,7 +173,7 @@ def disable(
 def score(
     key: Key,
     member: _Member,
-    number: Annotated[str, typer.Argument(help="The score; put -- before a negative one.")],
+    number: Annotated[str | None, typer.Argument(help="The new score; put -- before a negative one.")] = None,
     is_added: Annotated[bool, typer.Option("--add", help="Add the number to the member's score.")] = False,
     bucket: BucketName = DEFAULT_BUCKET,
     text: AsText = False,
@@ -180,22 +184,29 @@ def score(
     timeout: Timeout = 5.0,
     json_output: Json = False,
 ) -> None:
-    """Set or increment a board member's score.
+    """Read, set or increment a board member's score.
 
-    Prints the resulting score.
+    Prints the resulting score. Exits with 1 if there is no such member.
     """
+    if number is None and (is_added or ttl is not None):
+        raise InvalidRequest("--add and --ttl need a number")
     who = parsed_member(member, text)
 
     async def act(client: Client) -> Number | None:
         board = client.bucket(bucket).board(key)
-        await (board.increment if is_added else board.set)(who, parsed_number(number), ttl=ttl)
+        if number is not None:
+            await (board.increment if is_added else board.set)(who, parsed_number(number), ttl=ttl)
         return await board.score(who)
 
     value = with_client(config, dc, level, timeout, act)
     if json_output:
         as_json({**named(key), "member": who, "score": value})
+    elif value is None and number is None:
+        complain(f"{shown(key)} has no member {member_text(who)}")
     else:
         say(str(value))
+    if value is None and number is None:
+        raise typer.Exit(EXIT_NO)
 
 
 def ranking(
@@ -221,9 +232,11 @@ def ranking(
         raise InvalidRequest("the range must be given by rank (--from, --to) or by score (--low, --high), not by both")
 
     async def act(client: Client) -> list[Ranked]:
-        return ranked(await client.bucket(bucket).board(key).entry())[start:stop]
+        section = Section(-math.inf if low is None else low, math.inf if high is None else high, start, stop)
+        rows = await read_section(client.bucket(bucket).board(key)._ref, section)
+        return [(rank, element_value(member, CBOR), value) for rank, member, value in rows]
 
-    found = [row for row in with_client(config, dc, level, timeout, act) if _is_between(row[2], low, high)]
+    found = with_client(config, dc, level, timeout, act)
     if json_output:
         as_json([dict(zip(RANKING, row, strict=True)) for row in found])
     elif found:
@@ -236,7 +249,3 @@ def ranking(
         )
     if not found:
         raise typer.Exit(EXIT_NO)
-
-
-def _is_between(score: Number, low: float | None, high: float | None) -> bool:
-    return (low is None or low <= score) and (high is None or score <= high)

@@ -1,4 +1,4 @@
-"""`field`: one field of a map, read or written.
+"""`field`: one field of a map, read or written. `update`: several fields, changed atomically.
 
 A path is the type and name of a field, after those of the maps that contain it: `register:name`,
 `map:address/register:street`. Only maps have fields, so a slash in any other name is a part of that name.
@@ -9,9 +9,9 @@ from typing import Annotated, Any
 
 import typer
 
-from crdtkv.cli.arguments import either, parsed_member, parsed_number, parsed_value
+from crdtkv.cli.arguments import either, parsed_member, parsed_number, parsed_value, typed_bytes
 from crdtkv.cli.options import CONFIG, AsText, BucketName, ConfigFile, Datacenter, Json, Key, LevelText, Timeout, Ttl
-from crdtkv.cli.output import EXIT_NO, as_json, escaped, named, say, shown
+from crdtkv.cli.output import EXIT_NO, as_json, done, escaped, named, say, shown
 from crdtkv.cli.session import with_client
 from crdtkv.cli.showing import print_read
 from crdtkv.client.client import Client
@@ -43,8 +43,9 @@ _END_OF_MAP = re.compile(rf"/(?=(?:{'|'.join(_WRITES)}):)")
 
 
 def register(app: typer.Typer) -> None:
-    """Add the verb."""
+    """Add the verbs."""
     app.command()(field)
+    app.command()(update)
 
 
 def field(
@@ -91,6 +92,54 @@ def field(
         as_json({**named(key), "field": path, "ok": True})
     else:
         say(f"{'deleted' if operation == 'delete' else 'wrote'} {escaped(path)} of {shown(key)}")
+
+
+def update(
+    key: Key,
+    put: Annotated[list[str] | None, typer.Option(metavar="NAME=VALUE", help="Write a register.")] = None,
+    increment: Annotated[list[str] | None, typer.Option(metavar="NAME=NUMBER", help="Add to a counter.")] = None,
+    add: Annotated[list[str] | None, typer.Option(metavar="NAME=MEMBER", help="Add a member to a set.")] = None,
+    remove: Annotated[list[str] | None, typer.Option(metavar="NAME=MEMBER", help="Remove a member from a set.")] = None,
+    delete: Annotated[list[str] | None, typer.Option(metavar="NAME", help="Delete a field of any type.")] = None,
+    bucket: BucketName = DEFAULT_BUCKET,
+    text: AsText = False,
+    ttl: Ttl = None,
+    config: ConfigFile = CONFIG,
+    dc: Datacenter = None,
+    level: LevelText = None,
+    timeout: Timeout = 5.0,
+    json_output: Json = False,
+) -> None:
+    """Change several fields of a map atomically.
+
+    Each option can be repeated. Removals take effect first.
+    """
+    changes: dict[str, Any] = {
+        "put": {name: parsed_value(values[-1], text) for name, values in _by_name("put", put)},
+        "increment": {name: sum(map(parsed_number, values)) for name, values in _by_name("increment", increment)},
+        "delete": [typed_bytes(name) for name in delete or ()],
+    }
+    for option, given in (("add", add), ("remove", remove)):
+        changes[option] = {name: [parsed_member(one, text) for one in some] for name, some in _by_name(option, given)}
+    if not any(changes.values()):
+        raise InvalidRequest("update needs at least one of --put, --increment, --add, --remove and --delete")
+
+    async def act(client: Client) -> None:
+        await client.bucket(bucket).map(key).update(**changes, ttl=ttl)
+
+    with_client(config, dc, level, timeout, act)
+    done(json_output, key, f"updated {shown(key)}")
+
+
+def _by_name(option: str, given: list[str] | None) -> list[tuple[bytes, list[str]]]:
+    """Group the values of `NAME=VALUE` options by name."""
+    found: dict[bytes, list[str]] = {}
+    for one in given or ():
+        name, equals, value = one.partition("=")
+        if not equals:
+            raise InvalidRequest(f"--{option} takes NAME=VALUE, not {one!r}")
+        found.setdefault(typed_bytes(name), []).append(value)
+    return [*found.items()]
 
 
 def fields_on(path: str) -> list[tuple[str, str]]:
