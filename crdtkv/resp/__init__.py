@@ -1,5 +1,6 @@
 """The protocol of Redis in front of a cluster, for programs and tools that speak it.
 
+requests     bytes as commands
 replies      what an answer can be, and its bytes
 values       stored values as Redis shows them
 strings      the commands for strings and numbers

@@ -8,16 +8,14 @@ import asyncio
 import contextlib
 import logging
 
-import hiredis
-
+from crdtkv.errors import ProtocolError
 from crdtkv.resp.commands import Commands
 from crdtkv.resp.replies import OK, Failure, Reply, encoded
+from crdtkv.resp.requests import Requests
 from crdtkv.resp.transactions import Transactions
 from crdtkv.resp.values import Arguments
 
 READ_BYTES = 64 * 1024
-#: The most bytes of one command.
-COMMAND_BYTES_MAX = 16 * 1024 * 1024
 #: The most commands of a connection that are carried out together.
 TOGETHER_MAX = 64
 _ALL_ARE_KEYS = frozenset((b"mget", b"del", b"unlink", b"exists", b"pfcount"))
@@ -57,23 +55,18 @@ class Gateway:
             writer.close()
 
     async def _talk(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        parser, size, transactions = hiredis.Reader(), 0, Transactions()
+        requests, transactions = Requests(), Transactions()
         while data := await reader.read(READ_BYTES):
-            size += len(data)
+            requests.feed(data)
             arrived: list[Arguments] = []
+            failure = None
             try:
-                parser.feed(data)
-                while (command := parser.gets()) is not False:
-                    arrived.append(_checked(command))
-                    size = 0
-                    if arrived[-1][0].lower() == b"quit":
+                while (command := requests.take()) is not None:
+                    arrived.append(command)
+                    if command[0].lower() == b"quit":
                         break
-            except hiredis.ProtocolError as error:
-                writer.write(encoded(Failure(f"ERR Protocol error: {error}")))
-                return
-            if size > COMMAND_BYTES_MAX:
-                writer.write(encoded(Failure(f"ERR a command must not exceed {COMMAND_BYTES_MAX} bytes")))
-                return
+            except ProtocolError as error:
+                failure = Failure(f"ERR Protocol error: {error}")
             for together in _divided(arrived):
                 running = [self._run(one, transactions.intercept(one[0].lower())) for one in together]
                 for reply in await asyncio.gather(*running):
@@ -81,22 +74,14 @@ class Gateway:
                 await writer.drain()
             if any(command[0].lower() == b"quit" for command in arrived):
                 return
+            if failure is not None:
+                writer.write(encoded(failure))
+                return
 
     async def _run(self, command: Arguments, intercepted: Reply) -> Reply:
         if command[0].lower() == b"quit":
             return OK
         return intercepted or await self._commands.run(command)
-
-
-def _checked(command: object) -> Arguments:
-    """Return a command, which is a list of bytes.
-
-    Raises:
-        hiredis.ProtocolError: it is none.
-    """
-    if not isinstance(command, list) or not command or not all(isinstance(part, bytes) for part in command):
-        raise hiredis.ProtocolError("a command must be an array of bulk strings")
-    return command
 
 
 def _divided(commands: list[Arguments]) -> list[list[Arguments]]:

@@ -13,7 +13,6 @@ from crdtkv.config.loader import load
 from crdtkv.config.selection import only
 from crdtkv.errors import ConfigError
 from crdtkv.ids import DEFAULT_BUCKET
-from crdtkv.runtime.extras import require
 
 
 def register(app: typer.Typer) -> None:
@@ -32,7 +31,6 @@ def redis(
     level: LevelText = None,
 ) -> None:
     """Serve a bucket over the Redis protocol until interrupted."""
-    require("redis")
     from crdtkv.resp.commands import Commands
     from crdtkv.resp.gateway import Gateway
 
