@@ -19,7 +19,7 @@ from crdtkv.crdt.causal import Delta, Event, is_counter
 from crdtkv.crdt.dotted import Payload, dots_for, elements_from_wire, elements_of, superseding, survivors
 from crdtkv.crdt.number import Number, checked_number
 from crdtkv.crdt.parts import Parts
-from crdtkv.crdt.ranking import Ranking, Scored
+from crdtkv.crdt.ranking import Ranking, Scored, is_bound
 from crdtkv.crdt.slots import (
     Slots,
     incremented,
@@ -150,7 +150,7 @@ class Board(Parts[bytes, Score]):
     def apply(
         self, context: CausalContext, operation: str, arguments: list[object], event: Event, seen: CausalContext | None
     ) -> Delta:
-        """Carry out `set member score…`, `increment member amount`, `remove member…` or `delete`."""
+        """Carry out `set member score…`, `increment member amount`, `remove member…`, `remove section` or `delete`."""
         if seen is not None:
             raise InvalidRequest("a board's operations take no context")
         match operation, arguments:
@@ -163,6 +163,8 @@ class Board(Parts[bytes, Score]):
                 return Delta(Board({member: Score({}, slots)}), superseding(held, None, [event.dot]))
             case "remove", [bytes(), *_]:
                 return self._replaced({one: {} for one in elements_of(arguments, operation)}, [event.dot])
+            case "remove", [list() as section]:
+                return self._replaced({one: {} for one in self._members_in(section)}, [event.dot])
             case "delete", []:
                 scores = {member: Score({}, reset(score.slots)) for member, score in self.scores.items() if score.slots}
                 return Delta(Board(scores), context.with_dot(event.dot))
@@ -199,6 +201,16 @@ class Board(Parts[bytes, Score]):
         scores = dict(zip(arguments[::2], map(checked_number, arguments[1::2]), strict=True))
         sets = {member: {dot: SetScore(event.timestamp, scores[member])} for member, dot in dots.items()}
         return self._replaced(sets, [*dots.values()])
+
+    def _members_in(self, section: list[Any]) -> list[bytes]:
+        """Return the members of `[low, high, start, stop]`: a slice of those with such scores, the lowest first."""
+        has_bounds = len(section) == 4 and all(is_bound(one) for one in section[:2])
+        if not has_bounds or not all(one is None or type(one) is int for one in section[2:]):
+            raise InvalidRequest("a section of a board must be [low, high, start, stop]")
+        ranking = self.ranked(True)
+        first, end = ranking.span(section[0], section[1])
+        start, stop, _ = slice(section[2], section[3]).indices(end - first)
+        return [member for member, _ in ranking.between(first + start, first + stop)]
 
     def _replaced(self, sets: dict[bytes, dict[Dot, SetScore]], new: list[Dot]) -> Delta:
         """Return the delta that replaces all that these members hold; a member without a set is removed."""

@@ -18,7 +18,6 @@ Queries for named parts apply expiry to those parts alone. The others need the c
 which is computed once and kept with the state until the next value expires.
 """
 
-import math
 from typing import Any, Final, NamedTuple
 
 from crdtkv.causality.hybrid_clock import HybridTimestamp
@@ -29,6 +28,7 @@ from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.expiries import expiries_of
 from crdtkv.crdt.map import ANY_TYPE, FIELD_TYPES, Field, Map, path_of
 from crdtkv.crdt.parts import Parts, Unexpired
+from crdtkv.crdt.ranking import is_bound
 from crdtkv.crdt.registry import type_named
 from crdtkv.errors import InvalidRequest
 
@@ -100,7 +100,7 @@ def _fits(letter: str, argument: Any) -> bool:
     if letter == "o":
         return kind is int and argument in (HIGHEST_FIRST, BY_TEXT, BY_TEXT_REVERSED)
     if letter == "n":
-        return kind is int or (kind is float and not math.isnan(argument))
+        return is_bound(argument)
     if letter == "i":
         return kind is int or argument is None
     return kind is str and (argument == ANY_TYPE or argument in FIELD_TYPES)

@@ -7,6 +7,7 @@ There are two orders. The native one has the highest score first and breaks ties
 of Redis: the lowest score first, and ties by the bytes of the member's text.
 """
 
+import math
 from collections.abc import Iterable
 from typing import Any
 
@@ -55,6 +56,11 @@ class Ranking:
     def _key(self, scored: Scored) -> tuple[Number, int, bytes, bytes]:
         member, score = scored
         return (score, 0, _text_of(member), member) if self._by_text else (-score, 0, b"", member)
+
+
+def is_bound(item: Any) -> bool:
+    """Return whether a wire item can limit a range of scores; it may be infinite."""
+    return type(item) is int or (type(item) is float and not math.isnan(item))
 
 
 def _text_of(member: bytes) -> bytes:

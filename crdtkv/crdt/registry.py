@@ -68,7 +68,9 @@ def changes_several(type_tag: str, operation: str, arguments: list[object]) -> b
         if type(path) is list and len(path) > 1:
             changed = path[-2]
     if changed == Board.type_tag:
-        return (name == "set" and count > 2) or (name == "remove" and count > 1)
+        return (name == "set" and count > 2) or (
+            name == "remove" and (count > 1 or (count == 1 and type(arguments[-1]) is list))
+        )
     return changed == Map.type_tag and name in OF_SEVERAL_FIELDS
 
 

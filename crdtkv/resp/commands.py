@@ -9,11 +9,13 @@ import logging
 
 from crdtkv.client.client import Client
 from crdtkv.errors import CrdtkvError, InvalidRequest, WriteTimeout
-from crdtkv.resp.collections import DistinctCounts, Hashes, Sets, SortedSets
+from crdtkv.resp.hashes import Hashes
 from crdtkv.resp.keys import Keys
 from crdtkv.resp.replies import OK, Failure, Reply, Status
+from crdtkv.resp.sets import DistinctCounts, Sets
+from crdtkv.resp.sorted_sets import SortedSets
 from crdtkv.resp.strings import Strings
-from crdtkv.resp.values import Arguments, Command, Table
+from crdtkv.resp.table import Arguments, Command, Table
 
 NO_TRANSACTIONS = "send the commands without a transaction or script (redis-py: pipeline(transaction=False))"
 #: Unsupported commands, and what to use instead.
@@ -36,14 +38,14 @@ class Commands:
     def __init__(self, client: Client, bucket: str) -> None:
         self._client = client
         self._table: Table = {
-            "ping": (0, self._ping),
-            "echo": (1, self._echo),
-            "select": (1, self._select),
-            "hello": (0, self._hello),
-            "client": (1, self._ok),
-            "command": (0, self._nothing),
-            "config": (1, self._config),
-            "info": (0, self._info),
+            "ping": Command(self._ping, -1),
+            "echo": Command(self._echo, -2),
+            "select": Command(self._select, -2),
+            "hello": Command(self._hello, -1),
+            "client": Command(self._ok, -2),
+            "command": Command(self._nothing, -1),
+            "config": Command(self._config, -2),
+            "info": Command(self._info, -1),
             **Keys(client, bucket).table,
         }
         for group in (Strings, Sets, Hashes, SortedSets, DistinctCounts):
@@ -53,12 +55,10 @@ class Commands:
         """Carry out a command; an error is an answer, too."""
         name, arguments = command[0].decode(errors="replace").lower(), command[1:]
         try:
-            return await self._command_named(name, len(arguments))(arguments)
+            return await self._command_named(name, len(arguments)).run(arguments)
         except CrdtkvError as error:
             code = {InvalidRequest: "ERR", WriteTimeout: "TIMEOUT"}.get(type(error), error.code.upper())
             return Failure(f"{code} {error}")
-        except ValueError:
-            return Failure("ERR value is not an integer or a float")
         except Exception as error:
             log.exception("%s failed", name)
             return Failure(f"ERR unexpected {type(error).__name__}: this is a bug in crdtkv")
@@ -73,8 +73,8 @@ class Commands:
             raise InvalidRequest(f"{name.upper()} is not supported: {REFUSED[name]}")
         if name not in self._table:
             raise InvalidRequest(f"unknown command {name!r}: docs/redis.md lists the supported commands")
-        least, command = self._table[name]
-        if count < least:
+        command = self._table[name]
+        if not command.takes(count):
             raise InvalidRequest(f"wrong number of arguments for {name!r}")
         return command
 

@@ -12,13 +12,13 @@ from crdtkv.errors import ProtocolError
 from crdtkv.resp.commands import Commands
 from crdtkv.resp.replies import OK, Failure, Reply, encoded
 from crdtkv.resp.requests import Requests
+from crdtkv.resp.table import Arguments
 from crdtkv.resp.transactions import Transactions
-from crdtkv.resp.values import Arguments
 
 READ_BYTES = 64 * 1024
 #: The most commands of a connection that are carried out together.
 TOGETHER_MAX = 64
-_ALL_ARE_KEYS = frozenset((b"mget", b"del", b"unlink", b"exists", b"pfcount"))
+_ALL_ARE_KEYS = frozenset((b"mget", b"del", b"unlink", b"exists", b"pfcount", b"sunion", b"sinter", b"sdiff"))
 
 log = logging.getLogger("crdtkv.resp")
 

@@ -1,5 +1,6 @@
 """Commands for keys of any type, and for finding keys."""
 
+import asyncio
 import math
 import re
 import time
@@ -9,12 +10,14 @@ from crdtkv.client.client import Client
 from crdtkv.crdt.entry import Entry
 from crdtkv.errors import InvalidRequest
 from crdtkv.ids import MAX_KEY_BYTES, parse_identity
+from crdtkv.quorum.level import LOCAL_QUORUM
+from crdtkv.resp.arguments import ScanOptions, scan_options
 from crdtkv.resp.replies import Reply, Status
-from crdtkv.resp.values import Arguments, Table
+from crdtkv.resp.table import ALL_KEYS, NO_KEYS, Arguments, Table, reads, writes
 
 #: The types of Redis, by type here.
 TYPES = {
-    "register": "string", "counter": "string", "set": "set", "map": "hash", "board": "zset", "hll": "string",
+    "register": "string", "counter": "string", "set": "set", "hll": "string", "board": "zset", "map": "hash",
 }  # fmt: skip
 #: How many partitions one SCAN reads at most.
 SCAN_PARTITIONS = 64
@@ -28,14 +31,14 @@ class Keys:
         self._name = bucket
         self._kv = client.bucket(bucket)
         self.table: Table = {
-            "del": (1, self._del),
-            "unlink": (1, self._del),
-            "exists": (1, self._exists),
-            "type": (1, self._type),
-            "ttl": (1, partial(self._ttl, 1)),
-            "pttl": (1, partial(self._ttl, 1000)),
-            "scan": (1, self._scan),
-            "keys": (1, self._keys),
+            "del": writes(-2, self._del, ALL_KEYS),
+            "unlink": writes(-2, self._del, ALL_KEYS),
+            "exists": reads(-2, self._exists, ALL_KEYS),
+            "type": reads(2, self._type),
+            "ttl": reads(2, partial(self._ttl, 1)),
+            "pttl": reads(2, partial(self._ttl, 1000)),
+            "scan": reads(-2, self._scan, NO_KEYS),
+            "keys": reads(2, self._keys, NO_KEYS),
         }
 
     async def _del(self, arguments: Arguments) -> Reply:
@@ -61,38 +64,44 @@ class Keys:
         return -2
 
     async def _types_of(self, key: bytes) -> list[str]:
-        return [type_tag for type_tag in await self._kv.types_of(key) if type_tag in TYPES]
+        found = await asyncio.gather(*(self._has(type_tag, key) for type_tag in TYPES))
+        return [type_tag for type_tag, is_there in zip(TYPES, found, strict=True) if is_there]
+
+    async def _has(self, type_tag: str, key: bytes) -> bool:
+        handle = self._kv.of_type(type_tag, key)
+        level = LOCAL_QUORUM if handle._ref.scope.level(None).is_linearizable else None  # that is for registers
+        if type_tag in ("set", "board", "map"):
+            return bool(await handle._ref.query("size", (), level, None))
+        return (await handle.entry(consistency=level)).exists
 
     async def _scan(self, arguments: Arguments) -> Reply:
         """Read partitions until some keys are found; the cursor is the number of the next one."""
-        options = dict(zip(map(bytes.upper, arguments[1::2]), arguments[2::2], strict=False))
-        wanted, pattern = int(options.get(b"COUNT", b"10")), options.get(b"MATCH", b"*")
-        kind = options.get(b"TYPE", b"").decode()
-        partitions, start = self._client.topology.partitions, int(arguments[0])
+        options = scan_options(arguments, takes_type=True)
+        partitions, start = self._client.topology.partitions, options.cursor
         if not 0 <= start < partitions:
             raise InvalidRequest("invalid cursor")
         found: dict[bytes, None] = {}
         partition = start
-        while partition < min(partitions, start + SCAN_PARTITIONS) and len(found) < wanted:
-            found |= dict.fromkeys(await self._in_partition(partition, pattern, kind))
+        while partition < min(partitions, start + SCAN_PARTITIONS) and len(found) < options.wanted:
+            found |= dict.fromkeys(await self._in_partition(partition, options))
             partition += 1
         return [b"%d" % (partition if partition < partitions else 0), [*found]]
 
     async def _keys(self, arguments: Arguments) -> Reply:
         found: dict[bytes, None] = {}
+        options = scan_options([b"0", b"MATCH", arguments[0]])
         for partition in range(self._client.topology.partitions):
-            found |= dict.fromkeys(await self._in_partition(partition, arguments[0], ""))
+            found |= dict.fromkeys(await self._in_partition(partition, options))
         return [*found]
 
-    async def _in_partition(self, partition: int, pattern: bytes, kind: str) -> list[bytes]:
-        rows = await self._client.entries_in(partition, self._name, prefix=literal_prefix(pattern))
-        matches = re.compile(_expression_of(pattern), re.DOTALL).fullmatch
+    async def _in_partition(self, partition: int, options: ScanOptions) -> list[bytes]:
+        rows = await self._client.entries_in(partition, self._name, prefix=literal_prefix(options.pattern))
         keys = [(parse_identity(identity), encoded) for identity, encoded in rows]
         return [
             key.key
             for key, encoded in keys
-            if TYPES.get(key.type_tag, "") in ((kind,) if kind else TYPES.values())
-            and matches(key.key)
+            if TYPES.get(key.type_tag, "") in ((options.kind,) if options.kind else TYPES.values())
+            and options.matches(key.key)
             and not Entry.from_bytes(encoded).is_tombstone
         ]
 
@@ -102,10 +111,3 @@ def literal_prefix(pattern: bytes) -> bytes:
     literal = re.match(rb"(?:\\.|[^*?[\\])*", pattern, re.DOTALL)
     assert literal is not None
     return re.sub(rb"\\(.)", rb"\1", literal[0], flags=re.DOTALL)[:MAX_KEY_BYTES]
-
-
-def _expression_of(pattern: bytes) -> bytes:
-    r"""Return a pattern of Redis as a regular expression: `*`, `?`, `[abc]`, `[^a-c]`, and `\\` before any of these."""
-    wild = {b"*": b".*", b"?": b"."}
-    parts = re.findall(rb"\\(.)|(\[\^?[^\]]+\])|(.)", pattern, re.DOTALL)
-    return b"".join(re.escape(plain) or group or wild.get(one, re.escape(one)) for plain, group, one in parts)

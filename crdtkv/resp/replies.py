@@ -1,5 +1,6 @@
-"""The answers of the protocol of Redis (RESP 2): text, errors, whole numbers, bytes, None and lists of these."""
+"""The answers of the protocol of Redis, and their bytes in its versions 2 and 3 (RESP2, RESP3)."""
 
+from collections.abc import Iterable
 from typing import NamedTuple
 
 
@@ -15,22 +16,50 @@ class Failure(NamedTuple):
     text: str
 
 
-Reply = Status | Failure | int | bytes | list["Reply"] | None
+class Scored(NamedTuple):
+    """Members with their scores: a flat list in version 2, a list of pairs in version 3."""
+
+    pairs: list[tuple[bytes, float]]
+
+
+Reply = Status | Failure | Scored | int | float | bytes | list["Reply"] | set[bytes] | dict[bytes, "Reply"] | None
 OK = Status("OK")
 
 
-def encoded(reply: Reply) -> bytes:
+def encoded(reply: Reply, protocol: int = 2) -> bytes:
     """Return the bytes of an answer."""
     match reply:
-        case Status(text):
-            return b"+%b\r\n" % text.encode()
-        case Failure(text):
-            return b"-%b\r\n" % " ".join(text.split()).encode()
-        case None:
-            return b"$-1\r\n"
-        case int():
-            return b":%d\r\n" % reply
         case bytes():
             return b"$%d\r\n%b\r\n" % (len(reply), reply)
-        case list():
-            return b"*%d\r\n%b" % (len(reply), b"".join(map(encoded, reply)))
+        case Status(text) | Failure(text):
+            return b"%b%b\r\n" % (b"+" if isinstance(reply, Status) else b"-", " ".join(text.split()).encode())
+        case None:
+            return b"$-1\r\n" if protocol == 2 else b"_\r\n"
+        case int():
+            return b":%d\r\n" % reply
+        case float():
+            return encoded(digits(reply)) if protocol == 2 else b",%b\r\n" % digits(reply)
+    return _encoded_collection(reply, protocol)
+
+
+def digits(score: float) -> bytes:
+    """Return the shortest text of a score."""
+    return repr(score).removesuffix(".0").encode()
+
+
+def _encoded_collection(reply: Scored | list[Reply] | set[bytes] | dict[bytes, Reply], protocol: int) -> bytes:
+    if isinstance(reply, list):
+        return _aggregate(b"*", len(reply), reply, protocol)
+    if isinstance(reply, set):
+        return _aggregate(b"*" if protocol == 2 else b"~", len(reply), sorted(reply), protocol)
+    pairs: list[tuple[bytes, Reply]] = [*reply.items()] if isinstance(reply, dict) else [*reply.pairs]
+    flat = (part for pair in pairs for part in pair)
+    if protocol == 2:
+        return _aggregate(b"*", 2 * len(pairs), flat, protocol)
+    if isinstance(reply, dict):
+        return _aggregate(b"%", len(pairs), flat, protocol)
+    return _aggregate(b"*", len(pairs), ([*pair] for pair in pairs), protocol)
+
+
+def _aggregate(mark: bytes, length: int, items: Iterable[Reply], protocol: int) -> bytes:
+    return b"%b%d\r\n%b" % (mark, length, b"".join(encoded(item, protocol) for item in items))

@@ -1,21 +1,16 @@
-"""Conversion between the bytes of Redis and stored values, and what all groups of commands share."""
+"""Conversion between the bytes of Redis and stored values."""
 
 import contextlib
-from collections.abc import Awaitable, Callable, Iterable
 from typing import Any
 
 from crdtkv.client.codecs import CBOR
+from crdtkv.client.value_ref import ValueRef
 from crdtkv.client.values import element_bytes, element_value
-from crdtkv.crdt.number import Number
+from crdtkv.crdt.dotted import MAX_ELEMENTS
 from crdtkv.encoding import cbor, strict_json
 from crdtkv.encoding.json_text import json_text
-from crdtkv.errors import CrdtkvError, InvalidRequest
-from crdtkv.resp.replies import Reply
+from crdtkv.errors import CrdtkvError
 
-Arguments = list[bytes]
-Command = Callable[[Arguments], Awaitable[Reply]]
-#: By name: the least number of arguments, and the command.
-Table = dict[str, tuple[int, Command]]
 #: The first bytes of numbers, lists, true, false and null.
 _JSON_STARTS = b"-0123456789[tfn"
 
@@ -54,29 +49,16 @@ def spellings(argument: bytes) -> list[bytes]:
     """Return the encodings of the members that are shown as `argument`: Python programs store more than text."""
     found = {stored_member(argument): None, cbor.encode_value(argument): None}
     if argument[:1] in _JSON_STARTS:
-        with contextlib.suppress(ValueError, CrdtkvError, strict_json.NoJson, strict_json.Lossy):
+        with contextlib.suppress(ValueError, CrdtkvError):
             member = cbor.encode_value(strict_json.loads(argument.decode()))
             if shown_member(member) == argument:
                 found[member] = None
     return [*found]
 
 
-def number(argument: bytes) -> Number:
-    """Return a score or an amount.
-
-    Raises:
-        ValueError: it is no number.
-    """
-    text = argument.decode()
-    return int(text) if text.lstrip("+-").isdigit() else float(text)
-
-
-def pairs(arguments: Arguments) -> Iterable[tuple[bytes, str | bytes]]:
-    """Return the pairs of name and value.
-
-    Raises:
-        InvalidRequest: a value is missing.
-    """
-    if len(arguments) % 2:
-        raise InvalidRequest("each name needs a value")
-    return zip(arguments[::2], map(value_of, arguments[1::2]), strict=True)
+async def ask_about(collection: ValueRef, kind: str, names: list[bytes]) -> list[Any]:
+    """Return the answers to a query about any number of members or fields."""
+    found: list[Any] = []
+    for start in range(0, len(names), MAX_ELEMENTS):
+        found += await collection.query(kind, names[start : start + MAX_ELEMENTS], None, None)
+    return found

@@ -90,6 +90,38 @@ async def test_collections(redis: Redis, eu: Client) -> None:
     assert types == ["set", "hash", "zset", "none"]
 
 
+async def test_further_commands_of_collections(redis: Redis) -> None:
+    await redis.zadd("f:z", {"b": 1, "aa": 1, "c": 2, "d": 3.5})
+    assert await redis.zrange("f:z", 0, 1) == ["aa", "b"]  # ties in the order of their text, not of their length
+    assert await redis.zrevrangebyscore("f:z", "(3.5", "-inf", 1, 5, withscores=True) == [("b", 1), ("aa", 1)]
+    assert (await redis.zcount("f:z", "(1", "+inf"), await redis.zrank("f:z", "c")) == (2, 2)
+    assert (await redis.zremrangebyrank("f:z", 0, -4), await redis.zremrangebyscore("f:z", 2, 3)) == (1, 1)
+    assert await redis.zmscore("f:z", ["aa", "b", "c", "d"]) == [None, 1, None, 3.5]
+    await redis.hset("f:h", mapping={"a": "one", "b": "2"})
+    assert (await redis.hkeys("f:h"), await redis.hvals("f:h")) == (["a", "b"], ["one", "2"])
+    assert (await redis.hexists("f:h", "a"), await redis.hscan("f:h", match="b*")) == (True, (0, {"b": "2"}))
+    await asyncio.gather(redis.sadd("f:s", "a", "b"), redis.sadd("f:t", "b", "c"))
+    assert (await redis.sinter("f:s", "f:t"), await redis.sdiff("f:s", "f:t")) == ({"b"}, {"a"})
+    assert await redis.smismember("f:s", ["c", "a"]) == [0, 1]
+
+
+async def test_one_command_on_one_key_is_atomic(redis: Redis) -> None:
+    with pytest.raises(ResponseError, match="not a valid float"):
+        await redis.execute_command("ZADD", "a:z", 1, "p", "nan", "q")
+    assert await redis.zcard("a:z") == 0
+    for number in range(10):
+        writing = asyncio.ensure_future(redis.hset("a:h", mapping={"x": number, "y": number}))
+        while not writing.done():
+            assert len(set(await redis.hmget("a:h", "x", "y"))) == 1
+        await writing
+
+
+async def test_an_overwritten_counter_does_not_return_when_the_string_expires(redis: Redis) -> None:
+    await redis.incr("a:n")
+    await redis.set("a:n", "x", px=1)
+    assert await eventually(lambda: redis.get("a:n"), lambda value: value != "x") is None
+
+
 async def test_keys_are_found(redis: Redis) -> None:
     names = {f"matched:{number}" for number in range(40)}
     await redis.mset(dict.fromkeys(names, "x"))

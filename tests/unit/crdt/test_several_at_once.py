@@ -100,12 +100,23 @@ def test_scores_that_were_set_together_are_superseded_one_by_one() -> None:
             do(board, "a", "set", *wrong)
 
 
+def test_a_section_is_removed_as_its_coordinator_sees_it() -> None:
+    board = do(Entry.empty("board"), "a", "set", P, 1, Q, 2, b"\x61r", 3)
+    assert value_of(do(board, "a", "remove", [2, float("inf"), None, -1]).state, None) == {"p": 1, "r": 3}
+    concurrent = everywhere(do(board, "a", "remove", [0, 9, None, None]), do(board, "b", "set", P, 5))
+    assert value_of(concurrent.state, None) == {"p": 5}
+    for wrong in ([], [0, float("nan"), 0, 0], [0, 1, 0.5, 0]):
+        with pytest.raises(InvalidRequest):
+            do(board, "a", "remove", wrong)
+
+
 @pytest.mark.parametrize(
     ("type_tag", "operation", "is_new"),
     [
         ("board", ["set", P, 1], False),
         ("board", ["set", P, 1, Q, 2], True),
         ("board", ["remove", P, Q], True),
+        ("board", ["remove", [0, 1, None, None]], True),
         ("set", ["remove", P, Q], False),
         ("map", ["update", ["set", b"s"], "remove", P, Q], False),
         ("map", ["update", ["board", b"b"], "remove", P, Q], True),

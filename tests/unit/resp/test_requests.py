@@ -15,7 +15,8 @@ def commands(*pieces: bytes) -> list[list[bytes]]:
 
 
 def test_arrays_and_inline_commands_mix() -> None:
-    stream = b'PING\n\r\n*0\r\n*2\r\n$4\r\nECHO\r\n$3\r\n\r\n*\r\n  SET k"a b\\x41\\n" \'it\\\'s\' ""\r\n*1\r\n$0\r\n\r\n*1\r\n'
+    stream = b"PING\n\r\n*0\r\n*2\r\n$4\r\nECHO\r\n$3\r\n\r\n*\r\n"
+    stream += b'  SET k"a b\\x41\\n" \'it\\\'s\' ""\r\n*1\r\n$0\r\n\r\n*1\r\n'
     wanted = [[b"PING"], [b"ECHO", b"\r\n*"], [b"SET", b"ka bA\n", b"it's", b""], [b""]]
     for cut in range(len(stream)):
         assert commands(stream[:cut], stream[cut:]) == wanted

@@ -1,0 +1,47 @@
+"""`Command`: what the gateway knows of a command besides its meaning: its arguments, and which of them are keys."""
+
+from collections.abc import Awaitable, Callable
+from typing import NamedTuple
+
+from crdtkv.resp.replies import Reply
+
+Arguments = list[bytes]
+Handler = Callable[[Arguments], Awaitable[Reply]]
+#: The positions of keys as `COMMAND` reports them: the first, the last (-1: the last argument), and the step.
+Positions = tuple[int, int, int]
+
+NO_KEYS: Positions = (0, 0, 0)
+ONE_KEY: Positions = (1, 1, 1)
+ALL_KEYS: Positions = (1, -1, 1)
+
+
+class Command(NamedTuple):
+    """One command. `arity` counts the name, as in Redis; a negative one is a minimum."""
+
+    run: Handler
+    arity: int
+    keys: Positions = NO_KEYS
+    flag: str = ""
+
+    def takes(self, count: int) -> bool:
+        """Return whether the command takes so many arguments, not counting its name."""
+        return count + 1 == self.arity or 0 < -self.arity <= count + 1
+
+    def keys_in(self, arguments: Arguments) -> Arguments:
+        """Return the keys among the arguments."""
+        first, last, step = self.keys
+        return arguments[first - 1 : last if last > 0 else None : step] if first else []
+
+
+#: By name in lower case.
+Table = dict[str, Command]
+
+
+def reads(arity: int, run: Handler, keys: Positions = ONE_KEY) -> Command:
+    """Return a command that only reads."""
+    return Command(run, arity, keys, "readonly")
+
+
+def writes(arity: int, run: Handler, keys: Positions = ONE_KEY) -> Command:
+    """Return a command that may write."""
+    return Command(run, arity, keys, "write")
