@@ -6,6 +6,7 @@ would need a lock over all data centers is refused, with a text that says what t
 """
 
 import logging
+from typing import NamedTuple
 
 from crdtkv.client.client import Client
 from crdtkv.errors import CrdtkvError, InvalidRequest, WriteTimeout
@@ -17,6 +18,7 @@ from crdtkv.resp.sorted_sets import SortedSets
 from crdtkv.resp.strings import Strings
 from crdtkv.resp.table import Arguments, Command, Table
 
+NO_PASSWORD = "connect without a password: the gateway uses the permissions of its own certificate"  # noqa: S105
 NO_TRANSACTIONS = "send the commands without a transaction or script (redis-py: pipeline(transaction=False))"
 #: Unsupported commands, and what to use instead.
 REFUSED = {
@@ -24,7 +26,7 @@ REFUSED = {
     **dict.fromkeys(("subscribe", "psubscribe", "publish"), "use `crdtkv watch`, or a NATS stream"),
     **dict.fromkeys(("expire", "pexpire", "expireat", "persist"), "set the time to live with SET … EX seconds"),
     **dict.fromkeys(("setnx", "getset", "getdel"), "it needs a global write order; see docs/recipes.md"),
-    "auth": "connect without a password: the gateway uses the permissions of its own certificate",
+    "auth": NO_PASSWORD,
     "flushall": "use `crdtkv delete-prefix`",
     "flushdb": "use `crdtkv delete-prefix`",
 }
@@ -32,16 +34,51 @@ REFUSED = {
 log = logging.getLogger("crdtkv.resp")
 
 
+class Call(NamedTuple):
+    """A command with as many arguments as it takes."""
+
+    name: str
+    command: Command
+    arguments: Arguments
+
+    @property
+    def keys(self) -> Arguments:
+        """The keys that it names."""
+        return self.command.keys_in(self.arguments)
+
+    async def run(self) -> Reply:
+        """Carry it out; an error is an answer, too."""
+        try:
+            return await self.command.run(self.arguments)
+        except CrdtkvError as error:
+            code = {InvalidRequest: "ERR", WriteTimeout: "TIMEOUT"}.get(type(error), error.code.upper())
+            return Failure(f"{code} {error}")
+        except Exception as error:
+            log.exception("%s failed", self.name)
+            return Failure(f"ERR unexpected {type(error).__name__}: this is a bug in crdtkv")
+
+
+def call_of(table: Table, words: Arguments) -> Call | Failure:
+    """Return the call that a client's words ask for, or why it is refused."""
+    name, arguments = words[0][:64].decode(errors="replace").lower(), words[1:]
+    if name in REFUSED:
+        return Failure(f"ERR {name.upper()} is not supported: {REFUSED[name]}")
+    if name not in table:
+        return Failure(f"ERR unknown command {name!r}: docs/redis.md lists the supported commands")
+    if not table[name].takes(len(arguments)):
+        return Failure(f"ERR wrong number of arguments for {name!r} command")
+    return Call(name, table[name], arguments)
+
+
 class Commands:
-    """The commands on one bucket."""
+    """The commands on one bucket that do not depend on the connection."""
 
     def __init__(self, client: Client, bucket: str) -> None:
         self._client = client
-        self._table: Table = {
+        self.table: Table = {
             "ping": Command(self._ping, -1),
-            "echo": Command(self._echo, -2),
-            "select": Command(self._select, -2),
-            "hello": Command(self._hello, -1),
+            "echo": Command(self._echo, 2),
+            "select": Command(self._select, 2),
             "client": Command(self._ok, -2),
             "command": Command(self._nothing, -1),
             "config": Command(self._config, -2),
@@ -49,34 +86,7 @@ class Commands:
             **Keys(client, bucket).table,
         }
         for group in (Strings, Sets, Hashes, SortedSets, DistinctCounts):
-            self._table |= group(client.bucket(bucket)).table
-
-    async def run(self, command: Arguments) -> Reply:
-        """Carry out a command; an error is an answer, too."""
-        name, arguments = command[0].decode(errors="replace").lower(), command[1:]
-        try:
-            return await self._command_named(name, len(arguments)).run(arguments)
-        except CrdtkvError as error:
-            code = {InvalidRequest: "ERR", WriteTimeout: "TIMEOUT"}.get(type(error), error.code.upper())
-            return Failure(f"{code} {error}")
-        except Exception as error:
-            log.exception("%s failed", name)
-            return Failure(f"ERR unexpected {type(error).__name__}: this is a bug in crdtkv")
-
-    def _command_named(self, name: str, count: int) -> Command:
-        """Return a command that takes so many arguments.
-
-        Raises:
-            InvalidRequest: there is none.
-        """
-        if name in REFUSED:
-            raise InvalidRequest(f"{name.upper()} is not supported: {REFUSED[name]}")
-        if name not in self._table:
-            raise InvalidRequest(f"unknown command {name!r}: docs/redis.md lists the supported commands")
-        command = self._table[name]
-        if not command.takes(count):
-            raise InvalidRequest(f"wrong number of arguments for {name!r}")
-        return command
+            self.table |= group(client.bucket(bucket)).table
 
     async def _ping(self, arguments: Arguments) -> Reply:
         return arguments[0] if arguments else Status("PONG")
@@ -86,11 +96,6 @@ class Commands:
 
     async def _select(self, arguments: Arguments) -> Reply:
         return OK if arguments[0] == b"0" else Failure("ERR only database 0 exists: run one gateway per bucket")
-
-    async def _hello(self, arguments: Arguments) -> Reply:
-        if arguments and arguments[0] != b"2":
-            return Failure("NOPROTO only RESP2 is supported")
-        return [b"server", b"crdtkv", b"proto", 2]
 
     async def _ok(self, _: Arguments) -> Reply:
         return OK

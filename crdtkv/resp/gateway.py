@@ -1,24 +1,18 @@
-"""`Gateway`: accepts connections that speak the Redis protocol.
-
-The answers of a connection come in the order of its commands. Commands that arrive together are carried out together,
-as long as no two of them name the same key.
-"""
+"""`Gateway`: accepts connections that speak the Redis protocol, and moves their bytes."""
 
 import asyncio
 import contextlib
+import itertools
 import logging
 
 from crdtkv.errors import ProtocolError
 from crdtkv.resp.commands import Commands
-from crdtkv.resp.replies import OK, Failure, Reply, encoded
+from crdtkv.resp.connection import Connection
+from crdtkv.resp.replies import Failure, encoded
 from crdtkv.resp.requests import Requests
 from crdtkv.resp.table import Arguments
-from crdtkv.resp.transactions import Transactions
 
 READ_BYTES = 64 * 1024
-#: The most commands of a connection that are carried out together.
-TOGETHER_MAX = 64
-_ALL_ARE_KEYS = frozenset((b"mget", b"del", b"unlink", b"exists", b"pfcount", b"sunion", b"sinter", b"sdiff"))
 
 log = logging.getLogger("crdtkv.resp")
 
@@ -28,6 +22,7 @@ class Gateway:
 
     def __init__(self, commands: Commands) -> None:
         self._commands = commands
+        self._numbers = itertools.count(1)
         self._connections: set[asyncio.StreamWriter] = set()
 
     async def serve(self, host: str, port: int) -> asyncio.Server:
@@ -55,7 +50,7 @@ class Gateway:
             writer.close()
 
     async def _talk(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        requests, transactions = Requests(), Transactions()
+        requests, connection = Requests(), Connection(self._commands, next(self._numbers))
         while data := await reader.read(READ_BYTES):
             requests.feed(data)
             arrived: list[Arguments] = []
@@ -63,37 +58,13 @@ class Gateway:
             try:
                 while (command := requests.take()) is not None:
                     arrived.append(command)
-                    if command[0].lower() == b"quit":
-                        break
             except ProtocolError as error:
                 failure = Failure(f"ERR Protocol error: {error}")
-            for together in _divided(arrived):
-                running = [self._run(one, transactions.intercept(one[0].lower())) for one in together]
-                for reply in await asyncio.gather(*running):
-                    writer.write(encoded(reply))
+            async for answers in connection.answers(arrived):
+                writer.write(answers)
                 await writer.drain()
-            if any(command[0].lower() == b"quit" for command in arrived):
+            if connection.has_quit:
                 return
             if failure is not None:
                 writer.write(encoded(failure))
                 return
-
-    async def _run(self, command: Arguments, intercepted: Reply) -> Reply:
-        if command[0].lower() == b"quit":
-            return OK
-        return intercepted or await self._commands.run(command)
-
-
-def _divided(commands: list[Arguments]) -> list[list[Arguments]]:
-    """Divide commands into runs, so that no two of a run name the same key."""
-    runs: list[list[Arguments]] = []
-    named: set[bytes] = set()
-    for command in commands:
-        name, arguments = command[0].lower(), command[1:]
-        keys = set(arguments[::2] if name == b"mset" else arguments if name in _ALL_ARE_KEYS else arguments[:1])
-        if not runs or not keys or named & keys or len(runs[-1]) == TOGETHER_MAX:
-            runs.append([])
-            named = set()
-        runs[-1].append(command)
-        named |= keys
-    return runs

@@ -122,6 +122,29 @@ async def test_an_overwritten_counter_does_not_return_when_the_string_expires(re
     assert await eventually(lambda: redis.get("a:n"), lambda value: value != "x") is None
 
 
+async def exchange(redis: Redis, *lines: str) -> list[str]:
+    """Send inline commands and QUIT on a new connection; return the lines of the answers before the last."""
+    reader, writer = await asyncio.open_connection("127.0.0.1", redis.connection_pool.connection_kwargs["port"])
+    writer.write("\r\n".join([*lines, "QUIT", ""]).encode())
+    *answers, last = (await reader.read()).decode().splitlines()
+    writer.close()
+    assert last == "+OK"
+    return answers
+
+
+async def test_hello_changes_the_protocol_of_the_answers_that_follow(redis: Redis) -> None:
+    reads = "ZRANGE 3:z 0 -1 WITHSCORES", "HGETALL 3:h", "SMEMBERS 3:s", "GET 3:k"
+    answers = " ".join(await exchange(redis, "ZADD 3:z 1.5 m", "HELLO 4", *reads, "HELLO 3", *reads))
+    assert answers.startswith(":1 -NOPROTO unsupported protocol version *2 $1 m $3 1.5 *0 *0 $-1 %7 ")
+    assert answers.endswith(" *1 *2 $1 m ,1.5 %0 ~0 _")
+    async with Redis(port=redis.connection_pool.connection_kwargs["port"], protocol=3) as client:
+        assert await client.zscore("3:z", "m") == 1.5
+
+
+async def test_a_command_without_keys_sees_all_before_it_and_none_after_it(redis: Redis) -> None:
+    assert await exchange(redis, "SET o:1 x", "KEYS o:*", "SET o:2 x") == ["+OK", "*1", "$3", "o:1", "+OK"]
+
+
 async def test_keys_are_found(redis: Redis) -> None:
     names = {f"matched:{number}" for number in range(40)}
     await redis.mset(dict.fromkeys(names, "x"))

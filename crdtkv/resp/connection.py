@@ -1,0 +1,82 @@
+"""`Connection`: the state of one client, the commands about that state, and the order in which commands run.
+
+Answers come in the order of the commands. Commands that arrive together run together as long as no two of them name the
+same key. One that names no key, such as `KEYS` or `HELLO`, runs alone.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator
+
+from crdtkv.errors import InvalidRequest
+from crdtkv.resp.arguments import integer, syntax_error
+from crdtkv.resp.commands import NO_PASSWORD, Call, Commands, call_of
+from crdtkv.resp.replies import OK, Failure, Reply, encoded
+from crdtkv.resp.table import Arguments, Command, Table
+from crdtkv.resp.transactions import Transactions
+
+#: The most commands of a connection that run together.
+TOGETHER_MAX = 64
+#: The version of Redis whose replies the gateway follows. Clients choose their commands by it.
+REDIS_VERSION = "7.0.0"
+
+
+class Connection:
+    """One client. `number` is its id in this gateway."""
+
+    def __init__(self, commands: Commands, number: int) -> None:
+        self.number = number
+        self.protocol = 2
+        self.name = b""
+        self.has_quit = False
+        self._transactions = Transactions()
+        self._table: Table = {**commands.table, "hello": Command(self._hello, -1), "quit": Command(self._quit, -1)}
+
+    async def answers(self, arrived: list[Arguments]) -> AsyncIterator[bytes]:
+        """Run commands, up to a `QUIT`; yield the encoded answers of each group."""
+        together: list[Call] = []
+        named: set[bytes] = set()
+        for words in arrived:
+            call = self._transactions.intercept(words[0].lower()) or call_of(self._table, words)
+            keys = call.keys if isinstance(call, Call) else []
+            if together and (not keys or len(together) == TOGETHER_MAX or not named.isdisjoint(keys)):
+                yield await self._run(together)
+                together, named = [], set()
+            if not isinstance(call, Call):
+                yield encoded(call)
+            elif keys:
+                together.append(call)
+                named.update(keys)
+            else:
+                yield await self._run([call])
+                if self.has_quit:
+                    return
+        if together:
+            yield await self._run(together)
+
+    async def _run(self, calls: list[Call]) -> bytes:
+        replies = await asyncio.gather(*(call.run() for call in calls)) if calls[1:] else [await calls[0].run()]
+        return b"".join(encoded(reply, self.protocol) for reply in replies)
+
+    async def _hello(self, arguments: Arguments) -> Reply:
+        protocol, options = integer(arguments[0]) if arguments else self.protocol, arguments[1:]
+        if protocol not in (2, 3):
+            return Failure("NOPROTO unsupported protocol version")
+        if b"AUTH" in map(bytes.upper, options[::2]):
+            raise InvalidRequest(f"AUTH is not supported: {NO_PASSWORD}")
+        if options:
+            if len(options) != 2 or options[0].upper() != b"SETNAME":
+                raise syntax_error()
+            self.name = _checked_name(options[1])
+        self.protocol = protocol
+        server: dict[bytes, Reply] = {b"server": b"crdtkv", b"version": REDIS_VERSION.encode(), b"proto": protocol}
+        return server | {b"id": self.number, b"mode": b"standalone", b"role": b"master", b"modules": []}
+
+    async def _quit(self, _: Arguments) -> Reply:
+        self.has_quit = True
+        return OK
+
+
+def _checked_name(name: bytes) -> bytes:
+    if len(name) > 1024 or not all(33 <= byte <= 126 for byte in name):
+        raise InvalidRequest("a name must have at most 1024 printable ASCII characters, and no spaces")
+    return name
