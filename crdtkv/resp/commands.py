@@ -11,6 +11,7 @@ from typing import NamedTuple
 from crdtkv.client.client import Client
 from crdtkv.errors import CrdtkvError, InvalidRequest, WriteTimeout
 from crdtkv.resp.hashes import Hashes
+from crdtkv.resp.introspection import Introspection
 from crdtkv.resp.keys import Keys
 from crdtkv.resp.replies import OK, Failure, Reply, Status
 from crdtkv.resp.sets import DistinctCounts, Sets
@@ -74,15 +75,12 @@ class Commands:
     """The commands on one bucket that do not depend on the connection."""
 
     def __init__(self, client: Client, bucket: str) -> None:
-        self._client = client
+        self.introspection = Introspection(client, bucket)
         self.table: Table = {
             "ping": Command(self._ping, -1),
             "echo": Command(self._echo, 2),
             "select": Command(self._select, 2),
-            "client": Command(self._ok, -2),
-            "command": Command(self._nothing, -1),
-            "config": Command(self._config, -2),
-            "info": Command(self._info, -1),
+            **self.introspection.table,
             **Keys(client, bucket).table,
         }
         for group in (Strings, Sets, Hashes, SortedSets, DistinctCounts):
@@ -96,16 +94,3 @@ class Commands:
 
     async def _select(self, arguments: Arguments) -> Reply:
         return OK if arguments[0] == b"0" else Failure("ERR only database 0 exists: run one gateway per bucket")
-
-    async def _ok(self, _: Arguments) -> Reply:
-        return OK
-
-    async def _nothing(self, _: Arguments) -> Reply:
-        return []
-
-    async def _config(self, arguments: Arguments) -> Reply:
-        """Answer programs that look for settings: there are none."""
-        return [part for name in arguments[1:] for part in (name, b"")]
-
-    async def _info(self, _: Arguments) -> Reply:
-        return f"# Server\r\nserver_name:crdtkv\r\ndatacenter:{self._client.datacenter}\r\n".encode()

@@ -6,18 +6,18 @@ same key. One that names no key, such as `KEYS` or `HELLO`, runs alone.
 
 import asyncio
 from collections.abc import AsyncIterator
+from functools import partial
 
 from crdtkv.errors import InvalidRequest
 from crdtkv.resp.arguments import integer, syntax_error
 from crdtkv.resp.commands import NO_PASSWORD, Call, Commands, call_of
+from crdtkv.resp.introspection import REDIS_VERSION, describe_commands
 from crdtkv.resp.replies import OK, Failure, Reply, encoded
 from crdtkv.resp.table import Arguments, Command, Table
 from crdtkv.resp.transactions import Transactions
 
 #: The most commands of a connection that run together.
 TOGETHER_MAX = 64
-#: The version of Redis whose replies the gateway follows. Clients choose their commands by it.
-REDIS_VERSION = "7.0.0"
 
 
 class Connection:
@@ -27,9 +27,16 @@ class Connection:
         self.number = number
         self.protocol = 2
         self.name = b""
+        self._library = {b"LIB-NAME": b"", b"LIB-VER": b""}
         self.has_quit = False
         self._transactions = Transactions()
-        self._table: Table = {**commands.table, "hello": Command(self._hello, -1), "quit": Command(self._quit, -1)}
+        self._table: Table = {
+            **commands.table,
+            "hello": Command(self._hello, -1),
+            "quit": Command(self._quit, -1),
+            "client": Command(self._client, -2),
+        }
+        self._table["command"] = Command(partial(describe_commands, self._table), -1)
 
     async def answers(self, arrived: list[Arguments]) -> AsyncIterator[bytes]:
         """Run commands, up to a `QUIT`; yield the encoded answers of each group."""
@@ -70,6 +77,25 @@ class Connection:
         self.protocol = protocol
         server: dict[bytes, Reply] = {b"server": b"crdtkv", b"version": REDIS_VERSION.encode(), b"proto": protocol}
         return server | {b"id": self.number, b"mode": b"standalone", b"role": b"master", b"modules": []}
+
+    async def _client(self, arguments: Arguments) -> Reply:
+        match [arguments[0].upper(), *arguments[1:]]:
+            case [b"ID"]:
+                return self.number
+            case [b"GETNAME"]:
+                return self.name or None
+            case [b"SETNAME", name]:
+                self.name = _checked_name(name)
+                return OK
+            case [b"SETINFO", what, value] if what.upper() in self._library:
+                self._library[what.upper()] = _checked_name(value)
+                return OK
+            case [b"INFO"]:
+                fields = self.number, self.name, self.protocol, *self._library.values()
+                return b"id=%d name=%b db=0 resp=%d lib-name=%b lib-ver=%b\n" % fields
+        raise InvalidRequest(
+            "unknown subcommand: CLIENT supports ID, INFO, GETNAME, SETNAME name and SETINFO name value"
+        )
 
     async def _quit(self, _: Arguments) -> Reply:
         self.has_quit = True

@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-import itertools
 import logging
 
 from crdtkv.errors import ProtocolError
@@ -22,7 +21,7 @@ class Gateway:
 
     def __init__(self, commands: Commands) -> None:
         self._commands = commands
-        self._numbers = itertools.count(1)
+        self._figures = commands.introspection
         self._connections: set[asyncio.StreamWriter] = set()
 
     async def serve(self, host: str, port: int) -> asyncio.Server:
@@ -40,17 +39,20 @@ class Gateway:
 
     async def _connected(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._connections.add(writer)
+        self._figures.connected += 1
+        self._figures.connections_received += 1
         try:
             with contextlib.suppress(ConnectionError):
                 await self._talk(reader, writer)
         except Exception:
             log.exception("a connection failed")
         finally:
+            self._figures.connected -= 1
             self._connections.discard(writer)
             writer.close()
 
     async def _talk(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        requests, connection = Requests(), Connection(self._commands, next(self._numbers))
+        requests, connection = Requests(), Connection(self._commands, self._figures.connections_received)
         while data := await reader.read(READ_BYTES):
             requests.feed(data)
             arrived: list[Arguments] = []
@@ -60,6 +62,7 @@ class Gateway:
                     arrived.append(command)
             except ProtocolError as error:
                 failure = Failure(f"ERR Protocol error: {error}")
+            self._figures.commands_received += len(arrived)
             async for answers in connection.answers(arrived):
                 writer.write(answers)
                 await writer.drain()

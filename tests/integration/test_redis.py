@@ -10,9 +10,10 @@ import pytest_asyncio
 from redis import ResponseError
 from redis.asyncio import Redis
 
-from crdtkv import Client
+from crdtkv import Client, InvalidRequest
 from crdtkv.local.cluster import LocalCluster
 from crdtkv.local.ports import free_ports
+from crdtkv.resp import introspection
 from crdtkv.resp.replies import encoded
 
 from .program import start
@@ -143,6 +144,35 @@ async def test_hello_changes_the_protocol_of_the_answers_that_follow(redis: Redi
 
 async def test_a_command_without_keys_sees_all_before_it_and_none_after_it(redis: Redis) -> None:
     assert await exchange(redis, "SET o:1 x", "KEYS o:*", "SET o:2 x") == ["+OK", "*1", "$3", "o:1", "+OK"]
+
+
+async def test_the_gateway_tells_the_truth_about_itself(redis: Redis) -> None:
+    before = await redis.info()
+    assert await exchange(redis, "CLIENT GETNAME", "CLIENT SETNAME web", "CLIENT GETNAME") == [
+        "$-1",
+        "+OK",
+        "$3",
+        "web",
+    ]
+    after = await redis.info("stats")
+    assert after["total_connections_received"] == before["total_connections_received"] + 1
+    assert after["total_commands_processed"] == before["total_commands_processed"] + 5
+    assert (before["datacenter"], "datacenter" in after) == ("eu", False)
+    assert await redis.config_get("data*", "nothing") == {"databases": "1"}
+    commands = await redis.command()
+    assert (commands["mset"]["arity"], commands["mset"]["step_count"], "lpush" in commands) == (-3, 2, False)
+    for refused in ("CONFIG SET timeout 1", "CLIENT TRACKING ON", "COMMAND DOCS"):
+        assert (await exchange(redis, refused))[0].startswith("-ERR")
+
+
+async def test_dbsize_counts_each_key_once_or_refuses(eu: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    dbsize = introspection.Introspection(eu, "carts").table["dbsize"].run
+    carts, before = eu.bucket("carts"), await dbsize([])
+    await asyncio.gather(carts.put("size:1", 1), carts.set("size:1").add(1), carts.board("size:2").set(1, 1))
+    assert await dbsize([]) == before + 2
+    monkeypatch.setattr(introspection, "COUNTED_MAX", 1)
+    with pytest.raises(InvalidRequest, match="crdtkv stats"):
+        await dbsize([])
 
 
 async def test_keys_are_found(redis: Redis) -> None:
