@@ -20,10 +20,9 @@ from crdtkv.resp.strings import Strings
 from crdtkv.resp.table import Arguments, Command, Table
 
 NO_PASSWORD = "connect without a password: the gateway uses the permissions of its own certificate"  # noqa: S105
-NO_TRANSACTIONS = "send the commands without a transaction or script (redis-py: pipeline(transaction=False))"
 #: Unsupported commands, and what to use instead.
 REFUSED = {
-    **dict.fromkeys(("exec", "watch", "discard", "eval", "evalsha"), NO_TRANSACTIONS),
+    **dict.fromkeys(("watch", "eval", "evalsha"), "it needs a global write order; see docs/recipes.md"),
     **dict.fromkeys(("subscribe", "psubscribe", "publish"), "use `crdtkv watch`, or a NATS stream"),
     **dict.fromkeys(("expire", "pexpire", "expireat", "persist"), "set the time to live with SET … EX seconds"),
     **dict.fromkeys(("setnx", "getset", "getdel"), "it needs a global write order; see docs/recipes.md"),

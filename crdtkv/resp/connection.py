@@ -32,6 +32,7 @@ class Connection:
         self._transactions = Transactions()
         self._table: Table = {
             **commands.table,
+            **self._transactions.table,
             "hello": Command(self._hello, -1),
             "quit": Command(self._quit, -1),
             "client": Command(self._client, -2),
@@ -43,7 +44,7 @@ class Connection:
         together: list[Call] = []
         named: set[bytes] = set()
         for words in arrived:
-            call = self._transactions.intercept(words[0].lower()) or call_of(self._table, words)
+            call = self._transactions.intercept(call_of(self._table, words))
             keys = call.keys if isinstance(call, Call) else []
             if together and (not keys or len(together) == TOGETHER_MAX or not named.isdisjoint(keys)):
                 yield await self._run(together)

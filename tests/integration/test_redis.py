@@ -14,7 +14,6 @@ from crdtkv import Client, InvalidRequest
 from crdtkv.local.cluster import LocalCluster
 from crdtkv.local.ports import free_ports
 from crdtkv.resp import introspection
-from crdtkv.resp.replies import encoded
 
 from .program import start
 from .waiting import eventually
@@ -196,11 +195,6 @@ async def test_a_pipeline_keeps_the_order_of_each_key(redis: Redis) -> None:
 
 
 async def test_what_is_refused_says_what_to_do_instead(redis: Redis) -> None:
-    async with redis.pipeline() as pipeline:
-        pipeline.set("r:x", "1")
-        with pytest.raises(ResponseError, match=r"pipeline\(transaction=False\)"):
-            await pipeline.execute()
-    assert await redis.get("r:x") is None
     for command, reason in (
         (("SUBSCRIBE", "x"), "crdtkv watch"),
         (("EXPIRE", "x", "1"), "SET … EX"),
@@ -230,18 +224,18 @@ async def test_redis_cli_and_junk(redis: Redis) -> None:
     assert await process.communicate() == (b"OK\n", None)
 
 
-@pytest.mark.parametrize(("ending", "reply"), [("EXEC", b"-EXECABORT"), ("discard", b"+OK")])
-async def test_no_command_of_a_refused_transaction_is_applied(redis: Redis, ending: str, reply: bytes) -> None:
-    reader, writer = await asyncio.open_connection("127.0.0.1", redis.connection_pool.connection_kwargs["port"])
+async def test_a_transaction_is_a_queued_batch(redis: Redis) -> None:
+    async with redis.pipeline() as pipeline:
+        pipeline.incr("multi:n").set("multi:s", "x").incr("multi:s").incr("multi:n")
+        first, _, failed, second = await pipeline.execute(raise_on_error=False)
+    assert (first, type(failed), second) == (1, ResponseError, 2)
+    answers = await exchange(redis, "EXEC", "MULTI", "MULTI", "GET multi:n", "EXEC")
+    assert [line.split()[0] for line in answers] == ["-ERR", "+OK", "-ERR", "+QUEUED", "*1", "$1", "2"]
 
-    def send(*commands: str) -> None:
-        writer.write(b"".join(encoded(command.encode().split()) for command in commands))
 
-    count = f"INCR multi:{ending}"
-    send("MULTI")
-    assert (await reader.readline()).startswith(b"-ERR MULTI")
-    assert await redis.ping()  # other connections are unaffected
-    send(count, ending, count, "QUIT", count)
-    assert [line.split()[0] for line in (await reader.read()).splitlines()] == [b"-ERR", reply, b":1", b"+OK"]
-    writer.close()
-    assert await redis.get(f"multi:{ending}") == "1"
+@pytest.mark.parametrize("ending", [["DISCARD"], ["GET", "EXEC"], ["NOPE", "EXEC"], []])
+async def test_no_command_of_an_abandoned_transaction_is_applied(redis: Redis, ending: list[str]) -> None:
+    answers = await exchange(redis, "MULTI", "INCR multi:never", *ending)
+    assert answers[:2] == ["+OK", "+QUEUED"]
+    assert answers[-1].startswith("-EXECABORT") == ("EXEC" in ending)
+    assert await redis.get("multi:never") is None
