@@ -1,11 +1,11 @@
 """The protocol of Redis in front of a cluster, for programs and tools that speak it.
 
-requests     bytes as commands
-replies      what an answer can be, and its bytes
-values       stored values as Redis shows them
-strings      the commands for strings and numbers
-collections  the commands for sets, hashes, sorted sets and distinct counts
-keys         the commands for keys of any type
-commands     all commands by name, and why some are refused
-gateway      connections: commands in, answers out, in order
+requests, replies                   the bytes of commands and answers
+arguments, patterns, values         numbers, options, globs and stored values as Redis has them
+table                               the arity and the keys of a command
+strings, sets, hashes, sorted_sets  the commands for each type
+keys, introspection                 the commands for keys of any type, and about the gateway
+commands, refusals                  all commands by name, and why some are refused
+connection, transactions            the state of one client, and the order in which its commands run
+gateway                             sockets
 """

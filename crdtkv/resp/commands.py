@@ -2,7 +2,7 @@
 
 Each type of Redis is one of crdtkv: strings are registers, `INCR` counts in a counter, hashes are maps, sorted sets are
 boards, and so on. Text is stored as text, so that programs that use crdtkv itself read the same values. A command that
-would need a lock over all data centers is refused, with a text that says what to do instead.
+has no meaning here is refused (`refusals`).
 """
 
 import logging
@@ -13,23 +13,12 @@ from crdtkv.errors import CrdtkvError, InvalidRequest, WriteTimeout
 from crdtkv.resp.hashes import Hashes
 from crdtkv.resp.introspection import Introspection
 from crdtkv.resp.keys import Keys
+from crdtkv.resp.refusals import refusal
 from crdtkv.resp.replies import OK, Failure, Reply, Status
 from crdtkv.resp.sets import DistinctCounts, Sets
 from crdtkv.resp.sorted_sets import SortedSets
 from crdtkv.resp.strings import Strings
 from crdtkv.resp.table import Arguments, Command, Table
-
-NO_PASSWORD = "connect without a password: the gateway uses the permissions of its own certificate"  # noqa: S105
-#: Unsupported commands, and what to use instead.
-REFUSED = {
-    **dict.fromkeys(("watch", "eval", "evalsha"), "it needs a global write order; see docs/recipes.md"),
-    **dict.fromkeys(("subscribe", "psubscribe", "publish"), "use `crdtkv watch`, or a NATS stream"),
-    **dict.fromkeys(("expire", "pexpire", "expireat", "persist"), "set the time to live with SET … EX seconds"),
-    **dict.fromkeys(("setnx", "getset", "getdel"), "it needs a global write order; see docs/recipes.md"),
-    "auth": NO_PASSWORD,
-    "flushall": "use `crdtkv delete-prefix`",
-    "flushdb": "use `crdtkv delete-prefix`",
-}
 
 log = logging.getLogger("crdtkv.resp")
 
@@ -61,8 +50,8 @@ class Call(NamedTuple):
 def call_of(table: Table, words: Arguments) -> Call | Failure:
     """Return the call that a client's words ask for, or why it is refused."""
     name, arguments = words[0][:64].decode(errors="replace").lower(), words[1:]
-    if name in REFUSED:
-        return Failure(f"ERR {name.upper()} is not supported: {REFUSED[name]}")
+    if reason := refusal(name, arguments):
+        return Failure(f"ERR {reason}")
     if name not in table:
         return Failure(f"ERR unknown command {name!r}: docs/redis.md lists the supported commands")
     if not table[name].takes(len(arguments)):

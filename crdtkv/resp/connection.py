@@ -10,8 +10,9 @@ from functools import partial
 
 from crdtkv.errors import InvalidRequest
 from crdtkv.resp.arguments import integer, syntax_error
-from crdtkv.resp.commands import NO_PASSWORD, Call, Commands, call_of
+from crdtkv.resp.commands import Call, Commands, call_of
 from crdtkv.resp.introspection import REDIS_VERSION, describe_commands
+from crdtkv.resp.refusals import NO_PASSWORD
 from crdtkv.resp.replies import OK, Failure, Reply, encoded
 from crdtkv.resp.table import Arguments, Command, Table
 from crdtkv.resp.transactions import Transactions

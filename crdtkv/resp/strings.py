@@ -82,8 +82,6 @@ class Strings:
 
 def _ttl(options: Arguments) -> float:
     """Return the seconds to live that the options of `SET` give; a time in the past gives the shortest."""
-    if options[0].upper() in (b"NX", b"XX", b"GET"):
-        raise InvalidRequest(f"{options[0].decode().upper()} is not supported: it needs a global write order")
     if len(options) != 2 or options[0].upper() not in _EXPIRIES:
         raise syntax_error()
     (units, is_absolute), number = _EXPIRIES[options[0].upper()], integer(options[1])

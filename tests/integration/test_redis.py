@@ -92,6 +92,7 @@ async def test_collections(redis: Redis, eu: Client) -> None:
 
 async def test_further_commands_of_collections(redis: Redis) -> None:
     await redis.zadd("f:z", {"b": 1, "aa": 1, "c": 2, "d": 3.5})
+    assert await redis.zadd("f:options", {"NX": 1}) == 1  # a member, not an option
     assert await redis.zrange("f:z", 0, 1) == ["aa", "b"]  # ties in the order of their text, not of their length
     assert await redis.zrevrangebyscore("f:z", "(3.5", "-inf", 1, 5, withscores=True) == [("b", 1), ("aa", 1)]
     assert (await redis.zcount("f:z", "(1", "+inf"), await redis.zrank("f:z", "c")) == (2, 2)
@@ -200,6 +201,9 @@ async def test_what_is_refused_says_what_to_do_instead(redis: Redis) -> None:
         (("EXPIRE", "x", "1"), "SET … EX"),
         (("SET", "x", "1", "NX"), "NX is not supported"),
         (("SET", "x", "1", "EX", "0"), "invalid expire time"),
+        (("SET", "x", "1", "EX", "9", "nx"), "NX is not supported"),
+        (("ZADD", "x", "CH", "GT", "1", "m"), "GT is not supported"),
+        (("LPUSH", "x", "1"), "LPUSH is not supported: there are no lists"),
         (("SCAN", "-1"), "invalid cursor"),
         (("NOPE",), "unknown command 'nope'"),
         (("GET",), "wrong number of arguments"),
@@ -233,7 +237,7 @@ async def test_a_transaction_is_a_queued_batch(redis: Redis) -> None:
     assert [line.split()[0] for line in answers] == ["-ERR", "+OK", "-ERR", "+QUEUED", "*1", "$1", "2"]
 
 
-@pytest.mark.parametrize("ending", [["DISCARD"], ["GET", "EXEC"], ["NOPE", "EXEC"], []])
+@pytest.mark.parametrize("ending", [["DISCARD"], ["GET", "EXEC"], ["NOPE", "EXEC"], ["SET k v NX", "EXEC"], []])
 async def test_no_command_of_an_abandoned_transaction_is_applied(redis: Redis, ending: list[str]) -> None:
     answers = await exchange(redis, "MULTI", "INCR multi:never", *ending)
     assert answers[:2] == ["+OK", "+QUEUED"]
