@@ -22,12 +22,16 @@ _NAMES_BY_REASON = {
     "there are no geospatial indexes": """geoadd geodist geohash geopos georadius georadius_ro georadiusbymember
         georadiusbymember_ro geosearch geosearchstore""",
     "there are no bitmaps; use a set": "setbit getbit bitcount bitpos bitop bitfield bitfield_ro",
-    "there are no scripts; send the commands themselves": "eval evalsha eval_ro evalsha_ro script fcall fcall_ro function",
+    "there are no scripts; send the commands themselves": """eval evalsha eval_ro evalsha_ro script fcall fcall_ro
+        function""",
     "use `crdtkv watch`, or a NATS stream": """subscribe psubscribe ssubscribe unsubscribe punsubscribe sunsubscribe
         publish spublish pubsub monitor""",
     "counters are integers; use ZINCRBY for fractions": "incrbyfloat hincrbyfloat",
     "read the result and write it with a second command": """sunionstore sinterstore sdiffstore zunionstore
         zinterstore zdiffstore zrangestore""",
+    "read the collections and compute it in the client": """srandmember hrandfield zrandmember sintercard zunion zinter
+        zdiff zintercard""",
+    "use TTL or PTTL": "expiretime pexpiretime",
     "PFCOUNT counts the union of several keys": "pfmerge",
     "members are ordered by score; use ZRANGE or ZSCAN": "zrangebylex zrevrangebylex zlexcount zremrangebylex",
     "use `crdtkv delete-prefix`": "flushall flushdb",
