@@ -2,20 +2,24 @@
 
 The coordinator sends the context of its own entry. Replicas answer with the part that it lacks, and are compared by
 their contexts. The result is the coordinator's entry merged with those parts. Replicas that lack some of the result get
-the recent changes, and the whole entry only if they have not seen the basis of those.
+the last change, more of them each time that they have not seen the basis, and finally the whole entry.
 """
 
 from collections.abc import Sequence
+from typing import Final
 
 from crdtkv.causality.context import CausalContext
 from crdtkv.crdt.entry import Entry
 from crdtkv.errors import InsufficientStorage
 from crdtkv.node.kernel.calls import BEHIND
 from crdtkv.node.quorum_calls.read_repair import RepairCall
-from crdtkv.node.replica.recent_deltas import Change
+from crdtkv.node.replica.recent_deltas import CHANGES_MAX, Change
 from crdtkv.quorum.read_call import ReadCall
 from crdtkv.quorum.tally import Joint
 from crdtkv.wire.node_messages import ReplicaEntry, WriteReplica
+
+#: How many changes a stale replica is sent, try by try. It usually lacks one write that is on its way.
+_CHANGES_BY_TRY: Final = (1, 8, CHANGES_MAX)
 
 
 class LargeRead(ReadCall):
@@ -64,12 +68,12 @@ class LargeRepairCall(RepairCall):
 
     _result: Entry
     _is_durable: bool
-    #: The replicas that were sent changes and not yet the whole entry.
-    _sent_changes: set[str]
+    #: How often each replica was sent changes; one that was sent the whole entry is left out.
+    _tries: dict[str, int]
 
     def start_with(self, stale: Sequence[str], read: LargeRead, is_durable: bool) -> None:
         """Send each stale replica what it lacks; `is_durable` says whether this node's part is durable."""
-        self._result, self._is_durable, self._sent_changes = read.merged, is_durable, set()
+        self._result, self._is_durable, self._tries = read.merged, is_durable, {}
         me, key, local = self._cluster.node, self._key, self._local
         are_homes = all(self._responsibles[replica].is_home for replica in (me, *stale))
         # The parts are relative to `own`, which this node may have dropped since.
@@ -88,32 +92,29 @@ class LargeRepairCall(RepairCall):
             self._holds(me)
         for replica in stale:
             if replica != me:
-                self._send_changes(replica, read.seen[replica])
+                self._send_changes(replica, 0, read.seen[replica])
         self._progress()
 
     def refused(self, replica: str, code: str) -> None:
-        """Send the whole entry to a replica that has not seen the basis of the changes."""
-        if code == BEHIND and replica in self._sent_changes:
-            self._sent_changes.remove(replica)
-            self._send_whole(replica)
+        """Send more to a replica that has not seen the basis of the changes."""
+        if code == BEHIND and replica in self._tries:
+            self._send_changes(replica, self._tries.pop(replica), None)
         else:
             self.lost(replica)
 
-    def _send_changes(self, replica: str, seen: CausalContext | None) -> None:
-        """Send the changes that lead to this node's present entry, which includes the result."""
+    def _send_changes(self, replica: str, tries: int, seen: CausalContext | None) -> None:
+        """Send changes that lead to the result, or else the whole result; `seen` is the replica's context, if known."""
         key, local = self._key, self._local
-        if seen is None:
-            change = local.changed_lately(key)
-        else:
+        change: Change | None = None
+        if seen is not None:
             lacking = local.lacking(key, seen)
             change = None if lacking is None else Change(seen, lacking)
-        if change is None:
-            self._send_whole(replica)
+        elif tries < len(_CHANGES_BY_TRY):
+            change = local.changed_lately(key, _CHANGES_BY_TRY[tries])
+        if change is None or not change.makes_up(self._result.context):
+            whole = WriteReplica(self._number, key.identity, self._result.to_bytes(), 0)
+            self._step.answer(replica, whole, self._is_durable)
             return
-        self._sent_changes.add(replica)
+        self._tries[replica] = tries + 1
         message = WriteReplica(self._number, key.identity, change.delta.to_bytes(), 0, [*change.basis.to_wire()])
         self._step.answer(replica, message, local.entry(key)[1])
-
-    def _send_whole(self, replica: str) -> None:
-        message = WriteReplica(self._number, self._key.identity, self._result.to_bytes(), 0)
-        self._step.answer(replica, message, self._is_durable)

@@ -66,7 +66,7 @@ def test_a_replica_that_is_far_behind_gets_the_whole_entry_before_the_answer() -
     cluster = cluster_with(500)
     add_only_at(cluster, cluster.homes[0], *(cbor.encode_value(number) for number in range(70)))
     assert ask(cluster, cluster.homes[0], "LOCAL_ALL", "size") == 570
-    assert cluster.counted("deltas_refused") == 2
+    assert cluster.counted("deltas_refused") == 2 * 3
     all_equal(cluster, SET)
 
 
