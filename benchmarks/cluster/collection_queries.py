@@ -4,7 +4,7 @@ One data center of three nodes, and one caller that waits for each answer. The t
 times a query that directly follows a change of the same collection. The figures are medians in milliseconds; the target
 for each ratio is 3 or less.
 
-Needs: the Python packages redis and hiredis for the rows of the gateway.
+Needs: the Python package redis for the rows of the gateway.
 
 Run: python benchmarks collection_queries [--calls 100] [--elements 10000] [--level LOCAL_QUORUM]
 """
@@ -59,8 +59,8 @@ def cases(kv: crdtkv.Client, redis: Any) -> dict[str, tuple[Step, Step]]:
 
 
 async def gateway(kv: crdtkv.Client, stack: AsyncExitStack) -> Any:
-    """Return a redis-py client of a gateway in this process, None if the packages are missing."""
-    if not all(map(importlib.util.find_spec, ("redis", "hiredis"))):
+    """Return a redis-py client of a gateway in this process, None if the package is missing."""
+    if importlib.util.find_spec("redis") is None:
         return None
     from redis.asyncio import Redis
 

@@ -12,6 +12,7 @@ from crdtkv.crdt.causal import CausalState
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.map import Field, Map
 from crdtkv.crdt.queries import Query
+from crdtkv.crdt.registry import is_of_several
 from crdtkv.errors import InvalidRequest, ProtocolError
 from crdtkv.ids import check_name, identity_prefix, key_bytes
 from crdtkv.quorum.level import ConsistencyLevel
@@ -137,7 +138,16 @@ class ValueRef:
         ttl: Ttl = None,
     ) -> Written:
         """Execute an operation that returns nothing else. Parameters and errors are those of `change`."""
-        return Written.of(self.identity, await self.change(operation, arguments, consistency, timeout, context, ttl))
+        try:
+            reply = await self.change(operation, arguments, consistency, timeout, context, ttl)
+        except InvalidRequest as error:
+            # An older node can only say that it does not understand the operation.
+            if not self.changes_several and is_of_several(self.type_tag, operation, arguments):
+                error.add_note(
+                    f"{SEVERAL_AT_ONCE} needs cluster version 3: upgrade all nodes, then run `crdtkv upgrade`"
+                )
+            raise
+        return Written.of(self.identity, reply)
 
     def change(
         self,

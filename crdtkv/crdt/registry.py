@@ -60,18 +60,21 @@ OPERATIONS: frozenset[str] = frozenset().union(*(state_type.operations for state
 
 def changes_several(type_tag: str, operation: str, arguments: list[object]) -> bool:
     """Return whether an operation is one on several fields of a map or members of a board, which older nodes lack."""
-    name: object = operation
-    changed: object = type_tag
-    count = len(arguments)
-    if type_tag == Map.type_tag and operation == "update" and count > 1:
-        path, name, count = arguments[0], arguments[1], count - 2
-        if type(path) is list and len(path) > 1:
-            changed = path[-2]
-    if changed == Board.type_tag:
-        return (name == "set" and count > 2) or (
-            name == "remove" and (count > 1 or (count == 1 and type(arguments[-1]) is list))
+    if type_tag == Map.type_tag and operation == "update" and len(arguments) > 1:
+        path = arguments[0]
+        return is_of_several(
+            path[-2] if type(path) is list and len(path) > 1 else type_tag, arguments[1], arguments[2:]
         )
-    return changed == Map.type_tag and name in OF_SEVERAL_FIELDS
+    return type_tag == Board.type_tag and is_of_several(type_tag, operation, arguments)
+
+
+def is_of_several(type_tag: object, operation: object, arguments: list[object]) -> bool:
+    """Return the same for an operation on a key or field of this type, without the path to it."""
+    if type_tag != Board.type_tag:
+        return type_tag == Map.type_tag and operation in OF_SEVERAL_FIELDS
+    if operation == "remove":
+        return len(arguments) > 1 or (len(arguments) == 1 and type(arguments[0]) is list)
+    return operation == "set" and len(arguments) > 2
 
 
 def type_named(type_tag: str) -> type[CausalState]:

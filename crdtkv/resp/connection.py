@@ -93,8 +93,8 @@ class Connection:
                 self._library[what.upper()] = _checked_name(value)
                 return OK
             case [b"INFO"]:
-                fields = self.number, self.name, self.protocol, *self._library.values()
-                return b"id=%d name=%b db=0 resp=%d lib-name=%b lib-ver=%b\n" % fields
+                library = b"lib-name=%b lib-ver=%b" % (self._library[b"LIB-NAME"], self._library[b"LIB-VER"])
+                return b"id=%d name=%b db=0 resp=%d %b\n" % (self.number, self.name, self.protocol, library)
         raise InvalidRequest(
             "unknown subcommand: CLIENT supports ID, INFO, GETNAME, SETNAME name and SETINFO name value"
         )
