@@ -12,8 +12,9 @@ from crdtkv import hashing
 VERSION = "0.3.0"
 #: The newest cluster version that this package supports. New clusters begin with it.
 CLUSTER_VERSION: Final = 3
+SEVERAL_AT_ONCE: Final = "a change of several fields or scores"
 #: The operations that the first cluster version did not have, and the one that brought each.
-NEEDS_CLUSTER_VERSION: Final[Mapping[str, int]] = {"touch": 2}
+NEEDS_CLUSTER_VERSION: Final[Mapping[str, int]] = {"touch": 2, SEVERAL_AT_ONCE: 3}
 #: The cluster version from which on nodes send a write while they sync it. A node of an earlier version of the package
 #: does not notice a power loss, and could then give the dot of such a write to another one.
 SENT_WHILE_SYNCED: Final = 2

@@ -18,11 +18,15 @@ range order:2026-01 order:2026-02 --reverse --limit 20
 add cart:ada book lamp
 remove cart:ada lamp
 members cart:ada
+contains cart:ada book
+size cart:ada
 enable feature:search
 disable feature:search
 score players ada 10 --add
+rank players ada
 ranking players --to 10
 field user:1 counter:logins increment 1
+update user:1 --put name=Ada --increment logins=1 --delete draft
 watch user: --type register
 import users.jsonl
 export users.jsonl --prefix user:

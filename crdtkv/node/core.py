@@ -39,6 +39,7 @@ from crdtkv.wire.client_messages import (
     GetRequest,
     InspectRequest,
     MutateRequest,
+    QueryRequest,
     RangeRequest,
     ScanRequest,
     StatusRequest,
@@ -80,6 +81,7 @@ class NodeCore:
         operator = OperatorRequests(parts, settings.config, self.status)
         from_client: dict[type, Callable[[Peer, Any], None]] = {
             GetRequest: parts.coordinator.get,
+            QueryRequest: parts.coordinator.query,
             MutateRequest: parts.mutation_flow.mutate,
             ScanRequest: parts.coordinator.scan,
             RangeRequest: parts.coordinator.read_range,

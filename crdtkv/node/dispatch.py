@@ -21,6 +21,7 @@ from crdtkv.wire.client_messages import (
     ErrorReply,
     InspectRequest,
     MutateReply,
+    QueryReply,
     RepairRequest,
     ScanReply,
     StatusReply,
@@ -73,7 +74,7 @@ _ANSWERS: Final = frozenset(
     (
         ReplicaSuperseded, ReplicaEntry, DigestReply, PartitionRows, RootsReply, LeafReply,
         EntriesTaken, EntriesReply, MutateReply, ScanReply, StatusReply, ErrorReply, TombstonesReply, TombstonesDropped,
-        OperationFound,
+        OperationFound, QueryReply,
     )
 )  # fmt: skip
 _FORWARDED: Final = frozenset(ADMITTED)

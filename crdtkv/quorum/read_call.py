@@ -15,9 +15,6 @@ from collections.abc import Sequence
 from crdtkv.crdt.entry import Entry
 from crdtkv.quorum.tally import Joint, Outcome, Tally, tally_of
 
-#: The answer, in place of an entry, of a replica that holds less than the reading node.
-OLDER = b""
-
 
 class ReadQuorum:
     """Which replicas a read has asked, which are its spares, and how many have answered."""
@@ -92,14 +89,9 @@ class ReadCall(ReadQuorum):
         if self.count(replica):
             self._answers[replica] = entry
 
-    def result(self, known: Entry | None = None) -> tuple[bytes | None, list[str]]:
-        """Return the merged entry, and the replicas that hold another one; call once the outcome is reached.
-
-        `known` is the entry of the reading node, which replicas that answered `OLDER` lack in part.
-        """
+    def result(self) -> tuple[bytes | None, list[str]]:
+        """Return the merged entry, and the replicas that hold another one; call once the outcome is reached."""
         distinct = dict.fromkeys(answer for answer in self._answers.values() if answer)
-        if known is not None and OLDER in self._answers.values():
-            distinct[known.to_bytes()] = None
         merged = join(list(distinct))
         stale = sorted(replica for replica, answer in self._answers.items() if answer != merged)
         return merged, stale

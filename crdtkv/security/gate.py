@@ -22,6 +22,7 @@ from crdtkv.wire.client_messages import (
     InspectRequest,
     MutateReply,
     MutateRequest,
+    QueryRequest,
     RangeRequest,
     ScanRequest,
     TopologyRequest,
@@ -36,7 +37,7 @@ READ, WRITE, ADMIN = "read", "write", "admin"
 REFUSED_MAX = 1000
 _WRITE_ONLY = 1 << 60
 #: The action that a request of one key, or of one prefix, needs.
-_ACTIONS: dict[type, str] = {MutateRequest: WRITE, WaitRequest: READ, InspectRequest: ADMIN}
+_ACTIONS: dict[type, str] = {MutateRequest: WRITE, QueryRequest: READ, WaitRequest: READ, InspectRequest: ADMIN}
 
 
 class Passed(NamedTuple):

@@ -16,6 +16,8 @@ from crdtkv.wire.client_messages import (
     InspectRequest,
     MutateReply,
     MutateRequest,
+    QueryReply,
+    QueryRequest,
     RangeRequest,
     RepairRequest,
     RingRequest,
@@ -135,7 +137,7 @@ class Traced(NamedTuple):
 
 Message = (
     Hello | ReadsVersion | Beat | GoAway | SpreadReads | Traced | GetRequest | MutateRequest | ScanRequest
-    | TopologyRequest | StatusRequest | SurveyRequest
+    | TopologyRequest | StatusRequest | SurveyRequest | QueryRequest | QueryReply
     | RepairRequest | DatacenterRequest | RingRequest | UpgradeRequest | InspectRequest | WaitRequest | BackupRequest
     | EntriesReply | MutateReply | ScanReply | TopologyReply | StatusReply | ErrorReply | WatchRequest | WatchReply
     | ReadReplica | ReplicaEntry | DigestRead | DigestReply
@@ -153,6 +155,8 @@ NUMBERS: dict[type, int] = {
     Hello: 1,
     ReadsVersion: 75,
     GetRequest: 2,
+    QueryRequest: 90,
+    QueryReply: 91,
     MutateRequest: 3,
     ScanRequest: 69,
     TopologyRequest: 5,

@@ -24,6 +24,8 @@ from crdtkv.wire.client_messages import (
     InspectRequest,
     MutateReply,
     MutateRequest,
+    QueryReply,
+    QueryRequest,
     RangeRequest,
     RepairRequest,
     ScanReply,
@@ -72,7 +74,7 @@ NO_BOUND: Final = 1 << 62
 CONGESTED: Final = "congested"
 
 _ANSWERS_TO_CLIENTS: Final = frozenset(
-    (EntriesReply, MutateReply, ScanReply, WatchReply, StatusReply, TopologyReply, ErrorReply)
+    (EntriesReply, MutateReply, ScanReply, WatchReply, StatusReply, TopologyReply, ErrorReply, QueryReply)
 )
 _ANSWERS_TO_NODES: Final = frozenset(
     (
@@ -83,7 +85,7 @@ _ANSWERS_TO_NODES: Final = frozenset(
 _FROM_CLIENTS: Final = frozenset(
     (
         GetRequest, MutateRequest, ScanRequest, WatchRequest, StatusRequest, SurveyRequest, TopologyRequest,
-        RepairRequest, InspectRequest, WaitRequest, GeoWrite, BackupRequest, RangeRequest,
+        RepairRequest, InspectRequest, WaitRequest, GeoWrite, BackupRequest, RangeRequest, QueryRequest,
     )
 )  # fmt: skip
 #: Messages that may be refused for lack of room: requests that were not begun, and answers to reads.
@@ -91,7 +93,7 @@ _CAN_WAIT: Final = frozenset(
     (
         EntriesReply, ScanReply, WatchReply, StatusReply, TopologyReply, ReplicaEntry, PartitionRows, LeafReply,
         OperationFound, GetRequest, MutateRequest, WriteReplica, WriteReplicas, KeepHint, HandOff,
-        DigestRead, ApplyEntries, GiveEntries,
+        DigestRead, ApplyEntries, GiveEntries, QueryRequest, QueryReply,
     )
 )  # fmt: skip
 

@@ -12,6 +12,8 @@ from crdtkv.wire.client_messages import (
     EntriesReply,
     GetRequest,
     MutateRequest,
+    QueryReply,
+    QueryRequest,
     ScanReply,
     StatusReply,
     TopologyReply,
@@ -121,7 +123,7 @@ _WEIGHERS: dict[type, Callable[[Any], int]] = {
 } | dict.fromkeys(
     (
         RootsRequest, RootsReply, MembersPush, MembersReply, TombstonesRequest, TombstonesReply, TombstonesDropped,
-        DigestReply,
+        DigestReply, QueryRequest, QueryReply,
     ),
     _of_fields,
 )  # fmt: skip

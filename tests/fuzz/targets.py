@@ -16,15 +16,17 @@ from crdtkv.config.access import AccessConfig
 from crdtkv.config.loader import dump, load, parse
 from crdtkv.crdt.causal import Event
 from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.queries import answer, query_from_wire
 from crdtkv.encoding import cbor
 from crdtkv.errors import CrdtkvError, StorageError
 from crdtkv.ids import identity_of, parse_identity
 from crdtkv.node.kernel.events import BusMessage, Received, StreamMessage
 from crdtkv.node.watch.watch_cursor import Cursor
+from crdtkv.resp.requests import Requests
 from crdtkv.ring.topology import Topology
 from crdtkv.security.gate import Gate
 from crdtkv.security.principal import Principal
-from crdtkv.wire.client_messages import GetRequest, MutateRequest, ScanRequest, WatchRequest
+from crdtkv.wire.client_messages import GetRequest, MutateRequest, QueryRequest, ScanRequest, WatchRequest
 from crdtkv.wire.codec import decode_frame, encode_frame
 from crdtkv.wire.datacenter_messages import BusSender, Confirm, GeoBatch
 from crdtkv.wire.node_messages import WriteReplica
@@ -43,6 +45,16 @@ OPERATIONS: list[tuple[str, str, list[Any]]] = [
     ("flag", "enable", []),
     ("board", "increment", [b"\x01", 2]),
     ("hll", "add", [b"\x01"]),
+    ("map", "update", [[], "batch", ["board", b"b", "set", b"\x01", 1, b"\x02", 2], ["", b"n", "delete"]]),
+]
+QUERIES: list[list[Any]] = [
+    [[], "size"],
+    [[], "types", b"b"],
+    [[], "fields", "", b"b"],
+    [["set", b"s"], "has", b"\x01"],
+    [["board", b"b"], "scores", b"\x01"],
+    [["board", b"b"], "rank", 2, b"\x01"],
+    [["board", b"b"], "range", 1, -1.5, 9, 0, None],
 ]
 
 
@@ -71,6 +83,13 @@ def entry(data: bytes) -> None:
         assert found.to_bytes() == data
         assert found.merge(found) == found
         found.merge(one)
+
+
+def query(data: bytes) -> None:
+    """What is accepted has an answer."""
+    wire, one = cbor.decode(data), entries()[-1]
+    if type(wire) is list:
+        cbor.encode(answer(one, query_from_wire(one.type_tag, wire), 0))
 
 
 class Node:
@@ -111,12 +130,19 @@ def frames() -> list[bytes]:
         encode_frame(0, list(writes)),
         encode_frame(0, [writes[0]._replace(context=context, operation_id=bytes(16), tried=["eu-2"])]),  # type: ignore[arg-type]
         encode_frame(0, [GetRequest(1, [KEY, KEY], "LOCAL_QUORUM", 1000)]),
+        encode_frame(0, [QueryRequest(1, identity_of("default", "map", "k"), one, "ONE", 1000) for one in QUERIES]),
         encode_frame(0, [ScanRequest(1, 0, [b"default\0register\0"], b"", 10, "ONE", 1000)]),
         encode_frame(0, [WatchRequest(1, [b"default\0register\0"], b"\x01", b"", 10, 0)]),
         encode_frame(0, [GeoBatch("us-1", US, encoded)]),  # type: ignore[arg-type]
         encode_frame(0, [Confirm("us", "eu-1.0000000000000000", [1], 0)]),
         encode_frame(0, [BusSender("us-1"), WriteReplica(1, KEY, entries()[0].to_bytes(), 0)]),
     ]
+
+
+def redis_request(data: bytes) -> None:
+    requests = Requests()
+    requests.feed(data)
+    assert all(iter(requests.take, None))
 
 
 def text(parse_text: Callable[[str], object]) -> Callable[[bytes], object]:
@@ -134,10 +160,12 @@ TARGETS: dict[str, Target] = {
     "node": Target(Node(), frames()),
     "gate": Target(gate, frames()),
     "entry": Target(entry, [one.to_bytes() for one in entries()]),
+    "query": Target(query, [cbor.encode(one) for one in QUERIES]),
     "context": Target(
         lambda data: from_client(cbor.decode(data)), [cbor.encode(one.context.to_wire()) for one in entries()]
     ),
     "topology": Target(Topology.from_json, [load(DATACENTERS).first_topology("eu").to_json()]),
+    "redis request": Target(redis_request, [b"*2\r\n$3\r\nGET\r\n$1\r\nk\r\n", b"SET 'k' \"\\x41\"\r\n"]),
     "identity": Target(parse_identity, [KEY]),
     "session": Target(text(Seen.from_token), [seen_token()]),
     "read context": Target(text(ReadContext.from_text), [ReadContext(KEY, entries()[0].context).to_text().encode()]),

@@ -113,8 +113,8 @@ def not_found_merged_as_deletion() -> Any:
     """A replica that has nothing is taken to say that the key is deleted."""
     result = ReadCall.result
 
-    def wrong(self: ReadCall, known: Entry | None = None) -> tuple[bytes | None, list[str]]:
-        merged, stale = result(self, known)
+    def wrong(self: ReadCall) -> tuple[bytes | None, list[str]]:
+        merged, stale = result(self)
         if merged is None or None not in self._answers.values():
             return merged, stale
         entry = Entry.from_bytes(merged)

@@ -18,8 +18,8 @@ class HotReads:
 
     def __init__(self) -> None:
         self.until_s: dict[bytes, float] = {}
-        #: The `SharedRead`s that further reads may join, by identity, level and timeout.
-        self.unsent: dict[tuple[bytes, str, float], Any] = {}
+        #: The `SharedRead`s that further reads may join, by identity, level, timeout and query.
+        self.unsent: dict[tuple[bytes, str, float, object], Any] = {}
 
     def learn(self, identity: bytes, now_s: float, for_s: float) -> None:
         """Count a key as hot for some seconds."""

@@ -21,7 +21,15 @@ from crdtkv.errors import Overloaded
 from crdtkv.node.kernel.events import Peer
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.quorum.level import ONE
-from crdtkv.wire.client_messages import ErrorReply, GetRequest, MutateRequest, RangeRequest, ScanRequest, WaitRequest
+from crdtkv.wire.client_messages import (
+    ErrorReply,
+    GetRequest,
+    MutateRequest,
+    QueryRequest,
+    RangeRequest,
+    ScanRequest,
+    WaitRequest,
+)
 from crdtkv.wire.messages import Message
 
 #: The cost of one request in units of about ten microseconds; a read that one replica answers is one unit.
@@ -41,7 +49,7 @@ PASSED_OVER_MAX: Final = 1_000
 #: The most units that may wait, whatever the estimated delay.
 UNITS_MAX: Final = 100 * BUDGET_MAX
 
-ADMITTED: Final = (GetRequest, MutateRequest, ScanRequest, RangeRequest, WaitRequest)
+ADMITTED: Final = (GetRequest, QueryRequest, MutateRequest, ScanRequest, RangeRequest, WaitRequest)
 _ONE: Final = ONE.to_wire()
 
 

@@ -19,7 +19,7 @@ from crdtkv.crdt.bounded_counter import BoundedCounter
 from crdtkv.crdt.causal import Event
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.outcome import counts, outcome_of
-from crdtkv.crdt.registry import OPERATIONS, TYPES
+from crdtkv.crdt.registry import OPERATIONS, TYPES, changes_several
 from crdtkv.encoding import cbor
 from crdtkv.errors import (
     CrdtkvError,
@@ -47,7 +47,7 @@ from crdtkv.node.replica.writes import Part
 from crdtkv.node.rights.rights import Rights
 from crdtkv.node.rights.rights_search import Waiting
 from crdtkv.quorum.level import majority
-from crdtkv.version import NEEDS_CLUSTER_VERSION
+from crdtkv.version import NEEDS_CLUSTER_VERSION, SEVERAL_AT_ONCE
 from crdtkv.wire.client_messages import MutateReply, MutateRequest
 from crdtkv.wire.messages import Message
 
@@ -155,6 +155,8 @@ class MutationFlow:
                 return None
         placing.check_load()
         self._check_writable(request)
+        if changes_several(key.type_tag, request.operation, request.arguments):
+            self._check_version(SEVERAL_AT_ONCE)
         self._elsewhere.check(key, level)
         read_first = self._read_first(key, request, seen, quorum)
         if read_first:

@@ -19,6 +19,7 @@ from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.kernel.responsible import Responsible
 from crdtkv.node.replica.entry_limits import disk_is_full
+from crdtkv.node.replica.recent_deltas import Change
 from crdtkv.node.replica.replica import Replica
 from crdtkv.node.replica.writes import Write
 
@@ -53,6 +54,10 @@ class LocalCopy:
         if not self._cluster.is_home(key.shard):
             return None
         return self._replica.entries.lacking(key.storage_key, seen)
+
+    def changed_lately(self, key: PlacedKey, last: int) -> Change | None:
+        """Return the `last` changes of this home replica's large entry as one; None if they are unknown."""
+        return self._replica.entries.recent.all_of(key.storage_key, last)
 
     def is_large(self, entry: Entry | None) -> bool:
         """Return whether an entry is so large that only differences of it are sent."""

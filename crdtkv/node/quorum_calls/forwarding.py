@@ -13,13 +13,13 @@ from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.requester import Requester
 from crdtkv.node.quorum_calls.latencies import Latencies
 from crdtkv.node.replica.operations import Operations
-from crdtkv.wire.client_messages import GetRequest, MutateRequest, RangeRequest, ScanRequest
+from crdtkv.wire.client_messages import GetRequest, MutateRequest, QueryRequest, RangeRequest, ScanRequest
 from crdtkv.wire.messages import Message
 
 #: No clock shows more: a wrong clock of a node must not produce a request that cannot be encoded.
 MAX_CLOCK_MS = 2**62
 
-Forwardable = GetRequest | MutateRequest | ScanRequest | RangeRequest
+Forwardable = GetRequest | QueryRequest | MutateRequest | ScanRequest | RangeRequest
 
 
 class ForwardCall(Call):

@@ -15,7 +15,7 @@ from crdtkv.node.quorum_calls.client_write import ClientWrite, Writer
 from crdtkv.node.quorum_calls.digest_reading import DigestReads
 from crdtkv.node.quorum_calls.hedging import Hedging
 from crdtkv.node.quorum_calls.ranging import RangeCall, RangePage, ReplicaSets
-from crdtkv.node.quorum_calls.reading import Failed, GetCall, Then
+from crdtkv.node.quorum_calls.reading import Failed, GetCall, Then, ThenEntry
 from crdtkv.node.quorum_calls.replica_selector import ReplicaSelector
 from crdtkv.node.quorum_calls.scanning import PageRequest, ScanCall, ScanThen
 from crdtkv.node.quorum_calls.shared_writing import MESSAGE_BYTES, SharedWrites
@@ -53,12 +53,14 @@ class QuorumCalls(Scheduled):
         is_for_write: bool = False,
         first: Sequence[str] = (),
         waits: list[Wait] | None = None,
+        then_large: ThenEntry | None = None,
     ) -> None:
         """Read a key from `required` of its responsible replicas, from those in `first` before others.
 
         Each answer is added to `waits`, those of `write` as well.
         """
         call = GetCall(self._kernel, self._local, self._selector, self._hedging, key, then, failed, is_for_write)
+        call.then_large = then_large
         if waits is not None:
             call.waits = waits
         call.start(responsibles, required, deadline_s, first)

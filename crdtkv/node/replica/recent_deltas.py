@@ -78,9 +78,9 @@ class RecentDeltas:
                 return reduce(Entry.merge, reversed(wanted))
         return None
 
-    def all_of(self, storage_key: bytes) -> Change | None:
-        """Return all kept changes of a key as one, None if there are none."""
-        changes = self._changes.get(storage_key)
+    def all_of(self, storage_key: bytes, last: int = CHANGES_MAX) -> Change | None:
+        """Return the kept changes of a key as one, at most the `last` ones; None if there are none."""
+        changes = [*self._changes.get(storage_key, ())][-last:]
         if not changes:
             return None
         return Change(changes[0].basis, reduce(Entry.merge, (delta for _, delta in changes)))

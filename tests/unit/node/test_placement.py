@@ -18,6 +18,7 @@ from crdtkv.wire.client_messages import (
     GetRequest,
     MutateReply,
     MutateRequest,
+    QueryRequest,
     RangeRequest,
     ScanReply,
     ScanRequest,
@@ -118,6 +119,8 @@ def test_scans_and_waits_are_forwarded(world: World) -> None:
     assert [row[0] for row in page.rows] == [KEY]  # type: ignore[index]
     ranged = answered(world, "eu-3", RangeRequest(0, [prefix], b"", b"\xff", False, 10, False, "LOCAL_QUORUM", 4000))
     assert ranged.rows == page.rows
+    size = QueryRequest(0, identity_prefix("there", "set") + b"k", [[], "size"], "LOCAL_QUORUM", 4000)
+    assert answered(world, "eu-3", size).result == b"\x00"
     waited = answered(world, "eu-2", WaitRequest(0, KEY, written.actor, written.counter, ["us"], 4000))
     assert isinstance(waited, MutateReply)
     refused = answered(world, "eu-2", WaitRequest(0, KEY, written.actor, written.counter, ["eu"], 4000))

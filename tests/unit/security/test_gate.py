@@ -17,6 +17,7 @@ from crdtkv.wire.client_messages import (
     InspectRequest,
     MutateReply,
     MutateRequest,
+    QueryRequest,
     RangeRequest,
     RepairRequest,
     RingRequest,
@@ -77,6 +78,7 @@ ALLOWED: list[Message] = [
     scan(b"default\0register\0user:"),
     RangeRequest(10, [b"default\0register\0user:"], b"", b"\xff", False, 10, False, "ONE", 1000),
     scan(b"default\0set\0user:7"),
+    QueryRequest(10, key("default", "user:1", "set"), [[], "size"], "ONE", 1000),
     watch(b"carts\0register\0", b"default\0register\0user:"),
     WaitRequest(10, key("carts", "1"), "eu-1.0", 1, [], 1000),
     TopologyRequest(10),
@@ -84,6 +86,7 @@ ALLOWED: list[Message] = [
 FORBIDDEN: list[Message] = [
     put(key("default", "user:1")),
     get(key("default", "order:1")),
+    QueryRequest(10, key("default", "order:1", "set"), [[], "size"], "ONE", 1000),
     get("carts\0register\x001"),
     scan(b"default\0register\0"),
     RangeRequest(10, [b"default\0register\0"], b"", b"\xff", False, 10, False, "ONE", 1000),
