@@ -8,7 +8,7 @@ from crdtkv.crdt.flags import DisableWinsFlag, EnableWinsFlag
 from crdtkv.crdt.hll import HyperLogLog
 from crdtkv.crdt.joined import MaxRegister, MinRegister
 from crdtkv.crdt.lww import LastWriterWins
-from crdtkv.crdt.map import FIELD_TYPES, Map
+from crdtkv.crdt.map import FIELD_TYPES, OF_SEVERAL_FIELDS, Map
 from crdtkv.crdt.register import Register
 from crdtkv.crdt.remove_wins_set import RemoveWinsSet
 from crdtkv.crdt.sets import AddWinsSet, GrowOnlySet
@@ -56,6 +56,25 @@ EXCLUSIVE = frozenset((BoundedCounter.type_tag,))
 CLEARED = frozenset((DisableWinsFlag.type_tag, RemoveWinsSet.type_tag, Map.type_tag))
 
 OPERATIONS: frozenset[str] = frozenset().union(*(state_type.operations for state_type in TYPES.values()))
+
+
+def changes_several(type_tag: str, operation: str, arguments: list[object]) -> bool:
+    """Return whether an operation is one on several fields of a map or members of a board, which older nodes lack."""
+    if type_tag == Map.type_tag and operation == "update" and len(arguments) > 1:
+        path = arguments[0]
+        return is_of_several(
+            path[-2] if type(path) is list and len(path) > 1 else type_tag, arguments[1], arguments[2:]
+        )
+    return type_tag == Board.type_tag and is_of_several(type_tag, operation, arguments)
+
+
+def is_of_several(type_tag: object, operation: object, arguments: list[object]) -> bool:
+    """Return the same for an operation on a key or field of this type, without the path to it."""
+    if type_tag != Board.type_tag:
+        return type_tag == Map.type_tag and operation in OF_SEVERAL_FIELDS
+    if operation == "remove":
+        return len(arguments) > 1 or (len(arguments) == 1 and type(arguments[0]) is list)
+    return operation == "set" and len(arguments) > 2
 
 
 def type_named(type_tag: str) -> type[CausalState]:

@@ -22,6 +22,7 @@ from crdtkv.wire.client_messages import (
     ErrorReply,
     InspectRequest,
     MutateReply,
+    QueryReply,
     RepairRequest,
     ScanReply,
     StatusReply,
@@ -77,7 +78,7 @@ _ANSWERS: Final = frozenset(
     (
         ReplicaSuperseded, ReplicaEntry, DigestReply, PartitionRows, RootsReply, LeafReply,
         EntriesTaken, EntriesReply, MutateReply, ScanReply, StatusReply, ErrorReply, TombstonesReply, TombstonesDropped,
-        OperationFound, OffersSettled,
+        OperationFound, OffersSettled, QueryReply,
     )
 )  # fmt: skip
 _FORWARDED: Final = frozenset(ADMITTED)

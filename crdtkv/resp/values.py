@@ -1,17 +1,18 @@
-"""Conversion between the bytes of Redis and stored values, and what all groups of commands share."""
+"""Conversion between the bytes of Redis and stored values."""
 
-from collections.abc import Awaitable, Callable, Iterable
+import contextlib
 from typing import Any
 
-from crdtkv.crdt.number import Number
+from crdtkv.client.codecs import CBOR
+from crdtkv.client.value_ref import ValueRef
+from crdtkv.client.values import element_bytes, element_value
+from crdtkv.crdt.dotted import MAX_ELEMENTS
+from crdtkv.encoding import cbor, strict_json
 from crdtkv.encoding.json_text import json_text
-from crdtkv.errors import InvalidRequest
-from crdtkv.resp.replies import Reply
+from crdtkv.errors import CrdtkvError
 
-Arguments = list[bytes]
-Command = Callable[[Arguments], Awaitable[Reply]]
-#: By name: the least number of arguments, and the command.
-Table = dict[str, tuple[int, Command]]
+#: The first bytes of numbers, lists, true, false and null.
+_JSON_STARTS = b"-0123456789[tfn"
 
 
 def value_of(argument: bytes) -> str | bytes:
@@ -34,22 +35,30 @@ def bytes_of(value: Any) -> bytes:
     return json_text(value).encode()
 
 
-def number(argument: bytes) -> Number:
-    """Return a score or an amount.
-
-    Raises:
-        ValueError: it is no number.
-    """
-    text = argument.decode()
-    return int(text) if text.lstrip("+-").isdigit() else float(text)
+def stored_member(argument: bytes) -> bytes:
+    """Return the encoding under which the gateway stores a member."""
+    return element_bytes(value_of(argument), CBOR)
 
 
-def pairs(arguments: Arguments) -> Iterable[tuple[bytes, str | bytes]]:
-    """Return the pairs of name and value.
+def shown_member(member: bytes) -> bytes:
+    """Return an encoded member as Redis shows it."""
+    return bytes_of(element_value(member, CBOR))
 
-    Raises:
-        InvalidRequest: a value is missing.
-    """
-    if len(arguments) % 2:
-        raise InvalidRequest("each name needs a value")
-    return zip(arguments[::2], map(value_of, arguments[1::2]), strict=True)
+
+def spellings(argument: bytes) -> list[bytes]:
+    """Return the encodings of the members that are shown as `argument`: Python programs store more than text."""
+    found = {stored_member(argument): None, cbor.encode_value(argument): None}
+    if argument[:1] in _JSON_STARTS:
+        with contextlib.suppress(ValueError, CrdtkvError):
+            member = cbor.encode_value(strict_json.loads(argument.decode()))
+            if shown_member(member) == argument:
+                found[member] = None
+    return [*found]
+
+
+async def ask_about(collection: ValueRef, kind: str, names: list[bytes]) -> list[Any]:
+    """Return the answers to a query about any number of members or fields."""
+    found: list[Any] = []
+    for start in range(0, len(names), MAX_ELEMENTS):
+        found += await collection.query(kind, names[start : start + MAX_ELEMENTS], None, None)
+    return found

@@ -17,6 +17,8 @@ from crdtkv.wire.client_messages import (
     InspectRequest,
     MutateReply,
     MutateRequest,
+    QueryReply,
+    QueryRequest,
     RangeRequest,
     RepairRequest,
     RingRequest,
@@ -139,7 +141,7 @@ class Traced(NamedTuple):
 
 Message = (
     Hello | ReadsVersion | Beat | GoAway | SpreadReads | Traced | GetRequest | MutateRequest | ScanRequest
-    | TopologyRequest | StatusRequest | SurveyRequest
+    | TopologyRequest | StatusRequest | SurveyRequest | QueryRequest | QueryReply
     | RepairRequest | DatacenterRequest | RingRequest | UpgradeRequest | InspectRequest | WaitRequest | BackupRequest
     | EntriesReply | MutateReply | ScanReply | TopologyReply | StatusReply | ErrorReply | WatchRequest | WatchReply
     | ReadReplica | ReplicaEntry | DigestRead | DigestReply
@@ -158,6 +160,8 @@ NUMBERS: dict[type, int] = {
     Hello: 1,
     ReadsVersion: 75,
     GetRequest: 2,
+    QueryRequest: 90,
+    QueryReply: 91,
     MutateRequest: 3,
     ScanRequest: 69,
     TopologyRequest: 5,

@@ -25,6 +25,8 @@ from crdtkv.wire.client_messages import (
     InspectRequest,
     MutateReply,
     MutateRequest,
+    QueryReply,
+    QueryRequest,
     RangeRequest,
     RepairRequest,
     ScanReply,
@@ -54,6 +56,7 @@ from crdtkv.wire.node_messages import (
     LeafReply,
     MembersPush,
     MembersReply,
+    OffersSettled,
     OperationFound,
     PartitionRows,
     Refusal,
@@ -73,18 +76,21 @@ NO_BOUND: Final = 1 << 62
 CONGESTED: Final = "congested"
 
 _ANSWERS_TO_CLIENTS: Final = frozenset(
-    (EntriesReply, MutateReply, ScanReply, WatchReply, StatusReply, TopologyReply, ErrorReply, EntriesRestored)
-)
+    (
+        EntriesReply, MutateReply, ScanReply, WatchReply, StatusReply, TopologyReply, ErrorReply, EntriesRestored,
+        QueryReply,
+    )
+)  # fmt: skip
 _ANSWERS_TO_NODES: Final = frozenset(
     (
         ReplicaEntry, DigestReply, ReplicaSuperseded, OperationFound, PartitionRows, RootsReply, LeafReply,
-        EntriesTaken, TombstonesReply, TombstonesDropped, Refusal,
+        EntriesTaken, TombstonesReply, TombstonesDropped, Refusal, OffersSettled,
     )
 )  # fmt: skip
 _FROM_CLIENTS: Final = frozenset(
     (
         GetRequest, MutateRequest, ScanRequest, WatchRequest, StatusRequest, SurveyRequest, TopologyRequest,
-        RepairRequest, InspectRequest, WaitRequest, GeoWrite, BackupRequest, RangeRequest, RestoreEntries,
+        RepairRequest, InspectRequest, WaitRequest, GeoWrite, BackupRequest, RangeRequest, RestoreEntries, QueryRequest,
     )
 )  # fmt: skip
 #: Messages that may be refused for lack of room: requests that were not begun, and answers to reads.
@@ -92,7 +98,7 @@ _CAN_WAIT: Final = frozenset(
     (
         EntriesReply, ScanReply, WatchReply, StatusReply, TopologyReply, ReplicaEntry, PartitionRows, LeafReply,
         OperationFound, GetRequest, MutateRequest, WriteReplica, WriteReplicas, KeepHint, HandOff,
-        DigestRead, ApplyEntries, GiveEntries,
+        DigestRead, ApplyEntries, GiveEntries, QueryRequest, QueryReply, OffersSettled,
     )
 )  # fmt: skip
 

@@ -13,6 +13,8 @@ from crdtkv.wire.client_messages import (
     EntriesReply,
     GetRequest,
     MutateRequest,
+    QueryReply,
+    QueryRequest,
     ScanReply,
     StatusReply,
     TopologyReply,
@@ -126,6 +128,7 @@ _WEIGHERS: dict[type, Callable[[Any], int]] = {
     (
         RootsRequest, RootsReply, MembersPush, MembersReply, TombstonesRequest, TombstonesReply, TombstonesDropped,
         DigestReply, SettleOffers, OffersSettled, CheckHeld, RestoreEntries, EntriesRestored, SegmentsRequest,
+        QueryRequest, QueryReply,
     ),
     _of_fields,
 )  # fmt: skip

@@ -10,10 +10,10 @@ import pytest_asyncio
 from redis import ResponseError
 from redis.asyncio import Redis
 
-from crdtkv import Client
+from crdtkv import Client, InvalidRequest
 from crdtkv.local.cluster import LocalCluster
 from crdtkv.local.ports import free_ports
-from crdtkv.resp.replies import encoded
+from crdtkv.resp import introspection
 
 from .program import start
 from .waiting import eventually
@@ -90,6 +90,91 @@ async def test_collections(redis: Redis, eu: Client) -> None:
     assert types == ["set", "hash", "zset", "none"]
 
 
+async def test_further_commands_of_collections(redis: Redis) -> None:
+    await redis.zadd("f:z", {"b": 1, "aa": 1, "c": 2, "d": 3.5})
+    assert await redis.zadd("f:options", {"NX": 1}) == 1  # a member, not an option
+    assert await redis.zrange("f:z", 0, 1) == ["aa", "b"]  # ties in the order of their text, not of their length
+    assert await redis.zrevrangebyscore("f:z", "(3.5", "-inf", 1, 5, withscores=True) == [("b", 1), ("aa", 1)]
+    assert (await redis.zcount("f:z", "(1", "+inf"), await redis.zrank("f:z", "c")) == (2, 2)
+    assert (await redis.zremrangebyrank("f:z", 0, -4), await redis.zremrangebyscore("f:z", 2, 3)) == (1, 1)
+    assert await redis.zmscore("f:z", ["aa", "b", "c", "d"]) == [None, 1, None, 3.5]
+    await redis.hset("f:h", mapping={"a": "one", "b": "2"})
+    assert (await redis.hkeys("f:h"), await redis.hvals("f:h")) == (["a", "b"], ["one", "2"])
+    assert (await redis.hexists("f:h", "a"), await redis.hscan("f:h", match="b*")) == (True, (0, {"b": "2"}))
+    await asyncio.gather(redis.sadd("f:s", "a", "b"), redis.sadd("f:t", "b", "c"))
+    assert (await redis.sinter("f:s", "f:t"), await redis.sdiff("f:s", "f:t")) == ({"b"}, {"a"})
+    assert await redis.smismember("f:s", ["c", "a"]) == [0, 1]
+
+
+async def test_one_command_on_one_key_is_atomic(redis: Redis) -> None:
+    with pytest.raises(ResponseError, match="not a valid float"):
+        await redis.execute_command("ZADD", "a:z", 1, "p", "nan", "q")
+    assert await redis.zcard("a:z") == 0
+    for number in range(10):
+        writing = asyncio.ensure_future(redis.hset("a:h", mapping={"x": number, "y": number}))
+        while not writing.done():
+            assert len(set(await redis.hmget("a:h", "x", "y"))) == 1
+        await writing
+
+
+async def test_an_overwritten_counter_does_not_return_when_the_string_expires(redis: Redis) -> None:
+    await redis.incr("a:n")
+    await redis.set("a:n", "x", px=1)
+    assert await eventually(lambda: redis.get("a:n"), lambda value: value != "x") is None
+
+
+async def exchange(redis: Redis, *lines: str) -> list[str]:
+    """Send inline commands and QUIT on a new connection; return the lines of the answers before the last."""
+    reader, writer = await asyncio.open_connection("127.0.0.1", redis.connection_pool.connection_kwargs["port"])
+    writer.write("\r\n".join([*lines, "QUIT", ""]).encode())
+    *answers, last = (await reader.read()).decode().splitlines()
+    writer.close()
+    assert last == "+OK"
+    return answers
+
+
+async def test_hello_changes_the_protocol_of_the_answers_that_follow(redis: Redis) -> None:
+    reads = "ZRANGE 3:z 0 -1 WITHSCORES", "HGETALL 3:h", "SMEMBERS 3:s", "GET 3:k"
+    answers = " ".join(await exchange(redis, "ZADD 3:z 1.5 m", "HELLO 4", *reads, "HELLO 3", *reads))
+    assert answers.startswith(":1 -NOPROTO unsupported protocol version *2 $1 m $3 1.5 *0 *0 $-1 %7 ")
+    assert answers.endswith(" *1 *2 $1 m ,1.5 %0 ~0 _")
+    async with Redis(port=redis.connection_pool.connection_kwargs["port"], protocol=3) as client:
+        assert await client.zscore("3:z", "m") == 1.5
+
+
+async def test_a_command_without_keys_sees_all_before_it_and_none_after_it(redis: Redis) -> None:
+    assert await exchange(redis, "SET o:1 x", "KEYS o:*", "SET o:2 x") == ["+OK", "*1", "$3", "o:1", "+OK"]
+
+
+async def test_the_gateway_tells_the_truth_about_itself(redis: Redis) -> None:
+    before = await redis.info()
+    assert await exchange(redis, "CLIENT GETNAME", "CLIENT SETNAME web", "CLIENT GETNAME") == [
+        "$-1",
+        "+OK",
+        "$3",
+        "web",
+    ]
+    after = await redis.info("stats")
+    assert after["total_connections_received"] == before["total_connections_received"] + 1
+    assert after["total_commands_processed"] == before["total_commands_processed"] + 5
+    assert (before["datacenter"], "datacenter" in after) == ("eu", False)
+    assert await redis.config_get("data*", "nothing") == {"databases": "1"}
+    commands = await redis.command()
+    assert (commands["mset"]["arity"], commands["mset"]["step_count"], "lpush" in commands) == (-3, 2, False)
+    for refused in ("CONFIG SET timeout 1", "CLIENT TRACKING ON", "COMMAND DOCS"):
+        assert (await exchange(redis, refused))[0].startswith("-ERR")
+
+
+async def test_dbsize_counts_each_key_once_or_refuses(eu: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    dbsize = introspection.Introspection(eu, "carts").table["dbsize"].run
+    carts, before = eu.bucket("carts"), await dbsize([])
+    await asyncio.gather(carts.put("size:1", 1), carts.set("size:1").add(1), carts.board("size:2").set(1, 1))
+    assert await dbsize([]) == before + 2
+    monkeypatch.setattr(introspection, "COUNTED_MAX", 1)
+    with pytest.raises(InvalidRequest, match="crdtkv stats"):
+        await dbsize([])
+
+
 async def test_keys_are_found(redis: Redis) -> None:
     names = {f"matched:{number}" for number in range(40)}
     await redis.mset(dict.fromkeys(names, "x"))
@@ -111,16 +196,14 @@ async def test_a_pipeline_keeps_the_order_of_each_key(redis: Redis) -> None:
 
 
 async def test_what_is_refused_says_what_to_do_instead(redis: Redis) -> None:
-    async with redis.pipeline() as pipeline:
-        pipeline.set("r:x", "1")
-        with pytest.raises(ResponseError, match=r"pipeline\(transaction=False\)"):
-            await pipeline.execute()
-    assert await redis.get("r:x") is None
     for command, reason in (
         (("SUBSCRIBE", "x"), "crdtkv watch"),
         (("EXPIRE", "x", "1"), "SET … EX"),
         (("SET", "x", "1", "NX"), "NX is not supported"),
         (("SET", "x", "1", "EX", "0"), "invalid expire time"),
+        (("SET", "x", "1", "EX", "9", "nx"), "NX is not supported"),
+        (("ZADD", "x", "CH", "GT", "1", "m"), "GT is not supported"),
+        (("LPUSH", "x", "1"), "LPUSH is not supported: there are no lists"),
         (("SCAN", "-1"), "invalid cursor"),
         (("NOPE",), "unknown command 'nope'"),
         (("GET",), "wrong number of arguments"),
@@ -145,18 +228,18 @@ async def test_redis_cli_and_junk(redis: Redis) -> None:
     assert await process.communicate() == (b"OK\n", None)
 
 
-@pytest.mark.parametrize(("ending", "reply"), [("EXEC", b"-EXECABORT"), ("discard", b"+OK")])
-async def test_no_command_of_a_refused_transaction_is_applied(redis: Redis, ending: str, reply: bytes) -> None:
-    reader, writer = await asyncio.open_connection("127.0.0.1", redis.connection_pool.connection_kwargs["port"])
+async def test_a_transaction_is_a_queued_batch(redis: Redis) -> None:
+    async with redis.pipeline() as pipeline:
+        pipeline.incr("multi:n").set("multi:s", "x").incr("multi:s").incr("multi:n")
+        first, _, failed, second = await pipeline.execute(raise_on_error=False)
+    assert (first, type(failed), second) == (1, ResponseError, 2)
+    answers = await exchange(redis, "EXEC", "MULTI", "MULTI", "GET multi:n", "EXEC")
+    assert [line.split()[0] for line in answers] == ["-ERR", "+OK", "-ERR", "+QUEUED", "*1", "$1", "2"]
 
-    def send(*commands: str) -> None:
-        writer.write(b"".join(encoded(command.encode().split()) for command in commands))
 
-    count = f"INCR multi:{ending}"
-    send("MULTI")
-    assert (await reader.readline()).startswith(b"-ERR MULTI")
-    assert await redis.ping()  # other connections are unaffected
-    send(count, ending, count, "QUIT", count)
-    assert [line.split()[0] for line in (await reader.read()).splitlines()] == [b"-ERR", reply, b":1", b"+OK"]
-    writer.close()
-    assert await redis.get(f"multi:{ending}") == "1"
+@pytest.mark.parametrize("ending", [["DISCARD"], ["GET", "EXEC"], ["NOPE", "EXEC"], ["SET k v NX", "EXEC"], []])
+async def test_no_command_of_an_abandoned_transaction_is_applied(redis: Redis, ending: list[str]) -> None:
+    answers = await exchange(redis, "MULTI", "INCR multi:never", *ending)
+    assert answers[:2] == ["+OK", "+QUEUED"]
+    assert answers[-1].startswith("-EXECABORT") == ("EXEC" in ending)
+    assert await redis.get("multi:never") is None
