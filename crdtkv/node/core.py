@@ -16,13 +16,16 @@ from crdtkv.node.admin.status import Health, health_of, status_of
 from crdtkv.node.assembly import NodeSettings, assemble
 from crdtkv.node.bus_dispatch import BusDispatch
 from crdtkv.node.coordinate.admission import Admission
+from crdtkv.node.coordinate.holding import Holding
 from crdtkv.node.dispatch import Dispatch
 from crdtkv.node.kernel.effects import Effects
 from crdtkv.node.kernel.events import (
+    BusMessage,
     ClientGone,
     DiskSpace,
     Durable,
     Event,
+    Fetched,
     Now,
     Peer,
     PeerClock,
@@ -30,10 +33,12 @@ from crdtkv.node.kernel.events import (
     PeerUp,
     PositionRecorded,
     Received,
+    StreamMessage,
     TopologyChanged,
 )
 from crdtkv.node.kernel.stats import Stats
 from crdtkv.ring.topology import PeerDatacenter, Topology
+from crdtkv.storage.gauge import Gauge
 from crdtkv.storage.store import Store
 from crdtkv.wire.client_messages import (
     GetRequest,
@@ -71,12 +76,15 @@ from crdtkv.wire.node_messages import (
 class NodeCore:
     """The decisions of one node."""
 
-    def __init__(self, settings: NodeSettings, store: Store, random: Random, now: Now) -> None:
+    def __init__(
+        self, settings: NodeSettings, store: Store, random: Random, now: Now, gauge: Gauge | None = None
+    ) -> None:
+        """Build a node on a store. A host that passes the store's `gauge` must carry out `Effects.fetch`."""
         self._config = settings.config
         self.started_s = now.monotonic_s
         #: Returns the status fields that only the host knows.
         self.host_status: Callable[[], dict[str, Any]] = dict
-        self.parts = parts = assemble(settings, store, random, now)
+        self.parts = parts = assemble(settings, store, random, now, gauge)
         operator = OperatorRequests(parts, settings.config, self.status)
         from_client: dict[type, Callable[[Peer, Any], None]] = {
             GetRequest: parts.coordinator.get,
@@ -111,8 +119,8 @@ class NodeCore:
             PositionNotice: parts.continuity.received,
             PositionRemembered: parts.continuity.received,
         }
-        self.admission = Admission(parts.kernel, from_client)
-        self._timed = (self.admission, parts.continuity, *parts.scheduled)
+        self.admission = Admission(parts.kernel, from_client, parts.gate)
+        self._timed = (self.admission, parts.gate, parts.continuity, *parts.scheduled)
         self._dispatch = Dispatch(
             parts.kernel,
             parts.ring,
@@ -125,6 +133,7 @@ class NodeCore:
             from_node,
         )
         self._bus = BusDispatch(parts, settings.config, self.admission, self.status, self._dispatch.dropped)
+        self._holding = Holding(parts.kernel.step, parts.gate, self._dispatch.received, self._bus.handle)
 
     @property
     def topology(self) -> Topology:
@@ -154,15 +163,25 @@ class NodeCore:
         """
         parts = self.parts
         effects = parts.kernel.step.begin(now)
+        gate = parts.gate
+        gate.begin_step()
         for event in events:
             if type(event) is Received:
-                self._dispatch.received(event)
+                if gate.is_active:
+                    self._holding.received(event)
+                else:
+                    self._dispatch.received(event)
             elif type(event) is ClientGone:
                 parts.watching.client_gone(event.client)
                 self.admission.forget(event.client)
+                gate.forget(event.client)
                 parts.kernel.step.times.forget(event.client)
             else:
                 self._happened(event)
+        gate.run_due()
+        if gate.has_resumed:
+            # Keys that were cold here are likely cold at the other replicas: cached keys get messages of their own.
+            parts.quorum_calls.digest_reads.run_due()
         self.admission.run_due()
         parts.kernel.calls.fire(now.monotonic_s)
         if effects.new_incarnation is not None:
@@ -200,6 +219,8 @@ class NodeCore:
             case Durable(commit, took_s):
                 self.parts.replica.entries.commits.durable(commit)
                 self.parts.kernel.step.times.synced(self.parts.kernel.step.now.monotonic_s, took_s)
+            case Fetched():
+                self.parts.gate.fetched(event)
             case PeerUp(node):
                 self.parts.continuity.linked(node)
                 self.parts.ring.linked(node)
@@ -207,6 +228,7 @@ class NodeCore:
             case PeerClock(node, clock_ahead_s):
                 self.parts.kernel.cluster.clocks_ahead_s[node] = clock_ahead_s
             case PeerDown(node):
+                self.parts.gate.forget(node)
                 self.parts.membership.peer_down(node)
             case PositionRecorded(position):
                 self.parts.continuity.check("the topology bucket", position)
@@ -216,5 +238,7 @@ class NodeCore:
                 self.parts.replica.entries.has_disk_space = is_sufficient
                 self.parts.replica.entries.index.is_paused = not is_sufficient
                 self.parts.load.disk_used_percent = used_percent
+            case StreamMessage() | BusMessage() if self.parts.gate.is_active:
+                self._holding.from_elsewhere(event)
             case _:
                 self._bus.handle(event)

@@ -11,7 +11,7 @@ import resource
 from crdtkv.admin.http import CONNECTIONS_MAX as HTTP_CONNECTIONS_MAX
 from crdtkv.errors import ConfigError
 from crdtkv.server.client_links import HALF_OPEN_MAX
-from crdtkv.storage.rocks import OPEN_FILES_MAX, OTHER_FILES
+from crdtkv.storage.rocks_options import OPEN_FILES_MAX, OTHER_FILES
 
 #: NATS of all data centers, the listening ports, logs, and files of the interpreter.
 _SPARE = 64

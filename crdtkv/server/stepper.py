@@ -13,7 +13,7 @@ from collections.abc import Callable
 
 from crdtkv.errors import CrdtkvError, StorageError
 from crdtkv.node.core import NodeCore
-from crdtkv.node.kernel.events import Durable, Event, Now
+from crdtkv.node.kernel.events import Durable, Event, Fetched, Now
 from crdtkv.node.kernel.group_commit import GroupCommit
 from crdtkv.node.kernel.world import World, carry_out, release
 from crdtkv.server.sync_thread import SyncThread
@@ -52,6 +52,13 @@ class Stepper:
         if not self._is_scheduled and not self._is_stopped:
             self._is_scheduled = True
             self._loop.call_soon(self._step)
+
+    def fetched(self, result: Fetched | Exception) -> None:
+        """Add the result of a background read. An error stops the node, as it does in a step."""
+        if isinstance(result, Fetched):
+            self.put(result)
+        elif not self._is_stopped:
+            self._fail(result if isinstance(result, StorageError) else StorageError(str(result)))
 
     async def stop(self) -> None:
         """Make no more steps, and wait until commits in progress are durable."""

@@ -2,6 +2,8 @@
 
 While collection is on, every compaction copies the live values out of the oldest blob files, whether or not those hold
 any garbage. So it is on only while there is enough garbage to pay for the copying.
+
+Only writes cause compactions, and deletes write little. So after many of them a node compacts the whole store.
 """
 
 from collections.abc import Mapping
@@ -14,11 +16,28 @@ COLLECTED_SHARE = 0.25
 START_AT = 0.3
 STOP_AT = 0.2
 COMPACTION_BYTES_MAX = 512 * 1024 * 1024
+#: A full compaction needs at least this many dropped bytes, and collects until garbage is below this share.
+DROPPED_BYTES_MIN = 8 * 1024 * 1024
+LEFT_SHARE = 0.1
 
 
 def should_collect(figures: Mapping[str, int], is_collecting: bool) -> bool:
     """Return whether collection should be on, given `RocksStore.figures`."""
     return figures["blob_garbage_bytes"] > (STOP_AT if is_collecting else START_AT) * figures["blob_bytes"]
+
+
+def should_compact(figures: Mapping[str, int], dropped_bytes: int) -> bool:
+    """Return whether enough was deleted since the last full compaction to pay for another one."""
+    stored_bytes = figures["sst_bytes"] + figures["blob_bytes"] + figures["memtable_bytes"]
+    return dropped_bytes >= max(DROPPED_BYTES_MIN, START_AT * stored_bytes)
+
+
+def share_to_collect(figures: Mapping[str, int], free_bytes: int) -> float:
+    """Return the share of blob files that the next round of a full compaction should rewrite; 0 if it is done."""
+    if figures["blob_garbage_bytes"] <= LEFT_SHARE * figures["blob_bytes"]:
+        return 0.0
+    live_bytes = figures["blob_bytes"] - figures["blob_garbage_bytes"]
+    return 1.0 if 2 * live_bytes <= free_bytes else COLLECTED_SHARE
 
 
 def compaction_reserve_bytes(figures: Mapping[str, int]) -> int:

@@ -16,11 +16,13 @@ here lately. Any other entry gets a new base first.
 """
 
 from collections import OrderedDict
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from crdtkv.errors import DamagedStore
 from crdtkv.hashing import digest_of
 from crdtkv.storage import patch_format, rows
+from crdtkv.storage.gauge import Gauge, NeverBlocks
+from crdtkv.storage.read_ahead import ReadAhead
 from crdtkv.storage.store import SCAN_BYTES, Row, Store, is_whole
 
 #: The first byte of a base row; an entry is a CBOR array and never begins with it.
@@ -32,6 +34,22 @@ PATCHES_MAX = 256
 #: The most bytes of entries on disk that are kept in memory in pieces.
 KNOWN_BYTES = 64 * 1024 * 1024
 _UNLIMITED = 1 << 62
+
+
+def read_warming_patches(read: Callable[[list[bytes]], list[bytes | None]], wanted: list[bytes]) -> list[bytes | None]:
+    """Return the values of rows. Also read the patches of base rows among them, which leaves those in the caches."""
+    values = read(wanted)
+    patched = [
+        rows.storage_key_in(row)
+        for row, value in zip(wanted, values, strict=True)
+        if rows.is_data(row) and value is not None and value[:1] == MARK
+    ]
+    first = 1
+    while patched and first <= PATCHES_MAX:
+        found = read([rows.patch_row(key, number) for key in patched for number in range(first, 2 * first)])
+        patched = [key for key, last in zip(patched, found[first - 1 :: first], strict=True) if last is not None]
+        first *= 2
+    return values
 
 
 class _OnDisk:
@@ -48,13 +66,20 @@ class _OnDisk:
 
 
 class PatchingStore:
-    """A `Store` on top of another one; entries of more than `large_bytes` are patched."""
+    """A `Store` on top of another one; entries of more than `large_bytes` are patched.
 
-    def __init__(self, store: Store, large_bytes: int) -> None:
+    All writes of a node pass through it, so it also keeps the rows that were read `ahead` current.
+    """
+
+    def __init__(self, store: Store, large_bytes: int, gauge: Gauge | None = None) -> None:
+        self.gauge: Gauge = gauge or NeverBlocks()
         self._store = store
         self._large_bytes = large_bytes
         self._known: OrderedDict[bytes, _OnDisk] = OrderedDict()
         self._known_bytes = 0
+        self.ahead = ReadAhead()
+        #: The size of all entries that were deleted since the start.
+        self.deleted_bytes = 0
 
     def put_entry(self, storage_key: bytes, pieces: Sequence[bytes], size: int, was_large: bool) -> None:
         """Buffer a write of an entry, given in pieces of `size` bytes together.
@@ -63,6 +88,7 @@ class PatchingStore:
         """
         known = self._forget(storage_key)
         row = rows.data_row(storage_key)
+        self.ahead.written(row)
         if size <= self._large_bytes:
             if known is not None or was_large:
                 self._drop_patches(storage_key)
@@ -79,10 +105,11 @@ class PatchingStore:
         """Drop the cached content of the disk."""
         self._known = OrderedDict()
         self._known_bytes = 0
+        self.ahead.distrust()
 
     def get(self, row: bytes) -> bytes | None:
         """Return a value, buffered or committed, None if there is none."""
-        value = self._store.get(row)
+        value = self._stored(row)
         return value if value is None or value[:1] != MARK else self._whole(row, value)
 
     def scan(self, start: bytes, stop: bytes, limit: int, limit_bytes: int = SCAN_BYTES) -> list[Row]:
@@ -109,14 +136,20 @@ class PatchingStore:
 
     def put(self, row: bytes, value: bytes) -> None:
         """Buffer a write; for entries use `put_entry`."""
+        if self.ahead.slots:
+            self.ahead.written(row)
         self._store.put(row, value)
 
     def delete(self, row: bytes) -> None:
         """Buffer a deletion; for an entry, also of its patches."""
-        if rows.is_data(row) and (self._store.get(row) or b"")[:1] == MARK:
+        value = (self._stored(row) or b"") if rows.is_data(row) else b""
+        self.deleted_bytes += len(value)
+        if value[:1] == MARK:
             storage_key = rows.storage_key_in(row)
             self._forget(storage_key)
             self._drop_patches(storage_key)
+        if self.ahead.slots:
+            self.ahead.written(row)
         self._store.delete(row)
 
     @property
@@ -135,6 +168,10 @@ class PatchingStore:
     def close(self) -> None:
         """Release the disk; buffered writes are dropped."""
         self._store.close()
+
+    def _stored(self, row: bytes) -> bytes | None:
+        slot = self.ahead.current(row) if self.ahead.slots else None
+        return self._store.get(row) if slot is None else slot.value
 
     def _patch(self, storage_key: bytes, known: _OnDisk, pieces: Sequence[bytes], size: int) -> bool:
         """Write the patch from the value on disk to this one; return False if a new base is due."""
@@ -175,6 +212,10 @@ class PatchingStore:
         return bytes(whole)
 
     def _patches_of(self, storage_key: bytes) -> list[Row]:
+        # Most entries have no patches, and a Bloom filter answers a get, but not a scan. The second get finds a gap.
+        get = self._store.get
+        if get(rows.patch_row(storage_key, 1)) is None and get(rows.patch_row(storage_key, 2)) is None:
+            return []
         return self._store.scan(*rows.patches_of(storage_key), PATCHES_MAX + 1, _UNLIMITED)
 
     def _drop_patches(self, storage_key: bytes) -> None:
@@ -186,3 +227,8 @@ class PatchingStore:
         if known is not None:
             self._known_bytes -= known.size
         return known
+
+
+def page_rows(store: Store, limit: int) -> int:
+    """Return the limit for one of many scans of a node's entries: lower while the disk is slow."""
+    return store.gauge.page_rows(limit) if isinstance(store, PatchingStore) else limit

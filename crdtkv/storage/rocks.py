@@ -1,4 +1,4 @@
-"""The store on RocksDB; the only module that imports rocksdict.
+"""The store on RocksDB; no other module imports rocksdict, except for `rocks_options`.
 
 Rules that follow from measurements (each is pinned by a test in `tests/contract/test_rocks_traps.py`):
 - A batch is written unsynced on the loop, then `flush_wal(True)` in a worker thread makes it durable: rocksdict's
@@ -9,23 +9,22 @@ Rules that follow from measurements (each is pinned by a test in `tests/contract
   records. RocksDB takes a zero-filled tail for damage, so that is cut off first (`wal_tail`).
 - The options are also passed for the default column family: otherwise an existing database ignores them.
 - Every open rewrites a file, so a read-only store is opened through a temporary directory of links.
-- Only an error that RocksDB calls "Corruption" is damage, and not if its reason is that the file could not be read: too
-  many open files, a full disk and a held lock are no damage.
 - A checkpoint flushes first, which releases the GIL; making it then takes milliseconds, during which it holds the GIL.
-- It opens at most `OPEN_FILES_MAX` tables at a time; by default it would open all of them.
+- Only a `get` of a list releases the GIL. `key_may_exist` reads nothing from the disk, and is trusted only as a hint.
+- A write that RocksDB stalls holds the GIL. So its limits are set far out, and `is_stalled` reports nearer ones.
 """
 
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
+from time import monotonic
+from typing import Any, cast
 
 from rocksdict import (
     AccessType,
-    BlockBasedIndexType,
-    BlockBasedOptions,
-    Cache,
+    BottommostLevelCompaction,
     Checkpoint,
-    DBCompressionType,
+    CompactOptions,
     DBRecoveryMode,
     Options,
     Rdict,
@@ -34,24 +33,20 @@ from rocksdict import (
     WriteOptions,
 )
 
-from crdtkv.errors import DamagedStore, StorageError
+from crdtkv.errors import StorageError
 from crdtkv.storage import blob_policy
-from crdtkv.storage.store import SCAN_BYTES, Row, overlaid_keys
+from crdtkv.storage.read_pace import SLOW_S, ReadPace
+from crdtkv.storage.rocks_errors import in_one_line, is_damage, opening_failed, reading_failed
+from crdtkv.storage.rocks_options import STALL_BYTES, STALL_MEMTABLES, STALL_TABLES, options_of
+from crdtkv.storage.rows import is_data
+from crdtkv.storage.store import SCAN_BYTES, Row, overlaid, overlaid_keys
 from crdtkv.storage.wal_tail import cut_off, zeroed_tail
 
-OPEN_FILES_MAX = 256
-#: Further files: the log, the manifest, locks, and tables that are being written.
-OTHER_FILES = 32
-
 _MIB = 1024 * 1024
-_NOT_DAMAGE = (
-    "Too many open files", "No space left", "Disk quota exceeded", "Cannot allocate memory", "Permission denied",
-    "Operation not permitted", "Read-only file system", "Resource temporarily unavailable", "Interrupted system call",
-)  # fmt: skip
 
 
 class RocksStore:
-    """A `Store` in a directory of its own."""
+    """A `Store` in a directory of its own, and its `Gauge`."""
 
     def __init__(
         self,
@@ -78,7 +73,7 @@ class RocksStore:
                 raise StorageError(
                     f"{directory}: not writable ({error.strerror}): choose another --data directory"
                 ) from None
-        options = _options(block_cache_mib, write_buffer_mib)
+        options = options_of(block_cache_mib, write_buffer_mib)
         if salvages:
             options.set_wal_recovery_mode(DBRecoveryMode.point_in_time())
         self._links: tempfile.TemporaryDirectory[str] | None = None
@@ -91,29 +86,87 @@ class RocksStore:
         except Exception as error:
             if self._links is not None:
                 self._links.cleanup()
-            raise _opening_failed(directory, error) from None
+            raise opening_failed(directory, error) from None
         self._unsynced = WriteOptions()
         self._is_collecting = False
+        self._is_compacting = self._is_cancelled = False
+        self._pace = ReadPace()
+        self._is_stalled = False
+        #: The backlog is looked at whenever this many bytes have been written, and at once after a start.
+        self._look_every_bytes = self._unseen_bytes = write_buffer_mib * _MIB // 16
 
     def get(self, row: bytes) -> bytes | None:
         """Return a value, buffered or committed, None if there is none."""
         if row in self._buffer:
             return self._buffer[row]
+        began_s = monotonic()
+        value = self._read(row)
+        self._pace.read(monotonic() - began_s)
+        return value
+
+    def read_many(self, rows: list[bytes]) -> list[bytes | None]:
+        """Return committed values; allowed from any thread, and other threads run meanwhile.
+
+        Raises:
+            StorageError: the disk could not be read.
+        """
+        keys: list[Any] = rows
         try:
-            return self._db.get(row)
+            return cast(list[bytes | None], self._db.get(keys))
         except Exception as error:
-            raise _reading_failed(f"{self.directory}: reading failed", error) from None
+            raise reading_failed(f"{self.directory}: reading failed", error) from None
+
+    @property
+    def is_slow(self) -> bool:
+        """See `Gauge.is_slow`."""
+        return self._pace.is_slow
+
+    def is_cold(self, row: bytes) -> bool:
+        """See `Gauge.is_cold`."""
+        if row in self._buffer:
+            return False
+        found: Any = self._db.key_may_exist(row, True)
+        is_cached = not found[0] or found[1] is not None
+        self._pace.probed(is_cached)
+        if is_cached:
+            return False
+        began_s = monotonic()
+        if began_s < self._pace.trial_at_s:
+            return True
+        self._read(row)
+        took_s = monotonic() - began_s
+        self._pace.tried(took_s, began_s)
+        return took_s >= SLOW_S
+
+    def page_rows(self, limit: int) -> int:
+        """See `Gauge.page_rows`."""
+        return self._pace.page_rows(limit)
+
+    def is_stalled(self) -> bool:
+        """See `Gauge.is_stalled`."""
+        if self._is_stalled or self._unseen_bytes >= self._look_every_bytes:
+            self._unseen_bytes = 0
+            is_behind = (
+                self._number("rocksdb.num-immutable-mem-table") >= STALL_MEMTABLES
+                or self._number("rocksdb.num-files-at-level0") >= STALL_TABLES
+                or self._number("rocksdb.estimate-pending-compaction-bytes") >= STALL_BYTES
+            )
+            # A backlog that cannot be written never shrinks: let the next write report the error.
+            self._is_stalled = is_behind and not self._number("rocksdb.background-errors")
+        return self._is_stalled
 
     def scan(self, start: bytes, stop: bytes, limit: int, limit_bytes: int = SCAN_BYTES) -> list[Row]:
         """Return rows with `start <= row < stop` in order, up to one of the limits, buffered writes included."""
         buffered = {row: value for row, value in self._buffer.items() if start <= row < stop}
         found: list[Row] = []
-        size = 0
-        for row, value in _overlaid(self._scan_disk(start, stop), sorted(buffered.items())):
+        size, began_s = 0, monotonic()
+        for row, value in overlaid(self._scan_disk(start, stop), sorted(buffered.items())):
             found.append((row, value))
             size += len(value)
             if len(found) == limit or size >= limit_bytes:
                 break
+        if is_data(start):
+            self._pace.scanned(len(found), monotonic() - began_s)
         return found
 
     def scan_keys(self, start: bytes, stop: bytes, limit: int, reverse: bool = False) -> list[bytes]:
@@ -139,7 +192,7 @@ class RocksStore:
                 advance()
             iterator.status()
         except Exception as error:
-            raise _reading_failed(f"{self.directory}: a scan is incomplete", error) from None
+            raise reading_failed(f"{self.directory}: a scan is incomplete", error) from None
         return overlaid_keys(found, buffered, reverse)[:limit] if buffered else found
 
     def put(self, row: bytes, value: bytes) -> None:
@@ -165,6 +218,7 @@ class RocksStore:
                 batch.delete(row)
             else:
                 batch.put(row, value)
+        self._unseen_bytes += batch.size_in_bytes()
         try:
             self._db.write(batch, self._unsynced)
         except Exception as error:
@@ -190,7 +244,7 @@ class RocksStore:
             self._db.flush()
             Checkpoint(self._db).create_checkpoint(str(directory))
         except Exception as error:
-            raise StorageError(f"{directory}: copying the store failed: {_in_one_line(error)}") from None
+            raise StorageError(f"{directory}: copying the store failed: {in_one_line(error)}") from None
 
     def close(self) -> None:
         """Release the disk; buffered writes are dropped.
@@ -202,8 +256,8 @@ class RocksStore:
         try:
             self._db.close()
         except Exception as error:
-            if self._links is None:
-                raise StorageError(f"{self.directory}: closing the store failed: {_in_one_line(error)}") from None
+            if self._links is None and not self._is_cancelled:
+                raise StorageError(f"{self.directory}: closing the store failed: {in_one_line(error)}") from None
         finally:
             if self._links is not None:
                 self._links.cleanup()
@@ -215,12 +269,31 @@ class RocksStore:
             StorageError: RocksDB could not store its options. Data is not affected.
         """
         wanted = blob_policy.should_collect(self.figures(), self._is_collecting)
-        if wanted != self._is_collecting:
-            try:
-                self._db.set_options({"enable_blob_garbage_collection": "true" if wanted else "false"})
-            except Exception as error:
-                raise StorageError(f"{self.directory}: changing options failed: {_in_one_line(error)}") from None
-            self._is_collecting = wanted
+        if wanted != self._is_collecting and not self._is_compacting:
+            self._collect(wanted, blob_policy.COLLECTED_SHARE)
+
+    def compact(self, collected_share: float) -> None:
+        """Rewrite all tables, and this share of the blob files; blocks, allowed from one other thread.
+
+        Raises:
+            StorageError: RocksDB could not store its options. Data is not affected.
+        """
+        options = CompactOptions()
+        options.set_exclusive_manual_compaction(False)
+        options.set_bottommost_level_compaction(BottommostLevelCompaction.force_optimized())
+        self._is_compacting = True
+        try:
+            self._collect(collected_share > 0, collected_share)
+            self._db.compact_range(None, None, options)
+        finally:
+            self._is_compacting = False
+        if not self._is_cancelled:
+            self._collect(False, blob_policy.COLLECTED_SHARE)
+
+    def cancel_compactions(self) -> None:
+        """Make `compact` return soon. The store can then only be written to its log, synced and closed."""
+        self._is_cancelled = True
+        self._db.cancel_all_background(False)
 
     def figures(self) -> dict[str, int]:
         """Return sizes and counts for metrics: bytes on disk, estimated rows, memtable and cache bytes."""
@@ -234,6 +307,26 @@ class RocksStore:
             "pending_compaction_bytes": "rocksdb.estimate-pending-compaction-bytes",
         }
         return {name: self._db.property_int_value(rocks_name) or 0 for name, rocks_name in names.items()}
+
+    def _collect(self, is_on: bool, share: float) -> None:
+        wanted = {
+            "enable_blob_garbage_collection": "true" if is_on else "false",
+            "blob_garbage_collection_age_cutoff": str(share),
+        }
+        try:
+            self._db.set_options(wanted)
+        except Exception as error:
+            raise StorageError(f"{self.directory}: changing options failed: {in_one_line(error)}") from None
+        self._is_collecting = is_on
+
+    def _number(self, name: str) -> int:
+        return int(self._db.property_value(name) or 0)
+
+    def _read(self, row: bytes) -> bytes | None:
+        try:
+            return self._db.get(row)
+        except Exception as error:
+            raise reading_failed(f"{self.directory}: reading failed", error) from None
 
     def _scan_disk(self, start: bytes, stop: bytes) -> Iterator[Row]:
         """Yield the rows on disk.
@@ -251,25 +344,7 @@ class RocksStore:
                 iterator.next()
             iterator.status()
         except Exception as error:
-            raise _reading_failed(f"{self.directory}: a scan is incomplete", error) from None
-
-
-def _overlaid(disk: Iterator[Row], buffered: list[tuple[bytes, bytes | None]]) -> Iterator[Row]:
-    """Merge two sorted sequences; a buffered row hides the one on disk, and a buffered None is a deletion."""
-    waiting = iter(buffered)
-    pending = next(waiting, None)
-    for row, value in disk:
-        while pending is not None and pending[0] < row:
-            if pending[1] is not None:
-                yield pending[0], pending[1]
-            pending = next(waiting, None)
-        if pending is not None and pending[0] == row:
-            continue
-        yield row, value
-    while pending is not None:
-        if pending[1] is not None:
-            yield pending[0], pending[1]
-        pending = next(waiting, None)
+            raise reading_failed(f"{self.directory}: a scan is incomplete", error) from None
 
 
 def _open(directory: Path, options: Options) -> Rdict:
@@ -277,7 +352,7 @@ def _open(directory: Path, options: Options) -> Rdict:
     try:
         return Rdict(str(directory), options, {"default": options})
     except Exception as error:
-        tail = zeroed_tail(directory) if _is_damage(str(error)) else None
+        tail = zeroed_tail(directory) if is_damage(str(error)) else None
         if tail is None:
             raise
     with cut_off(tail):
@@ -292,74 +367,9 @@ def _open_read_only(directory: Path, links: Path, options: Options) -> Rdict:
     return Rdict(str(links), options, {"default": options}, AccessType.read_only())
 
 
-def _options(block_cache_mib: int, write_buffer_mib: int) -> Options:
-    options = Options(raw_mode=True)
-    options.create_if_missing(True)
-    options.set_wal_recovery_mode(DBRecoveryMode.tolerate_corrupted_tail_records())
-    options.set_write_buffer_size(write_buffer_mib * _MIB)
-    options.set_compression_type(DBCompressionType.lz4())
-    options.set_bottommost_compression_type(DBCompressionType.zstd())
-    options.set_keep_log_file_num(3)
-    options.set_max_open_files(OPEN_FILES_MAX)
-    options.set_enable_blob_files(True)
-    options.set_min_blob_size(blob_policy.BLOB_BYTES_MIN)
-    options.set_blob_file_size(write_buffer_mib * _MIB)  # of one size, because collection picks a share by count
-    options.set_blob_compression_type(DBCompressionType.lz4())
-    options.set_blob_gc_age_cutoff(blob_policy.COLLECTED_SHARE)
-    options.set_blob_gc_force_threshold(blob_policy.STOP_AT)
-    # Tables without the large values are small, and every merge of level 0 rewrites the whole base level.
-    options.set_max_bytes_for_level_base(2 * write_buffer_mib * _MIB)
-    options.set_target_file_size_base(write_buffer_mib * _MIB)
-    options.set_max_compaction_bytes(blob_policy.COMPACTION_BYTES_MAX)
-    blocks = BlockBasedOptions()
-    # Indexes and filters count against the cache, in pieces small enough to load on a miss.
-    blocks.set_cache_index_and_filter_blocks(True)
-    blocks.set_index_type(BlockBasedIndexType.two_level_index_search())
-    blocks.set_partition_filters(True)
-    blocks.set_pin_l0_filter_and_index_blocks_in_cache(True)
-    blocks.set_bloom_filter(10, False)
-    blocks.set_block_cache(Cache(block_cache_mib * _MIB))
-    options.set_block_based_table_factory(blocks)
-    return options
-
-
 def _check_writable(directory: Path) -> None:
     """Create the directory, for its owner only, then write and remove a small file: permissions are not enough."""
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     path = directory / ".writable"
     path.write_bytes(b"")
     path.unlink()
-
-
-def _is_damage(text: str) -> bool:
-    if text.startswith("IO error: No such file") and ".blob:" in text:
-        return True  # unlike a missing table, a missing blob file is noticed only by a read
-    return text.startswith("Corruption") and not any(reason in text for reason in _NOT_DAMAGE)
-
-
-def _reading_failed(what: str, error: Exception) -> StorageError:
-    text = _in_one_line(error)
-    return (DamagedStore if _is_damage(text) else StorageError)(f"{what}: {text}")
-
-
-def _opening_failed(directory: Path, error: Exception) -> StorageError:
-    text = _in_one_line(error)
-    if "Too many open files" in text:
-        return StorageError(
-            f"{directory}: too many open files: raise the limit (`ulimit -n`, LimitNOFILE=), or lower "
-            "limits.connections_max"
-        )
-    if "hold by current process" in text or ("lock file" in text.lower() and "temporarily unavailable" in text):
-        return StorageError(f"{directory}: in use by another process: stop that node first")
-    if _is_damage(text):
-        return DamagedStore(
-            f"{directory}: the database is damaged or not a database ({text}): move the directory aside, and keep it "
-            "until the node has been rebuilt from its peers"
-        )
-    return StorageError(
-        f"{directory}: the database cannot be opened ({text}): nothing was changed: remove the cause, and start again"
-    )
-
-
-def _in_one_line(error: Exception) -> str:
-    return " ".join(str(error).split())

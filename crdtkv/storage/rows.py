@@ -13,9 +13,11 @@ t <storage key>          a tombstone note: when this node wrote it, the digest o
 m <name>                 metadata of the node (identity, starts, those noted in the topology bucket, write actor,
                          a power loss, outbox numbering, fence, last topology, incarnations of other nodes, other data
                          centers, those to compare with, targets that need repair, the shards of which it may have
-                         entries, commit positions, progress of the key index, basis of the trees, tombstone count)
+                         entries, commit positions, progress of the key index, basis of the trees, tombstone count,
+                         bytes dropped since the last full compaction)
 p <minute 4> <number 8>  the operation records of one step, each its dot and timestamp, or the nodes it was forwarded
                          to; only minutes in which the node ran count (earlier versions: one row per operation id)
+z <time 8> <storage key>   when to look at a value that this node wrote with a time to live (`expiry_queue`)
 x <number 8>             a dead letter: a message that could not be decoded
 """
 
@@ -53,6 +55,7 @@ INDEXED_UNTIL: Final = _META + b"indexed-until"
 SUMMARY_BASIS: Final = _META + b"summary-basis"
 TOMBSTONE_COUNT: Final = _META + b"tombstone-count"
 SCRUBBED: Final = _META + b"scrubbed"
+DROPPED_BYTES: Final = _META + b"dropped-bytes"
 HELD_SHARDS: Final = _META + b"held-shards"
 
 #: The values of `POWER_LOSS`: until the node has taken another actor; for a minute from then on; until it has compared
@@ -63,6 +66,7 @@ OUTBOX_RANGE: Final = (_OUTBOX, b"p")
 DATA_RANGE: Final = (_DATA, b"e")
 PATCH_RANGE: Final = (_PATCH, b"f")
 DEAD_LETTER_RANGE: Final = (_DEAD_LETTER, b"y")
+EXPIRY_RANGE: Final = (b"z", b"{")
 HINT_RANGE: Final = (_HINT, b"i")
 NAMES_RANGE: Final = (_NAMES, b"o")
 PENDING_RANGE: Final = (b"q", b"r")
@@ -151,6 +155,16 @@ def patched_in(row: bytes) -> bytes:
 def tombstone_row(storage_key: bytes) -> bytes:
     """Return the row that notes a storage key's tombstone."""
     return _TOMBSTONE + storage_key
+
+
+def expiry_row(due_ms: int, storage_key: bytes) -> bytes:
+    """Return a row of the expiry queue."""
+    return EXPIRY_RANGE[0] + due_ms.to_bytes(8, "big") + storage_key
+
+
+def expiry_in(row: bytes) -> tuple[int, bytes]:
+    """Return the time and the storage key of an `expiry_row`."""
+    return int.from_bytes(row[1:9], "big"), row[9:]
 
 
 def names_row(storage_key: bytes) -> bytes:

@@ -108,3 +108,21 @@ def scan_all(store: Store, start: bytes, stop: bytes, page_rows: int = 10_000) -
 def overlaid_keys(committed: list[bytes], buffered: dict[bytes, bytes | None], reverse: bool) -> list[bytes]:
     """Return sorted row keys after buffered writes; a buffered None is a deletion."""
     return sorted([row for row in {*committed, *buffered} if buffered.get(row, b"") is not None], reverse=reverse)
+
+
+def overlaid(disk: Iterator[Row], buffered: list[tuple[bytes, bytes | None]]) -> Iterator[Row]:
+    """Merge two sorted sequences; a buffered row hides the one on disk, and a buffered None is a deletion."""
+    waiting = iter(buffered)
+    pending = next(waiting, None)
+    for row, value in disk:
+        while pending is not None and pending[0] < row:
+            if pending[1] is not None:
+                yield pending[0], pending[1]
+            pending = next(waiting, None)
+        if pending is not None and pending[0] == row:
+            continue
+        yield row, value
+    while pending is not None:
+        if pending[1] is not None:
+            yield pending[0], pending[1]
+        pending = next(waiting, None)

@@ -16,7 +16,9 @@ from rocksdict import AccessType, Options, Rdict, ReadOptions
 from crdtkv.errors import DamagedStore, StorageError
 from crdtkv.storage import identity
 from crdtkv.storage.identity import Owner
-from crdtkv.storage.rocks import OPEN_FILES_MAX, RocksStore, _opening_failed, _reading_failed
+from crdtkv.storage.rocks import RocksStore
+from crdtkv.storage.rocks_errors import opening_failed, reading_failed
+from crdtkv.storage.rocks_options import OPEN_FILES_MAX
 
 ROWS = 20_000
 ALL = (b"", b"\xff")
@@ -362,7 +364,7 @@ def test_a_table_that_is_gone_or_cut_is_damage(tmp_path: Path) -> None:
     ],
 )
 def test_only_what_rocksdb_calls_corruption_is_damage(text: str, kind: type[StorageError]) -> None:
-    told = [_opening_failed(Path("db"), Exception(text)), _reading_failed("db: reading failed", Exception(text))]
+    told = [opening_failed(Path("db"), Exception(text)), reading_failed("db: reading failed", Exception(text))]
     assert [type(error) for error in told] == [kind, kind]
 
 

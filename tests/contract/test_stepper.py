@@ -325,6 +325,13 @@ async def test_a_new_incarnation_that_cannot_be_kept_stops_the_node_before_anyth
     assert node.left == []
 
 
+async def test_a_failed_background_read_stops_the_node(node: Node) -> None:
+    node.stepper.fetched(StorageError("Input/output error"))
+    node.stepper.put(Received(CLIENT, 0, [get_request(2, key=100)]))
+    await all_that_is_ready()
+    assert ([str(error) for error in node.failures], node.left) == (["Input/output error"], [])
+
+
 async def test_a_node_does_not_go_on_with_half_a_step(node: Node) -> None:
     """An error that nobody expected loses the other events of the step, such as that a link broke."""
 

@@ -9,20 +9,26 @@ A request is refused on arrival if the requests before it will take longer than 
 steps. An early refusal is cheap, and the client can still act on it. In a queue of a second, all answers would come too
 late to be useful.
 
+A request that would wait for the disk begins later (`DiskGate`); the cached keys of a read do not wait for cold ones.
+
 Source: Nichols and Jacobson, "Controlling Queue Delay" (2012), for judging a queue by its delay, not by its length;
 Welsh and Culler, "Adaptive Overload Control for Busy Internet Servers" (2003).
 """
 
 from collections import deque
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any, Final
 
 from crdtkv.errors import Overloaded
 from crdtkv.node.kernel.events import Peer
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
+from crdtkv.node.replica.disk_gate import REQUEST_WAIT_S, DiskGate, Need, Work
+from crdtkv.node.replica.keyed_messages import storage_keys_of
 from crdtkv.quorum.level import ONE
 from crdtkv.wire.client_messages import ErrorReply, GetRequest, MutateRequest, RangeRequest, ScanRequest, WaitRequest
 from crdtkv.wire.messages import Message
+from crdtkv.wire.sizes import weight_of
 
 #: The cost of one request in units of about ten microseconds; a read that one replica answers is one unit.
 WRITE_UNITS: Final = 20
@@ -40,6 +46,9 @@ ALWAYS_UNITS: Final = 2 * BUDGET_MAX
 PASSED_OVER_MAX: Final = 1_000
 #: The most units that may wait, whatever the estimated delay.
 UNITS_MAX: Final = 100 * BUDGET_MAX
+#: The refusal of a request that the disk has no time for.
+DISK_TEXT: Final = "the node's disk is overloaded: back off and retry"
+DISK_RETRY_MS: Final = 100
 
 ADMITTED: Final = (GetRequest, MutateRequest, ScanRequest, RangeRequest, WaitRequest)
 _ONE: Final = ONE.to_wire()
@@ -48,7 +57,8 @@ _ONE: Final = ONE.to_wire()
 class Admission(Scheduled):
     """The requests that wait to begin; `begin` maps a message type to its handler."""
 
-    def __init__(self, kernel: Kernel, begin: Mapping[type, Callable[[Peer, Any], None]]) -> None:
+    def __init__(self, kernel: Kernel, begin: Mapping[type, Callable[[Peer, Any], None]], gate: DiskGate) -> None:
+        self._gate = gate
         self._step = kernel.step
         self._begin = begin
         self._waiting: deque[tuple[Peer, Any, int, float]] = deque()
@@ -72,7 +82,8 @@ class Admission(Scheduled):
         """Queue a request, or refuse it."""
         units = _units_of(request)
         if self._units >= ALWAYS_UNITS and (self._units >= UNITS_MAX or self.delay_s > QUEUE_MAX_S):
-            self._refuse(peer, request)
+            retry_after_ms = max(50, round(self.delay_s * 1000))
+            self._refuse(peer, request, "the node is overloaded: back off and retry", retry_after_ms)
             return
         self._units += units
         self._waiting.append((peer, request, units, self._step.now.monotonic_s))
@@ -97,14 +108,49 @@ class Admission(Scheduled):
                 continue
             self._units -= units
             left -= units
-            self._step.arrived_s = arrived_s
-            self._begin[type(request)](peer, request)
+            if not self._gate.is_active:
+                self._start(peer, request, arrived_s)
+            elif isinstance(request, GetRequest):
+                self._start_reads(peer, request, arrived_s)
+            else:
+                self._start_or_hold(peer, request, arrived_s, self._gate.need_of([request]))
         self._waiting.extendleft(reversed(passed_over))
         self._begun_units = self._budget - left
 
     def next_timer(self) -> float | None:
         """Return the time of the next step for waiting requests: now; None if none wait."""
         return self._step.now.monotonic_s if self._waiting else None
+
+    def _start(self, peer: Peer, request: Any, arrived_s: float) -> None:
+        self._step.arrived_s = arrived_s
+        self._begin[type(request)](peer, request)
+
+    def _start_or_hold(self, peer: Peer, request: Any, arrived_s: float, need: Need | None) -> None:
+        if need is None:
+            self._start(peer, request, arrived_s)
+            return
+        until_s = self._step.now.monotonic_s + REQUEST_WAIT_S
+        resume = partial(self._start, peer, request, arrived_s)
+        refuse = partial(self._refuse, peer, request, DISK_TEXT, DISK_RETRY_MS)
+        self._gate.hold(need, Work(peer, weight_of(request), until_s, resume, refuse))
+
+    def _start_reads(self, peer: Peer, request: GetRequest, arrived_s: float) -> None:
+        """Divide reads into runs of keys that must wait and of keys that need not."""
+        number, identities, level, timeout_ms = request
+        first = 0
+        run: Need | None = None
+        for position, identity in enumerate(identities):
+            need = self._gate.need_of_keys(storage_keys_of([identity]), False)
+            if position and (need is None) != (run is None):
+                part = GetRequest(number + first, identities[first:position], level, timeout_ms)
+                self._start_or_hold(peer, part, arrived_s, run)
+                first, run = position, None
+            if run is None:
+                run = need
+            elif need is not None:
+                run.keys += need.keys
+                run.cold += need.cold
+        self._start_or_hold(peer, GetRequest(number + first, identities[first:], level, timeout_ms), arrived_s, run)
 
     def _learn(self) -> None:
         """Update rate and budget from the previous step; the rate only if requests were waiting since then."""
@@ -119,10 +165,9 @@ class Admission(Scheduled):
         elif last_step_s < STEP_SHORT_S:
             self._budget = min(BUDGET_MAX, self._budget + self._budget // 4 + 1)
 
-    def _refuse(self, peer: Peer, request: Any) -> None:
+    def _refuse(self, peer: Peer, request: Any, text: str, retry_after_ms: int) -> None:
         step = self._step
-        retry_after_ms = max(50, round(self.delay_s * 1000))
-        error = Overloaded("the node is overloaded: back off and retry", retry_after_ms)
+        error = Overloaded(text, retry_after_ms)
         count = len(request.identities) if isinstance(request, GetRequest) else 1
         step.stats.count("requests_refused", count)
         for number in range(request.id, request.id + count):

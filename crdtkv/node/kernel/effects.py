@@ -102,6 +102,7 @@ class Effects:
         "backups",
         "ended",
         "events",
+        "fetch",
         "held",
         "held_acks",
         "held_bus",
@@ -135,6 +136,8 @@ class Effects:
         self.stop: str | None = None
         #: What clients request of the backups on this node's disk; the host answers them.
         self.backups: list[tuple[Peer, BackupRequest]] = []
+        #: Rows for the host to read in the background; answered by `Fetched`, in any order and grouping.
+        self.fetch: list[bytes] = []
         self.notes: list[str] = []
         #: Requests to describe: those whose answer leaves at once, and those whose answer is held.
         self.ended: list[EndedRequest] = []

@@ -63,6 +63,13 @@ class Durable(NamedTuple):
     took_s: float = 0.0
 
 
+class Fetched(NamedTuple):
+    """The host has read these rows of `Effects.fetch`; a value is None if there is no such row."""
+
+    rows: list[bytes]
+    values: list[bytes | None]
+
+
 class BusUp(NamedTuple):
     """The connection to this data center's NATS is established, and its stream and consumers exist."""
 
@@ -154,5 +161,5 @@ class PositionRecorded(NamedTuple):
 Event = (
     Received | PeerUp | PeerClock | PeerDown | ClientGone | Durable | BusUp | BusDown | Published
     | StreamMessage | BusMessage | ConsumerIdle | TopologyChanged | DiskSpace | DatacenterReached | PeerNodes
-    | StandingElsewhere | PositionRecorded
+    | StandingElsewhere | PositionRecorded | Fetched
 )  # fmt: skip

@@ -76,6 +76,10 @@ class World(Protocol):
         """Carry out what a client requests of the backups of this node, and answer it."""
         ...
 
+    def fetch(self, rows: list[bytes]) -> None:
+        """Read committed rows of the store in the background. Every row must be reported, or the process stopped."""
+        ...
+
     def halt(self, reason: str) -> None:
         """Stop the process."""
         ...
@@ -103,6 +107,8 @@ def carry_out(effects: Effects, world: World) -> None:
         world.back_up(client, wanted)
     if effects.stop is not None:
         world.halt(effects.stop)
+    if effects.fetch:
+        world.fetch(effects.fetch)
     for peer, messages in effects.at_once.items():
         world.send(peer, messages)
     for request in effects.ended:

@@ -3,7 +3,8 @@
 RocksDB caches blocks, but a lookup through its binding and the parsing of the result cost more than everything else a
 replica does with a write (`benchmarks/core_path.py`). The only code that changes entries writes through the cache, so
 it never holds an entry that the store does not. It is bounded by bytes; the entries that came first are evicted first,
-many at a time: the search for the first key of a `dict` passes all keys that were removed before it.
+many at a time: the search for the first key of a `dict` passes all keys that were removed before it. An entry that was
+used again gets a second chance, so that a stream of cold keys does not push out the hot ones.
 """
 
 from itertools import islice
@@ -24,7 +25,7 @@ class Held:
     do without them. `entry` is None until somebody needs it.
     """
 
-    __slots__ = ("digest", "encoded", "entry", "is_examined", "is_noted", "size")
+    __slots__ = ("digest", "encoded", "entry", "is_examined", "is_noted", "is_used", "size")
 
     def __init__(
         self,
@@ -41,6 +42,7 @@ class Held:
         self.is_noted = is_noted
         self.entry = entry
         self.is_examined = is_examined
+        self.is_used = False
 
     @property
     def context(self) -> CausalContext:
@@ -62,7 +64,14 @@ class EntryCache:
 
     def get(self, storage_key: bytes) -> Held | None:
         """Return what is known of a key, None if nothing is known here."""
-        return self._held.get(storage_key)
+        held = self._held.get(storage_key)
+        if held is not None:
+            held.is_used = True
+        return held
+
+    def has(self, storage_key: bytes) -> bool:
+        """Return whether a key is cached; this does not count as a use."""
+        return storage_key in self._held
 
     def clear(self) -> None:
         """Drop all entries."""
@@ -81,7 +90,12 @@ class EntryCache:
             self._evict()
 
     def _evict(self) -> None:
-        """Drop a sixteenth of the entries, or more if that is not enough."""
+        """Drop the unused entries among the oldest sixteenth, and go on if that is not enough."""
         while self._bytes > self._max_bytes and self._held:
             for storage_key in [*islice(self._held, len(self._held) // 16 + 1)]:
-                self._bytes -= OVERHEAD_BYTES + self._held.pop(storage_key).size
+                held = self._held.pop(storage_key)
+                if held.is_used:
+                    held.is_used = False
+                    self._held[storage_key] = held
+                else:
+                    self._bytes -= OVERHEAD_BYTES + held.size

@@ -19,6 +19,7 @@ from crdtkv.node.replica.change_log import ChangeLog
 from crdtkv.node.replica.commits import Commits
 from crdtkv.node.replica.entry_cache import NOTHING, EntryCache, Held
 from crdtkv.node.replica.entry_limits import EntryLimits, disk_is_full
+from crdtkv.node.replica.expiry_queue import ExpiryQueue
 from crdtkv.node.replica.key_index import KeyIndex
 from crdtkv.node.replica.recent_deltas import Change, RecentDeltas
 from crdtkv.node.replica.tombstones import Tombstones
@@ -52,12 +53,23 @@ class StoredEntries:
         self.commits = Commits(store)
         self._dirty = self.commits.dirty
         self.changes = ChangeLog()
+        self.expiring = ExpiryQueue(store)
+        self._shrunk_bytes = 0
         self.recent = RecentDeltas()
         self._cache = EntryCache(cache_mib * 1024 * 1024)
         self._forest = forest
         forest.read = lambda storage_key: self.read(storage_key)[0]
         #: Whether the disk accepts entries; below its free-space floor it accepts none, whatever their origin.
         self.has_disk_space = True
+
+    @property
+    def dropped_bytes(self) -> int:
+        """About how much space deletions have left unused since the start."""
+        return self._shrunk_bytes + self._store.deleted_bytes
+
+    def is_cached(self, storage_key: bytes) -> bool:
+        """Return whether what is stored under a key is known without reading the store."""
+        return self._cache.has(storage_key)
 
     def held(self, storage_key: bytes) -> Held:
         """Return what is stored under a key, with its digest."""
@@ -114,6 +126,8 @@ class StoredEntries:
             self.tombstones.note(storage_key, entry.to_bytes(), self._step.now.wall_ms, wall_ms_of(expires_at))
         elif before.is_noted:
             self.tombstones.forget(storage_key)
+        if entry.size < before.size and (expires_at == 0 or 2 * entry.size < before.size):
+            self._shrunk_bytes += before.size - entry.size
         whole_bytes = self.limits.whole_entry_bytes
         if entry.size > whole_bytes or before.size > whole_bytes:
             self._put_large(key, entry, change)

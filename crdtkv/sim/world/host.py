@@ -7,20 +7,22 @@ product's own code establishes the identity of the disk. A paused process does n
 
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 from random import Random
-from typing import Protocol
 
 from crdtkv.errors import DamagedStore, StorageError
 from crdtkv.node.assembly import NodeSettings
 from crdtkv.node.core import NodeCore
 from crdtkv.node.kernel.effects import AckStream, Effects, EndedRequest, OperatorEvent, Proposal, Publish, SendBus
-from crdtkv.node.kernel.events import ClientGone, Durable, Event, Now, Peer, PeerDown, PeerUp, Received
+from crdtkv.node.kernel.events import ClientGone, Durable, Event, Fetched, Now, Peer, PeerDown, PeerUp, Received
 from crdtkv.node.kernel.group_commit import GroupCommit
 from crdtkv.node.kernel.world import carry_out, release
 from crdtkv.ring.topology import Topology
 from crdtkv.sim.world.disk import SimDisk
 from crdtkv.sim.world.environment import Environment
+from crdtkv.sim.world.gauge import SimGauge
 from crdtkv.sim.world.observer import NodeWrites
+from crdtkv.sim.world.surroundings import Bus, Surroundings
 from crdtkv.sim.world.view import Place
 from crdtkv.storage import identity, rows
 from crdtkv.storage.start_check import Marked, StartCheck
@@ -33,58 +35,6 @@ from crdtkv.wire.outgoing import packed
 EPOCH_MS = 1_700_000_000_000
 
 
-class Bus(Protocol):
-    """The NATS servers, as a node uses them."""
-
-    def publish(self, host: "SimNode", publish: Publish) -> None:
-        """Publish a payload to the stream of the node's data center, and report whether the stream accepted it."""
-        ...
-
-    def send(self, host: "SimNode", send: SendBus) -> None:
-        """Send a payload to a node of another data center."""
-        ...
-
-    def ack(self, host: "SimNode", handle: int, applied: bool) -> None:
-        """Acknowledge a stream message, or request its redelivery."""
-        ...
-
-    def propose(self, host: "SimNode", proposal: Proposal) -> None:
-        """Replace the topology document by compare-and-set."""
-        ...
-
-    def refresh_topology(self, host: "SimNode") -> None:
-        """Read the topology document soon."""
-        ...
-
-    def first_topology(self, datacenter: str, stored: Topology | None) -> Topology:
-        """Return the topology with which a node starts."""
-        ...
-
-    def starts_remembered(self, host: "SimNode") -> int | None:
-        """Return the highest number of a start in the topology bucket, None if NATS is unreachable."""
-        ...
-
-    def position_recorded(self, host: "SimNode") -> bytes:
-        """Return the node's commit position in the topology bucket, b"" if there is none or NATS is unreachable."""
-        ...
-
-    def note_start(self, host: "SimNode", starts: int) -> None:
-        """Store the number of a start in the topology bucket, if NATS is reachable."""
-        ...
-
-
-class Surroundings(Protocol):
-    """The world around one node: the other ends of its links, and the supervisor of its process."""
-
-    def deliver(self, receiver: str) -> Callable[[str, bytes], None]:
-        """Return the method that receives the frames for a node or client."""
-        ...
-
-    def disk_failed(self, host: "SimNode") -> None:
-        """Stop the process, and start it again later."""
-        ...
-
-
 class SimNode:
     """One node: its disk survives crashes, its core does not."""
 
@@ -92,8 +42,8 @@ class SimNode:
         self,
         place: Place,
         environment: Environment,
-        bus: Bus,
-        surroundings: Surroundings,
+        bus: "Bus[SimNode]",
+        surroundings: "Surroundings[SimNode]",
     ) -> None:
         self.place = place
         self._environment = environment
@@ -107,6 +57,7 @@ class SimNode:
         self.disk = SimDisk(place.node, self._random)
         self.disk.on_commit = lambda batch: environment.observer.committing(self, batch)
         self.disk.on_durable = lambda batch: environment.observer.durable(self, batch)
+        self.gauge = SimGauge(self.disk, environment, place.node)
         self.clock_offset_s = 0.0
         self.clock_drift = 0.0
         self.core: NodeCore | None = None
@@ -194,7 +145,7 @@ class SimNode:
         )
         if self._who.renewed_because:
             self._note_renewal(self._who.renewed_because)
-        self.core = NodeCore(settings, self.disk, self._random, self._now())
+        self.core = NodeCore(settings, self.disk, self._random, self._now(), self.gauge)
         self.core.parts.replica.observer = NodeWrites(self, self._environment.observer)
         self._inbox: list[Event] = []
         self._step_is_due = False
@@ -344,6 +295,11 @@ class SimNode:
         """See `World.back_up`: no client of the simulation requests one."""
         raise AssertionError(request)
 
+    def fetch(self, rows: list[bytes]) -> None:
+        """See `World.fetch`: each row is read after a while, and reported after another."""
+        for row in rows:
+            self._later(self.gauge.delay_s(), partial(self._read, row))
+
     def halt(self, reason: str) -> None:
         """See `World.halt`: there is one process of each name, so no node has a reason to."""
         raise AssertionError(reason)
@@ -384,6 +340,14 @@ class SimNode:
 
         longest_s = self._network.weather.fsync_max_s * self.disk.slowness
         self._later(self._random.uniform(0, longest_s), synced)
+
+    def _read(self, row: bytes) -> None:
+        try:
+            fetched = Fetched([row], [self.disk.get(row)])
+        except StorageError as error:
+            self._stop_because(error)
+            return
+        self._later(self.gauge.delay_s(), partial(self.put, fetched))
 
     def _stop_because(self, error: StorageError) -> None:
         self._environment.note(f"{self.place.node} stops: {error}")

@@ -63,6 +63,9 @@ class Recorded:
     def back_up(self, peer: Peer, request: BackupRequest) -> None:
         self.done.append((peer, request))
 
+    def fetch(self, rows: list[bytes]) -> None:
+        self.done.append(rows)
+
     def note_position(self, position, is_durable):
         self.done.append((position, is_durable))
 
@@ -87,6 +90,7 @@ def everything() -> Effects:
         "position": b"position",
         "stop": "twice",
         "backups": [(8, BACKUP)],
+        "fetch": [b"row"],
         "notes": ["a note"],
         "events": [EVENT],
         "ended": [SLOW],
@@ -102,12 +106,12 @@ def test_every_effect_is_carried_out() -> None:
     not_carried_out = {"after_commit", "weights"}
     effects = everything()
     names = {name for name in dir(effects) if name[0] != "_" and not callable(getattr(effects, name))}
-    assert len(names) == 18
+    assert len(names) == 19
     assert not [name for name in names - not_carried_out if not getattr(effects, name)]
     world = Recorded()
     carry_out(effects, world)
     release(effects, world)
-    assert len(world.done) == 19
+    assert len(world.done) == 20
 
 
 def test_what_waits_for_no_commit_is_carried_out_in_a_fixed_order_and_sent_last() -> None:
@@ -123,6 +127,7 @@ def test_what_waits_for_no_commit_is_carried_out_in_a_fixed_order_and_sent_last(
         "refresh",
         (8, BACKUP),
         ("halt", "twice"),
+        [b"row"],
         ("eu-2", StatusRequest(1)),
         (7, StatusRequest(2)),
         SLOW,

@@ -1,0 +1,265 @@
+"""`DiskGate`: holds back the work that would make a step wait for the disk.
+
+Work waits while the host reads its cold rows (`Effects.fetch`, `Fetched`), and work that writes also waits while the
+store is stalled. Then it runs as if it had only just arrived: nothing about it was checked or decided before, so to
+the protocol the wait is a delay in the network. Nothing overtakes a waiting write of the same key.
+
+Work is refused if too much is waiting, or when it has waited too long. While the disk keeps up, the gate is not
+`is_active` and is not consulted.
+"""
+
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from crdtkv.node.kernel.events import Fetched, Peer
+from crdtkv.node.kernel.kernel import Kernel, Scheduled
+from crdtkv.node.replica.keyed_messages import KEYED, PAGED, keys_of_page, storage_keys_of
+from crdtkv.node.replica.stored_entries import StoredEntries
+from crdtkv.storage import rows
+from crdtkv.storage.patching import PatchingStore
+from crdtkv.storage.read_ahead import Slot
+from crdtkv.storage.store import SCAN_BYTES
+from crdtkv.wire.messages import Message
+
+#: The bounds on what waits: messages, their bytes, and rows that are being read or kept.
+WAITING_MAX: Final = 4_096
+WAITING_BYTES_MAX: Final = 64 * 1024 * 1024
+ROWS_MAX: Final = 16_384
+#: The longest wait of a client's request, and of other work, which comes in larger batches.
+REQUEST_WAIT_S: Final = 1.0
+WAIT_S: Final = 5.0
+#: A step resumes work on about this many keys; the rest waits for the next step.
+KEYS_A_STEP: Final = 256
+#: How often a stalled store is asked whether it has caught up.
+STALL_POLL_S: Final = 0.01
+
+
+class Need:
+    """Why work must wait: it uses the storage `keys`, of which it reads the `cold` rows, and perhaps `writes` them."""
+
+    __slots__ = ("cold", "keys", "writes")
+
+    def __init__(self, keys: list[bytes], cold: list[bytes], writes: bool) -> None:
+        self.keys = keys
+        self.cold = cold
+        self.writes = writes
+
+
+class Work:
+    """What the gate holds: it calls `resume`, or `refuse` at `until_s` (monotonic), or neither if the peer is gone."""
+
+    __slots__ = ("peer", "refuse", "resume", "size", "until_s")
+
+    def __init__(
+        self, peer: Peer | None, size: int, until_s: float, resume: Callable[[], None], refuse: Callable[[], None]
+    ) -> None:
+        self.peer = peer
+        self.size = size
+        self.until_s = until_s
+        self.resume = resume
+        self.refuse = refuse
+
+
+class _Waiter:
+    __slots__ = ("need", "slots", "unread", "work")
+
+    def __init__(self, need: Need, work: Work, slots: list[Slot]) -> None:
+        self.need = need
+        self.work = work
+        self.slots = slots
+        self.unread = [*slots]
+
+    def has_rows(self) -> bool:
+        while self.unread and self.unread[-1].is_read:
+            self.unread.pop()
+        return not self.unread
+
+
+class DiskGate(Scheduled):
+    """The work of one node that waits for its disk, in the order of arrival."""
+
+    def __init__(self, kernel: Kernel, store: PatchingStore, entries: StoredEntries) -> None:
+        self._cluster = kernel.cluster
+        self._step = kernel.step
+        self._store = store
+        self._ahead = store.ahead
+        self._entries = entries
+        self._gauge = store.gauge
+        entries.index.defers = self._defers_check
+        self._waiting: list[_Waiter] = []
+        self._bytes = 0
+        #: The number of waiting writes of each storage key.
+        self._writing: dict[bytes, int] = {}
+        self._is_stalled = False
+        #: Whether a waiter may be ready, and the earliest time at which one may have to be refused.
+        self._has_news = False
+        self._expires_at = 0.0
+        #: Whether the last `run_due` resumed anything.
+        self.has_resumed = False
+
+    def __len__(self) -> int:
+        return len(self._waiting)
+
+    @property
+    def is_active(self) -> bool:
+        """Whether any work might have to wait now."""
+        return self._gauge.is_slow or self._is_stalled or bool(self._writing)
+
+    def begin_step(self) -> None:
+        """Find out whether writes must wait in this step."""
+        if self._gauge.is_stalled() != self._is_stalled:
+            self._is_stalled = not self._is_stalled
+            self._has_news = True
+
+    def need_of(self, messages: Sequence[Message]) -> Need | None:
+        """Return why messages must wait, None if they may be handled now.
+
+        Raises:
+            StorageError: the disk failed.
+        """
+        keys: list[bytes] = []
+        writes = False
+        for message in messages:
+            keyed = KEYED.get(type(message))
+            if keyed is not None:
+                keys += storage_keys_of(keyed.identities(message))
+                writes = writes or keyed.writes
+            elif type(message) in PAGED and self._gauge.is_slow:
+                # A page is read from the store, not from the entry cache.
+                page = keys_of_page(self._store, message, SCAN_BYTES // max(self._ahead.value_bytes, 1) + 1)
+                cold = [row for row in map(rows.data_row, page) if self._is_cold(row)]
+                if cold:
+                    return Need([], cold, False)
+        return self.need_of_keys(keys, writes)
+
+    def need_of_keys(self, keys: list[bytes], writes: bool) -> Need | None:
+        """Return why work on these storage keys must wait, None if it may be done now.
+
+        Raises:
+            StorageError: the disk failed.
+        """
+        must_wait = writes and self._is_stalled and bool(keys)
+        cold: list[bytes] = []
+        for key in keys:
+            must_wait = must_wait or key in self._writing
+            if not self._gauge.is_slow or not self._cluster.is_home(self._cluster.shards.shard_of(key)):
+                continue
+            if not self._entries.is_cached(key) and self._is_cold(rows.data_row(key)):
+                cold.append(rows.data_row(key))
+            if writes and len(self._entries.tombstones) and self._is_cold(rows.tombstone_row(key)):
+                cold.append(rows.tombstone_row(key))
+        return Need(keys, cold, writes) if must_wait or cold else None
+
+    def hold(self, need: Need, work: Work) -> None:
+        """Begin to read the cold rows and let the work wait; refuse it at once if there is no room."""
+        if len(self._waiting) >= WAITING_MAX or self._bytes >= WAITING_BYTES_MAX or len(self._ahead.slots) >= ROWS_MAX:
+            self._refuse(work)
+        else:
+            self._add(need, work)
+
+    def defers(self, wanted: list[bytes], resume: Callable[[], None], give_up: Callable[[], None]) -> bool:
+        """Hold a background job and return True if any of its rows is cold. There is always room: jobs are few."""
+        cold = self._cold_among(wanted)
+        if cold:
+            self._add(Need([], cold, False), Work(None, 0, self._step.now.monotonic_s + WAIT_S, resume, give_up))
+        return bool(cold)
+
+    def _add(self, need: Need, work: Work) -> None:
+        slots = [self._ahead.want(row, self._step.effects.fetch) for row in need.cold]
+        self._expires_at = min(self._expires_at, work.until_s) if self._waiting else work.until_s
+        waiter = _Waiter(need, work, slots)
+        self._waiting.append(waiter)
+        self._bytes += work.size
+        if slots:
+            self._step.stats.count("disk_read_waits")
+            self._has_news = self._has_news or waiter.has_rows()
+        if need.writes:
+            self._step.stats.count("disk_write_waits", int(self._is_stalled))
+            for key in need.keys:
+                self._writing[key] = self._writing.get(key, 0) + 1
+
+    def fetched(self, event: Fetched) -> None:
+        """Take rows that the host has read."""
+        self._ahead.arrived(event.rows, event.values)
+        self._has_news = True
+
+    def forget(self, peer: Peer) -> None:
+        """Drop the messages of a link that has ended, as if they had been lost with it."""
+        gone = [waiter for waiter in self._waiting if waiter.work.peer == peer]
+        if gone:
+            self._waiting = [waiter for waiter in self._waiting if waiter.work.peer != peer]
+            self._has_news = True
+            for waiter in gone:
+                self._leave(waiter)
+
+    def run_due(self) -> None:
+        """Resume the work that can proceed, and refuse what has waited too long."""
+        self.has_resumed = False
+        if not self._waiting or not (self._has_news or self._step.now.monotonic_s >= self._expires_at):
+            return
+        self._has_news = False
+        now_s, left = self._step.now.monotonic_s, KEYS_A_STEP
+        waiting, self._waiting = self._waiting, []
+        blocked: set[bytes] = set()
+        for waiter in waiting:
+            need, work = waiter.need, waiter.work
+            if now_s >= work.until_s:
+                self._refuse(work)
+                self._leave(waiter)
+                continue
+            is_ready = waiter.has_rows() and not (need.writes and self._is_stalled) and blocked.isdisjoint(need.keys)
+            if is_ready and left > 0:
+                left -= max(len(need.keys), len(need.cold))
+                self.has_resumed = True
+                work.resume()
+                self._leave(waiter)
+                continue
+            self._has_news = self._has_news or is_ready
+            self._expires_at = min(self._expires_at, work.until_s) if self._waiting else work.until_s
+            self._waiting.append(waiter)
+            if need.writes:
+                blocked.update(need.keys)
+
+    def next_timer(self) -> float | None:
+        """Return when waiting work must be looked at without an event."""
+        if not self._waiting:
+            return None
+        now_s = self._step.now.monotonic_s
+        if self._has_news:
+            return now_s
+        return min(self._expires_at, now_s + STALL_POLL_S) if self._is_stalled else self._expires_at
+
+    def _defers_check(self, wanted: list[bytes], check: Callable[[], None]) -> bool:
+        """As `defers`, for checks of the scrub, which are left out if there is no room."""
+        cold = self._cold_among(wanted)
+        if cold:
+            self.hold(Need([], cold, False), Work(None, 0, self._step.now.monotonic_s + WAIT_S, check, lambda: None))
+        return bool(cold)
+
+    def _cold_among(self, wanted: list[bytes]) -> list[bytes]:
+        if not self._gauge.is_slow:
+            return []
+        is_cached = self._entries.is_cached
+        return [
+            row
+            for row in wanted
+            if not (rows.is_data(row) and is_cached(rows.storage_key_in(row))) and self._is_cold(row)
+        ]
+
+    def _is_cold(self, row: bytes) -> bool:
+        """Return whether a row needs a slot: also if it has one, so that the slot stays until it is used."""
+        return row in self._ahead.slots or self._gauge.is_cold(row)
+
+    def _refuse(self, work: Work) -> None:
+        self._step.stats.count("disk_waits_refused")
+        work.refuse()
+
+    def _leave(self, waiter: _Waiter) -> None:
+        self._bytes -= waiter.work.size
+        for slot in waiter.slots:
+            self._ahead.release(slot)
+        if waiter.need.writes:
+            for key in waiter.need.keys:
+                self._writing[key] -= 1
+                if not self._writing[key]:
+                    del self._writing[key]

@@ -1,0 +1,65 @@
+"""`ExpiryQueue`: the larger values that this node wrote with a time to live, in the order of their expiry.
+
+A row is only a reminder. It is not removed when its key is overwritten, and its reader checks the entry.
+"""
+
+from typing import Final, NamedTuple
+
+from crdtkv.causality.dot import Dot
+from crdtkv.causality.hybrid_clock import wall_ms_of
+from crdtkv.crdt.entry import Entry
+from crdtkv.storage import rows
+from crdtkv.storage.store import Store
+
+#: The tombstone of a smaller entry, with its note and index rows, would not be much smaller.
+ENTRY_BYTES_MIN: Final = 256
+#: By type: the operation that removes an expired value, and wins against no concurrent write.
+REMOVALS: Final = {"register": "delete", "lww": "expire"}
+_NEVER_MS: Final = 1 << 60
+
+
+class Reminder(NamedTuple):
+    """A value of a key was written to expire at `expires_ms`, after `ttl_ms`; look at it at `due_ms`."""
+
+    due_ms: int
+    storage_key: bytes
+    expires_ms: int
+    ttl_ms: int
+
+
+class ExpiryQueue:
+    """The reminders of one store. None is due before `first_ms`; none is written unless the queue `is_kept`."""
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+        self.is_kept = False
+        self.first_ms = 0
+
+    def written(self, storage_key: bytes, entry: Entry, dot: Dot, ttl_ms: int) -> None:
+        """Note the result of the write `dot` with a time to live, in the store's current batch."""
+        if self.is_kept and entry.size >= ENTRY_BYTES_MIN and entry.type_tag in REMOVALS and dot in entry.expiries:
+            expires_ms = wall_ms_of(entry.expiries[dot])
+            self.add(Reminder(expires_ms, storage_key, expires_ms, ttl_ms))
+
+    def add(self, reminder: Reminder) -> None:
+        """Write a reminder, in the store's current batch."""
+        value = reminder.expires_ms.to_bytes(8, "big") + reminder.ttl_ms.to_bytes(8, "big")
+        self._store.put(rows.expiry_row(reminder.due_ms, reminder.storage_key), value)
+        self.first_ms = min(self.first_ms, reminder.due_ms)
+
+    def remove(self, reminder: Reminder) -> None:
+        """Delete a reminder, in the store's current batch."""
+        self._store.delete(rows.expiry_row(reminder.due_ms, reminder.storage_key))
+
+    def due(self, until_ms: int, limit: int) -> list[Reminder]:
+        """Return the first reminders that are due by a time."""
+        # From `first_ms` on, so that the scan does not pass the deleted rows again.
+        found = self._store.scan(rows.expiry_row(self.first_ms, b""), rows.EXPIRY_RANGE[1], limit)
+        reminders = [_parsed(row, value) for row, value in found]
+        self.first_ms = reminders[0].due_ms if reminders else _NEVER_MS
+        return [reminder for reminder in reminders if reminder.due_ms <= until_ms]
+
+
+def _parsed(row: bytes, value: bytes) -> Reminder:
+    due_ms, storage_key = rows.expiry_in(row)
+    return Reminder(due_ms, storage_key, int.from_bytes(value[:8], "big"), int.from_bytes(value[8:], "big"))

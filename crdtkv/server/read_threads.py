@@ -1,0 +1,65 @@
+"""`ReadThreads`: reads rows of a store in worker threads, so that the event loop does not wait for the disk.
+
+RocksDB reads the rows of one batch one after another, so a batch is spread over the threads. They are started when they
+are first needed. The core bounds the rows that are queued (`DiskGate`).
+"""
+
+import asyncio
+import threading
+from collections.abc import Callable
+from queue import SimpleQueue
+from typing import Final
+
+from crdtkv.node.kernel.events import Fetched
+
+THREADS: Final = 32
+#: The most rows that one thread reads before it reports them.
+BATCH_ROWS: Final = 16
+
+ReadMany = Callable[[list[bytes]], list[bytes | None]]
+
+
+class ReadThreads:
+    """The readers of one store; all methods are for the loop's thread."""
+
+    def __init__(self, read: ReadMany, ended: Callable[[Fetched | Exception], None]) -> None:
+        """`read` runs in the threads and must release the GIL; `ended` runs in the loop's thread, once per batch."""
+        self._read = read
+        self._ended = ended
+        self._loop = asyncio.get_running_loop()
+        self._wanted: SimpleQueue[list[bytes] | None] = SimpleQueue()
+        self._threads: list[threading.Thread] = []
+        self._batches = 0
+        self._is_stopped = False
+
+    def begin(self, rows: list[bytes]) -> None:
+        """Begin to read rows."""
+        size = min(BATCH_ROWS, 1 + len(rows) // max(THREADS - self._batches, THREADS // 4))
+        for start in range(0, len(rows), size):
+            self._batches += 1
+            self._wanted.put(rows[start : start + size])
+        while len(self._threads) < min(self._batches, THREADS):
+            self._threads.append(threading.Thread(target=self._run, name="read", daemon=True))
+            self._threads[-1].start()
+
+    def stop(self) -> None:
+        """Drop the queued rows, and wait for the reads in progress: the store cannot be closed under them."""
+        self._is_stopped = True
+        for _ in self._threads:
+            self._wanted.put(None)
+        for thread in self._threads:
+            thread.join()
+
+    def _run(self) -> None:
+        while (rows := self._wanted.get()) is not None and not self._is_stopped:
+            result: Fetched | Exception
+            try:
+                result = Fetched(rows, self._read(rows))
+            except Exception as error:
+                result = error
+            self._loop.call_soon_threadsafe(self._report, result)
+
+    def _report(self, result: Fetched | Exception) -> None:
+        self._batches -= 1
+        if not self._is_stopped:
+            self._ended(result)

@@ -1,0 +1,53 @@
+"""The options with which a store opens RocksDB."""
+
+from rocksdict import BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, Options
+
+from crdtkv.storage import blob_policy
+
+#: The most tables that are open at a time; by default RocksDB would open all of them.
+OPEN_FILES_MAX = 256
+#: Further files: the log, the manifest, locks, and tables that are being written.
+OTHER_FILES = 32
+#: New writes wait from this backlog on: memtables to flush, tables in level 0, bytes to compact.
+STALL_MEMTABLES = 2
+STALL_TABLES = 32
+STALL_BYTES = 64 << 30
+
+_MIB = 1024 * 1024
+
+
+def options_of(block_cache_mib: int, write_buffer_mib: int) -> Options:
+    """Return the options for these sizes."""
+    options = Options(raw_mode=True)
+    options.create_if_missing(True)
+    options.set_wal_recovery_mode(DBRecoveryMode.tolerate_corrupted_tail_records())
+    options.set_write_buffer_size(write_buffer_mib * _MIB)
+    options.set_max_write_buffer_number(4 * STALL_MEMTABLES)
+    options.set_level_zero_slowdown_writes_trigger(2 * STALL_TABLES)
+    options.set_level_zero_stop_writes_trigger(3 * STALL_TABLES)
+    options.set_soft_pending_compaction_bytes_limit(4 * STALL_BYTES)
+    options.set_hard_pending_compaction_bytes_limit(8 * STALL_BYTES)
+    options.set_compression_type(DBCompressionType.lz4())
+    options.set_bottommost_compression_type(DBCompressionType.zstd())
+    options.set_keep_log_file_num(3)
+    options.set_max_open_files(OPEN_FILES_MAX)
+    options.set_enable_blob_files(True)
+    options.set_min_blob_size(blob_policy.BLOB_BYTES_MIN)
+    options.set_blob_file_size(write_buffer_mib * _MIB)  # of one size, because collection picks a share by count
+    options.set_blob_compression_type(DBCompressionType.lz4())
+    options.set_blob_gc_age_cutoff(blob_policy.COLLECTED_SHARE)
+    options.set_blob_gc_force_threshold(blob_policy.STOP_AT)
+    # Tables without the large values are small, and every merge of level 0 rewrites the whole base level.
+    options.set_max_bytes_for_level_base(2 * write_buffer_mib * _MIB)
+    options.set_target_file_size_base(write_buffer_mib * _MIB)
+    options.set_max_compaction_bytes(blob_policy.COMPACTION_BYTES_MAX)
+    blocks = BlockBasedOptions()
+    # Indexes and filters count against the cache, in pieces small enough to load on a miss.
+    blocks.set_cache_index_and_filter_blocks(True)
+    blocks.set_index_type(BlockBasedIndexType.two_level_index_search())
+    blocks.set_partition_filters(True)
+    blocks.set_pin_l0_filter_and_index_blocks_in_cache(True)
+    blocks.set_bloom_filter(10, False)
+    blocks.set_block_cache(Cache(block_cache_mib * _MIB))
+    options.set_block_based_table_factory(blocks)
+    return options

@@ -1,0 +1,133 @@
+"""What keeps the event loop off the disk, on the real store: cold rows, reads in threads, stalls, full compactions."""
+
+import asyncio
+from functools import partial
+from random import Random
+
+import pytest
+
+from crdtkv.errors import DamagedStore
+from crdtkv.server.compacting import Compacting
+from crdtkv.server.read_threads import ReadThreads
+from crdtkv.storage import rows
+from crdtkv.storage.memory import MemoryStore
+from crdtkv.storage.patching import PatchingStore, read_warming_patches
+from crdtkv.storage.rocks import RocksStore
+from crdtkv.storage.rocks_options import STALL_TABLES
+from crdtkv.storage.store import scan_all
+from tests.contract.test_blob_files import write
+from tests.contract.test_rocks_traps import only
+
+MIB = 1 << 20
+
+
+def values(count, size):
+    random = Random(1)
+    return {rows.data_row(random.randbytes(12)): random.randbytes(size) for _ in range(count)}
+
+
+@pytest.fixture
+def store(tmp_path):
+    store = RocksStore(tmp_path, write_buffer_mib=4)
+    store._pace.trial_at_s = float("inf")
+    yield store
+    store.close()
+
+
+def test_a_row_is_cold_if_only_a_file_can_answer_for_it(store):
+    write(store, [(b"blob", bytes(1000)), (b"small", b"1")])
+    store.put(b"memtable", b"")
+    store.commit()
+    store.put(b"buffer", b"1")
+    assert [store.is_cold(row) for row in (b"blob", b"small", b"memtable", b"buffer")] == [True, True, False, False]
+    assert store.read_many([b"blob", b"new", b"small"]) == [bytes(1000), None, b"1"]
+    assert [store.is_cold(row) for row in (b"blob", b"new", b"small")] == [True, False, False]
+
+
+async def read_in_threads(store, wanted):
+    results = asyncio.Queue()
+    threads = ReadThreads(store.read_many, results.put_nowait)
+    threads.begin(wanted)
+    found = {}
+    try:
+        while len(found) < len(wanted):
+            result = await results.get()
+            if isinstance(result, Exception):
+                raise result
+            found.update(zip(result.rows, result.values, strict=True))
+    finally:
+        threads.stop()
+    return found
+
+
+async def test_threads_report_every_row(store):
+    stored = values(700, 600)
+    write(store, stored.items())
+    assert await read_in_threads(store, [*stored, b"none"]) == stored | {b"none": None}
+
+
+async def test_a_background_read_reports_damage_instead_of_an_absent_row(tmp_path):
+    stored, store = values(10, 600), RocksStore(tmp_path)
+    write(store, stored.items())
+    store.close()
+    only(tmp_path, "*.blob").unlink()
+    store = RocksStore(tmp_path)
+    with pytest.raises(DamagedStore):
+        await read_in_threads(store, [*stored])
+    store.close()
+
+
+def test_reading_a_base_row_also_reads_its_patches():
+    disk, read = MemoryStore(), []
+    patching, pieces = PatchingStore(disk, 100), [bytes([number]) * 100 for number in range(50)]
+    for number in range(6):
+        pieces = [*pieces[:number], b"changed", *pieces[number + 1 :]]
+        patching.put_entry(b"key", pieces, sum(map(len, pieces)), True)
+    row = rows.data_row(b"key")
+    assert read_warming_patches(lambda some: read.extend(some) or [*map(disk.get, some)], [row]) == [disk.get(row)]
+    patches = {patch for patch, _ in disk.scan(*rows.PATCH_RANGE, 100)}
+    assert len(patches) == 5
+    assert patches <= set(read)
+
+
+def test_a_backlog_is_reported_before_rocksdb_would_block_a_write(store):
+    store._db.set_options({"level0_file_num_compaction_trigger": str(2 * STALL_TABLES)})
+    store._unsynced.no_slowdown = True  # a write that would block fails
+    for number in range(STALL_TABLES + 8):
+        assert store.is_stalled() == (number >= STALL_TABLES)
+        write(store, [(b"row", bytes(MIB // 4))])
+    store.compact(0)
+    assert not store.is_stalled()
+
+
+async def test_deleted_values_free_their_space_without_further_writes_and_after_a_restart(tmp_path):
+    stored, store = values(400, 40_000), RocksStore(tmp_path, write_buffer_mib=4)
+    write(store, stored.items())
+    deleted = dict.fromkeys([*stored][:300], b"tombstone")
+    assert not await Compacting(store, partial(int, 100 * 40_000)).compact_if_due()
+    write(store, deleted.items())
+    store.close()
+    store = RocksStore(tmp_path, write_buffer_mib=4)
+    compacting = Compacting(store, partial(int, 200 * 40_000))
+    assert store.figures()["blob_bytes"] > 400 * 40_000
+    assert await compacting.compact_if_due()
+    assert sum(path.stat().st_size for path in tmp_path.glob("*.blob")) < 110 * 40_000
+    assert not await compacting.compact_if_due()
+    assert dict(scan_all(store, *rows.DATA_RANGE)) == stored | deleted
+    store.close()
+
+
+async def test_a_store_can_be_closed_whole_after_its_compaction_is_cancelled(tmp_path):
+    stored, store = values(100, 40_000), RocksStore(tmp_path)
+    write(store, stored.items())
+    compacting = asyncio.create_task(Compacting(store, partial(int, 100 * MIB)).compact_if_due())
+    await asyncio.sleep(0)
+    compacting.cancel()
+    await asyncio.gather(compacting, return_exceptions=True)
+    store.put(b"last", b"write")
+    store.commit()
+    store.sync()
+    store.close()
+    store = RocksStore(tmp_path)
+    assert (dict(scan_all(store, *rows.DATA_RANGE)), store.get(b"last")) == (stored, b"write")
+    store.close()
