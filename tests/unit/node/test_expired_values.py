@@ -1,0 +1,102 @@
+"""Expired values become tombstones long before they are collected, and never before their time has really passed."""
+
+import pytest
+
+from crdtkv.causality.dot import Dot
+from crdtkv.causality.hybrid_clock import from_wall_ms
+from crdtkv.config.model import CollectionConfig
+from crdtkv.crdt.causal import Event
+from crdtkv.crdt.entry import Entry
+from crdtkv.ids import identity_of
+from crdtkv.node.tombstone_gc.expired_values import BATCH, MARGIN_MS
+from crdtkv.storage import rows
+
+from .several_nodes import KEY, Cluster, config
+
+VALUE = b"v" * 2000
+TTL_S, MARGIN_S = 30, MARGIN_MS / 1000
+LWW = identity_of("default", "lww", "session")
+
+
+@pytest.fixture
+def cluster():
+    return Cluster(config(3).model_copy(update={"collection": CollectionConfig()}))
+
+
+def keeping(cluster, key=KEY):
+    """Return how many replicas keep the value."""
+    return sum(VALUE in cluster.stored(name, key) for name in cluster.names)
+
+
+def pass_time(cluster, seconds):
+    cluster.now_s += seconds - 2
+    cluster.run(2)
+
+
+@pytest.mark.parametrize("key", [KEY, LWW])
+def test_all_replicas_drop_an_expired_value(cluster, key):
+    cluster.mutate("put", VALUE, key=key, ttl_ms=TTL_S * 1000)
+    pass_time(cluster, TTL_S)
+    assert keeping(cluster, key) == 3
+    pass_time(cluster, MARGIN_S + 2)
+    (tombstone,) = {cluster.stored(name, key) for name in cluster.names}
+    assert Entry.from_bytes(tombstone).is_tombstone
+    for name, core in cluster.cores.items():
+        assert core.parts.replica.entries.dropped_bytes > 0.9 * len(VALUE)
+        assert not cluster.stores[name].scan(*rows.EXPIRY_RANGE, 1)
+
+
+def test_more_values_than_a_batch_are_dropped(cluster):
+    for number in range(BATCH + 1):
+        cluster.mutate("put", VALUE[:300], key=identity_of("default", "register", str(number)), ttl_ms=1000)
+    pass_time(cluster, MARGIN_S + 4)
+    assert cluster.counted("expired_values_dropped") == BATCH + 1
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_clocks_that_jump_ahead_destroy_nothing(cluster, restarts):
+    cluster.mutate("put", VALUE, ttl_ms=TTL_S * 1000)
+    cluster.wall_offset_ms = dict.fromkeys(cluster.names, 3_600_000)
+    for name in cluster.names if restarts else []:
+        cluster.stop(name)
+        cluster.start(name)
+    cluster.run(2)
+    pass_time(cluster, TTL_S - 4)
+    assert keeping(cluster) == 3
+    pass_time(cluster, 8 + MARGIN_S)
+    assert keeping(cluster) == 0
+
+
+def test_the_wrong_clock_of_another_replica_destroys_nothing(cluster):
+    cluster.wall_offset_ms[cluster.homes[1]] = 3_600_000
+    pass_time(cluster, 2 * TTL_S)
+    cluster.mutate("put", VALUE, ttl_ms=TTL_S * 1000)
+    pass_time(cluster, TTL_S)
+    assert keeping(cluster) == 3
+
+
+@pytest.mark.parametrize(
+    ("key", "operation", "arguments", "ttl_ms"),
+    [(KEY, "put", [VALUE], 0), (KEY, "put", [VALUE], 3_600_000), (LWW, "touch", [], 3_600_000)],
+)
+def test_a_value_that_was_renewed_stays(cluster, key, operation, arguments, ttl_ms):
+    cluster.mutate("put", VALUE, key=key, ttl_ms=TTL_S * 1000)
+    cluster.mutate(operation, *arguments, key=key, ttl_ms=ttl_ms)
+    pass_time(cluster, TTL_S + MARGIN_S + 2)
+    assert keeping(cluster, key) == 3
+
+
+@pytest.mark.parametrize(
+    ("key", "operation", "arguments"), [(KEY, "put", [VALUE]), (LWW, "put", [VALUE]), (LWW, "touch", [])]
+)
+def test_the_removal_loses_against_a_write_that_it_has_not_seen(cluster, key, operation, arguments):
+    written = cluster.mutate("put", VALUE, key=key, ttl_ms=TTL_S * 1000)
+    before = Entry.from_bytes(cluster.stored("eu-1", key))
+    event = Event(Dot("us-1/0", 1), written.timestamp + from_wall_ms(1))
+    elsewhere = before.merge(before.delta(operation, arguments, event))
+    pass_time(cluster, TTL_S + MARGIN_S + 2)
+    removed = Entry.from_bytes(cluster.stored("eu-1", key))
+    assert removed.is_tombstone
+    assert removed.merge(before) == removed
+    assert removed.merge(elsewhere) == elsewhere.merge(removed)
+    assert removed.merge(elsewhere).expires_at is None
