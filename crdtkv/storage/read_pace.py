@@ -1,8 +1,11 @@
-"""`ReadPace`: decides from the duration of reads whether they wait for the disk.
+"""`ReadPace`: decides from recent reads whether they wait for the disk.
 
 RocksDB can say whether a row is in its own caches, but not whether it is in the page cache, where a read is cheaper
 than handing it to a thread. So a store times its reads. While they are fast, it makes all of them on the event loop.
 While they are slow, it makes only an occasional *trial* there, to notice when the page cache holds the data again.
+
+A read may also take long because it computes, or loses the CPU. So a long read only raises a suspicion, and for the
+next ones the store asks the kernel whether the thread has slept.
 
 An iterator holds the GIL, so scans cannot move to a thread. They are timed too, and slow ones get shorter pages.
 """
@@ -12,12 +15,12 @@ from typing import Final
 
 #: About one access to a fast SSD, and several times a read from the page cache.
 SLOW_S: Final = 0.0001
-#: The disk is slow after this many slow reads among so many. A single one may only have lost the CPU.
-SLOW_READS: Final = 3
+#: The disk is slow after this many waits among so many reads.
+WAITS: Final = 3
 AMONG_READS: Final = 100
-#: It is fast again after this many fast trials in a row, or when so many rows in a row were cached.
+#: It is fast again after this many fast trials in a row, or when no row has missed the caches for this long.
 FAST_TRIALS: Final = 128
-CACHED_ROWS: Final = 20_000
+QUIET_S: Final = 5.0
 #: The pause after a slow trial as a multiple of its duration, and its bounds.
 PAUSE_FACTOR: Final = 500
 PAUSE_MIN_S: Final = 0.1
@@ -29,43 +32,45 @@ PAGE_ROWS_MIN: Final = 2
 
 
 class ReadPace:
-    """The recent reads of one store. A store that has just been opened counts as slow."""
+    """The recent reads of one store. Times are monotonic."""
 
     def __init__(self) -> None:
-        self.is_slow = True
-        #: The monotonic time from which the next trial may be made.
+        #: Until when the disk counts as slow; 0 if it is known to be fast.
+        self.slow_until_s = 0.0
+        #: When the next trial may be made.
         self.trial_at_s = 0.0
+        #: For how many more reads the store must find out whether they wait.
+        self.suspects = 0
         self._reads = 0
-        self._slow_reads: deque[int] = deque(maxlen=SLOW_READS)
+        self._waits: deque[int] = deque(maxlen=WAITS)
         self._fast_trials = 0
-        self._cached_rows = 0
         self._row_s = 0.0
 
-    def read(self, took_s: float) -> None:
-        """Note an ordinary read."""
-        self._reads += 1
-        if took_s >= SLOW_S:
-            self._slow_reads.append(self._reads)
-            if len(self._slow_reads) == SLOW_READS and self._reads - self._slow_reads[0] < AMONG_READS:
-                self.is_slow = True
-                self._fast_trials = self._cached_rows = 0
+    def read(self, took_s: float, has_slept: bool, now_s: float) -> None:
+        """Note an ordinary read that was long, or a suspect."""
+        self._reads += 1 if self.suspects else AMONG_READS
+        self.suspects = AMONG_READS if took_s >= SLOW_S else max(self.suspects - 1, 0)
+        if has_slept and took_s >= SLOW_S:
+            self._waits.append(self._reads)
+            if len(self._waits) == WAITS and self._reads - self._waits[0] < AMONG_READS:
+                self._fast_trials = 0
+                self.missed(now_s)
 
-    def probed(self, is_cached: bool) -> None:
-        """Note whether the store's own caches could answer for a row."""
-        self._cached_rows = self._cached_rows + 1 if is_cached else 0
-        if self._cached_rows >= CACHED_ROWS:
-            self.is_slow = False
+    def missed(self, now_s: float) -> None:
+        """Note that the disk is needed while it is slow, or might be."""
+        self.slow_until_s = now_s + QUIET_S
 
-    def tried(self, took_s: float, now_s: float) -> None:
-        """Note a trial: a read of a row that was not cached."""
-        if took_s >= SLOW_S:
+    def tried(self, took_s: float, has_slept: bool, now_s: float) -> bool:
+        """Note a trial, which is a read of a row that was not cached; return whether it was slow."""
+        if has_slept and took_s >= SLOW_S:
             self._row_s = self._row_s or took_s  # the best guess before the first scan
             self._fast_trials = 0
             self.trial_at_s = now_s + min(max(PAUSE_FACTOR * took_s, PAUSE_MIN_S), PAUSE_MAX_S)
-            return
+            return True
         self._fast_trials += 1
         if self._fast_trials >= FAST_TRIALS:
-            self.is_slow = False
+            self.slow_until_s = 0.0
+        return False
 
     def scanned(self, rows: int, took_s: float) -> None:
         """Note a scan of entries."""

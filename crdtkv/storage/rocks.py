@@ -14,6 +14,7 @@ Rules that follow from measurements (each is pinned by a test in `tests/contract
 - A write that RocksDB stalls holds the GIL. So its limits are set far out, and `is_stalled` reports nearer ones.
 """
 
+import resource
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
@@ -43,6 +44,8 @@ from crdtkv.storage.store import SCAN_BYTES, Row, overlaid, overlaid_keys
 from crdtkv.storage.wal_tail import cut_off, zeroed_tail
 
 _MIB = 1024 * 1024
+#: Where threads are not counted separately, the sleeps of others count too.
+_THREAD: int = getattr(resource, "RUSAGE_THREAD", resource.RUSAGE_SELF)
 
 
 class RocksStore:
@@ -91,6 +94,8 @@ class RocksStore:
         self._is_collecting = False
         self._is_compacting = self._is_cancelled = False
         self._pace = ReadPace()
+        if self._number("rocksdb.total-sst-files-size"):
+            self._pace.missed(monotonic())  # until trials show that the page cache has the files
         self._is_stalled = False
         #: The backlog is looked at whenever this many bytes have been written, and at once after a start.
         self._look_every_bytes = self._unseen_bytes = write_buffer_mib * _MIB // 16
@@ -99,9 +104,13 @@ class RocksStore:
         """Return a value, buffered or committed, None if there is none."""
         if row in self._buffer:
             return self._buffer[row]
+        is_suspect = self._pace.suspects > 0
+        sleeps = _sleeps() if is_suspect else 0
         began_s = monotonic()
         value = self._read(row)
-        self._pace.read(monotonic() - began_s)
+        took_s = monotonic() - began_s
+        if is_suspect or took_s >= SLOW_S:
+            self._pace.read(took_s, is_suspect and took_s >= SLOW_S and _sleeps() > sleeps, began_s)
         return value
 
     def read_many(self, rows: list[bytes]) -> list[bytes | None]:
@@ -119,24 +128,25 @@ class RocksStore:
     @property
     def is_slow(self) -> bool:
         """See `Gauge.is_slow`."""
-        return self._pace.is_slow
+        pace = self._pace
+        if pace.slow_until_s and monotonic() >= pace.slow_until_s:
+            pace.slow_until_s = 0.0
+        return pace.slow_until_s > 0
 
     def is_cold(self, row: bytes) -> bool:
         """See `Gauge.is_cold`."""
         if row in self._buffer:
             return False
         found: Any = self._db.key_may_exist(row, True)
-        is_cached = not found[0] or found[1] is not None
-        self._pace.probed(is_cached)
-        if is_cached:
+        if not found[0] or found[1] is not None:
             return False
         began_s = monotonic()
+        self._pace.missed(began_s)
         if began_s < self._pace.trial_at_s:
             return True
+        sleeps = _sleeps()
         self._read(row)
-        took_s = monotonic() - began_s
-        self._pace.tried(took_s, began_s)
-        return took_s >= SLOW_S
+        return self._pace.tried(monotonic() - began_s, _sleeps() > sleeps, began_s)
 
     def page_rows(self, limit: int) -> int:
         """See `Gauge.page_rows`."""
@@ -345,6 +355,11 @@ class RocksStore:
             iterator.status()
         except Exception as error:
             raise reading_failed(f"{self.directory}: a scan is incomplete", error) from None
+
+
+def _sleeps() -> int:
+    """Return how often this thread has given up the CPU to wait."""
+    return resource.getrusage(_THREAD).ru_nvcsw
 
 
 def _open(directory: Path, options: Options) -> Rdict:

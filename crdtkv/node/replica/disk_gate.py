@@ -140,13 +140,17 @@ class DiskGate(Scheduled):
         """
         must_wait = writes and self._is_stalled and bool(keys)
         cold: list[bytes] = []
+        reads_notes = writes and len(self._entries.tombstones) > 0
         for key in keys:
             must_wait = must_wait or key in self._writing
-            if not self._gauge.is_slow or not self._cluster.is_home(self._cluster.shards.shard_of(key)):
+            is_cached = self._entries.is_cached(key)
+            if (is_cached and not reads_notes) or not self._gauge.is_slow:
                 continue
-            if not self._entries.is_cached(key) and self._is_cold(rows.data_row(key)):
+            if not self._cluster.is_home(self._cluster.shards.shard_of(key)):
+                continue
+            if not is_cached and self._is_cold(rows.data_row(key)):
                 cold.append(rows.data_row(key))
-            if writes and len(self._entries.tombstones) and self._is_cold(rows.tombstone_row(key)):
+            if reads_notes and self._is_cold(rows.tombstone_row(key)):
                 cold.append(rows.tombstone_row(key))
         return Need(keys, cold, writes) if must_wait or cold else None
 
