@@ -9,7 +9,7 @@ the disk holds at most about twice the value.
 Invariants: base and patches change only here. Patches are written in the order of their numbers, each in the commit it
 belongs to, so a crash, which leaves a prefix of the commits, leaves a complete earlier value. A base row begins with a
 mark that no entry begins with and a digest of its bytes, and each patch with that digest: a patch of another base is
-damage, never applied. Rows without the mark are plain entries: small ones, and all that earlier versions wrote.
+damage, never applied. Rows without the mark are plain entries: those of `put_plain`, and of earlier versions.
 
 The content on disk is known in pieces, which it shares with the entries in memory, only for entries that were written
 here lately. Any other entry gets a new base first.
@@ -86,20 +86,23 @@ class PatchingStore:
 
         `was_large` says whether there may be patches of the entry it replaces.
         """
-        known = self._forget(storage_key)
-        row = rows.data_row(storage_key)
-        self.ahead.written(row)
         if size <= self._large_bytes:
-            if known is not None or was_large:
-                self._drop_patches(storage_key)
-            self._store.put(row, b"".join(pieces))
+            self.put_plain(storage_key, b"".join(pieces), was_large)
             return
+        known = self._forget(storage_key)
+        self.ahead.written(rows.data_row(storage_key))
         if known is None or not self._patch(storage_key, known, pieces, size):
             known = self._write_base(storage_key, b"".join(pieces), pieces)
         self._known[storage_key] = known
         self._known_bytes += size
         while self._known_bytes > KNOWN_BYTES:
             self._forget(next(iter(self._known)))
+
+    def put_plain(self, storage_key: bytes, entry: bytes, was_large: bool) -> None:
+        """As `put_entry`, for an entry of any size that is not worth patching."""
+        if self._forget(storage_key) is not None or was_large:
+            self._drop_patches(storage_key)
+        self.put(rows.data_row(storage_key), entry)
 
     def forget_known(self) -> None:
         """Drop the cached content of the disk."""

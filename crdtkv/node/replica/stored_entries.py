@@ -7,6 +7,8 @@ Nothing here knows why an entry changes: `replica` decides that.
 A read also returns whether its key is durable (`commits`); an answer with a key that is not durable is held back.
 """
 
+from typing import Final
+
 from crdtkv.causality.context import CausalContext
 from crdtkv.causality.hybrid_clock import wall_ms_of
 from crdtkv.crdt.entry import Entry
@@ -26,6 +28,10 @@ from crdtkv.node.replica.tombstones import Tombstones
 from crdtkv.ring.token import identity_in
 from crdtkv.storage import rows
 from crdtkv.storage.patching import PatchingStore
+
+#: A write of these types replaces the whole value. Up to this size, patches and late digests cost more than they save.
+_REPLACED_WHOLE: Final = frozenset(("register", "lww"))
+_PLAIN_BYTES_MAX: Final = 16 * 1024
 
 
 def _nothing() -> None:
@@ -178,12 +184,18 @@ class StoredEntries:
     def _put_large(self, key: PlacedKey, entry: Entry, change: Entry | None) -> None:
         """Put an entry that is large, or was: trees are updated later, other replicas and the disk get differences."""
         before = self.get(key.storage_key)
-        self._forest.changed_largely(key.shard, key.storage_key, before.to_bytes if before is not None else _nothing)
         if before is not None and change is not None and self.limits.is_large(entry):
             self.recent.note(key.storage_key, before.context, change)
         else:
             self.recent.forget(key.storage_key)
-        self._store.put_entry(key.storage_key, entry.pieces, entry.size, self.limits.is_large(before))
+        storage_key, was_large = key.storage_key, self.limits.is_large(before)
+        if entry.size <= _PLAIN_BYTES_MAX and key.type_tag in _REPLACED_WHOLE:
+            digest_before = before.digest(storage_key) if before is not None else 0
+            self._forest.changed(key.shard, storage_key, digest_before, entry.digest(storage_key))
+            self._store.put_plain(storage_key, entry.to_bytes(), was_large)
+        else:
+            self._forest.changed_largely(key.shard, storage_key, before.to_bytes if before is not None else _nothing)
+            self._store.put_entry(storage_key, entry.pieces, entry.size, was_large)
 
     def _stored(self, storage_key: bytes, held: Held) -> None:
         self._cache.put(storage_key, held)
