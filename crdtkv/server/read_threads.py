@@ -13,8 +13,9 @@ from typing import Final
 from crdtkv.node.kernel.events import Fetched
 
 THREADS: Final = 32
-#: The most rows that one thread reads before it reports them.
-BATCH_ROWS: Final = 16
+#: The rows that one thread reads before it reports them. Each batch takes the GIL from the loop, and costs it a step.
+BATCH_ROWS_MIN: Final = 4
+BATCH_ROWS_MAX: Final = 16
 
 ReadMany = Callable[[list[bytes]], list[bytes | None]]
 
@@ -34,7 +35,8 @@ class ReadThreads:
 
     def begin(self, rows: list[bytes]) -> None:
         """Begin to read rows."""
-        size = min(BATCH_ROWS, 1 + len(rows) // max(THREADS - self._batches, THREADS // 4))
+        idle = max(THREADS - self._batches, THREADS // 4)
+        size = min(max(1 + len(rows) // idle, BATCH_ROWS_MIN), BATCH_ROWS_MAX)
         for start in range(0, len(rows), size):
             self._batches += 1
             self._wanted.put(rows[start : start + size])
