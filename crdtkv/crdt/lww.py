@@ -109,6 +109,10 @@ class LastWriterWins:
                 if self.winner is None or self.is_empty:
                     return Delta(self, seen_now)
                 return Delta(LastWriterWins(self.winner.touched_by(event)), seen_now)
+            case "expire", [] if self.winner is not None and self.is_empty:
+                # For nodes only: the earliest possible touch, without the value. It wins against nothing else.
+                earliest = Event(event.dot, self.winner.touched + 1)
+                return Delta(LastWriterWins(self.winner.touched_by(earliest)), seen_now)
             case "put", [bytes() as value]:
                 written: bytes | None = value
             case "delete", []:

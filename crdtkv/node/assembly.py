@@ -47,6 +47,7 @@ from crdtkv.node.repair.anti_entropy import AntiEntropy
 from crdtkv.node.repair.power_loss import PowerLoss
 from crdtkv.node.repair.tree_comparison import TreeComparison
 from crdtkv.node.replica.comparison_marks import ComparisonMarks
+from crdtkv.node.replica.disk_gate import DiskGate
 from crdtkv.node.replica.entry_limits import EntryLimits
 from crdtkv.node.replica.fence import Fence
 from crdtkv.node.replica.held_shards import HeldShards
@@ -54,17 +55,20 @@ from crdtkv.node.replica.key_index import KeyIndex
 from crdtkv.node.replica.operations import Operations
 from crdtkv.node.replica.outbox import Outbox
 from crdtkv.node.replica.placements import keep_placements
+from crdtkv.node.replica.preread import Preread
 from crdtkv.node.replica.replica import Replica
 from crdtkv.node.replica.stored_entries import StoredEntries
 from crdtkv.node.replica.summaries import Summaries
 from crdtkv.node.rights.rights import Rights
 from crdtkv.node.tombstone_gc.collection import Collection
+from crdtkv.node.tombstone_gc.expired_values import ExpiredValues
 from crdtkv.node.tombstone_gc.lost_fence import LostFence
 from crdtkv.node.tombstone_gc.stability import Stability
 from crdtkv.node.watch.watching import Watching
 from crdtkv.ring.hash_ring import HashRing
 from crdtkv.ring.shards import Shards
 from crdtkv.ring.topology import Topology
+from crdtkv.storage.gauge import Gauge
 from crdtkv.storage.patching import PatchingStore
 from crdtkv.storage.store import Store
 
@@ -97,6 +101,7 @@ class Parts:
     kernel: Kernel
     keys: KeyCheck
     replica: Replica
+    gate: DiskGate
     summaries: Summaries
     marks: ComparisonMarks
     outbox: Outbox
@@ -131,12 +136,12 @@ class Parts:
     scheduled: tuple[Scheduled, ...]
 
 
-def assemble(settings: NodeSettings, host_store: Store, random: Random, now: Now) -> Parts:
+def assemble(settings: NodeSettings, host_store: Store, random: Random, now: Now, gauge: Gauge | None) -> Parts:
     """Build the parts of a node on the content of its store."""
     config, name, datacenter = settings.config, settings.node, settings.datacenter
     here = config.find_node(name)
     assert here is not None
-    store = PatchingStore(host_store, config.limits.whole_entry_bytes)
+    store = PatchingStore(host_store, config.limits.whole_entry_bytes, gauge)
     shards = Shards(settings.topology.partitions, config.placements)
     keys = KeyCheck(frozenset(config.all_buckets), shards)
     calls_max = config.limits.calls_in_flight_max
@@ -162,13 +167,13 @@ def assemble(settings: NodeSettings, host_store: Store, random: Random, now: Now
         config.storage.sized.entry_cache_mib,
     )
     replica = Replica(kernel, store, entries, outbox, settings.incarnation, random, config.limits)
+    gate = DiskGate(kernel, store, entries)
     operations = Operations(kernel, store)
     comparison = TreeComparison(kernel, replica, store, keys, forest)
     held = HeldShards(cluster, store)
     anti_entropy = AntiEntropy(kernel, replica, store, comparison, config.repair)
     hints = Hints(store, config.handoff.hints_max, config.handoff.hints_max_mib * 1024 * 1024, now.monotonic_s)
     local = LocalCopy(kernel, replica, hints, random)
-    delivery = HintDelivery(kernel, replica, hints, local, anti_entropy, keys, config.handoff)
     fence = Fence(store, bool(peers))
     bus = BusLink(kernel, fence)
     continuity = Continuity(kernel, replica, store, settings.run, config.collection.gc_grace_s)
@@ -200,7 +205,9 @@ def assemble(settings: NodeSettings, host_store: Store, random: Random, now: Now
     applier = Applier(kernel, replica, quorum_calls)
     remote_service = RemoteService(kernel, bus, keys, applier, quorum_calls, calls_max)
     entry_bytes_max = config.limits.message_bytes - ENVELOPE_BYTES
-    geo = GeoReplication(kernel, replica, outbox, fence, store, keys, applier, config.geo.batch_max, entry_bytes_max)
+    geo = GeoReplication(
+        kernel, replica, outbox, fence, store, keys, applier, config.geo.batch_max, entry_bytes_max, Preread(gate)
+    )
     geo_anti_entropy = GeoAntiEntropy(
         kernel, replica, comparison, applier, anti_entropy, marks, bus, config.geo, entry_bytes_max
     )
@@ -223,6 +230,7 @@ def assemble(settings: NodeSettings, host_store: Store, random: Random, now: Now
         kernel=kernel,
         keys=keys,
         replica=replica,
+        gate=gate,
         summaries=summaries,
         marks=marks,
         outbox=outbox,
@@ -281,8 +289,9 @@ def assemble(settings: NodeSettings, host_store: Store, random: Random, now: Now
             takeover,
             cleanup,
             AbsentNodes(kernel, membership, config.membership.remove_after_s),
-            delivery,
+            HintDelivery(kernel, replica, hints, local, anti_entropy, keys, config.handoff, Preread(gate)),
             collection,
+            ExpiredValues(kernel, replica, keys, gate, quorum_calls),
             LostFence(kernel, all_nodes, fence),
             membership,
             rights,

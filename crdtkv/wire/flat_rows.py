@@ -51,6 +51,11 @@ def write_ids(message: WriteReplicas) -> list[Any]:
     return message.rows[::WRITE_WIDTH]
 
 
+def write_identities(message: WriteReplicas) -> list[Any]:
+    """Return the identity of each write, unchecked."""
+    return message.rows[1::WRITE_WIDTH]
+
+
 def write_bytes(message: WriteReplicas, overhead: int) -> int:
     """Return the size of all keys and entries, plus `overhead` bytes per write."""
     rows: list[Any] = message.rows

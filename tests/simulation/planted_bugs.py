@@ -9,6 +9,7 @@ from .planted_in_clients import BUGS_OF_CLIENTS, CLASSES_OF_CLIENTS
 from .planted_in_collection import BUGS_OF_COLLECTION, CLASSES_OF_COLLECTION
 from .planted_in_datacenters import BUGS_OF_DATACENTERS, CLASSES_OF_DATACENTERS
 from .planted_in_digest_reads import BUGS_OF_DIGEST_READS
+from .planted_in_disk_waits import BUGS_OF_DISK_WAITS
 from .planted_in_geo_levels import BUGS_OF_GEO_LEVELS
 from .planted_in_geo_repair import BUGS_OF_GEO_REPAIR, CLASSES_OF_GEO_REPAIR
 from .planted_in_group_commit import BUGS_OF_GROUP_COMMIT
@@ -43,6 +44,7 @@ BUGS: dict[Bug, int] = {
     **BUGS_OF_PLACEMENT,
     **BUGS_OF_THE_RING,
     **BUGS_OF_DIGEST_READS,
+    **BUGS_OF_DISK_WAITS,
     **BUGS_OF_GEO_LEVELS,
     **BUGS_OF_GEO_REPAIR,
     **BUGS_OF_REPAIR,

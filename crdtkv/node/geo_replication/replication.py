@@ -25,6 +25,7 @@ from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.kernel.keys import KeyCheck
 from crdtkv.node.replica.fence import Fence
 from crdtkv.node.replica.outbox import Outbox
+from crdtkv.node.replica.preread import Preread
 from crdtkv.node.replica.replica import Replica
 from crdtkv.ring.shards import is_undeclared
 from crdtkv.ring.token import identity_in
@@ -56,7 +57,9 @@ class GeoReplication(Scheduled):
         applier: Applier,
         batch_max: int,
         entry_bytes_max: int,
+        preread: Preread,
     ) -> None:
+        self._preread = preread
         self._cluster = kernel.cluster
         self._step = kernel.step
         self._replica = replica
@@ -106,20 +109,27 @@ class GeoReplication(Scheduled):
 
     def next_timer(self) -> float | None:
         """Return when to publish after a failure, or after a key has rested; None if there is nothing to wait for."""
-        if not self._bus_is_up or not self._outbox.queued:
+        if not self._bus_is_up or not self._outbox.queued or self._preread.is_waiting:
             return None
         return self._not_before or (self._pacing.next_end() if len(self._in_flight) < BATCHES_IN_FLIGHT else None)
 
     def run_due(self) -> None:
         """Send queued rows, up to `BATCHES_IN_FLIGHT` batches; called at the end of every step."""
-        now_s = self._step.now.monotonic_s
-        if not self._bus_is_up or now_s < self._not_before:
+        if not self._bus_is_up or self._step.now.monotonic_s < self._not_before:
             return
         self._not_before = 0.0
-        while self._outbox.queued and self._may_publish():
+        queued = -1
+        while 0 < self._outbox.queued != queued and self._may_publish():
+            queued = self._outbox.queued
+            self._preread.run(self._upcoming_rows, self._publish_next)
+
+    def _upcoming_rows(self) -> list[bytes]:
+        return self._outbox.upcoming_rows(self._batch_max, self._pacing.resting(self._step.now.monotonic_s))
+
+    def _publish_next(self) -> None:
+        now_s = self._step.now.monotonic_s
+        if self._bus_is_up and not self._not_before:
             batch = self._outbox.next_batch(self._batch_max, now_s, self._pacing.resting(now_s))
-            if not batch:
-                return
             batch = self._without_undeclared(batch)
             while batch:
                 batch = self._publish_some(batch)

@@ -6,6 +6,7 @@ anti-entropy session when it is alive again.
 """
 
 from collections.abc import Sequence
+from functools import partial
 from typing import ClassVar
 
 from crdtkv.config.model import HandoffConfig
@@ -17,6 +18,7 @@ from crdtkv.node.kernel.calls import BEHIND, Call
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.kernel.keys import KeyCheck
 from crdtkv.node.repair.anti_entropy import AntiEntropy
+from crdtkv.node.replica.preread import Preread
 from crdtkv.node.replica.replica import Replica
 from crdtkv.ring.token import identity_in
 from crdtkv.wire.messages import Message
@@ -41,7 +43,9 @@ class HintDelivery(Scheduled):
         anti_entropy: AntiEntropy,
         keys: KeyCheck,
         config: HandoffConfig,
+        preread: Preread,
     ) -> None:
+        self._preread = preread
         self._kernel = kernel
         self._cluster = kernel.cluster
         self._step = kernel.step
@@ -60,6 +64,8 @@ class HintDelivery(Scheduled):
 
     def next_timer(self) -> float | None:
         """Return when the next delivery is due, None if no target can be reached."""
+        if self._preread.is_waiting:
+            return None
         return self._next_at if len(self._hints) and not self._under_way and self._target() is not None else None
 
     def run_due(self) -> None:
@@ -69,7 +75,11 @@ class HintDelivery(Scheduled):
         if not len(self._hints) or self._under_way or self._step.now.monotonic_s < self._next_at:
             return
         target = self._target()
-        if target is None:
+        if target is not None:
+            self._preread.run(partial(self._hints.rows_of_first, target, BATCH_HINTS), partial(self._begin, target))
+
+    def _begin(self, target: str) -> None:
+        if target != self._target():
             return
         self._last_target = target
         size = 0

@@ -14,6 +14,7 @@ replica any more is replaced by one for each home replica, also if there is no r
 """
 
 from collections.abc import Callable, Sequence
+from itertools import islice
 from typing import NamedTuple
 
 from crdtkv.crdt.entry import Entry
@@ -171,6 +172,11 @@ class Hints:
                 entry = Entry.from_bytes(encoded)
                 merged = entry if merged is None else merged.merge(entry)
         return merged
+
+    def rows_of_first(self, target: str, limit: int) -> list[bytes]:
+        """Return the rows that the delivery of the `first` hints reads."""
+        keys = [*islice(self._of.get(target, {}), limit)]
+        return [rows.hint_row(key, target) for key in keys] + [rows.data_row(key) for key in keys]
 
     def first(self, target: str, limit: int) -> list[Hint]:
         """Return the first `limit` hints of a target, in the order in which they were stored."""

@@ -10,6 +10,7 @@ from crdtkv.merkle.forest import MerkleForest
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.replica.stored_entries import StoredEntries
 from crdtkv.storage import rows
+from crdtkv.storage.patching import page_rows
 from crdtkv.storage.store import Store, is_whole
 
 #: One step scans at most this many rows, and this many shards; then a pause follows.
@@ -73,7 +74,7 @@ class TreeBuilder:
 
     def _scrub(self) -> float:
         shard = next((one for one in self._own if one > self._scrubbed), self._own[0])
-        page = self._build_some(shard, BUILD_ROWS)
+        page = self._build_some(shard, page_rows(self._store, BUILD_ROWS))
         if missing := self._entries.index.restore_missing([storage_key for storage_key, _ in page]):
             self._step.effects.notes.append(f"the key index lacked {missing} rows of shard {shard}: corrected")
         size = sum([max(len(entry), ROW_BYTES_MIN) for _, entry in page])

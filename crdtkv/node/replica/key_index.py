@@ -9,12 +9,15 @@ under. Existing entries are then indexed in the background. The position of that
 readers ignore the index until it is complete.
 """
 
+from collections.abc import Callable
+from functools import partial
 from typing import Any, Final
 
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.ring.partition_set import mask_of
 from crdtkv.ring.token import TOP_BITS, identity_in, partition_at, partition_in, top_of
 from crdtkv.storage import rows
+from crdtkv.storage.patching import page_rows
 from crdtkv.storage.store import SCAN_BYTES, Store, is_whole
 from crdtkv.wire.key_range import INDEXED_FROM, prefix_end
 
@@ -37,6 +40,8 @@ class KeyIndex(Scheduled):
         self._due_at = kernel.step.now.monotonic_s
         #: Whether the backfill waits for disk space.
         self.is_paused = False
+        #: Returns whether rows are cold, and then calls back when they are read (`DiskGate`).
+        self.defers: Callable[[list[bytes], Callable[[], None]], bool] = lambda _wanted, _then: False
 
     @property
     def snapshot(self) -> dict[str, Any]:
@@ -62,10 +67,19 @@ class KeyIndex(Scheduled):
         """Write the rows that a complete index lacks for these stored entries; return their number."""
         if self._until != _COMPLETE:
             return 0
-        missing = [row for key in storage_keys for row in self._rows_of(key) if self._store.get(row) is None]
+        wanted = [row for key in storage_keys for row in self._rows_of(key)]
+        return 0 if self.defers(wanted, partial(self._restore_late, storage_keys)) else self._restore(storage_keys)
+
+    def _restore(self, storage_keys: list[bytes]) -> int:
+        lacking = [(key, row) for key in storage_keys for row in self._rows_of(key) if self._store.get(row) is None]
+        missing = [row for key, row in lacking if self._store.get(rows.data_row(key)) is not None]  # else dropped since
         for row in missing:
             self._store.put(row, b"")
         return len(missing)
+
+    def _restore_late(self, storage_keys: list[bytes]) -> None:
+        if missing := self._restore(storage_keys):
+            self._step.effects.notes.append(f"the key index lacked {missing} rows: corrected")
 
     def next_timer(self) -> float | None:
         """Return when the backfill continues."""
@@ -77,8 +91,9 @@ class KeyIndex(Scheduled):
         if not self._is_building or now_s < self._due_at:
             return
         self._due_at = now_s + BACKFILL_PAUSE_S
-        found = self._store.scan(self._until or rows.DATA_RANGE[0], _COMPLETE, BACKFILL_ROWS)
-        self._until = _COMPLETE if is_whole(found, BACKFILL_ROWS) else found[-1][0] + b"\0"
+        limit = page_rows(self._store, BACKFILL_ROWS)
+        found = self._store.scan(self._until or rows.DATA_RANGE[0], _COMPLETE, limit)
+        self._until = _COMPLETE if is_whole(found, limit) else found[-1][0] + b"\0"
         for row, _ in found:
             self.add(rows.storage_key_in(row))
         self._store.put(rows.INDEXED_UNTIL, self._until)

@@ -16,6 +16,7 @@ rows of other data centers stay, and the newest ones of all.
 """
 
 from collections.abc import Callable, Iterable, Sequence
+from itertools import islice
 
 from crdtkv.node.replica.comparison_marks import GIVE, ComparisonMarks
 from crdtkv.storage import rows
@@ -141,6 +142,11 @@ class Outbox:
         for outbox_seq, _ in batch:
             del self._queued[outbox_seq]
         return batch
+
+    def upcoming_rows(self, limit: int, resting: frozenset[bytes]) -> list[bytes]:
+        """Return the data rows that the next batch probably reads."""
+        keys = [self._rows[outbox_seq].storage_key for outbox_seq in islice(self._queued, limit)]
+        return [rows.data_row(key) for key in keys if key not in resting]
 
     def give_back(self, outbox_seqs: Iterable[int]) -> None:
         """Queue rows again that could not be sent."""

@@ -143,6 +143,8 @@ class Replica:
         actor = self._write_actor.name_for(storage_key, stored.context)
         write, merged = self.made(actor, stored, operation, arguments, seen, observed, ttl_ms, before)
         entries.put(key, merged, write.delta)
+        if ttl_ms:
+            entries.expiring.written(storage_key, merged, write.event.dot, ttl_ms)
         self.send_elsewhere(key)
         self.note_made(key, write, stored, operation, arguments, seen, ttl_ms)
         return write

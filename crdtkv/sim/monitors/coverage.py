@@ -46,6 +46,8 @@ REQUIRED: Mapping[str, str] = {
     "comparisons_done": "a comparison with another data center was complete, and its result was checked on the disks",
     "incarnations_new_at_start": "a start found a disk that had lost data, and took a new incarnation",
     "commits_lost_in_a_power_loss": "a power loss took commits that were not synced",
+    "disk_read_waits": "a message waited while its entries were read in the background",
+    "disk_write_waits": "a write waited for a stalled store",
     "stopped_by_the_disk": "a disk's error stopped a process",
     "clock_ahead": "a timestamp from the far future did not advance a clock",
     "stream_messages_lost": "a stream lost messages",

@@ -54,7 +54,10 @@ class Superseding(Monitor):
 
     def stepping(self, node: NodeView, events: list[Event]) -> None:
         """Note the requests of a step, and the supersedings that it may do."""
-        allowed = self._allowed[node.place.node] = set()
+        assert node.core is not None
+        allowed = self._allowed.setdefault(node.place.node, set())
+        if not len(node.core.parts.gate):  # else a message of an earlier step may be handled now
+            allowed.clear()
         for event in events:
             for message in expanded(arrived(event)):
                 if isinstance(message, WriteReplica) and message.supersede_before:

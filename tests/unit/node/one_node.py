@@ -26,7 +26,9 @@ M = TypeVar("M", bound=Message)
 class OneNode:
     """The node, its clock, and the numbers of its client's requests. Nothing is durable before `sync`."""
 
-    def __init__(self, nodes: int = 3, replicas: int = 3, incarnation: int = 0, **sections: Any) -> None:
+    def __init__(
+        self, nodes: int = 3, replicas: int = 3, incarnation: int = 0, gauge: Any = None, **sections: Any
+    ) -> None:
         # Nothing but what a test is about: no visits of anti-entropy, hardly any gossip.
         quiet = {"repair": {"interval_s": 3600, "rebuild_s": 3600, "read_share": 0}, "gossip": {"interval_s": 3600}}
         names = [f"eu-{number}" for number in range(1, nodes + 1)]
@@ -49,7 +51,10 @@ class OneNode:
         self.now_s = 100.0
         self.store = MemoryStore()
         begin_at_zero(self.store)
-        self.core = NodeCore(NodeSettings(config, "eu", ME, topology, incarnation), self.store, Random(7), self._now())
+        settings = NodeSettings(config, "eu", ME, topology, incarnation)
+        self.core = NodeCore(settings, self.store, Random(7), self._now(), gauge)
+        #: The rows that the node wants read in the background.
+        self.wanted: list[bytes] = []
         self.others = names[1:]
         self._commit = 0
         #: The requests that were described to operators.
@@ -67,6 +72,7 @@ class OneNode:
         """Take a step; return what it sends, whether it leaves at once or waits for the disk."""
         effects: Effects = self.core.handle(events, self._now())
         self._commit = max(self._commit, effects.after_commit)
+        self.wanted += effects.fetch
         self.described += effects.ended + effects.held_ended
         sent: dict[Peer, list[Message]] = {}
         for sends in (effects.at_once, effects.held):
