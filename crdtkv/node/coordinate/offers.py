@@ -40,15 +40,16 @@ class Offer:
     `builds_on` is the counter of its predecessor in the batch, 0 for the first. `sent` is what its call carries.
     """
 
-    __slots__ = ("base", "builds_on", "is_failed", "record", "result", "sent", "write")
+    __slots__ = ("base", "builds_on", "is_failed", "record", "result", "sent", "ttl_ms", "write")
 
     sent: ClientWrite
 
-    def __init__(self, base: Entry | None, write: Write, result: Entry, builds_on: int) -> None:
+    def __init__(self, base: Entry | None, write: Write, result: Entry, builds_on: int, ttl_ms: int) -> None:
         self.base = base
         self.write = write
         self.result = result
         self.builds_on = builds_on
+        self.ttl_ms = ttl_ms
         self.record = b""
         self.is_failed = False
 
@@ -148,7 +149,7 @@ class Offers(Scheduled):
         write, result = replica.made(actor, stored, operation, arguments, seen, request.observed, ttl_ms, before)
         if pending is None:
             pending = self._pending[key.storage_key] = _Pending(self._open.open(key, actor, quorum.others), quorum)
-        offer = Offer(base, write, result, builds_on)
+        offer = Offer(base, write, result, builds_on, ttl_ms)
         pending.offers.append(offer)
         pending.batch.attempt_ids.append(request.operation_id)
         replica.note_made(key, write, stored, operation, arguments, seen, ttl_ms)
@@ -222,6 +223,8 @@ class Offers(Scheduled):
                     replica.merge(key, offer.write.entry if offer.write.part is None else offer.write.delta)
             except InsufficientStorage:
                 return False
+            if offer.ttl_ms:
+                replica.entries.expiring.written(key.storage_key, offer.result, offer.write.event.dot, offer.ttl_ms)
             replica.send_elsewhere(key)
             self._operations.note(offer.record)
             pending.stored += 1

@@ -9,6 +9,7 @@ from crdtkv.node.kernel.calls import MOVED
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.replica.commits import Commits
 from crdtkv.storage import rows
+from crdtkv.storage.patching import page_rows
 from crdtkv.storage.store import Store, is_whole
 from crdtkv.wire.bulk_messages import PAGE_BYTES, PAGE_ROWS, CheckHeld, ReadShard
 from crdtkv.wire.node_messages import DigestReply, PartitionRows, Refusal
@@ -27,7 +28,7 @@ class ShardPages:
         """Answer with the next page of a shard."""
         if self._refuses(node, request.id, request.shard):
             return
-        limit = min(max(request.limit, 1), PAGE_ROWS)
+        limit = min(max(request.limit, 1), 8 * page_rows(self._store, PAGE_ROWS), PAGE_ROWS)
         start, stop = self._range(request.shard, request.after, None)
         found = self._store.scan(start, stop, limit, PAGE_BYTES)
         page = [(rows.storage_key_in(row), entry) for row, entry in found]

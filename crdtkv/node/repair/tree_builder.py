@@ -15,6 +15,7 @@ from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.replica.stored_entries import StoredEntries
 from crdtkv.ring.shards import is_undeclared
 from crdtkv.storage import rows
+from crdtkv.storage.patching import page_rows
 from crdtkv.storage.store import Store, is_whole
 
 #: One step scans at most this many rows, and this many partitions; then a pause follows.
@@ -89,7 +90,7 @@ class TreeBuilder:
 
     def _scrub(self) -> float:
         partition = min([at for at in self._own if at > self._scrubbed] or self._own)
-        page = self._build_some(partition, BUILD_ROWS)
+        page = self._build_some(partition, page_rows(self._store, BUILD_ROWS))
         if missing := self._entries.index.restore_missing([storage_key for storage_key, _ in page]):
             self._step.effects.notes.append(f"the key index lacked {missing} rows of partition {partition}: corrected")
         size = sum([max(len(entry), ROW_BYTES_MIN) for _, entry in page])

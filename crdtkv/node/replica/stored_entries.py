@@ -7,6 +7,8 @@ Nothing here knows why an entry changes: `replica` decides that.
 A read also returns whether its key is durable (`commits`); an answer with a key that is not durable is held back.
 """
 
+from typing import Final
+
 from crdtkv.causality.context import CausalContext
 from crdtkv.causality.hybrid_clock import wall_ms_of
 from crdtkv.crdt.entry import Entry
@@ -19,12 +21,17 @@ from crdtkv.node.replica.change_log import ChangeLog
 from crdtkv.node.replica.commits import Commits
 from crdtkv.node.replica.entry_cache import NOTHING, EntryCache, Held
 from crdtkv.node.replica.entry_limits import EntryLimits, disk_is_full
+from crdtkv.node.replica.expiry_queue import ExpiryQueue
 from crdtkv.node.replica.key_index import KeyIndex
 from crdtkv.node.replica.recent_deltas import Change, RecentDeltas
 from crdtkv.node.replica.tombstones import Tombstones
 from crdtkv.ring.token import identity_in
 from crdtkv.storage import rows
 from crdtkv.storage.patching import PatchingStore
+
+#: A write of these types replaces the whole value. Up to this size, patches and late digests cost more than they save.
+_REPLACED_WHOLE: Final = frozenset(("register", "lww"))
+_PLAIN_BYTES_MAX: Final = 16 * 1024
 
 
 def _nothing() -> None:
@@ -52,12 +59,23 @@ class StoredEntries:
         self.commits = Commits(store)
         self._dirty = self.commits.dirty
         self.changes = ChangeLog()
+        self.expiring = ExpiryQueue(store)
+        self._shrunk_bytes = 0
         self.recent = RecentDeltas()
         self._cache = EntryCache(cache_mib * 1024 * 1024)
         self._forest = forest
         forest.read = lambda storage_key: self.read(storage_key)[0]
         #: Whether the disk accepts entries; below its free-space floor it accepts none, whatever their origin.
         self.has_disk_space = True
+
+    @property
+    def dropped_bytes(self) -> int:
+        """About how much space deletions have left unused since the start."""
+        return self._shrunk_bytes + self._store.deleted_bytes
+
+    def is_cached(self, storage_key: bytes) -> bool:
+        """Return whether what is stored under a key is known without reading the store."""
+        return self._cache.has(storage_key)
 
     def held(self, storage_key: bytes) -> Held:
         """Return what is stored under a key, with its digest."""
@@ -114,6 +132,8 @@ class StoredEntries:
             self.tombstones.note(storage_key, entry.to_bytes(), self._step.now.wall_ms, wall_ms_of(expires_at))
         elif before.is_noted:
             self.tombstones.forget(storage_key)
+        if entry.size < before.size and (expires_at == 0 or 2 * entry.size < before.size):
+            self._shrunk_bytes += before.size - entry.size
         whole_bytes = self.limits.whole_entry_bytes
         if entry.size > whole_bytes or before.size > whole_bytes:
             self._put_large(key, entry, change)
@@ -164,12 +184,18 @@ class StoredEntries:
     def _put_large(self, key: PlacedKey, entry: Entry, change: Entry | None) -> None:
         """Put an entry that is large, or was: trees are updated later, other replicas and the disk get differences."""
         before = self.get(key.storage_key)
-        self._forest.changed_largely(key.shard, key.storage_key, before.to_bytes if before is not None else _nothing)
         if before is not None and change is not None and self.limits.is_large(entry):
             self.recent.note(key.storage_key, before.context, change)
         else:
             self.recent.forget(key.storage_key)
-        self._store.put_entry(key.storage_key, entry.pieces, entry.size, self.limits.is_large(before))
+        storage_key, was_large = key.storage_key, self.limits.is_large(before)
+        if entry.size <= _PLAIN_BYTES_MAX and key.type_tag in _REPLACED_WHOLE:
+            digest_before = before.digest(storage_key) if before is not None else 0
+            self._forest.changed(key.shard, storage_key, digest_before, entry.digest(storage_key))
+            self._store.put_plain(storage_key, entry.to_bytes(), was_large)
+        else:
+            self._forest.changed_largely(key.shard, storage_key, before.to_bytes if before is not None else _nothing)
+            self._store.put_entry(storage_key, entry.pieces, entry.size, was_large)
 
     def _stored(self, storage_key: bytes, held: Held) -> None:
         self._cache.put(storage_key, held)

@@ -327,6 +327,15 @@ def test_new_keys_that_cannot_be_settled_leave_no_rows(cluster):
     assert cluster.stores[K].scan(*rows.NAMES_RANGE, 1) + cluster.stores[K].scan(*rows.OFFERS_RANGE, 1) == []
 
 
+def test_an_expired_tentative_put_gives_up_its_value(cluster):
+    value = b"v" * 2000
+    writer(cluster.send(K, cluster.request("x", key=KEY, what=("put", value))._replace(ttl_ms=1000)))
+    assert value in cluster.stored(B)
+    cluster.run(13)
+    assert cluster.counted("expired_values_dropped") == 1
+    assert value not in cluster.stored(B)
+
+
 def test_fences_are_dropped_after_some_minutes(cluster):
     writer(cluster.send(B, cluster.request("x", 2, [K])))
     for _ in range(5):
