@@ -29,7 +29,7 @@ BEHIND = "behind"
 MOVED = "moved"
 #: The code of a replica that refuses a tentative write, because it has fenced the attempt.
 FENCED = "fenced"
-#: The code of a node that cannot tell whether an operation that it has offered was accepted.
+#: The code of a node that cannot tell whether it took part in an operation.
 IN_DOUBT = "in_doubt"
 
 

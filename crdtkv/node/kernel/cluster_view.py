@@ -131,6 +131,8 @@ class ClusterView:
         #: Whether a node sends a write to the other replicas while it still syncs it.
         self.sends_while_syncing = ring.topology.cluster_version >= SENT_WHILE_SYNCED
         mine = ring.topology.node(self.node)
+        #: Whether this node has lost data and is catching up; not true of one that has yet to enter the topology.
+        self.is_learner = mine is not None and mine.is_learner
         #: Whether this node has no weight any more, and is to be removed when it holds nothing.
         self.is_leaving = mine is not None and mine.leaves and not mine.weight
         #: Whether other nodes have the share of this one, or take it over, because it was down for long.

@@ -68,12 +68,11 @@ class AttemptService:
         return "" if has_it else OUT_OF_ORDER
 
     def find_operation(self, node: str, request: FindOperation) -> None:
-        """Answer with the record of an operation, and the entry of its key; be silent if the record may be lost."""
+        """Answer with the record of an operation, and the entry of its key; refuse if this node cannot know."""
         key = self._keys.from_peer(request.identity)
         known = self.recall(request.operation_id)
         if not isinstance(known, Record) and not self.vouches(key, request.operation_id):
-            if self._operations.vouches:
-                self._step.effects.send(node, Refusal(request.id, IN_DOUBT, []))
+            self._step.effects.send(node, Refusal(request.id, IN_DOUBT, []))
             return
         record, entry = (known.to_bytes(), self._local.read(key)[0]) if known is not None else (b"", None)
         self._step.effects.send_when_durable(node, OperationFound(request.id, record, entry))

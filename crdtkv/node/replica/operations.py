@@ -211,7 +211,7 @@ class Operations(Scheduled):
 
     def _note_lost_records(self) -> None:
         """Keep a node from vouching while it is a learner, and for a minute after that, through restarts."""
-        if self._cluster.node in self._cluster.ring.learners:
+        if self._cluster.is_learner:
             self.vouches_from_s = self._step.now.monotonic_s + MINUTE_S
             if not self._has_lost_records:
                 self._has_lost_records = True

@@ -343,3 +343,15 @@ def test_fences_are_dropped_after_some_minutes(cluster):
         cluster.now_s += 60
         cluster.run(0.25)
     assert cluster.stores[C].scan(*rows.ATTEMPT_FENCE_RANGE, 1) == []
+
+
+def test_a_node_that_enters_a_new_topology_has_lost_no_records(cluster):
+    cluster.topology = cluster.config.first_topology("eu")
+    for name in cluster.names:
+        del cluster.cores[name]
+        cluster.stores[name] = MemoryStore()
+    for name in cluster.names:
+        cluster.start(name)
+    cluster.run(3)
+    cluster.stop(K)
+    assert writer(cluster.send(B, cluster.request("x", 2, [K]))) == B
