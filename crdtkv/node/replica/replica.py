@@ -191,7 +191,7 @@ class Replica:
         """
         if seen is not None and not stored.context.descends(seen):
             raise StaleReplica("no reachable replica has seen this context: read the key again")
-        event, now = self.event(actor, stored, observed), self.expiry_now
+        event, now = self.event(actor, stored, observed, operation == "touch"), self.expiry_now
         expires_at = now + from_wall_ms(ttl_ms) if ttl_ms else None
         delta = stored.delta(operation, arguments, event, seen, expires_at, now)
         is_partial = stored.state.has_partial_deltas
@@ -362,13 +362,14 @@ class Replica:
         """Put a key into the outbox, in the same commit as its write."""
         self._outbox.record(key.storage_key, self._step.now.monotonic_s)
 
-    def event(self, actor: Actor, stored: Entry, observed: HybridTimestamp) -> Event:
+    def event(self, actor: Actor, stored: Entry, observed: HybridTimestamp, is_touch: bool = False) -> Event:
         """Mint the dot and timestamp of a new operation of `actor` on `stored`."""
         wall_ms = self._step.now.wall_ms
         if observed and self.clock.is_ahead(observed, wall_ms):
             self._step.stats.count("clock_ahead")
             observed = 0  # a client's timestamp from the far future is ignored
-        newest = stored.state.newest()
+        # The timestamp right after a touch belongs to the removal of its expired value, which a renewal must beat.
+        newest = stored.state.newest() + is_touch
         timestamp = self.clock.tick(wall_ms, above=observed if observed > newest else newest)
         return Event(Dot(actor, stored.context.highest(actor) + 1), timestamp)
 

@@ -100,3 +100,15 @@ def test_the_removal_loses_against_a_write_that_it_has_not_seen(cluster, key, op
     assert removed.merge(before) == removed
     assert removed.merge(elsewhere) == elsewhere.merge(removed)
     assert removed.merge(elsewhere).expires_at is None
+
+
+def test_a_renewal_by_a_slower_clock_survives_a_concurrent_removal(cluster):
+    cluster.wall_offset_ms["eu-1"] = -300
+    cluster.mutate("put", VALUE, key=LWW, ttl_ms=TTL_S * 1000, at="eu-3")
+    cluster.mutate("touch", key=LWW, ttl_ms=TTL_S * 1000, at="eu-3")
+    cluster.loses = lambda sender, receiver, _: "eu-3" in (sender, receiver)
+    cluster.mutate("touch", key=LWW, ttl_ms=3_600_000, at="eu-1", level="LOCAL_QUORUM")
+    pass_time(cluster, TTL_S + MARGIN_S + 2)
+    assert keeping(cluster, LWW) == 2
+    cluster.loses = lambda *_: False
+    assert not cluster.read(LWW).is_tombstone
