@@ -5,6 +5,7 @@ instead, and keeps the count across restarts. `blob_policy` decides when they ar
 """
 
 import asyncio
+import contextlib
 import logging
 import shutil
 import time
@@ -77,7 +78,10 @@ class Compacting:
             await asyncio.shield(compaction)
         except asyncio.CancelledError:
             self._store.cancel_compactions()
-            await asyncio.gather(compaction, return_exceptions=True)  # the store cannot be closed under it
+            while not compaction.done():  # the store cannot be closed under it, however often this is cancelled
+                with contextlib.suppress(asyncio.CancelledError):
+                    await asyncio.wait([compaction])
+            compaction.exception()
             raise
 
     def _free_bytes(self) -> int:

@@ -1,6 +1,7 @@
 """What keeps the event loop off the disk, on the real store: cold rows, reads in threads, stalls, full compactions."""
 
 import asyncio
+import threading
 from functools import partial
 from random import Random
 
@@ -131,3 +132,23 @@ async def test_a_store_can_be_closed_whole_after_its_compaction_is_cancelled(tmp
     store = RocksStore(tmp_path)
     assert (dict(scan_all(store, *rows.DATA_RANGE)), store.get(b"last")) == (stored, b"write")
     store.close()
+
+
+@pytest.mark.interpreted
+async def test_a_compaction_that_is_cancelled_twice_still_ends_before_its_task(tmp_path):
+    may_end = threading.Event()
+
+    class SlowStore(RocksStore):
+        def compact(self, share):
+            may_end.wait()
+
+    store = SlowStore(tmp_path)
+    compacting = asyncio.create_task(Compacting(store, partial(int, 100 * MIB)).compact_if_due())
+    for _ in range(5):
+        await asyncio.sleep(0)
+        compacting.cancel()
+    was_done = compacting.done()
+    may_end.set()
+    await asyncio.gather(compacting, return_exceptions=True)
+    store.close()
+    assert (was_done, compacting.cancelled()) == (False, True)

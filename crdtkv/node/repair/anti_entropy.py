@@ -208,7 +208,7 @@ class AntiEntropy(Scheduled):
         if len(self._copying):
             if not self._full_comparisons:
                 self._copying.keep(())
-            elif not self.is_built:  # building a tree would read the copied entries again
+            elif not self.is_built or self._replica.entries.is_stalled:  # a tree's build would read the copies again
                 self._exchange_at = now_s + PAUSE_S
                 return True
             elif self._replica.entries.has_disk_space:

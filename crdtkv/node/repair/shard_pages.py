@@ -28,7 +28,7 @@ class ShardPages:
         """Answer with the next page of a shard."""
         if self._refuses(node, request.id, request.shard):
             return
-        limit = min(max(request.limit, 1), 8 * page_rows(self._store, PAGE_ROWS), PAGE_ROWS)
+        limit = min(max(request.limit, 1), self._rows_a_step, PAGE_ROWS)
         start, stop = self._range(request.shard, request.after, None)
         found = self._store.scan(start, stop, limit, PAGE_BYTES)
         page = [(rows.storage_key_in(row), entry) for row, entry in found]
@@ -51,12 +51,17 @@ class ShardPages:
             return
         # This node may hold more than the other one. What is beyond these limits counts as lacking, and is sent.
         start, stop = self._range(request.shard, request.after, request.end)
-        found = self._store.scan(start, stop, 4 * PAGE_ROWS, 4 * PAGE_BYTES)
+        found = self._store.scan(start, stop, min(4 * PAGE_ROWS, self._rows_a_step), 4 * PAGE_BYTES)
         held = {digest_of(rows.storage_key_in(row), entry) for row, entry in found}
         lacking: list[object] = [
             at for at in range(count) if digests[at * DIGEST_BYTES : (at + 1) * DIGEST_BYTES] not in held
         ]
         self._step.answer(node, DigestReply(request.id, lacking), not self._commits.has_undurable)
+
+    @property
+    def _rows_a_step(self) -> int:
+        """The most rows to scan inline: few while the disk is slow."""
+        return 8 * page_rows(self._store, PAGE_ROWS)
 
     def _refuses(self, node: str, number: int, shard: int) -> bool:
         """Refuse a request unless this node is a home replica of the shard; return whether it did."""

@@ -28,6 +28,8 @@ ROW_BYTES_MIN = 1024
 ENTRY_BYTES = 4096
 #: The most segments in the declared shards of a node: 64 MiB. Beyond that, segments hold more entries.
 SEGMENTS_MAX = 1 << 23
+#: A shorter first page, as on a slow disk, says too little about the size of its partition.
+SAMPLE_ROWS_MIN = 64
 
 
 class TreeBuilder:
@@ -53,6 +55,9 @@ class TreeBuilder:
         self._is_long = False
         #: Whether its trees are growing; then the next ones probably should, too.
         self._is_growing = False
+        #: The entries read so far of each partition being scanned, and those of the last whole one, weighted by size.
+        self._read: dict[int, float] = {}
+        self._last_entries: float | None = None
         self.due_at = kernel.step.now.monotonic_s + config.rebuild_s
         self.follow(kernel.cluster.own_shards())
 
@@ -112,9 +117,13 @@ class TreeBuilder:
         page = [(rows.storage_key_in(row), entry) for row, entry in found]
         end = None if is_whole(found, limit) else page[-1][0]
         if cursor is None:
+            self._read[partition] = 0.0
             self._begin(partition, self._depth_for(page, end))
+        self._read[partition] += _weight_of(page)
         if end is not None:
             self._cursors[partition] = end
+        else:
+            self._last_entries = self._read.pop(partition)
         by_shard: dict[int, list[tuple[bytes, bytes]]] = {}
         for row in page:
             by_shard.setdefault(self._shards.shard_of(row[0]), []).append(row)
@@ -123,10 +132,14 @@ class TreeBuilder:
                 self._corrected(shard)
         return page
 
-    def _depth_for(self, page: list[tuple[bytes, bytes]], end: bytes | None) -> int:
-        """Return the depth for a partition whose first page this is; `end` is its last key, unless it is the whole."""
-        entries = sum([max(len(entry), ENTRY_BYTES) for _, entry in page]) / ENTRY_BYTES
-        if end is not None:
+    def _depth_for(self, page: list[tuple[bytes, bytes]], end: bytes | None) -> int | None:
+        """Return the depth for a partition whose first page this is, None if unknown; `end` is None for a whole one."""
+        entries = _weight_of(page)
+        if end is not None and entries < SAMPLE_ROWS_MIN:
+            if self._last_entries is None:
+                return None
+            entries = self._last_entries  # partitions are equally large
+        elif end is not None:
             entries *= POSITIONS / (position_of(end, self._shards.partitions) + 1)
         wanted = entries / self._config.segment_entries
         depth = 0
@@ -134,10 +147,11 @@ class TreeBuilder:
             depth += 1
         return depth
 
-    def _begin(self, partition: int, depth: int) -> None:
+    def _begin(self, partition: int, wanted: int | None) -> None:
         self._is_growing = False
         for shard in self._own[partition]:
             before = self._forest.without_pending(shard)
+            depth = wanted if wanted is not None else before.segments.depth if before is not None else 0
             if before is not None and before.segments.depth < depth:
                 self._is_growing = True
             self._forest.begin(shard, depth)
@@ -148,3 +162,7 @@ class TreeBuilder:
         self._step.stats.count("merkle_trees_corrected")
         name = f"undeclared buckets in partition {self._shards.partition_of(shard)}" if is_undeclared(shard) else ""
         self._step.effects.notes.append(f"the tree of {name or f'shard {shard}'} did not match the disk: corrected")
+
+
+def _weight_of(page: list[tuple[bytes, bytes]]) -> float:
+    return sum([max(len(entry), ENTRY_BYTES) for _, entry in page]) / ENTRY_BYTES

@@ -77,6 +77,11 @@ class StoredEntries:
         """Return whether what is stored under a key is known without reading the store."""
         return self._cache.has(storage_key)
 
+    @property
+    def is_stalled(self) -> bool:
+        """Whether flushes or compactions have fallen behind, so that bulk writes should wait."""
+        return self._store.gauge.is_stalled()
+
     def held(self, storage_key: bytes) -> Held:
         """Return what is stored under a key, with its digest."""
         held = self._cache.get(storage_key) or self._load(storage_key)

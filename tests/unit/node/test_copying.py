@@ -278,3 +278,17 @@ def test_before_cluster_version_3_only_earlier_messages_are_sent() -> None:
     finish(ring)
     assert sent(ring, ReadShard) == sent(ring, CheckHeld) == []
     assert (count_of(ring, former), count_of(ring, new)) == (0, 50)
+
+
+@pytest.mark.interpreted
+def test_copying_waits_for_a_stalled_store() -> None:
+    ring = filled(plain(300))
+    new = ring.fallback
+    gauge = ring.cores[new].parts.gate._gauge
+    gauge.is_stalled = lambda: True
+    move(ring)
+    ring.run(3)
+    assert count_of(ring, new) == 0
+    gauge.is_stalled = lambda: False
+    ring.run(3)
+    assert count_of(ring, new) == 300

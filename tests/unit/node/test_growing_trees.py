@@ -156,3 +156,13 @@ def test_an_entry_too_large_to_cross_holds_up_no_key_after_it_and_no_session_end
     world.settle(8 * RETRY_S)  # a session pauses after an exchange that repairs nothing
     assert world.stores["us-1"].get(rows.data_row(storage_key_of(HEAD + keys[-1])))
     assert world.cores["eu-1"].parts.marks.kind("us") == GIVE
+
+
+@pytest.mark.interpreted
+def test_the_short_pages_of_a_slow_disk_size_a_tree_by_the_last_whole_scan():
+    cluster = Counted(partitions=1, repair=QUIET)
+    cluster.fill(numbered(b"k", 1500))
+    core = cluster.cores["eu-1"]
+    core.parts.gate._gauge.page_rows = lambda limit: 2
+    resize(core, 1)
+    assert [LEAVES << resize(core, entries) for entries in (1.4, 1.5)] == [2048, 1024]
