@@ -172,7 +172,8 @@ class Write(RoutedCall):
             max(1, link.clock_ms(now + BEGIN_WITHIN_S)) if self._may_begin else _ONLY_SEARCHED,
         )
         self._sent_at = now
-        patience_s = BEGIN_WITHIN_S if ring_version is None else 0.0
+        # Each retry fences the one before, so on slow disks none would end unless they get more and more time.
+        patience_s = BEGIN_WITHIN_S if ring_version is None else BEGIN_WITHIN_S * self._unknown_attempts
         link.ask(tuple.__new__(MutateRequest, fields), self, left_s + GRACE_S, patience_s)
 
     def _tentative_under(self, level: str) -> int | None:

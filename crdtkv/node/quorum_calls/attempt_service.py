@@ -71,6 +71,9 @@ class AttemptService:
         """Answer with the record of an operation, and the entry of its key; refuse if this node cannot know."""
         key = self._keys.from_peer(request.identity)
         known = self.recall(request.operation_id)
+        if not isinstance(known, Record) and attempt_in(request.operation_id) and self.is_fenced(request.operation_id):
+            self._step.effects.send(node, Refusal(request.id, FENCED, []))  # its offer could only end in doubt
+            return
         if not isinstance(known, Record) and not self.vouches(key, request.operation_id):
             self._step.effects.send(node, Refusal(request.id, IN_DOUBT, []))
             return

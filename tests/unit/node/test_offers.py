@@ -355,3 +355,12 @@ def test_a_node_that_enters_a_new_topology_has_lost_no_records(cluster):
     cluster.run(3)
     cluster.stop(K)
     assert writer(cluster.send(B, cluster.request("x", 2, [K]))) == B
+
+
+def test_a_retry_that_a_later_one_has_fenced_elsewhere_offers_nothing(cluster):
+    cluster.hold(lambda sender, receiver, _: sender == C or K in (sender, receiver))
+    cluster.send(C, cluster.request("x", 3, [K, B]))
+    cluster.heal()
+    cluster.stop(K)
+    assert refusal(cluster.send(B, cluster.request("x", 2, [K]))) == "unavailable"
+    assert cluster.writes_sent() == []
