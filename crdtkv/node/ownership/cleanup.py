@@ -146,6 +146,5 @@ class Cleanup(Scheduled):
             self._has_kept = False
             self._next_at = self._step.now.monotonic_s + max(PAUSE_S, RETRY_S / len(self._held.leftover))
             self._held.postpone(shard)
-        else:
-            self._held.released(shard)
+        elif self._held.release(shard):
             self._step.stats.count("shards_released")

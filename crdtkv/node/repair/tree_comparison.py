@@ -19,6 +19,7 @@ from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import KeyCheck
 from crdtkv.node.repair.compared_trees import ComparedTrees
 from crdtkv.node.repair.spans import Bookmarks, Span
+from crdtkv.node.replica.held_shards import HeldShards
 from crdtkv.node.replica.replica import Replica
 from crdtkv.ring.token import TOKEN_BYTES
 from crdtkv.storage import rows
@@ -92,6 +93,7 @@ class TreeComparison:
         store: Store,
         keys: KeyCheck,
         forest: MerkleForest,
+        held: HeldShards,
         is_local: bool = True,
     ) -> None:
         self._kernel = kernel
@@ -101,13 +103,16 @@ class TreeComparison:
         self._store = store
         self.keys = keys
         self.forest = forest
+        self.held = held
         self.trees = ComparedTrees(kernel.cluster, store, forest, is_local)
         self.bookmarks = Bookmarks()
         self._lines = LineRate(lines_max=1, interval_s=60.0)
 
     def for_other_datacenters(self) -> "TreeComparison":
         """Return the comparison that leaves out undeclared buckets."""
-        return TreeComparison(self._kernel, self._replica, self._store, self.keys, self.forest, is_local=False)
+        return TreeComparison(
+            self._kernel, self._replica, self._store, self.keys, self.forest, self.held, is_local=False
+        )
 
     @property
     def uses_spans(self) -> bool:

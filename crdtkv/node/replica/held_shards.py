@@ -7,7 +7,7 @@ They are those of this node under the present ring, and those that it held befor
 from crdtkv.encoding import cbor
 from crdtkv.node.kernel.cluster_view import ClusterView
 from crdtkv.node.replica.placements import placements_in
-from crdtkv.ring.shards import is_undeclared
+from crdtkv.ring.shards import Shards, is_undeclared
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store
 
@@ -21,15 +21,25 @@ class HeldShards:
         stored = store.get(rows.HELD_SHARDS)
         self._held = frozenset(cbor.decode(stored)) if stored is not None else frozenset[int]()
         self.leftover: list[int] = []
+        #: The leftover shards that have received an entry since their cleanup may have begun.
+        self._refilled: set[int] = set()
+        self.follow()
+        # The configuration may have changed, and with it the shards of the entries that wait for the cleanup.
+        partitions = {cluster.shards.partition_of(shard) for shard in self.leftover}
+        self._set(self._held | frozenset([first + one for first in cluster.placements for one in partitions]))
         self.follow()
 
     def follow(self) -> None:
         """Note the shards of this node under the present ring, in the store's current batch."""
-        own = frozenset(self._cluster.own_shards())
-        self._set(self._held | own)
+        shards, own = self._cluster.shards, frozenset(self._cluster.own_shards())
+        removed = frozenset([shard for shard in self._held if shards.placement_of(shard) is None])
+        kept = self._still_replicated(removed)
+        # The entries of a removed placement are undeclared, so the cleanup finds them in the default shard.
+        moved = frozenset([shards.partition_of(shard) for shard in removed - kept])
+        self._set((self._held - removed) | kept | moved | own)
         if self._cluster.is_leaving and self._has_lost_track():
             self._set(self._held | frozenset(range(self._cluster.shards.partitions)))
-        self.leftover = sorted(self._held - own)
+        self.leftover = sorted(self._held - own - kept)
 
     def add_placement(self, first: int) -> None:
         """Note that entries of undeclared buckets now belong to the placement that begins with this shard."""
@@ -37,15 +47,48 @@ class HeldShards:
         self._set(self._held | frozenset([first + shard for shard in self._held if shard < partitions]))
         self.follow()
 
-    def released(self, shard: int) -> None:
-        """Note that no entry of a shard is left, in the store's current batch."""
+    def received(self, shard: int) -> None:
+        """Note that another node gave this one an entry of a shard, in the store's current batch.
+
+        A node that does not declare a bucket gives its entries to the default replicas, which may not be its own.
+        """
+        if self._cluster.is_home(shard) or is_undeclared(shard) or not self._cluster.replicas(shard):
+            return
+        if shard not in self._held:
+            self._set(self._held | {shard})
+            self.leftover.append(shard)
+        elif self.leftover and self.leftover[0] == shard:
+            self._refilled.add(shard)
+
+    def release(self, shard: int) -> bool:
+        """Forget a shard that was read to its end, in the store's current batch; return False if it must be reread."""
+        if shard in self._refilled:
+            self._refilled.remove(shard)
+            self.postpone(shard)
+            return False
         self._set(self._held - {shard})
         self.leftover.remove(shard)
+        return True
 
     def postpone(self, shard: int) -> None:
         """Release a shard after all others."""
         self.leftover.remove(shard)
         self.leftover.append(shard)
+
+    def _still_replicated(self, removed: frozenset[int]) -> frozenset[int]:
+        """Return the shards of removed placements of which this node would be a home replica if they were declared."""
+        if not removed:
+            return removed
+        cluster = self._cluster
+        noted = Shards(cluster.shards.partitions, placements_in(self._store))
+        kept: list[int] = []
+        for shard in removed:
+            placement = noted.placement_of(shard)
+            if placement is not None and cluster.node in cluster.ring.replicas_of(
+                noted.partition_of(shard), placement.replication_factor
+            ):
+                kept.append(shard)
+        return frozenset(kept)
 
     def _has_lost_track(self) -> bool:
         """Return whether a removed bucket had its own number of replicas; its entries may be in any partition."""

@@ -6,9 +6,11 @@ from crdtkv.ids import identity_of
 from crdtkv.merkle.forest import LEAVES
 from crdtkv.node.kernel.events import BusMessage, Received
 from crdtkv.node.replica.comparison_marks import EXCHANGE, GIVE
+from crdtkv.node.replica.held_shards import HeldShards
 from crdtkv.ring.token import storage_key_of
 from crdtkv.ring.topology import FILLING
 from crdtkv.storage.memory import MemoryStore
+from crdtkv.wire.bulk_messages import CheckHeld
 from crdtkv.wire.client_messages import MutateReply, MutateRequest
 from crdtkv.wire.codec import encode_for_bus
 from crdtkv.wire.datacenter_messages import BusSender, GeoRead
@@ -250,3 +252,64 @@ def test_many_keys_that_stay_at_home_neither_block_a_comparison_nor_appear_in_it
     assert not world.cores[asking].parts.marks
     assert all("us-1" in holders(world, key) for key in keys[60:])
     assert b"private-key" not in world.crossed
+
+
+def leave_up_to_the_cleanup(ring, leaving):
+    ring.loses = lambda sender, receiver, message: isinstance(message, CheckHeld)
+    ring.change("leave", leaving)
+    ring.run(5)
+    assert ring.topology.phase == ""
+    ring.loses = lambda *_: False
+
+
+def test_a_placement_that_is_removed_during_the_cleanup_does_not_block_a_leave():
+    ring = Ring(datacenters=("eu", "us"), buckets={"patients": {"datacenters": ["eu", "us"]}})
+    leaving = ring.homes[0]
+    ring.mutate("put", ADA, key=KEY, at=leaving)
+    ring.change("leave", leaving)
+    ring.run(10)
+    ring.config = config(4, ("eu", "us"))
+    for name in ring.names:
+        ring.stop(name)
+        ring.start(name)
+    ring.run(20)
+    assert ring.topology.node(leaving) is None
+
+
+@pytest.mark.parametrize(("before", "after"), [(EU_ONLY, {}), (EVERYWHERE, EU_ONLY), (EU_ONLY, EVERYWHERE)])
+def test_the_only_copy_is_handed_over_if_its_placement_changes_during_the_cleanup(before, after):
+    ring = Ring(buckets=before)
+    leaving = ring.homes[0]
+    ring.mutate("put", ADA, key=KEY, at=leaving)
+    leave_up_to_the_cleanup(ring, leaving)
+    parts = ring.cores[leaving].parts
+    parts.replica.merge(parts.keys.from_peer(KEY), entry("only here", 1))
+    restart(ring, ring.names, after)
+    ring.run(20)
+    assert ring.topology.node(leaving) is None
+    assert ring.holders(KEY) == [name for name in ring.names if name != leaving]
+    assert all(b"only here" in ring.stored(name, KEY) for name in ring.holders(KEY))
+
+
+def test_a_handover_to_the_default_replicas_leaves_no_stray_copy():
+    ring = Ring(5, buckets={"patients": {"replication_factor": 2}})
+    ring.mutate("put", ADA, key=KEY)
+    leaving, staying = ring.holders(KEY)
+    leave_up_to_the_cleanup(ring, leaving)
+    restart(ring, [leaving], {})
+    ring.run(15)
+    assert ring.topology.node(leaving) is None
+    parts = ring.cores[staying].parts
+    assert ring.holders(KEY) == sorted(parts.kernel.cluster.replicas(parts.keys.from_peer(KEY).shard))
+
+
+def test_a_shard_that_receives_an_entry_during_its_cleanup_is_read_again():
+    ring = Ring()
+    cluster, store = ring.cores[ring.fallback].parts.kernel.cluster, MemoryStore()
+    shard = next(shard for shard in range(cluster.shards.partitions) if not cluster.is_home(shard))
+    held = HeldShards(cluster, store)
+    held.received(shard)
+    assert held.leftover == HeldShards(cluster, store).leftover == [shard]
+    held.received(shard)
+    assert (held.release(shard), held.leftover) == (False, [shard])
+    assert (held.release(shard), held.leftover) == (True, [])
