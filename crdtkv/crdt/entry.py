@@ -20,6 +20,7 @@ from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import HybridTimestamp
 from crdtkv.crdt.causal import CausalState, Event
 from crdtkv.crdt.expiries import NEVER, Expiries, encoded_expiries, expiries_from_wire, expiries_of
+from crdtkv.crdt.map import Map
 from crdtkv.crdt.parts import Parts
 from crdtkv.crdt.registry import TYPES, type_named
 from crdtkv.crdt.unread import Unread, UnreadVersion
@@ -195,8 +196,6 @@ class Entry:
             return Entry(delta.state, delta.context)
         expired = self.expired(event.timestamp if now is None else now)
         before = self.state.without(expired)
-        if expires_at is not None:
-            expires_at = self._latest(expires_at, before.carried_dots(operation, arguments, event.dot.actor))
         delta = before.apply(self.context, operation, arguments, event, seen)
         # An operation without effect must not publish the expired form of a dot that other replicas hold whole.
         state, context = self.state if delta.state is before else delta.state, delta.context
@@ -207,7 +206,15 @@ class Entry:
             context = context.merge(CausalContext(cloud=gone))
         known = {dot: when for dot, when in self.expiries.items() if dot not in gone}
         if expires_at is not None:
-            known.update((dot, expires_at) for dot in state.dots() if dot not in self.context)
+            parts: list[tuple[CausalState, Iterable[Dot]]]
+            if isinstance(before, Map) and isinstance(state, Map):
+                parts = before.carried_by_field(state, operation, arguments, event.dot.actor)
+            else:
+                parts = [(state, before.carried_dots(operation, arguments, event.dot.actor))]
+            for part, carried in parts:
+                latest = self._latest(expires_at, carried)
+                if latest is not None:
+                    known.update({dot: latest for dot in part.dots() if dot not in self.context})
         return Entry(state, context, expiries_of(state, known))
 
     def _latest(self, expires_at: HybridTimestamp, carried_dots: Iterable[Dot]) -> HybridTimestamp | None:

@@ -108,17 +108,28 @@ class Map(Parts[Field, CausalState]):
         return self._joined(mine, other, theirs, _dots_of, join)
 
     def carried_dots(self, operation: str, arguments: list[object], actor: Actor) -> Iterable[Dot]:
-        """Return the dots that the field's operation carries on."""
+        """Return the dots that the field's operation carries on; for a batch, see `carried_by_field`."""
         if operation != "update" or len(arguments) < 2 or type(arguments[0]) is not list:
             return ()
-        state: CausalState = self
-        for field in path_of(arguments[0]) if arguments[0] else []:
-            assert isinstance(state, Map)
-            state = state._at(field)
-        if isinstance(state, Map) and arguments[1] == "batch":
-            steps = state._steps(arguments[2:])
-            return [dot for field, inner, rest in steps for dot in state._at(field).carried_dots(inner, rest, actor)]
-        return state.carried_dots(str(arguments[1]), arguments[2:], actor)
+        return self._at_end(arguments[0]).carried_dots(str(arguments[1]), arguments[2:], actor)
+
+    def carried_by_field(
+        self, written: "Map", operation: str, arguments: list[object], actor: Actor
+    ) -> list[tuple[CausalState, Iterable[Dot]]]:
+        """Divide `written`, the state of an operation's delta, into parts, each with the dots that it carries on."""
+        path = arguments[0] if operation == "update" and arguments[1] == "batch" else None
+        if not isinstance(path, list):
+            return [(written, self.carried_dots(operation, arguments, actor))]
+        before, after = self._at_end(path), written._at_end(path)
+        assert isinstance(before, Map)
+        assert isinstance(after, Map)
+        steps = before._steps(arguments[2:])
+        deleted = {field for field, inner, _ in steps if inner == "delete"}
+        carried: dict[Field, list[Dot]] = {}
+        for field, inner, rest in steps:
+            if field not in deleted:
+                carried.setdefault(field, []).extend(before._at(field).carried_dots(inner, rest, actor))
+        return [(state, carried.get(field, [])) for field, state in after.fields.items()]
 
     def apply(
         self, context: CausalContext, operation: str, arguments: list[object], event: Event, seen: CausalContext | None
@@ -173,6 +184,13 @@ class Map(Parts[Field, CausalState]):
     def _at(self, field: Field) -> CausalState:
         state = self.fields.get(field)
         return FIELD_TYPES[field.type_tag]() if state is None else state
+
+    def _at_end(self, path: list[object]) -> CausalState:
+        state: CausalState = self
+        for field in path_of(path) if path else []:
+            assert isinstance(state, Map)
+            state = state._at(field)
+        return state
 
     def _deleted(self, context: CausalContext, event: Event, seen: CausalContext | None) -> Delta:
         """Remove all fields, or the values that were read.

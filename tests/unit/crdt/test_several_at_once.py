@@ -62,6 +62,16 @@ def test_a_time_to_live_does_not_shorten_the_life_of_earlier_increments() -> Non
     assert value_of(update(USER, increment={"n": 1}, expires_at=9).at(9).state, None)["n"] == 6
 
 
+@pytest.mark.parametrize("path", [(), ("map", b"inner")])
+def test_a_lasting_counter_does_not_prolong_the_other_changes_of_an_update(path: tuple[Any, ...]) -> None:
+    before = update(Entry.empty("map"), path=path, increment={"n": 5, "reset": 5})
+    changes = {"put": {"token": 1}, "increment": {"n": 1, "new": 1, "reset": 1}, "add": {"tags": ["x"]}}
+    after = update(before, "a", path, 9, delete=["reset"], **changes)
+    early, late = (value_of(after.at(now).state, None) for now in (8, 9))
+    assert (early["inner"] if path else early) == {"token": 1, "n": 6, "new": 1, "reset": 1, "tags": {"x"}}
+    assert (late["inner"] if path else late) == {"n": 6}
+
+
 @pytest.mark.parametrize(
     "steps",
     [
