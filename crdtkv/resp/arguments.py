@@ -4,12 +4,13 @@ import math
 import re
 from typing import NamedTuple
 
-from crdtkv.crdt.number import Number
+from crdtkv.crdt.number import MAX_WHOLE, Number
 from crdtkv.errors import InvalidRequest
 from crdtkv.resp.patterns import Matcher, matcher
 from crdtkv.resp.table import Arguments
 
 _INTEGER = re.compile(rb"0|-?[1-9]\d{0,18}")
+_WHOLE = re.compile(rb"[+-]?\d{1,19}")
 _FLOAT = re.compile(rb"[+-]?(?:(?:\d++\.?\d*+|\.\d++)(?:e[+-]?\d++)?|(inf(?:inity)?))", re.IGNORECASE)
 
 
@@ -26,19 +27,30 @@ def integer(argument: bytes) -> int:
 
 
 def score(argument: bytes) -> Number:
-    """Return a finite double, as an integer if it is a small whole number."""
-    number = _double(argument)
+    """Return an integer of 64 bits exactly; otherwise a finite double, as an integer if it is a small whole one."""
+    number = _number(argument)
     if math.isinf(number):
         raise InvalidRequest("an infinite score is not supported: use a large number")
-    return int(number) if number.is_integer() and abs(number) <= 2**53 else number
+    return int(number) if abs(number) <= 2**53 and number == int(number) else number
 
 
-def bound(argument: bytes, inward: float) -> float:
+def bound(argument: bytes, inward: float) -> Number:
     """Return an inclusive bound of scores; `(` makes it exclusive, so it moves one step toward `inward`."""
-    return math.nextafter(_double(argument[1:]), inward) if argument.startswith(b"(") else _double(argument)
+    if not argument.startswith(b"("):
+        return _number(argument)
+    number = _number(argument[1:])
+    if 2**53 <= abs(number) <= 2**63:  # here integers lie closer together than doubles
+        beside = int(number) + (1 if inward > 0 else -1)
+        if abs(beside) <= MAX_WHOLE:
+            return beside
+        if abs(number) == MAX_WHOLE:
+            return float(beside)
+    return math.nextafter(number, inward)
 
 
-def _double(argument: bytes) -> float:
+def _number(argument: bytes) -> Number:
+    if _WHOLE.fullmatch(argument) and abs(int(argument)) <= MAX_WHOLE:
+        return int(argument)
     found = _FLOAT.fullmatch(argument)
     if found is None or (math.isinf(float(argument)) and not found[1]):
         raise InvalidRequest("value is not a valid float")

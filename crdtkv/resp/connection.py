@@ -19,6 +19,13 @@ from crdtkv.resp.transactions import Transactions
 
 #: The most commands of a connection that run together.
 TOGETHER_MAX = 64
+#: The modes of `CLIENT` that need no action: the gateway evicts no client, keeps no access times, and always replies.
+_MODES_IN_EFFECT = {
+    b"NO-EVICT": (b"ON", b"OFF"),
+    b"NO-TOUCH": (b"ON", b"OFF"),
+    b"REPLY": (b"ON",),
+    b"TRACKING": (b"OFF",),
+}
 
 
 class Connection:
@@ -92,11 +99,14 @@ class Connection:
             case [b"SETINFO", what, value] if what.upper() in self._library:
                 self._library[what.upper()] = _checked_name(value)
                 return OK
+            case [what, mode] if mode.upper() in _MODES_IN_EFFECT.get(what, ()):
+                return OK
             case [b"INFO"]:
                 library = b"lib-name=%b lib-ver=%b" % (self._library[b"LIB-NAME"], self._library[b"LIB-VER"])
                 return b"id=%d name=%b db=0 resp=%d %b\n" % (self.number, self.name, self.protocol, library)
         raise InvalidRequest(
-            "unknown subcommand: CLIENT supports ID, INFO, GETNAME, SETNAME name and SETINFO name value"
+            "unknown subcommand: CLIENT supports ID, INFO, GETNAME, SETNAME name, SETINFO name value, NO-EVICT ON|OFF, "
+            "NO-TOUCH ON|OFF, REPLY ON and TRACKING OFF"
         )
 
     async def _quit(self, _: Arguments) -> Reply:

@@ -4,12 +4,13 @@ from typing import Any
 
 from crdtkv.client.bucket import Bucket
 from crdtkv.client.values import value_of as value_in
+from crdtkv.crdt.dotted import MAX_ELEMENTS
 from crdtkv.crdt.map import ANY_TYPE
 from crdtkv.errors import InvalidRequest
 from crdtkv.resp.arguments import integer, pairs, scan_options
 from crdtkv.resp.replies import OK, Reply
 from crdtkv.resp.table import Arguments, Table, reads, writes
-from crdtkv.resp.values import ask_about, bytes_of, value_of
+from crdtkv.resp.values import ask_about, bytes_of, chunks, value_of
 
 
 class Hashes:
@@ -36,9 +37,13 @@ class Hashes:
     async def _hset(self, arguments: Arguments) -> Reply:
         fields, new = self._kv.map(arguments[0]), {name: value_of(value) for name, value in pairs(arguments[1:])}
         types = await self._types(arguments[0], [*new])
-        counters = [name for name in new if "counter" in types[name]]
+        counters = {name for name in new if "counter" in types[name]}
         if fields._ref.changes_several and (counters or len(new) > 1):
-            await fields.update(put=new, delete=counters)
+            # A field that replaces a counter takes two changes.
+            size = MAX_ELEMENTS if len(new) + len(counters) <= MAX_ELEMENTS else MAX_ELEMENTS // 2
+            for some in chunks([*new], size):
+                replaced = [name for name in some if name in counters]
+                await fields.update(put={name: new[name] for name in some}, delete=replaced)
         else:
             for name, value in new.items():
                 if name in counters:
@@ -53,8 +58,9 @@ class Hashes:
     async def _hdel(self, arguments: Arguments) -> Reply:
         fields, types = self._kv.map(arguments[0]), await self._types(arguments[0], arguments[1:])
         held = [name for name in types if types[name]]
-        if held and fields._ref.changes_several:
-            await fields.update(delete=held)
+        if fields._ref.changes_several:
+            for some in chunks(held):
+                await fields.update(delete=some)
         else:
             for name in held:
                 for type_tag in types[name]:
@@ -101,7 +107,9 @@ class Hashes:
         return dict(zip(names, await ask_about(self._kv.map(key)._ref, "types", names), strict=True))
 
     async def _values(self, key: bytes, *names: bytes) -> list[bytes | None]:
-        _, fields = await self._kv.map(key)._ref.read_fields(ANY_TYPE, names, None, None)
-        # Fields are sorted by type, so a register hides a counter that another data center made at the same time.
-        found = {field.name: value_in(state, None) for field, state in fields.shown()}
+        found: dict[bytes, Any] = {}
+        for some in chunks([*names]):
+            _, fields = await self._kv.map(key)._ref.read_fields(ANY_TYPE, some, None, None)
+            # Fields are sorted by type, so a register hides a counter that another data center made at the same time.
+            found |= {field.name: value_in(state, None) for field, state in fields.shown()}
         return [bytes_of(value) if value is not None else None for value in map(found.get, names)]

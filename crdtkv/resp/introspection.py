@@ -100,9 +100,11 @@ async def describe_commands(table: Table, arguments: Arguments) -> Reply:
             return [_described(name, table[name]) if name in table else None for name in names]
         case ["count"]:
             return len(table)
+        case ["docs", *_]:
+            return {}  # the gateway has no documentation to offer; clients then use their own
         case ["list"]:
             return [name.encode() for name in table]
-    raise InvalidRequest("only COMMAND, COMMAND COUNT, COMMAND INFO and COMMAND LIST are supported")
+    raise InvalidRequest("only COMMAND, COMMAND COUNT, COMMAND DOCS, COMMAND INFO and COMMAND LIST are supported")
 
 
 def _described(name: str, command: Command) -> Reply:

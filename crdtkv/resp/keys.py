@@ -10,10 +10,10 @@ from crdtkv.client.client import Client
 from crdtkv.crdt.entry import Entry
 from crdtkv.errors import InvalidRequest
 from crdtkv.ids import MAX_KEY_BYTES, parse_identity
-from crdtkv.quorum.level import LOCAL_QUORUM
 from crdtkv.resp.arguments import ScanOptions, scan_options
 from crdtkv.resp.replies import Reply, Status
 from crdtkv.resp.table import ALL_KEYS, NO_KEYS, Arguments, Table, reads, writes
+from crdtkv.resp.values import level_for, level_for_any_type
 
 #: The types of Redis, by type here.
 TYPES = {
@@ -46,7 +46,8 @@ class Keys:
         for key in arguments:
             types = await self._types_of(key)
             for type_tag in types:
-                await self._kv.of_type(type_tag, key).delete()
+                handle = self._kv.of_type(type_tag, key)
+                await handle.delete(consistency=level_for(handle._ref))
             deleted += bool(types)
         return deleted
 
@@ -59,7 +60,8 @@ class Keys:
 
     async def _ttl(self, units: int, arguments: Arguments) -> Reply:
         for type_tag in await self._types_of(arguments[0]):
-            ends_s = (await self._kv.of_type(type_tag, arguments[0]).entry()).expires_at_s
+            handle = self._kv.of_type(type_tag, arguments[0])
+            ends_s = (await handle.entry(consistency=level_for(handle._ref))).expires_at_s
             return -1 if ends_s is None else max(0, math.ceil((ends_s - time.time()) * units))
         return -2
 
@@ -69,7 +71,7 @@ class Keys:
 
     async def _has(self, type_tag: str, key: bytes) -> bool:
         handle = self._kv.of_type(type_tag, key)
-        level = LOCAL_QUORUM if handle._ref.scope.level(None).is_linearizable else None  # that is for registers
+        level = level_for_any_type(handle._ref)
         if type_tag in ("set", "board", "map"):
             return bool(await handle._ref.query("size", (), level, None))
         return (await handle.entry(consistency=level)).exists

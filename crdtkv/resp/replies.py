@@ -16,13 +16,19 @@ class Failure(NamedTuple):
     text: str
 
 
+class Score(NamedTuple):
+    """A score: a string in version 2, a double in version 3. An integer keeps all its digits."""
+
+    number: float
+
+
 class Scored(NamedTuple):
     """Members with their scores: a flat list in version 2, a list of pairs in version 3."""
 
     pairs: list[tuple[bytes, float]]
 
 
-Reply = Status | Failure | Scored | int | float | bytes | list["Reply"] | set[bytes] | dict[bytes, "Reply"] | None
+Reply = Status | Failure | Score | Scored | int | bytes | list["Reply"] | set[bytes] | dict[bytes, "Reply"] | None
 OK = Status("OK")
 
 
@@ -37,8 +43,8 @@ def encoded(reply: Reply, protocol: int = 2) -> bytes:
             return b"$-1\r\n" if protocol == 2 else b"_\r\n"
         case int():
             return b":%d\r\n" % reply
-        case float():
-            return encoded(digits(reply)) if protocol == 2 else b",%b\r\n" % digits(reply)
+        case Score(number):
+            return encoded(digits(number)) if protocol == 2 else b",%b\r\n" % digits(number)
     return _encoded_collection(reply, protocol)
 
 
@@ -52,7 +58,9 @@ def _encoded_collection(reply: Scored | list[Reply] | set[bytes] | dict[bytes, R
         return _aggregate(b"*", len(reply), reply, protocol)
     if isinstance(reply, set):
         return _aggregate(b"*" if protocol == 2 else b"~", len(reply), sorted(reply), protocol)
-    pairs: list[tuple[bytes, Reply]] = [*reply.items()] if isinstance(reply, dict) else [*reply.pairs]
+    pairs: list[tuple[bytes, Reply]] = (
+        [*reply.items()] if isinstance(reply, dict) else [(member, Score(number)) for member, number in reply.pairs]
+    )
     flat = (part for pair in pairs for part in pair)
     if protocol == 2:
         return _aggregate(b"*", 2 * len(pairs), flat, protocol)

@@ -7,13 +7,13 @@ from typing import Any
 from crdtkv.client.board_queries import Section, read_section
 from crdtkv.client.bucket import Bucket
 from crdtkv.client.value_ref import ValueRef
-from crdtkv.crdt.number import MAX_WHOLE
+from crdtkv.crdt.number import MAX_WHOLE, Number
 from crdtkv.crdt.queries import BY_TEXT, BY_TEXT_REVERSED
 from crdtkv.errors import InvalidRequest
 from crdtkv.resp.arguments import bound, integer, pairs, scan_options, score, syntax_error
-from crdtkv.resp.replies import Reply, Scored, digits
+from crdtkv.resp.replies import Reply, Score, Scored, digits
 from crdtkv.resp.table import Arguments, Table, reads, writes
-from crdtkv.resp.values import ask_about, shown_member, spellings, stored_member, value_of
+from crdtkv.resp.values import ask_about, chunks, shown_member, spellings, stored_member, value_of
 
 _REV, _BYSCORE, _WITHSCORES, _LIMIT = b"REV", b"BYSCORE", b"WITHSCORES", b"LIMIT"
 
@@ -47,21 +47,21 @@ class SortedSets:
         board = self._kv.board(arguments[0])
         new = {member: score(number) for number, member in pairs(arguments[1 + counts_changes :])}
         known = await ask_about(board._ref, "scores", [*map(stored_member, new)])
-        scores = {value_of(member): number for member, number in new.items()}
-        for some in [scores] if board._ref.changes_several else [dict([one]) for one in scores.items()]:
-            await board.set_many(some)
+        scores = [(value_of(member), number) for member, number in new.items()]
+        for some in chunks(scores) if board._ref.changes_several else chunks(scores, 1):
+            await board.set_many(dict(some))
         if counts_changes:
             return sum(before != after for before, after in zip(known, new.values(), strict=True))
         return known.count(None)
 
     async def _zincrby(self, arguments: Arguments) -> Reply:
-        return float(await self._kv.board(arguments[0]).increment(value_of(arguments[2]), score(arguments[1])))
+        return Score(await self._kv.board(arguments[0]).increment(value_of(arguments[2]), score(arguments[1])))
 
     async def _zrem(self, arguments: Arguments) -> Reply:
         board, names = self._kv.board(arguments[0]), [*dict.fromkeys(arguments[1:])]
         known = await ask_about(board._ref, "scores", [*map(stored_member, names)])
         gone = [value_of(name) for name, number in zip(names, known, strict=True) if number is not None]
-        for some in [gone] if gone and board._ref.changes_several else [[member] for member in gone]:
+        for some in chunks(gone) if board._ref.changes_several else chunks(gone, 1):
             await board.remove(*some)
         return len(gone)
 
@@ -86,7 +86,7 @@ class SortedSets:
 
     async def _zmscore(self, arguments: Arguments) -> list[Reply]:
         known = await ask_about(self._board(arguments[0]), "scores", [*map(stored_member, arguments[1:])])
-        return [None if number is None else float(number) for number in known]
+        return [None if number is None else Score(number) for number in known]
 
     async def _zrank(self, order: int, arguments: Arguments) -> Reply:
         for member in spellings(arguments[1]):
@@ -121,9 +121,9 @@ class SortedSets:
         found = await self._read(arguments[0], Section(order=BY_TEXT))
         return [b"0", [part for member, number in found if matches(member) for part in (member, digits(number))]]
 
-    async def _read(self, key: bytes, section: Section) -> list[tuple[bytes, float]]:
+    async def _read(self, key: bytes, section: Section) -> list[tuple[bytes, Number]]:
         rows = await read_section(self._board(key), section)
-        return [(shown_member(member), float(number)) for _, member, number in rows]
+        return [(shown_member(member), number) for _, member, number in rows]
 
     def _board(self, key: bytes) -> ValueRef:
         return self._kv.board(key)._ref

@@ -11,7 +11,7 @@ from crdtkv.errors import Forbidden, InvalidRequest, without_errors
 from crdtkv.resp.arguments import integer, pairs, syntax_error
 from crdtkv.resp.replies import OK, Reply
 from crdtkv.resp.table import ALL_KEYS, Arguments, Table, reads, writes
-from crdtkv.resp.values import bytes_of, value_of
+from crdtkv.resp.values import bytes_of, level_for, value_of
 
 #: The options of `SET` that give an expiry: the units in a second, and whether it is a Unix time.
 _EXPIRIES = {b"EX": (1, False), b"PX": (1000, False), b"EXAT": (1, True), b"PXAT": (1000, True)}
@@ -42,8 +42,9 @@ class Strings:
         entry = await self._kv.entry(arguments[0])
         if entry.exists:
             return bytes_of(entry.value)
-        counter = await self._kv.counter(arguments[0]).entry()
-        return bytes_of(counter.value) if counter.exists else None
+        counter = self._kv.counter(arguments[0])
+        count = await counter.entry(consistency=level_for(counter._ref))
+        return bytes_of(count.value) if count.exists else None
 
     async def _mget(self, arguments: Arguments) -> Reply:
         values: list[Reply] = []
@@ -60,9 +61,11 @@ class Strings:
         await self._kv.put(key, value_of(value), ttl=ttl)
         if ttl is not None:
             # The string hides a counter of the same name only until it expires.
+            counter = self._kv.counter(key)
+            level = level_for(counter._ref)
             with contextlib.suppress(Forbidden):  # a gateway that may only write cannot look
-                if (await self._kv.counter(key).entry()).exists:
-                    await self._kv.counter(key).delete()
+                if (await counter.entry(consistency=level)).exists:
+                    await counter.delete(consistency=level)
         return OK
 
     async def _setex(self, unit: bytes, arguments: Arguments) -> Reply:

@@ -1,18 +1,21 @@
 """Conversion between the bytes of Redis and stored values."""
 
 import contextlib
-from typing import Any
+from typing import Any, TypeVar
 
 from crdtkv.client.codecs import CBOR
-from crdtkv.client.value_ref import ValueRef
+from crdtkv.client.value_ref import Level, ValueRef
 from crdtkv.client.values import element_bytes, element_value
 from crdtkv.crdt.dotted import MAX_ELEMENTS
 from crdtkv.encoding import cbor, strict_json
 from crdtkv.encoding.json_text import json_text
 from crdtkv.errors import CrdtkvError
+from crdtkv.quorum.level import LOCAL_QUORUM
 
 #: The first bytes of numbers, lists, true, false and null.
 _JSON_STARTS = b"-0123456789[tfn"
+
+T = TypeVar("T")
 
 
 def value_of(argument: bytes) -> str | bytes:
@@ -56,9 +59,24 @@ def spellings(argument: bytes) -> list[bytes]:
     return [*found]
 
 
+def level_for_any_type(value: ValueRef) -> Level:
+    """Return the gateway's level, or `LOCAL_QUORUM` in place of `LINEARIZABLE`, which only registers support."""
+    return LOCAL_QUORUM if value.scope.level(None).is_linearizable else None
+
+
+def level_for(value: ValueRef) -> Level:
+    """Return the level for a value that a command on strings, or on keys of any type, reads or deletes."""
+    return None if value.type_tag == "register" else level_for_any_type(value)
+
+
+def chunks(items: list[T], size: int = MAX_ELEMENTS) -> list[list[T]]:
+    """Divide members or fields into the lists that one request can carry."""
+    return [items[start : start + size] for start in range(0, len(items), size)]
+
+
 async def ask_about(collection: ValueRef, kind: str, names: list[bytes]) -> list[Any]:
     """Return the answers to a query about any number of members or fields."""
     found: list[Any] = []
-    for start in range(0, len(names), MAX_ELEMENTS):
-        found += await collection.query(kind, names[start : start + MAX_ELEMENTS], None, None)
+    for some in chunks(names):
+        found += await collection.query(kind, some, None, None)
     return found

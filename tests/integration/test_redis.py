@@ -161,7 +161,7 @@ async def test_the_gateway_tells_the_truth_about_itself(redis: Redis) -> None:
     assert await redis.config_get("data*", "nothing") == {"databases": "1"}
     commands = await redis.command()
     assert (commands["mset"]["arity"], commands["mset"]["step_count"], "lpush" in commands) == (-3, 2, False)
-    for refused in ("CONFIG SET timeout 1", "CLIENT TRACKING ON", "COMMAND DOCS"):
+    for refused in ("CONFIG SET timeout 1", "CLIENT TRACKING ON", "COMMAND GETKEYS GET k"):
         assert (await exchange(redis, refused))[0].startswith("-ERR")
 
 
