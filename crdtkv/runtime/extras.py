@@ -10,7 +10,6 @@ _PACKAGES = {
     "tls": ("cryptography",),
     "plot": ("matplotlib",),
     "otel": ("opentelemetry",),
-    "redis": ("hiredis",),
 }
 
 

@@ -167,6 +167,7 @@ class AntiEntropy(Scheduled):
             key = self._comparison.keys.from_peer(identity_in(item.storage_key))
             if item.basis is not None and not self._replica.has_seen(item.storage_key, item.basis):
                 continue
+            self._comparison.held.received(key.shard)
             try:
                 self._replica.take(key, item.entry)
             except InsufficientStorage:
