@@ -326,8 +326,9 @@ def assemble(  # noqa: PLR0915
             watching,
             entries.index,
             attempt_fences,
-            open_offers,
             # Behind all that may note one, so that the records of a step are written in it.
             operations,
+            # Last, because no offer may be made after the note of the step's offers.
+            open_offers,
         ),
     )

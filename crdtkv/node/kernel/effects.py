@@ -100,6 +100,7 @@ class Effects:
         "after_commit",
         "at_once",
         "backups",
+        "defers_sync",
         "ended",
         "events",
         "fetch",
@@ -126,6 +127,8 @@ class Effects:
         self.held_acks: list[AckStream] = []
         self.held_proposal: Proposal | None = None
         self.after_commit = after_commit
+        #: Whether the step's commit need only survive the process, so that a later step may ask for its sync.
+        self.defers_sync = False
         #: The commit position that this step reached, empty if it reached none (`storage.positions`).
         self.position = b""
         self.new_incarnation: int | None = None
@@ -145,6 +148,12 @@ class Effects:
         self.events: list[OperatorEvent] = []
         #: Approximate bytes sent per peer. They bound what one frame of small requests can produce in a step.
         self.weights: dict[Peer, int] = {}
+
+    @property
+    def holds_any(self) -> bool:
+        """Whether any effect waits for the sync."""
+        has_messages = bool(self.held or self.held_publishes or self.held_bus or self.held_acks)
+        return has_messages or self.held_proposal is not None or bool(self.held_ended)
 
     def send(self, peer: Peer, message: Message) -> None:
         """Send a message when the step ends: no acknowledgement, and no answer, of what this node could still lose."""

@@ -21,7 +21,7 @@ class GroupCommit:
 
     def __init__(self) -> None:
         self._held: deque[Effects] = deque()
-        #: The last commit so far, the last durable commit, and the last commit that the sync in progress covers.
+        #: The last commit to sync, the last durable commit, and the last commit that the sync in progress covers.
         self._committed = 0
         self._durable = 0
         self._covers: int | None = None
@@ -41,7 +41,8 @@ class GroupCommit:
         """Add the effects of a step that has committed; return those whose held part may leave now, in order."""
         if self._has_failed:
             return []
-        self._committed = max(self._committed, effects.after_commit)
+        if effects.holds_any or not effects.defers_sync:
+            self._committed = max(self._committed, effects.after_commit)
         self._held.append(effects)
         return self._released()
 

@@ -101,6 +101,8 @@ class OpenOffers(Scheduled):
         for batch in self._new:
             flat += (batch.key.identity, batch.actor, batch.epoch, " ".join(batch.targets), b"".join(batch.attempt_ids))
         if self.row in self._open_in:
+            # A power loss gives every key a new actor, so the note is worth no fsync of its own.
+            self._step.effects.defers_sync = not self._store.has_writes
             self._store.put(rows.offers_row(self.row), messagepack.encode(flat))
         self._new = []
         self.row += 1

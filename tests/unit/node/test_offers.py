@@ -8,6 +8,7 @@ from crdtkv.encoding.cbor import encode_value
 from crdtkv.ids import identity_of
 from crdtkv.node.coordinate.offers import SETTLE_WAIT_S
 from crdtkv.node.kernel.events import Durable, Received
+from crdtkv.node.kernel.group_commit import GroupCommit
 from crdtkv.quorum.level import LOCAL_QUORUM
 from crdtkv.storage import rows
 from crdtkv.storage.memory import MemoryStore
@@ -364,3 +365,13 @@ def test_a_retry_that_a_later_one_has_fenced_elsewhere_offers_nothing(cluster):
     cluster.stop(K)
     assert refusal(cluster.send(B, cluster.request("x", 2, [K]))) == "unavailable"
     assert cluster.writes_sent() == []
+
+
+def test_the_note_of_an_offer_shares_the_next_fsync(cluster):
+    core, group = cluster.cores[K], GroupCommit()
+    noted = core.handle([Received(CLIENT, 0, [cluster.request("x")])], cluster._now(K))
+    assert cluster.stores[K].scan(*rows.OFFERS_RANGE, 1)
+    assert (group.stepped(noted), group.begin_sync()) == ([], False)
+    idle = core.handle([], cluster._now(K))
+    assert (group.stepped(idle), group.begin_sync()) == ([], True)
+    assert group.sync_ended(is_durable=True) == [noted, idle]

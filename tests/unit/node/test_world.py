@@ -103,10 +103,10 @@ def everything() -> Effects:
 
 def test_every_effect_is_carried_out() -> None:
     """A new field of `Effects` has to be carried out in `world`, and to be named here."""
-    not_carried_out = {"after_commit", "weights"}
+    not_carried_out = {"after_commit", "defers_sync", "weights"}
     effects = everything()
     names = {name for name in dir(effects) if name[0] != "_" and not callable(getattr(effects, name))}
-    assert len(names) == 19
+    assert len(names) == 21
     assert not [name for name in names - not_carried_out if not getattr(effects, name)]
     world = Recorded()
     carry_out(effects, world)
