@@ -202,7 +202,7 @@ class LimitsConfig(Section):
     entry_kib: int = Field(default=512, ge=1, le=8192)
     """Maximum size of an entry, such as a whole set or map. `max_payload` of NATS must be 96 KiB larger."""
     whole_entry_bytes: int = Field(default=1024, ge=0)
-    """Entries up to this size are replicated whole. For larger ones, only the change is sent."""
+    """Entries up to this size (registers: 16 times it) are replicated whole. Of larger ones, only changes are sent."""
     slow_request_ms: int = Field(default=500, ge=1)
     """Requests that take longer are logged."""
 

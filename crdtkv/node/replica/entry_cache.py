@@ -25,7 +25,7 @@ class Held:
     do without them. `entry` is None until somebody needs it.
     """
 
-    __slots__ = ("digest", "encoded", "entry", "is_examined", "is_noted", "is_used", "size")
+    __slots__ = ("digest", "encoded", "entry", "is_examined", "is_noted", "is_used", "may_be_patched", "size")
 
     def __init__(
         self,
@@ -43,6 +43,8 @@ class Held:
         self.entry = entry
         self.is_examined = is_examined
         self.is_used = False
+        #: Whether the store may hold it as a base with patches.
+        self.may_be_patched = False
 
     @property
     def context(self) -> CausalContext:

@@ -16,6 +16,9 @@ from crdtkv.ids import MAX_VALUE_BYTES
 CONTEXT_BYTES: Final = 16 * 1024
 REMOVALS: Final = frozenset(("delete", "remove", "disable"))
 
+#: A put replaces the whole value of a register, so handling only differences pays off much later.
+REPLACED_WHOLE_FACTOR: Final = 16
+
 
 def disk_is_full() -> InsufficientStorage:
     """Return the error that refuses an entry while free disk space is below the floor."""
@@ -29,9 +32,16 @@ class EntryLimits:
         self.whole_entry_bytes = limits.whole_entry_bytes
         self._entry_bytes_max = limits.entry_kib * 1024
 
+    def small_bytes(self, type_tag: str) -> int:
+        """Return the size up to which entries of a type are sent, stored and hashed whole."""
+        is_replaced_whole = type_tag in ("register", "lww")
+        return REPLACED_WHOLE_FACTOR * self.whole_entry_bytes if is_replaced_whole else self.whole_entry_bytes
+
     def is_large(self, entry: Entry | None) -> bool:
         """Return whether only differences of an entry are sent, written and read, not the whole."""
-        return entry is not None and entry.size > self.whole_entry_bytes
+        if entry is None or entry.size <= self.whole_entry_bytes:
+            return False
+        return entry.size > self.small_bytes(entry.type_tag)
 
     def check_arguments(self, operation: str, arguments: list[object]) -> None:
         """Refuse an operation whose arguments alone exceed a limit, before any work is done for it.

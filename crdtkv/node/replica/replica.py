@@ -207,7 +207,7 @@ class Replica:
         if (
             before is not None
             and entry is merged
-            and may_adopt_write(before, merged, self.limits.whole_entry_bytes, seen, event.timestamp)
+            and may_adopt_write(before, merged, self.limits.small_bytes(merged.type_tag), seen, event.timestamp)
         ):
             made_on = before.digest.to_bytes(DIGEST_BYTES, "big")
         return Write(entry, event, delta, part, made_on), merged
@@ -284,7 +284,8 @@ class Replica:
         after = self.entries.get(key.storage_key)
         if after is None or after is before:
             return Merged(incoming, b"")
-        if not may_adopt_merge(held, after, self.limits.whole_entry_bytes, incoming, self._cluster.ring.topology):
+        small_bytes = self.limits.small_bytes(key.type_tag)
+        if not may_adopt_merge(held, after, small_bytes, incoming, self._cluster.ring.topology):
             return Merged(incoming, b"")
         return Merged(after, held.digest.to_bytes(DIGEST_BYTES, "big"))
 
@@ -298,7 +299,7 @@ class Replica:
             ProtocolError: the bytes do not begin like an entry of this type.
             InsufficientStorage: the disk is almost full; nothing was written.
         """
-        before, whole_bytes = self.entries.held(key.storage_key), self.limits.whole_entry_bytes
+        before, whole_bytes = self.entries.held(key.storage_key), self.limits.small_bytes(key.type_tag)
         if not made_on or before.digest.to_bytes(DIGEST_BYTES, "big") != made_on:
             return False
         if before.size > whole_bytes or len(encoded) > whole_bytes or key.type_tag not in TYPES:
@@ -330,7 +331,11 @@ class Replica:
             InsufficientStorage: the disk is almost full; nothing was written.
         """
         before = self.entries.held(key.storage_key)
-        if before.size or len(encoded) > self.limits.whole_entry_bytes or self._write_actor.is_named_in(encoded):
+        if (
+            before.size
+            or len(encoded) > self.limits.small_bytes(key.type_tag)
+            or self._write_actor.is_named_in(encoded)
+        ):
             return False
         newest = plain_at or self._plain.timestamp(encoded, key.type_tag)
         if not newest:

@@ -7,8 +7,6 @@ Nothing here knows why an entry changes: `replica` decides that.
 A read also returns whether its key is durable (`commits`); an answer with a key that is not durable is held back.
 """
 
-from typing import Final
-
 from crdtkv.causality.context import CausalContext
 from crdtkv.causality.hybrid_clock import wall_ms_of
 from crdtkv.crdt.entry import Entry
@@ -28,10 +26,6 @@ from crdtkv.node.replica.tombstones import Tombstones
 from crdtkv.ring.token import identity_in
 from crdtkv.storage import rows
 from crdtkv.storage.patching import PatchingStore
-
-#: A write of these types replaces the whole value. Up to this size, patches and late digests cost more than they save.
-_REPLACED_WHOLE: Final = frozenset(("register", "lww"))
-_PLAIN_BYTES_MAX: Final = 16 * 1024
 
 
 def _nothing() -> None:
@@ -139,12 +133,13 @@ class StoredEntries:
             self.tombstones.forget(storage_key)
         if entry.size < before.size and (expires_at == 0 or 2 * entry.size < before.size):
             self._shrunk_bytes += before.size - entry.size
-        whole_bytes = self.limits.whole_entry_bytes
+        whole_bytes = self.limits.small_bytes(key.type_tag)
         if entry.size > whole_bytes or before.size > whole_bytes:
-            self._put_large(key, entry, change)
+            self._put_large(key, entry, change, before.may_be_patched)
             if not before.size:
                 self.index.add(storage_key)
             held = Held(entry.size, 0, None, False, entry)
+            held.may_be_patched = entry.size > self.limits.whole_entry_bytes
             self._examine(storage_key, held, entry)
             self._stored(storage_key, held)
         else:
@@ -181,26 +176,23 @@ class StoredEntries:
         storage_key = key.storage_key
         digest = entry_digest(storage_key, encoded)
         self._forest.changed(key.shard, storage_key, before.digest, digest)
-        self._store.put(rows.data_row(storage_key), encoded)
+        if before.may_be_patched:
+            self._store.put_plain(storage_key, encoded, True)
+        else:
+            self._store.put(rows.data_row(storage_key), encoded)
         if not before.size:
             self.index.add(storage_key)
         self._stored(storage_key, Held(len(encoded), digest, encoded, is_noted, entry))
 
-    def _put_large(self, key: PlacedKey, entry: Entry, change: Entry | None) -> None:
+    def _put_large(self, key: PlacedKey, entry: Entry, change: Entry | None, may_be_patched: bool) -> None:
         """Put an entry that is large, or was: trees are updated later, other replicas and the disk get differences."""
         before = self.get(key.storage_key)
         if before is not None and change is not None and self.limits.is_large(entry):
             self.recent.note(key.storage_key, before.context, change)
         else:
             self.recent.forget(key.storage_key)
-        storage_key, was_large = key.storage_key, self.limits.is_large(before)
-        if entry.size <= _PLAIN_BYTES_MAX and key.type_tag in _REPLACED_WHOLE:
-            digest_before = before.digest(storage_key) if before is not None else 0
-            self._forest.changed(key.shard, storage_key, digest_before, entry.digest(storage_key))
-            self._store.put_plain(storage_key, entry.to_bytes(), was_large)
-        else:
-            self._forest.changed_largely(key.shard, storage_key, before.to_bytes if before is not None else _nothing)
-            self._store.put_entry(storage_key, entry.pieces, entry.size, was_large)
+        self._forest.changed_largely(key.shard, key.storage_key, before.to_bytes if before is not None else _nothing)
+        self._store.put_entry(key.storage_key, entry.pieces, entry.size, may_be_patched)
 
     def _stored(self, storage_key: bytes, held: Held) -> None:
         self._cache.put(storage_key, held)
@@ -214,12 +206,13 @@ class StoredEntries:
         held = NOTHING
         if encoded is not None:
             held = Held(len(encoded), 0, encoded, False, Entry.from_bytes(encoded), is_examined=False)
+            held.may_be_patched = len(encoded) > self.limits.whole_entry_bytes
         self._cache.put(storage_key, held)
         return held
 
     def _examine(self, storage_key: bytes, held: Held, entry: Entry) -> None:
         """Find out whether an entry has a note, and the digest of a small one."""
         held.is_noted = entry.expires_at is not None
-        if held.size <= self.limits.whole_entry_bytes:
+        if held.size <= self.limits.small_bytes(entry.type_tag):
             held.digest = entry.digest(storage_key)
         held.is_examined = True

@@ -79,7 +79,7 @@ def test_every_replica_that_counts_must_hold_the_same() -> None:
 
 
 def test_a_large_entry_is_not_compared() -> None:
-    node = holding("a", limits={"whole_entry_bytes": 10})
+    node = holding("a", limits={"whole_entry_bytes": 2})
     sent = node.get("a")
     assert to(sent, DigestRead) == {}
     assert len(to(sent, ReadReplica)) == 1
@@ -174,7 +174,7 @@ def test_a_replica_names_what_it_holds_differently() -> None:
 
 
 def test_a_replica_compares_no_large_entry() -> None:
-    node = holding("a", limits={"whole_entry_bytes": 10})
+    node = holding("a", limits={"whole_entry_bytes": 2})
     sent = node.from_node("eu-2", DigestRead(5, [identity("a"), digest_here(node, "a")]))
     assert sent == {"eu-2": [DigestReply(5, [0])]}
 
