@@ -27,7 +27,7 @@ from crdtkv.sim.world.expanded import expanded
 from crdtkv.sim.world.stored import descends, has, parse, violated
 from crdtkv.sim.world.view import NodeView, WorldView
 from crdtkv.storage import rows
-from crdtkv.wire.attempts import attempt_in
+from crdtkv.wire.attempts import attempt_in, is_guarded, unguarded
 from crdtkv.wire.bulk_messages import CheckHeld, ReadShard
 from crdtkv.wire.client_messages import EntriesReply, GetRequest, InspectRequest, MutateReply, MutateRequest
 from crdtkv.wire.messages import Message
@@ -79,7 +79,9 @@ class DurabilityMonitor(Monitor):
         self._known: dict[_Asked, int] = {}
         #: The requests for tentative writes.
         self._tentative: set[_Asked] = set()
-        #: In the same way: the keys of a digest read, with their digests.
+        #: The keys and actors of tentative writes, whose dots may be durable at other replicas first.
+        self._offered: set[tuple[bytes, str]] = set()
+        #: In the same way as `_asked`: the keys of a digest read, with their digests.
         self._compared: dict[_Asked, list[tuple[bytes, bytes]]] = {}
         #: Of each node whose disk has lost data, by row: the entries that the other replicas held when it started.
         self._debts: dict[str, dict[bytes, list[bytes]]] = {}
@@ -105,6 +107,7 @@ class DurabilityMonitor(Monitor):
         }
         for peer, messages in effects.at_once.items():
             for message in expanded(messages):
+                self._note_offer(message)
                 # Other replicas may form the quorum of a tentative write; `sent` counts the disks.
                 if not isinstance(message, MutateReply) or not (
                     (message.actor, message.counter) in passed_on
@@ -221,6 +224,10 @@ class DurabilityMonitor(Monitor):
                         assert isinstance(identity, bytes)
                         self._asked[*where, number] = (identity, message.level)
 
+    def _note_offer(self, message: Message) -> None:
+        if isinstance(message, WriteReplica) and is_guarded(message.record):
+            self._offered.add((message.identity, unguarded(message.record)[32:].decode()))
+
     def _leaves_at_once(self, node: NodeView, peer: Peer, message: Message) -> None:
         name = node.place.node
         match message:
@@ -248,7 +255,8 @@ class DurabilityMonitor(Monitor):
         assert node.core is not None
         actor = node.core.parts.replica.actor
         dot = (actor, parse(entry).vector.get(actor, 0))
-        if dot[1] and not _on_disk(node, identity, lambda stored: has(stored, dot)):
+        holders = [node, *self._world.neighbors(node)] if (identity, actor) in self._offered else [node]
+        if dot[1] and not any(_on_disk(at, identity, lambda stored: has(stored, dot)) for at in holders):
             what = type(message).__name__
             violated("durability", f"{node.place.node} sends {dot} of {identity!r} before its fsync: {what}")
 
