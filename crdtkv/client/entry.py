@@ -61,11 +61,13 @@ class ReadContext:
         return self.seen.to_wire()
 
 
+_PICKLED = ("_codec", "_read", "context", "exists", "expires_at_s", "expiries", "state", "timestamp")
+
+
 class ValueEntry(Generic[V]):
     """One key, or one field of a map, as it was read.
 
     - `exists`: False for a key that was never written, was deleted or has expired.
-    - `context`: the causal context of the read; `put(context=…)` replaces exactly what was read.
     - `timestamp`: the highest hybrid timestamp of the value, 0 if there is none.
     - `expires_at_s`: the Unix time in seconds at which the value expires, None if it never does.
     - `state`: the CRDT state, for tools; None if there is none.
@@ -75,7 +77,18 @@ class ValueEntry(Generic[V]):
     others: `readable` returns these, `undecodable` the refused ones.
     """
 
-    __slots__ = ("_codec", "_read", "context", "exists", "expires_at_s", "expiries", "state", "timestamp")
+    __slots__ = (
+        "_codec",
+        "_context",
+        "_entry",
+        "_identity",
+        "_read",
+        "exists",
+        "expires_at_s",
+        "expiries",
+        "state",
+        "timestamp",
+    )
 
     def __init__(self, identity: bytes, entry: Entry | None, state: CausalState | None, codec: Codec[V] = CBOR) -> None:
         self.state = state
@@ -83,7 +96,8 @@ class ValueEntry(Generic[V]):
         self._codec = codec
         self._read: Read[V] | None = None
         self.exists = state is not None and not state.is_empty
-        self.context = ReadContext(identity, entry.context if entry is not None else EMPTY)
+        self._identity, self._entry = identity, entry
+        self._context: ReadContext | None = None
         self.timestamp: HybridTimestamp = state.newest() if state is not None else 0
         expires_at = _expires_at(entry, state) if entry is not None and state is not None else None
         self.expires_at_s: float | None = wall_ms_of(expires_at) / 1000 if expires_at else None
@@ -95,6 +109,20 @@ class ValueEntry(Generic[V]):
         count = len(read.values) + len(read.undecodable)
         more = f" +{count - 1} siblings" if count > 1 and read.are_siblings else ""
         return f"ValueEntry({'undecodable' if read.winner_refused else repr(self.value)}{more})"
+
+    @property
+    def context(self) -> ReadContext:
+        """The causal context of the read; `put(context=…)` replaces exactly what was read."""
+        if self._context is None:
+            self._context = ReadContext(self._identity, self._entry.context if self._entry is not None else EMPTY)
+        return self._context
+
+    @context.setter
+    def context(self, context: ReadContext) -> None:
+        self._context = context
+
+    def __getstate__(self) -> tuple[None, dict[str, Any]]:
+        return None, {name: getattr(self, name) for name in _PICKLED}
 
     @property
     def value(self) -> V | Any:
