@@ -194,6 +194,16 @@ def test_a_comparison_mark_may_replace_the_outbox_row_of_a_write():
     stage.monitors.committing(stage.node, {ROW: VALUE.to_bytes(), rows.compare_row("us"): b"mark"})
 
 
+def test_a_new_incarnation_owes_no_outbox_row_for_the_dots_of_the_old_one():
+    stage = Stage(datacenters=2)
+    stage.begin_write()
+    stage.node.core.parts.replica.renew_incarnation("its disk is gone")
+    stage.monitors.committing(stage.node, {ROW: VALUE.to_bytes()})
+    stage.begin_write()
+    with violates("outbox"):
+        stage.monitors.committing(stage.node, {ROW: VALUE.to_bytes()})
+
+
 def test_a_finished_comparison_vouches_only_for_the_nodes_own_writes():
     stage, cleared = Stage(datacenters=2), {rows.compare_row("us"): None}
     stage.store(VALUE)

@@ -44,6 +44,8 @@ class StepInvariants(Monitor):
         self._collecting = collecting
         #: By node and data row: the last dot that the node made for the key.
         self._made: dict[tuple[str, bytes], Dot] = {}
+        #: In the same way: the incarnation that owes that dot an outbox row; None if it made it as a fallback replica.
+        self._owed_by: dict[tuple[str, bytes], int | None] = {}
         self._highest_wall_ms: dict[str, int] = {}
         #: The nodes whose disk is full throughout their present step.
         self._full: set[str] = set()
@@ -61,7 +63,6 @@ class StepInvariants(Monitor):
         """Check that a disk has lost data."""
         if not self._loses_data:
             violated("unique-dots", f"{node.place.node} took a new incarnation for no reason: {reason}")
-        self._made = {made: dot for made, dot in self._made.items() if made[0] != node.place.node}
 
     def made(self, node: NodeView, key: PlacedKey, operation: MadeOperation) -> None:
         """Note an operation of a client."""
@@ -76,7 +77,10 @@ class StepInvariants(Monitor):
         self._made.pop((node.place.node, rows.data_row(storage_key)), None)
 
     def _wrote(self, node: NodeView, key: PlacedKey, dot: Dot) -> None:
-        self._made[node.place.node, rows.data_row(key.storage_key)] = dot
+        assert node.core is not None
+        parts, made = node.core.parts, (node.place.node, rows.data_row(key.storage_key))
+        self._made[made] = dot
+        self._owed_by[made] = parts.replica.incarnation if parts.kernel.cluster.is_home(key.shard) else None
 
     def stepping(self, node: NodeView, events: list[Event]) -> None:
         """Note whether the disk is full throughout this step."""
@@ -147,7 +151,12 @@ class StepInvariants(Monitor):
             violated("placement", f"{node.place.node} stores {row!r}, and is no home replica of it")
         dot = self._made.get((node.place.node, row))
         is_own = dot is not None and has(stored, dot) and (before is None or not has(before, dot))
-        if is_own and node.core is not None and self._holders(node):
+        is_owed = (
+            is_own
+            and node.core is not None
+            and self._owed_by[node.place.node, row] == node.core.parts.replica.incarnation
+        )
+        if is_owed and self._holders(node):
             is_given_up = all(_is_marked(node, batch, peer) for peer in self._holders(node))
             if not is_given_up and not self._is_in_outbox(node, batch, row):
                 violated("outbox", f"{node.place.node} wrote {row!r} {dot} without an outbox row")
