@@ -121,8 +121,10 @@ class Offers(Scheduled):
         """Resume a write when the batch of its key is closed.
 
         Raises:
-            Overloaded: too many writes wait.
+            Overloaded: too many writes wait, or another replica can take this one sooner.
         """
+        if mutation.attempt and self._settling.awaits_links(mutation.key.storage_key):
+            raise Overloaded("the node is reconnecting to the other replicas of this key: retry")
         if not self._room:
             raise Overloaded("too many writes are waiting for earlier writes of their keys: back off and retry")
         self._room -= 1

@@ -21,6 +21,8 @@ from crdtkv.wire.node_messages import OffersSettled, SettleOffers
 
 CALLS_MAX: Final = 64
 CALL_TIMEOUT_S: Final = 1.0
+#: How long after a start or a failure the links to the replicas may take to return.
+RELINK_S: Final = 2.0
 #: A batch that is still unsettled after this long is given up.
 GIVE_UP_S: Final = 180.0
 
@@ -52,6 +54,13 @@ class Settling:
         """Whether any batch is unsettled."""
         return bool(self._since_s)
 
+    def awaits_links(self, storage_key: bytes) -> bool:
+        """Return whether a key is unsettled, and the replicas that it needs may be linked again in a moment."""
+        since_s = self._since_s.get(storage_key)
+        if since_s is None or self._step.now.monotonic_s - since_s >= RELINK_S:
+            return False
+        return not self._can_ask(self._open.batches[storage_key])
+
     def add(self, batch: Batch) -> None:
         """Settle a batch, beginning with the next `run`."""
         self._since_s[batch.key.storage_key] = self._step.now.monotonic_s
@@ -62,7 +71,7 @@ class Settling:
         for storage_key in [key for key, since_s in self._since_s.items() if since_s < too_old_s]:
             self.give_up(storage_key)
         batches = [self._open.batches[key] for key in self._since_s if key not in self._asking]
-        ready = [batch for batch in batches if all(name in self._cluster.alive for name in batch.targets)]
+        ready = [batch for batch in batches if self._can_ask(batch)]
         for batch in islice(ready, CALLS_MAX - len(self._asking)):
             self._asking[batch.key.storage_key] = SettleCall(self._kernel, batch, self)
 
@@ -97,6 +106,9 @@ class Settling:
         else:
             self._open.give_up(batch, is_outcome_known=True)
         self._end(key.storage_key)
+
+    def _can_ask(self, batch: Batch) -> bool:
+        return all(name in self._cluster.alive for name in batch.targets)
 
     def _end(self, storage_key: bytes) -> None:
         del self._since_s[storage_key]

@@ -7,7 +7,7 @@ from crdtkv.crdt.entry import Entry
 from crdtkv.encoding.cbor import encode_value
 from crdtkv.ids import identity_of
 from crdtkv.node.coordinate.offers import SETTLE_WAIT_S
-from crdtkv.node.kernel.events import Durable, Received
+from crdtkv.node.kernel.events import Durable, PeerUp, Received
 from crdtkv.node.kernel.group_commit import GroupCommit
 from crdtkv.quorum.level import LOCAL_QUORUM
 from crdtkv.storage import rows
@@ -375,3 +375,21 @@ def test_the_note_of_an_offer_shares_the_next_fsync(cluster):
     idle = core.handle([], cluster._now(K))
     assert (group.stepped(idle), group.begin_sync()) == ([], True)
     assert group.sync_ended(is_durable=True) == [noted, idle]
+
+
+def test_a_restarted_node_sends_writes_elsewhere_until_its_links_let_it_settle(cluster):
+    writer(cluster.send(K, cluster.request("before")))
+    cluster.hold_offers()
+    cluster.send(K, cluster.request("x"))
+    cluster.stop(K)
+    cluster.heal()
+    unlinked = cluster.cores.pop(C)
+    cluster.start(K)
+    assert refusal(cluster.send(K, cluster.request("y"))) == "overloaded"
+    cluster.run(1)
+    cluster.cores[C] = unlinked
+    cluster.handle(C, PeerUp(K))
+    cluster.handle(K, PeerUp(C))
+    cluster.run(0.25)
+    assert writer(cluster.send(K, cluster.request("y", 2))) == K
+    assert (cluster.counts(), cluster.actors()) == ([2, 2, 2], 1)
