@@ -17,7 +17,7 @@ from crdtkv.resp.connection import Connection
 from crdtkv.wire.client_messages import ErrorReply, GetRequest, MutateRequest, QueryRequest
 from tests.unit.node.several_nodes import CLIENT, Cluster, config
 
-pytestmark = pytest.mark.asyncio
+pytestmark = [pytest.mark.asyncio, pytest.mark.interpreted]
 MANY = [str(number) for number in range(MAX_ELEMENTS + 1)]
 
 
