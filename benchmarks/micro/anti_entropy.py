@@ -12,6 +12,7 @@ between exchanges. *longest step*: mostly a full garbage collection, of the obje
 third of them.
 
 `--growth KEYS` instead compares the cost of ten differences among KEYS and ten times as many (`repair/growth.py`).
+It requires the interpreted build.
 
 Run: python benchmarks anti_entropy [--keys 1000000] [--differences 10,1000,100000] [--nodes 3] [--memory]
      python benchmarks anti_entropy --growth 20000

@@ -2,11 +2,13 @@
 
 Clients ask two nodes; the third is the slow one. Links take 0.05 to 0.5 ms each way. The third node is `fast` (as the
 others), `slow` (each answer takes 5 to 50 ms, from the beginning), or it `stutters` (the same for 20 ms in every
-second). Each case is measured with and without replica selection (without: the order of the ring) and hedging by the
+second). Each case is measured with and without replica selection (without: a random other replica) and hedging by the
 99th percentile (without: after 50 ms). Nothing costs CPU in virtual time, so nothing queues: this measures decisions
 only.
 
 Prints a table: the latency of reads in milliseconds, and the number of additional replicas that were asked.
+
+Requires the interpreted build.
 
 Run: python benchmarks slow_replica [--seconds 20] [--reads-per-s 500] [--seed 1]
 """
@@ -44,11 +46,12 @@ def ready(seed: int, seconds: float) -> SimCluster:
 
 def without(cluster: SimCluster, has_preference: bool, has_hedging: bool) -> None:
     """Switch off the features that are not measured."""
+    draw = Random(0).random
     for name, node in cluster.world.nodes.items():
         assert node.core is not None
         if not has_preference:
             node.core.parts.selector.ordered = (  # type: ignore[method-assign]
-                lambda nodes, _, name=name: sorted(nodes, key=lambda one: one != name)  # type: ignore[misc]
+                lambda nodes, _, name=name: sorted(nodes, key=lambda one: (one != name, draw()))  # type: ignore[misc]
             )
         if not has_hedging:
             node.core.parts.quorum_calls._hedging.wait_s = lambda _, __: LONGEST_S  # type: ignore[method-assign, assignment]
