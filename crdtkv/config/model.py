@@ -83,6 +83,8 @@ class BucketConfig(Section):
     """Overrides the replication factor of each data center. Fixed once the bucket is in use."""
     elsewhere: Literal["forward", "refuse"] = "forward"
     """What a data center that does not store the bucket does with requests for it."""
+    conditional_datacenter: ShortName | None = None
+    """The data center that decides conditional writes; the others forward them. If unset, each decides for itself."""
 
     @property
     def placement(self) -> Placement:
