@@ -2,6 +2,7 @@
 
 - `principal`: the node, operator or client that a certificate names.
 - `certificates`: the certificates of one process, as TLS contexts that follow the files.
-- `authority`: makes certificates.
+- `revocations`: the certificates that those contexts reject.
+- `issued`: the certificates in a directory. `authority`: makes and revokes them.
 - `gate`: checks the requests of a client against the access list of the configuration (`config.access`).
 """

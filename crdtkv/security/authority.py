@@ -9,18 +9,20 @@ from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime, timedelta
 from ipaddress import ip_address
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from crdtkv.config.addresses import urls_in
 from crdtkv.config.loader import load_access
 from crdtkv.config.model import ClusterConfig
-from crdtkv.errors import ConfigError, ProtocolError
+from crdtkv.errors import ConfigError
 from crdtkv.runtime.extras import require
 from crdtkv.security.certificates import ACCESS, AUTHORITIES, HTTP_TOKEN, file_of
+from crdtkv.security.issued import REPLACED, Issued, issued_in, keys_for_nats, read_issued
 from crdtkv.security.nats_users import users_configuration, users_file
-from crdtkv.security.operator_tokens import write_tokens
+from crdtkv.security.operator_tokens import token_file, write_tokens
 from crdtkv.security.principal import NATS, NODE, OPERATOR, Principal
+from crdtkv.security.revocations import REVOKED, revoked_in
 from crdtkv.storage.files import make_private_directory, write_whole
 
 try:
@@ -41,14 +43,6 @@ AUTHORITY_DAYS = 3650
 RENEWED_BEFORE_DAYS = 30
 #: Clocks of other machines may be behind by this.
 _CLOCKS_BEHIND = timedelta(hours=1)
-
-
-class Issued(NamedTuple):
-    """A certificate in a directory; `principal` is None for an authority."""
-
-    file: Path
-    principal: Principal | None
-    expires: datetime
 
 
 def create_authority(directory: Path, cluster: str, days: float = AUTHORITY_DAYS, renew: bool = False) -> Path:
@@ -80,7 +74,8 @@ def issue(
 ) -> Path:
     """Make the certificate of a principal, signed by the newest authority of the directory; return its file.
 
-    `hosts` are the names and addresses that it is valid for, for programs that check them.
+    `hosts` are the names and addresses that it is valid for, for programs that check them. A certificate that is
+    overwritten stays valid, so a copy is kept by which it can be revoked.
 
     Raises:
         ConfigError: there is no authority with its key, or there is such a certificate and `overwrite` is not set.
@@ -105,14 +100,44 @@ def issue(
     builder = _certificate(_name(principal.name), authority.subject, key, loaded, days)
     builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
     builder = builder.add_extension(x509.ExtendedKeyUsage(usages), critical=False)
+    if file.exists():
+        _keep(file)
     _write(file, builder.sign(loaded, hashes.SHA256()), key)
     return file
+
+
+def revoke(directory: Path, files: Iterable[Path]) -> list[Issued]:
+    """Add the certificates in these files to the list of a directory, and return them.
+
+    The HTTP token of an operator is kept with the key, so it is deleted, and `provision` makes a new one.
+
+    Raises:
+        ConfigError: the directory has no authority, or a file is no certificate of a node, user or NATS server.
+            Nothing was changed.
+        OSError: a file cannot be written.
+    """
+    if not (directory / AUTHORITIES).exists():
+        raise ConfigError(f"{directory}: contains no {AUTHORITIES}: pass the CA's directory with --directory")
+    listed, chosen = revoked_in(directory), {}
+    for file in files:
+        one = read_issued(file, listed)[0]
+        if one.principal is None:
+            raise ConfigError(f"{file}: names no node, user or NATS server: to replace a CA, use `create-ca --renew`")
+        chosen[one.serial] = one
+    added = [one for one in chosen.values() if not one.is_revoked]
+    for one in added:
+        if one.principal is not None and one.principal.role == OPERATOR:
+            token_file(directory, one.principal.name).unlink(missing_ok=True)
+    lines = (directory / REVOKED).read_text().splitlines() if (directory / REVOKED).exists() else []
+    lines += [f"{one.serial:X} {one.principal}" for one in added]
+    write_whole(directory / REVOKED, "".join(f"{line}\n" for line in lines))
+    return list(chosen.values())
 
 
 def create_missing(directory: Path, config: ClusterConfig, operators: Iterable[str], days: float) -> Iterator[Path]:
     """Make the authority and the certificates of nodes and operators that a directory lacks; yield their files.
 
-    Certificates that end soon are replaced.
+    Certificates that end soon or are revoked are replaced.
 
     Raises:
         ConfigError, OSError: as `issue`.
@@ -150,48 +175,36 @@ def provision(
         issue(directory, server, days, overwrite=True, hosts=sorted(hosts))
     write_tokens(directory, operators_in(directory))
     file = users_file(directory, datacenter)
-    write_whole(file, users_configuration(config, datacenter, mounted_at or directory, operators_in(directory)))
+    operators, keys = operators_in(directory), keys_for_nats(directory)
+    write_whole(file, users_configuration(config, datacenter, mounted_at or directory, operators, keys))
     return file
 
 
 def operators_in(directory: Path) -> list[str]:
-    """Return the names of the operators with a certificate there, but for those that the access list denies."""
+    """Return the names of the operators with a certificate there, unless it is revoked or they are denied."""
     denied = load_access(directory / ACCESS).denied if (directory / ACCESS).exists() else []
-    found = [one.principal for one in issued_in(directory) if one.principal is not None]
+    found = [one.principal for one in issued_in(directory) if one.principal is not None and not one.is_revoked]
     return [one.name for one in found if one.role == OPERATOR and one.name not in denied]
 
 
-def issued_in(directory: Path) -> Iterator[Issued]:
-    """Yield the certificates in a directory, the authorities first.
-
-    Raises:
-        ConfigError: a file is no certificate of a cluster.
-    """
-    for file in sorted(directory.glob("*.crt"), key=lambda file: (file.name != AUTHORITIES, file.name)):
-        try:
-            for certificate in x509.load_pem_x509_certificates(file.read_bytes()):
-                yield Issued(file, _principal_of(certificate), certificate.not_valid_after_utc)
-        except (OSError, ValueError, ProtocolError) as error:
-            raise ConfigError(f"{file}: {error}") from None
-
-
 def _is_due(directory: Path, principal: Principal, days: float) -> bool:
-    """Return whether to make a certificate: there is none, or it ends soon and can be signed again here."""
+    """Return whether to make a certificate: there is none, it is revoked, or it ends soon and can be signed here."""
     file = file_of(directory, principal.role, principal.name)
     if not file.exists():
         return True
-    ends = x509.load_pem_x509_certificate(file.read_bytes()).not_valid_after_utc
+    one = read_issued(file, revoked_in(directory))[0]
     left = timedelta(days=min(RENEWED_BEFORE_DAYS, days / 2))
-    return ends - datetime.now(UTC) < left and (directory / AUTHORITY_KEY).exists()
+    return one.is_revoked or (one.expires - datetime.now(UTC) < left and (directory / AUTHORITY_KEY).exists())
 
 
-def _principal_of(certificate: x509.Certificate) -> Principal | None:
+def _keep(file: Path) -> None:
+    """Copy a certificate, without its key, among the replaced ones."""
     try:
-        names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-    except x509.ExtensionNotFound:
-        return None
-    uris = names.get_values_for_type(x509.UniformResourceIdentifier)
-    return Principal.in_certificate({"subjectAltName": [("URI", uri) for uri in uris]})
+        serial = read_issued(file, ())[0].serial
+    except ConfigError:
+        return  # overwriting is the way to repair a damaged file
+    make_private_directory(file.parent / REPLACED)
+    write_whole(file.parent / REPLACED / f"{file.stem}.{serial:X}.crt", file.read_text())
 
 
 def _host(host: str) -> x509.GeneralName:

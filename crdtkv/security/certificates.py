@@ -6,6 +6,7 @@ A directory has them as PEM files, each key beside its certificate:
     node.NAME.crt      node.NAME.key
     client.USER.crt    client.USER.key
     operator.USER.crt  operator.USER.key
+    revoked.txt                          certificates that are rejected (`revocations`)
     http.token                           for programs that read the metrics of nodes
 
 `reload` takes files that have changed; links that are open stay. Both sides of a link must have a certificate, and TLS
@@ -20,6 +21,7 @@ from typing import Any
 
 from crdtkv.errors import ConfigError, ProtocolError
 from crdtkv.security.principal import CLIENT, NODE, OPERATOR, Principal
+from crdtkv.security.revocations import Revocations
 
 AUTHORITIES = "ca.crt"
 ACCESS = "access.yaml"
@@ -36,13 +38,14 @@ class Certificates:
         """Load the certificate of a principal.
 
         Raises:
-            ConfigError: a file is missing or wrong, or the certificate has expired.
+            ConfigError: a file is missing or wrong, or the certificate has expired or is revoked.
         """
         self.directory = directory
         self._authorities = directory / AUTHORITIES
         self._certificate = file_of(directory, role, name)
         self._key = self._certificate.with_suffix(".key")
         self._role, self._name = role, name
+        self.revocations = Revocations(directory)
         self.loads = 0
         self._load()
 
@@ -76,10 +79,13 @@ class Certificates:
         Raises:
             ConfigError: they are wrong; those from before stay in use.
         """
-        if self._versions() == self._loaded:
-            return False
-        self._load()
-        return True
+        try:
+            if self._versions() == self._loaded:
+                return False
+            self._load()
+            return True
+        finally:  # a bad certificate must not hold back the list, nor the reverse
+            self.revocations.reload()
 
     def _versions(self) -> list[tuple[int, int]]:
         try:
@@ -127,6 +133,7 @@ class Certificates:
         except (OSError, ssl.SSLError) as error:
             reason = getattr(error, "reason", None) or str(error)
             raise ConfigError(f"{self._certificate}: cannot be used with its key and {AUTHORITIES}: {reason}") from None
+        self.revocations.enforce(context)
         if protocol == ssl.PROTOCOL_TLS_SERVER:
             context.num_tickets = 0  # a resumed session would not be checked against the present authorities
         return context

@@ -37,23 +37,36 @@ def users_file(directory: Path, datacenter: str) -> Path:
     return directory / f"{NATS}.{datacenter}.conf"
 
 
-def users_configuration(config: ClusterConfig, datacenter: str, directory: Path, operators: Iterable[str]) -> str:
-    """Return the text of that part; `directory` has the certificate of the server, `operators` are their names."""
+def users_configuration(
+    config: ClusterConfig, datacenter: str, directory: Path, operators: Iterable[str], keys: list[str] | None = None
+) -> str:
+    """Return the text of that part; `directory` has the certificate of the server, `operators` are their names.
+
+    If there are `keys` (`Issued.key_digest`), the server accepts no others.
+    """
     users = [_user(one, _of_node(one, datacenter)) for one in Principal.of_nodes(config)]
     users += [
         _user(one, _of_operator(one, datacenter))
         for one in (Principal(config.cluster, OPERATOR, name) for name in operators)
     ]
-    file = str(directory / f"{NATS}.{datacenter}")
-    tls = {
-        "cert_file": f"{file}.crt",
-        "key_file": f"{file}.key",
-        "ca_file": str(directory / AUTHORITIES),
-        "verify_and_map": True,
-    }
+    tls = _tls(datacenter, directory, keys) | {"verify_and_map": True}
     limits = {"max_connections": CONNECTIONS_PER_NODE * len(users), "max_subscriptions": 1000}
     parts = {"tls": tls, "authorization": {"users": users}, **limits}
     return "".join(f"{name}: {json.dumps(part, indent=2)}\n" for name, part in parts.items())
+
+
+def routes_configuration(datacenter: str, directory: Path, keys: list[str]) -> str:
+    """Return the part for the `cluster` block of a server; `keys` are those of the data center's NATS servers.
+
+    A route has no permissions, so it must not be open to every certificate of the authority.
+    """
+    return f"tls: {json.dumps(_tls(datacenter, directory, keys), indent=2)}\n"
+
+
+def _tls(datacenter: str, directory: Path, keys: list[str] | None) -> dict[str, Any]:
+    file = directory / f"{NATS}.{datacenter}"
+    files = {"cert_file": f"{file}.crt", "key_file": f"{file}.key", "ca_file": str(directory / AUTHORITIES)}
+    return files if keys is None else {**files, "pinned_certs": keys}
 
 
 def _user(principal: Principal, allowed: tuple[list[str], list[str], list[str]]) -> dict[str, Any]:

@@ -16,6 +16,11 @@ from crdtkv.storage.files import write_whole
 OPERATOR_DIGESTS = "operators.sha256"
 
 
+def token_file(directory: Path, operator: str) -> Path:
+    """Return the file of an operator's token."""
+    return directory / f"{OPERATOR}.{operator}.token"
+
+
 def write_tokens(directory: Path, operators: Iterable[str]) -> None:
     """Create the missing tokens of these operators, and list their digests and no others.
 
@@ -24,7 +29,7 @@ def write_tokens(directory: Path, operators: Iterable[str]) -> None:
     """
     lines = []
     for name in operators:
-        file = directory / f"{OPERATOR}.{name}.token"
+        file = token_file(directory, name)
         if not file.exists() or not file.read_bytes().strip():
             write_whole(file, f"{secrets.token_urlsafe(32)}\n")
         lines.append(f"{_digest(file.read_bytes().strip())} {name}\n")

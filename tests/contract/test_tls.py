@@ -17,6 +17,7 @@ from crdtkv.links.link import TLS_PIECE_BYTES, Link
 from crdtkv.links.room import Room
 from crdtkv.security import authority
 from crdtkv.security.certificates import AUTHORITIES, Certificates, node_certificates, token_in
+from crdtkv.security.issued import issued_in
 from crdtkv.security.principal import Principal
 from crdtkv.server.client_links import HALF_OPEN_MAX
 from crdtkv.server.tls_accepting import TlsAccepting
@@ -178,7 +179,7 @@ def test_all_files_are_for_their_owner_and_nothing_is_overwritten(directory: Pat
     ):
         with pytest.raises(ConfigError, match=r"--overwrite|--renew"):
             again()
-    assert [one.principal for one in authority.issued_in(directory)] == [None, WEB, NODE]
+    assert [one.principal for one in issued_in(directory)] == [None, WEB, NODE]
 
 
 async def test_silent_connections_keep_nobody_out(node: Listening, directory: Path) -> None:

@@ -1,4 +1,4 @@
-"""`cert`: make and list the certificates of a cluster. `provision`: make all that nodes and NATS servers need."""
+"""`cert`: make, list and revoke certificates. `provision`: make all that nodes and NATS servers need."""
 
 from datetime import UTC, datetime
 from pathlib import Path
@@ -27,8 +27,8 @@ Overwrite = Annotated[bool, typer.Option("--overwrite", help="Replace an existin
 
 def register(app: typer.Typer) -> None:
     """Add the group of verbs."""
-    group = typer.Typer(no_args_is_help=True, help="Create and list TLS certificates.")
-    for verb in (create_ca, create_node, create_client, create_operator, list_all):
+    group = typer.Typer(no_args_is_help=True, help="Create, list and revoke TLS certificates.")
+    for verb in (create_ca, create_node, create_client, create_operator, list_all, revoke):
         group.command("list" if verb is list_all else None)(verb)
     app.add_typer(group, name="cert")
     app.command()(provision)
@@ -99,14 +99,42 @@ def create_operator(
 
 def list_all(config: ConfigFile = CONFIG, directory: Directory = None) -> None:
     """List certificates and their expiry dates."""
-    from crdtkv.security.authority import issued_in
+    from crdtkv.security.issued import issued_in, replaced_in
 
     _, directory = _place(config, directory)
     now = datetime.now(UTC)
     rows = [
-        (one.file.name, str(one.principal or "authority"), (one.expires - now).days) for one in issued_in(directory)
+        (
+            str(one.file.relative_to(directory)),
+            str(one.principal or "authority"),
+            "revoked" if one.is_revoked else (one.expires - now).days,
+        )
+        for one in (*issued_in(directory), *replaced_in(directory))
     ]
     table(str(directory), ("file", "of", "days left"), rows, right=("days left",))
+
+
+def revoke(
+    files: Annotated[list[Path], typer.Argument(help="Certificate files, such as certs/node.eu-1.crt.")],
+    config: ConfigFile = CONFIG,
+    directory: Directory = None,
+) -> None:
+    """Revoke certificates of nodes, users or NATS servers.
+
+    Adds them to revoked.txt. Nodes and clients that receive this file reject the certificates, and close connections
+    that use them.
+    """
+    from crdtkv.security import authority
+    from crdtkv.security.issued import issued_in, replaced_in
+
+    _, directory = _place(config, directory)
+    revoked = authority.revoke(directory, files)
+    for one in revoked:
+        say(f"revoked {one.serial:X} of {one.principal}")
+    for other in (*issued_in(directory), *replaced_in(directory)):
+        if other.is_valid and other.principal in [one.principal for one in revoked]:
+            say(f"{other.file} has the same owner and remains valid")
+    say("to put this into effect, run `crdtkv provision`, distribute the files, and reload NATS")
 
 
 def provision(
@@ -118,6 +146,9 @@ def provision(
         Path | None,
         typer.Option(help="Write one bundle of files per data center and per user under this directory."),
     ] = None,
+    per_host: Annotated[
+        bool, typer.Option("--per-host", help="Split each data center's bundle into one per host and one for NATS.")
+    ] = False,
     mounted_at: Annotated[
         Path | None, typer.Option(help="Certificate directory on the NATS hosts. Default: the output directory.")
     ] = None,
@@ -126,7 +157,7 @@ def provision(
     config: ConfigFile = CONFIG,
     directory: Directory = None,
 ) -> None:
-    """Create missing certificates and the NATS user lists.
+    """Create missing certificates and the NATS user lists; replace expiring and revoked certificates.
 
     Add `include nats.DC.conf` to each NATS server's configuration (`include nats-users.conf` with --bundles). After
     adding nodes or operators, run this command again and reload the servers (nats-server --signal reload=PID).
@@ -136,6 +167,8 @@ def provision(
     from crdtkv.security.bundles import write_bundles
 
     cluster, directory = _place(config, directory)
+    if per_host and bundles is None:
+        raise InvalidRequest("--per-host requires --bundles")
     datacenters = dc or list(cluster.datacenters)
     for name in datacenters:
         only(cluster, name)
@@ -146,7 +179,7 @@ def provision(
     for name in datacenters:
         say(f"wrote {authority.provision(directory, cluster, name, days, overwrite, mounted_at)}")
     if bundles is not None:
-        for bundle in write_bundles(directory, cluster, datacenters, bundles, mounted_at):
+        for bundle in write_bundles(directory, cluster, datacenters, bundles, mounted_at, per_host):
             say(f"wrote {bundle}")
 
 

@@ -6,9 +6,10 @@ import pytest
 
 from crdtkv.config.loader import load
 from crdtkv.config.model import ClusterConfig
-from crdtkv.security.authority import create_missing, issue, issued_in, provision
+from crdtkv.security.authority import create_missing, issue, provision, revoke
 from crdtkv.security.bundles import write_bundles
 from crdtkv.security.certificates import Certificates, node_certificates
+from crdtkv.security.issued import issued_in, keys_for_nats, replaced_in
 from crdtkv.security.principal import CLIENT, Principal
 
 ROOT = Path(__file__).parents[3]
@@ -87,3 +88,40 @@ def test_without_the_key_of_the_authority_certificates_stay(directory: Path, con
     issue(directory, Principal(config.cluster, "node", "us-1", "us"), 10, overwrite=True)
     (directory / "ca.key").unlink()
     assert list(create_missing(directory, config, ["ann"], 365)) == []
+
+
+def test_a_revoked_node_certificate_is_replaced_and_every_bundle_gets_the_list(directory, config):
+    (old,) = revoke(directory, [directory / "node.eu-2.crt"])
+    assert [file.name for file in create_missing(directory, config, ["ann"], 365)] == ["node.eu-2.crt"]
+    assert all("revoked.txt" in files for files in bundled(directory, config).values())
+    (new,) = [one for one in issued_in(directory) if one.principal == old.principal]
+    for datacenter in config.datacenters:
+        users = (directory.parent / "bundles" / datacenter / "nats-users.conf").read_text()
+        assert (new.key_digest in users, old.key_digest in users) == (True, False)
+
+
+def test_nats_pins_keys_only_when_it_must_and_keeps_those_that_were_merely_replaced(directory, config):
+    revoke(directory, [directory / "client.web.crt"])
+    assert keys_for_nats(directory) is None
+    issue(directory, Principal(config.cluster, "node", "eu-1", "eu"), 365, overwrite=True)
+    revoke(directory, [directory / "node.us-1.crt"])
+    (replaced,) = replaced_in(directory)
+    assert replaced.key_digest in keys_for_nats(directory)
+    revoke(directory, [replaced.file])
+    assert replaced.key_digest not in keys_for_nats(directory)
+
+
+def test_routes_accept_only_the_nats_certificate_of_their_data_center(directory, config):
+    bundled(directory, config)
+    routes = (directory.parent / "bundles" / "eu" / "nats-routes.conf").read_text()
+    assert [one.file.name for one in issued_in(directory) if one.key_digest in routes] == ["nats.eu.crt"]
+
+
+def test_the_http_token_of_an_operator_ends_with_the_certificate(directory, config):
+    token = (directory / "operator.ann.token").read_text()
+    revoke(directory, [directory / "operator.ann.crt"])
+    provision(directory, config, "eu", 365)
+    assert (directory / "operators.sha256").read_text() == ""
+    list(create_missing(directory, config, ["ann"], 365))
+    provision(directory, config, "eu", 365)
+    assert (directory / "operator.ann.token").read_text() != token
