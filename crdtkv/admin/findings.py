@@ -20,6 +20,8 @@ COMMIT_MS = 100.0
 HINTS_S = 60.0
 DISK_PERCENT = 85
 DISKS_DIFFER_PERCENT = 25
+#: How long a node that has started may take to connect to the others.
+LINKED_S = 10.0
 
 
 class Finding(NamedTuple):
@@ -148,6 +150,26 @@ def _silent(statuses: Statuses) -> Iterator[str]:
             )
 
 
+def _unlinked(statuses: Statuses) -> Iterator[str]:
+    """Yield the running nodes of a ring that do not reach each other. Of two nodes, the lower name connects."""
+    for dc in statuses:
+        up = {name: node for one, name, node in answering(statuses) if one == dc and node.get("uptime_s", 0) > LINKED_S}
+        missed = names_by(
+            (name, other)
+            for name, node in sorted(up.items())
+            for other in sorted(node.get("ring", ()))
+            if other < name
+            and name in up.get(other, {}).get("ring", ())
+            and other not in node.get("peers_up", ())
+            and name not in up[other].get("peers_up", ())
+        )
+        for name, others in missed.items():
+            yield (
+                f"{name} is running, but {', '.join(others)} cannot connect to it: check its address and port, "
+                "firewalls, and the certificates of both sides"
+            )
+
+
 def _full_disks(statuses: Statuses) -> Iterator[str]:
     for _, name, node in answering(statuses):
         if not node.get("disk_space", True):
@@ -273,6 +295,7 @@ Examine = Callable[[Statuses], Iterable[str]]
 #: By what is examined: the function that returns the findings.
 URGENT: dict[str, Examine] = {
     "all nodes answer": _silent,
+    "nodes reach each other": _unlinked,
     "NATS carries the writes": bus_problems,
     "all entries fit in a NATS message": _too_large,
     "all shards have an intact replica": _lost_shards,

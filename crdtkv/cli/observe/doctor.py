@@ -10,11 +10,14 @@ import typer
 from crdtkv.admin.findings import OTHERS, URGENT, Statuses, answering, findings
 from crdtkv.cli.observe.hot_keys import hottest
 from crdtkv.cli.options import CONFIG, ConfigFile, Json
-from crdtkv.cli.output import EXIT_NO, as_json, escaped, say
+from crdtkv.cli.output import EXIT_NO, as_json, complain, escaped, say
 from crdtkv.config.loader import load
 from crdtkv.config.model import ClusterConfig
+from crdtkv.operations.host_checks import Report, check_placement, check_ports
 from crdtkv.operations.lag import strangers
+from crdtkv.operations.nats_checks import check_nats
 from crdtkv.operations.survey import ask_everybody
+from crdtkv.security.revocations import REVOKED, revoked_in
 
 #: A key with this share of the requests of a data center, and so many a second, is a problem.
 HOT_SHARE = 0.5
@@ -31,10 +34,10 @@ def register(app: typer.Typer) -> None:
 def doctor(config: ConfigFile = CONFIG, json_output: Json = False) -> None:
     """Diagnose the cluster and suggest fixes.
 
-    Exits with 1 if there is a problem.
+    Exits with 1 if there is a problem. Notes go to standard error and do not affect the exit code.
     """
     cluster = load(config)
-    statuses = asyncio.run(ask_everybody(cluster))
+    statuses, reports = asyncio.run(_examine(cluster))
     problems: dict[str, list[str]] = {area: [] for area in (*URGENT, *OTHERS)}
     for finding in findings(statuses):
         problems[finding.area].append(finding.text)
@@ -44,7 +47,10 @@ def doctor(config: ConfigFile = CONFIG, json_output: Json = False) -> None:
         problems["certificates are valid"] = [
             *expiring_on_nodes(statuses),
             *_ending(Path(cluster.security.certificates)),
+            *missed_revocations(statuses, len(revoked_in(Path(cluster.security.certificates)))),
         ]
+    for area, report in reports.items():
+        problems.setdefault(area, []).extend(report.problems)
     if json_output:
         as_json(problems)
     else:
@@ -53,8 +59,30 @@ def doctor(config: ConfigFile = CONFIG, json_output: Json = False) -> None:
             say(f"{'✗' if texts else well} {area}")
             for text in texts:
                 say(f"    {text}")
+    for note in (*interpreted(statuses), *Report.of_all(reports.values()).notes):
+        complain(f"note: {note}")
     if any(problems.values()):
         raise typer.Exit(EXIT_NO)
+
+
+async def _examine(cluster: ClusterConfig) -> tuple[Statuses, dict[str, Report]]:
+    statuses = await ask_everybody(cluster)
+    checks = {
+        "NATS is configured correctly": check_nats,
+        "ports are open": check_ports,
+        "replicas are on separate hosts": check_placement,
+    }
+    reports = await asyncio.gather(*(check(cluster, statuses) for check in checks.values()))
+    return statuses, dict(zip(checks, reports, strict=True))
+
+
+def interpreted(statuses: Statuses) -> Iterator[str]:
+    """Yield a line if any node does not run the compiled build."""
+    if names := [name for _, name, node in answering(statuses) if node.get("build") == "interpreted"]:
+        yield (
+            f"the build on {', '.join(names)} is interpreted, and handles about 60% as many puts as the compiled one: "
+            "install the wheel from `make wheel`"
+        )
 
 
 def _hot(statuses: Statuses) -> Iterator[str]:
@@ -79,6 +107,14 @@ def expiring_on_nodes(statuses: Statuses) -> Iterator[str]:
             yield from _expiring(f"the certificate in use on {name}", datetime.fromtimestamp(expires_s, UTC))
 
 
+def missed_revocations(statuses: Statuses, known_here: int) -> Iterator[str]:
+    """Yield a line if some nodes know fewer revoked certificates than others, or than this machine."""
+    counts = {name: node.get("revoked_certificates", 0) for _, name, node in answering(statuses)}
+    most = max([known_here, *counts.values()])
+    if behind := [name for name, count in counts.items() if count < most]:
+        yield f"revoked certificates are still accepted by {', '.join(behind)}: distribute the current {REVOKED}"
+
+
 def _expiring(what: str, expires: datetime) -> Iterator[str]:
     days = (expires - datetime.now(UTC)).days
     if days < CERTIFICATE_DAYS:
@@ -88,7 +124,7 @@ def _expiring(what: str, expires: datetime) -> Iterator[str]:
 
 def _ending(directory: Path) -> Iterator[str]:
     """Yield the certificates in the directory of this configuration that end soon; other machines have their own."""
-    from crdtkv.security.authority import issued_in
+    from crdtkv.security.issued import issued_in
 
     for one in issued_in(directory):
         yield from _expiring(str(one.file), one.expires)

@@ -97,3 +97,13 @@ def test_a_cluster_whose_nodes_have_all_been_upgraded_waits_for_its_operator() -
 def test_what_is_urgent_comes_first() -> None:
     told = findings({"eu": {"eu-1": WELL | {"standing": "learner"}, "eu-2": WELL | {"disk_space": False}}})
     assert [finding.is_urgent for finding in told] == [True, False]
+
+
+def test_running_nodes_that_are_not_connected_are_told_unless_one_just_started_or_is_outside_the_ring():
+    ring = dict.fromkeys(("eu-1", "eu-2", "eu-3"), 1.0)
+    linked = {"eu-1": ["eu-2"], "eu-2": ["eu-1"], "eu-3": []}
+    nodes = {name: WELL | {"ring": ring, "peers_up": peers} for name, peers in linked.items()}
+    (text,) = texts({"eu": nodes})
+    assert text.startswith("eu-3 is running, but eu-1, eu-2 cannot connect to it")
+    assert texts({"eu": nodes | {"eu-3": nodes["eu-3"] | {"uptime_s": 1.0}}}) == []
+    assert texts({"eu": {name: node | {"ring": {"eu-1": 1.0, "eu-2": 1.0}} for name, node in nodes.items()}}) == []

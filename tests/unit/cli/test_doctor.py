@@ -2,7 +2,7 @@
 
 import time
 
-from crdtkv.cli.observe.doctor import expiring_on_nodes
+from crdtkv.cli.observe.doctor import expiring_on_nodes, interpreted, missed_revocations
 
 
 def test_certificates_in_use_on_other_machines_are_checked():
@@ -11,3 +11,17 @@ def test_certificates_in_use_on_other_machines_are_checked():
     soon, past = expiring_on_nodes({"eu": nodes | {"eu-4": {}, "eu-5": None}})
     assert soon.startswith("the certificate in use on eu-1 expires on ")
     assert past.startswith("the certificate in use on eu-2 expired on ")
+
+
+def test_nodes_that_lack_a_revocation_are_named():
+    statuses = {"eu": {"eu-1": {"revoked_certificates": 2}, "eu-2": None}, "us": {"us-1": {}}}
+    assert "accepted by us-1:" in next(missed_revocations(statuses, 0))
+    assert "accepted by eu-1, us-1:" in next(missed_revocations(statuses, 3))
+    assert list(missed_revocations({"eu": statuses["eu"]}, 2)) == []
+
+
+def test_only_interpreted_nodes_are_noted():
+    others = {"eu-2": {"build": "compiled"}, "eu-3": {}, "eu-4": None}
+    (note,) = interpreted({"eu": {"eu-1": {"build": "interpreted"}, **others}})
+    assert note.startswith("the build on eu-1 is interpreted")
+    assert list(interpreted({"eu": others})) == []
