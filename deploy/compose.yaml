@@ -17,7 +17,7 @@ x-build: &build
     PYTHON_IMAGE: ${CRDTKV_PYTHON_IMAGE:-python:3.12-slim-bookworm}
     NATS_BOX_IMAGE: ${CRDTKV_NATS_BOX_IMAGE:-natsio/nats-box:0.20.2}
     PIP_OPTIONS: ${CRDTKV_PIP_OPTIONS:-}
-    PACKAGE: ${CRDTKV_PACKAGE:-.}
+    PACKAGE: ${CRDTKV_PACKAGE:-compiled}
 
 x-configuration: &configuration "./datacenters.yaml:/etc/crdtkv/datacenters.yaml:ro"
 

@@ -82,6 +82,7 @@ class Deployment:
         os.environ.update(
             COMPOSE_PROJECT_NAME=self.project, CRDTKV_TAG=self.project, CRDTKV_LOOPBACK=self.loopback.rpartition(".")[2]
         )
+        os.environ.setdefault("CRDTKV_PACKAGE", "interpreted")  # compiling takes minutes
         files = ["compose.yaml", "../tests/deploy/compose.yaml"]
         self._compose = _Compose(ROOT / "deploy", files, wait=False)
         self.up_s = 0.0

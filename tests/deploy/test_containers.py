@@ -42,6 +42,11 @@ def unanswered(load: Workload, timeout_s: float) -> list[str]:
     return [str(one) for one in load.history if one.outcome == "info" or one.ended - one.began >= timeout_s]
 
 
+async def test_the_image_has_the_build_that_was_asked_for(deployment: Deployment) -> None:
+    build = "interpreted" if os.environ["CRDTKV_PACKAGE"] == "interpreted" else "compiled"
+    assert f"({build})" in await deployment.crdtkv("--version")
+
+
 async def test_every_node_is_healthy_when_up_returns(deployment: Deployment) -> None:
     for name in NODES:
         assert (await deployment.inspect(name))["State"]["Health"]["Status"] == "healthy"
