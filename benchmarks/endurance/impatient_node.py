@@ -22,7 +22,7 @@ def main() -> None:
         return config.model_copy(update={"collection": config.collection.model_copy(update={"gc_grace_s": GRACE_S})})
 
     loader.load = shortened
-    from crdtkv.cli.app import main as crdtkv  # noqa: PLC0415 - its modules import `load` by name
+    from crdtkv.cli.app import main as crdtkv  # late, because its modules import `load` by name
 
     crdtkv()
 

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from crdtkv.client.client import Client
 from crdtkv.local.cluster import LocalCluster
-from endurance.workload import MEASURED
+from endurance.workload import GROWING, MEASURED
 
 MIB = 1024**2
 Sample = dict[str, float]
@@ -53,6 +53,11 @@ class Verdict(NamedTuple):
         """Whether the last third is within the tolerance of the one before."""
         return self.thirds[2] <= self.thirds[1] * (1 + TOLERANCES[self.name.split()[0]])
 
+    @property
+    def is_acceptable(self) -> bool:
+        """Whether the figure levels off, or is the one that is known not to."""
+        return self.levels_off or GROWING in self.name
+
 
 def verdicts(samples: list[Sample]) -> list[Verdict]:
     """Judge every figure that has at least three samples. For latency the median counts, because restarts are rare."""
@@ -71,7 +76,8 @@ def table(judged: Iterable[Verdict]) -> str:
     lines = ["| Figure | First third | Second | Last | Levels off |", "|---|--:|--:|--:|---|"]
     for verdict in judged:
         thirds = " | ".join(f"{value:,.1f}" for value in verdict.thirds)
-        lines.append(f"| {verdict.name} | {thirds} | {'yes' if verdict.levels_off else 'NO'} |")
+        answer = "yes" if verdict.levels_off else "no, by design" if verdict.is_acceptable else "NO"
+        lines.append(f"| {verdict.name} | {thirds} | {answer} |")
     return "\n".join(lines)
 
 

@@ -2,7 +2,7 @@
 
 Each has three nodes. The load (`workload`) uses every type, with expiry and deletes, and a watch follows it. Nodes are
 killed or stopped and started again throughout; a backup is made, and a bucket's time to live is changed. Caches,
-memtables and the tombstone grace period are small, so that the steady state begins within the first third of an hour.
+streams and the tombstone grace period are small, so that the steady state begins within the first third of an hour.
 Exits with 1 if a figure keeps growing. `--directory` keeps the data, the logs and `samples.jsonl`. Requires Linux.
 
 Run: python benchmarks soak [--minutes 60] [--rate 15] [--directory DIRECTORY]
@@ -21,9 +21,11 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
 
-import crdtkv
 from cluster.one_datacenter import config_of
 from cluster.program import carried_out
+from peers import cpu
+
+import crdtkv
 from crdtkv.client.client import Client
 from crdtkv.config.model import ClusterConfig, NodeConfig
 from crdtkv.local.cluster import LocalCluster
@@ -31,7 +33,6 @@ from crdtkv.local.processes import Child
 from endurance import impatient_node
 from endurance.samples import Sample, sample_of, table, verdicts
 from endurance.workload import SESSIONS, TTL_S, Workload
-from peers import cpu
 
 SAMPLES = 120
 #: These are never restarted.
@@ -48,11 +49,10 @@ class SoakCluster(LocalCluster):
 
 
 def configuration() -> ClusterConfig:
-    """Return two data centers with the smallest caches."""
-    return ClusterConfig.model_validate(
-        config_of(2, 3).model_dump(mode="json")
-        | {"buckets": {SESSIONS: {"ttl_s": TTL_S}}, "storage": {"memory_mib": 5}, "collection": {"interval_s": 3}}
-    )
+    """Return two data centers with small caches and streams."""
+    small = {"storage": {"memory_mib": 5}, "geo": {"stream_max_mib": 4}, "collection": {"interval_s": 3}}
+    buckets = {"buckets": {SESSIONS: {"ttl_s": TTL_S}}}
+    return ClusterConfig.model_validate(config_of(2, 3).model_dump(mode="json") | small | buckets)
 
 
 async def restart(cluster: LocalCluster, name: str, kills: bool, down_s: float) -> None:
@@ -124,7 +124,7 @@ async def soak(directory: Path, seconds: float, rate: float) -> bool:
     print(table(judged))
     print(f"{seconds * rate:,.0f} steps; failed attempts: {dict(collections.Counter(load.errors)) or 'none'}")
     print(f"CPU of all processes: {sum(os.times()[:4]) / seconds:.2f} cores")
-    return all(verdict.levels_off for verdict in judged)
+    return all(verdict.is_acceptable for verdict in judged)
 
 
 def main() -> None:
