@@ -95,9 +95,9 @@ class BucketConfig(Section):
 class StorageConfig(Section):
     """Memory and disk use of each node."""
 
-    memory_mib: int | None = Field(default=None, ge=5)
-    """Total memory for caches and memtables, including RocksDB's indexes and filters. If set, it overrides the next
-    three settings, whose defaults correspond to 160."""
+    memory_mib: int | None = Field(default=None, ge=192)
+    """Resident memory of a node, including the interpreter and RocksDB's indexes and filters. If set, it overrides the
+    next three settings, whose defaults need about 320."""
     entry_cache_mib: int = Field(default=32, ge=0)
     """Size of the cache of decoded entries."""
     block_cache_mib: int = Field(default=64, ge=1)
@@ -110,11 +110,12 @@ class StorageConfig(Section):
 
     @property
     def sized(self) -> "StorageConfig":
-        """These settings with `memory_mib` divided among the entry cache, the block cache and two memtables."""
+        """These settings with `memory_mib` divided among the caches and two memtables, less a reserve."""
         if self.memory_mib is None:
             return self
-        fifth = self.memory_mib // 5
-        sizes = {"entry_cache_mib": fifth, "block_cache_mib": 2 * fifth, "write_buffer_mib": fifth}
+        eighth = (self.memory_mib - 96) // 8  # an idle node takes about 96 MiB
+        memtable = min(eighth, 128)  # a start replays the log of the last memtable
+        sizes = {"entry_cache_mib": eighth, "block_cache_mib": 5 * eighth - 2 * memtable, "write_buffer_mib": memtable}
         return self.model_copy(update=sizes)
 
 

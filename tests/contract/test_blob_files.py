@@ -96,11 +96,12 @@ def disk_at(db, **settings):
     return NodeDisk(db.parent, StorageConfig(**settings), Owner("test", "eu", "eu-1"))
 
 
-def test_one_setting_sizes_the_caches_and_covers_indexes_and_filters(db):
-    asyncio.run(disk_at(db, memory_mib=100).close(is_sound=True))
+@pytest.mark.parametrize(("memory_mib", "cache_mib", "memtable_mib"), [(256, 60, 20), (8096, 4744, 128)])
+def test_one_setting_sizes_the_caches_and_covers_indexes_and_filters(db, memory_mib, cache_mib, memtable_mib):
+    asyncio.run(disk_at(db, memory_mib=memory_mib).close(is_sound=True))
     log = (db / "LOG").read_text()
-    assert f"capacity : {40 << 20}" in log
-    assert f"write_buffer_size: {20 << 20}" in log
+    assert f"capacity : {cache_mib << 20}" in log
+    assert f"write_buffer_size: {memtable_mib << 20}" in log
     assert "cache_index_and_filter_blocks: 1" in log
 
 

@@ -25,6 +25,7 @@ from crdtkv.config.selection import only
 from crdtkv.errors import ConfigError, CrdtkvError, DamagedStore, InvalidRequest, StorageError
 from crdtkv.runtime.extras import require
 from crdtkv.security.certificates import Certificates, node_certificates
+from crdtkv.server.allocator import share_arenas
 from crdtkv.server.short_collections import THRESHOLDS, ShortCollections
 
 if TYPE_CHECKING:
@@ -84,6 +85,7 @@ def node(
             "this node is running without TLS or authentication: any process on its network can read and write all data"
         )
     sys.setswitchinterval(0.001)  # the fsync thread gets the interpreter back sooner
+    share_arenas()
     gc.callbacks.append(ShortCollections())
     gc.set_threshold(*THRESHOLDS)
     os.umask(0o077)
