@@ -28,7 +28,9 @@ def options_of(block_cache_mib: int, write_buffer_mib: int) -> Options:
     options.set_soft_pending_compaction_bytes_limit(4 * STALL_BYTES)
     options.set_hard_pending_compaction_bytes_limit(8 * STALL_BYTES)
     options.set_compression_type(DBCompressionType.lz4())
-    options.set_bottommost_compression_type(DBCompressionType.zstd())
+    # Every put of a new key first looks for it, and searching a memtable costs as much as inserting into it.
+    options.set_memtable_whole_key_filtering(True)
+    options.set_memtable_prefix_bloom_ratio(0.02)
     options.set_keep_log_file_num(3)
     options.set_max_open_files(OPEN_FILES_MAX)
     options.set_enable_blob_files(True)
