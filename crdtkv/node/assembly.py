@@ -243,7 +243,7 @@ def assemble(  # noqa: PLR0915
         for bucket, described in config.all_buckets.items()
         if described.ttl_s
     }
-    watching = Watching(kernel, replica, store, keys, random)
+    watching = Watching(kernel, replica, store, keys, random, gate)
     return Parts(
         kernel=kernel,
         keys=keys,

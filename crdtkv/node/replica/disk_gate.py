@@ -105,6 +105,11 @@ class DiskGate(Scheduled):
         """Whether any work might have to wait now."""
         return self._gauge.is_slow or self._is_stalled or bool(self._writing)
 
+    @property
+    def page_rows(self) -> int:
+        """The number of entries that are likely to fill a page; 0 while the disk is fast, and no page has to wait."""
+        return SCAN_BYTES // max(self._ahead.value_bytes, 1) + 1 if self._gauge.is_slow else 0
+
     def begin_step(self) -> None:
         """Find out whether writes must wait in this step."""
         if self._gauge.is_stalled() != self._is_stalled:
@@ -125,11 +130,9 @@ class DiskGate(Scheduled):
                 keys += storage_keys_of(keyed.identities(message))
                 writes = writes or keyed.writes
             elif type(message) in PAGED and self._gauge.is_slow:
-                # A page is read from the store, not from the entry cache.
-                page = keys_of_page(self._store, message, SCAN_BYTES // max(self._ahead.value_bytes, 1) + 1)
-                cold = [row for row in map(rows.data_row, page) if self._is_cold(row)]
-                if cold:
-                    return Need([], cold, False)
+                need = self.need_of_rows([*map(rows.data_row, keys_of_page(self._store, message, self.page_rows))])
+                if need is not None:
+                    return need
         return self.need_of_keys(keys, writes)
 
     def need_of_keys(self, keys: list[bytes], writes: bool) -> Need | None:
@@ -153,6 +156,15 @@ class DiskGate(Scheduled):
             if reads_notes and self._is_cold(rows.tombstone_row(key)):
                 cold.append(rows.tombstone_row(key))
         return Need(keys, cold, writes) if must_wait or cold else None
+
+    def need_of_rows(self, wanted: list[bytes]) -> Need | None:
+        """Return why work that reads these rows from the store, past the entry cache, must wait; None if it need not.
+
+        Raises:
+            StorageError: the disk failed.
+        """
+        cold = [row for row in wanted if self._is_cold(row)]
+        return Need([], cold, False) if cold else None
 
     def hold(self, need: Need, work: Work) -> None:
         """Begin to read the cold rows and let the work wait; refuse it at once if there is no room."""

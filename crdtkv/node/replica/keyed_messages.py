@@ -121,8 +121,13 @@ def keys_of_page(store: Store, request: Any, at_most: int) -> list[bytes]:
         return []
     if not 0 <= request.partition < MAX_PARTITIONS:
         return []
-    found = matching(store, rows.partition_index(request.partition), prefixes, INDEX_ROWS_MAX) or []
-    return sorted([key for key in map(storage_key_of, found) if key > request.after])[:limit]
+    return keys_in_partition(store, request.partition, prefixes, request.after)[:limit]
+
+
+def keys_in_partition(store: Store, partition: int, prefixes: tuple[bytes, ...], after: bytes) -> list[bytes]:
+    """Return the storage keys above `after` with one of the prefixes, in order; none if they are too many to sort."""
+    found = matching(store, rows.partition_index(partition), prefixes, INDEX_ROWS_MAX) or []
+    return sorted([key for key in map(storage_key_of, found) if key > after])
 
 
 def _of_range(store: Store, request: Any, prefixes: tuple[bytes, ...], limit: int) -> list[bytes]:

@@ -12,6 +12,7 @@ replica.
 """
 
 from collections.abc import Sequence
+from functools import partial
 from itertools import islice
 from random import Random
 
@@ -21,13 +22,16 @@ from crdtkv.node.kernel.events import Peer
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.kernel.keys import KeyCheck
 from crdtkv.node.quorum_calls.scanning import MAX_PAGE_ROWS, read_page
+from crdtkv.node.replica.disk_gate import WAIT_S, DiskGate, Need, Work
 from crdtkv.node.replica.key_index import partitions_with
+from crdtkv.node.replica.keyed_messages import keys_in_partition
 from crdtkv.node.replica.replica import Replica
 from crdtkv.node.watch.expiry_schedule import ExpirySchedule
 from crdtkv.node.watch.waiting_polls import Poll, WaitingPolls
 from crdtkv.node.watch.watch_cursor import Cursor
 from crdtkv.ring.partition_set import first_in, from_bits, mask_of
 from crdtkv.ring.token import identity_in, partition_in
+from crdtkv.storage.rows import data_row
 from crdtkv.storage.store import SCAN_BYTES, Store
 from crdtkv.wire.client_messages import ErrorReply, WatchReply, WatchRequest
 
@@ -40,7 +44,10 @@ MAX_CHANGES = 10_000
 class Watching(Scheduled):
     """The polls of watching clients at one node."""
 
-    def __init__(self, kernel: Kernel, replica: Replica, store: Store, keys: KeyCheck, random: Random) -> None:
+    def __init__(
+        self, kernel: Kernel, replica: Replica, store: Store, keys: KeyCheck, random: Random, gate: DiskGate
+    ) -> None:
+        self._gate = gate
         self._cluster = kernel.cluster
         self._step = kernel.step
         self._replica = replica
@@ -64,11 +71,21 @@ class Watching(Scheduled):
 
     def poll(self, peer: Peer, request: WatchRequest) -> None:
         """Answer with the next page after the client's cursor; if there is none, let the poll wait."""
+        self._poll(peer, request, may_wait_for_disk=True)
+
+    def _poll(self, peer: Peer, request: WatchRequest, may_wait_for_disk: bool) -> None:
         try:
             poll = self._checked(peer, request)
             cursor = self._cursor(request.cursor)
         except CrdtkvError as error:
             self._refuse(peer, request.id, error)
+            return
+        need = self._need_of(poll, cursor) if may_wait_for_disk and self._gate.page_rows else None
+        if need is not None:
+            resume = partial(self._poll, peer, request._replace(cursor=cursor.to_bytes()), False)
+            refuse = partial(self._refuse, peer, request.id, Overloaded("the node's disk is overloaded: retry"))
+            size = sum([len(prefix) for prefix in poll.prefixes])
+            self._gate.hold(need, Work(peer, size, self._step.now.monotonic_s + WAIT_S, resume, refuse))
             return
         if self._tell(poll, cursor):
             return
@@ -158,6 +175,27 @@ class Watching(Scheduled):
         assert self._changes.identity is not None
         return Cursor(self._changes.identity, since)
 
+    def _need_of(self, poll: Poll, cursor: Cursor) -> Need | None:
+        """Return the cold rows of the next page, None if there are none."""
+        partitions, limit = self._cluster.ring.partitions, min(poll.limit, self._gate.page_rows)
+        if cursor.partition is None:
+            changed = islice(self._changes.behind(cursor.since), MAX_CHANGES)
+            return self._gate.need_of_keys([key for _, key in changed if self._concerns(poll, key)][:limit], False)
+        found: list[bytes] = []
+        mask = poll.mask & partitions_with(self._store, poll.prefixes, partitions)
+        partition, after = first_in(mask, cursor.partition), cursor.after
+        for _ in range(MAX_PAGES):
+            if partition is None or len(found) >= limit:
+                break
+            found += keys_in_partition(self._store, partition, poll.prefixes, after)
+            partition, after = first_in(mask, partition + 1), b""
+        return self._gate.need_of_rows([data_row(key) for key in found[:limit]])
+
+    def _concerns(self, poll: Poll, storage_key: bytes) -> bool:
+        if not identity_in(storage_key).startswith(poll.prefixes):
+            return False
+        return bool(poll.mask >> partition_in(storage_key, self._cluster.ring.partitions) & 1)
+
     def _tell(self, poll: Poll, cursor: Cursor) -> bool:
         """Answer with the next page; return False if there is none."""
         if cursor.partition is None and cursor.since < self._changes.floor:
@@ -191,16 +229,14 @@ class Watching(Scheduled):
 
     def _tell_changed(self, poll: Poll, since: int) -> bool:
         """Answer with a page of the changes after `since`; return False if there are none."""
-        partitions = self._cluster.ring.partitions
         changed = list(islice(self._changes.behind(since), MAX_CHANGES))
         position = self._changes.head if len(changed) < MAX_CHANGES else changed[-1][0]
         rows: list[object] = []
         size = 0
         for number, storage_key in changed:
-            identity = identity_in(storage_key)
-            if identity.startswith(poll.prefixes) and poll.mask >> partition_in(storage_key, partitions) & 1:
+            if self._concerns(poll, storage_key):
                 entry = self._shown(storage_key, self._replica.entries.read(storage_key)[0])
-                rows.append([identity, entry])
+                rows.append([identity_in(storage_key), entry])
                 size += len(entry or b"")
                 if _is_full(poll, rows, size):
                     position = number

@@ -7,6 +7,7 @@ from crdtkv.node.kernel.effects import AckStream
 from crdtkv.node.kernel.events import BusUp, ClientGone, Fetched, PeerDown, PeerUp, Received, StreamMessage
 from crdtkv.node.replica import disk_gate
 from crdtkv.node.replica.keyed_messages import KEYED
+from crdtkv.ring.partition_set import to_bits
 from crdtkv.ring.token import partition_at, storage_key_of
 from crdtkv.storage import rows
 from crdtkv.storage.gauge import NeverBlocks
@@ -20,6 +21,8 @@ from crdtkv.wire.client_messages import (
     RangeRequest,
     ScanReply,
     ScanRequest,
+    WatchReply,
+    WatchRequest,
 )
 from crdtkv.wire.codec import encode_for_bus
 from crdtkv.wire.datacenter_messages import GeoBatch
@@ -107,6 +110,10 @@ def put(number, key, value):
     return MutateRequest(number, key, "put", [value], None, 0, "ONE", 5000)
 
 
+def watch(cursor):
+    return WatchRequest(7, [PREFIX], to_bits(1 << PARTITION, 64), cursor, 10, 0)
+
+
 def write(entry, number=7):
     return WriteReplicas([number, COLD, entry, 0, b"", b"", 0])
 
@@ -125,6 +132,7 @@ def node():
         (CLIENT, lambda _: InspectRequest(7, COLD), EntriesReply),
         (CLIENT, lambda _: ScanRequest(7, PARTITION, [PREFIX], b"", 10, "ONE", 5000), ScanReply),
         (CLIENT, lambda _: RangeRequest(7, [PREFIX], b"", b"\xff", False, 10, False, "ONE", 5000), ScanReply),
+        (CLIENT, lambda _: watch(b""), WatchReply),
         (PEER, lambda _: put(7, COLD, b"forwarded"), MutateReply),
         (PEER, lambda _: ReadReplica(7, COLD), ReplicaEntry),
         (PEER, lambda _: DigestRead(7, [HOT, b"", COLD, b""]), DigestReply),
@@ -142,6 +150,18 @@ def test_a_message_is_handled_when_its_cold_row_has_been_read(node, peer, messag
     assert not to(node.step(Received(peer, 1, [message(node.entry)])), answer)
     assert node.wanted == [row_of(COLD)]
     assert to(node.step(node.read()), answer)
+    assert node.is_idle
+
+
+def test_a_watcher_that_has_fallen_behind_waits_for_cold_changes(node):
+    node.disk.cold = set()
+    cursor = to(node.ask(watch(b"")), WatchReply)[CLIENT].cursor
+    node.put("cold", "new")
+    node.sync()
+    node.core.parts.replica.entries.forget_cached()
+    node.disk.cold = {row_of(COLD)}
+    assert not node.ask(watch(cursor))
+    assert to(node.step(node.read()), WatchReply)[CLIENT].rows == [[COLD, node.committed(row_of(COLD))]]
     assert node.is_idle
 
 
