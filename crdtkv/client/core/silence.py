@@ -13,7 +13,8 @@ import heapq
 from collections.abc import Iterator
 
 SWEEP_S = 0.05
-SUSPECT_S = 0.2
+#: This also bounds the wait for a killed node, whose sockets stay open until its last fsync returns.
+SUSPECT_S = 0.15
 SUSPECT_ROUND_TRIPS = 4
 SUSPECT_MAX_S = 2.0
 
