@@ -6,7 +6,7 @@ from crdtkv import LOCAL_QUORUM, ONE
 from crdtkv.client.core.effects import Break, Dial
 from crdtkv.client.core.node_link import READS_A_MESSAGE
 from crdtkv.client.core.reading import Read
-from crdtkv.client.core.silence import SUSPECT_S
+from crdtkv.client.core.silence import SUSPECT_S, SWEEP_S
 from crdtkv.wire.client_messages import EntriesReply, GetRequest, TopologyRequest
 from crdtkv.wire.messages import GoAway
 from tests.unit.client.core.stage import KEY, Stage, topology, topology_reply
@@ -51,7 +51,7 @@ def test_a_silent_node_is_suspected_and_its_reads_go_elsewhere() -> None:
     stage, call = Stage(), read()
     stage.begin(call)
     first, _ = stage.take_any(GetRequest)
-    stage.advance(SUSPECT_S + 0.3)
+    stage.advance(SUSPECT_S + 2 * SWEEP_S)
     assert stage.link(first).is_suspected
     second, sent = stage.take_any(GetRequest)
     assert second != first
