@@ -6,6 +6,8 @@ unfinished. The path names the node, so that the copies of all nodes can be move
 
 The copy has no identity. If an operator puts it in the place of a store, the node takes a new incarnation, whatever
 else is in its directory: under the old one it would issue dots a second time.
+
+Backups that leave the machine use the same kind of copy, for as long as they are read (`backup_uploads`).
 """
 
 import asyncio
@@ -14,11 +16,16 @@ import json
 import logging
 import shutil
 import time
+from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 from crdtkv.errors import CrdtkvError, InvalidRequest, StorageError
 from crdtkv.ids import check_name
+from crdtkv.node.replica.placements import placements_in
+from crdtkv.ring.topology import Topology
+from crdtkv.server.backup_uploads import ACTIONS, Uploads
 from crdtkv.storage import rows
 from crdtkv.storage.files import PRIVATE_DIRECTORY, sync_directory, write_whole
 from crdtkv.storage.identity import Owner
@@ -29,6 +36,9 @@ from crdtkv.wire.messages import Message
 
 ABOUT = "backup.json"
 STORE = "db"
+TIDY_EVERY_S = 300.0
+
+T = TypeVar("T")
 
 log = logging.getLogger("crdtkv.node")
 
@@ -42,17 +52,35 @@ class Backups:
         self._owner = owner
         self._one_at_a_time = asyncio.Lock()
         self._working: asyncio.Future[Any] | None = None
+        self._uploads = Uploads(data, self._lend)
+
+    @property
+    def last_success_s(self) -> float | None:
+        """When the newest complete backup that reached a destination was taken, in Unix seconds."""
+        return self._uploads.last_success_s
 
     async def answer(self, request: BackupRequest) -> Message:
         """Carry out a request, while the loop goes on; return the answer to it."""
+        try:
+            if request.action in ACTIONS:
+                document = await self._in_turn(lambda: self._uploads.carry_out(request.action, request.name))
+            else:
+                document = json.dumps(await self._in_turn(lambda: self.carry_out(request))).encode()
+        except CrdtkvError as error:
+            log.warning("%s", error)
+            return ErrorReply.of(request.id, error)
+        return StatusReply(request.id, document)
+
+    async def tidy(self) -> None:
+        """Delete the checkpoints that killed uploads left behind; runs until cancelled."""
+        while True:
+            await asyncio.sleep(TIDY_EVERY_S)
+            await self._in_turn(lambda: self._uploads.remove_unused(time.time()))
+
+    async def _in_turn(self, work: Callable[[], T]) -> T:
         async with self._one_at_a_time:
-            self._working = asyncio.ensure_future(asyncio.to_thread(self.carry_out, request))
-            try:
-                found = await asyncio.shield(self._working)
-            except CrdtkvError as error:
-                log.warning("%s", error)
-                return ErrorReply.of(request.id, error)
-        return StatusReply(request.id, json.dumps(found).encode())
+            self._working = working = asyncio.ensure_future(asyncio.to_thread(work))
+            return await asyncio.shield(working)
 
     async def close(self) -> None:
         """Wait until nothing uses the store any more."""
@@ -105,26 +133,39 @@ class Backups:
             shutil.rmtree(place)
         place.mkdir(mode=PRIVATE_DIRECTORY, parents=True)
         try:
-            if place.stat().st_dev != self._store.directory.stat().st_dev:
-                # RocksDB would copy everything, and the node would stand still meanwhile.
-                raise StorageError(f"{place}: must be on the same file system as the store: no backup was made")
-            made_at_s = time.time()
-            self._store.checkpoint(place / STORE)
-            _forget_identity(place / STORE)
-            about = {
-                "name": name,
-                "made_at_s": round(made_at_s, 3),
-                "cluster": self._owner.cluster,
-                "datacenter": self._owner.datacenter,
-                "node": self._owner.node,
-                "version": shown_version(),
-                "bytes": sum(file.stat().st_size for file in (place / STORE).iterdir()),
-            }
+            about = {"name": name, **self._checkpoint(place / STORE)}
             write_whole(place / ABOUT, json.dumps(about))
             sync_directory(place.parent)
         except (OSError, CrdtkvError):
             shutil.rmtree(place, ignore_errors=True)
             raise
+
+    def _checkpoint(self, copy: Path) -> dict[str, Any]:
+        """Copy the store into a new directory; return a description."""
+        if copy.parent.stat().st_dev != self._store.directory.stat().st_dev:
+            # RocksDB would copy everything, and the node would stand still meanwhile.
+            raise StorageError(f"{copy.parent}: must be on the same file system as the store: no backup was made")
+        made_at_s = time.time()
+        self._store.checkpoint(copy)
+        _forget_identity(copy)
+        return {
+            "made_at_s": round(made_at_s, 3),
+            "cluster": self._owner.cluster,
+            "datacenter": self._owner.datacenter,
+            "node": self._owner.node,
+            "version": shown_version(),
+            "bytes": sum(file.stat().st_size for file in copy.iterdir()),
+        }
+
+    def _lend(self, copy: Path) -> dict[str, Any]:
+        """Copy the store for an upload; the description also has what decides whether a backup is complete."""
+        about = self._checkpoint(copy)
+        with contextlib.closing(RocksStore(copy, is_read_only=True)) as store:
+            stored, placements = store.get(rows.TOPOLOGY), placements_in(store)
+        if stored is None:
+            raise StorageError("the node has no ring yet")
+        topology = replace(Topology.from_json(stored), datacenters=())  # their NATS URLs may contain passwords
+        return {**about, "topology": topology.to_json().decode(), "placements": sorted(set(placements.values()))}
 
     def _delete(self, name: str) -> None:
         place = self._directory / name / self._owner.node
