@@ -16,6 +16,7 @@ from operator import itemgetter
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from crdtkv.backup.completeness import Witness, partitions_missing_writes
 from crdtkv.causality.hybrid_clock import from_wall_ms
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.plain_values import PlainValues
@@ -23,7 +24,6 @@ from crdtkv.errors import ConfigError, StorageError
 from crdtkv.ids import identity_prefix, parse_identity
 from crdtkv.node.handoff.hints import entry_in
 from crdtkv.node.replica.placements import placements_in
-from crdtkv.quorum.level import majority
 from crdtkv.ring.hash_ring import HashRing
 from crdtkv.ring.shards import EVERYWHERE, Placement
 from crdtkv.ring.token import identity_in
@@ -170,23 +170,11 @@ class Backup(NamedTuple):
         return chain(first, entries)
 
     def missing_writes(self, buckets: Collection[str] = ()) -> dict[str, int]:
-        """Return what may be missing: by placement of buckets, the partitions of which too few replicas are here.
-
-        A copy counts as a replica if its node was one, and no learner, by the ring that it knew. One data center that
-        has everything is enough. While a ring changes, no copy says what others must have.
-        """
-        rings = [(node, node.ring) for node in self.nodes]
+        """Return what may be missing: by placement of buckets, the partitions of which too few replicas are here."""
+        copies = [Witness(node.node, node.datacenter, node.ring) for node in self.nodes]
         known = {bucket: placement for node in self.nodes for bucket, placement in node.placements.items()}
         placements = {known.get(bucket, EVERYWHERE) for bucket in buckets} or {EVERYWHERE, *known.values()}
-        found = {}
-        for placement in sorted(placements):
-            missing = [
-                _missing_in([one for one in rings if one[0].datacenter == datacenter], placement.replication_factor)
-                for datacenter in {node.datacenter for node in self.nodes}
-                if placement.includes(datacenter)
-            ]
-            found[str(placement)] = min(missing, default=rings[0][1].partitions)
-        return found
+        return {str(placement): partitions_missing_writes(copies, placement) for placement in sorted(placements)}
 
     def close(self) -> None:
         """Close all stores."""
@@ -233,21 +221,6 @@ def _copies_in(place: Path) -> list[Path]:
     if not found:
         raise ConfigError(f"{place}: contains no backup (no readable {ABOUT} below it)")
     return found
-
-
-def _missing_in(copies: list[tuple[NodeBackup, HashRing]], factor: int) -> int:
-    """Return the partitions of one data center of which these copies may lack acknowledged writes."""
-    partitions = copies[0][1].partitions
-    if len({ring.topology.ring_version for _, ring in copies}) > 1 or any(ring.topology.phase for _, ring in copies):
-        return partitions
-    held = [0] * partitions
-    for node, ring in copies:
-        if node.node not in ring.learners:
-            for partition in range(partitions):
-                held[partition] += node.node in ring.replicas_of(partition, factor)
-    ring = copies[0][1]
-    replicas = [len(ring.replicas_of(partition, factor)) for partition in range(partitions)]
-    return sum(count <= wanted - majority(wanted) for count, wanted in zip(held, replicas, strict=True))
 
 
 def _by_key(sources: list[Iterator[list[Row]]]) -> Iterator[tuple[bytes, list[bytes]]]:

@@ -5,10 +5,10 @@ Only differences are written (`record_writer`), so running an interrupted import
 
 import asyncio
 import time
-from collections.abc import Iterable
+from collections.abc import Awaitable, Callable, Iterable
 
 from crdtkv.backup.record_file import Line
-from crdtkv.backup.record_writer import Outcome, write_record
+from crdtkv.backup.record_writer import write_record
 from crdtkv.backup.records import Record
 from crdtkv.backup.tally import Tally
 from crdtkv.client.client import Client
@@ -33,6 +33,28 @@ def longest_record(entry_kib: int) -> int:
     return 16 * 1024 * max(entry_kib, 512)
 
 
+class Retries:
+    """Waits out node restarts. Once an outage has lasted `RETRY_FOR_S`, all further work fails without a try."""
+
+    def __init__(self) -> None:
+        self._outage: CrdtkvError | None = None
+
+    async def run(self, attempt: Callable[[], Awaitable[str]]) -> str:
+        """Return the outcome of the first attempt that the cluster answers."""
+        if self._outage is not None:
+            raise self._outage.with_traceback(None)
+        deadline, pause_s = time.monotonic() + RETRY_FOR_S, 0.05
+        while True:
+            try:
+                return await attempt()
+            except _TRANSIENT as error:
+                if self._outage is not None or time.monotonic() >= deadline:
+                    self._outage = error
+                    raise
+            await asyncio.sleep(pause_s)
+            pause_s = min(1.0, pause_s * 2)
+
+
 class Import:
     """One import into one bucket."""
 
@@ -40,29 +62,17 @@ class Import:
         self._has_ttl = has_ttl
         self._target = client.bucket(bucket)
         self._tally = tally
-        self._outage: CrdtkvError | None = None
+        self._retries = Retries()
 
     async def run(self, lines: Iterable[Line]) -> None:
-        """Write all records. Once an outage has lasted `RETRY_FOR_S`, the remaining ones fail without a try."""
+        """Write all records."""
         await for_each(lines, self._import, WORKERS)
 
     async def _import(self, line: Line) -> None:
-        if self._outage is not None:
-            self._tally.fail(line.place, self._outage)
-            return
         try:
-            self._tally.count("superseded" if line.record is None else await self._write(line.record))
+            self._tally.count(await self._retries.run(lambda: self._write(line.record)))
         except CrdtkvError as error:
             self._tally.fail(line.place, error)
 
-    async def _write(self, record: Record) -> Outcome:
-        deadline, pause_s = time.monotonic() + RETRY_FOR_S, 0.05
-        while True:
-            try:
-                return await write_record(self._target, record, self._has_ttl)
-            except _TRANSIENT as error:
-                if self._outage is not None or time.monotonic() >= deadline:
-                    self._outage = error
-                    raise
-            await asyncio.sleep(pause_s)
-            pause_s = min(1.0, pause_s * 2)
+    async def _write(self, record: Record | None) -> str:
+        return "superseded" if record is None else await write_record(self._target, record, self._has_ttl)

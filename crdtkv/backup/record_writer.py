@@ -42,10 +42,13 @@ _NO_SKETCHES = "add takes one or more elements"
 Outcome = Literal["written", "unchanged", "expired", "left_out"]
 
 
-async def write_record(bucket: Bucket[Any], record: Record, has_ttl: bool = False) -> Outcome:
+async def write_record(
+    bucket: Bucket[Any], record: Record, has_ttl: bool = False, present: ValueEntry[Any] | None = None
+) -> Outcome:
     """Make a key equal to a record; an expired record leaves the key alone.
 
-    If the bucket `has_ttl`, a record without `expires_at_s` gets that default; with null it never expires.
+    If the bucket `has_ttl`, a record without `expires_at_s` gets that default; with null it never expires. `present`
+    is the key's entry, if the caller has read it: later writes of others then count as concurrent.
 
     Raises:
         InvalidRequest: the record is invalid.
@@ -56,7 +59,8 @@ async def write_record(bucket: Bucket[Any], record: Record, has_ttl: bool = Fals
     if is_past(expiry, time.time()):
         return "expired"
     handle = bucket.of_type(type_in(record), name_in(record))
-    present = await handle.entry()
+    if present is None:
+        present = await handle.entry()
     writer = _Writer(bucket, present, uses_bucket_ttl=has_ttl and "expires_at_s" not in record)
     has_written = await writer.write(handle, present.state if present.exists else None, record, expiry)
     return "left_out" if writer.has_left_out else "written" if has_written else "unchanged"

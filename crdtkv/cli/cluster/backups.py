@@ -1,25 +1,29 @@
 """`backup`: copies of the stores of all nodes, made while they serve, and what can be done with them.
 
-Nodes keep their copies on their own disks; an operator moves them elsewhere with any program for files. Verbs that take
-PLACES read such directories without a node: `restore` merges what they hold into a cluster, `export` writes it as JSON
-lines for `import`.
+With `--to`, the command reads the copies from the nodes and stores them at a destination. Without it, they stay on the
+nodes' disks. Verbs that take PLACES read either kind without a node.
 """
 
 import asyncio
 import contextlib
-import datetime as dt
 import os
 import time
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, TypeVar
+from typing import Annotated, TypeVar
 
 import typer
 
 from crdtkv.backup.catalog import Catalog, Listing
 from crdtkv.backup.exporting import export_entries
+from crdtkv.backup.node_source import sources_of
+from crdtkv.backup.repository import repository_at
 from crdtkv.backup.restoring import Restore
 from crdtkv.backup.tally import Tally
+from crdtkv.backup.uploading import Upload, Uploaded
+from crdtkv.cli.cluster import backup_repository as stored
+from crdtkv.cli.cluster.backup_places import AllowIncomplete, Cache, OfName, Places, opened, transfer_progress
+from crdtkv.cli.cluster.backup_undelete import undelete
 from crdtkv.cli.data.progress import exit_on_failures, progress_bar, report
 from crdtkv.cli.options import CONFIG, ConfigFile, Datacenter, Json
 from crdtkv.cli.output import EXIT_CLUSTER, EXIT_NO, as_json, complain, say, table
@@ -29,22 +33,14 @@ from crdtkv.config.loader import load
 from crdtkv.config.model import ClusterConfig
 from crdtkv.errors import InvalidRequest
 from crdtkv.ids import DEFAULT_BUCKET, check_name
-from crdtkv.runtime.extras import require
-
-if TYPE_CHECKING:
-    from crdtkv.backup.backup_files import Backup
 
 T = TypeVar("T")
 _COLUMNS = ("backup", "made (UTC)", "datacenter", "node", "bytes", "directory")
 
 Name = Annotated[str, typer.Argument(help="Backup name.")]
-Places = Annotated[
-    list[Path],
-    typer.Argument(metavar="PLACES...", help="Directories that contain the nodes' copies; searched recursively."),
-]
-OfName = Annotated[str | None, typer.Option("--name", help="Backup to read, if the directories contain several.")]
-AllowIncomplete = Annotated[
-    bool, typer.Option("--allow-incomplete", help="Proceed even if the copies may lack acknowledged writes.")
+From = Annotated[
+    str | None,
+    typer.Option("--from", metavar="DESTINATION", help="s3://BUCKET/PREFIX or a directory. Default: the nodes' disks."),
 ]
 
 
@@ -54,8 +50,10 @@ def register(app: typer.Typer) -> None:
     verbs.command("create")(create)
     verbs.command("list")(list_)
     verbs.command("delete")(delete)
+    verbs.command("prune")(stored.prune)
     verbs.command("verify")(verify)
     verbs.command("restore")(restore)
+    verbs.command("undelete")(undelete)
     verbs.command("export")(export)
     app.add_typer(verbs, name="backup")
 
@@ -65,27 +63,55 @@ def create(
     config: ConfigFile = CONFIG,
     dc: Datacenter = None,
     json_output: Json = False,
+    to: Annotated[
+        str | None, typer.Option(metavar="DESTINATION", help="s3://BUCKET/PREFIX, or a directory on this machine.")
+    ] = None,
+    keep: stored.Keep = None,
+    keep_days: stored.KeepDays = None,
+    full: Annotated[bool, typer.Option("--full", help="Upload even the files that the destination has.")] = False,
+    wait: Annotated[int, typer.Option(min=0, help="Seconds that an upload waits for a node that is down.")] = 60,
+    allow_incomplete: AllowIncomplete = False,
 ) -> None:
-    """Checkpoint every node's store on its own disk.
+    """Back up a running cluster, to a destination or to the nodes' own disks.
 
-    Nodes keep serving. One data center (--dc) is enough if it stores every bucket. Copy the printed directories to
-    another machine. Exits with 0 if all nodes succeed; otherwise, run the command again with the same name.
+    One data center (--dc) is enough if it stores every bucket. With --to, only files that the destination lacks are
+    uploaded. If the command fails or is interrupted, run it again to resume.
     """
     chosen = check_name("backup", name or time.strftime("%Y-%m-%dT%H%M%S", time.gmtime()))
+    if to is not None:
+        cluster, repository = load(config), repository_at(to, may_be_new=True)
+
+        async def upload(clients: dict[str, Client]) -> Uploaded:
+            rate = cluster.repair.max_mib_per_s
+            sources = [source for client in clients.values() for source in sources_of(client, wait, rate)]
+            with transfer_progress("uploading") as progress:
+                work = Upload(repository, chosen, list(clients), sources, progress, complain)
+                return await work.run(allow_incomplete, full)
+
+        made = _with_clients(cluster, dc, upload)
+        stored.conclude(repository, made, stored.retention_of(keep, keep_days), json_output)
+        return
+    stored.refuse_without_destination(keep=keep, keep_days=keep_days, full=full, allow_incomplete=allow_incomplete)
     listing, kept = _with_clients(load(config), dc, lambda clients: Catalog(clients.values()).create(chosen))
     if kept:
         complain(f"backup {chosen!r} already existed on {kept} of the nodes: those copies were not updated")
     _show(listing, json_output)
 
 
-def list_(config: ConfigFile = CONFIG, dc: Datacenter = None, json_output: Json = False) -> None:
-    """List the backups on the nodes' disks."""
-    _show(_with_clients(load(config), dc, lambda clients: Catalog(clients.values()).listing()), json_output)
+def list_(config: ConfigFile = CONFIG, dc: Datacenter = None, json_output: Json = False, source: From = None) -> None:
+    """List the backups at a destination, or on the nodes' disks."""
+    if source is not None:
+        stored.show_all(repository_at(source), json_output)
+    else:
+        _show(_with_clients(load(config), dc, lambda clients: Catalog(clients.values()).listing()), json_output)
 
 
-def delete(name: Name, config: ConfigFile = CONFIG, dc: Datacenter = None) -> None:
-    """Delete a backup from the nodes' disks."""
+def delete(name: Name, config: ConfigFile = CONFIG, dc: Datacenter = None, source: From = None) -> None:
+    """Delete a backup from a destination, or from the nodes' disks."""
     check_name("backup", name)
+    if source is not None:
+        say(stored.remove(repository_at(source), [name])[1])
+        return
     _require_all_answers(_with_clients(load(config), dc, lambda clients: Catalog(clients.values()).delete(name)))
     say("deleted")
 
@@ -95,11 +121,10 @@ def verify(places: Places, name: OfName = None, json_output: Json = False) -> No
 
     Reads the whole backup. Exits with 0 if it has every write that a quorum acknowledged before it was taken.
     """
-    backup = _opened(places, name)
-    kinds = backup.live_keys()
-    missing = backup.missing_writes()
+    with opened(places, name) as backup:
+        kinds = backup.live_keys()
+        missing = backup.missing_writes()
     nodes = [[node.name, node.datacenter, node.node, node.entries, node.about.get("version")] for node in backup.nodes]
-    backup.close()
     if json_output:
         keys = [{"bucket": bucket, "type": type_tag, "keys": count} for (bucket, type_tag), count in kinds.items()]
         named = [dict(zip(("backup", "datacenter", "node", "entries", "version"), row, strict=True)) for row in nodes]
@@ -126,14 +151,15 @@ def restore(
     config: ConfigFile = CONFIG,
     json_output: Json = False,
     allow_incomplete: AllowIncomplete = False,
+    cache: Cache = None,
 ) -> None:
     """Merge a backup into a running cluster of any size. Run it again to resume.
 
     Keys that were changed or deleted after the backup are left as they are and counted as superseded. To get their old
-    values back, use `backup export` and `import`.
+    values back, use `backup undelete`.
     """
     cluster, began = load(config), time.monotonic()
-    with contextlib.closing(_opened(places, name)) as backup:
+    with opened(places, name, cache, allow_incomplete) as backup:
         entries = backup.select(bucket or (), os.fsencode(prefix), allow_incomplete)
         if time.time() - min(node.made_at_s for node in backup.nodes) > cluster.collection.gc_grace_s:
             complain("this backup is older than collection.gc_grace_s: keys that were deleted after it may come back")
@@ -143,7 +169,7 @@ def restore(
     merged = sum(tally.counts[outcome] for outcome in ("written", "unchanged", "superseded"))
     report(json_output, time.monotonic() - began, tally.counts, restored=merged)
     if tally.counts["superseded"]:
-        complain("superseded keys have a newer write or deletion: to roll them back, use `backup export` and `import`")
+        complain("superseded keys have a newer write or deletion: to roll them back, use `backup undelete`")
     exit_on_failures(tally)
 
 
@@ -154,6 +180,7 @@ def export(
     prefix: Annotated[str, typer.Option(help="Only keys with this prefix.")] = "",
     bucket: Annotated[list[str], typer.Option("--bucket", "-b", help="Bucket to export.")] = [DEFAULT_BUCKET],  # noqa: B006
     allow_incomplete: AllowIncomplete = False,
+    cache: Cache = None,
 ) -> None:
     """Export one bucket of a backup as JSON Lines.
 
@@ -162,16 +189,9 @@ def export(
     if len(set(bucket)) > 1:
         raise InvalidRequest(f"--bucket must name one bucket, not {', '.join(bucket)}: export each to its own file")
     began = time.monotonic()
-    with contextlib.closing(_opened(places, name)) as backup:
+    with opened(places, name, cache, allow_incomplete) as backup:
         counts = export_entries(backup.select(bucket, os.fsencode(prefix), allow_incomplete), to)
     report(False, time.monotonic() - began, counts)
-
-
-def _opened(places: list[Path], name: str | None) -> "Backup":
-    require("server")
-    from crdtkv.backup.backup_files import backup_in
-
-    return backup_in(places, name)
 
 
 def _with_clients(config: ClusterConfig, datacenter: str | None, act: Callable[[dict[str, Client]], Awaitable[T]]) -> T:
@@ -190,7 +210,8 @@ def _show(listing: Listing, json_output: bool) -> None:
     if json_output:
         as_json(found)
     elif found:
-        table("", _COLUMNS, [[one["name"], _utc(one["made_at_s"]), *map(one.get, _COLUMNS[2:])] for one in found])
+        rows = [[one["name"], stored.utc(one["made_at_s"]), *map(one.get, _COLUMNS[2:])] for one in found]
+        table("", _COLUMNS, rows)
     else:
         say("no backups")
     _require_all_answers(listing.silent)
@@ -200,9 +221,3 @@ def _require_all_answers(silent: list[str]) -> None:
     if silent:
         complain(f"{', '.join(silent)} did not answer: run this again when they are up")
         raise typer.Exit(EXIT_CLUSTER)
-
-
-def _utc(seconds: float | None) -> str:
-    if seconds is None:
-        return "unfinished"
-    return dt.datetime.fromtimestamp(seconds, dt.UTC).strftime("%Y-%m-%d %H:%M:%S")

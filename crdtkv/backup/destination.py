@@ -1,0 +1,108 @@
+"""`Destination`: a place for named objects, and `Directory`, the one in a file system.
+
+An object is complete or absent, and whatever was written or deleted shows in the next listing. The repository relies
+on both, and on nothing else: it needs no locks, renames or conditional writes.
+"""
+
+import contextlib
+import os
+import shutil
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+from typing import IO, NamedTuple, Protocol
+
+from crdtkv.errors import StorageError
+from crdtkv.storage.files import make_private_directory, sync_directory
+
+#: The suffix of a file that is being written, or whose writer was killed.
+PARTIAL = ".crdtkv-partial"
+
+
+class Stored(NamedTuple):
+    """The size of an object, and when it was written, by the clock of the destination."""
+
+    size: int
+    written_at_s: float
+
+
+class Destination(Protocol):
+    """Objects with keys of the form `FOLDER/NAME`. Methods block, are thread-safe, and raise `StorageError`."""
+
+    #: How messages name it; free of credentials.
+    shown: str
+
+    def listing(self, folder: str) -> dict[str, Stored]:
+        """Return the objects of a folder by name."""
+
+    def put(self, key: str, content: IO[bytes]) -> None:
+        """Store a whole file durably. After an error, the object is the old one or the new one."""
+
+    def chunks(self, key: str) -> Iterator[bytes]:
+        """Yield the content of an object; raises `MissingObject` if there is none."""
+
+    def delete(self, key: str) -> None:
+        """Delete an object, if it exists."""
+
+
+class MissingObject(StorageError):
+    """A destination has no object with this key."""
+
+
+class Directory:
+    """A `Destination` in a directory, which the first write creates."""
+
+    def __init__(self, root: Path) -> None:
+        self.root = root
+        self.shown = str(root)
+
+    def listing(self, folder: str) -> dict[str, Stored]:
+        """Return the files of a folder by name, partial ones included."""
+        found = {}
+        with self._explained(folder), contextlib.suppress(FileNotFoundError):
+            for name in os.listdir(self.root / folder):
+                with contextlib.suppress(FileNotFoundError):  # deleted meanwhile
+                    about = (self.root / folder / name).stat()
+                    found[name] = Stored(about.st_size, about.st_mtime)
+        return found
+
+    def put(self, key: str, content: IO[bytes]) -> None:
+        """Write a file beside its place, then rename it."""
+        path = self.root / key
+        with self._explained(key):
+            if not path.parent.is_dir():
+                make_private_directory(path.parent)
+                sync_directory(self.root)
+            descriptor, partial = tempfile.mkstemp(suffix=PARTIAL, dir=path.parent)
+            try:
+                with open(descriptor, "wb") as file:
+                    content.seek(0)
+                    shutil.copyfileobj(content, file)
+                    file.flush()
+                    os.fsync(descriptor)
+                os.replace(partial, path)
+            finally:
+                Path(partial).unlink(missing_ok=True)
+            sync_directory(path.parent)
+
+    def chunks(self, key: str) -> Iterator[bytes]:
+        """Yield the content of a file."""
+        with self._explained(key):
+            try:
+                with (self.root / key).open("rb") as file:
+                    yield from iter(lambda: file.read(1 << 20), b"")
+            except FileNotFoundError:
+                raise MissingObject(f"{self.root / key} is missing") from None
+
+    def delete(self, key: str) -> None:
+        """Delete a file durably: a manifest must not return after its files are gone."""
+        with self._explained(key), contextlib.suppress(FileNotFoundError):
+            (self.root / key).unlink()
+            sync_directory((self.root / key).parent)
+
+    @contextlib.contextmanager
+    def _explained(self, key: str) -> Iterator[None]:
+        try:
+            yield
+        except OSError as error:
+            raise StorageError(f"{self.root / key}: {error.strerror or error}") from None

@@ -1,0 +1,85 @@
+"""`Manifest`: one backup of a cluster: its nodes, their ring epochs, and the checksums of their files.
+
+A manifest decides which files retention may delete and which paths a download writes. So it carries a checksum of its
+own, and every name in it is validated.
+"""
+
+import hashlib
+import json
+from typing import Annotated, Any, Literal
+
+from pydantic import BaseModel, ConfigDict, Field
+
+from crdtkv.config.model import Name
+from crdtkv.errors import StorageError
+
+SHA256 = r"[0-9a-f]{64}"
+
+
+class _Part(BaseModel):
+    model_config = ConfigDict(frozen=True, allow_inf_nan=False)
+
+
+class File(_Part):
+    """A file of a node's store; the destination holds it under its checksum."""
+
+    name: Annotated[str, Field(pattern=r"^[A-Za-z0-9_][A-Za-z0-9_.-]{0,99}$")]
+    bytes: Annotated[int, Field(ge=0)]
+    sha256: Annotated[str, Field(pattern=f"^{SHA256}$")]
+
+
+class NodeCopy(_Part):
+    """The checkpoint of one node."""
+
+    node: Name
+    datacenter: Name
+    epoch: int
+    version: str
+    made_at_s: float
+    files: list[File]
+
+
+class Manifest(_Part):
+    """A backup of `datacenters`. It `is_complete` if it has every write that a quorum in them had acknowledged."""
+
+    format: Literal[1] = 1
+    name: Name
+    cluster: Name
+    datacenters: list[Name]
+    is_complete: bool
+    missing_nodes: list[Name]
+    nodes: Annotated[list[NodeCopy], Field(min_length=1)]
+
+    @property
+    def made_at_s(self) -> float:
+        """When the first checkpoint was taken."""
+        return min(node.made_at_s for node in self.nodes)
+
+    @property
+    def sizes(self) -> dict[str, int]:
+        """The sizes of the distinct files, by checksum."""
+        return {file.sha256: file.bytes for node in self.nodes for file in node.files}
+
+    def to_json(self) -> bytes:
+        """Return the stored form."""
+        fields = self.model_dump()
+        return json.dumps({**fields, "sha256": _checksum(fields)}).encode()
+
+    @classmethod
+    def from_json(cls, stored: bytes, source: str) -> "Manifest":
+        """Read the stored form; `source` names it in errors.
+
+        Raises:
+            StorageError: it is damaged, or of a later format.
+        """
+        try:
+            fields = json.loads(stored)
+            if isinstance(fields, dict) and fields.pop("sha256", None) == _checksum(fields):
+                return cls.model_validate(fields)
+        except (ValueError, RecursionError):
+            pass
+        raise StorageError(f"{source}: the manifest is damaged, or was written by a later version of crdtkv")
+
+
+def _checksum(fields: dict[str, Any]) -> str:
+    return hashlib.sha256(json.dumps(fields, sort_keys=True).encode()).hexdigest()

@@ -1,0 +1,100 @@
+"""`Undelete`: brings deleted keys back from a backup, as new writes, since a merge would lose to the deletion.
+
+What happens to a key depends on what it holds now:
+
+| now | outcome |
+|---|---|
+| nothing | `written` |
+| a part of the backup's content, all of it written since | `written`: an interrupted run left it so |
+| the backup's content | `unchanged` |
+| anything else | `kept`, or `overwritten` on request |
+
+A dry run makes the same decisions, and writes nothing.
+"""
+
+import time
+from collections import Counter
+from collections.abc import Iterable
+
+from crdtkv.backup.importing import WORKERS, Retries
+from crdtkv.backup.lifetimes import Expiry, earliest, is_same
+from crdtkv.backup.record_writer import write_record
+from crdtkv.backup.records import Record, expiry_in, fields_in, name_in, parts_in, record_of, scores_in, type_in
+from crdtkv.backup.tally import Tally
+from crdtkv.causality.hybrid_clock import from_wall_ms
+from crdtkv.client.client import Client
+from crdtkv.client.for_each import for_each
+from crdtkv.client.values import shown_key
+from crdtkv.crdt.entry import Entry
+from crdtkv.errors import CrdtkvError
+from crdtkv.ids import Key, parse_identity
+
+NAMED_KEYS = 10
+_Parts = dict[tuple[object, ...], tuple[object, Expiry]]
+
+
+class Undelete:
+    """One run. `by_type` counts the outcomes of each type, and `examples` has the first keys of each outcome."""
+
+    def __init__(self, client: Client, tally: Tally, is_dry: bool, overwrites: bool = False) -> None:
+        self._client = client
+        self._tally = tally
+        self._is_dry = is_dry
+        self._overwrites = overwrites
+        self._retries = Retries()
+        self.by_type: dict[str, Counter[str]] = {}
+        self.examples: dict[str, list[bytes]] = {}
+
+    async def run(self, entries: Iterable[tuple[bytes, Entry]]) -> None:
+        """Handle the entries of a backup. After cancellation some keys may be partly written; a new run ends them."""
+        await for_each(entries, self._count, WORKERS)
+
+    async def _count(self, found: tuple[bytes, Entry]) -> None:
+        key = parse_identity(found[0])
+        try:
+            outcome = await self._retries.run(lambda: self._undelete(key, found[1]))
+        except CrdtkvError as error:
+            self._tally.fail(repr(key), error)
+            return
+        self._tally.count(outcome)
+        self.by_type.setdefault(key.type_tag, Counter())[outcome] += 1
+        examples = self.examples.setdefault(outcome, [])
+        if len(examples) < NAMED_KEYS:
+            examples.append(key.key)
+
+    async def _undelete(self, key: Key, stored: Entry) -> str:
+        saved = stored.at(from_wall_ms(int(time.time() * 1000)))
+        if saved.is_tombstone:
+            return "expired"
+        bucket, name = self._client.bucket(key.bucket), shown_key(key.key)
+        record = record_of(name, saved.state, saved.expiries)
+        present = await bucket.of_type(key.type_tag, name).entry()
+        outcome = "written"
+        if present.exists and present.state is not None:
+            now, then = _parts(record_of(name, present.state, present.expiries)), _parts(record)
+            is_part = all(
+                path in then and content == then[path][0] and is_same(expiry, then[path][1])
+                for path, (content, expiry) in now.items()
+            )
+            if is_part and len(now) == len(then):
+                return "unchanged"
+            if not is_part or any(dot in stored.context for dot in present.state.dots()):
+                outcome = "overwritten" if self._overwrites else "kept"
+        elif key.type_tag == "bcounter" and not record["value"]:
+            return "unchanged"  # one that was never written reads 0 too
+        if outcome == "kept" or self._is_dry:
+            return outcome
+        result = await write_record(bucket, record, present=present)
+        return outcome if result == "written" else result
+
+
+def _parts(record: Record, path: tuple[object, ...] = (), limit: Expiry = None) -> _Parts:
+    """Return the content and the expiry of each separately written part of a record, by its path."""
+    expiry, kind = earliest(expiry_in(record), limit), type_in(record)
+    if kind == "map":
+        inner = [_parts(one, (*path, type_in(one), name_in(one, "field")), expiry) for one in fields_in(record)]
+        return {place: part for parts in inner for place, part in parts.items()}
+    if kind in ("register", "lww", "set", "rwset", "gset", "board"):
+        scores = scores_in(record) if kind == "board" else {}
+        return {(*path, part): (scores.get(part), own) for part, own in parts_in(record, expiry).items()}
+    return {path: (record.get("sketch", record["value"]), expiry)}

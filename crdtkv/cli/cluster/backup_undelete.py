@@ -1,0 +1,101 @@
+"""`backup undelete`: brings the deleted keys of a bucket or prefix back, after a dry run."""
+
+import os
+import sys
+import time
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from crdtkv.backup.tally import Tally
+from crdtkv.backup.undeleting import Undelete
+from crdtkv.cli.cluster.backup_places import AllowIncomplete, Cache, OfName, Places, opened
+from crdtkv.cli.cluster.backup_repository import utc
+from crdtkv.cli.data.progress import exit_on_failures, progress_bar, report
+from crdtkv.cli.options import CONFIG, ConfigFile, Datacenter, Json
+from crdtkv.cli.output import as_json, complain, shown, table
+from crdtkv.cli.session import with_client
+from crdtkv.client.client import Client
+from crdtkv.errors import InvalidRequest, UnknownBucket
+
+if TYPE_CHECKING:
+    from crdtkv.backup.backup_files import Backup
+
+_TIMEOUT_S = 10.0
+_COLUMNS = {
+    "written": "to bring back",
+    "overwritten": "to overwrite",
+    "kept": "changed, kept",
+    "unchanged": "unchanged",
+    "expired": "expired",
+}
+
+
+def undelete(
+    places: Places,
+    bucket: Annotated[str, typer.Option("--bucket", "-b", help="Bucket whose keys were deleted.")],
+    prefix: Annotated[str, typer.Option(help="Only keys with this prefix.")] = "",
+    name: OfName = None,
+    overwrite: Annotated[bool, typer.Option("--overwrite", help="Also roll back keys that exist and differ.")] = False,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Stop after the dry run.")] = False,
+    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
+    config: ConfigFile = CONFIG,
+    dc: Datacenter = None,
+    json_output: Json = False,
+    allow_incomplete: AllowIncomplete = False,
+    cache: Cache = None,
+) -> None:
+    """Bring deleted keys back from a backup, with their types and expiries.
+
+    Shows what would be written, then asks for confirmation. Run it again to resume.
+    """
+
+    async def require_bucket(client: Client) -> None:
+        if bucket not in client.buckets:
+            raise UnknownBucket(f"the cluster has no bucket {bucket!r}: create it first")
+
+    def run(backup: "Backup", is_dry: bool) -> tuple[Undelete, Tally]:
+        entries = backup.select([bucket], os.fsencode(prefix), allow_incomplete)
+
+        async def act(client: Client) -> tuple[Undelete, Tally]:
+            with progress_bar("comparing" if is_dry else "writing") as progress:
+                tally = Tally(progress)
+                work = Undelete(client, tally, is_dry, overwrite)
+                await work.run(entries)
+            return work, tally
+
+        return with_client(config, dc, "LOCAL_QUORUM", _TIMEOUT_S, act)
+
+    with_client(config, dc, None, _TIMEOUT_S, require_bucket)  # before a long download
+    with opened(places, name, cache, allow_incomplete) as backup:
+        plan, tally = run(backup, is_dry=True)
+        count = tally.counts["written"] + tally.counts.get("overwritten", 0)
+        if not json_output:
+            made_at_s = min(node.made_at_s for node in backup.nodes)
+            _show(plan, f"dry run with backup {backup.nodes[0].name} of {utc(made_at_s)} UTC")
+        if dry_run or not count or tally.failures:
+            if json_output:
+                as_json({"kept": 0, "overwritten": 0, **tally.counts, "dry_run": True})
+            complain("nothing was written")
+            exit_on_failures(tally)
+            return
+        if not yes:
+            if not sys.stdin.isatty():
+                raise InvalidRequest(f"nothing was written: pass --yes to write {count:,} keys")
+            typer.confirm(f"Write {count:,} keys?", abort=True, err=True)
+        began = time.monotonic()
+        _, tally = run(backup, is_dry=False)
+    report(json_output, time.monotonic() - began, {**tally.counts, **_optional(tally)}, dry_run=False)
+    exit_on_failures(tally)
+
+
+def _optional(tally: Tally) -> dict[str, int]:
+    return {outcome: tally.counts.get(outcome, 0) for outcome in ("kept", "overwritten")}
+
+
+def _show(plan: Undelete, title: str) -> None:
+    rows = [[kind, *(counts[outcome] for outcome in _COLUMNS)] for kind, counts in sorted(plan.by_type.items())]
+    table(title, ("type", *_COLUMNS.values()), rows)
+    for outcome in ("written", "overwritten", "kept"):
+        if keys := plan.examples.get(outcome):
+            complain(f"{_COLUMNS[outcome]}, for example: {', '.join(map(shown, sorted(keys)))}")

@@ -1,0 +1,192 @@
+"""Uploads from the real stores of three nodes into a directory, without processes or links."""
+
+import json
+import os
+import shutil
+import time
+from collections.abc import Iterator
+from contextlib import closing
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from crdtkv.backup.backup_files import backup_in
+from crdtkv.backup.downloading import laid_out
+from crdtkv.backup.node_source import NodeSource
+from crdtkv.backup.repository import repository_at
+from crdtkv.backup.uploading import Upload, Uploaded
+from crdtkv.config.loader import load
+from crdtkv.errors import InvalidRequest, NoNodeReachable, StorageError
+from crdtkv.server import backup_uploads
+from crdtkv.server.backup_uploads import STAGED_MAX, UNUSED_FOR_S, Uploads
+from crdtkv.server.backups import STORE, Backups
+from crdtkv.storage import rows
+from crdtkv.storage.identity import Owner
+from crdtkv.storage.rocks import RocksStore
+from crdtkv.wire.client_messages import BackupRequest, ErrorReply, StatusReply
+
+_FIRST = load(Path(__file__).parents[3] / "datacenters.yaml").first_topology("eu")
+TOPOLOGY = replace(_FIRST, nodes=tuple(replace(node, incarnation="1" * 16) for node in _FIRST.nodes))
+ROW = b"~row"
+
+
+class Node:
+    def __init__(self, data: Path, value: bytes) -> None:
+        self.data = data
+        self.store = RocksStore(data / "db")
+        self.store.put(rows.TOPOLOGY, TOPOLOGY.to_json())
+        self.write(value)
+        self.restart()
+        self.reads_left = 1000
+
+    def write(self, value: bytes) -> None:
+        self.store.put(ROW, value * 5000)
+        self.store.commit()
+
+    def restart(self) -> None:
+        self.backups = Backups(self.data, self.store, Owner("main", "eu", self.data.name))
+
+    async def ask(self, action: str, name: str) -> bytes | None:
+        self.reads_left -= action == "read"
+        if self.reads_left < 0:
+            return None
+        reply = await self.backups.answer(BackupRequest(1, action, name))
+        if not isinstance(reply, StatusReply):
+            raise StorageError(str(reply.fields))
+        return reply.document
+
+
+class Cluster:
+    def __init__(self, directory: Path) -> None:
+        self.nodes = [Node(directory / f"eu-{number}", b"a") for number in (1, 2, 3)]
+        self.root = directory / "repository"
+        self.repository = repository_at(str(self.root), may_be_new=True)
+
+    async def upload(self, name: str, **options: bool) -> Uploaded:
+        sources = [NodeSource(node.data.name, node.ask, 0, 1000) for node in self.nodes]
+        return await Upload(self.repository, name, ["eu"], sources).run(**options)
+
+    def values(self, name: str, **options: Any) -> dict[str, bytes]:
+        found = {}
+        with laid_out(self.repository.destination, self.repository.manifest(name), **options) as copies:
+            with closing(backup_in([copies], name)) as backup:
+                nodes = backup.nodes
+            for node in nodes:
+                with closing(RocksStore(node.directory / STORE, is_read_only=True)) as store:
+                    found[node.node] = (store.get(ROW) or b"")[:1]
+        return found
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[Cluster]:
+    cluster = Cluster(tmp_path)
+    yield cluster
+    for node in cluster.nodes:
+        node.store.close()
+
+
+def tables_of(made: Uploaded, node: int) -> dict[str, str]:
+    """Return the checksums of the files with data. The last table is the checkpoint's own: it removes the identity."""
+    files = [file for file in made.manifest.nodes[node].files if file.name.endswith((".sst", ".blob"))]
+    return {file.name: file.sha256 for file in files[:-1]}
+
+
+async def test_a_second_backup_adds_only_new_files_even_if_a_new_disk_repeats_their_names(cluster: Cluster) -> None:
+    first = await cluster.upload("first")
+    replaced = cluster.nodes[0]
+    replaced.store.close()
+    shutil.rmtree(replaced.data / "db")  # the remembered checksums stay
+    cluster.nodes[0] = Node(replaced.data, b"b")
+    cluster.nodes[1].write(b"c")
+    second = await cluster.upload("second")
+    assert tables_of(first, 0).keys() == tables_of(second, 0).keys()
+    assert any(name.endswith(".blob") for name in tables_of(first, 0))
+    assert tables_of(first, 2).items() <= tables_of(second, 2).items()
+    assert second.files == len(second.manifest.sizes.keys() - first.manifest.sizes.keys())
+    assert cluster.values("first") == {"eu-1": b"a", "eu-2": b"a", "eu-3": b"a"}
+    cluster.repository.forget("first")
+    assert cluster.repository.sweep().files
+    assert cluster.values("second") == {"eu-1": b"b", "eu-2": b"c", "eu-3": b"a"}
+    assert not [*cluster.root.parent.glob("eu-*/uploads/*/db")]
+
+
+async def test_a_backup_needs_enough_replicas_and_resumes(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(backup_uploads, "HASHING_S", 0)  # one checksum for each request
+    cluster.nodes[0].reads_left = cluster.nodes[1].reads_left = 0
+    with pytest.raises(NoNodeReachable, match="eu-1: no answer; eu-2: no answer"):
+        await cluster.upload("one")
+    assert cluster.repository.names() == []
+    assert cluster.repository.sweep().files == 0
+    stored = set(os.listdir(cluster.root / "files"))
+    assert not (await cluster.upload("rest", may_be_incomplete=True)).manifest.is_complete
+    assert cluster.nodes[2].backups.last_success_s is None
+    cluster.nodes[1].reads_left = 1000
+    made = await cluster.upload("one")
+    assert (made.manifest.is_complete, made.manifest.missing_nodes) == (True, ["eu-1"])
+    assert set(tables_of(made, 1).values()) <= stored
+    assert made.files <= len(made.manifest.sizes.keys() - stored)
+    assert cluster.repository.unfinished() == []
+    cluster.nodes[2].restart()
+    assert cluster.nodes[2].backups.last_success_s == made.manifest.made_at_s
+    with pytest.raises(InvalidRequest, match="already has a backup"):
+        await cluster.upload("one")
+
+
+async def test_a_damaged_file_is_found_and_a_full_backup_replaces_it(cluster: Cluster) -> None:
+    made = await cluster.upload("one")
+    name, checksum = next(one for one in tables_of(made, 0).items() if one[0].endswith(".sst"))
+    file = cluster.root / "files" / checksum
+    file.write_bytes(bytes(file.stat().st_size))
+    with pytest.raises(StorageError, match=rf"\({name} of eu-1\) is damaged"):
+        cluster.values("one")
+    assert list(cluster.values("one", skip=lambda _: None)) == ["eu-2", "eu-3"]
+    await cluster.upload("two", is_full=True)
+    assert len(cluster.values("one")) == 3
+    file.unlink()
+    with pytest.raises(StorageError, match="is missing"):
+        cluster.values("two")
+
+
+async def test_a_file_that_changes_after_its_checksum_is_not_stored(cluster: Cluster) -> None:
+    node, ask = cluster.nodes[0], cluster.nodes[0].ask
+
+    async def garbling(action: str, name: str) -> bytes | None:
+        answer = await ask(action, name)
+        return answer[::-1] if answer and ".sst/" in name else answer
+
+    node.ask = garbling
+    made = await cluster.upload("one")
+    assert "does not match its checksum" in made.failures["eu-1"]
+    assert list(cluster.values("one")) == ["eu-2", "eu-3"]
+
+
+@pytest.mark.parametrize(
+    ("action", "name"),
+    [
+        ("stage", "../x"), ("stage", ""), ("release", ".."), ("release", ""), ("succeeded", "nan"),
+        ("read", "x/../../db/CURRENT/0"), ("read", "../CURRENT/0"), ("read", "x/CURRENT/-1"), ("read", "x/CURRENT/0"),
+    ],
+)  # fmt: skip
+async def test_a_node_refuses_names_outside_its_checkpoints(tmp_path: Path, action: str, name: str) -> None:
+    with closing(RocksStore(tmp_path / "db")) as store:
+        (tmp_path / "uploads").mkdir()
+        reply = await Backups(tmp_path, store, Owner("main", "eu", "eu-1")).answer(BackupRequest(1, action, name))
+    assert isinstance(reply, ErrorReply)
+    assert (sorted(os.listdir(tmp_path)), os.listdir(tmp_path / "uploads")) == (["db", "uploads"], [])
+
+
+def test_checkpoints_of_killed_commands_are_few_and_go_away(tmp_path: Path) -> None:
+    def checkpoint(copy: Path) -> dict[str, Any]:
+        copy.mkdir()
+        return {"node": "eu-1"}
+
+    uploads = Uploads(tmp_path, checkpoint)
+    for number in range(STAGED_MAX + 2):
+        assert json.loads(uploads.carry_out("stage", f"run{number}")) == {"node": "eu-1", "files": []}
+        os.utime(tmp_path / "uploads" / f"run{number}", (0, number))
+    assert sorted(place.name for place in tmp_path.glob("uploads/run*")) == ["run2", "run3", "run4", "run5"]
+    uploads.carry_out("stage", "run2")
+    uploads.remove_unused(time.time() + UNUSED_FOR_S / 2)
+    assert [place.name for place in tmp_path.glob("uploads/run*")] == ["run2"]
