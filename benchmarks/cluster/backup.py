@@ -2,8 +2,8 @@
 
 One data center of three nodes with `--keys` keys of 100 bytes, while clients put new keys. *create*: the time until all
 nodes have their copy, and the slowest put meanwhile, beside the slowest in 3 s before. *verify* reads two of the three
-copies; *export* writes them as JSON lines; *restore* merges them into a new cluster of one node. All processes share
-the machine.
+copies; *export* writes them as JSON lines; *restore* merges them into a new cluster of one node. *upload* is `create
+--to` a directory: the first backup under load, then another after 1% more keys. All processes share the machine.
 
 Run: python benchmarks backup [--keys 200000]
 """
@@ -11,6 +11,7 @@ Run: python benchmarks backup [--keys 200000]
 import argparse
 import asyncio
 import json
+import os
 import tempfile
 import time
 from pathlib import Path
@@ -32,6 +33,14 @@ async def timed(*verb: str | Path, cwd: Path) -> tuple[float, str]:
     return time.monotonic() - began, output
 
 
+async def upload(name: str, cwd: Path) -> None:
+    """Make a backup in a directory, and print how much of it had to be copied."""
+    took_s, output = await timed("create", name, "--to", "stored", "--json", cwd=cwd)
+    made = json.loads(output)
+    share = made["uploaded_bytes"] / made["bytes"]
+    print(f"upload, {name}: {took_s:.1f} s, {share:.1%} of {made['bytes'] / 1024**2:.0f} MiB", flush=True)
+
+
 async def main(keys: int) -> None:
     """Measure everything."""
     with tempfile.TemporaryDirectory(prefix="crdtkv-backup-") as name:
@@ -51,7 +60,13 @@ async def main(keys: int) -> None:
                 f"{before_s * 1000:.0f} ms before",
                 flush=True,
             )
+            load.slowest_s = 0.0
+            await upload("first", cluster.directory)
+            print(f"  slowest put {load.slowest_s * 1000:.0f} ms", flush=True)
             await load.stop()
+            await carried_out("backup", "create", "idle", "--to", "stored", cwd=cluster.directory)
+            await kv.put_many({f"more:{number}": os.urandom(100) for number in range(keys // 100)})
+            await upload("incremental", cluster.directory)
             copies = [cluster.directory / node / "backups" / "measured" for node in ("eu-1", "eu-2")]
             took_s, _ = await timed("verify", *copies, cwd=directory)
             print(f"verify: {took_s:.1f} s, {keys / took_s:,.0f} keys/s", flush=True)

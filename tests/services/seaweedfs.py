@@ -24,6 +24,7 @@ class SeaweedFs:
 
     def __init__(self, directory: Path) -> None:
         ports = dict(zip(_PORTS, free_ports(len(_PORTS)), strict=True))
+        self._ports = ports
         self.endpoint = f"http://127.0.0.1:{ports['s3.port']}"
         user = {
             "name": "test",
@@ -65,6 +66,12 @@ class SeaweedFs:
             "s3", endpoint_url=self.endpoint, config=Config(retries={"total_max_attempts": 1}, proxies={})
         )
         await eventually(lambda: asyncio.to_thread(self._problem, client), lambda problem: not problem)
+
+    async def stop(self) -> None:
+        """Kill the server, and remove the sockets for which it has no option."""
+        await self.process.kill()
+        for part in ("master", "volume", "filer", "s3"):
+            Path(f"/tmp/seaweedfs-{part}-grpc-{self._ports[f'{part}.port.grpc']}.sock").unlink(missing_ok=True)
 
     def _problem(self, client: Any) -> str:
         assert self.process.is_running, self.process.last_words()

@@ -57,7 +57,7 @@ async def server(stopped_server: SeaweedFs) -> AsyncIterator[SeaweedFs]:
         await stopped_server.start()
         yield stopped_server
     finally:
-        await stopped_server.process.kill()
+        await stopped_server.stop()
 
 
 async def begin(*arguments: str | Path, cwd: Path) -> Process:

@@ -17,8 +17,11 @@ from crdtkv.backup.downloading import laid_out
 from crdtkv.backup.node_source import NodeSource
 from crdtkv.backup.repository import repository_at
 from crdtkv.backup.uploading import Upload, Uploaded
+from crdtkv.config.access import AccessConfig
 from crdtkv.config.loader import load
 from crdtkv.errors import InvalidRequest, NoNodeReachable, StorageError
+from crdtkv.security.gate import Gate
+from crdtkv.security.principal import CLIENT, OPERATOR, Principal
 from crdtkv.server import backup_uploads
 from crdtkv.server.backup_uploads import STAGED_MAX, UNUSED_FOR_S, Uploads
 from crdtkv.server.backups import STORE, Backups
@@ -190,3 +193,12 @@ def test_checkpoints_of_killed_commands_are_few_and_go_away(tmp_path: Path) -> N
     uploads.carry_out("stage", "run2")
     uploads.remove_unused(time.time() + UNUSED_FOR_S / 2)
     assert [place.name for place in tmp_path.glob("uploads/run*")] == ["run2"]
+
+
+@pytest.mark.parametrize("action", backup_uploads.ACTIONS)
+def test_only_operators_reach_checkpoints(action: str) -> None:
+    grant = {"bucket": "*", "allow": ["read", "write", "admin"]}
+    gate = Gate(AccessConfig.model_validate({"roles": {"all": [grant]}, "users": {"web": ["all"]}}))
+    for role, passes in ((CLIENT, False), (OPERATOR, True)):
+        user = Principal(cluster="main", role=role, name="web", datacenter="")
+        assert bool(gate.passed(user, [BackupRequest(1, action, "x")], 0).requests) == passes
