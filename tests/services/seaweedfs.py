@@ -70,6 +70,9 @@ class SeaweedFs:
     async def stop(self) -> None:
         """Kill the server, and remove the sockets for which it has no option."""
         await self.process.kill()
+        self._remove_sockets()
+
+    def _remove_sockets(self) -> None:
         for part in ("master", "volume", "filer", "s3"):
             Path(f"/tmp/seaweedfs-{part}-grpc-{self._ports[f'{part}.port.grpc']}.sock").unlink(missing_ok=True)
 
