@@ -66,9 +66,11 @@ cert create-node eu-1
 cert create-client web
 cert create-operator ann
 cert list
-backup create before-release --dc eu
+backup create --to s3://backups/crdtkv --dc eu --keep 14
 backup list
 backup delete before-release
+backup prune s3://backups/crdtkv --keep-days 30 --dry-run
+backup undelete s3://backups/crdtkv --name nightly --bucket carts --prefix user:
 backup verify copies/
 backup restore copies/ --bucket carts
 backup export copies/ --bucket carts --prefix user:

@@ -8,6 +8,7 @@ from crdtkv.errors import ConfigError
 _PACKAGES = {
     "server": ("rocksdict", "nats", "prometheus_client", "starlette", "uvicorn"),
     "tls": ("cryptography",),
+    "s3": ("boto3",),
     "plot": ("matplotlib",),
     "otel": ("opentelemetry",),
 }

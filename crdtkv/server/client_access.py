@@ -79,7 +79,8 @@ class ClientAccess:
             stats.count("requests_forbidden")
             self._audit(link.principal, link, action, identity, "forbidden")
         for message in passed.requests:
-            if isinstance(message, _CHANGES):
+            # An upload makes thousands of reads, which would crowd out other lines. Its `stage` request is logged.
+            if isinstance(message, _CHANGES) and getattr(message, "action", "") != "read":
                 self._audit(link.principal, link, type(message).__name__, b"", "allowed")
         if passed.answers:
             link.send(passed.answers)

@@ -143,7 +143,7 @@ class NodeServer:
         world.follow_peers(topology)
         entries = self.core.parts.replica.entries
         compacting = Compacting(disk.store, lambda: entries.dropped_bytes)
-        for work in (self._run_home(), disk.watch_space(self._put), compacting.run()):
+        for work in (self._run_home(), disk.watch_space(self._put), compacting.run(), self._backups.tidy()):
             self._spawn(work)
         if links.access is not None:
             self._spawn(links.access.follow())
@@ -158,7 +158,7 @@ class NodeServer:
     def _start_core(self, settings: NodeSettings, owner: identity.Owner) -> NodeWorld:
         """Build the core, and what feeds it and carries out its effects."""
         on_stop, store = self._on_stop, self._disk.store
-        backups = Backups(self._data, store, owner)
+        self._backups = backups = Backups(self._data, store, owner)
         on_stop.push_async_callback(backups.close)
         self.core = self._links.core = NodeCore(settings, store, SystemRandom(), clock(), store)
         self.core.host_status = self._host_status
@@ -221,6 +221,7 @@ class NodeServer:
 
     def _host_status(self) -> dict[str, Any]:
         return {
+            "backup": {"last_success_s": self._backups.last_success_s},
             "bus_warnings": self._home.warnings,
             "remote_bus_problems": self._remotes.problems,
             "certificate_expires_s": self._certificates.expires_s if self._certificates is not None else None,
@@ -229,6 +230,8 @@ class NodeServer:
     def _figures(self) -> Iterable[tuple[str, str, float]]:
         yield "cpu_seconds", "CPU time the process has used", time.process_time()
         yield "client_links", "Connected clients", float(self._links.clients)
+        taken = "When the last complete backup to a destination was taken, in seconds since 1970; 0 if there is none"
+        yield "backup_last_success_timestamp_seconds", taken, self._backups.last_success_s or 0.0
         if self._certificates is not None:
             ends = "When the certificate of the node ends, in seconds since 1970"
             yield "certificate_expiry_timestamp_seconds", ends, self._certificates.expires_s

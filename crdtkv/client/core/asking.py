@@ -23,8 +23,10 @@ class AskEach(Call):
 
     waits_for_links = True
 
-    def __init__(self, request: Callable[[int], Message], timeout_s: float) -> None:
+    def __init__(self, request: Callable[[int], Message], timeout_s: float, only: str = "") -> None:
         super().__init__()
+        #: If set, the one node that is asked.
+        self._only = only
         self._request = request
         self._timeout_s = timeout_s
         self._waiting = 0
@@ -43,6 +45,9 @@ class AskEach(Call):
         self._dialed = {
             link.number: node for node, link in view.links.items() if not link.was_opened and node not in linked
         }
+        if self._only:
+            linked = {node: link for node, link in linked.items() if node == self._only}
+            self._dialed = {number: node for number, node in self._dialed.items() if node == self._only}
         self._waiting = len(linked) + len(self._dialed) + 1
         for node, link in linked.items():
             self._ask(node, link)
