@@ -50,9 +50,11 @@ class SoakCluster(LocalCluster):
 
 def configuration() -> ClusterConfig:
     """Return two data centers with small caches and streams."""
-    small = {"storage": {"memory_mib": 5}, "geo": {"stream_max_mib": 4}, "collection": {"interval_s": 3}}
-    buckets = {"buckets": {SESSIONS: {"ttl_s": TTL_S}}}
-    return ClusterConfig.model_validate(config_of(2, 3).model_dump(mode="json") | small | buckets)
+    caches = {"entry_cache_mib": 1, "block_cache_mib": 2, "write_buffer_mib": 1}
+    small = {"storage": caches, "geo": {"stream_max_mib": 4}, "collection": {"interval_s": 3}}
+    # The journal of the Merkle trees grows to 256 rows per partition.
+    layout = {"partitions": 16, "buckets": {SESSIONS: {"ttl_s": TTL_S}}}
+    return ClusterConfig.model_validate(config_of(2, 3).model_dump(mode="json") | small | layout)
 
 
 async def restart(cluster: LocalCluster, name: str, kills: bool, down_s: float) -> None:
@@ -72,6 +74,7 @@ async def disturb(cluster: LocalCluster, kv: Client, seconds: float) -> None:
     """Carry out the events of a run, each at its share of the duration. Every third has the same restarts."""
     down_s = min(20.0, seconds / 60)
     events: list[tuple[float, str, Callable[[], Awaitable[object]]]] = [
+        (0.3, f"halve the time to live in {SESSIONS}", partial(kv.alter_bucket, SESSIONS, ttl_s=TTL_S / 2)),
         (0.45, "back up eu", partial(back_up, cluster)),
     ]
     for third in range(3):
