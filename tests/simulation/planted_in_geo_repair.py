@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from crdtkv.node.geo_replication.anti_entropy import _Session
+from crdtkv.node.geo_replication.session import Session
 from crdtkv.node.repair.exchange import ExchangeCall, Findings
 from crdtkv.node.replica.comparison_marks import ComparisonMarks
 
@@ -11,14 +11,14 @@ from .planting import Bug, replaced
 
 def mark_cleared_after_the_first_exchange() -> Any:
     """A session counts as done after one exchange, whatever is left."""
-    note = _Session.note
+    note = Session.note
 
-    def wrong(self: _Session, findings: Findings) -> None:
+    def wrong(self: Session, findings: Findings) -> None:
         note(self, findings)
         self._not_given = set()
         self.left = {}
 
-    return replaced(_Session, "note", wrong)
+    return replaced(Session, "note", wrong)
 
 
 def mark_cleared_although_it_was_set_again() -> Any:

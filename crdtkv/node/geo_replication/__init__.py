@@ -2,7 +2,8 @@
 
 - `replication`: publishes outbox rows; applies and confirms messages of other data centers.
 - `inbox`: one message while it is being applied. `pacing`: how often a large entry is sent.
-- `anti_entropy`: compares Merkle trees with other data centers, and exchanges what differs.
+- `anti_entropy`: compares Merkle trees with other data centers, and exchanges what differs; `session` tracks that.
+- `filling`: copies pages into a data center that may lack entries, before it compares.
 - `lost_outboxes`: begins a comparison after a node of this data center has lost its outbox.
 
 Invariant: a stream message is acknowledged when a majority of this data center has all of it on disk; an outbox row is

@@ -10,7 +10,7 @@ A *session* compares everything, as fast as `compare_max_mib_per_s` allows. It i
 (`comparison_marks`): the stream will not carry entries that the other data center lacks, or this one lacks entries.
 After a restart it begins again, because the mark is durable; what is equal already costs a few bytes. The shards
 whose first replica is this node come first, so that the nodes of a data center do not repair the same differences at
-the same time.
+the same time. If this data center may lack entries, it copies pages first (`filling`).
 
 A node that does not count yet takes no part: its own data center has to fill it first.
 """
@@ -20,17 +20,29 @@ from collections.abc import Callable, Sequence
 from crdtkv.causality.hybrid_clock import wall_ms_of
 from crdtkv.config.model import GeoConfig
 from crdtkv.errors import CrdtkvError, ProtocolError
+from crdtkv.node.geo_replication.filling import Filling
+from crdtkv.node.geo_replication.session import Session, Turns
 from crdtkv.node.geo_rpc.applying import Applier, ArrivedEntry
 from crdtkv.node.geo_rpc.bus_link import BusLink
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.repair.anti_entropy import PAUSE_S, AntiEntropy
 from crdtkv.node.repair.exchange import Bounds, ExchangeCall, Findings, Taken, answer
 from crdtkv.node.repair.tree_comparison import Item, TreeComparison
-from crdtkv.node.replica.comparison_marks import EXCHANGE, GIVE, ComparisonMarks
+from crdtkv.node.replica.comparison_marks import EXCHANGE, ComparisonMarks
 from crdtkv.node.replica.replica import Replica
 from crdtkv.ring.token import identity_in
+from crdtkv.storage.store import Store
+from crdtkv.wire.bulk_messages import ReadShard
 from crdtkv.wire.messages import Message
-from crdtkv.wire.node_messages import EntriesTaken, LeafReply, LeafRequest, RootsReply, SegmentsRequest
+from crdtkv.wire.node_messages import (
+    EntriesTaken,
+    LeafReply,
+    LeafRequest,
+    PartitionRows,
+    RootsReply,
+    RootsRequest,
+    SegmentsRequest,
+)
 
 #: Trees, entries and bytes of an exchange outside sessions, and within.
 _SMALL = (8, 1_000, 512 * 1024)
@@ -39,9 +51,9 @@ _LARGE = (32, 16_000, 4 * 1024 * 1024)
 OVERDUE_MS = 30_000
 #: The pause of a session after a node that did not answer.
 RETRY_S = 2.0
-#: How long a node that did not answer is passed over in favor of others, unless it is heard from.
-SKIP_S = 30.0
-_OF_A_SHARD = (LeafRequest, LeafReply, SegmentsRequest)
+#: The pause of a session that waits for pages.
+FILLING_RETRY_S = 0.25
+_OF_A_SHARD = (LeafRequest, LeafReply, SegmentsRequest, ReadShard)
 
 
 class GeoAntiEntropy(Scheduled):
@@ -51,6 +63,7 @@ class GeoAntiEntropy(Scheduled):
         self,
         kernel: Kernel,
         replica: Replica,
+        store: Store,
         comparison: TreeComparison,
         applier: Applier,
         anti_entropy: AntiEntropy,
@@ -73,6 +86,8 @@ class GeoAntiEntropy(Scheduled):
         self._outside_sessions = _Channel(self, Bounds(*_SMALL, entry_bytes_max))
         #: Also for answers: the other node may be in a session.
         self._in_sessions = _Channel(self, Bounds(*_LARGE, entry_bytes_max))
+        self._of_roots = _Channel(self, Bounds(0, 0, 0, entry_bytes_max))
+        self.filling = Filling(kernel, replica, store, comparison, anti_entropy, bus, config, entry_bytes_max)
         self._pairs: dict[str, _Pair] = {}
         self.follow(bus.datacenters)
 
@@ -106,11 +121,13 @@ class GeoAntiEntropy(Scheduled):
         """Return when the next exchange is due; None if none can begin before another event."""
         if not self._pairs or not self._bus.is_up or not self.counts:
             return None
-        return min((at_s for pair in self._pairs.values() if (at_s := pair.due_at) is not None), default=None)
+        times = [self.filling.next_timer(), *[pair.due_at for pair in self._pairs.values()]]
+        return min([at_s for at_s in times if at_s is not None], default=None)
 
     def run_due(self) -> None:
         """Begin exchanges, if it is time; called at the end of every step."""
         if self._pairs and self._bus.is_up and self.counts:
+            self.filling.run_due()
             for pair in self._pairs.values():
                 pair.run_due()
             self._cluster.is_being_filled = self.marks.lacks_entries(self._cluster.sharing)
@@ -124,10 +141,18 @@ class GeoAntiEntropy(Scheduled):
         datacenter = self._bus.datacenter_of(sender)
         if isinstance(message, _OF_A_SHARD) and not self._cluster.shares(message.shard, datacenter):
             raise ProtocolError(f"shard {message.shard} is not replicated to {datacenter!r}")
-        self._pairs[datacenter].heard(sender)
+        self._pairs[datacenter].turns.heard(sender)
         if isinstance(message, RootsReply | LeafReply | EntriesTaken):
             self._pairs[datacenter].answered(sender, message)
-        elif self.counts and self._step.effects.has_room_for(sender):  # else the other node asks again
+        elif isinstance(message, PartitionRows):
+            self.filling.answered(sender, message)
+        elif not self.counts or not self._step.effects.has_room_for(sender):
+            return  # the other node asks again
+        elif isinstance(message, ReadShard):
+            self.send(sender, self.filling.page_for(message))
+        elif isinstance(message, RootsRequest) and self._pairs[datacenter].awaits_pages:
+            answer(self._of_roots, self._comparison, sender, message)
+        else:
             answer(self._in_sessions, self._comparison, sender, message)
 
     @property
@@ -142,14 +167,14 @@ class GeoAntiEntropy(Scheduled):
         return sorted(shared, key=lambda shard: cluster.replicas(shard).index(cluster.node))
 
     def exchange(
-        self, peer: str, shards: list[int], is_in_session: bool, ended: Callable[[Findings], None]
+        self, peer: str, shards: list[int], is_in_session: bool, only_roots: bool, ended: Callable[[Findings], None]
     ) -> ExchangeCall | None:
         """Begin an exchange about those of the shards that have a tree; return None if none has."""
         built = [shard for shard in shards if self._comparison.forest.is_built(shard)]
         if not built:
             return None
         self._step.stats.count("geo_exchanges")
-        channel = self._in_sessions if is_in_session else self._outside_sessions
+        channel = self._of_roots if only_roots else self._in_sessions if is_in_session else self._outside_sessions
         call = ExchangeCall(self._kernel, self._comparison, channel, peer, ended)
         call.start(built)
         return call
@@ -208,49 +233,6 @@ class _Channel:
         self._geo.take(shard, items, then)
 
 
-class _Session:
-    """One comparison of everything with the nodes of a data center; `left` are the shards to compare with each."""
-
-    def __init__(
-        self, marks: ComparisonMarks, datacenter: str, nodes: Sequence[str], shards: Sequence[int], epoch: int
-    ) -> None:
-        kind = marks.kind(datacenter)
-        assert kind is not None
-        self.kind = kind
-        self.times_set = marks.times_set(datacenter)
-        self.began_for = epoch, marks.fills_begun(datacenter)
-        self.left = {node: set(shards) for node in nodes}
-        #: By shard: the nodes there that may be replicas, and those that hold all that this node held.
-        self._replicas = dict.fromkeys(shards, len(nodes))
-        self._holders = dict.fromkeys(shards, 0)
-        self._not_given = set(shards)
-
-    @property
-    def is_done(self) -> bool:
-        """Whether the mark may be cleared."""
-        return self.is_given and (self.kind == GIVE or not any(self.left.values()))
-
-    @property
-    def is_in_vain(self) -> bool:
-        """Whether the nodes there do not hold all shards: they may not know yet that they should."""
-        return not self.is_given and not any(self.left.values())
-
-    @property
-    def is_given(self) -> bool:
-        """Whether every shard was compared with a majority of its replicas there."""
-        return not self._not_given
-
-    def note(self, findings: Findings) -> None:
-        """Note the result of an exchange. A shard is given when a majority of its replicas there holds it."""
-        left = self.left[findings.peer]
-        for shard in left & findings.unheld:
-            self._replicas[shard] -= 1
-        for shard in left & findings.compared:
-            self._holders[shard] += 1
-        left -= findings.compared | findings.unheld
-        self._not_given = {shard for shard in self._not_given if self._holders[shard] <= self._replicas[shard] // 2}
-
-
 class _Pair:
     """The exchanges of this node with one other data center."""
 
@@ -262,12 +244,8 @@ class _Pair:
         self._step = geo._step
         self._next_at = self._step.now.monotonic_s + geo.config.compare_interval_s
         self._call: ExchangeCall | None = None
-        self._session: _Session | None = None
-        # The nodes of a data center begin with different nodes of the other one.
-        siblings = sorted(self._cluster.ring.replicas_of(0))
-        self._turn = siblings.index(self._cluster.node) if self._cluster.node in siblings else 0
-        #: By node: when it was last asked, if it has been silent since.
-        self._unanswered_s: dict[str, float] = {}
+        self._session: Session | None = None
+        self.turns = Turns(self._cluster, nodes)
         #: By node and shard: when the last exchange began in which it was compared.
         self._compared_at: dict[str, dict[int, float]] = {node: {} for node in self.nodes}
 
@@ -290,6 +268,13 @@ class _Pair:
         }
 
     @property
+    def awaits_pages(self) -> bool:
+        """Whether pages may still bring what an exchange would find lacking here."""
+        if self._geo.marks.kind(self._datacenter) != EXCHANGE:
+            return False
+        return self._session is None or self._is_outdated or self._session.seeks_sources or self._geo.filling.is_going
+
+    @property
     def is_exchanging(self) -> bool:
         """Whether an exchange is in flight."""
         return self._call is not None
@@ -304,7 +289,9 @@ class _Pair:
     def run_due(self) -> None:
         """Begin an exchange, if it is time."""
         if self._call is not None:
-            return
+            if not self._is_outdated:
+                return
+            self._call.fail()  # its result would not count, and a node that did not know this one stays silent
         if self._needs_session or self._is_outdated:
             self._begin_session()
         elif self._session is not None and self._session.is_in_vain:
@@ -315,8 +302,8 @@ class _Pair:
         if now_s < self._next_at:
             return
         self._next_at = now_s + (self._geo.config.compare_interval_s if self._session is None else RETRY_S)
-        peer = self._next_node()
         session = self._session
+        peer = self.turns.next_node(session, now_s)
         shards = self._geo.shards(self._datacenter)
         compared_at = self._compared_at[peer]
         if session is not None:
@@ -328,15 +315,12 @@ class _Pair:
         def ended(findings: Findings) -> None:
             self._call = None
             compared_at.update(dict.fromkeys(findings.compared | findings.unheld, now_s))
-            self._ended(session, findings)
+            self._ended(session, findings, only_roots)
 
-        self._call = self._geo.exchange(peer, shards, session is not None, ended)
+        only_roots = self.awaits_pages
+        self._call = self._geo.exchange(peer, shards, session is not None, only_roots, ended)
         if self._call is not None:
-            self._unanswered_s[peer] = now_s
-
-    def heard(self, node: str) -> None:
-        """Record that a node is alive."""
-        self._unanswered_s.pop(node, None)
+            self.turns.asked(peer, now_s)
 
     def answered(self, sender: str, message: RootsReply | LeafReply | EntriesTaken) -> None:
         """Pass an answer to the exchange in flight."""
@@ -356,42 +340,42 @@ class _Pair:
 
     def _begin_session(self, pause_s: float = 0.0) -> None:
         shards, epoch = self._geo.shards(self._datacenter), self._cluster.epoch
-        self._session = _Session(self._geo.marks, self._datacenter, self.nodes, shards, epoch)
+        self._session = Session(self._geo.marks, self._datacenter, self.nodes, shards, epoch)
         for node in self.nodes:
             self._geo.bookmarks.restart(node, shards)
+        if self._session.kind == EXCHANGE:
+            self._geo.filling.begin()
         self._next_at = self._step.now.monotonic_s + pause_s
         self._step.stats.count("geo_sessions")
         self._step.report("comparison_began", peer=self._datacenter)
 
-    def _next_node(self) -> str:
-        """Return the next node in turn, preferring those that answer; in a session one that is not done."""
-        session, since_s = self._session, self._step.now.monotonic_s - SKIP_S
-        wanted = [node for node in self.nodes if session is None or session.left[node]] or [*self.nodes]
-        candidates = [node for node in wanted if self._unanswered_s.get(node, since_s) <= since_s] or wanted
-        while True:
-            node = self.nodes[self._turn % len(self.nodes)]
-            self._turn += 1
-            if node in candidates:
-                return node
-
-    def _ended(self, session: _Session | None, findings: Findings) -> None:
+    def _ended(self, session: Session | None, findings: Findings, only_roots: bool) -> None:
         now_s, config = self._step.now.monotonic_s, self._geo.config
         pause_s = max(PAUSE_S, findings.moved_bytes / (config.compare_max_mib_per_s * 1024 * 1024))
         if findings.differences:
             self._step.stats.count("geo_repaired", findings.differences)
         if session is not None and session is self._session and not self._is_outdated:
+            was_unasked = findings.peer in session.unasked
             session.note(findings)
             if session.is_given:
                 self._geo.marks.filled_by(self._datacenter)
-            if session.is_done or findings.compared or findings.has_repaired or findings.has_advanced:
+            if session.kind == EXCHANGE:
+                self._geo.filling.found(findings)
+            if session.is_done or was_unasked or findings.has_repaired or findings.has_advanced:
+                self._next_at = now_s + pause_s
+            elif only_roots or (findings.is_unfilled and not findings.differences):
+                self._next_at = now_s + FILLING_RETRY_S
+            elif findings.compared:
                 self._next_at = now_s + pause_s
         elif findings.is_cut_short and findings.overdue:
             self._next_at = now_s + pause_s
 
-    def _end_session(self, session: _Session) -> None:
+    def _end_session(self, session: Session) -> None:
         self._session = None
         marks = self._geo.marks
         if marks.times_set(self._datacenter) == session.times_set:
             marks.clear(self._datacenter)
+            if not self._geo.unfilled:
+                self._geo.filling.end()
             self._step.report("comparison_done", peer=self._datacenter)
             self._next_at = self._step.now.monotonic_s + self._geo.config.compare_interval_s

@@ -5,13 +5,16 @@ other replica. This node's own replica tells what each merge did. An entry that 
 does not serve, is left out: the client sends it alone (`remote_service`), and so learns why.
 """
 
+from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.merge_outcome import UNCHANGED, WRITTEN, merge_outcome
-from crdtkv.errors import CrdtkvError, InvalidRequest, Overloaded, StorageError
+from crdtkv.crdt.plain_values import PlainValues
+from crdtkv.errors import CrdtkvError, InvalidRequest, Overloaded, ProtocolError, StorageError
 from crdtkv.node.geo_rpc.applying import Applier, ArrivedEntry
 from crdtkv.node.kernel.calls import MAX_TIMEOUT_MS
 from crdtkv.node.kernel.events import Peer
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import KeyCheck
+from crdtkv.node.replica.entry_pages import Arrival, EntryPages
 from crdtkv.node.replica.replica import Replica
 from crdtkv.wire.bulk_messages import PAGE_ROWS, EntriesRestored, RestoreEntries
 from crdtkv.wire.client_messages import ErrorReply
@@ -21,13 +24,17 @@ from crdtkv.wire.flat_rows import rows_of
 class Restoring:
     """The pages that one node restores."""
 
-    def __init__(self, kernel: Kernel, replica: Replica, keys: KeyCheck, applier: Applier, calls_max: int) -> None:
+    def __init__(
+        self, kernel: Kernel, replica: Replica, keys: KeyCheck, applier: Applier, pages: EntryPages, calls_max: int
+    ) -> None:
         self._cluster = kernel.cluster
         self._step = kernel.step
         self._calls = kernel.calls
         self._replica = replica
         self._keys = keys
         self._applier = applier
+        self._pages = pages
+        self._plain = PlainValues(Entry.from_peer)
         self._calls_max = calls_max
 
     def restore(self, peer: Peer, request: RestoreEntries) -> None:
@@ -40,52 +47,76 @@ class Restoring:
         def stored() -> None:
             step.effects.send_when_durable(peer, EntriesRestored(request.id, outcomes))
 
+        outcomes: list[object] = []
         try:
             if not self._cluster.counts or len(self._calls) >= self._calls_max:
                 raise Overloaded("the node is not accepting entries: back off and retry")
-            arrived, outcomes = self._checked(request.rows)
+            placed = self._placed(request.rows)
+            page = [arrival for arrival in placed if arrival is not None]
+            rest = self._store_new(page)
         except StorageError:
             raise
         except CrdtkvError as error:
             refuse(error)
             return
-        if not arrived:
+        arrived: list[ArrivedEntry] = []
+        new: list[Arrival] = []
+        for arrival in placed:
+            if arrival is None:
+                outcomes.append("")
+            elif rest and arrival is rest[-1]:
+                outcomes.append(self._checked(rest.pop(), arrived))
+            else:
+                outcomes.append(WRITTEN)
+                new.append(arrival)
+        if not arrived and not new:
             stored()
             return
-        step.stats.count("entries_restored", len(arrived))
+        step.stats.count("entries_restored", len(arrived) + len(new))
         deadline_s = step.now.monotonic_s + min(request.timeout_ms, MAX_TIMEOUT_MS) / 1000
-        self._applier.apply(self._cluster.homes(arrived[0].key.shard), arrived, stored, refuse, None, deadline_s)
+        homes = self._cluster.homes(page[0][0].shard)
+        self._applier.apply(homes, arrived, stored, refuse, None, deadline_s, new)
 
-    def _checked(self, rows: list[object]) -> tuple[list[ArrivedEntry], list[object]]:
-        """Return the entries that this node stores, and the outcome of every row.
+    def _placed(self, rows: list[object]) -> list[Arrival | None]:
+        """Return each row whose key is valid and of the page's shard, the first that this node serves; else None.
 
         Raises:
             InvalidRequest, ProtocolError: the rows are too many, or malformed.
         """
         if len(rows) > 2 * PAGE_ROWS:
             raise InvalidRequest(f"a page must have at most {PAGE_ROWS} entries, not {len(rows) // 2}")
-        arrived: list[ArrivedEntry] = []
-        outcomes: list[object] = []
+        placed: list[Arrival | None] = []
+        shard: int | None = None
         for identity, encoded in rows_of(rows, (bytes, bytes)):
-            one = self._accepted(identity, encoded, arrived[0].key.shard if arrived else None)
-            if one is None:
-                outcomes.append("")
-            else:
-                arrived.append(one)
-                outcomes.append(self._outcome(one))
-        return arrived, outcomes
+            try:
+                key = self._keys.from_client(identity)
+            except CrdtkvError:
+                placed.append(None)
+                continue
+            if shard is None and self._cluster.serves(key.shard):
+                shard = key.shard
+            placed.append((key, encoded) if key.shard == shard else None)
+        return placed
 
-    def _accepted(self, identity: bytes, encoded: bytes, shard: int | None) -> ArrivedEntry | None:
-        """Return a valid entry of the page's shard, or of any that this node serves if it is the first; else None."""
+    def _store_new(self, page: list[Arrival]) -> list[Arrival]:
+        """Store the plain values of absent keys; return the other entries, the last one first.
+
+        Raises:
+            InsufficientStorage: the disk is almost full; nothing was written.
+        """
         try:
-            key = self._keys.from_client(identity)
-            is_served = self._cluster.serves(key.shard) if shard is None else key.shard == shard
-            return self._applier.checked(key, encoded) if is_served else None
-        except CrdtkvError:
-            return None
+            return self._pages.store_new(page[0][0].shard, page, self._plain)[::-1] if page else []
+        except ProtocolError:
+            return page[::-1]
 
-    def _outcome(self, arrived: ArrivedEntry) -> str:
-        present, now = self._replica.entries.get(arrived.key.storage_key), self._replica.expiry_now
+    def _checked(self, arrival: Arrival, arrived: list[ArrivedEntry]) -> str:
+        """Add a valid entry to those that are merged, and return what that will do; else return no outcome."""
+        try:
+            one = self._applier.checked(*arrival)
+        except CrdtkvError:
+            return ""
+        arrived.append(one)
+        present, now = self._replica.entries.get(one.key.storage_key), self._replica.expiry_now
         if present is None:
             return WRITTEN
-        return UNCHANGED if present == arrived.entry else merge_outcome(present.at(now), arrived.entry.at(now))
+        return UNCHANGED if present == one.entry else merge_outcome(present.at(now), one.entry.at(now))

@@ -23,12 +23,13 @@ from crdtkv.config.model import RepairConfig
 from crdtkv.errors import InsufficientStorage
 from crdtkv.merkle.forest import MerkleForest
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
-from crdtkv.node.repair.copying import Copying
+from crdtkv.node.repair.copying import FIRST_PAGE_ROWS, Copying, LocalRoute, arrivals_in
 from crdtkv.node.repair.exchange import Bounds, ExchangeCall, Findings, Taken, answer
 from crdtkv.node.repair.tree_builder import TreeBuilder
 from crdtkv.node.repair.tree_comparison import Item, TreeComparison
 from crdtkv.node.replica.replica import Replica
 from crdtkv.ring.token import identity_in
+from crdtkv.storage import rows
 from crdtkv.storage.store import Store
 from crdtkv.wire.messages import Message
 
@@ -37,6 +38,8 @@ SHARDS_PER_EXCHANGE = 1024
 BOUNDS = Bounds(trees=8, entries=2_000, size_bytes=4 * 1024 * 1024, entry_bytes=1 << 62)
 #: The shortest pause between exchanges, so that a full comparison that gets nowhere does not spin.
 PAUSE_S = 0.01
+#: A low rate limit makes the pages of a copy smaller, so that it also holds over short times.
+ROWS_PER_MIB_PER_S = 16
 
 
 class AntiEntropy(Scheduled):
@@ -55,7 +58,11 @@ class AntiEntropy(Scheduled):
         self._forest: MerkleForest = comparison.forest
         self._config = config
         self._builder = TreeBuilder(kernel, store, comparison.forest, config, replica.entries)
-        self._copying = Copying(kernel, replica, store, comparison.keys, config.max_mib_per_s)
+        self._route = LocalRoute(kernel, replica, comparison.pages)
+        rate, page_rows = config.max_mib_per_s, int(config.max_mib_per_s * ROWS_PER_MIB_PER_S)
+        self._copying = Copying(kernel, store, comparison.keys, self._route, rows.COPIED_UNTIL, rate, page_rows)
+        #: When another replica last gave this node a page of mostly new keys.
+        self.filled_at = -1e9
         self._exchange_at = kernel.step.now.monotonic_s + config.interval_s
         self._to_exchange: list[str] = []
         self._is_exchanging = False
@@ -131,13 +138,12 @@ class AntiEntropy(Scheduled):
     def run_due(self) -> None:
         """Build trees and begin an exchange, if it is time; called at the end of every step."""
         now_s = self._step.now.monotonic_s
+        self._follow_ring()
         if now_s >= self._builder.due_at:
-            self._follow_ring()
             self._builder.build()
-        if now_s >= self._exchange_at and now_s >= self._copying.due_at and not self._is_exchanging:
-            self._follow_ring()
-            if not self._copy(now_s):
-                self._begin_exchange(now_s)
+        is_due = now_s >= self._exchange_at and now_s >= self._copying.due_at and not self._is_exchanging
+        if is_due and not self._copy(now_s):
+            self._begin_exchange(now_s)
 
     def asked(self, node: str, request: Message) -> None:
         """Answer a request of another node's exchange.
@@ -162,6 +168,8 @@ class AntiEntropy(Scheduled):
         if not self._cluster.is_home(shard):  # the ring has changed since the exchange began
             then(Taken(0, 0, is_whole=False))
             return
+        if len(items) >= FIRST_PAGE_ROWS and self._take_page(shard, items, then):
+            return
         merged = size_bytes = 0
         for item in map(Item.from_wire, items):
             key = self._comparison.keys.from_peer(identity_in(item.storage_key))
@@ -175,6 +183,23 @@ class AntiEntropy(Scheduled):
             merged += 1
             size_bytes += len(item.entry)
         then(Taken(merged, size_bytes, is_whole=merged == len(items)))
+
+    def _take_page(self, shard: int, items: list[object], then: Callable[[Taken], None]) -> bool:
+        """Merge many entries as one page; return False, and merge none, unless all are whole and of this shard."""
+        if any([type(item) is not list or len(item) != 2 for item in items]):  # noqa: C419
+            return False
+        page = arrivals_in(items, self._comparison.keys)
+        if {key.shard for key, _ in page} != {shard}:
+            return False
+        try:
+            new = self._route.merge(shard, page)
+        except InsufficientStorage:
+            then(Taken(0, 0, is_whole=False))
+            return True
+        if 2 * new >= len(page):
+            self.filled_at = self._step.now.monotonic_s
+        then(Taken(len(page), sum([len(encoded) for _, encoded in page]), is_whole=True))
+        return True
 
     @property
     def _can_continue_session(self) -> bool:
@@ -213,7 +238,8 @@ class AntiEntropy(Scheduled):
                 self._exchange_at = now_s + PAUSE_S
                 return True
             elif self._replica.entries.has_disk_space:
-                self._copying.request_pages(self._full_comparisons, self._may_take_longer)
+                self._route.peers = self._full_comparisons
+                self._copying.request_pages(self._may_take_longer)
         return self._copying.is_waiting
 
     def _begin_exchange(self, now_s: float) -> None:

@@ -2,7 +2,8 @@
 
 A comparison with a node that has nothing only finds out, at great cost, that everything differs. So such a node first
 reads each shard from one other replica, page by page (`shard_pages`). An entry of a key that it lacks is stored as it
-is; any other is merged, so concurrent writes are safe.
+is; any other is merged, so concurrent writes are safe. A `Route` says which replicas there are: those of this data
+center (`LocalRoute`), or those of others (`geo_replication.filling`).
 
 Copying is only a shortcut. It marks nothing as compared: the anti-entropy session that follows finds whatever it has
 missed, so it may give up a shard at any time. It does so at a page of which most keys are here already. Pages are small
@@ -11,34 +12,100 @@ in the unfinished ones are stored with their pages.
 """
 
 from collections.abc import Callable, Collection
-from typing import Any, Final
+from functools import partial
+from typing import Any, Final, Protocol
 
+from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.plain_values import PlainValues
 from crdtkv.encoding import cbor
 from crdtkv.errors import InsufficientStorage, ProtocolError
 from crdtkv.node.kernel.calls import AGAIN_S, TRANSIENT_REFUSALS
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import KeyCheck
 from crdtkv.node.repair.exchange import ListeningCall
+from crdtkv.node.replica.entry_pages import Arrival, EntryPages
 from crdtkv.node.replica.replica import Replica
 from crdtkv.ring.token import identity_in
-from crdtkv.storage import rows
 from crdtkv.storage.store import Store
 from crdtkv.wire.bulk_messages import BULK_FROM, PAGE_ROWS, ReadShard
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import PartitionRows
 
 FIRST_PAGE_ROWS: Final = 32
-#: A low rate limit makes pages smaller, so that it also holds over short times.
-ROWS_PER_MIB_PER_S: Final = 16
 #: The most pages in flight, each of another shard: sources read the next ones while this node stores one.
 PAGES_IN_FLIGHT: Final = 3
 
 
-class _PageCall(ListeningCall):
+class Route(Protocol):
+    """Where pages come from, and how they are stored."""
+
+    def sources(self, shard: int) -> list[str]:
+        """Return the nodes that should have all of a shard, and can be asked now."""
+        ...
+
+    def ask(self, source: str, request: ReadShard) -> None:
+        """Send a request."""
+        ...
+
+    def store(self, shard: int, page: list[Arrival], then: Callable[[], None]) -> int:
+        """Store a page here, and return how many of its keys were absent; call `then` when the next may be requested.
+
+        Raises:
+            ProtocolError, InsufficientStorage: not all was stored; `then` is not called.
+        """
+        ...
+
+
+class LocalRoute(Route):
+    """Pages of the `peers` in this data center."""
+
+    def __init__(self, kernel: Kernel, replica: Replica, pages: EntryPages) -> None:
+        self._cluster = kernel.cluster
+        self._step = kernel.step
+        self._replica = replica
+        self._pages = pages
+        self._plain = PlainValues(Entry.from_replica)
+        self.peers: Collection[str] = ()
+
+    def sources(self, shard: int) -> list[str]:
+        """Return the intact replicas that are alive."""
+        cluster = self._cluster
+        return [
+            name
+            for name in cluster.replica_set(shard).before
+            if name in self.peers and name in cluster.alive and name not in cluster.ring.learners
+        ]
+
+    def ask(self, source: str, request: ReadShard) -> None:
+        """Send a request over the link."""
+        self._step.effects.send(source, request)
+
+    def store(self, shard: int, page: list[Arrival], then: Callable[[], None]) -> int:
+        """See `Route.store`."""
+        new = self.merge(shard, page)
+        self._step.stats.count("entries_copied", new)
+        then()
+        return new
+
+    def merge(self, shard: int, page: list[Arrival]) -> int:
+        """Merge a page of another replica; return how many of its keys were absent.
+
+        Raises:
+            ProtocolError, InsufficientStorage: not all was stored.
+        """
+        rest = self._pages.store_new(shard, page, self._plain)
+        new = len(page) - len(rest)
+        for key, encoded in rest:
+            new += not self._replica.entries.held(key.storage_key).size
+            self._replica.take(key, encoded)
+        return new
+
+
+class PageCall(ListeningCall):
     """One request for a page. `ended` is called once: with the page, or with the code of a refusal ("": silence)."""
 
     def __init__(
-        self, kernel: Kernel, shard: int, source: str, ended: Callable[["_PageCall", PartitionRows | str], None]
+        self, kernel: Kernel, shard: int, source: str, ended: Callable[["PageCall", PartitionRows | str], None]
     ) -> None:
         super().__init__(kernel)
         self.shard = shard
@@ -70,20 +137,26 @@ class _PageCall(ListeningCall):
 
 
 class Copying:
-    """The shards that one node has still to copy. `due_at` is when the rate limit allows the next page."""
+    """The shards that one node has still to copy by one route; their positions are stored in `row`.
 
-    def __init__(self, kernel: Kernel, replica: Replica, store: Store, keys: KeyCheck, mib_per_s: float) -> None:
+    `due_at` is when the rate limit allows the next page. `silent` collects the sources that have not answered.
+    """
+
+    def __init__(
+        self, kernel: Kernel, store: Store, keys: KeyCheck, route: Route, row: bytes, mib_per_s: float, page_rows: int
+    ) -> None:
         self._kernel = kernel
         self._cluster = kernel.cluster
         self._step = kernel.step
-        self._replica = replica
         self._store = store
         self._keys = keys
+        self._route = route
+        self._row = row
         self._bytes_per_s = mib_per_s * 1024 * 1024
-        self._page_rows = max(2, min(PAGE_ROWS, int(mib_per_s * ROWS_PER_MIB_PER_S)))
+        self._page_rows = max(2, min(PAGE_ROWS, page_rows))
         #: By shard, in the order in which they are copied: the sources that have failed.
         self._left: dict[int, list[str]] = {}
-        stored = store.get(rows.COPIED_UNTIL)
+        stored = store.get(row)
         #: By unfinished shard: the storage key up to which it was copied.
         self._after: dict[int, bytes] = dict(cbor.decode(stored)) if stored is not None else {}
         self._in_flight: set[int] = set()
@@ -92,6 +165,7 @@ class Copying:
         #: Whether most keys of the last page were new here.
         self._was_new = False
         self.due_at = 0.0
+        self.silent: set[str] = set()
 
     def __len__(self) -> int:
         """Return the number of shards that are left."""
@@ -101,6 +175,11 @@ class Copying:
     def is_waiting(self) -> bool:
         """Whether a page is in flight."""
         return bool(self._in_flight)
+
+    @property
+    def has_work(self) -> bool:
+        """Whether a page is in flight, or one could be requested."""
+        return self.is_waiting or any(self._source_of(shard, failed) for shard, failed in self._left.items())
 
     def begin(self, shards: list[int]) -> None:
         """Copy these shards, if all nodes support it; unfinished ones first."""
@@ -117,8 +196,8 @@ class Copying:
         for shard in [shard for shard in self._after if shard not in wanted]:
             self._note_position(shard, None)
 
-    def request_pages(self, peers: Collection[str], may_take_longer: bool) -> None:
-        """Request the next pages from those of the peers that are alive.
+    def request_pages(self, may_take_longer: bool) -> None:
+        """Request the next pages.
 
         If it `may_take_longer`, copying yields to the clients of a busy source: it works half of the time.
         """
@@ -126,27 +205,22 @@ class Copying:
         for shard, failed in self._left.items():
             if len(self._in_flight) >= PAGES_IN_FLIGHT:
                 return
-            source = None if shard in self._in_flight else self._source_of(shard, peers, failed)
+            source = None if shard in self._in_flight else self._source_of(shard, failed)
             if source is None:
                 continue
             self._in_flight.add(shard)
             after = self._after.get(shard, b"")
-            call = _PageCall(self._kernel, shard, source, self._ended)
+            call = PageCall(self._kernel, shard, source, self._ended)
             call.listen()
             limit = self._page_rows if after or self._was_new else min(self._page_rows, FIRST_PAGE_ROWS)
-            self._step.effects.send(source, ReadShard(call.number, shard, after, limit))
+            self._route.ask(source, ReadShard(call.number, shard, after, limit))
 
-    def _source_of(self, shard: int, peers: Collection[str], failed: list[str]) -> str | None:
+    def _source_of(self, shard: int, failed: list[str]) -> str | None:
         """Return a replica that should have all of a shard; another one after each refusal."""
-        cluster = self._cluster
-        sources = [
-            name
-            for name in cluster.replica_set(shard).before
-            if name in peers and name in cluster.alive and name not in cluster.ring.learners and name not in failed
-        ]
+        sources = [name for name in self._route.sources(shard) if name not in failed]
         return sources[(shard + self._refusals) % len(sources)] if sources else None
 
-    def _ended(self, call: _PageCall, result: PartitionRows | str) -> None:
+    def _ended(self, call: PageCall, result: PartitionRows | str) -> None:
         """Store a page, or note that its source has failed.
 
         Raises:
@@ -156,6 +230,7 @@ class Copying:
         self._in_flight.discard(shard)
         failed = self._left.get(shard)
         if failed is None or not self._cluster.is_home(shard):
+            self._left.pop(shard, None)
             return
         if isinstance(result, str) and result in TRANSIENT_REFUSALS:
             self._refusals += 1
@@ -163,6 +238,8 @@ class Copying:
             return
         failed.append(call.source)
         if isinstance(result, str):
+            if not result:
+                self.silent.add(call.source)
             return
         try:
             size_bytes = self._take(shard, result)
@@ -177,27 +254,21 @@ class Copying:
         """Store the entries of a page, and go on after it if most of them were new; return its size in bytes."""
         if page.end is not None and page.end <= self._after.get(shard, b""):
             raise ProtocolError("a page ends after the key at which it begins")
-        replica, entries = self._replica, self._replica.entries
-        items: list[Any] = page.rows
-        new = size_bytes = 0
-        for item in items:
-            if type(item) is not list or len(item) != 2 or type(item[0]) is not bytes or type(item[1]) is not bytes:
-                raise ProtocolError("a row is [storage key, entry]")
-            key, encoded = self._keys.from_peer(identity_in(item[0])), item[1]
-            size_bytes += len(key.storage_key) + len(encoded)
-            if key.shard != shard:
-                continue  # the configuration of the source places the bucket elsewhere
-            if not entries.held(key.storage_key).size:
-                new += 1
-            replica.take(key, encoded)
-        self._step.stats.count("entries_copied", new)
-        if items:
-            self._was_new = 2 * new >= len(items)
-        is_done = page.end is None or 2 * new < len(items)
+        # The configuration of the source may place a bucket elsewhere.
+        arrivals = [arrival for arrival in arrivals_in(page.rows, self._keys) if arrival[0].shard == shard]
+        self._in_flight.add(shard)
+        try:
+            new = self._route.store(shard, arrivals, partial(self._in_flight.discard, shard))
+        except Exception:
+            self._in_flight.discard(shard)
+            raise
+        if page.rows:
+            self._was_new = 2 * new >= len(page.rows)
+        is_done = page.end is None or 2 * new < len(page.rows)
         if is_done:
             del self._left[shard]
         self._note_position(shard, None if is_done else page.end)
-        return size_bytes
+        return sum([len(key.storage_key) + len(encoded) for key, encoded in arrivals])
 
     def _note_position(self, shard: int, after: bytes | None) -> None:
         """Store how far a shard is copied, in the store's current batch; None if it is not continued."""
@@ -206,6 +277,20 @@ class Copying:
         elif self._after.pop(shard, None) is None:
             return
         if self._after:
-            self._store.put(rows.COPIED_UNTIL, cbor.encode([[*pair] for pair in self._after.items()]))
+            self._store.put(self._row, cbor.encode([[*pair] for pair in self._after.items()]))
         else:
-            self._store.delete(rows.COPIED_UNTIL)
+            self._store.delete(self._row)
+
+
+def arrivals_in(items: list[Any], keys: KeyCheck) -> list[Arrival]:
+    """Check the rows of a page.
+
+    Raises:
+        CrdtkvError: one of them is not `[storage key, entry]`.
+    """
+    page: list[Arrival] = []
+    for item in items:
+        if type(item) is not list or len(item) != 2 or type(item[0]) is not bytes or type(item[1]) is not bytes:
+            raise ProtocolError("a row is [storage key, entry]")
+        page.append((keys.from_peer(identity_in(item[0])), item[1]))
+    return page

@@ -136,6 +136,9 @@ class Findings:
     #: Whether a pass has moved on without leaving anything out, and waits for the next exchange.
     has_advanced: bool = False
     is_unfilled: bool = False
+    is_answered: bool = False
+    #: Whether a tree differs, and both nodes are at the cluster version that has pages.
+    reads_pages: bool = False
 
     @property
     def is_cut_short(self) -> bool:
@@ -246,12 +249,12 @@ class ExchangeCall(ListeningCall):
 
     def _look_into(self, reply: RootsReply) -> None:
         asked = self._findings.asked
-        self._findings.is_unfilled = reply.is_being_filled
+        self._findings.is_answered, self._findings.is_unfilled = True, reply.is_being_filled
         self._findings.unheld = set(asked).intersection(number for number in reply.unheld if type(number) is int)
         self._taken_up = set(asked).difference(
             self._findings.unheld, (number for number in reply.left if type(number) is int)
         )
-        self._uses_spans = self._comparison.uses_spans and READS_SPANS in reply.left
+        self._uses_spans = self._findings.reads_pages = self._comparison.uses_spans and READS_SPANS in reply.left
         if any(type(item) is bytes and item != self._trees.fingerprint for item in reply.left):
             self._incomplete.update(asked)
             self._comparison.report_other_buckets(self._findings.peer)

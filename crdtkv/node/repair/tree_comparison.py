@@ -19,11 +19,13 @@ from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import KeyCheck
 from crdtkv.node.repair.compared_trees import ComparedTrees
 from crdtkv.node.repair.spans import Bookmarks, Span
+from crdtkv.node.replica.entry_pages import EntryPages
 from crdtkv.node.replica.held_shards import HeldShards
 from crdtkv.node.replica.replica import Replica
 from crdtkv.ring.token import TOKEN_BYTES
 from crdtkv.storage import rows
-from crdtkv.storage.store import SCAN_BYTES, Store, is_whole, scan_all
+from crdtkv.storage.patching import PatchingStore
+from crdtkv.storage.store import SCAN_BYTES, is_whole, scan_all
 from crdtkv.wire.key_range import INDEXED_FROM
 from crdtkv.wire.node_messages import ANY_LEAF, READS_SPANS, LeafReply, LeafRequest, RootsReply, RootsRequest
 
@@ -90,7 +92,7 @@ class TreeComparison:
         self,
         kernel: Kernel,
         replica: Replica,
-        store: Store,
+        store: PatchingStore,
         keys: KeyCheck,
         forest: MerkleForest,
         held: HeldShards,
@@ -105,6 +107,7 @@ class TreeComparison:
         self.forest = forest
         self.held = held
         self.trees = ComparedTrees(kernel.cluster, store, forest, is_local)
+        self.pages = EntryPages(kernel, replica, store, forest)
         self.bookmarks = Bookmarks()
         self._lines = LineRate(lines_max=1, interval_s=60.0)
 

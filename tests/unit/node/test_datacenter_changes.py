@@ -326,12 +326,9 @@ def test_only_a_comparison_that_began_after_the_last_request_fills_a_data_center
     world.settle(1)
     assert pair._session is first
     change(world, "us-1", "fill", "us")
+    assert pair._session is not first, "the exchange under way began before"
+    assert world.cores["us-1"].health.is_being_filled
     world.is_cut = False
-    world.settle(0.25)
-    assert pair._session is first
-    assert world.cores["us-1"].health.is_being_filled, "the exchange under way began before"
-    world.settle(5)
-    assert pair._session is not first
     world.settle(10)
     assert not world.cores["us-1"].health.is_being_filled
 
