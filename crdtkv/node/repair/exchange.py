@@ -193,6 +193,8 @@ class ExchangeCall(ListeningCall):
         self._trees = comparison.trees
         self._shards = kernel.cluster.shards
         self._bookmarks = comparison.bookmarks.of(peer, kernel.cluster.epoch)
+        self._completed = comparison.bookmarks.completed(peer)
+        self._began_s = kernel.step.now.monotonic_s
         self._channel = channel
         self._bounds = channel.bounds
         self._entries_left = self._bounds.entries
@@ -381,14 +383,16 @@ class ExchangeCall(ListeningCall):
         for _, after, _, _, shard in self._spans:
             self._stop_at(shard, after)
         for shard in sorted(self._taken_up):
-            before = self._bookmarks.pop(shard, Bookmark())
+            before = self._bookmarks.pop(shard, Bookmark(began_s=self._began_s))
             is_whole = before.is_whole and shard not in self._incomplete
             if shard in self._stopped_at:
-                self._bookmarks[shard] = Bookmark(self._stopped_at[shard], is_whole)
+                self._bookmarks[shard] = Bookmark(self._stopped_at[shard], is_whole, before.began_s)
                 if self._stopped_at[shard] > before.after and shard not in self._incomplete:
                     self._findings.has_advanced = True
             elif is_whole:
                 self._findings.compared.add(shard)
+                self._completed[shard] = before.began_s
+        self._completed.update(dict.fromkeys(self._findings.unheld, self._began_s))
 
     def _end(self) -> None:
         if not self._has_ended:

@@ -15,6 +15,8 @@ from crdtkv.merkle.segments import LEAF_WIDTH, boundary
 
 #: If more leaves than this differ in a tree without segments, all from the first to the last are one span.
 MANY_LEAVES = LEAVES // 4
+#: Before any monotonic time.
+NEVER_S = -1e18
 
 
 class Span(NamedTuple):
@@ -64,6 +66,7 @@ class Bookmark(NamedTuple):
 
     after: bytes = b""
     is_whole: bool = True
+    began_s: float = NEVER_S
 
 
 class Bookmarks:
@@ -72,6 +75,15 @@ class Bookmarks:
     def __init__(self) -> None:
         self._epoch = 0
         self._by_peer: dict[str, dict[int, Bookmark]] = {}
+        self._completed: dict[str, dict[int, float]] = {}
+
+    def completed(self, peer: str) -> dict[int, float]:
+        """Return by shard when the last complete pass with a peer began, for an exchange to update."""
+        return self._completed.setdefault(peer, {})
+
+    def known_until_s(self, peer: str, shard: int) -> float:
+        """Return the monotonic time up to which this node holds all that a peer has held of a shard."""
+        return self.completed(peer).get(shard, NEVER_S)
 
     def of(self, peer: str, epoch: int) -> dict[int, Bookmark]:
         """Return the bookmarks for a peer, by shard, for an exchange to update. A new epoch drops all of them."""

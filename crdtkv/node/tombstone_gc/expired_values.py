@@ -1,24 +1,29 @@
-"""`ExpiredValues`: replaces expired values by tombstones, so that they do not keep their space for a grace period.
+"""`ExpiredValues`: replaces expired entries by tombstones, so that they do not keep their space for a grace period.
 
-Equal contexts must mean equal bytes, so no replica may drop a value silently. The node that wrote the value removes
-it by an operation with a dot, which replicates like any other and supersedes nothing but that value.
+Equal contexts must mean equal bytes, so no replica may drop a value silently. A node that wrote to the key removes
+it by an operation with a dot, which replicates like any other and supersedes nothing but what has expired.
 
-Readers only hide a value that their wall clock calls expired; a removal is final. So it also needs proof that the time
-to live has really passed: this process has run for that long without a jump of its wall clock against its monotonic
-clock. Either the value was written during that time, and its expiry is by the same clock, or it is even older.
+Readers only hide a value that their wall clock calls expired; a removal is final. So it needs two proofs:
+
+- The time to live has really passed: this process has run for that long without a jump of its wall clock against its
+  monotonic clock. Either the write was made during that time, and its expiry is by the same clock, or it is even older.
+- Nobody has renewed the key in time: since it expired, anti-entropy has compared its shard with every other replica,
+  in all data centers. A new expiry of a whole key carries no values, so it could not bring them back.
 """
 
 from functools import partial
 from typing import Final
 
 from crdtkv.causality.hybrid_clock import wall_ms_of
+from crdtkv.crdt.causal import CausalState
+from crdtkv.crdt.map import Map
 from crdtkv.errors import CrdtkvError
-from crdtkv.ids import node_of
 from crdtkv.node.kernel.cluster_view import Replicas
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.kernel.keys import KeyCheck
 from crdtkv.node.quorum_calls.applying import AppliedEntry
 from crdtkv.node.quorum_calls.quorum_calls import QuorumCalls
+from crdtkv.node.repair.spans import Bookmarks
 from crdtkv.node.replica.disk_gate import WAIT_S, DiskGate, Work
 from crdtkv.node.replica.expiry_queue import REMOVALS, Reminder
 from crdtkv.node.replica.replica import Replica
@@ -26,22 +31,31 @@ from crdtkv.ring.token import identity_in
 
 #: The cluster version from which the queue is kept.
 QUEUED_FROM: Final = 3
-#: A larger change of the difference between the two clocks is a jump.
-JUMP_MS: Final = 2_000
-#: How long a value stays after its expiry: more than two jumps that go unnoticed.
-MARGIN_MS: Final = 10_000
+#: A change of the difference between the two clocks by this share of the margin is a jump; two may go unnoticed.
+JUMP_SHARE: Final = 0.2
 BATCH: Final = 128
 #: The pause after a full batch, and after any other.
 BUSY_PAUSE_S: Final = 0.025
 PAUSE_S: Final = 1.0
 APPLY_TIMEOUT_S: Final = 5.0
+#: The longest wait for a comparison; each is as long as it has taken so far.
+AGAIN_MAX_MS: Final = 3_600_000
+#: The types of fields whose deletion wins against a concurrent write.
+_DELETE_WINS: Final = ("lww", "dwflag")
 
 
 class ExpiredValues(Scheduled):
-    """Works off the expiry queue of one node, one batch at a time."""
+    """Works off the expiry queue of one node, one batch at a time; `local` and `remote` are its comparisons."""
 
     def __init__(
-        self, kernel: Kernel, replica: Replica, keys: KeyCheck, gate: DiskGate, quorum_calls: QuorumCalls
+        self,
+        kernel: Kernel,
+        replica: Replica,
+        keys: KeyCheck,
+        gate: DiskGate,
+        quorum_calls: QuorumCalls,
+        local: Bookmarks,
+        remote: Bookmarks,
     ) -> None:
         self._cluster = kernel.cluster
         self._step = kernel.step
@@ -50,6 +64,8 @@ class ExpiredValues(Scheduled):
         self._keys = keys
         self._gate = gate
         self._quorum_calls = quorum_calls
+        self._local = local
+        self._remote = remote
         now = kernel.step.now
         #: Since when (monotonic) the wall clock has been this far ahead of the monotonic one.
         self._steady_since_s = now.monotonic_s
@@ -72,9 +88,10 @@ class ExpiredValues(Scheduled):
         self._next_at, self._is_behind = now.monotonic_s + PAUSE_S, False
         self._queue.is_kept = self._cluster.ring.topology.cluster_version >= QUEUED_FROM
         self._steady_ms()
-        if not self._queue.is_kept or self._queue.first_ms > now.wall_ms - MARGIN_MS or not self._may_write:
+        until_ms = now.wall_ms - self._queue.margin_ms
+        if not self._queue.is_kept or self._queue.first_ms > until_ms or not self._may_write:
             return
-        due = self._queue.due(now.wall_ms - MARGIN_MS, BATCH)
+        due = self._queue.due(until_ms, BATCH)
         if len(due) == BATCH:
             self._next_at, self._is_behind = now.monotonic_s + BUSY_PAUSE_S, True
         self._unfinished = 1
@@ -95,42 +112,55 @@ class ExpiredValues(Scheduled):
         """Return for how long the wall clock has not jumped."""
         now = self._step.now
         offset_ms = now.wall_ms - 1000 * now.monotonic_s
-        if abs(offset_ms - self._offset_ms) > JUMP_MS:
+        if abs(offset_ms - self._offset_ms) > JUMP_SHARE * self._queue.margin_ms:
             self._offset_ms, self._steady_since_s = offset_ms, now.monotonic_s
         return int(1000 * (now.monotonic_s - self._steady_since_s))
 
     def _remove(self, due: list[Reminder]) -> None:
         """Remove the values that have certainly expired, and send their tombstones to the other home replicas."""
-        now, steady_ms = self._step.now, self._steady_ms()
+        now, steady_ms, margin_ms = self._step.now, self._steady_ms(), self._queue.margin_ms
         removed: dict[Replicas, list[AppliedEntry]] = {}
         for reminder in due if self._may_write else []:
             self._queue.remove(reminder)
             if not self._is_stored(reminder):
                 continue
-            wait_ms = max(reminder.ttl_ms - steady_ms, reminder.expires_ms + MARGIN_MS - now.wall_ms)
+            wait_ms = max(reminder.ttl_ms - steady_ms, reminder.expires_ms + margin_ms - now.wall_ms)
+            # Half of the margin is for the clocks of other nodes, half for the comparisons.
+            ago_ms = min(steady_ms - reminder.ttl_ms, now.wall_ms - reminder.expires_ms - margin_ms // 2)
+            if wait_ms <= 0 and not self._is_compared_since(reminder.storage_key, now.monotonic_s - ago_ms / 1000):
+                wait_ms = min(max(ago_ms, margin_ms // 2), AGAIN_MAX_MS)
             if reminder.storage_key in self._replica.write_actor.reserved:
-                wait_ms = max(wait_ms, MARGIN_MS)  # a removal now would give the key a new actor
+                wait_ms = max(wait_ms, margin_ms)  # a removal now would give the key a new actor
             if wait_ms > 0:
-                self._queue.add(reminder._replace(due_ms=now.wall_ms + wait_ms))
+                self._queue.add(reminder._replace(due_ms=now.wall_ms + wait_ms - margin_ms))
                 continue
             key = self._keys.from_peer(identity_in(reminder.storage_key))
+            self._step.stats.count("expired_values_dropped")
             entry = self._replica.mutate(key, REMOVALS[key.type_tag], [], None, 0, 0).entry
             applied = AppliedEntry(key, entry.to_bytes(), b"", entry.state.newest())
             removed.setdefault(self._cluster.homes(key.shard), []).append(applied)
-            self._step.stats.count("expired_values_dropped")
         for homes, entries in removed.items():
             self._unfinished += 1
             self._quorum_calls.apply(entries, homes, now.monotonic_s + APPLY_TIMEOUT_S, self._finished, self._failed)
         self._finished()
 
     def _is_stored(self, reminder: Reminder) -> bool:
-        """Return whether the value of a reminder is still all that its key holds, and this node serves the key."""
+        """Return whether the entry of a reminder still expires then and can be removed, and this node serves it."""
         if not self._cluster.serves(self._cluster.shards.shard_of(reminder.storage_key)):
             return False
         entry = self._replica.entries.get(reminder.storage_key)
         if entry is None or wall_ms_of(entry.expires_at or 0) != reminder.expires_ms:
             return False
-        return [node_of(dot.actor) for dot in entry.state.dots()] == [self._cluster.node]
+        return entry.size >= self._queue.entry_bytes_min and not _has_fields_that_win(entry.state)
+
+    def _is_compared_since(self, storage_key: bytes, since_s: float) -> bool:
+        """Return whether this node has all that any replica of a key had at a monotonic time."""
+        cluster = self._cluster
+        shard = cluster.shards.shard_of(storage_key)
+        times = [self._local.known_until_s(name, shard) for name in cluster.replicas(shard) if name != cluster.node]
+        for datacenter in cluster.holders(shard):
+            times += [self._remote.known_until_s(node.name, shard) for node in cluster.peers[datacenter].nodes]
+        return min(times, default=since_s) >= since_s
 
     def _finished(self) -> None:
         self._unfinished -= 1
@@ -138,3 +168,10 @@ class ExpiredValues(Scheduled):
     def _failed(self, error: CrdtkvError) -> None:
         """Go on: hints and anti-entropy deliver the tombstones."""
         self._finished()
+
+
+def _has_fields_that_win(state: CausalState) -> bool:
+    """Return whether deleting a map would leave a field that wins against a write which it has not seen."""
+    if not isinstance(state, Map):
+        return False
+    return any(field.type_tag in _DELETE_WINS or _has_fields_that_win(inner) for field, inner in state.fields.items())

@@ -8,7 +8,9 @@ from crdtkv.config.model import CollectionConfig
 from crdtkv.crdt.causal import Event
 from crdtkv.crdt.entry import Entry
 from crdtkv.ids import identity_of
-from crdtkv.node.tombstone_gc.expired_values import BATCH, MARGIN_MS
+from crdtkv.node.replica.expiry_queue import MARGIN_MS
+from crdtkv.node.tombstone_gc.expired_values import BATCH
+from crdtkv.sim.world.shown import values_of
 from crdtkv.storage import rows
 
 from .several_nodes import KEY, Cluster, config
@@ -33,12 +35,18 @@ def pass_time(cluster, seconds):
     cluster.run(2)
 
 
+def pass_margin(cluster, seconds=0):
+    """Let so much time and the margin pass, and the replicas compare."""
+    cluster.now_s += seconds
+    cluster.run(MARGIN_S + 2)
+
+
 @pytest.mark.parametrize("key", [KEY, LWW])
 def test_all_replicas_drop_an_expired_value(cluster, key):
     cluster.mutate("put", VALUE, key=key, ttl_ms=TTL_S * 1000)
     pass_time(cluster, TTL_S)
     assert keeping(cluster, key) == 3
-    pass_time(cluster, MARGIN_S + 2)
+    pass_margin(cluster)
     (tombstone,) = {cluster.stored(name, key) for name in cluster.names}
     assert Entry.from_bytes(tombstone).is_tombstone
     for name, core in cluster.cores.items():
@@ -49,7 +57,7 @@ def test_all_replicas_drop_an_expired_value(cluster, key):
 def test_more_values_than_a_batch_are_dropped(cluster):
     for number in range(BATCH + 1):
         cluster.mutate("put", VALUE[:300], key=identity_of("default", "register", str(number)), ttl_ms=1000)
-    pass_time(cluster, MARGIN_S + 4)
+    pass_margin(cluster, 1)
     assert cluster.counted("expired_values_dropped") == BATCH + 1
 
 
@@ -63,7 +71,7 @@ def test_clocks_that_jump_ahead_destroy_nothing(cluster, restarts):
     cluster.run(2)
     pass_time(cluster, TTL_S - 4)
     assert keeping(cluster) == 3
-    pass_time(cluster, 8 + MARGIN_S)
+    pass_margin(cluster, 4)
     assert keeping(cluster) == 0
 
 
@@ -82,7 +90,7 @@ def test_the_wrong_clock_of_another_replica_destroys_nothing(cluster):
 def test_a_value_that_was_renewed_stays(cluster, key, operation, arguments, ttl_ms):
     cluster.mutate("put", VALUE, key=key, ttl_ms=TTL_S * 1000)
     cluster.mutate(operation, *arguments, key=key, ttl_ms=ttl_ms)
-    pass_time(cluster, TTL_S + MARGIN_S + 2)
+    pass_margin(cluster, TTL_S)
     assert keeping(cluster, key) == 3
 
 
@@ -94,7 +102,7 @@ def test_the_removal_loses_against_a_write_that_it_has_not_seen(cluster, key, op
     before = Entry.from_bytes(cluster.stored("eu-1", key))
     event = Event(Dot("us-1/0", 1), written.timestamp + from_wall_ms(1))
     elsewhere = before.merge(before.delta(operation, arguments, event))
-    pass_time(cluster, TTL_S + MARGIN_S + 2)
+    pass_margin(cluster, TTL_S)
     removed = Entry.from_bytes(cluster.stored("eu-1", key))
     assert removed.is_tombstone
     assert removed.merge(before) == removed
@@ -106,9 +114,75 @@ def test_a_renewal_by_a_slower_clock_survives_a_concurrent_removal(cluster):
     cluster.wall_offset_ms["eu-1"] = -300
     cluster.mutate("put", VALUE, key=LWW, ttl_ms=TTL_S * 1000, at="eu-3")
     cluster.mutate("touch", key=LWW, ttl_ms=TTL_S * 1000, at="eu-3")
-    cluster.loses = lambda sender, receiver, _: "eu-3" in (sender, receiver)
-    cluster.mutate("touch", key=LWW, ttl_ms=3_600_000, at="eu-1", level="LOCAL_QUORUM")
-    pass_time(cluster, TTL_S + MARGIN_S + 2)
-    assert keeping(cluster, LWW) == 2
+    parts = cluster.cores["eu-1"].parts
+    before = Entry.from_bytes(cluster.stored("eu-1", LWW))
+    renewed = parts.replica.made(parts.replica.actor, before, "touch", [], None, 0, 3_600_000)[1]
+    pass_margin(cluster, TTL_S)
+    removed = Entry.from_bytes(cluster.stored("eu-3", LWW))
+    assert removed.is_tombstone
+    assert not removed.merge(renewed).is_tombstone
+
+
+def test_nothing_is_removed_until_every_replica_has_been_compared_since_the_expiry(cluster):
+    cluster.mutate("put", VALUE, ttl_ms=TTL_S * 1000)
+    cluster.run(3)
+    cluster.loses = lambda sender, receiver, _: cluster.homes[2] in (sender, receiver)
+    pass_margin(cluster, TTL_S)
+    cluster.run(12)
+    assert keeping(cluster) == 3
     cluster.loses = lambda *_: False
-    assert not cluster.read(LWW).is_tombstone
+    cluster.run(40)
+    assert keeping(cluster) == 0
+
+
+def test_nothing_is_removed_while_another_data_center_is_not_compared():
+    cluster = Cluster(config(3, ("eu", "us")).model_copy(update={"collection": CollectionConfig()}))
+    cluster.mutate("put", VALUE, ttl_ms=TTL_S * 1000)
+    pass_margin(cluster, TTL_S)
+    assert keeping(cluster) == 3
+
+
+#: By type: an operation, and its arguments for a value.
+WRITES = {
+    "set": lambda value: ("add", value),
+    "rwset": lambda value: ("add", value),
+    "gset": lambda value: ("add", value),
+    "board": lambda value: ("set", value, 1),
+    "map": lambda value: ("update", ["register", value[:1]], "put", value),
+    "hll": lambda value: ("add", *(value[:1] + bytes([number]) for number in range(200))),
+}
+
+
+@pytest.mark.parametrize("type_tag", WRITES)
+def test_a_collection_is_removed_when_its_last_write_has_expired_and_a_concurrent_one_survives(cluster, type_tag):
+    key, write = identity_of("default", type_tag, "many"), WRITES[type_tag]
+    cluster.mutate(*write(VALUE[:500]), key=key, ttl_ms=2 * TTL_S * 1000, at="eu-1")
+    cluster.mutate(*write(b"w" * 500), key=key, ttl_ms=TTL_S * 1000, at="eu-2")
+    before = Entry.from_bytes(cluster.stored("eu-1", key))
+    pass_margin(cluster, TTL_S)
+    assert cluster.stored("eu-1", key) == before.to_bytes()
+    pass_margin(cluster, TTL_S - MARGIN_S - 2)
+    (removed,) = {Entry.from_bytes(cluster.stored(name, key)) for name in cluster.names}
+    assert removed.is_tombstone
+    assert removed.size < 100
+    operation, *arguments = write(VALUE[:500])
+    delta = before.delta(operation, arguments, Event(Dot("us-1/0", 1), before.state.newest() + 1), now=1 << 62)
+    assert values_of(removed.merge(before.merge(delta)).state) == values_of(delta.state) != []
+
+
+@pytest.mark.parametrize("path", [["lww", b"name"], ["map", b"inner", "lww", b"name"]])
+def test_a_map_stays_whose_deletion_would_win_against_a_concurrent_write(cluster, path):
+    key = identity_of("default", "map", "many")
+    cluster.mutate("update", path, "put", VALUE, key=key, ttl_ms=TTL_S * 1000)
+    pass_margin(cluster, TTL_S)
+    assert keeping(cluster, key) == 3
+
+
+def test_a_short_write_does_not_let_a_jump_of_the_clock_remove_a_long_one(cluster):
+    key = identity_of("default", "set", "many")
+    cluster.mutate("add", VALUE, key=key, ttl_ms=3_600_000)
+    cluster.mutate("add", b"brief", key=key, ttl_ms=1000)
+    cluster.wall_offset_ms = dict.fromkeys(cluster.names, 7_200_000)
+    cluster.run(2)
+    pass_margin(cluster, TTL_S)
+    assert keeping(cluster, key) == 3
