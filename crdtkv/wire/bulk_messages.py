@@ -1,4 +1,4 @@
-"""The messages that move whole pages of entries: to a new replica, from a former one, and from a backup."""
+"""The messages that move pages of entries: to a new replica or data center, from a former one, and from a backup."""
 
 from typing import Final, NamedTuple
 
@@ -10,12 +10,27 @@ PAGE_BYTES: Final = 512 * 1024
 
 
 class ReadShard(NamedTuple):
-    """Request up to `limit` entries of a shard after a storage key, as they are stored. Answered by `PartitionRows`."""
+    """Request up to `limit` entries of a shard after a storage key, as they are stored.
+
+    Answered by `PartitionRows`; in another data center by `LeafReply`, which wants the span after the page, if any.
+    """
 
     id: int
     shard: int
     after: bytes
     limit: int
+
+
+class FillPage(NamedTuple):
+    """Merge a page of another data center, `[[storage key, entry]…]`. Answered by `EntriesTaken`.
+
+    `next_within_ms` is when the next page should have arrived, if there is one.
+    """
+
+    id: int
+    shard: int
+    entries: list[object]
+    next_within_ms: int
 
 
 class CheckHeld(NamedTuple):

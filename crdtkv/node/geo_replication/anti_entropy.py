@@ -38,7 +38,6 @@ from crdtkv.wire.node_messages import (
     EntriesTaken,
     LeafReply,
     LeafRequest,
-    PartitionRows,
     RootsReply,
     RootsRequest,
     SegmentsRequest,
@@ -142,10 +141,10 @@ class GeoAntiEntropy(Scheduled):
         if isinstance(message, _OF_A_SHARD) and not self._cluster.shares(message.shard, datacenter):
             raise ProtocolError(f"shard {message.shard} is not replicated to {datacenter!r}")
         self._pairs[datacenter].turns.heard(sender)
+        if isinstance(message, LeafReply) and self.filling.answered(sender, message):
+            return
         if isinstance(message, RootsReply | LeafReply | EntriesTaken):
             self._pairs[datacenter].answered(sender, message)
-        elif isinstance(message, PartitionRows):
-            self.filling.answered(sender, message)
         elif not self.counts or not self._step.effects.has_room_for(sender):
             return  # the other node asks again
         elif isinstance(message, ReadShard):

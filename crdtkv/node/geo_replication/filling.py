@@ -19,21 +19,22 @@ from crdtkv.crdt.plain_values import PlainValues
 from crdtkv.node.geo_rpc.bus_link import BusLink
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.repair.anti_entropy import AntiEntropy
-from crdtkv.node.repair.copying import Copying, PageCall, Route
+from crdtkv.node.repair.copying import PAGES_IN_FLIGHT, Copying, PageCall, Route
 from crdtkv.node.repair.exchange import Findings, ListeningCall
 from crdtkv.node.repair.shard_pages import page_of
+from crdtkv.node.repair.spans import Span, span_in
 from crdtkv.node.repair.tree_comparison import TreeComparison
 from crdtkv.node.replica.entry_pages import Arrival
 from crdtkv.node.replica.replica import Replica
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store
-from crdtkv.wire.bulk_messages import ReadShard
+from crdtkv.wire.bulk_messages import FillPage, ReadShard
 from crdtkv.wire.messages import Message
-from crdtkv.wire.node_messages import EntriesTaken, GiveEntries, PartitionRows
+from crdtkv.wire.node_messages import EntriesTaken, LeafReply, PartitionRows
 
 #: The pause while the disk takes no pages.
 STALLED_S: Final = 0.05
-#: For how long after a page of another replica more are expected.
+#: For how long after a page the next one is expected, beyond the pause of the rate limit.
 NEXT_PAGE_WITHIN_S: Final = 2.0
 #: The rows of a page for each MiB/s of the rate limit: more than within a data center, because round trips are long.
 ROWS_PER_MIB_PER_S: Final = 128
@@ -93,6 +94,7 @@ class Filling(Route):
         self._copying = Copying(kernel, store, comparison.keys, self, rows.FILLED_UNTIL, rate, page_rows)
         #: By shard: the nodes of other data centers whose roots differ from this node's.
         self._sources: dict[int, list[str]] = {}
+        self._bytes_per_s = rate * 1024 * 1024
         self._has_room_at = 0.0
         self._has_begun = False
         #: Whether there is a page to request, or in flight.
@@ -101,13 +103,15 @@ class Filling(Route):
     @property
     def is_going(self) -> bool:
         """Whether this node, or another replica of its shards, is copying pages."""
-        return self.is_active or self._step.now.monotonic_s < self._anti_entropy.filled_at + NEXT_PAGE_WITHIN_S
+        return self.is_active or self._step.now.monotonic_s < self._anti_entropy.pages_until_s
 
-    def page_for(self, request: ReadShard) -> PartitionRows:
+    def page_for(self, request: ReadShard) -> LeafReply:
         """Return the page that a node of another data center asks for; its shard must be shared with that one."""
         if not self._cluster.is_home(request.shard):
-            return PartitionRows(request.id, [], None)
-        return page_of(self._store, self._cluster.shards, request, self._entry_bytes_max)
+            return LeafReply(request.id, request.shard, [], [], False)
+        page = page_of(self._store, self._cluster.shards, request, self._entry_bytes_max)
+        rest: list[object] = [] if page.end is None else [Span(page.end, b"\xff").to_wire()]
+        return LeafReply(request.id, request.shard, page.rows, rest, False)
 
     def begin(self) -> None:
         """Copy the shared shards of which this node is the first replica, as soon as their sources are known."""
@@ -125,6 +129,8 @@ class Filling(Route):
         """Take the other node of an exchange as a source of the shards that differ."""
         if not findings.reads_pages or findings.is_unfilled:
             return
+        if not self._sources:
+            self._anti_entropy.expect_pages(NEXT_PAGE_WITHIN_S)  # other replicas find their sources now, too
         self._copying.silent.discard(findings.peer)
         for shard in findings.asked:
             sources = self._sources.setdefault(shard, [])
@@ -132,15 +138,18 @@ class Filling(Route):
                 sources.append(findings.peer)
         self.is_active = self._copying.has_work
 
-    def answered(self, source: str, page: PartitionRows) -> None:
-        """Take a page, unless its request has timed out.
+    def answered(self, source: str, page: LeafReply) -> bool:
+        """Take a page; return False if it answers no request for one that is in flight.
 
         Raises:
             CrdtkvError: it is malformed.
         """
         call = self._kernel.calls.get(page.id)
-        if isinstance(call, PageCall):
-            call.answered(source, page)
+        if not isinstance(call, PageCall) or call.shard != page.shard:
+            return False
+        rest = span_in(page.wanted[0]) if page.wanted else None
+        call.answered(source, PartitionRows(page.id, page.entries, None if rest is None else rest.after))
+        return True
 
     def next_timer(self) -> float | None:
         """Return when to request the next page; the end of one in flight is an event."""
@@ -180,12 +189,14 @@ class Filling(Route):
             replica.merge(key, Entry.from_peer(encoded, key.type_tag), reports=True)
         self._step.stats.count("entries_filled", new)
         others = [name for name in cluster.replicas(shard) if name != cluster.node and cluster.is_alive(name)]
-        if not others or not page:
+        if not others:
             then()
             return new
         call = _PassOnCall(self._kernel, others, then)
         call.listen()
-        message = GiveEntries(call.number, shard, [[key.storage_key, encoded] for key, encoded in page])
+        pause_s = PAGES_IN_FLIGHT * sum([len(encoded) for _, encoded in page]) / self._bytes_per_s
+        entries: list[object] = [[key.storage_key, encoded] for key, encoded in page]
+        message = FillPage(call.number, shard, entries, int(1000 * (NEXT_PAGE_WITHIN_S + pause_s)))
         for name in others:
             self._step.effects.send_when_durable(name, message)
         return new

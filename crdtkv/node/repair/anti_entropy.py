@@ -25,13 +25,16 @@ from crdtkv.merkle.forest import MerkleForest
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.repair.copying import FIRST_PAGE_ROWS, Copying, LocalRoute, arrivals_in
 from crdtkv.node.repair.exchange import Bounds, ExchangeCall, Findings, Taken, answer
+from crdtkv.node.repair.spans import NEVER_S
 from crdtkv.node.repair.tree_builder import TreeBuilder
 from crdtkv.node.repair.tree_comparison import Item, TreeComparison
 from crdtkv.node.replica.replica import Replica
 from crdtkv.ring.token import identity_in
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store
+from crdtkv.wire.bulk_messages import FillPage
 from crdtkv.wire.messages import Message
+from crdtkv.wire.node_messages import GiveEntries
 
 #: The shards of one exchange, and its other bounds: between two replicas no entry is too large.
 SHARDS_PER_EXCHANGE = 1024
@@ -40,6 +43,8 @@ BOUNDS = Bounds(trees=8, entries=2_000, size_bytes=4 * 1024 * 1024, entry_bytes=
 PAUSE_S = 0.01
 #: A low rate limit makes the pages of a copy smaller, so that it also holds over short times.
 ROWS_PER_MIB_PER_S = 16
+#: The longest that comparisons wait for the next page of another data center.
+PAGES_WITHIN_MAX_S = 60.0
 
 
 class AntiEntropy(Scheduled):
@@ -61,8 +66,8 @@ class AntiEntropy(Scheduled):
         self._route = LocalRoute(kernel, replica, comparison.pages)
         rate, page_rows = config.max_mib_per_s, int(config.max_mib_per_s * ROWS_PER_MIB_PER_S)
         self._copying = Copying(kernel, store, comparison.keys, self._route, rows.COPIED_UNTIL, rate, page_rows)
-        #: When another replica last gave this node a page of mostly new keys.
-        self.filled_at = -1e9
+        #: Until when pages of another data center are expected (`geo_replication.filling`).
+        self.pages_until_s = NEVER_S
         self._exchange_at = kernel.step.now.monotonic_s + config.interval_s
         self._to_exchange: list[str] = []
         self._is_exchanging = False
@@ -151,7 +156,14 @@ class AntiEntropy(Scheduled):
         Raises:
             CrdtkvError: it is malformed.
         """
+        if isinstance(request, FillPage):
+            self.expect_pages(request.next_within_ms / 1000)
+            request = GiveEntries(request.id, request.shard, request.entries)
         answer(self, self._comparison, node, request)
+
+    def expect_pages(self, within_s: float) -> None:
+        """Note that pages of another data center are on their way to the replicas of this node's shards."""
+        self.pages_until_s = max(self.pages_until_s, self._step.now.monotonic_s + min(within_s, PAGES_WITHIN_MAX_S))
 
     # The methods of `Channel`.
 
@@ -192,12 +204,10 @@ class AntiEntropy(Scheduled):
         if {key.shard for key, _ in page} != {shard}:
             return False
         try:
-            new = self._route.merge(shard, page)
+            self._route.merge(shard, page)
         except InsufficientStorage:
             then(Taken(0, 0, is_whole=False))
             return True
-        if 2 * new >= len(page):
-            self.filled_at = self._step.now.monotonic_s
         then(Taken(len(page), sum([len(encoded) for _, encoded in page]), is_whole=True))
         return True
 
@@ -244,7 +254,9 @@ class AntiEntropy(Scheduled):
 
     def _begin_exchange(self, now_s: float) -> None:
         self._exchange_at = now_s + self._config.interval_s
-        peer = self._next_peer()
+        # While pages of another data center arrive, replicas differ by those that are on their way.
+        is_paged = self._cluster.is_being_filled and now_s < self.pages_until_s
+        peer = None if is_paged and not self._full_comparisons else self._next_peer()
         if peer is None:
             return
         wanted = sorted(self._full_comparisons[peer]) if peer in self._full_comparisons else self._shared[peer]

@@ -19,7 +19,10 @@ from crdtkv.merkle.segments import LEAF_WIDTH, POSITIONS, SEGMENT_BYTES, positio
 from crdtkv.node.kernel.cluster_view import ClusterView
 from crdtkv.node.repair.spans import Span, spans_of
 from crdtkv.node.replica.placements import placements_in
-from crdtkv.storage.store import Store
+from crdtkv.ring.shards import Shards
+from crdtkv.ring.token import TOKEN_BYTES
+from crdtkv.storage import rows
+from crdtkv.storage.store import Row, Store
 from crdtkv.wire.node_messages import LeafReply, SegmentsRequest
 
 PIECES: Final = 32
@@ -104,6 +107,20 @@ class ComparedTrees:
             for index, digest in enumerate(tree.segments.digests(first, width, count)):
                 found[index] ^= digest
         return found
+
+
+def of_shards(found: list[Row], shards: Shards, wanted: tuple[int, ...]) -> list[Row]:
+    """Return `(storage key, entry)` of those data rows of one partition that belong to some of its shards."""
+    page: list[Row] = []
+    bucket, is_wanted = b"", False
+    for row, entry in found:
+        storage_key = rows.storage_key_in(row)
+        if not bucket or not storage_key.startswith(bucket, TOKEN_BYTES):
+            bucket = storage_key[TOKEN_BYTES : storage_key.find(b"\0", TOKEN_BYTES) + 1]
+            is_wanted = shards.shard_of(storage_key) in wanted
+        if is_wanted:
+            page.append((storage_key, entry))
+    return page
 
 
 def _is_piece(first: int, width: int) -> bool:

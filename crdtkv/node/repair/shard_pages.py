@@ -12,7 +12,7 @@ from crdtkv.hashing import DIGEST_BYTES, digest_of, entry_digest
 from crdtkv.merkle.forest import LEAVES, leaf_of, leaf_range
 from crdtkv.node.kernel.calls import MOVED
 from crdtkv.node.kernel.kernel import Kernel
-from crdtkv.node.repair.compared_trees import ComparedTrees
+from crdtkv.node.repair.compared_trees import ComparedTrees, of_shards
 from crdtkv.node.replica.commits import Commits
 from crdtkv.ring.shards import Shards
 from crdtkv.ring.token import TOKEN_BYTES, partition_in
@@ -30,13 +30,11 @@ def page_of(store: Store, shards: Shards, request: ReadShard, entry_bytes_max: i
     is_last = is_whole(found, limit, PAGE_BYTES)
     if len(found) > 1 and len(found[-1][1]) > PAGE_BYTES:
         found, is_last = found[:-1], False
-    page = [[rows.storage_key_in(row), entry] for row, entry in found]
-    end = None if is_last else page[-1][0]
+    end = None if is_last else rows.storage_key_in(found[-1][0])
     if end is not None and shards.shard_of(end) != request.shard:
         end = end[:TOKEN_BYTES] + b"\xff"  # the other node may not be allowed to see this key
-    wanted: list[object] = [
-        row for row in page if shards.shard_of(row[0]) == request.shard and len(row[1]) <= entry_bytes_max
-    ]
+    page = of_shards(found, shards, (request.shard,))
+    wanted: list[object] = [[key, entry] for key, entry in page if len(entry) <= entry_bytes_max]
     return PartitionRows(request.id, wanted, end)
 
 
@@ -100,9 +98,8 @@ class ShardPages:
             found = self._store.scan(low, high, limit) if low < high else []
             if not is_whole(found, limit):
                 return None
-            for row, entry in found:
-                if self._trees.covers(shard, rows.storage_key_in(row)):
-                    digest ^= entry_digest(rows.storage_key_in(row), entry)
+            for storage_key, entry in of_shards(found, shards, self._trees.covered(shard)):
+                digest ^= entry_digest(storage_key, entry)
         return digest
 
     def _refuses(self, node: str, number: int, shard: int) -> bool:

@@ -17,7 +17,7 @@ from crdtkv.logs.log_text import LineRate
 from crdtkv.merkle.forest import LEAVES, MerkleForest, leaf_range
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import KeyCheck
-from crdtkv.node.repair.compared_trees import ComparedTrees
+from crdtkv.node.repair.compared_trees import ComparedTrees, of_shards
 from crdtkv.node.repair.spans import Bookmarks, Span
 from crdtkv.node.replica.entry_pages import EntryPages
 from crdtkv.node.replica.held_shards import HeldShards
@@ -318,10 +318,7 @@ class TreeComparison:
             # The other node may not be allowed to see this key: stop after its token instead.
             until = until[:TOKEN_BYTES] + b"\xff"
             found += scan_all(self._store, found[-1][0] + b"\0", rows.data_row(until))
-        covered = self.trees.covered(shard)
-        page = [(rows.storage_key_in(row), entry) for row, entry in found]
-        size = sum([len(entry) for _, entry in page])
-        return [row for row in page if shards.shard_of(row[0]) in covered], until, size
+        return of_shards(found, shards, self.trees.covered(shard)), until, sum([len(entry) for _, entry in found])
 
 
 def _parsed_digests(digests: list[object]) -> dict[bytes, _Known]:

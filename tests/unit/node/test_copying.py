@@ -7,17 +7,19 @@ from typing import Any
 import pytest
 
 from crdtkv.crdt.entry import Entry
+from crdtkv.hashing import digest_of
 from crdtkv.ids import identity_of
 from crdtkv.node.kernel.events import DiskSpace, Received, TopologyChanged
 from crdtkv.node.repair.copying import FIRST_PAGE_ROWS, Copying
 from crdtkv.node.replica.replica import Replica
 from crdtkv.ring.token import identity_in, storage_key_of
 from crdtkv.ring.topology import FILLING
+from crdtkv.sim.monitors.derived_rows import mismatch
 from crdtkv.storage import rows
 from crdtkv.storage.memory import MemoryStore
 from crdtkv.wire.bulk_messages import CheckHeld, ReadShard
 from crdtkv.wire.messages import Message
-from crdtkv.wire.node_messages import GiveEntries, LeafRequest, PartitionRows, Refusal
+from crdtkv.wire.node_messages import DigestReply, GiveEntries, LeafRequest, PartitionRows, Refusal
 from tests.unit.node.bulk_data import AP, AT, derived, merge_into, mixed, plain, written
 from tests.unit.node.several_nodes import Ring
 
@@ -292,3 +294,66 @@ def test_copying_waits_for_a_stalled_store() -> None:
     gauge.is_stalled = lambda: False
     ring.run(3)
     assert count_of(ring, new) == 300
+
+
+def test_a_home_replica_answers_a_handover_from_its_tree_unless_that_differs() -> None:
+    ring = filled(plain(600))
+    home, other = ring.homes[:2]
+    found = [(rows.storage_key_in(row), entry) for row, entry in ring.stores[home].scan(*rows.DATA_RANGE, 1000)]
+    digests = [digest_of(*row) for row in found]
+    store, scan = ring.stores[home], ring.stores[home].scan
+    read: list[int] = []
+    store.scan = lambda *arguments: (page := scan(*arguments), read.append(len(page)))[0]
+
+    def lacking(after: bytes, end: bytes | None, named: list[bytes]) -> list[object]:
+        read.clear()
+        ring.handle(home, Received(other, ring.topology.epoch, [CheckHeld(5, 0, after, end, b"".join(named))]))
+        return ring.sent[-1][2].different
+
+    for first, last in ((0, 600), (0, 301), (100, 477), (333, 600)):
+        span = found[first - 1][0] if first else b"", found[last - 1][0] if last < 600 else None
+        assert lacking(*span, digests[first:last]) == []
+        assert sum(read) < 20
+        assert lacking(*span, [bytes(16), *digests[first + 1 : last]]) == [0]
+        assert lacking(*span, [*digests[first:last], b"\1" * 16]) == [last - first]
+
+
+def test_a_former_replica_is_left_with_no_row_of_any_kind_of_entry() -> None:
+    ring = filled(mixed(12))
+    former = ring.homes[0]
+    for elements in ([bytes([number]) * 30 for number in range(200)], [b"first"], [b"second"]):
+        ring.mutate("add", *elements, key=identity_of("default", "set", "patched"), at=ring.homes[1])
+    ring.mutate("put", b"\x01", key=identity_of("default", "register", "own"), at=former)
+    replica = ring.cores[former].parts.replica
+    actor = replica.actor
+    assert ring.stores[former].scan_keys(*rows.PATCH_RANGE, 1)
+    move(ring)
+    finish(ring)
+    assert {row[:1] for row in ring.stores[former].scan_keys(b"", b"\xff", 1000)}.isdisjoint(b"d e j k t".split())
+    assert not any(replica.entries.get(storage_key_of(identity)) for identity in mixed(12))
+    assert (len(replica.entries.tombstones), replica.actor == actor) == (0, False)
+
+
+def test_an_entry_that_changes_during_its_handover_is_kept() -> None:
+    ring = filled(plain(20))
+    held: list[tuple[str, Message]] = []
+    former, _ = move(ring)
+    ring.loses = lambda sender, _, message: isinstance(message, DigestReply) and not held.append((sender, message))
+    run_until(ring, lambda: len(held) == 3)
+    parts, key = ring.cores[former].parts, identity_of("default", "register", "k7")
+    parts.replica.merge(parts.keys.from_peer(key), written("register", "put", b"\x02", actor=AP))
+    for sender, message in held[:3]:
+        ring.handle(former, Received(sender, ring.topology.epoch, [message]))
+    assert count_of(ring, former) == 1
+    assert former in ring.holders(key)
+
+
+@pytest.mark.parametrize("segment_entries", [16, 2**-12])
+def test_the_stored_trees_match_after_pages(segment_entries: float) -> None:
+    ring = filled(plain(20), repair={"segment_entries": segment_entries, "rebuild_s": 0.25})
+    ring.run(2)
+    home, other = ring.homes[:2]
+    page = sorted([storage_key_of(identity), entry.to_bytes()] for identity, entry in plain(700).items())
+    ring.handle(home, Received(other, ring.topology.epoch, [GiveEntries(5, 0, [*page, page[-1]])]))
+    assert count_of(ring, home) == 700
+    assert mismatch(ring.stores[home], ring.cores[home].parts.kernel.cluster.shards) == ""
