@@ -2,15 +2,16 @@
 
 Entries travel in pages, and the node that stores a page reports what each merge did. Those that it leaves out are sent
 alone, as are bounded counters, and all entries before cluster version 3; each of these keys is read first for the
-report. A merge never replaces a newer write or deletion.
+report. A merge never replaces a newer write or deletion, so an interrupted restore may continue at any earlier key.
 """
 
 import asyncio
 import time
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 
 from crdtkv.backup.pages import Page, pages_of
+from crdtkv.backup.restore_progress import RestoreProgress
 from crdtkv.backup.tally import Tally
 from crdtkv.causality.hybrid_clock import from_wall_ms
 from crdtkv.client.client import Client
@@ -48,8 +49,27 @@ class Restore:
 
     async def run(self, entries: Iterable[tuple[bytes, Entry]]) -> None:
         """Merge all entries."""
+        await for_each(self._pages(entries), self._restore_page, PAGES_AT_ONCE)
+
+    async def resume(self, read: Callable[[bytes], Iterable[tuple[bytes, Entry]]], progress: RestoreProgress) -> None:
+        """Merge what an earlier attempt has left; `read` returns the entries from a storage key on, in order."""
+
+        async def restore(page: Page) -> None:
+            number = progress.page_begun()
+            await self._restore_page(page)
+            progress.page_done(number, page.next_start, self._tally.counts["failed"] > 0)
+
+        start = progress.begin([client.topology for client in self._clients.values()], self._placements)
+        try:
+            await for_each(self._pages(read(start)), restore, PAGES_AT_ONCE)
+        except BaseException:
+            progress.save()
+            raise
+        progress.finish()
+
+    def _pages(self, entries: Iterable[tuple[bytes, Entry]]) -> Iterator[Page]:
         shards = Shards(next(iter(self._clients.values())).topology.partitions, self._placements)
-        await for_each(pages_of(self._unexpired(entries), shards), self._restore_page, PAGES_AT_ONCE)
+        return pages_of(self._unexpired(entries), shards)
 
     def _unexpired(self, entries: Iterable[tuple[bytes, Entry]]) -> Iterator[tuple[bytes, Entry]]:
         for found in entries:

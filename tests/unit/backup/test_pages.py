@@ -28,3 +28,13 @@ def test_a_page_is_of_one_shard_and_full_unless_it_is_the_last_one() -> None:
 def test_large_entries_make_short_pages() -> None:
     large = written("register", "put", bytes(PAGE_BYTES // 2))
     assert [len(page.entries) for page in pages_of([(key, large) for key in plain(5)], Shards(1))] == [2, 2, 1]
+
+
+def test_all_keys_before_the_next_start_of_a_page_are_in_it_or_in_earlier_ones() -> None:
+    shards = Shards(2, {"narrow": Placement((), 1)})
+    entries = sorted((plain(3 * PAGE_ROWS) | plain(50, "narrow")).items(), key=lambda item: storage_key_of(item[0]))
+    left = {storage_key_of(identity) for identity, _ in entries}
+    for page in pages_of(entries, shards):
+        left -= {storage_key_of(identity) for identity, _ in page.entries}
+        assert all(storage_key >= page.next_start for storage_key in left)
+    assert page.next_start > b"\xf0"

@@ -1,0 +1,45 @@
+"""`crdtkv backup restore` continues where it was interrupted."""
+
+import asyncio
+from functools import partial
+from pathlib import Path
+
+import pytest
+from typer.testing import CliRunner
+
+import crdtkv
+from crdtkv.backup import restoring
+from crdtkv.backup.pages import Page
+from crdtkv.cli.app import app
+from crdtkv.local.cluster import LocalCluster
+from tests.integration.program import run
+from tests.services.test_backup import alone
+
+pytestmark = pytest.mark.asyncio
+
+
+async def test_an_interrupted_restore_sends_only_the_rest(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
+    values = {f"k{number}": number for number in range(200)}
+    async with LocalCluster(alone(), tmp_path / "first") as first, crdtkv.connect(first.config) as kv:
+        await kv.put_many(values)
+        (copy,) = (await run("backup", "create", "resumed", "--json", cwd=first.directory)).json
+    restore_page, sent = restoring.Restore._restore_page, []
+
+    async def interrupted(self: restoring.Restore, page: Page) -> None:
+        if len(sent) >= 100:
+            raise crdtkv.Unavailable(1, 0)
+        await restore_page(self, page)
+        sent.extend(page.entries)
+
+    monkeypatch.setattr(restoring.Restore, "_restore_page", interrupted)
+    monkeypatch.setattr(restoring, "PAGES_AT_ONCE", 1)
+    async with LocalCluster(alone(), tmp_path / "second") as second, crdtkv.connect(second.config) as kv:
+        arguments = ["backup", "restore", copy["directory"], "--config", str(second.directory / "datacenters.yaml")]
+        assert (await asyncio.to_thread(CliRunner().invoke, app, arguments)).exit_code
+        restore = partial(run, *arguments, "--json", cwd=second.directory)
+        resumed = await restore()
+        assert "resuming an interrupted restore" in resumed.err
+        assert (resumed.json["written"], resumed.json["unchanged"]) == (200 - len(sent), 1)
+        assert await kv.get_many(values) == values
+        assert (await restore()).json["unchanged"] == 200
