@@ -20,6 +20,7 @@ from crdtkv.sim.monitors.durable_entries import DurableEntries
 from crdtkv.sim.monitors.home_replicas import HomeReplicas
 from crdtkv.sim.monitors.operation_log import OperationLog
 from crdtkv.sim.monitors.releasing import Releasing
+from crdtkv.sim.monitors.removals import Removals
 from crdtkv.sim.monitors.retrying import Retrying
 from crdtkv.sim.monitors.step_invariants import StepInvariants
 from crdtkv.sim.monitors.superseding import Superseding
@@ -35,7 +36,7 @@ class Monitors(WorldObserver):
     """The monitors of one run."""
 
     def __init__(self, world: WorldView) -> None:
-        homes = HomeReplicas(world)
+        homes = self.homes = HomeReplicas(world)
         self.collecting = Collecting(world, homes)
         self.retrying = Retrying(world)
         self.operation_log = OperationLog(world, self.collecting)
@@ -52,6 +53,7 @@ class Monitors(WorldObserver):
             DurableEntries(world),
             self.operation_log,
             Superseding(world, homes),
+            Removals(world, homes),
             DerivedRows(world),
             self.watch,
             self.times,

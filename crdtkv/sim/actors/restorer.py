@@ -1,0 +1,80 @@
+"""`Restorer`: takes a backup of one node, and later restores it in pages into some data center, while clients write.
+
+The backup holds nothing new, so all invariants hold as without it: no newer write or deletion may be undone. It does
+reach replicas that lack its entries. What a node reports as restored must be durable at a majority (`restore`).
+"""
+
+from collections.abc import Mapping
+from functools import partial
+from random import Random
+from typing import Any
+
+from crdtkv.client.core.calls import Call as CoreCall
+from crdtkv.client.core.waiting import RestorePage
+from crdtkv.crdt.bounded_counter import BoundedCounter
+from crdtkv.errors import CrdtkvError
+from crdtkv.ring.token import identity_in, partition_in
+from crdtkv.sim.actors.client_host import ClientHost
+from crdtkv.sim.monitors.home_replicas import HomeReplicas
+from crdtkv.sim.plan.workload import Call
+from crdtkv.sim.world.sim_world import SimWorld
+from crdtkv.sim.world.stored import parse, violated
+from crdtkv.storage import rows
+from crdtkv.storage.store import Row
+
+TIMEOUT_S = 2.0
+#: The time from a call to a backup, and from that to its restore.
+DELAYS_S = (0.0, 0.01, 0.1, 1.0)
+
+
+class Restorer:
+    """The restores of one run; they use the links of a client."""
+
+    def __init__(self, hosts: Mapping[str, ClientHost], world: SimWorld, homes: HomeReplicas) -> None:
+        self._hosts = hosts
+        self._world = world
+        self._homes = homes
+        self._random = Random(f"restores {world.plan.seed}")
+        self._running: dict[CoreCall, list[Row]] = {}
+
+    def after(self, call: Call) -> None:
+        """Back up a node of the data center of a call that has begun, soon, in a share of the cases."""
+        plan = self._world.plan
+        # By design, a backup brings back what was lost, and deleted keys whose tombstones were collected.
+        if not plan.collects and not plan.loses_data and self._random.random() < plan.shape.restore_share:
+            self._world.scheduler.after(self._random.choice(DELAYS_S), partial(self._back_up, call.datacenter))
+
+    # What the host reports (`CallUser`):
+
+    def ended(self, call: CoreCall, result: Any, error: CrdtkvError | None) -> None:
+        """Check the disks of the data center that has answered."""
+        page = self._running.pop(call)
+        if error is not None:
+            return
+        assert isinstance(call, RestorePage)
+        assert call.view is not None
+        for (row, entry), outcome in zip(page, result.outcomes, strict=True):
+            if outcome and not self._homes.majority_has(call.view.name, row, parse(entry)):
+                violated("restore", f"{row!r} is {outcome} in {call.view.name}, but no majority there has it")
+            self._world.count("restored_entries_written", outcome == "written")
+
+    def page(self, call: CoreCall, page: Any) -> None:
+        """Ignore pages of scans; a restore has none."""
+
+    def _back_up(self, datacenter: str) -> None:
+        world, random = self._world, self._random
+        node = random.choice([one for one in world.nodes.values() if one.place.datacenter == datacenter])
+        pages: dict[int, list[Row]] = {}
+        for row, entry in node.disk.durable_rows(*rows.DATA_RANGE):
+            if parse(entry).type_tag != BoundedCounter.type_tag and b"default\0" in row:
+                partition = partition_in(rows.storage_key_in(row), world.plan.shape.partitions)
+                pages.setdefault(partition, []).append((row, entry))
+        target = random.choice([name for name in world.plan.holders if name != world.hidden])
+        world.scheduler.after(random.choice(DELAYS_S), partial(self._restore, target, [*pages.values()]))
+
+    def _restore(self, datacenter: str, pages: list[list[Row]]) -> None:
+        for page in pages:
+            flat: list[Any] = [item for row, entry in page for item in (identity_in(rows.storage_key_in(row)), entry)]
+            call = RestorePage(flat[0], flat, TIMEOUT_S)
+            self._running[call] = page
+            self._hosts[datacenter].begin(self, call)

@@ -1,0 +1,69 @@
+"""`Removals`: a node removes an expired entry only when that is certain to destroy nothing (`expiry`).
+
+- Readers at that node see nothing of it.
+- If that node made the write that lasts longest, its time to live has passed in virtual time, whatever the clocks did.
+- The node has seen all that any home replica, in any data center, had on its disk when that time to live ended.
+"""
+
+from crdtkv.causality.hybrid_clock import from_wall_ms
+from crdtkv.node.core import NodeCore
+from crdtkv.node.kernel.keys import PlacedKey
+from crdtkv.node.replica.write_observer import MadeOperation
+from crdtkv.sim.monitors.home_replicas import HomeReplicas
+from crdtkv.sim.monitors.monitor import Monitor
+from crdtkv.sim.world.stored import Stored, descends, parse, violated
+from crdtkv.sim.world.view import NodeView, WorldView
+from crdtkv.storage import rows
+from crdtkv.storage.memory import Batch
+
+
+class Removals(Monitor):
+    """The writes with a time to live of one run, and their removals."""
+
+    def __init__(self, world: WorldView, homes: HomeReplicas) -> None:
+        super().__init__(world)
+        self._homes = homes
+        #: By node, row and expiry: when the time to live of a write ends in virtual time.
+        self._ends_s: dict[tuple[str, bytes, int], float] = {}
+        #: By row: when which node has made which entry durable.
+        self._durable: dict[bytes, list[tuple[float, NodeView, bytes]]] = {}
+        #: By process: its number of removals. A node counts one just before it makes it.
+        self._counted: dict[NodeCore, int] = {}
+
+    def durable(self, node: NodeView, batch: Batch) -> None:
+        """Note the entries of a batch."""
+        for row, value in batch.items():
+            if rows.is_data(row) and value is not None:
+                self._durable.setdefault(row, []).append((self._world.now, node, value))
+
+    def made(self, node: NodeView, key: PlacedKey, operation: MadeOperation) -> None:
+        """Note a write with a time to live, or check a removal."""
+        assert node.core is not None
+        name, row = node.place.node, rows.data_row(key.storage_key)
+        if operation.ttl_ms:
+            expires_at = operation.now + from_wall_ms(operation.ttl_ms)
+            self._ends_s[name, row, expires_at] = self._world.now + operation.ttl_ms / 1000
+        count = node.core.stats.counters.get("expired_values_dropped", 0)
+        if count == self._counted.get(node.core, 0):
+            return
+        self._counted[node.core] = count
+        stored = parse(operation.stored.to_bytes())
+        if stored.live(operation.now):
+            violated("expiry", f"{name} removes {row!r}, of which readers see {stored.live(operation.now)}")
+        end_s = self._ends_s.get((name, row, operation.stored.expires_at or 0))
+        if end_s is None:
+            return
+        if self._world.now < end_s - 0.25:  # clocks drift by up to 5% of at most 5 s
+            violated("expiry", f"{name} removes {row!r} {end_s - self._world.now:.3f} s before its time")
+        if not self._loses_data and not self._world.plan.collects:
+            self._has_seen_all(name, row, stored, end_s - 0.25)
+
+    def _has_seen_all(self, name: str, row: bytes, stored: Stored, until_s: float) -> None:
+        core = self._world.nodes[name].core
+        assert core is not None
+        for at_s, holder, entry in self._durable.get(row, ()):
+            datacenter, other = holder.place.datacenter, holder.place.node
+            is_known = datacenter in core.peers or datacenter == core.topology.datacenter
+            is_home = is_known and other in self._homes.newest(datacenter, row)
+            if at_s < until_s and is_home and not descends(stored, parse(entry)):
+                violated("expiry", f"{name} removes {row!r} without having seen what {other} had before it expired")

@@ -1,0 +1,70 @@
+"""Planted bugs of pages, collection queries and the removal of expired values (`planted_bugs`)."""
+
+from typing import Any
+
+from crdtkv.crdt import queries
+from crdtkv.node.geo_replication.filling import Filling
+from crdtkv.node.geo_rpc.applying import Applier
+from crdtkv.node.geo_rpc.restoring import Restoring
+from crdtkv.node.replica.entry_pages import EntryPages
+from crdtkv.node.tombstone_gc.expired_values import ExpiredValues
+
+from .planting import Bug, replaced
+
+
+def _overwriting(owner: type, name: str) -> Any:
+    method = getattr(owner, name)
+
+    def wrong(*arguments: Any) -> Any:
+        with replaced(EntryPages, "_present", lambda self, storage_keys: (set(), max(storage_keys))):
+            return method(*arguments)
+
+    return replaced(owner, name, wrong)
+
+
+def fill_that_overwrites() -> Any:
+    """A page of another data center is stored as if none of its keys were here."""
+    return _overwriting(Filling, "store")
+
+
+def restore_that_overwrites() -> Any:
+    """A page of a backup is stored as if none of its keys were here."""
+    return _overwriting(Restoring, "restore")
+
+
+def restore_that_keeps_new_keys_to_itself() -> Any:
+    """The entries that a node stores as a page are not sent to the other replicas."""
+    apply = Applier.apply
+    return replaced(Applier, "apply", lambda *arguments: apply(*arguments[:7]))
+
+
+def query_that_counts_expired_members() -> Any:
+    """Queries about a whole collection ignore expiries."""
+    return replaced(queries, "_unexpired", lambda entry, state, now: state)
+
+
+def removal_that_trusts_the_clock() -> Any:
+    """An expired value is removed although the wall clock has jumped."""
+    return replaced(ExpiredValues, "_steady_ms", lambda self: 1 << 50)
+
+
+def removal_without_a_comparison() -> Any:
+    """An expired value is removed although another replica may hold a renewal."""
+    return replaced(ExpiredValues, "_is_compared_since", lambda self, storage_key, since_s: True)
+
+
+#: Bug: within how many seeds it must be found.
+BUGS_OF_BULK: dict[Bug, int] = {
+    fill_that_overwrites: 300,
+    restore_that_overwrites: 100,
+    restore_that_keeps_new_keys_to_itself: 150,
+    query_that_counts_expired_members: 150,
+    removal_that_trusts_the_clock: 400,
+    removal_without_a_comparison: 400,
+}
+
+CLASSES_OF_BULK: dict[Bug, str] = {
+    fill_that_overwrites: "added",
+    removal_that_trusts_the_clock: "clocks",
+    removal_without_a_comparison: "streams",
+}
