@@ -20,7 +20,7 @@ from crdtkv.node.geo_rpc.bus_link import BusLink
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.repair.anti_entropy import AntiEntropy
 from crdtkv.node.repair.copying import PAGES_IN_FLIGHT, Copying, PageCall, Route
-from crdtkv.node.repair.exchange import Findings, ListeningCall
+from crdtkv.node.repair.exchange import SILENCE_S, Findings, ListeningCall
 from crdtkv.node.repair.shard_pages import page_of
 from crdtkv.node.repair.spans import Span, span_in
 from crdtkv.node.repair.tree_comparison import TreeComparison
@@ -34,8 +34,9 @@ from crdtkv.wire.node_messages import EntriesTaken, LeafReply, PartitionRows
 
 #: The pause while the disk takes no pages.
 STALLED_S: Final = 0.05
-#: For how long after a page the next one is expected, beyond the pause of the rate limit.
-NEXT_PAGE_WITHIN_S: Final = 2.0
+#: Within what time the first page is expected; and the next one, even from another source, beyond the rate limit.
+FIRST_PAGE_WITHIN_S: Final = 2.0
+NEXT_PAGE_WITHIN_S: Final = SILENCE_S + 1.0
 #: The rows of a page for each MiB/s of the rate limit: more than within a data center, because round trips are long.
 ROWS_PER_MIB_PER_S: Final = 128
 
@@ -130,7 +131,7 @@ class Filling(Route):
         if not findings.reads_pages or findings.is_unfilled:
             return
         if not self._sources:
-            self._anti_entropy.expect_pages(NEXT_PAGE_WITHIN_S)  # other replicas find their sources now, too
+            self._anti_entropy.expect_pages(FIRST_PAGE_WITHIN_S)  # other replicas find their sources now, too
         self._copying.silent.discard(findings.peer)
         for shard in findings.asked:
             sources = self._sources.setdefault(shard, [])

@@ -75,8 +75,9 @@ class Filled(World):
         return [identity_in(rows.storage_key_in(row)) for row in found]
 
 
-def test_each_entry_crosses_once_and_every_replica_ends_like_the_source() -> None:
-    world = Filled(mixed(25))
+@pytest.mark.parametrize("partitions", [1, 16])
+def test_each_entry_crosses_once_and_every_replica_ends_like_the_source(partitions: int) -> None:
+    world = Filled(mixed(25), partitions=partitions)
     world.finish()
     assert world.entries_crossed == world.counted("entries_filled") == 200
     assert not world.has_crossed(LeafRequest)
