@@ -1,4 +1,4 @@
-"""`Restorer`: takes a backup of one node, and later restores it in pages into some data center, while clients write.
+"""`Restorer`: backs up a partition of one node, and later restores it into some data center, while clients write.
 
 The backup holds nothing new, so all invariants hold as without it: no newer write or deletion may be undone. It does
 reach replicas that lack its entries. What a node reports as restored must be durable at a majority (`restore`).
@@ -13,7 +13,8 @@ from crdtkv.client.core.calls import Call as CoreCall
 from crdtkv.client.core.waiting import RestorePage
 from crdtkv.crdt.bounded_counter import BoundedCounter
 from crdtkv.errors import CrdtkvError
-from crdtkv.ring.token import identity_in, partition_in
+from crdtkv.ids import identity_of
+from crdtkv.ring.token import identity_in, partition_at
 from crdtkv.sim.actors.client_host import ClientHost
 from crdtkv.sim.monitors.home_replicas import HomeReplicas
 from crdtkv.sim.plan.workload import Call
@@ -24,7 +25,8 @@ from crdtkv.storage.store import Row
 
 TIMEOUT_S = 2.0
 #: The time from a call to a backup, and from that to its restore.
-DELAYS_S = (0.0, 0.01, 0.1, 1.0)
+BACKED_UP_AFTER_S = (0.003, 0.02, 0.1)
+RESTORED_AFTER_S = (0.0, 0.0, 0.1, 1.0)
 
 
 class Restorer:
@@ -38,11 +40,11 @@ class Restorer:
         self._running: dict[CoreCall, list[Row]] = {}
 
     def after(self, call: Call) -> None:
-        """Back up a node of the data center of a call that has begun, soon, in a share of the cases."""
+        """Back up the partition of a call that has begun, soon, in a share of the cases."""
         plan = self._world.plan
         # By design, a backup brings back what was lost, and deleted keys whose tombstones were collected.
-        if not plan.collects and not plan.loses_data and self._random.random() < plan.shape.restore_share:
-            self._world.scheduler.after(self._random.choice(DELAYS_S), partial(self._back_up, call.datacenter))
+        if call.key and not plan.collects and not plan.loses_data and self._random.random() < plan.shape.restore_share:
+            self._world.scheduler.after(self._random.choice(BACKED_UP_AFTER_S), partial(self._back_up, call))
 
     # What the host reports (`CallUser`):
 
@@ -61,20 +63,21 @@ class Restorer:
     def page(self, call: CoreCall, page: Any) -> None:
         """Ignore pages of scans; a restore has none."""
 
-    def _back_up(self, datacenter: str) -> None:
-        world, random = self._world, self._random
-        node = random.choice([one for one in world.nodes.values() if one.place.datacenter == datacenter])
-        pages: dict[int, list[Row]] = {}
-        for row, entry in node.disk.durable_rows(*rows.DATA_RANGE):
-            if parse(entry).type_tag != BoundedCounter.type_tag and b"default\0" in row:
-                partition = partition_in(rows.storage_key_in(row), world.plan.shape.partitions)
-                pages.setdefault(partition, []).append((row, entry))
+    def _back_up(self, call: Call) -> None:
+        world, random, partitions = self._world, self._random, self._world.plan.shape.partitions
+        node = random.choice([one for one in world.nodes.values() if one.place.datacenter == call.datacenter])
+        partition = partition_at(identity_of("default", call.type, call.key), partitions)
+        page = [
+            (row, entry)
+            for row, entry in node.disk.durable_rows(*rows.partition_range(partition, partitions))
+            if b"default\0" in row and parse(entry).type_tag != BoundedCounter.type_tag
+        ]
         target = random.choice([name for name in world.plan.holders if name != world.hidden])
-        world.scheduler.after(random.choice(DELAYS_S), partial(self._restore, target, [*pages.values()]))
+        if page:
+            world.scheduler.after(random.choice(RESTORED_AFTER_S), partial(self._restore, target, page))
 
-    def _restore(self, datacenter: str, pages: list[list[Row]]) -> None:
-        for page in pages:
-            flat: list[Any] = [item for row, entry in page for item in (identity_in(rows.storage_key_in(row)), entry)]
-            call = RestorePage(flat[0], flat, TIMEOUT_S)
-            self._running[call] = page
-            self._hosts[datacenter].begin(self, call)
+    def _restore(self, datacenter: str, page: list[Row]) -> None:
+        flat: list[Any] = [item for row, entry in page for item in (identity_in(rows.storage_key_in(row)), entry)]
+        call = RestorePage(flat[0], flat, TIMEOUT_S)
+        self._running[call] = page
+        self._hosts[datacenter].begin(self, call)
