@@ -33,7 +33,9 @@ from crdtkv.ring.token import identity_in
 QUEUED_FROM: Final = 3
 #: A change of the difference between the two clocks by this share of the margin is a jump; two may go unnoticed.
 JUMP_SHARE: Final = 0.2
+#: The bounds of a batch: reminders, and bytes of entries, which take long to parse if they are collections.
 BATCH: Final = 128
+BATCH_BYTES: Final = 512 * 1024
 #: The pause after a full batch, and after any other.
 BUSY_PAUSE_S: Final = 0.025
 PAUSE_S: Final = 1.0
@@ -120,7 +122,12 @@ class ExpiredValues(Scheduled):
         """Remove the values that have certainly expired, and send their tombstones to the other home replicas."""
         now, steady_ms, margin_ms = self._step.now, self._steady_ms(), self._queue.margin_ms
         removed: dict[Replicas, list[AppliedEntry]] = {}
+        size_bytes = 0
         for reminder in due if self._may_write else []:
+            if size_bytes >= BATCH_BYTES:
+                self._next_at, self._is_behind = now.monotonic_s + BUSY_PAUSE_S, True
+                break
+            size_bytes += self._replica.entries.held(reminder.storage_key).size
             self._queue.remove(reminder)
             if not self._is_stored(reminder):
                 continue

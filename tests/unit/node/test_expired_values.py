@@ -9,7 +9,7 @@ from crdtkv.crdt.causal import Event
 from crdtkv.crdt.entry import Entry
 from crdtkv.ids import identity_of
 from crdtkv.node.replica.expiry_queue import MARGIN_MS
-from crdtkv.node.tombstone_gc.expired_values import BATCH
+from crdtkv.node.tombstone_gc.expired_values import BATCH, BATCH_BYTES
 from crdtkv.sim.world.shown import values_of
 from crdtkv.storage import rows
 
@@ -59,6 +59,15 @@ def test_more_values_than_a_batch_are_dropped(cluster):
         cluster.mutate("put", VALUE[:300], key=identity_of("default", "register", str(number)), ttl_ms=1000)
     pass_margin(cluster, 1)
     assert cluster.counted("expired_values_dropped") == BATCH + 1
+
+
+def test_one_step_removes_a_bounded_number_of_bytes(cluster):
+    for number in range(3):
+        cluster.mutate("put", bytes(BATCH_BYTES), key=identity_of("default", "register", str(number)), ttl_ms=1000)
+    core, dropped = cluster.cores[cluster.homes[0]], set()
+    cluster.loses = lambda *_: dropped.add(core.stats.counters.get("expired_values_dropped", 0))
+    pass_margin(cluster, 1)
+    assert dropped == {0, 1, 2, 3}
 
 
 @pytest.mark.parametrize("restarts", [False, True])
