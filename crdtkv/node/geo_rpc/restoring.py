@@ -64,7 +64,7 @@ class Restoring:
         for arrival in placed:
             if arrival is None:
                 outcomes.append("")
-            elif rest and arrival is rest[-1]:
+            elif rest and arrival[0] is rest[-1][0]:
                 outcomes.append(self._checked(rest.pop(), arrived))
             else:
                 outcomes.append(WRITTEN)
