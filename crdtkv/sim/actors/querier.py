@@ -6,7 +6,7 @@ a read of those values, so the checkers of reads also find one that is older tha
 """
 
 import math
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 from functools import partial
 from random import Random
@@ -27,7 +27,6 @@ from crdtkv.ids import identity_of
 from crdtkv.quorum.level import level_named
 from crdtkv.sim.actors.client_host import ClientHost
 from crdtkv.sim.actors.recorder import AnswerTimes, Recorder
-from crdtkv.sim.monitors.collecting import Collecting
 from crdtkv.sim.plan.workload import Call
 from crdtkv.sim.world.shown import plain, plain_context, values_of
 from crdtkv.sim.world.sim_world import SimWorld
@@ -70,11 +69,11 @@ class Querier:
         if self._random.random() < self._world.plan.shape.query_share:
             self._world.scheduler.after(self._random.choice(DELAYS_S), partial(self._begin, call))
 
-    def reads(self, made: AllMade, collecting: Collecting) -> list[Operation]:
-        """Check all answers; return them as reads of whole collections."""
+    def reads(self, made: AllMade, completed: Callable[[Operation], Operation]) -> list[Operation]:
+        """Check all answers; return them as reads. `completed` adds the contexts of collected tombstones."""
         found = []
         for answered, query, result in self._answered:
-            read, operations = collecting.completed(answered), made.get((answered.type, answered.key), {})
+            read, operations = completed(answered), made.get((answered.type, answered.key), {})
             dots = dots_of(read.context)
             if not dots.issubset(operations):
                 violated("no-phantom-value", f"no node made all that a query has seen: {read} {read.context}")

@@ -4,7 +4,7 @@ The backup holds nothing new, so all invariants hold as without it: no newer wri
 reach replicas that lack its entries. What a node reports as restored must be durable at a majority (`restore`).
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from functools import partial
 from random import Random
 from typing import Any
@@ -16,10 +16,9 @@ from crdtkv.errors import CrdtkvError
 from crdtkv.ids import identity_of
 from crdtkv.ring.token import identity_in, partition_at
 from crdtkv.sim.actors.client_host import ClientHost
-from crdtkv.sim.monitors.home_replicas import HomeReplicas
 from crdtkv.sim.plan.workload import Call
 from crdtkv.sim.world.sim_world import SimWorld
-from crdtkv.sim.world.stored import parse, violated
+from crdtkv.sim.world.stored import Stored, parse, violated
 from crdtkv.storage import rows
 from crdtkv.storage.store import Row
 
@@ -32,10 +31,12 @@ RESTORED_AFTER_S = (0.0, 0.0, 0.1, 1.0)
 class Restorer:
     """The restores of one run; they use the links of a client."""
 
-    def __init__(self, hosts: Mapping[str, ClientHost], world: SimWorld, homes: HomeReplicas) -> None:
+    def __init__(
+        self, hosts: Mapping[str, ClientHost], world: SimWorld, majority_has: Callable[[str, bytes, Stored], bool]
+    ) -> None:
         self._hosts = hosts
         self._world = world
-        self._homes = homes
+        self._majority_has = majority_has
         self._random = Random(f"restores {world.plan.seed}")
         self._running: dict[CoreCall, list[Row]] = {}
 
@@ -56,7 +57,7 @@ class Restorer:
         assert isinstance(call, RestorePage)
         assert call.view is not None
         for (row, entry), outcome in zip(page, result.outcomes, strict=True):
-            if outcome and not self._homes.majority_has(call.view.name, row, parse(entry)):
+            if outcome and not self._majority_has(call.view.name, row, parse(entry)):
                 violated("restore", f"{row!r} is {outcome} in {call.view.name}, but no majority there has it")
             self._world.count("restored_entries_written", outcome == "written")
 
