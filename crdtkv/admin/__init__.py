@@ -1,7 +1,8 @@
-"""The HTTP endpoints of a node: health, status, Prometheus metrics, and a page for people.
+"""The HTTP endpoints of a node: health, status, Prometheus metrics, and the dashboard.
 
-- `http`: the web application, with limits for connections and requests. `page`: what browsers show.
-- `metrics`: counters of the core as families. `findings`: what an operator should act on.
+- `http`: the server, with limits for connections and requests. `routes`: what it serves. `http_access`: to whom.
+- `page`: what browsers show. `recorder` keeps its past (`history`, `event_log`); `key_browser` lists and reads keys.
+- `metrics`: counters of the core as families. `findings`: what an operator should act on. `rates`: requests per second.
 
-Invariant: HTTP requests read, and change nothing. Imported by the server; `findings` by the CLI, too.
+Invariant: HTTP requests read, and change nothing. Imported by the server; `findings` and `rates` by the CLI, too.
 """

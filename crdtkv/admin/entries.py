@@ -9,8 +9,13 @@ from typing import Any
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import HybridTimestamp, from_wall_ms, wall_ms_of
 from crdtkv.crdt.board import Board
+from crdtkv.crdt.bounded_counter import BoundedCounter
 from crdtkv.crdt.causal import CausalState
+from crdtkv.crdt.counter import Counter
 from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.flags import DisableWinsFlag, EnableWinsFlag
+from crdtkv.crdt.hll import HyperLogLog
+from crdtkv.crdt.joined import MaxRegister, MinRegister
 from crdtkv.crdt.lww import LastWriterWins
 from crdtkv.crdt.map import Map
 from crdtkv.crdt.register import Register
@@ -20,6 +25,14 @@ from crdtkv.encoding import cbor
 from crdtkv.encoding.json_text import json_text
 from crdtkv.errors import CrdtkvError
 from crdtkv.hashing import digest_of
+from crdtkv.ids import printable
+
+#: The key browser previews entries up to the first size and shows them up to the second, because decoding takes the
+#: time of the node's loop. Of a collection it shows the first `ROWS_MAX` members.
+PREVIEW_BYTES_MAX = 4 * 1024
+VALUE_BYTES_MAX = 64 * 1024
+PREVIEW_CHARACTERS = 120
+ROWS_MAX = 500
 
 
 def digest_text(encoded: bytes) -> str:
@@ -92,6 +105,59 @@ def description_of(encoded: bytes) -> dict[str, Any]:
         ],
         "written": [[dot.actor, dot.counter] for dot in sorted(state.dots())],
     }
+
+
+def summary_of(encoded: bytes) -> dict[str, Any] | None:
+    """Return the size, expiry and beginning of a value, for a list of keys; None if it is deleted."""
+    entry = Entry.from_bytes(encoded)
+    if entry.is_tombstone:
+        return None
+    expires_at = entry.expires_at
+    text = _plain_text(entry.state) if len(encoded) <= PREVIEW_BYTES_MAX else None
+    return {
+        "bytes": len(encoded),
+        "expires_at_ms": wall_ms_of(expires_at) if expires_at else None,
+        "preview": text[: PREVIEW_CHARACTERS - 1] + "…" if text and len(text) > PREVIEW_CHARACTERS else text,
+    }
+
+
+def value_of(encoded: bytes | None) -> dict[str, Any]:
+    """Return a value as a table of texts with `columns` and `rows`; `count` includes the rows that are left out."""
+    summary = summary_of(encoded) if encoded else None
+    if encoded is None or summary is None:
+        return {"exists": False}
+    if len(encoded) > VALUE_BYTES_MAX:
+        return {"exists": True, **summary, "columns": [], "rows": [], "count": None}
+    columns, rows = _table_of(Entry.from_bytes(encoded).state)
+    return {"exists": True, **summary, "columns": columns, "rows": rows[:ROWS_MAX], "count": len(rows)}
+
+
+def _table_of(state: CausalState) -> tuple[list[str], list[list[str]]]:
+    match state:
+        case Register():
+            return ["value"], [[_text(version.value)] for version in state.siblings()]
+        case AddWinsSet() | RemoveWinsSet():
+            return ["member"], [[_text(member)] for member in state.members]
+        case Board():
+            return ["member", "score"], [[_text(member), str(score)] for member, score in state.ranking()]
+        case Map():
+            fields = [[printable(name), tag, _plain_text(inner)] for (tag, name), inner in state.shown()]
+            return ["field", "type", "value"], sorted(fields)
+    return ["value"], [[_plain_text(state)]]
+
+
+def _plain_text(state: CausalState) -> str:
+    """Return `content_text` for a place that shows the type anyway: `5` instead of `counter(5)`."""
+    match state:
+        case Counter() | BoundedCounter():
+            return str(state.value)
+        case MaxRegister() | MinRegister():
+            return str(state.joined)
+        case EnableWinsFlag() | DisableWinsFlag():
+            return "on" if state.is_on else "off"
+        case HyperLogLog():
+            return f"about {state.count}"
+    return content_text(state)
 
 
 def content_text(state: CausalState) -> str:

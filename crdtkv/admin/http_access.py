@@ -1,43 +1,72 @@
 """`HttpAccess`: what an HTTP request may see.
 
-Without certificates, everything. With them, monitoring data is for loopback callers and holders of `http.token`; keys
-and values are only for operators who present their own token and are not denied by the access list.
+Without certificates, everything. With them, monitoring data is for loopback callers and holders of `http.token`. Keys
+and values are for users who present their own token and are not denied by the access list: all of them for an operator,
+and for a client those that its roles grant.
 """
 
 import base64
 import hmac
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from starlette.requests import Request
 
 from crdtkv.config.addresses import is_loopback
 from crdtkv.security.certificates import token_in
 from crdtkv.security.operator_tokens import operator_of
+from crdtkv.security.principal import CLIENT, OPERATOR
 
 REDACTED = "(redacted)"
+OPEN, MONITOR, ANONYMOUS = "open", "monitor", "anonymous"
+
+#: Returns the key prefixes of a user, an action and a bucket.
+Grants = Callable[[str, str, str], list[bytes]]
+
+
+class Viewer(NamedTuple):
+    """Who makes a request. `role` is `operator` or `client` with a `name`, else `open`, `monitor` or `anonymous`.
+
+    `granted` returns the key prefixes on which the viewer may take an action (`read`, `admin`) in a bucket.
+    """
+
+    role: str
+    name: str | None
+    may_monitor: bool
+    granted: Callable[[str, str], list[bytes]]
+
+    @property
+    def may_see_all_keys(self) -> bool:
+        """Whether key names need not be redacted."""
+        return self.role in (OPEN, OPERATOR)
 
 
 class HttpAccess:
-    """The checks of one node; `is_denied` looks up a user name in the current access list."""
+    """The checks of one node; `is_denied` and `grants` look up a user name in the current access list."""
 
-    def __init__(self, certificates: Path | None, is_denied: Callable[[str], bool]) -> None:
+    def __init__(self, certificates: Path | None, is_denied: Callable[[str], bool], grants: Grants) -> None:
         self._certificates = certificates
         self._is_denied = is_denied
+        self._grants = grants
 
-    def may_see_data(self, request: Request) -> bool:
-        """Return whether a request may see keys and values."""
+    def viewer(self, request: Request) -> Viewer:
+        """Return who makes a request."""
         if self._certificates is None:
-            return True
-        operator = operator_of(self._certificates, _token_of(request))
-        return operator is not None and not self._is_denied(operator)
+            return Viewer(OPEN, None, True, lambda *_: [b""])
+        token = _token_of(request)
+        operator = operator_of(self._certificates, token)
+        if operator is not None and not self._is_denied(operator):
+            return Viewer(OPERATOR, operator, True, lambda *_: [b""])
+        may_monitor = self._may_monitor(request, self._certificates)
+        client = operator_of(self._certificates, token, CLIENT)
+        if client is not None and not self._is_denied(client):
+            return Viewer(CLIENT, client, may_monitor, partial(self._grants, client))
+        return Viewer(MONITOR if may_monitor else ANONYMOUS, None, may_monitor, lambda *_: [])
 
-    def may_monitor(self, request: Request) -> bool:
-        """Return whether a request may see metrics and status."""
-        if self._certificates is None or self.may_see_data(request):
-            return True
-        given, wanted = _token_of(request), token_in(self._certificates)
+    def _may_monitor(self, request: Request, certificates: Path) -> bool:
+        given, wanted = _token_of(request), token_in(certificates)
         if wanted and hmac.compare_digest(given, wanted.encode()):
             return True
         # The Host check stops DNS rebinding, where another site directs a local browser here.

@@ -9,7 +9,9 @@ from typing import Annotated, Any
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
 Text = Annotated[str, Field(max_length=10_000)]
-Number = Annotated[float, Field(allow_inf_nan=False)]
+#: Bounded, so that no sum or rate of them overflows.
+Number = Annotated[float, Field(ge=-(2**63), le=2**63)]
+Whole = Annotated[int, Field(ge=-(2**63), le=2**63)]
 Texts = Annotated[list[Text], Field(max_length=10_000)]
 
 
@@ -20,7 +22,7 @@ class _Checked(BaseModel):
 class Lag(_Checked):
     """What another data center has not confirmed."""
 
-    rows: int = 0
+    rows: Whole = 0
     age_s: Number = 0.0
     is_complete: bool = True
 
@@ -28,15 +30,93 @@ class Lag(_Checked):
 class HintsKept(_Checked):
     """The hints for one node, and the age of the oldest."""
 
-    rows: int = 0
+    rows: Whole = 0
     age_s: Number = 0.0
 
 
 class Tombstones(_Checked):
     """The tombstones of a node, and for whom they wait."""
 
-    rows: int = 0
-    waiting_for: dict[Text, int] = {}
+    rows: Whole = 0
+    waiting_for: dict[Text, Whole] = {}
+
+
+class Comparison(_Checked):
+    """Anti-entropy with another data center: the shards `left` by node, and the age of the oldest comparison."""
+
+    left: dict[Text, Whole] = {}
+    compared_s: Number | None = None
+
+
+class Backup(_Checked):
+    """When the last backup succeeded, in Unix time."""
+
+    last_success_s: Number | None = None
+
+
+class BucketOptions(_Checked):
+    """The options of a bucket that clients do not need for routing."""
+
+    ttl_s: Number = 0.0
+
+
+class Bucket(_Checked):
+    """A bucket, and what its last change waits for. One without `options` is being dropped."""
+
+    generation: Whole = 0
+    version: Whole = 0
+    options: BucketOptions | None = None
+    pending: Texts = []
+
+
+class Member(_Checked):
+    """What a node believes of another one."""
+
+    state: Text = ""
+
+
+class Latency(_Checked):
+    """How long another node takes to answer a read."""
+
+    usual_ms: Number | None = None
+    p99_ms: Number | None = None
+
+
+class Figures(_Checked):
+    """What the process of a node uses."""
+
+    cpu_seconds: Number = 0.0
+    client_links: Number = 0.0
+    storage_sst_bytes: Number = 0.0
+    storage_blob_bytes: Number = 0.0
+    storage_memtable_bytes: Number = 0.0
+    storage_block_cache_bytes: Number = 0.0
+    storage_pending_compaction_bytes: Number = 0.0
+
+
+class Event(_Checked):
+    """An event that a node has reported."""
+
+    at_ms: Whole
+    kind: Annotated[str, Field(max_length=100)]
+    fields: dict[Text, Text] = {}
+
+
+class Conflict(_Checked):
+    """Concurrent writes of a key that met on a node."""
+
+    bucket: Text = ""
+    type: Text = ""
+    key: Text = ""
+    outcome: Text = ""
+    found_ms: Whole = 0
+
+
+class Conflicts(_Checked):
+    """The number of conflicts by bucket, type and outcome, and the latest ones, the last one first."""
+
+    counts: list[tuple[Text, Text, Text, Whole]] = []
+    latest: Annotated[list[Conflict], Field(max_length=200)] = []
 
 
 class RingChange(_Checked):
@@ -67,7 +147,7 @@ class KeyIndex(_Checked):
     """The state of a node's key index."""
 
     state: Text = "off"
-    percent: int = 0
+    percent: Whole = 0
 
 
 class NodeStatus(_Checked):
@@ -75,13 +155,13 @@ class NodeStatus(_Checked):
 
     version: Text = "?"
     build: Text = ""
-    cluster_version: int = 1
-    cluster_version_supported: int = 1
+    cluster_version: Whole = 1
+    cluster_version_supported: Whole = 1
     actor: Text = ""
     standing: Text = "member"
-    epoch: int = 0
+    epoch: Whole = 0
     uptime_s: Number = 0.0
-    wall_ms: int | None = None
+    wall_ms: Whole | None = None
     ring: dict[Text, Number] = {}
     ring_change: RingChange | None = None
     taken_over: Texts = []
@@ -92,23 +172,36 @@ class NodeStatus(_Checked):
     bus_problem: Text = ""
     bus_warnings: Texts = []
     remote_bus_problems: dict[Text, Text] = {}
-    lost_shards: int = 0
+    lost_shards: Whole = 0
     unconfirmed_by: Texts = []
     unreached_datacenters: Texts = []
     disk_space: bool = True
-    disk_used_percent: int = 0
+    disk_used_percent: Whole = 0
     commit_ms: Number = 0.0
-    calls_in_flight: int = 0
-    requests_waiting: int = 0
+    calls_in_flight: Whole = 0
+    requests_waiting: Whole = 0
     hints: dict[Text, HintsKept] = {}
-    outbox_rows: int = 0
+    outbox_rows: Whole = 0
     lag: dict[Text, Lag] = {}
     tombstones: Tombstones = Tombstones()
     key_index: KeyIndex = KeyIndex()
     merkle_built: bool = True
     hot_keys: HotKeys = HotKeys()
-    requests: list[tuple[Text, Text, Text, list[int]]] = []
-    counters: dict[Text, int] = {}
+    requests: list[tuple[Text, Text, Text, list[Whole]]] = []
+    counters: dict[Text, Whole] = {}
+    members: dict[Text, Member] = {}
+    latencies: dict[Text, Latency] = {}
+    watches_waiting: Whole = 0
+    comparing: dict[Text, Whole] = {}
+    comparing_elsewhere: dict[Text, Comparison] = {}
+    copying: Whole = 0
+    needing_repair: Texts = []
+    certificate_expires_s: Number | None = None
+    buckets: dict[Text, Bucket] = {}
+    backup: Backup = Backup()
+    figures: Figures = Figures()
+    conflicts: Conflicts = Conflicts()
+    events: Annotated[list[Event], Field(max_length=200)] = []
 
 
 def status_in(document: str | None) -> dict[str, Any] | None:

@@ -1,23 +1,42 @@
-"""What people and monitors see of a cluster: the page of a node, in a real browser, and `check`.
+"""What people and monitors see of a cluster: the dashboard in a real browser, `check`, `doctor`, `stats` and `top`."""
 
-CRDTKV_PICTURES names a directory that gets pictures of the page.
-"""
-
-import os
+import asyncio
+import json
+import socket
+import time
+import urllib.request
+from collections.abc import AsyncIterator
 from pathlib import Path
+from typing import Any
 
 import pytest
+import pytest_asyncio
+import yaml
 
 import crdtkv
 from crdtkv import Client
+from crdtkv.admin.http import HttpFace
+from crdtkv.admin.recorder import Recorder
+from crdtkv.admin.routes import application
+from crdtkv.config.loader import load
+from crdtkv.local.certificates import USER, with_certificates
 from crdtkv.local.cluster import LocalCluster
-from tests.integration.browser import browse, picture
+from crdtkv.local.ports import on_free_ports
+from crdtkv.security import authority
+from crdtkv.security.principal import CLIENT, Principal
+from crdtkv.wire.client_messages import TopologyReply
+from tests.integration.browser import Tab, opened_tab
+from tests.integration.conftest import DATACENTERS, addresses
 from tests.integration.load import Load
 from tests.integration.program import Outcome, run
 from tests.integration.waiting import eventually, nothing_lags
+from tests.unit.admin.snapshots import snapshot, status, survey_document
 
 pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.usefixtures("mended_in_the_end")]
 NEEDS_OWN_CLUSTER = True
+
+MARKUP = "<img src=x onerror=alert(1)>"
+NO_MARKUP = "document.querySelectorAll('.content img').length === 0"
 
 
 def address(cluster: LocalCluster, node: str) -> str:
@@ -26,46 +45,162 @@ def address(cluster: LocalCluster, node: str) -> str:
     return f"http://{found[1].host}:{found[1].http_port}/"
 
 
-async def test_it_shows_all_nodes_what_they_do_and_what_needs_attention(
-    cluster: LocalCluster, eu: Client, us: Client
-) -> None:
-    await nothing_lags(eu, us)
-    async with Load(eu, workers=4):
-        shown, errors = await browse(address(cluster, "eu-1"))
-        assert errors == ""
-        assert "6 of 6 nodes answer" in shown
-        assert "Nothing: all nodes are well." in shown
-        assert all(f"More of {node}" in shown for node in cluster.nodes)
-        assert "put LOCAL_QUORUM" in shown
-        if directory := os.environ.get("CRDTKV_PICTURES"):
-            await picture(address(cluster, "eu-1"), Path(directory) / "page.png", 1280, 1130)
+@pytest_asyncio.fixture(scope="module", loop_scope="session")
+async def browser() -> AsyncIterator[Tab]:
+    async with opened_tab() as tab:
+        yield tab
+
+
+@pytest_asyncio.fixture(loop_scope="session")
+async def tab(browser: Tab) -> AsyncIterator[Tab]:
+    """The tab; no script may fail in it."""
+    yield browser
+    await browser.call("Page.navigate", url="about:blank")
+    await browser.resize(1440, 900)
+    errors, browser.errors = browser.errors, []
+    assert errors == []
+
+
+async def test_an_hour_is_drawn_at_once_and_the_page_follows_the_node(tab: Tab) -> None:
+    """The routes are real, and the cluster behind them is scripted."""
+    buckets, more = ["default"], dict[str, Any]()
+
+    async def survey(_: bytes) -> bytes:
+        now_ms = int(time.time() * 1000)
+        ahead = {"wall_ms": now_ms + 60_000, "standing": MARKUP, **more}
+        return survey_document(eu_1={"wall_ms": now_ms}, eu_2={"wall_ms": now_ms}, eu_3=ahead)
+
+    async def ask(_: object) -> TopologyReply:
+        return TopologyReply(0, b"", [[name, "ONE", [], 0] for name in buckets])
+
+    recorder, began_s = Recorder(survey), time.time() - 3590
+    for passed_s in range(0, 3590, 10):  # 7 reads a second for half an hour, and then 20
+        reads = 7 * passed_s + 13 * max(0, passed_s - 1800)
+        recorder.history.add(snapshot(began_s + passed_s, eu_1=status(passed_s, get=reads)))
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        port = free.getsockname()[1]
+    face = HttpFace("127.0.0.1", port)
+    serving = asyncio.create_task(face.serve(application(None, list, recorder, ask, bool)))
+    try:
+        await tab.open(f"http://127.0.0.1:{port}/")
+        await tab.shows("Reads/s 20", "No backup yet", "Clock skew At least", "the clock of eu-3 is off", MARKUP)
+        assert await tab.evaluate(NO_MARKUP)
+        await tab.point(".u-over", across=0.1)
+        await tab.shows("Reads 7/s", "Writes 0/s", within=".tooltip")
+        await tab.click("#ranges button", "10 min")
+        await tab.point(".u-over", across=0.1)
+        await tab.shows("Reads 20/s", within=".tooltip")
+
+        more["backup"] = {"last_success_s": time.time() - 3 * 3600 - 60}
+        buckets.append("fresh")
+        await tab.shows("Last backup 3 h ago")
+        await tab.click("nav a", "Buckets")
+        await tab.shows("2 buckets", "fresh")
+        buckets.remove("fresh")
+        assert "fresh" not in await tab.shows("1 bucket")
+    finally:
+        face.stop()
+        await serving
+        face.close()
+    await tab.shows("eu-1 does not answer", "Any other node serves the same dashboard", within="#offline")
+
+
+async def test_every_section_opens_on_a_desk_and_on_a_phone(cluster: LocalCluster, eu: Client, tab: Tab) -> None:
+    def has_recorded_writes() -> bool:
+        with urllib.request.urlopen(address(cluster, "eu-1") + "history", timeout=30) as answer:
+            return any(sample["cluster"].get("writes") for sample in json.load(answer)["samples"])
+
+    async with Load(eu, workers=1):
+        await eventually(lambda: asyncio.to_thread(has_recorded_writes), bool)
+    for width, scheme in ((1440, "light"), (390, "dark")):
+        await tab.resize(width, 850)
+        await tab.prefer(scheme)
+        await tab.open(address(cluster, "eu-1"))
+        for selector, name, texts in (
+            ("nav a", "Overview", ["Live nodes 6 of 6", "Tombstones", "Last backup"]),
+            ("nav a", "Nodes", [f"{node} Live" for node in cluster.nodes]),
+            ("td a", "us-2", ["Nodes / us-2", "Data center us", "Key index ready", "us-1 alive"]),
+            ("nav a", "Replication", ["eu → us Replicating", "us → eu Replicating"]),
+            ("nav a", "Buckets", ["3 buckets", "carts LOCAL_QUORUM"]),
+            ("td a", "default", ["load:", "register"]),
+            ("nav a", "Events", ["us-3 started", "us connected to eu"]),
+        ):
+            await tab.click(selector, name)
+            shown = await tab.shows(*texts)
+            assert not {"undefined", "NaN", "null", "[object"} & set(shown.split()), shown
+            assert await tab.evaluate("document.documentElement.scrollWidth") <= width, name
+
+
+async def test_an_incident_is_shown_and_stays_in_the_events(cluster: LocalCluster, tab: Tab) -> None:
+    await tab.open(address(cluster, "eu-1"))
+    await tab.shows("Cluster healthy")
     await cluster.nodes["us-2"].kill()
+    await tab.shows("us-2 of us is down or unreachable", "Live nodes 5 of 6")
+    await tab.click("td a", "us-2")
+    await tab.shows("State No answer")
+    await cluster.start_node("us-2")
+    await tab.shows("State Live")
+    await tab.open(address(cluster, "eu-1") + "#/events")
+    await tab.click(".choices button", "Problems")
+    shown = await tab.shows("Critical us-2 of us is down", "Cleared us-2 of us is down")
+    assert "started" not in shown
 
-    async def page() -> str:
-        return (await browse(address(cluster, "eu-1")))[0]
 
-    shown = await eventually(page, lambda text: "us-2 of us is down or unreachable" in text)
-    assert "5 of 6 nodes answer" in shown
-    assert "no answer" in shown
-
-
-async def test_it_shows_what_each_node_holds_of_a_key(cluster: LocalCluster, eu: Client, us: Client) -> None:
+async def test_keys_are_found_by_prefix_and_shown_as_text(
+    cluster: LocalCluster, eu: Client, us: Client, tab: Tab
+) -> None:
+    await eu.put_many({f"page:{number:02}": number for number in range(60)})
+    await eu.map(f"page:{MARKUP}").register(MARKUP).put(MARKUP)
     before = await eu.entry("shown")
-    for value in ("one", "two"):
+    for value in ("one", 2**63 + 1):
         await eu.put("shown", {"is": value}, context=before.context)
     await nothing_lags(eu, us)
-    shown, errors = await browse(address(cluster, "us-1") + "?key=shown")
-    assert errors == ""
-    assert "All nodes that hold the key hold the same." in shown
-    assert "holds 2 siblings" in shown
-    assert '{"is": "one"}' in shown
-    await cluster.nodes["eu-3"].kill()
-    await eu.set("shown").add("a", "b")
-    shown, _ = await browse(address(cluster, "us-1") + "?key=shown&type=set")
-    assert "Not all nodes answer." in shown
-    assert 'holds {"a", "b"}' in shown
-    shown, _ = await browse(address(cluster, "us-1") + "?key=shown&bucket=nobody")
-    assert "unknown bucket 'nobody'" in shown
+    await tab.open(address(cluster, "us-1") + "#/buckets/default")
+    await tab.enter(".toolbar input", "page:")
+    await tab.shows("50 keys so far", f"page:{MARKUP}")
+    await tab.click("button", "Load more")
+    await tab.shows("61 keys,", "page:59")
+    await tab.click("td a", MARKUP)
+    await tab.shows(f'{MARKUP} register "{MARKUP}"', "All nodes that hold the key agree.", "61 keys,")
+    assert await tab.evaluate(NO_MARKUP)
+    await tab.open(address(cluster, "us-1") + "?key=shown")
+    await tab.shows("2 siblings", '"is": "one"', f'"is": {2**63 + 1}')
+    await tab.open(address(cluster, "us-1") + "?key=shown&bucket=nobody")
+    await tab.shows("There is no bucket named nobody")
+
+
+async def test_a_viewer_signs_in_and_sees_the_keys_of_its_grants(tab: Tab, tmp_path: Path) -> None:
+    config, certificates = on_free_ports(load(DATACENTERS)), tmp_path / "certs"
+    config = with_certificates(config, certificates)
+    authority.issue(certificates, Principal(config.cluster, CLIENT, "web"), 1)
+    authority.provision(certificates, config, "eu", 1)
+    access = {
+        "roles": {"shop": [{"bucket": "default", "prefix": "user:", "allow": ["read"]}]},
+        "users": {"web": ["shop"]},
+    }
+    (certificates / "access.yaml").write_text(yaml.safe_dump(access))
+
+    async def sign_in(token: str) -> None:
+        await tab.click("button", "Sign in")
+        await tab.enter("dialog input", token)
+
+    async with LocalCluster(config, tmp_path, datacenters=["eu"]) as secure:
+        async with crdtkv.connect(*addresses(config, "eu"), certificates=certificates, user=USER, failover=False) as kv:
+            await kv.put_many({"user:1": "mine", "order:1": "private"})
+        await tab.open(address(secure, "eu-1") + "#/buckets/default")
+        assert "user:1" not in await tab.shows("Monitoring only", "Keys and values require the token")
+        await sign_in("wrong")
+        await tab.shows("This is not the token")
+        await tab.enter("dialog input", (certificates / "client.web.token").read_text().strip())
+        assert "order:1" not in await tab.shows("web (client)", "user:1", "1 key,")
+        await tab.click("td a", "user:1")
+        assert "Replicas" not in await tab.shows("No expiry")
+        await tab.enter(".toolbar input", "order:")
+        await tab.shows("read is not allowed")
+        await tab.click("button", "Sign out")
+        await tab.shows("Monitoring only")
+        await sign_in((certificates / f"operator.{USER}.token").read_text().strip())
+        await tab.shows("(operator)", "order:1", "private")
 
 
 async def test_a_monitor_gets_one_line_and_an_exit_code(cluster: LocalCluster, eu: Client, us: Client) -> None:
@@ -80,22 +215,8 @@ async def test_a_monitor_gets_one_line_and_an_exit_code(cluster: LocalCluster, e
     assert (unknown.code, unknown.out.partition(" - ")[0]) == (3, "CRDTKV UNKNOWN")
 
 
-async def test_what_a_node_reports_is_text_and_never_a_program(cluster: LocalCluster, eu: Client) -> None:
-    name = "<img src=x onerror=alert(1)>"
-    async with Load(eu, workers=1):
-
-        async def read() -> str:
-            for _ in range(2_000):
-                await eu.get(name)
-            return (await browse(address(cluster, "eu-2")))[0]
-
-        shown = await eventually(read, lambda text: "&lt;img src=x" in text)
-    assert "<img" not in shown
-
-
 async def test_the_doctor_names_what_is_well_and_what_is_not(cluster: LocalCluster, eu: Client, us: Client) -> None:
     await nothing_lags(eu, us)
-    # The key of the test before is hot for a moment more.
     well = await eventually(lambda: run("doctor", cwd=cluster.directory), lambda outcome: outcome.code == 0)
     assert {line[0] for line in well.out.splitlines()} == {"✓"}
     await cluster.nodes["us-3"].kill()

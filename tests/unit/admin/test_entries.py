@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from crdtkv.admin.entries import description_of, holdings_in
+from crdtkv.admin.entries import ROWS_MAX, VALUE_BYTES_MAX, description_of, holdings_in, value_of
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import from_wall_ms
 from crdtkv.crdt.causal import Event
@@ -40,6 +40,31 @@ def entry(type_tag: str, *operations: tuple[str, list[object]]) -> Entry:
 )
 def test_the_content_is_what_a_reader_sees(stored: Entry, text: str) -> None:
     assert description_of(stored.to_bytes())["content"] == text
+
+
+@pytest.mark.parametrize(
+    ("stored", "rows"),
+    [
+        (entry("lww", ("put", [ONE])), [['"one"']]),
+        (entry("counter", ("increment", [3])), [["3"]]),
+        (entry("bcounter", ("increment", [3])), [["3"]]),
+        (entry("maxreg", ("set", [3])), [["3"]]),
+        (entry("flag", ("enable", [])), [["on"]]),
+        (entry("set", ("add", [ONE, TWO])), [["2"], ['"one"']]),
+        (entry("board", ("set", [ONE, 7])), [['"one"', "7"]]),
+        (entry("map", ("update", FIELD)), [["name", "register", '"one"']]),
+    ],
+    ids=lambda one: one.type_tag if isinstance(one, Entry) else "",
+)
+def test_a_value_is_a_table_of_texts(stored: Entry, rows: list[list[str]]) -> None:
+    assert value_of(stored.to_bytes())["rows"] == rows
+
+
+def test_large_values_are_cut_or_left_out() -> None:
+    members = value_of(entry("set", ("add", [cbor.encode_value(number) for number in range(600)])).to_bytes())
+    assert (len(members["rows"]), members["count"]) == (ROWS_MAX, 600)
+    large = value_of(entry("register", ("put", [cbor.encode_value("x" * VALUE_BYTES_MAX)])).to_bytes())
+    assert (large["exists"], large["preview"], large["rows"], large["count"]) == (True, None, [], None)
 
 
 def test_operations_that_were_seen_and_those_whose_results_are_there() -> None:

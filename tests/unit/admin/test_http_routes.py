@@ -7,7 +7,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from crdtkv.admin.http import application, why_not_ready
+from crdtkv.admin.recorder import Recorder
+from crdtkv.admin.routes import application, why_not_ready
 from crdtkv.admin.startup_probes import answering_probes
 from crdtkv.security.operator_tokens import write_tokens
 from tests.unit.node.several_nodes import Cluster, config
@@ -20,11 +21,11 @@ async def survey(identity):
     return json.dumps({"asked": "eu-1", "datacenters": {"eu": {"eu-1": [0, None] if identity else json.dumps(STATUS)}}})
 
 
-async def fetch(app, path, token):
-    """Make a request from loopback; return the status code and body."""
+async def fetch(app, path, token, query="key=k", client="127.0.0.1"):
+    """Make a request; return the status code and body."""
     sent = asyncio.Queue()
     headers = [(b"host", b"localhost"), (b"authorization", b"Bearer " + token)]
-    scope = {"type": "http", "method": "GET", "path": path, "query_string": b"key=k", "client": ("127.0.0.1", 1)}
+    scope = {"type": "http", "method": "GET", "path": path, "query_string": query.encode(), "client": (client, 1)}
     await app({**scope, "headers": headers}, None, sent.put)
     return sent.get_nowait()["status"], sent.get_nowait()["body"]
 
@@ -36,14 +37,17 @@ async def test_only_a_current_operator_sees_keys(tmp_path, credential):
     write_tokens(tmp_path, ["ann", "denied", "removed"])
     token = (tmp_path / f"{credential}.token").read_bytes().strip()
     write_tokens(tmp_path, ["ann", "denied"])
-    app = application(
-        SimpleNamespace(status=lambda: STATUS), list, survey, bool, tmp_path, lambda user: user == "denied"
-    )
+    core = SimpleNamespace(status=lambda: STATUS)
+    app = application(core, list, Recorder(survey), None, bool, tmp_path, lambda user: user == "denied")
     is_operator = credential == "operator.ann"
     assert (await fetch(app, "/key", token))[0] == (200 if is_operator else 401)
+    for path in () if is_operator else ("/keys", "/value"):
+        assert (await fetch(app, path, token))[0] == 401
     for path in ("/status", "/cluster"):
         code, body = await fetch(app, path, token)
         assert (code, b"private" in body, b"reads_per_s" in body) == (200, is_operator, True)
+    code, body = await fetch(app, "/events", token)
+    assert (code, b"private" in body, b"conflict" in body) == (200, is_operator, True)
 
 
 def test_survivors_stay_ready_and_an_isolated_node_does_not():
@@ -82,7 +86,7 @@ async def test_a_ready_node_stays_ready_when_a_peer_dies_soon_after_the_start():
     cluster = Cluster(config(5))
     core = cluster.cores["eu-1"]
     core.started_s = float("inf")
-    app = application(core, list, survey, bool)
+    app = application(core, list, Recorder(survey), None, bool)
     assert (await fetch(app, "/readyz", b""))[0] == 200
     cluster.stop("eu-5")
     assert (await fetch(app, "/readyz", b""))[0] == 200

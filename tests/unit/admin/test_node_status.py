@@ -26,6 +26,7 @@ def test_what_is_not_known_is_left_out() -> None:
     [
         "", "[]", "7", "<script>", "[" * 100_000, '{"lag": {"eu": 5}}', '{"bus_problem": ["x"]}', '{"uptime_s": NaN}',
         '{"standing": "\\ud800"}', '{"requests": [["get"]]}', '{"ring": {"a": {}}}', '{"a": ' * 5_000,
+        '{"outbox_rows": 1' + "0" * 400 + "}", '{"commit_ms": 1e308}',
     ],
     ids=lambda document: document[:12],
 )  # fmt: skip

@@ -1,0 +1,105 @@
+"""`History`: an hour of samples for the dashboard, of the cluster, each node and each replication link.
+
+A sample is computed from two consecutive snapshots, and kept as encoded JSON: an hour of them is a few hundred strings
+rather than many thousand objects, and answering a request only joins them. A node that did not answer has no figures in
+a sample, so its lines have a gap.
+"""
+
+import json
+from collections import deque
+from typing import Any
+
+from crdtkv.admin.findings import answering
+from crdtkv.admin.rates import Requests, baseline, by_operation, load_of, requests_between
+from crdtkv.admin.snapshot import Snapshot
+
+KEPT_S = 3600
+STEP_S = 10
+#: Counters that are shown as rates: the name of the series, and the counters that it sums.
+_RATES = {
+    "repaired": ("merkle_repaired", "geo_repaired", "read_repairs"),
+    "collected": ("tombstones_collected",),
+    "replicated": ("geo_applied_rows",),
+}
+
+
+class History:
+    """The samples of `KEPT_S`. Of the last one it also has the rates by kind and level."""
+
+    def __init__(self) -> None:
+        self._samples: deque[tuple[int, str]] = deque(maxlen=KEPT_S // STEP_S + 1)
+        self._before: dict[str, dict[str, Any]] = {}
+        self._operations: list[dict[str, Any]] = []
+        #: The interval of samples. It grows with the cluster, so that no node answers more than one survey a second.
+        self.step_s = STEP_S
+
+    def add(self, snapshot: Snapshot) -> None:
+        """Take a sample, and drop those that are too old, or in the future because the clock was set back."""
+        now = {name: status for _, name, status in answering(snapshot.statuses)}
+        before, self._before = self._before, now
+        self.step_s = max(STEP_S, sum(map(len, snapshot.statuses.values())))
+        requests = {name: requests_between(before[name], status) for name, status in now.items() if name in before}
+        everything = [one for rows in requests.values() for one in rows]
+        offsets_ms = snapshot.clock_offsets_ms
+        nodes = {name: _gauges(status) | {"clock_ms": offsets_ms.get(name)} for name, status in now.items()}
+        for name, rows in requests.items():
+            nodes[name] |= _rates(before[name], now[name], rows)
+        at_ms = snapshot.ended_ms
+        sample = {
+            "at_ms": at_ms,
+            "cluster": _rounded(load_of(everything)._asdict()) if requests else {},
+            "nodes": {name: _rounded(figures) for name, figures in nodes.items()},
+            "links": _links(snapshot),
+        }
+        self._operations = [
+            {"kind": kind, "level": level, **_rounded(load._asdict())}
+            for (kind, level), load in by_operation(everything).items()
+        ]
+        while self._samples and self._samples[-1][0] >= at_ms:
+            self._samples.pop()
+        self._samples.append((at_ms, json.dumps(sample, separators=(",", ":"))))
+        while self._samples[0][0] < at_ms - 1000 * KEPT_S:
+            self._samples.popleft()
+
+    def document(self, after_ms: int = 0) -> str:
+        """Return the samples that are later than a time, the oldest first, as JSON."""
+        samples = ",".join(sample for at_ms, sample in self._samples if at_ms > after_ms)
+        return f'{{"step_s":{self.step_s},"operations":{json.dumps(self._operations)},"samples":[{samples}]}}'
+
+
+def _gauges(status: dict[str, Any]) -> dict[str, float | None]:
+    return {
+        "fsync_ms": status["commit_ms"],
+        "stored_bytes": sum(status["figures"][f"storage_{part}_bytes"] for part in ("sst", "blob", "memtable")),
+        "hints": sum(kept["rows"] for kept in status["hints"].values()),
+        "outbox": status["outbox_rows"],
+        "tombstones": status["tombstones"]["rows"],
+    }
+
+
+def _rates(before: dict[str, Any], now: dict[str, Any], requests: list[Requests]) -> dict[str, float | None]:
+    before, seconds = baseline(before, now)
+
+    def rate(part: str, *names: str) -> float:
+        return float(
+            max(0, sum(now[part].get(name, 0) - before.get(part, {}).get(name, 0) for name in names)) / seconds
+        )
+
+    counted = {series: rate("counters", *names) for series, names in _RATES.items()}
+    return {**load_of(requests)._asdict(), **counted, "cpu_percent": 100 * rate("figures", "cpu_seconds")}
+
+
+def _links(snapshot: Snapshot) -> dict[str, dict[str, float]]:
+    """Return the unconfirmed writes, and the age of the oldest, by `SOURCE>DESTINATION`."""
+    links: dict[str, dict[str, float]] = {}
+    for datacenter, _, status in answering(snapshot.statuses):
+        for peer, lag in status["lag"].items():
+            if peer in snapshot.statuses:
+                link = links.setdefault(f"{datacenter}>{peer}", {"rows": 0, "age_s": 0.0})
+                link["rows"] += lag["rows"]
+                link["age_s"] = max(link["age_s"], lag["age_s"])
+    return links
+
+
+def _rounded(figures: dict[str, float | None]) -> dict[str, float]:
+    return {name: round(value, 3) for name, value in figures.items() if value is not None}
