@@ -1,41 +1,69 @@
-"""`crdtkv top`: what nodes did between two looks."""
+"""`crdtkv top`: what it shows, and what keys do."""
 
-from typing import Any
+from rich.console import Console, ConsoleDimensions
 
-from rich.console import Console
-
-from crdtkv.cli.observe.top import Column, load_between, picture
-from crdtkv.node.kernel.stats import BUCKETS_S
-
-
-def status(uptime_s: float, **requests: int) -> dict[str, Any]:
-    """Return a status with so many requests: `get=3` took up to 1 ms, `slow_put=1` up to 0.1 s, `failed_put` failed."""
-    rows = []
-    for name, count in requests.items():
-        how, _, kind = name.rpartition("_")
-        counts = [0] * (len(BUCKETS_S) + 1)
-        counts[BUCKETS_S.index(0.1 if how == "slow" else 0.001)] = count
-        rows.append([kind, how or "ONE", "unavailable" if how == "failed" else "ok", counts])
-    return {"uptime_s": uptime_s, "requests": rows, "hints": {}, "outbox_rows": 7}
+from crdtkv.cli.observe.keyboard import keys_in
+from crdtkv.cli.observe.top_screen import Column, Screen
+from tests.unit.admin.snapshots import status
 
 
-def test_rates_and_latency_are_those_between_two_looks() -> None:
-    before = status(10, get=100, put=50)
-    now = status(12, get=300, put=90, failed_put=4, slow_put=6, forward=1000)
-    assert load_between(before, now, 2.0) == (100.0, 25.0, 2.0, 0.1)
+def watching(sort: Column = Column.NODE) -> Screen:
+    screen = Screen(sort, takes_keys=True)
+    screen.see({"eu": {"eu-1": None, "eu-2": status(2), "eu-3": status(2)}})
+    screen.see({"eu": {"eu-1": None, "eu-2": status(3, get=10, slow_put=5), "eu-3": status(3, get=2000)}})
+    return screen
 
 
-def test_a_node_that_has_restarted_begins_at_zero() -> None:
-    assert load_between(status(100, get=1000), status(1, get=10), 2.0) == (5.0, 0.0, 0.0, 0.001)
-    assert load_between(None, status(1), 2.0) == (0.0, 0.0, 0.0, 0.0)
+def lines_of(screen: Screen, *keys: str, size: ConsoleDimensions | None = None) -> list[str]:
+    for key in keys:
+        screen.press(key)
+    console = Console(width=size.width if size else 120)
+    with console.capture() as captured:
+        console.print(screen.picture(size))
+    return captured.get().splitlines()
+
+
+def order_in(lines: list[str]) -> list[str]:
+    return [line.split()[1] for line in lines if line.startswith("eu ")]
 
 
 def test_the_busiest_node_comes_first_and_a_silent_one_last() -> None:
-    now = {"eu": {"eu-1": None, "eu-2": status(3, get=10), "eu-3": status(3, get=2000)}}
-    console = Console(width=120, record=True)
-    with console.capture() as captured:
-        console.print(picture({}, now, 1.0, Column.READS))
-    lines = captured.get().splitlines()
+    lines = lines_of(watching(Column.READS))
     assert "2 of 3 nodes answer  2,010 reads/s" in lines[0]
-    assert [line.split()[1] for line in lines[3:6]] == ["eu-3", "eu-2", "eu-1"]
+    assert order_in(lines) == ["eu-3", "eu-2", "eu-1"]
     assert any(line.startswith("eu-1 of eu is down") for line in lines)
+
+
+def test_a_key_changes_the_order() -> None:
+    screen = watching()
+    assert [order_in(lines_of(screen, key))[0] for key in "rwlxn"] == ["eu-3", "eu-2", "eu-2", "eu-2", "eu-1"]
+
+
+def test_the_selected_node_opens_also_after_the_order_has_changed() -> None:
+    screen = watching()
+    lines = lines_of(screen, "up", "down", "r", "enter")
+    assert "Node eu-2 in eu" in lines
+    assert [line.split()[:3] for line in lines if line.startswith(("get", "put"))] == [
+        ["get", "ONE", "10"],
+        ["put", "slow", "5"],
+    ]
+    assert lines_of(screen, "down", "down")[-2:] == ["Node eu-1 in eu", "no answer"]
+    assert len(order_in(lines_of(screen, "escape"))) == 3
+
+
+def test_keys_before_the_first_answer_and_a_node_that_leaves_do_no_harm() -> None:
+    assert lines_of(Screen(Column.NODE), "down", "enter", "r") == ["Asking the nodes..."]
+    screen = watching()
+    screen.press("enter")
+    screen.see({"eu": {"eu-2": status(4)}})
+    assert order_in(lines_of(screen)) == ["eu-2"]
+
+
+def test_a_small_terminal_scrolls_to_the_selection_and_cuts_no_figure() -> None:
+    lines = lines_of(watching(), "down", "down", size=ConsoleDimensions(80, 9))
+    assert order_in(lines) == ["eu-2", "eu-3"]
+    assert "…" not in "".join(lines)
+
+
+def test_escape_sequences_are_single_keys() -> None:
+    assert keys_in(b"\x1b[B\x1bOAq\r\x1b[15~\x1b") == ["down", "up", "q", "enter", "\x1b[15~", "escape"]
