@@ -5,15 +5,15 @@ appeared or cleared. Conflicts are kept apart from the rest, so that a stream of
 They name keys, which stay in their data center: they come from the `conflicts` of a status, never from its `events`.
 """
 
-import re
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import asdict, dataclass, replace
 from typing import Any
 
 from crdtkv.admin.findings import Finding, answering, findings
 from crdtkv.admin.rates import has_restarted
 from crdtkv.admin.snapshot import Snapshot
+from crdtkv.ids import NAME_PATTERN
 from crdtkv.node.kernel.effects import OperatorEvent
 
 RECENT_MAX = 16
@@ -42,8 +42,9 @@ _TEXTS = {
     "comparison_began": (INFO, "{here} began a full comparison with {peer}"),
     "comparison_done": (INFO, "{here} finished a full comparison with {peer}"),
 }
-#: The figures in a finding change while it lasts. The digit in `eu-1` is not one of them.
-_FIGURE = re.compile(r"(?<![\w-])[+-]?\d[\d.,]*")
+
+#: A finding, and the names that it is about.
+Problem = tuple[Finding, set[str]]
 
 
 class RecentEvents:
@@ -86,7 +87,7 @@ class EventLog:
         self._conflicts: deque[Logged] = deque(maxlen=CONFLICTS_MAX)
         #: The last status of each node, kept while it does not answer.
         self._known: dict[str, dict[str, Any]] = {}
-        self._findings: dict[str, Finding] = {}
+        self._problems: list[Problem] = []
 
     def observe(self, snapshot: Snapshot) -> None:
         """Log what is new in a snapshot."""
@@ -126,16 +127,36 @@ class EventLog:
         self._events.append(event)
 
     def _follow_findings(self, snapshot: Snapshot) -> None:
-        now = {_FIGURE.sub("#", finding.text): finding for finding in findings(snapshot.statuses)}
-        before, self._findings = self._findings, now
+        """Log the problems that have appeared or cleared.
+
+        The text of a finding changes while it lasts, so a problem is known by its area and the nodes that it names. It
+        does not clear while one of them is silent, because that node may still have it.
+        """
+        nodes = {name: status for found in snapshot.statuses.values() for name, status in found.items()}
+        silent = {name for name, status in nodes.items() if status is None}
+        now = [(finding, _subjects(finding, nodes, snapshot.statuses)) for finding in findings(snapshot.statuses)]
         at_ms, asked = snapshot.ended_ms, snapshot.asked
-        for name, finding in before.items():
-            if name not in now:
+        before, self._problems = self._problems, []
+        for finding, subjects in before:
+            if subjects & (silent | _subjects_in(now, finding.area)):
+                self._problems.append((finding, subjects))
+            else:
                 self._events.append(Logged(at_ms, INFO, "problem_cleared", finding.text[:TEXT_MAX], [asked]))
-        for name, finding in now.items():
-            if name not in before:
+        for finding, subjects in now:
+            if not subjects <= _subjects_in(self._problems, finding.area):
+                self._problems.append((finding, subjects))
                 severity = CRITICAL if finding.is_urgent else WARNING
                 self._events.append(Logged(at_ms, severity, "problem_found", finding.text[:TEXT_MAX], [asked]))
+
+
+def _subjects(finding: Finding, nodes: Iterable[str], datacenters: Iterable[str]) -> set[str]:
+    """Return the nodes that a finding names; else its data centers; else one name for the whole cluster."""
+    words = set(NAME_PATTERN.findall(finding.text))
+    return words.intersection(nodes) or words.intersection(datacenters) or {""}
+
+
+def _subjects_in(problems: list[Problem], area: str) -> set[str]:
+    return {subject for finding, subjects in problems if finding.area == area for subject in subjects}
 
 
 def _news(

@@ -142,7 +142,7 @@ async def test_an_incident_is_shown_and_stays_in_the_events(cluster: LocalCluste
     await tab.shows("State Live")
     await tab.open(address(cluster, "eu-1") + "#/events")
     await tab.click(".choices button", "Problems")
-    shown = await tab.shows("Critical us-2 of us is down", "Cleared us-2 of us is down")
+    shown = await tab.shows("Critical us-2 of us", "Cleared us-2 of us")
     assert "started" not in shown
 
 

@@ -97,3 +97,25 @@ def test_the_log_is_bounded_and_conflicts_push_out_nothing_else():
     assert [event["kind"] for event in events] == ["node_started", *["conflict"] * CONFLICTS_MAX]
     flapping = [snapshot(at_s, eu_1={} if at_s % 2 else None) for at_s in range(EVENTS_MAX + 20)]
     assert len(logged(*flapping)) == EVENTS_MAX
+
+
+def test_a_problem_does_not_clear_because_its_cause_changes_or_its_node_falls_silent():
+    def cut_off(at_s, cause, **silent):
+        one = {"remote_bus_problems": {"us": cause} if cause else {}}
+        return snapshot(at_s, **{"eu_1": one, "eu_2": one, "eu_3": {"disk_space": False}, **silent})
+
+    events = logged(
+        cut_off(1, "timeout"), cut_off(2, "refused"), cut_off(3, "refused", eu_2=None, eu_3=None), cut_off(4, "")
+    )
+    problems = [
+        (event["at_ms"] // 1000, event["kind"], event["text"][:16]) for event in events if "problem" in event["kind"]
+    ]
+    assert problems == [
+        (1, "problem_found", "eu-1, eu-2 canno"),
+        (1, "problem_found", "the disk of eu-3"),
+        (3, "problem_found", "eu-2 of eu is do"),
+        (3, "problem_found", "eu-3 of eu is do"),
+        (4, "problem_cleared", "eu-1, eu-2 canno"),
+        (4, "problem_cleared", "eu-2 of eu is do"),
+        (4, "problem_cleared", "eu-3 of eu is do"),
+    ]
