@@ -72,7 +72,7 @@ export class Chart {
       cursor: { y: false, drag: { x: false, y: false }, sync: { key: "time", setSeries: false } },
       scales: { x: { range: () => this.span }, y: { range } },
       axes: [
-        { ...axis, size: 26, space: 70, values: (_, times, __, ___, step) => times.map((at) => clock(at * 1000).slice(0, step < 60 ? 8 : 5)) },
+        { ...axis, size: 26, space: (_, __, from, until) => (until - from < 400 ? 62 : 46), values: (_, times, __, ___, step) => times.map((at) => clock(at * 1000).slice(0, step < 60 ? 8 : 5)) },
         { ...axis, size: isBytes ? 62 : 44, label: this.unit, labelSize: 16,
           ...(isBytes && { incrs: BINARY_STEPS }), ...(isCount && { incrs: WHOLE_STEPS }),
           values: (_, ticks) => ticks.map(isBytes ? this.format : compact) },
