@@ -110,23 +110,24 @@ class Tab:
         """Wait until an element shows all these texts, and return its text."""
         return await eventually(lambda: self.text(within), lambda shown: all(text in shown for text in texts))
 
-    async def point(self, selector: str, text: str = "", across: float = 0.5) -> dict[str, float]:
-        """Move the pointer to the first visible element with a text, once there is one."""
+    async def _with(self, selector: str, text: str, action: str) -> Any:
+        """Wait for the first visible element with a text, and run a script on it, `found`, in the same moment."""
         script = f"""(() => {{
             const found = [...document.querySelectorAll({json.dumps(selector)})]
                 .find((one) => one.checkVisibility() && one.textContent.includes({json.dumps(text)}));
-            found?.scrollIntoView({{block: "nearest"}});
-            const box = found?.getBoundingClientRect();
-            return box && {{x: box.x + Math.min(box.width, innerWidth - box.x) * {across}, y: box.y + box.height / 2}};
+            if (found) {{ {action} }}
         }})()"""
-        place = await eventually(lambda: self.evaluate(script), bool)
+        return await eventually(lambda: self.evaluate(script), bool)
+
+    async def point(self, selector: str, across: float) -> None:
+        """Move the pointer over an element, to this share of its width."""
+        box = await self._with(selector, "", "return found.getBoundingClientRect().toJSON()")
+        place = {"x": box["x"] + across * box["width"], "y": box["y"] + box["height"] / 2}
         await self.call("Input.dispatchMouseEvent", type="mouseMoved", **place)
-        return place
 
     async def click(self, selector: str, text: str = "") -> None:
-        place = await self.point(selector, text)
-        for kind in ("mousePressed", "mouseReleased"):
-            await self.call("Input.dispatchMouseEvent", type=kind, button="left", clickCount=1, **place)
+        """Click an element itself rather than its place, which a refresh may change."""
+        await self._with(selector, text, "found.focus(); found.click(); return true")
 
     async def enter(self, selector: str, text: str) -> None:
         """Replace the text of an input, and press Enter."""
