@@ -133,7 +133,7 @@ async def test_every_section_opens_on_a_desk_and_on_a_phone(cluster: LocalCluste
 
 async def test_an_incident_is_shown_and_stays_in_the_events(cluster: LocalCluster, tab: Tab) -> None:
     await tab.open(address(cluster, "eu-1"))
-    await tab.shows("Cluster healthy")
+    await tab.shows("Live nodes 6 of 6")
     await cluster.nodes["us-2"].kill()
     await tab.shows("us-2 of us is down or unreachable", "Live nodes 5 of 6")
     await tab.click("td a", "us-2")
@@ -203,9 +203,15 @@ async def test_a_viewer_signs_in_and_sees_the_keys_of_its_grants(tab: Tab, tmp_p
         await tab.shows("(operator)", "order:1", "private")
 
 
-async def test_a_monitor_gets_one_line_and_an_exit_code(cluster: LocalCluster, eu: Client, us: Client) -> None:
+async def when_well(verb: str, cluster: LocalCluster, eu: Client, us: Client) -> Outcome:
+    """Run a verb until it finds no problem, under writes: an idle node would report one slow fsync forever."""
     await nothing_lags(eu, us)
-    well = await run("check", cwd=cluster.directory)
+    async with Load(eu, workers=1):
+        return await eventually(lambda: run(verb, cwd=cluster.directory), lambda outcome: outcome.code == 0)
+
+
+async def test_a_monitor_gets_one_line_and_an_exit_code(cluster: LocalCluster, eu: Client, us: Client) -> None:
+    well = await when_well("check", cluster, eu, us)
     assert well == Outcome(0, "CRDTKV OK - 6 nodes answer\n", "")
     await cluster.nodes["us-3"].kill()
     ill = await run("check", cwd=cluster.directory)
@@ -216,8 +222,7 @@ async def test_a_monitor_gets_one_line_and_an_exit_code(cluster: LocalCluster, e
 
 
 async def test_the_doctor_names_what_is_well_and_what_is_not(cluster: LocalCluster, eu: Client, us: Client) -> None:
-    await nothing_lags(eu, us)
-    well = await eventually(lambda: run("doctor", cwd=cluster.directory), lambda outcome: outcome.code == 0)
+    well = await when_well("doctor", cluster, eu, us)
     assert {line[0] for line in well.out.splitlines()} == {"✓"}
     await cluster.nodes["us-3"].kill()
     ill = await run("doctor", cwd=cluster.directory)
