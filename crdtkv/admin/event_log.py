@@ -96,7 +96,7 @@ class EventLog:
             for event in _news(datacenter, name, before, status, snapshot.ended_ms):
                 self._log(event)
             if before is not None and name == snapshot.asked:
-                changes = _bucket_changes(before["buckets"], status["buckets"])
+                changes = _bucket_changes(before.get("buckets", {}), status.get("buckets", {}))
                 self._events.extend(
                     Logged(snapshot.ended_ms, INFO, f"bucket_{change}", f"Bucket {bucket} was {change}", [name])
                     for bucket, change in changes
@@ -177,7 +177,7 @@ def _news(
 
 def _bucket_changes(before: dict[str, Any], now: dict[str, Any]) -> Iterator[tuple[str, str]]:
     """Yield the buckets that were `dropped`, `created` or `altered` between two statuses."""
-    old, new = ({name: one for name, one in buckets.items() if one["options"]} for buckets in (before, now))
+    old, new = ({name: one for name, one in buckets.items() if "options" in one} for buckets in (before, now))
     kept = [name for name in old if name in new and old[name]["generation"] == new[name]["generation"]]
     yield from ((name, "dropped") for name in sorted(old.keys() - kept))
     yield from ((name, "created") for name in sorted(new.keys() - kept))

@@ -55,9 +55,14 @@ class Backup(_Checked):
 
 
 class BucketOptions(_Checked):
-    """The options of a bucket that clients do not need for routing."""
+    """The options of a bucket, named as in the configuration."""
 
+    consistency: Text = ""
     ttl_s: Number = 0.0
+    datacenters: Texts | None = None
+    replication_factor: Whole | None = None
+    elsewhere: Text = ""
+    conditional_datacenter: Text | None = None
 
 
 class Bucket(_Checked):
@@ -65,6 +70,7 @@ class Bucket(_Checked):
 
     generation: Whole = 0
     version: Whole = 0
+    is_managed: bool = False
     options: BucketOptions | None = None
     pending: Texts = []
 
@@ -197,7 +203,7 @@ class NodeStatus(_Checked):
     copying: Whole = 0
     needing_repair: Texts = []
     certificate_expires_s: Number | None = None
-    buckets: dict[Text, Bucket] = {}
+    buckets: dict[Text, Bucket] | None = None
     backup: Backup = Backup()
     figures: Figures = Figures()
     conflicts: Conflicts = Conflicts()
@@ -209,6 +215,13 @@ def status_in(document: str | None) -> dict[str, Any] | None:
     if document is None:
         return None
     try:
-        return NodeStatus.model_validate_json(document).model_dump(mode="json")
+        status = NodeStatus.model_validate_json(document).model_dump(mode="json")
     except ValidationError:
         return None
+    # These stay absent: an older node does not lack all buckets, and a dropped bucket has no default options.
+    if status["buckets"] is None:
+        del status["buckets"]
+    for bucket in status.get("buckets", {}).values():
+        if bucket["options"] is None:
+            del bucket["options"]
+    return status

@@ -21,6 +21,14 @@ def test_what_is_not_known_is_left_out() -> None:
     assert "from_the_future" not in status
 
 
+def test_buckets_and_options_that_a_node_does_not_report_stay_absent() -> None:
+    older, dropping = status_in("{}"), status_in('{"buckets": {"carts": {"pending": ["eu-2"]}}}')
+    assert older is not None
+    assert dropping is not None
+    assert "buckets" not in older
+    assert "options" not in dropping["buckets"]["carts"]
+
+
 @pytest.mark.parametrize(
     "document",
     [
