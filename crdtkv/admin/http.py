@@ -1,8 +1,9 @@
 """The HTTP server of a node; `routes` has what it serves.
 
 Connections are bounded in number (above `CONNECTIONS_MAX`, the oldest idle one is closed for a new one; if there is
-none, the new one gets 503) and in time: within `REQUEST_S` a connection must send a whole request and read the answer,
-or it is closed. uvicorn's own limits count requests, not connections that never send one.
+none, the new one gets 503) and in time: within `REQUEST_S` of its start or of its last response, a connection must send
+a whole request and read the answer, or it is closed. uvicorn's own limits count requests, not connections that never
+send one.
 """
 
 import asyncio
@@ -50,7 +51,12 @@ class _BoundedProtocol(H11Protocol):
             return
         super().connection_made(transport)
         self._made_at_s = self.loop.time()
-        self._deadline = self.loop.call_later(REQUEST_S, self._expire, self.cycle)
+        self._restart_deadline()
+
+    def on_response_complete(self) -> None:
+        if self in self.connections:
+            self._restart_deadline()
+        super().on_response_complete()
 
     def data_received(self, data: bytes) -> None:
         if not self._is_refused:
@@ -80,12 +86,10 @@ class _BoundedProtocol(H11Protocol):
         oldest.transport.abort()
         return True
 
-    def _expire(self, last: object) -> None:
-        """Close the connection, unless it has completed a new request since the last check."""
-        if self.cycle is last or not self._is_idle:
-            self.transport.abort()
-        else:
-            self._deadline = self.loop.call_later(REQUEST_S, self._expire, self.cycle)
+    def _restart_deadline(self) -> None:
+        if self._deadline is not None:
+            self._deadline.cancel()
+        self._deadline = self.loop.call_later(REQUEST_S, self.transport.abort)
 
 
 class _Server(uvicorn.Server):
