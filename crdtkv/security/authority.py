@@ -148,7 +148,8 @@ def provision(
         nats = config.datacenters[datacenter].nats
         hosts = {urlsplit(url).hostname or "" for urls in (nats.url, *nats.url_from.values()) for url in urls_in(urls)}
         issue(directory, server, days, overwrite=True, hosts=sorted(hosts))
-    write_tokens(directory, operators_in(directory))
+    clients = [file.name.split(".")[1] for file in sorted(directory.glob("client.*.crt"))]
+    write_tokens(directory, operators_in(directory), clients)
     file = users_file(directory, datacenter)
     write_whole(file, users_configuration(config, datacenter, mounted_at or directory, operators_in(directory)))
     return file

@@ -169,9 +169,12 @@ class Gate:
             return False
         bucket, _, typed = identity.partition(b"\0")
         _, is_whole, key = typed.partition(b"\0")
-        granted = self._granted[user.name]
-        prefixes = granted.get((bucket, action), []) + granted.get((b"*", action), [])
-        return bool(is_whole) and any(key.startswith(prefix) for prefix in prefixes)
+        return bool(is_whole) and any(key.startswith(prefix) for prefix in self.prefixes(user.name, action, bucket))
+
+    def prefixes(self, user: str, action: str, bucket: bytes) -> list[bytes]:
+        """Return the key prefixes of a bucket on which a client may take an action."""
+        granted = self._granted.get(user)
+        return granted.get((bucket, action), []) + granted.get((b"*", action), []) if granted else []
 
     def _forbid(self, passed: Passed, request: Message, action: str, *identities: object) -> None:
         known = [identity if type(identity) is bytes else b"" for identity in identities]

@@ -95,6 +95,10 @@ class ClientAccess:
         """Return whether the access list denies a user name."""
         return user in self._gate.denied
 
+    def grants(self, user: str, action: str, bucket: str) -> list[bytes]:
+        """Return the key prefixes that the access list grants to a client."""
+        return self._gate.prefixes(user, action, bucket.encode())
+
     async def follow(self) -> None:
         """Load files that have changed, and close the links of users that are denied now; runs until cancelled."""
         warned = ""

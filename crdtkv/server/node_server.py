@@ -15,7 +15,9 @@ from pathlib import Path
 from random import SystemRandom
 from typing import Any
 
-from crdtkv.admin.http import HttpFace, application
+from crdtkv.admin.http import HttpFace
+from crdtkv.admin.recorder import Recorder
+from crdtkv.admin.routes import application
 from crdtkv.admin.startup_probes import answering_probes
 from crdtkv.bus.home import HomeBus
 from crdtkv.bus.remotes import RemoteBuses, canceled
@@ -80,6 +82,7 @@ class NodeServer:
         #: Whether it has ended because it is no part of the cluster any more.
         self.has_left = False
         self._page = PageClient(self._put)
+        self._recorder = Recorder(self._page.survey)
         self._remotes = RemoteBuses(config, self._datacenter, node, self._put, self._ended, certificates)
         self._tasks: set[asyncio.Task[None]] = set()
         self._on_stop = contextlib.AsyncExitStack()
@@ -149,10 +152,15 @@ class NodeServer:
             self._spawn(links.access.follow())
         directory = self._certificates.directory if self._certificates is not None else None
         is_denied = links.access.denies if links.access is not None else lambda _: False
-        app = application(self.core, self._figures, self._page.survey, lambda: links.is_draining, directory, is_denied)
+        grants = links.access.grants if links.access is not None else lambda *_: []
+        recorder, ask = self._recorder, self._page.ask
+        app = application(
+            self.core, self._figures, recorder, ask, lambda: links.is_draining, directory, is_denied, grants
+        )
         serving = self._spawn(http.serve(app))
         on_stop.push_async_callback(asyncio.wait, [serving])
         on_stop.callback(http.stop)
+        self._spawn(self._recorder.run())
         log.info("%s serves on %s:%d, epoch %d", self._node, self._listen_on, self._node_config.port, topology.epoch)
 
     def _start_core(self, settings: NodeSettings, owner: identity.Owner) -> NodeWorld:
@@ -168,6 +176,7 @@ class NodeServer:
             self.core,
             self._links,
             self._page,
+            self._recorder,
             self._home,
             self._remotes,
             self._disk,
@@ -223,6 +232,8 @@ class NodeServer:
         return {
             "backup": {"last_success_s": self._backups.last_success_s},
             "bus_warnings": self._home.warnings,
+            "events": self._recorder.own_events,
+            "figures": {name: value for name, _, value in self._figures()},
             "remote_bus_problems": self._remotes.problems,
             "certificate_expires_s": self._certificates.expires_s if self._certificates is not None else None,
         }

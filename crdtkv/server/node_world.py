@@ -5,6 +5,7 @@ from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
 from typing import Any
 
+from crdtkv.admin.recorder import Recorder
 from crdtkv.bus.home import HomeBus
 from crdtkv.bus.remotes import RemoteBuses
 from crdtkv.logs.log_text import one_line
@@ -32,6 +33,7 @@ class NodeWorld:
     core: NodeCore
     links: NodeLinks
     page: PageClient
+    recorder: Recorder
     home: HomeBus
     remotes: RemoteBuses
     disk: NodeDisk
@@ -69,7 +71,8 @@ class NodeWorld:
         log.warning("%s", one_line(text))
 
     def report(self, event: OperatorEvent) -> None:
-        """Publish an event on the NATS of this data center."""
+        """Publish an event on the NATS of this data center, and keep it for the dashboard."""
+        self.recorder.report(event)
         self.home.report(event)
 
     def ended(self, request: EndedRequest) -> None:

@@ -43,7 +43,7 @@ def test_a_bundle_has_what_its_machines_need_and_no_key_of_others(directory: Pat
         "node.eu-2.key",
         "node.eu-3.key",
     }
-    assert found["client.web"] == {"ca.crt", "client.web.crt", "client.web.key"}
+    assert found["client.web"] == {"ca.crt", "client.web.crt", "client.web.key", "client.web.token"}
     assert found["operator.ann"] == {
         "ca.crt",
         "operator.ann.crt",
