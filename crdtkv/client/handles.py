@@ -20,6 +20,7 @@ from crdtkv.client.arguments import MAX_ELEMENTS_BYTES, check_elements, checked_
 from crdtkv.client.board_queries import Section, read_section
 from crdtkv.client.codecs import CBOR, Codec, V, encoded
 from crdtkv.client.entry import ReadContext, ValueEntry
+from crdtkv.client.expiring import Expiring
 from crdtkv.client.value_ref import Level, Ttl, ValueRef
 from crdtkv.client.values import element_bytes, element_value, value_of
 from crdtkv.client.written import Written
@@ -34,7 +35,7 @@ from crdtkv.wire.client_messages import MutateReply
 M = TypeVar("M", bound=Hashable, default=Any)
 
 
-class Handle(Generic[V]):
+class Handle(Expiring, Generic[V]):
     """Base of all handles: reads the entry and deletes the value."""
 
     def __init__(self, ref: ValueRef, codec: Codec[Any] = CBOR) -> None:

@@ -1,4 +1,4 @@
-"""`Keys`: scans, ranges and deletes over the keys of a bucket."""
+"""`Keys`: scans, ranges, deletes and expiries over the keys of a bucket."""
 
 from collections.abc import AsyncIterator, Iterable
 from typing import Any, Generic
@@ -7,9 +7,10 @@ from crdtkv.client import scanning
 from crdtkv.client.arguments import checked_limit, checked_timeout, prefix_bytes
 from crdtkv.client.codecs import CBOR, Codec, V
 from crdtkv.client.entry import ValueEntry
+from crdtkv.client.expiring import Expiring
 from crdtkv.client.for_each import for_each
 from crdtkv.client.ranges import RangeRead
-from crdtkv.client.value_ref import BucketScope, Level, ValueRef
+from crdtkv.client.value_ref import BucketScope, Level, Ttl, ValueRef
 from crdtkv.crdt.bounded_counter import BoundedCounter
 from crdtkv.errors import CrdtkvError, InvalidKey, InvalidRequest
 from crdtkv.ids import key_bytes
@@ -133,6 +134,25 @@ class Keys(Generic[V]):
                 await delete_found()
         await delete_found()
         return count
+
+    async def expire(
+        self, key: str | bytes, ttl: Ttl, *, consistency: Level = None, timeout: float | None = None
+    ) -> bool:
+        """Let a key expire after `ttl` seconds; return whether it exists (`Expiring.expire`)."""
+        return await self._expiring(key).expire(ttl, consistency=consistency, timeout=timeout)
+
+    async def persist(self, key: str | bytes, *, consistency: Level = None, timeout: float | None = None) -> bool:
+        """Remove the expiry of a key; return whether it had one (`Expiring.persist`)."""
+        return await self._expiring(key).persist(consistency=consistency, timeout=timeout)
+
+    async def ttl(self, key: str | bytes, *, consistency: Level = None, timeout: float | None = None) -> float | None:
+        """Return the seconds until a key expires; None if it never does, or does not exist."""
+        return await self._expiring(key).ttl(consistency=consistency, timeout=timeout)
+
+    def _expiring(self, key: str | bytes) -> Expiring:
+        if len(self._types) > 1:
+            raise InvalidRequest("keys of different types expire separately: pass the name of a type to keys_of")
+        return Expiring(self._scope.ref(self._types[0], key))
 
     def _key_range(
         self,

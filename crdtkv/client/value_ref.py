@@ -9,6 +9,7 @@ from crdtkv.client.entry import ReadContext
 from crdtkv.client.request_executor import RequestExecutor
 from crdtkv.client.written import Written
 from crdtkv.crdt.causal import CausalState
+from crdtkv.crdt.deadlines import SET_EXPIRY
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.map import Field, Map
 from crdtkv.crdt.queries import Query
@@ -87,6 +88,11 @@ class ValueRef:
         if not self._path:
             return self.scope.ref(self.type_tag, name)
         return ValueRef(self.scope, self.identity, self.type_tag, (*self._path[:-1], key_bytes(name)))
+
+    @property
+    def is_field(self) -> bool:
+        """Whether the value is a field of a map."""
+        return bool(self._path)
 
     @property
     def entry_bytes(self) -> int:
@@ -171,7 +177,7 @@ class ValueRef:
             if not isinstance(context, ReadContext):
                 raise InvalidRequest(f"context must be the `.context` of an entry, not {context!r:.40}")
             wire = context.for_key(self.identity)
-        if self._path or (self.type_tag == Map.type_tag and operation != "delete"):
+        if self._path or (self.type_tag == Map.type_tag and operation not in ("delete", SET_EXPIRY)):
             operation, arguments = "update", [list(self._path), operation, *arguments]
         level = self.scope.level(consistency)
         return self.scope.executor.mutate(self.identity, operation, arguments, wire, level, timeout, ttl_ms(ttl))

@@ -68,8 +68,8 @@ class Counter:
 
     @classmethod
     def needs_quorum_read(cls, operation: str, arguments: list[object]) -> bool:
-        """Return true for a delete only."""
-        return operation == "delete"
+        """Return true for all operations but an increment."""
+        return operation != "increment"
 
     def merge(self, mine: CausalContext, other: Self, theirs: CausalContext) -> Self:
         """Take the newer of each half of each slot."""

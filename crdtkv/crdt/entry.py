@@ -10,17 +10,29 @@ only the context of the stored entry is parsed.
 The effects of single operations expire: an expiry belongs to a dot of the state, and is removed with it. So a write
 replaces the expiries of the values it supersedes, concurrent writes have separate expiries, and expired values cannot
 come back by merging. At one hybrid time every replica shows the same (`at`); later writes remove expired values.
+The `deadlines` of the whole key shorten these expiries; readers get the result, and never see a deadline.
 """
 
-from collections.abc import Callable, Iterable
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from crdtkv.causality.context import EMPTY, CausalContext
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import HybridTimestamp
 from crdtkv.crdt.causal import CausalState, Event
-from crdtkv.crdt.expiries import NEVER, Expiries, encoded_expiries, expiries_from_wire, expiries_of
-from crdtkv.crdt.map import Map
+from crdtkv.crdt.deadlines import COVER, NO_DEADLINES, SET_EXPIRY, Deadlines, covered_by, deadline_of
+from crdtkv.crdt.deltas import Operation, Timed, delta_of
+from crdtkv.crdt.entry_format import BUNDLE, FORMAT, HEADS, check_head, may_expire, parsed
+from crdtkv.crdt.expiries import (
+    NEVER,
+    Expiries,
+    deadlines_from_wire,
+    encoded_expiries,
+    end_of,
+    expired_by,
+    expiries_from_wire,
+    expiries_of,
+    with_deadline,
+)
 from crdtkv.crdt.parts import Parts
 from crdtkv.crdt.registry import TYPES, type_named
 from crdtkv.crdt.unread import Unread, UnreadVersion
@@ -28,21 +40,17 @@ from crdtkv.encoding import cbor
 from crdtkv.errors import InvalidRequest, ProtocolError
 from crdtkv.hashing import DIGEST_BYTES, entry_digest
 
-FORMAT: Final = 1
-#: `[BUNDLE, type, [entry, …]]`: versions of a type that is unknown to the node that stored them (`unread`).
-BUNDLE: Final = 2
+__all__ = ["BUNDLE", "FORMAT", "Entry", "check_head", "may_expire", "parsed"]
 
-#: The most times that `Entry.expires_at` tries.
-_MAX_STEPS_BACK: Final = 32
-
-T = TypeVar("T")
+_NO_DOTS: Final = cbor.encode([])
 
 
 class Entry:
-    """The stored form of one key; immutable. `expiries` maps dots of the state that expire to hybrid timestamps."""
+    """The stored form of one key; immutable."""
 
     __slots__ = (
-        "_context", "_digest", "_encoded", "_expiries", "_lasts", "_pieces", "_size", "_state", "_wire", "type_tag",
+        "_context", "_deadlines", "_digest", "_encoded", "_expiries", "_lasts", "_pieces", "_shortened", "_size",
+        "_state", "_wire", "type_tag",
     )  # fmt: skip
 
     def __init__(
@@ -53,6 +61,7 @@ class Entry:
         encoded: bytes | None = None,
         wire: list[Any] | None = None,
         type_tag: str = "",
+        deadlines: Deadlines | None = NO_DEADLINES,
     ) -> None:
         """Wrap these parts; a part that is None is parsed on first use, from `wire`, the decoded form of `encoded`.
 
@@ -62,6 +71,8 @@ class Entry:
         self._state = state
         self._context = context
         self._expiries = expiries
+        self._deadlines = deadlines
+        self._shortened: Expiries | None = None
         self._encoded = encoded
         self._pieces: list[bytes] | None = None
         self._size = 0 if encoded is None else len(encoded)
@@ -87,12 +98,29 @@ class Entry:
         return context
 
     @property
-    def expiries(self) -> Expiries:
-        """The expiry of each dot whose effects expire; parsed on first use."""
+    def own_expiries(self) -> Expiries:
+        """The expiries that writes were given, by dot; parsed on first use."""
         expiries = self._expiries
         if expiries is None:
             expiries = self._expiries = parsed(expiries_from_wire, self._decoded()[5])
         return expiries
+
+    @property
+    def deadlines(self) -> Deadlines:
+        """The concurrent expiries of the whole key; parsed on first use."""
+        deadlines = self._deadlines
+        if deadlines is None:
+            deadlines = self._deadlines = parsed(deadlines_from_wire, self._decoded()[5])
+        return deadlines
+
+    @property
+    def expiries(self) -> Expiries:
+        """The expiry of each dot whose effects expire, by itself or with the key."""
+        if not self.deadlines:
+            return self.own_expiries
+        if self._shortened is None:
+            self._shortened = with_deadline(self.state, self.own_expiries, self.deadlines)
+        return self._shortened
 
     def __eq__(self, other: object) -> bool:
         if self is other:
@@ -121,33 +149,39 @@ class Entry:
 
     @property
     def expires_at(self) -> HybridTimestamp | None:
-        """The time from which a reader sees nothing: 0 if always, None if never.
-
-        A value that expires may also hide others, such as a remove that wins. So this tries the expiries from the last
-        one back, and stops after `_MAX_STEPS_BACK`; the result is then later than necessary.
-        """
+        """The time from which a reader sees nothing: 0 if always, None if never (`end_of`)."""
         if self._lasts:
             return None
-        if not self.expiries:
-            self._lasts = not self.state.is_empty
-            return None if self._lasts else 0
-        if not self.state.without(frozenset(self.expiries)).is_empty:
-            return None
-        for steps, expires_at in enumerate(sorted(set(self.expiries.values()), reverse=True), 1):
-            if steps > _MAX_STEPS_BACK or not self.at(expires_at - 1).state.is_empty:
-                return expires_at
-        return 0
+        if not self.own_expiries:
+            if not self.deadlines:
+                self._lasts = not self.state.is_empty
+                return None if self._lasts else 0
+            if covered_by(self.deadlines).descends(self.context):
+                return 0 if self.state.is_empty else deadline_of(self.deadlines)
+        return end_of(self.state, self.expiries)
+
+    def is_past_deadline(self, now: HybridTimestamp) -> bool:
+        """Return whether the key has a deadline that has passed."""
+        return bool(self.deadlines) and self._timed.is_past(now)
+
+    def needs_cover(self, now: HybridTimestamp) -> bool:
+        """Return whether the entry holds a write that its deadline, which has not passed, does not cover yet."""
+        return bool(self.deadlines) and self._timed.needs_cover(now)
 
     def expired(self, now: HybridTimestamp) -> frozenset[Dot]:
         """Return the dots that have expired at a hybrid time."""
-        return frozenset(dot for dot, expires_at in self.expiries.items() if expires_at <= now)
+        return expired_by(self.expiries if self.is_past_deadline(now) else self.own_expiries, now)
+
+    def state_at(self, now: HybridTimestamp) -> CausalState:
+        """Return the state without what has expired at a hybrid time."""
+        expired = self.expired(now)
+        return self.state.without(expired) if expired else self.state
 
     def at(self, now: HybridTimestamp) -> "Entry":
         """Return what a reader sees at a hybrid time: the same context, without expired dots. Not to be merged."""
-        expired = self.expired(now)
-        if not expired:
+        state = self.state_at(now)
+        if state is self.state and not self.deadlines:
             return self
-        state = self.state.without(expired)
         return Entry(state, self.context, expiries_of(state, self.expiries))
 
     def merge(self, other: "Entry") -> "Entry":
@@ -164,9 +198,13 @@ class Entry:
                 return other
             if self.context.descends(other.context):
                 return self
-        state = self.state.merge(self.context, other.state, other.context)
-        expiries = expiries_of(state, {**self.expiries, **other.expiries}) if self.expiries or other.expiries else NEVER
-        return Entry(state, self.context.merge(other.context), expiries)
+        if self.own_expiries or other.own_expiries or self.deadlines or other.deadlines:
+            return _entry_of(self._timed.merge(other._timed))
+        return Entry(self.state.merge(self.context, other.state, other.context), self.context.merge(other.context))
+
+    @property
+    def _timed(self) -> Timed:
+        return Timed(self.state, self.context, self.own_expiries, self.deadlines)
 
     @property
     def _is_chunked(self) -> bool:
@@ -185,45 +223,17 @@ class Entry:
         """Return the delta of one operation on this entry; merging it in is the operation's effect.
 
         The written values expire at `expires_at`. The delta removes the values that have expired by `now` (by default
-        the event's timestamp); the operation treats all others as if they had no expiry.
+        the event's timestamp); the operation treats all others as if they had no expiry (`deltas`).
 
         Raises:
             InvalidRequest: unknown operation or wrong argument.
             InsufficientRights: from a bounded counter.
         """
-        if not self.expiries and expires_at is None:
-            delta = self.state.apply(self.context, operation, arguments, event, seen)
-            return Entry(delta.state, delta.context)
-        expired = self.expired(event.timestamp if now is None else now)
-        before = self.state.without(expired)
-        delta = before.apply(self.context, operation, arguments, event, seen)
-        # An operation without effect must not publish the expired form of a dot that other replicas hold whole.
-        state, context = self.state if delta.state is before else delta.state, delta.context
-        # Expired counter slots travel with their reset. Other expired dots travel only as context. That omits the dots
-        # they had superseded, so only types whose deltas require a basis may do that (`Delta`).
-        gone: frozenset[Dot] = expired.difference(before.dots()) if before.has_partial_deltas else frozenset()
-        if gone:
-            context = context.merge(CausalContext(cloud=gone))
-        known = {dot: when for dot, when in self.expiries.items() if dot not in gone}
-        if expires_at is not None:
-            parts: list[tuple[CausalState, Iterable[Dot]]]
-            if isinstance(before, Map) and isinstance(state, Map):
-                parts = before.carried_by_field(state, operation, arguments, event.dot.actor)
-            else:
-                parts = [(state, before.carried_dots(operation, arguments, event.dot.actor))]
-            for part, carried in parts:
-                latest = self._latest(expires_at, carried)
-                if latest is not None:
-                    known.update({dot: latest for dot in part.dots() if dot not in self.context})
-        return Entry(state, context, expiries_of(state, known))
-
-    def _latest(self, expires_at: HybridTimestamp, carried_dots: Iterable[Dot]) -> HybridTimestamp | None:
-        """Return when a write that carries on these dots expires: not before they do; None if one never does."""
-        for dot in carried_dots:
-            if dot not in self.expiries:
-                return None
-            expires_at = max(expires_at, self.expiries[dot])
-        return expires_at
+        if self.own_expiries or self.deadlines or expires_at is not None or operation in (SET_EXPIRY, COVER):
+            timed = Operation(operation, arguments, event, seen, expires_at, event.timestamp if now is None else now)
+            return _entry_of(delta_of(self._timed, timed))
+        delta = self.state.apply(self.context, operation, arguments, event, seen)
+        return Entry(delta.state, delta.context)
 
     def without_older(self, timestamp: HybridTimestamp, event: Event) -> "Entry | None":
         """Return the entry without the versions that a blind write of `timestamp` supersedes, None if there are none.
@@ -233,7 +243,8 @@ class Entry:
         state = self.state.without_older(timestamp)
         if state is None:
             return None
-        return Entry(state, self.context.with_dot(event.dot), expiries_of(state, self.expiries))
+        context = self.context.with_dot(event.dot)
+        return Entry(state, context, expiries_of(state, self.own_expiries), deadlines=self.deadlines)
 
     @property
     def pieces(self) -> list[bytes]:
@@ -277,9 +288,10 @@ class Entry:
             return [versions[0] if len(versions) == 1 else cbor.encode([BUNDLE, self.type_tag, versions])]
         # The parts one by one: cbor2 takes twice as long for lists in a list.
         vector, cloud = self.context.to_wire()
-        tail = cbor.encode_flat(vector) + (cbor.encode(cloud) if cloud else _NO_DOTS) + encoded_expiries(self.expiries)
+        tail = cbor.encode_flat(vector) + (cbor.encode(cloud) if cloud else _NO_DOTS)
+        tail += encoded_expiries(self.own_expiries, self.deadlines)
         parts = state.encode() if isinstance(state, Parts) else [cbor.encode_flat(state.to_wire())]
-        return [_HEADS[self.type_tag], *parts, tail]
+        return [HEADS[self.type_tag], *parts, tail]
 
     @classmethod
     def from_bytes(cls, data: bytes) -> "Entry":
@@ -298,7 +310,7 @@ class Entry:
             ProtocolError: the bytes do not begin like such an entry.
         """
         check_head(data, type_tag)
-        entry = cls(None, None, NEVER, data, None, type_tag)
+        entry = cls(None, None, NEVER, data, None, type_tag, None)
         entry._lasts = True
         return entry
 
@@ -313,8 +325,10 @@ class Entry:
         dots = frozenset(entry.state.dots())
         if not all(dot in entry.context for dot in dots):
             raise ProtocolError("an entry's state names only operations its context has seen")
-        if entry.expiries and not dots.issuperset(entry.expiries):
+        if entry.own_expiries and not dots.issuperset(entry.own_expiries):
             raise ProtocolError("an entry's expiries are of operations of its state")
+        if entry.deadlines and not all(dot in entry.context for dot in entry.deadlines):
+            raise ProtocolError("an entry's deadlines are of operations its context has seen")
         return entry
 
     @classmethod
@@ -362,7 +376,9 @@ class Entry:
         if wire[1] not in TYPES:
             context = parsed(CausalContext.from_wire, wire[3:5])
             return cls(cast(CausalState, Unread(wire[1], [UnreadVersion(data, context)])), context)
-        return cls(None, None, NEVER if wire[5] is None else None, data, wire, wire[1])
+        if wire[5] is None:
+            return cls(None, None, NEVER, data, wire, wire[1])
+        return cls(None, None, None, data, wire, wire[1], None)
 
     @classmethod
     def _unbundled(cls, wire: list[Any]) -> "Entry":
@@ -379,40 +395,5 @@ class Entry:
         return joined
 
 
-def check_head(encoded: bytes, type_tag: str) -> None:
-    """Check that bytes begin like an entry of a known type.
-
-    Raises:
-        ProtocolError: they do not.
-    """
-    if not encoded.startswith(_HEADS[type_tag]):
-        raise ProtocolError(f"not an entry of format {FORMAT} and type {type_tag}")
-
-
-def may_expire(encoded: bytes) -> bool:
-    """Return false if an entry has no expiries, judged from its bytes; true if it has, or may have."""
-    if len(encoded) < _LONGEST_NUMBER or encoded[-1] != 0xF6 or encoded[1] == BUNDLE:
-        return True
-    # Such a byte may also be the last one of a timestamp.
-    return encoded[-9] == 0x1B or encoded[-5] == 0x1A or encoded[-3] == 0x19 or encoded[-2] == 0x18
-
-
-def parsed(parse: Callable[[object], T], wire: object) -> T:
-    """Return data of a peer, parsed.
-
-    Raises:
-        ProtocolError: it is malformed.
-    """
-    try:
-        return parse(wire)
-    except InvalidRequest as error:
-        raise ProtocolError(str(error)) from None
-
-
-#: The bytes of an encoded timestamp, at most.
-_LONGEST_NUMBER: Final = 9
-#: The first bytes of the encoding of an entry, by type.
-_HEADS: Final = {
-    type_tag: b"".join((cbor.array_head(6), cbor.encode(FORMAT), cbor.encode(type_tag))) for type_tag in TYPES
-}
-_NO_DOTS: Final = cbor.encode([])
+def _entry_of(timed: Timed) -> Entry:
+    return Entry(timed.state, timed.context, timed.expiries, deadlines=timed.deadlines)

@@ -1,6 +1,7 @@
 """Expiries: which dots of an entry's state expire, and when.
 
-Encoded as `[actor, counter, timestamp, actor, …]`, sorted by dot, or null if nothing expires.
+Encoded as `[actor, counter, timestamp, actor, …]`, sorted by dot, or null if nothing expires. If the key has
+`deadlines`, the encoding is a pair of that and the deadlines; such entries need cluster version 3.
 """
 
 from collections.abc import Iterable, Mapping
@@ -9,12 +10,16 @@ from typing import Final
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import HybridTimestamp
 from crdtkv.crdt.causal import CausalState
+from crdtkv.crdt.deadlines import DEADLINES, NO_DEADLINES, Deadlines, covered_by, deadline_of
 from crdtkv.crdt.dotted import Payload
+from crdtkv.crdt.parts import Parts
 from crdtkv.encoding import cbor
 from crdtkv.errors import InvalidRequest
 
 Expiries = Mapping[Dot, HybridTimestamp]
 NEVER: Final[Expiries] = {}
+#: The most times that `end_of` tries.
+_MAX_STEPS_BACK: Final = 32
 
 
 def expiries_of(state: CausalState, expiries: Expiries) -> Expiries:
@@ -25,17 +30,80 @@ def expiries_of(state: CausalState, expiries: Expiries) -> Expiries:
     return {dot: expiries[dot] for dot in dots if dot in expiries}
 
 
-def encoded_expiries(expiries: Expiries) -> bytes:
+def expired_by(expiries: Expiries, now: HybridTimestamp) -> frozenset[Dot]:
+    """Return the dots that have expired at a hybrid time."""
+    return frozenset([dot for dot, expires_at in expiries.items() if expires_at <= now])
+
+
+def with_deadline(state: CausalState, expiries: Expiries, deadlines: Deadlines) -> Expiries:
+    """Return when the dots of a state expire: by their own expiries, or by the key's deadline if that is sooner."""
+    deadline = deadline_of(deadlines)
+    if deadline is None:
+        return expiries
+    covered = covered_by(deadlines)
+    return {**expiries, **{dot: min(deadline, expiries.get(dot, deadline)) for dot in state.dots() if dot in covered}}
+
+
+def joined_expiries(
+    joined: CausalState, one: CausalState, of_one: Expiries, other: CausalState, of_other: Expiries
+) -> Expiries:
+    """Return the expiries of the join of two states.
+
+    A dot of a single value that one side holds without an expiry has none: `set_expiry` has removed it there.
+    """
+    if not of_one and not of_other:
+        return NEVER
+    expiries = {**of_one, **of_other}
+    if not isinstance(joined, Parts):
+        for state, known in ((one, of_one), (other, of_other)):
+            for dot in state.dots():
+                if dot not in known:
+                    expiries.pop(dot, None)
+    return expiries_of(joined, expiries)
+
+
+def end_of(state: CausalState, expiries: Expiries) -> HybridTimestamp | None:
+    """Return the time from which a reader sees nothing of a state: 0 if always, None if never.
+
+    A value that expires may also hide others, such as a remove that wins. So this tries the expiries from the last one
+    back, and stops after `_MAX_STEPS_BACK`; the result is then later than necessary.
+    """
+    if not state.without(frozenset(expiries)).is_empty:
+        return None
+    for steps, expires_at in enumerate(sorted(set(expiries.values()), reverse=True), 1):
+        if steps > _MAX_STEPS_BACK or not state.without(expired_by(expiries, expires_at - 1)).is_empty:
+            return expires_at
+    return 0
+
+
+def encoded_expiries(expiries: Expiries, deadlines: Deadlines = NO_DEADLINES) -> bytes:
     """Return the CBOR bytes."""
-    return cbor.encode(_EXPIRIES.group_to_wire(expiries)) if expiries else _NONE
+    encoded = cbor.encode(_EXPIRIES.group_to_wire(expiries)) if expiries else _NONE
+    return cbor.array_head(2) + encoded + cbor.encode(DEADLINES.group_to_wire(deadlines)) if deadlines else encoded
+
+
+def deadlines_from_wire(wire: object) -> Deadlines:
+    """Parse the deadlines in the decoded form.
+
+    Raises:
+        InvalidRequest: they are malformed, or not canonical.
+    """
+    if type(wire) is not list or len(wire) != 2:
+        return NO_DEADLINES
+    deadlines = DEADLINES.group_from_wire(wire[1])
+    if not deadlines:
+        raise InvalidRequest("no deadlines are left out")
+    return deadlines
 
 
 def expiries_from_wire(wire: object) -> Expiries:
-    """Parse the decoded form.
+    """Parse the expiries in the decoded form.
 
     Raises:
         InvalidRequest: it is malformed, or not canonical.
     """
+    if type(wire) is list and len(wire) == 2:
+        wire = wire[0]
     if wire is None:
         return NEVER
     expiries = _EXPIRIES.group_from_wire(wire)

@@ -40,8 +40,8 @@ class JoinedState(DottedState[P]):
 
     @classmethod
     def needs_quorum_read(cls, operation: str, arguments: list[object]) -> bool:
-        """Return true for a delete only."""
-        return operation == "delete"
+        """Return true for all operations but the type's write."""
+        return operation != cls.write
 
     def carried_dots(self, operation: str, arguments: list[object], actor: Actor) -> Iterable[Dot]:
         """Return all dots for a write, because its value includes theirs."""

@@ -86,12 +86,13 @@ class LastWriterWins:
         return operation != "put"
 
     def merge(self, mine: CausalContext, other: Self, theirs: CausalContext) -> Self:
-        """Keep the winner of the higher rank."""
+        """Keep the winner of the higher rank; of two copies of one, that from which the expired value was removed."""
         if self.winner is None:
             return other
-        if other.winner is None or other.winner.rank <= self.winner.rank:
+        if other.winner is None:
             return self
-        return other
+        rank, other_rank = self.winner.rank, other.winner.rank
+        return other if other_rank > rank or (other_rank == rank and other.winner.value is None) else self
 
     def carried_dots(self, operation: str, arguments: list[object], actor: Actor) -> Iterable[Dot]:
         """Return no dots: no operation carries on earlier effects."""

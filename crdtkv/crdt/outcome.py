@@ -1,4 +1,4 @@
-"""The number that an operation has produced, for its client: of a counter, of a member of a board, or of a touch.
+"""The number that an operation has produced, for its client: of a counter, of a member of a board, or of a renewal.
 
 Most operations have no outcome: they write what their client sent.
 """
@@ -7,12 +7,13 @@ from crdtkv.crdt.board import Board
 from crdtkv.crdt.bounded_counter import BoundedCounter
 from crdtkv.crdt.causal import CausalState
 from crdtkv.crdt.counter import Counter
+from crdtkv.crdt.deadlines import SET_EXPIRY
 from crdtkv.crdt.lww import LastWriterWins
 from crdtkv.crdt.map import Map, path_of
 from crdtkv.crdt.number import Number
 from crdtkv.errors import InvalidRequest
 
-_COUNTING = ("increment", "decrement", "touch")
+_COUNTING = ("increment", "decrement", "touch", SET_EXPIRY)
 
 
 def counts(operation: str, arguments: list[object]) -> bool:
@@ -36,7 +37,7 @@ def outcome_of(state: CausalState, operation: str, arguments: list[object]) -> N
             return None
         for field in fields:
             found = found.fields.get(field) if isinstance(found, Map) else None
-    if isinstance(found, LastWriterWins):
+    if found is not None and (operation == SET_EXPIRY or isinstance(found, LastWriterWins)):
         return int(not found.is_empty)
     if isinstance(found, (Counter, BoundedCounter)):
         return found.value

@@ -5,7 +5,7 @@ the only evaluator: nodes apply it to the result of a read, and clients to the w
 
 | kind   | of          | arguments                     | result                                                     |
 |--------|-------------|-------------------------------|------------------------------------------------------------|
-| size   | all         |                               | the number of members or fields                            |
+| size   | collections |                               | the number of members or fields                            |
 | has    | sets        | member…                       | a boolean for each                                         |
 | scores | board       | member…                       | a score or None for each                                   |
 | rank   | board       | order, member                 | its position, or None                                      |
@@ -13,6 +13,7 @@ the only evaluator: nodes apply it to the result of a read, and clients to the w
 | range  | board       | order, low, high, start, stop | a slice of those: `[first position, member, score, …]`     |
 | types  | map         | name…                         | for each, the types of the fields of that name             |
 | fields | map         | type ("" for any), name…      | an encoded entry with these fields and the key's context   |
+| expiry | any key     |                               | `[now, its end, its deadline]` in Unix ms, None for none   |
 
 Queries for named parts apply expiry to those parts alone. The others need the collection without its expired values,
 which is computed once and kept with the state until the next value expires.
@@ -20,16 +21,17 @@ which is computed once and kept with the state until the next value expires.
 
 from typing import Any, Final, NamedTuple
 
-from crdtkv.causality.hybrid_clock import HybridTimestamp
+from crdtkv.causality.hybrid_clock import HybridTimestamp, wall_ms_of
 from crdtkv.crdt.board import Board
 from crdtkv.crdt.causal import CausalState
+from crdtkv.crdt.deadlines import deadline_of
 from crdtkv.crdt.dotted import MAX_ELEMENTS
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.expiries import expiries_of
 from crdtkv.crdt.map import ANY_TYPE, FIELD_TYPES, Field, Map, path_of
 from crdtkv.crdt.parts import Parts, Unexpired
 from crdtkv.crdt.ranking import is_bound
-from crdtkv.crdt.registry import type_named
+from crdtkv.crdt.registry import TYPES, type_named
 from crdtkv.errors import InvalidRequest
 
 #: The cluster version from which all nodes answer queries.
@@ -50,6 +52,7 @@ _KINDS: Final[dict[str, tuple[tuple[str, ...], str]]] = {
     "range": (("board",), "onnii"),
     "types": (("map",), "*"),
     "fields": (("map",), "t*"),
+    "expiry": (tuple(TYPES), ""),
 }
 _NO_END: Final = 2**63
 
@@ -76,6 +79,8 @@ def query_from_wire(type_tag: str, wire: list[Any]) -> Query:
         raise InvalidRequest(f"a query must be [path, kind, argument…], with one of the kinds {', '.join(_KINDS)}")
     path, kind, arguments = wire[0], wire[1], wire[2:]
     if path:
+        if kind == "expiry":
+            raise InvalidRequest("the query expiry applies to keys, not to fields")
         if type_tag != Map.type_tag:
             raise InvalidRequest("only maps have fields")
         type_tag = path_of(path)[-1].type_tag
@@ -108,6 +113,10 @@ def _fits(letter: str, argument: Any) -> bool:
 
 def answer(entry: Entry, query: Query, now: HybridTimestamp) -> object:
     """Return the result of a valid query, as a reader sees the entry at a hybrid time."""
+    return _expiry(entry, now) if query.kind == "expiry" else _of_collection(entry, query, now)
+
+
+def _of_collection(entry: Entry, query: Query, now: HybridTimestamp) -> object:
     state: Any = _state_at(entry.state, query.path)
     kind, arguments = query.kind, query.arguments
     if kind == "has":
@@ -132,6 +141,14 @@ def answer(entry: Entry, query: Query, now: HybridTimestamp) -> object:
     return _rank(state, arguments[0], arguments[1]) if kind == "rank" else _range(state, arguments)
 
 
+def _expiry(entry: Entry, now: HybridTimestamp) -> list[int | None]:
+    end = entry.expires_at
+    if end is None or end <= now or entry.state_at(now).is_empty:
+        return [wall_ms_of(now), None, None]
+    deadline = deadline_of(entry.deadlines) or 0
+    return [wall_ms_of(now), wall_ms_of(end), wall_ms_of(deadline) if deadline >= end else None]
+
+
 def _state_at(state: CausalState, path: tuple[Any, ...]) -> CausalState:
     """Return the state at the end of a path, a blank one if there is none."""
     for start in range(0, len(path), 2):
@@ -144,12 +161,12 @@ def _state_at(state: CausalState, path: tuple[Any, ...]) -> CausalState:
 def _excerpt(entry: Entry, state: Any, keys: list[Any], now: HybridTimestamp) -> Entry:
     """Return an entry with only these parts of a state. It has the context of the whole, so it must not be merged."""
     some = type(state)({key: part for key in keys if (part := state.parts.get(key)) is not None})
-    return Entry(some, entry.context, expiries_of(some, entry.expiries)).at(now)
+    return Entry(some, entry.context, expiries_of(some, entry.own_expiries), deadlines=entry.deadlines).at(now)
 
 
 def _unexpired(entry: Entry, state: Any, now: HybridTimestamp) -> Any:
     """Return a collection in an entry without the values that have expired."""
-    expiries = entry.expiries
+    expiries = entry.expiries if entry.is_past_deadline(now) else entry.own_expiries
     if not expiries:
         return state
     known: Unexpired | None = state.unexpired

@@ -81,8 +81,8 @@ class Register:
 
     @classmethod
     def needs_quorum_read(cls, operation: str, arguments: list[object]) -> bool:
-        """Return true for a delete only: replicas themselves drop versions older than a blind put (`without_older`)."""
-        return operation == "delete"
+        """Return false for a put: replicas themselves drop versions older than a blind put (`without_older`)."""
+        return operation != "put"
 
     def merge(self, mine: CausalContext, other: Self, theirs: CausalContext) -> Self:
         """Keep the versions that both hold, and those that one holds and the other has not seen."""

@@ -4,6 +4,7 @@ from crdtkv.crdt.board import Board
 from crdtkv.crdt.bounded_counter import BoundedCounter
 from crdtkv.crdt.causal import CausalState
 from crdtkv.crdt.counter import Counter
+from crdtkv.crdt.deadlines import SET_EXPIRY
 from crdtkv.crdt.flags import DisableWinsFlag, EnableWinsFlag
 from crdtkv.crdt.hll import HyperLogLog
 from crdtkv.crdt.joined import MaxRegister, MinRegister
@@ -55,7 +56,7 @@ EXCLUSIVE = frozenset((BoundedCounter.type_tag,))
 #: The types whose tombstones may keep traces that win against later operations of nodes that do not hold them.
 CLEARED = frozenset((DisableWinsFlag.type_tag, RemoveWinsSet.type_tag, Map.type_tag))
 
-OPERATIONS: frozenset[str] = frozenset().union(*(state_type.operations for state_type in TYPES.values()))
+OPERATIONS: frozenset[str] = frozenset((SET_EXPIRY,)).union(*(one.operations for one in TYPES.values()))
 
 
 def changes_several(type_tag: str, operation: str, arguments: list[object]) -> bool:

@@ -10,7 +10,7 @@ One client serves all threads and greenlets of a process. A forked worker (gunic
 import functools
 from typing import Any
 
-from crdtkv.client import bucket, buckets, client, connecting, container, handles, keys, session, watching
+from crdtkv.client import bucket, buckets, client, connecting, container, expiring, handles, keys, session, watching
 from crdtkv.sync.mirror import lazy_client, mirrored
 
 BoardHandle = mirrored(handles.BoardHandle)
@@ -20,6 +20,7 @@ Buckets = mirrored(buckets.Buckets)
 Client = mirrored(client.Client)
 Container = mirrored(container.Container)
 CounterHandle = mirrored(handles.CounterHandle)
+Expiring = mirrored(expiring.Expiring)
 FlagHandle = mirrored(handles.FlagHandle)
 Handle = mirrored(handles.Handle)
 Keys = mirrored(keys.Keys)

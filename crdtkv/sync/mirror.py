@@ -20,7 +20,7 @@ from crdtkv.client.bucket import Bucket
 from crdtkv.client.client import Client
 from crdtkv.client.connecting import Connecting
 from crdtkv.client.container import Container
-from crdtkv.client.handles import Handle
+from crdtkv.client.expiring import Expiring
 from crdtkv.client.keys import Keys
 from crdtkv.client.session import Session
 from crdtkv.client.watching import Watch
@@ -30,7 +30,7 @@ from crdtkv.sync.client_thread import ClientThread
 #: The most items that a scan gets at a time from the thread of the event loop.
 ITEMS_AT_A_TIME = 200
 #: Classes with a mirror; so have all that are derived from them.
-_BASES = (Keys, Container, Handle, Watch)
+_BASES = (Keys, Container, Expiring, Watch)
 
 T = TypeVar("T")
 

@@ -33,6 +33,16 @@ from crdtkv.crdt.registry import TYPES
 from crdtkv.errors import InvalidRequest
 from crdtkv.ids import DEFAULT_BUCKET
 
+AnyType = Annotated[str | None, typer.Option("--type", "-t", help=f"{either(tuple(TYPES))}. Default: the key's type.")]
+
+
+async def type_of(bucket: Bucket[Any], key: str, given: str | None) -> str:
+    """Return the given type, or else the only type under which a key exists; `register` if there is none."""
+    types = [given] if given is not None else await bucket.types_of(key)
+    if len(types) > 1:
+        raise InvalidRequest(f"{shown(key)} exists as {' and as '.join(types)}: choose one with --type")
+    return types[0] if types else "register"
+
 
 def register(app: typer.Typer) -> None:
     """Add the verbs."""
@@ -48,9 +58,7 @@ def register(app: typer.Typer) -> None:
 def get(
     key: Key,
     bucket: BucketName = DEFAULT_BUCKET,
-    type_tag: Annotated[
-        str | None, typer.Option("--type", "-t", help=f"{either(tuple(TYPES))}. Default: the key's type.")
-    ] = None,
+    type_tag: AnyType = None,
     config: ConfigFile = CONFIG,
     dc: Datacenter = None,
     level: LevelText = None,
@@ -64,10 +72,7 @@ def get(
 
     async def act(client: Client) -> tuple[str, ValueEntry[Any]]:
         place: Bucket[Any] = client.bucket(bucket)
-        types = [type_tag] if type_tag is not None else await place.types_of(key)
-        if len(types) > 1:
-            raise InvalidRequest(f"{shown(key)} exists as {' and as '.join(types)}: choose one with --type")
-        found = types[0] if types else "register"
+        found = await type_of(place, key, type_tag)
         return found, await place.of_type(found, key).entry()
 
     found, entry = with_client(config, dc, level, timeout, act)

@@ -13,7 +13,18 @@ import crdtkv
 PACKAGE = Path(crdtkv.__file__).parent
 STUBS = PACKAGE / "sync" / "__init__.pyi"
 #: The modules of the classes that have mirrors, each after those that it needs.
-MODULES = ("handles", "container", "watching", "keys", "bucket", "buckets", "session", "client", "connecting")
+MODULES = (
+    "expiring",
+    "handles",
+    "container",
+    "watching",
+    "keys",
+    "bucket",
+    "buckets",
+    "session",
+    "client",
+    "connecting",
+)
 NOT_MIRRORED = {"Connecting"}
 SYNCHRONOUS = {
     "AsyncIterator": "Iterator",

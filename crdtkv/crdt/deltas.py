@@ -1,0 +1,203 @@
+"""The delta of an operation on an entry in which something expires, or is to expire.
+
+The types know nothing of time. Here an operation is applied to the state without its expired values, and its delta gets
+the expiries of what it writes (`expiries`) and its effect on the deadline of the key (`deadlines`):
+
+- A write to a live key keeps the deadline, which then covers it. A put replaces the value together with its deadline.
+- A write that finds the key empty, or leaves it empty, removes the deadline.
+- The first write after the deadline also removes all that has expired, so the key starts empty.
+- An operation that finds nothing to renew changes nothing, so it cannot undo a concurrent renewal.
+"""
+
+from collections.abc import Iterable
+from typing import Final
+
+from crdtkv.causality.context import CausalContext
+from crdtkv.causality.dot import Dot
+from crdtkv.causality.hybrid_clock import HybridTimestamp
+from crdtkv.crdt.bounded_counter import BoundedCounter
+from crdtkv.crdt.causal import CausalState, Event
+from crdtkv.crdt.deadlines import (
+    COVER,
+    FOREVER,
+    NO_DEADLINES,
+    SET_EXPIRY,
+    Deadline,
+    Deadlines,
+    covered_by,
+    covering,
+    deadline_of,
+    joined_deadlines,
+)
+from crdtkv.crdt.expiries import NEVER, Expiries, expired_by, expiries_of, joined_expiries, with_deadline
+from crdtkv.crdt.map import Map
+from crdtkv.crdt.parts import Parts
+from crdtkv.errors import InvalidRequest
+
+#: The types whose writes replace the whole value, and with it the deadline.
+REPLACED_WHOLE: Final = frozenset(("register", "lww"))
+
+
+class Timed:
+    """The parts of an entry or a delta; `expiries` are those that its writes were given. Immutable."""
+
+    __slots__ = ("context", "deadlines", "expiries", "state")
+
+    def __init__(self, state: CausalState, context: CausalContext, expiries: Expiries, deadlines: Deadlines) -> None:
+        self.state = state
+        self.context = context
+        self.expiries = expiries
+        self.deadlines = deadlines
+
+    def merge(self, other: "Timed") -> "Timed":
+        """Return the join."""
+        state = self.state.merge(self.context, other.state, other.context)
+        expiries = joined_expiries(state, self.state, self.expiries, other.state, other.expiries)
+        deadlines = joined_deadlines(self.deadlines, self.context, other.deadlines, other.context)
+        return Timed(state, self.context.merge(other.context), expiries, deadlines)
+
+    def visible(self, now: HybridTimestamp) -> CausalState:
+        """Return the state without what has expired."""
+        expiries = self.expiries
+        if self.is_past(now):
+            expiries = with_deadline(self.state, expiries, self.deadlines)
+        expired = expired_by(expiries, now)
+        return self.state.without(expired) if expired else self.state
+
+    def is_past(self, now: HybridTimestamp) -> bool:
+        """Return whether the key has a deadline that has passed."""
+        deadline = deadline_of(self.deadlines)
+        return deadline is not None and deadline <= now
+
+    def needs_cover(self, now: HybridTimestamp) -> bool:
+        """Return whether the key is live, and holds a write that its deadline does not cover."""
+        if self.state.type_tag in REPLACED_WHOLE or (deadline_of(self.deadlines) or 0) <= now:
+            return False
+        covered = covered_by(self.deadlines)
+        if covered.descends(self.context) or all(dot in covered for dot in self.state.dots()):
+            return False
+        return not self.visible(now).is_empty
+
+
+class Operation:
+    """One operation, with the arguments of `Entry.delta`."""
+
+    __slots__ = ("arguments", "event", "expires_at", "name", "now", "seen")
+
+    def __init__(
+        self,
+        name: str,
+        arguments: list[object],
+        event: Event,
+        seen: CausalContext | None,
+        expires_at: HybridTimestamp | None,
+        now: HybridTimestamp,
+    ) -> None:
+        self.name = name
+        self.arguments = arguments
+        self.event = event
+        self.seen = seen
+        self.expires_at = expires_at
+        self.now = now
+
+
+def delta_of(stored: Timed, operation: Operation) -> Timed:
+    """Return the delta of an operation. Raises the errors of `Entry.delta`."""
+    if operation.name in (SET_EXPIRY, COVER):
+        return _renewal(stored, operation)
+    if not stored.deadlines:
+        return _write(stored, operation)
+    if operation.name == "touch" and stored.visible(operation.now).is_empty:
+        _write(stored, operation)  # checks the arguments
+        return _nothing(stored, operation.event.dot)
+    if stored.is_past(operation.now):
+        restarted = _restarted(stored, operation.now)
+        return restarted.merge(_write(restarted, operation))
+    delta = _write(stored, operation)
+    if stored.state.type_tag in REPLACED_WHOLE:
+        return delta
+    before = stored.visible(operation.now)
+    lives = not before.is_empty and not before.merge(stored.context, delta.state, delta.context).is_empty
+    kept = covering(stored.deadlines, stored.context.merge(delta.context)) if lives else NO_DEADLINES
+    return _replacing(stored, delta, kept)
+
+
+def _renewal(stored: Timed, operation: Operation) -> Timed:
+    """Carry out `set_expiry` or `cover`."""
+    if isinstance(stored.state, BoundedCounter):
+        raise InvalidRequest("a bcounter does not expire: other nodes may still hold rights to decrement it")
+    if operation.arguments or operation.seen is not None:
+        raise InvalidRequest(f"{operation.name} takes no arguments and no context")
+    dot, now = operation.event.dot, operation.now
+    nothing, context = _nothing(stored, dot), stored.context.with_dot(dot)
+    if stored.visible(now).is_empty:
+        return nothing
+    if operation.name == COVER:
+        return nothing if stored.is_past(now) else _replacing(stored, nothing, covering(stored.deadlines, context))
+    deadlines = {dot: Deadline(operation.expires_at or FOREVER, context)}
+    is_collection = isinstance(stored.state, Parts)
+    if stored.is_past(now):
+        stored = _restarted(stored, now)  # a write that the deadline did not cover has survived it
+    elif is_collection:
+        return _replacing(stored, nothing, deadlines)
+    # Members and fields keep their own times to live. That of a single value is the expiry of its key, and is replaced.
+    kept = {held: at for held, at in stored.expiries.items() if is_collection or at <= now}
+    return Timed(stored.state, context, kept, deadlines)
+
+
+def _nothing(stored: Timed, dot: Dot) -> Timed:
+    """Return a delta that only takes a dot."""
+    if stored.state.has_partial_deltas:
+        return Timed(type(stored.state)(), CausalContext(cloud=[dot]), NEVER, NO_DEADLINES)
+    return Timed(stored.state, stored.context.with_dot(dot), stored.expiries, stored.deadlines)
+
+
+def _replacing(stored: Timed, delta: Timed, deadlines: Deadlines) -> Timed:
+    """Return a delta that also replaces the stored deadlines."""
+    return Timed(delta.state, delta.context.merge(CausalContext(cloud=stored.deadlines)), delta.expiries, deadlines)
+
+
+def _restarted(stored: Timed, now: HybridTimestamp) -> Timed:
+    """Return the whole entry without what has expired, and without its deadline."""
+    state = stored.visible(now)
+    return Timed(state, stored.context, expiries_of(state, stored.expiries), NO_DEADLINES)
+
+
+def _write(stored: Timed, operation: Operation) -> Timed:
+    """Return the delta of an operation of the type, without regard to the deadline."""
+    name, arguments, event = operation.name, operation.arguments, operation.event
+    expired = expired_by(stored.expiries, operation.now)
+    before = stored.state.without(expired) if expired else stored.state
+    delta = before.apply(stored.context, name, arguments, event, operation.seen)
+    # An operation without effect must not publish the expired form of a dot that other replicas hold whole.
+    state, context = stored.state if delta.state is before else delta.state, delta.context
+    known = {**stored.expiries}
+    # Expired counter slots travel with their reset. Other expired dots travel only as context. That omits the dots
+    # they had superseded, so only types whose deltas require a basis may do that (`Delta`).
+    if expired and before.has_partial_deltas:
+        context = context.merge(CausalContext(cloud=expired.difference(before.dots())))
+    if operation.expires_at is not None:
+        for part, carried in _carried(before, state, operation):
+            latest = _latest(stored.expiries, operation.expires_at, carried)
+            if latest is not None:
+                known.update({dot: latest for dot in part.dots() if dot not in stored.context})
+    return Timed(state, context, expiries_of(state, known), NO_DEADLINES)
+
+
+def _carried(
+    before: CausalState, written: CausalState, operation: Operation
+) -> list[tuple[CausalState, Iterable[Dot]]]:
+    """Divide the state of a delta into parts, each with the dots that it carries on."""
+    name, arguments, actor = operation.name, operation.arguments, operation.event.dot.actor
+    if isinstance(before, Map) and isinstance(written, Map):
+        return before.carried_by_field(written, name, arguments, actor)
+    return [(written, before.carried_dots(name, arguments, actor))]
+
+
+def _latest(expiries: Expiries, expires_at: HybridTimestamp, carried_dots: Iterable[Dot]) -> HybridTimestamp | None:
+    """Return when a write that carries on these dots expires: not before they do; None if one never does."""
+    for dot in carried_dots:
+        if dot not in expiries:
+            return None
+        expires_at = max(expires_at, expiries[dot])
+    return expires_at
