@@ -19,7 +19,8 @@ from crdtkv.errors import InvalidRequest
 
 #: Sets the deadline of a key to the operation's time to live; without one, the key no longer expires.
 SET_EXPIRY: Final = "set_expiry"
-#: A node's own operation: the deadline covers the concurrent writes that have arrived before it has passed.
+#: A node's own operation after a merge: a deadline that has not passed covers the concurrent writes that have arrived,
+#: or is removed if a concurrent delete has left nothing.
 COVER: Final = "cover"
 #: The deadline of a key whose expiry was removed. It is kept, because it wins against concurrent ones.
 FOREVER: Final = 2**63 - 1

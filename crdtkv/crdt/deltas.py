@@ -70,13 +70,15 @@ class Timed:
         return deadline is not None and deadline <= now
 
     def needs_cover(self, now: HybridTimestamp) -> bool:
-        """Return whether the key is live, and holds a write that its deadline does not cover."""
-        if self.state.type_tag in REPLACED_WHOLE or (deadline_of(self.deadlines) or 0) <= now:
+        """Return whether a deadline that has not passed lacks a concurrent write, or has lost its value to a delete."""
+        if self.is_past(now):
+            return False
+        if self.state.is_empty:
+            return True
+        if self.state.type_tag in REPLACED_WHOLE or deadline_of(self.deadlines) is None:
             return False
         covered = covered_by(self.deadlines)
-        if covered.descends(self.context) or all(dot in covered for dot in self.state.dots()):
-            return False
-        return not self.visible(now).is_empty
+        return not covered.descends(self.context) and not all(dot in covered for dot in self.state.dots())
 
 
 class Operation:
@@ -130,10 +132,14 @@ def _renewal(stored: Timed, operation: Operation) -> Timed:
         raise InvalidRequest(f"{operation.name} takes no arguments and no context")
     dot, now = operation.event.dot, operation.now
     nothing, context = _nothing(stored, dot), stored.context.with_dot(dot)
-    if stored.visible(now).is_empty:
+    is_empty = stored.visible(now).is_empty
+    if operation.name == COVER and not stored.is_past(now):
+        if is_empty:
+            return _replacing(stored, nothing, NO_DEADLINES)
+        if stored.state.type_tag not in REPLACED_WHOLE:
+            return _replacing(stored, nothing, covering(stored.deadlines, context))
+    if is_empty or operation.name == COVER:
         return nothing
-    if operation.name == COVER:
-        return nothing if stored.is_past(now) else _replacing(stored, nothing, covering(stored.deadlines, context))
     deadlines = {dot: Deadline(operation.expires_at or FOREVER, context)}
     is_collection = isinstance(stored.state, Parts)
     if stored.is_past(now):

@@ -165,7 +165,7 @@ class Entry:
         return bool(self.deadlines) and self._timed.is_past(now)
 
     def needs_cover(self, now: HybridTimestamp) -> bool:
-        """Return whether the entry holds a write that its deadline, which has not passed, does not cover yet."""
+        """Return whether a merge has left the deadline out of step with the state, which `cover` mends."""
         return bool(self.deadlines) and self._timed.needs_cover(now)
 
     def expired(self, now: HybridTimestamp) -> frozenset[Dot]:

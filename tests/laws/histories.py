@@ -15,6 +15,7 @@ from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import HybridClock, HybridTimestamp, from_wall_ms
 from crdtkv.checking.specification.operation import SUPERSEDE, Operation
 from crdtkv.crdt.causal import Event
+from crdtkv.crdt.deadlines import COVER, SET_EXPIRY
 from crdtkv.crdt.entry import Entry
 from crdtkv.errors import InsufficientRights
 from crdtkv.ids import actor_name
@@ -102,7 +103,7 @@ class History:
         acted_on = held if seen is None else _dots(seen)
         self._happened(delta, Operation(dot, timestamp, name, arguments, acted_on, held, expires_at))
         self._sent(replica, delta, before)
-        self.expiries.update(delta.expiries)
+        self.expiries.update(delta.own_expiries)
         self._told[-1] += "" if seen is None else f" having read {seen}"
         self._told[-1] += "" if ttl_ms is None else f" for {ttl_ms} ms"
         self._receive(replica, delta)
@@ -193,10 +194,15 @@ _MIN_STEPS, _MAX_STEPS = 12, 20
 
 def _lived(type_tag: str, program: bytes, is_timed: bool, everything_expires: bool) -> History:
     history = History(type_tag)
+    has_deadlines = is_timed and sum(program) % 3 > 0
     for start in range(0, len(program) - _STEP_BYTES + 1, _STEP_BYTES):
         act, at, other, choice = program[start : start + _STEP_BYTES]
         expires = everything_expires or (is_timed and choice % 3 > 0)
-        _live(history, choice % 16 if expires else None, act, at, other, choice)
+        if has_deadlines and type_tag != "bcounter" and act % 10 < 5 and other % 4 == 1:
+            name = COVER if choice % 5 == 1 else SET_EXPIRY
+            history.operate(at % REPLICAS, (name, ()), None, other // 4 % REPLICAS, choice % 8 or None)
+        else:
+            _live(history, choice % 16 if expires else None, act, at, other, choice)
     return history
 
 

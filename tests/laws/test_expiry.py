@@ -12,6 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from crdtkv.causality.dot import Dot
+from crdtkv.checking.specification.types import SPECIFICATIONS
 from crdtkv.crdt.entry import Entry, may_expire
 from crdtkv.crdt.registry import TYPES
 from crdtkv.sim.world.shown import values_of
@@ -54,6 +55,8 @@ def test_where_everything_expires_nothing_is_seen_at_the_end(type_tag: str, data
 def nothing_that_has_expired_is_left_in_what_a_reader_sees(history: History, random: Random) -> None:
     now = random.choice(sorted(history.expiries.values()) or [1])
     over = frozenset(dot for dot, expires_at in history.expiries.items() if expires_at <= now)
+    if not SPECIFICATIONS[history.type_tag].is_collection:  # `set_expiry` replaces the time to live of a single value
+        over = over.difference(*(one.held for one in history.operations.values() if one.name == "set_expiry"))
     for one, other in combinations(history.entries[-6:], 2):
         for entry in (one, other, one.merge(other)):
             seen = entry.at(now)
@@ -78,7 +81,8 @@ def before_anything_expires_all_is_seen_and_no_context_changes_with_time(history
     for entry in history.entries:
         for now in moments(entry):
             assert entry.at(now).context == entry.context
-        assert entry.at(0) is entry
+        assert entry.at(0).state is entry.state
+        assert not entry.at(0).deadlines
         assert frozenset(entry.state.dots()).issuperset(entry.expiries)
 
 

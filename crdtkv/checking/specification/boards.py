@@ -11,6 +11,8 @@ from crdtkv.checking.specification.view import Specification, View
 class BoardSpecification(Specification):
     """Per member the latest set that no later one had seen, plus the increments that no later set had seen."""
 
+    is_collection = True
+
     def values(self, view: View) -> list[Any]:
         """Return the ranking: members and scores, the highest first, of equals the smaller member."""
         scores: dict[Any, float] = {}

@@ -19,10 +19,8 @@ def left(view: View, concerns: Concerns, name: Any = "") -> Iterator[Operation]:
     for increments in _by_actor(here).values():
         last = increments[-1]
         expires_at = _expires_at(last, view.everything, concerns, name)
-        if _is_reset(last, here, view.everything, concerns, name):
-            continue
-        if expires_at is None or expires_at > view.now:
-            yield from (one for one in increments if not _is_reset(one, here, view.everything, concerns, name))
+        if not _is_reset(last, here, view, concerns, name) and not view.has_expired(last, expires_at):
+            yield from (one for one in increments if not _is_reset(one, here, view, concerns, name))
 
 
 def last_increments(operations: Iterable[Operation]) -> Dots:
@@ -38,22 +36,20 @@ def _by_actor(operations: Iterable[Operation]) -> dict[str, list[Operation]]:
     return by_actor
 
 
-def _is_reset(one: Operation, here: list[Operation], everything: Everything, concerns: Concerns, name: Any) -> bool:
-    return any(
-        one.dot in other.seen
-        if other.name != "increment"
-        else one.dot in other.held and _has_found_expired(one, other, everything, concerns, name)
-        for other in here
-    )
+def _is_reset(one: Operation, here: list[Operation], view: View, concerns: Concerns, name: Any) -> bool:
+    if any(other.name != "increment" and one.dot in other.seen for other in here):
+        return True
+    clearing = [*(other for other in here if other.name == "increment"), *view.restarts]
+    return any(one.dot in by.held and _has_found_expired(one, by, view.everything, concerns, name) for by in clearing)
 
 
 def _has_found_expired(one: Operation, by: Operation, everything: Everything, concerns: Concerns, name: Any) -> bool:
-    """Return whether all increments of this actor had expired where another increment was made."""
+    """Return whether all increments of this actor had expired where an operation was made."""
     if not everything.is_timed:
         return False
     last = _last_of(one.dot[0], by.held, everything, concerns)
-    expires_at = _expires_at(last, everything, concerns, name) if last is not None else None
-    return expires_at is not None and expires_at <= by.moment
+    before = View(everything, by.held, by.moment)
+    return last is not None and before.has_expired(last, _expires_at(last, everything, concerns, name))
 
 
 def _last_of(actor: str, dots: Dots, everything: Everything, concerns: Concerns) -> Operation | None:
@@ -71,12 +67,11 @@ def _expires_at(one: Operation, everything: Everything, concerns: Concerns, name
         before = _last_of(one.dot[0], one.held, everything, concerns)
         if before is None:
             return own
-        held = concerns(View(everything, one.held).operations)
-        expires_at = _expires_at(before, everything, concerns, name)
-        if _is_reset(before, held, everything, concerns, name):
+        held = View(everything, one.held, one.moment)
+        given = _expires_at(before, everything, concerns, name)
+        if _is_reset(before, concerns(held.operations), held, concerns, name) or held.has_expired(before, given):
             return own
-        if expires_at is None:
-            return None
-        return own if expires_at <= one.moment else max(own, expires_at)
+        expires_at = held.own_expiry(before, given)
+        return None if expires_at is None else max(own, expires_at)
 
     return everything.once((one.dot, name, "expires at"), longest)

@@ -54,8 +54,8 @@ class JoinedSpecification(Specification):
             return None
 
         def longest() -> int | None:
-            held = self._left(View(everything, one.held, one.moment))
-            expiries = [self._expires_at(other, everything) for other in held]
+            before = View(everything, one.held, one.moment)
+            expiries = [before.own_expiry(other, self._expires_at(other, everything)) for other in self._left(before)]
             return None if None in expiries else max([own, *(at for at in expiries if at is not None)])
 
         return everything.once((one.dot, "expires at"), longest)

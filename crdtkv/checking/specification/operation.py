@@ -7,6 +7,8 @@ Dots = frozenset[Dot]
 
 #: A replica's own operation: it drops the versions it has seen that are older than its timestamp.
 SUPERSEDE = "supersede"
+#: The operations on the expiry of a whole key (`deadlines`); the second is a replica's own.
+SET_EXPIRY, COVER = "set_expiry", "cover"
 
 
 class Operation(NamedTuple):

@@ -10,6 +10,7 @@ class RegisterSpecification(Specification):
     """The puts that no operation with knowledge of them replaced, the latest first."""
 
     tells_all = True
+    is_replaced_whole = True
 
     def values(self, view: View) -> list[Any]:
         """Return the values."""
@@ -38,14 +39,15 @@ class LastWriterWinsSpecification(Specification):
     The last of the touches that found it decides how long it lasts; a touch that found nothing has no effect.
     """
 
+    is_replaced_whole = True
+
     def values(self, view: View) -> list[Any]:
         """Return the last value, unless the last writer deleted."""
         last = _last(view)
         if last is None or last.name == "delete":
             return []
-        touch = _last_touch(view, last)
-        expires_at = last.expires_at if touch is None else touch.expires_at
-        return [] if expires_at is not None and expires_at <= view.now else list(last.arguments)
+        renewed = _last_touch(view, last) or last
+        return [] if view.is_over(renewed, renewed.expires_at, is_cleared_by_writes=False) else list(last.arguments)
 
     def deleted_whole(self, view: View) -> Dots:
         """Return the last writer, or its last touch."""

@@ -9,6 +9,8 @@ from crdtkv.checking.specification.view import Specification, View
 class SetSpecification(Specification):
     """The elements with an add that no later operation on the element, and no delete, had seen."""
 
+    is_collection = True
+
     def values(self, view: View) -> list[Any]:
         """Return the members, sorted."""
         return sorted({one.arguments[0] for one in _left(view, "add")})
@@ -16,6 +18,8 @@ class SetSpecification(Specification):
 
 class RemoveWinsSetSpecification(Specification):
     """The elements with an add but no remove among the operations that no later one on the element had seen."""
+
+    is_collection = True
 
     def values(self, view: View) -> list[Any]:
         """Return the members, sorted."""

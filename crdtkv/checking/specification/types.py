@@ -14,6 +14,8 @@ from crdtkv.checking.specification.view import Field, Specification, View
 class MapSpecification(Specification):
     """Every field separately, as its type specifies for the operations on it; a delete is one on every field."""
 
+    is_collection = True
+
     def values(self, view: View) -> list[Any]:
         """Return type, name and values of every visible field, sorted."""
         fields = sorted({tuple(one.arguments[0][:2]) for one in view.named("update")})

@@ -7,7 +7,8 @@ expired values: its coordinator removes them, and its delta removes them on othe
 from collections.abc import Callable, Hashable, Iterable, Mapping
 from typing import Any, NamedTuple, TypeVar
 
-from crdtkv.checking.specification.operation import Dot, Dots, Operation
+from crdtkv.checking.specification.deadlines import Deadlines
+from crdtkv.checking.specification.operation import COVER, SET_EXPIRY, Dot, Dots, Operation
 
 T = TypeVar("T")
 Field = tuple[str, Any]
@@ -17,12 +18,18 @@ class Everything:
     """All operations on one value by dot: a key, or a field of one.
 
     `clearing` are the operations that clear expired values, anywhere in the key. None means all operations on the
-    value.
+    value. `deadlines` are those of the key, if it ever had one.
     """
 
-    def __init__(self, operations: Mapping[Dot, Operation], clearing: Iterable[Operation] | None = None) -> None:
+    def __init__(
+        self,
+        operations: Mapping[Dot, Operation],
+        clearing: Iterable[Operation] | None = None,
+        deadlines: Deadlines | None = None,
+    ) -> None:
         self.operations = operations
-        self.is_timed = any(one.expires_at is not None for one in operations.values())
+        self.deadlines = deadlines
+        self.is_timed = deadlines is not None or any(one.expires_at is not None for one in operations.values())
         self.clearing = tuple(operations.values() if clearing is None else clearing) if self.is_timed else ()
         self._memo: dict[Hashable, Any] = {}
 
@@ -40,7 +47,8 @@ class Everything:
         only if its client had read everything in it that its coordinator held.
         """
         return self.once(
-            ("field", field), lambda: Everything(self._field_operations(field, specification), self.clearing)
+            ("field", field),
+            lambda: Everything(self._field_operations(field, specification), self.clearing, self.deadlines),
         )
 
     def _field_operations(self, field: Field, specification: "Specification") -> Mapping[Dot, Operation]:
@@ -53,7 +61,7 @@ class Everything:
                 found[one.dot] = one._replace(name=call[0], arguments=call[1])
         deletes = [one for one in self.operations.values() if one.name == "delete" and not one.seen.isdisjoint(found)]
         for delete in sorted(deletes, key=lambda one: one.age):
-            before = View(Everything(found, self.clearing), delete.held, delete.moment)
+            before = View(Everything(found, self.clearing, self.deadlines), delete.held, delete.moment)
             if delete.seen.issuperset(specification.deleted_whole(before)):
                 found = {**found, delete.dot: delete}
         return found
@@ -84,13 +92,30 @@ class View(NamedTuple):
         """Return what the coordinator of an operation had seen."""
         return View(self.everything, one.held, one.moment)
 
-    def is_over(self, one: Operation, expires_at: int | None) -> bool:
+    @property
+    def restarts(self) -> list[Operation]:
+        """The operations seen that found the whole key expired; they clear expired values of every type."""
+        deadlines = self.everything.deadlines
+        return [] if deadlines is None else deadlines.restarts(self.dots)
+
+    def own_expiry(self, one: Operation, expires_at: int | None) -> int | None:
+        """Return the expiry that a write was given, None if the expiry of the key has replaced it."""
+        deadlines = self.everything.deadlines
+        return expires_at if deadlines is None else deadlines.own_expiry(one, expires_at, self.dots)
+
+    def has_expired(self, one: Operation, expires_at: int | None) -> bool:
+        """Return whether the value of an operation has expired by now, by itself or with its key."""
+        own, deadlines = self.own_expiry(one, expires_at), self.everything.deadlines
+        if own is not None and own <= self.now:
+            return True
+        return deadlines is not None and deadlines.has_ended(one, self.dots, self.now)
+
+    def is_over(self, one: Operation, expires_at: int | None, is_cleared_by_writes: bool = True) -> bool:
         """Return whether the value of an operation has expired, or was cleared because it had."""
-        if expires_at is None:
-            return False
-        return expires_at <= self.now or any(
-            expires_at <= other.moment and one.dot in other.held and other.dot in self.dots
-            for other in self.everything.clearing
+        clearing = self.everything.clearing if is_cleared_by_writes and expires_at is not None else ()
+        return self.has_expired(one, expires_at) or any(
+            one.dot in other.held and other.dot in self.dots and self.before(other).has_expired(one, expires_at)
+            for other in (*clearing, *self.restarts)
         )
 
 
@@ -99,6 +124,10 @@ class Specification:
 
     #: Whether the type's deltas are complete states, so that they clear no expired values beyond those.
     tells_all = False
+    #: Whether the type has members or fields, whose times to live are not the expiry of the key.
+    is_collection = False
+    #: Whether a write replaces the whole value, and with it the expiry of the key.
+    is_replaced_whole = False
 
     def values(self, view: View) -> list[Any]:
         """Return what a reader sees."""
@@ -117,7 +146,18 @@ class Specification:
 
     def everything(self, operations: Mapping[Dot, Operation]) -> Everything:
         """Return the operations on a key of this type."""
-        return Everything(operations, () if self.tells_all else None)
+        on_value = {dot: one for dot, one in operations.items() if one.name not in (SET_EXPIRY, COVER)}
+
+        def shows(dots: Dots, now: int) -> bool:
+            return bool(self.values(View(everything, dots, now)))
+
+        deadlines = None
+        if len(on_value) < len(operations):
+            deadlines = Deadlines(operations, shows, self.is_collection, self.is_replaced_whole)
+        everything = Everything(on_value, () if self.tells_all else None, deadlines)
+        if deadlines is not None:
+            deadlines.work_out()
+        return everything
 
 
 def undone(one: Operation, operations: Iterable[Operation]) -> bool:

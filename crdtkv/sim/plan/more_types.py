@@ -9,6 +9,7 @@ from dataclasses import replace
 from random import Random
 from typing import Any
 
+from crdtkv.checking.history import WRITES
 from crdtkv.sim.plan.workload import Argument, Call
 
 Calls = tuple[Call, ...]
@@ -101,6 +102,20 @@ def with_touches(random: Random, calls: Calls) -> Calls:
         if call.type != "lww" or call.kind != "put" or random.random() >= share:
             return call
         return replace(call, kind="touch", argument=None, ttl_ms=random.choice((0, *_TTLS_MS)))
+
+    return tuple(map(changed, calls)) if share else calls
+
+
+def with_key_expiries(random: Random, calls: Calls) -> Calls:
+    """Replace some writes of some types by changes of the key's expiry, in a third of the runs."""
+    share = random.choice((0.0, 0.0, 0.0, 0.0, 0.1, 0.3))
+    types = {call.type for call in calls} - {call.type for call in calls if call.level == "LINEARIZABLE"} - NOT_DELETED
+    expiring = [type_tag for type_tag in sorted(types) if random.random() < 0.6]
+
+    def changed(call: Call) -> Call:
+        if call.kind not in WRITES - {"delete"} or call.type not in expiring or random.random() >= share:
+            return call
+        return replace(call, kind="set_expiry", argument=None, with_context=False, ttl_ms=random.choice((0, *_TTLS_MS)))
 
     return tuple(map(changed, calls)) if share else calls
 

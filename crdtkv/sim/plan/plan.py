@@ -14,7 +14,14 @@ from typing import Any
 from crdtkv.checking.history import WRITES
 from crdtkv.sim.plan.fault_classes import AT_LARGE, CLASSES, FaultClass
 from crdtkv.sim.plan.incidents import DATA_LOSSES, DATACENTER_ADDED, KINDS, RARE, Incident, draw_incidents
-from crdtkv.sim.plan.more_types import NOT_DELETED, with_expiries, with_sets, with_touches, with_types
+from crdtkv.sim.plan.more_types import (
+    NOT_DELETED,
+    with_expiries,
+    with_key_expiries,
+    with_sets,
+    with_touches,
+    with_types,
+)
 from crdtkv.sim.plan.shape import COMPARES_S, GC_GRACE_S, NO_COMPARISONS_S, Shape, Weather
 from crdtkv.sim.plan.workload import GEO_LEVELS, NO_KEY, Call, draw_calls, draw_moves, draw_scans
 
@@ -245,6 +252,7 @@ def _with_more_types(plan: Plan) -> Plan:
     if shape is plan.shape:
         shape = replace(shape, whole_entry_bytes=random.choice((0, 1024)))
     calls = with_touches(Random(f"touches {plan.seed}"), with_expiries(random, calls))
+    calls = with_key_expiries(Random(f"key expiries {plan.seed}"), calls)
     return replace(plan, shape=shape, calls=calls)
 
 

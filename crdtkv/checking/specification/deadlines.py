@@ -1,0 +1,112 @@
+"""The expiry of a whole key.
+
+A `set_expiry` that finds a value sets a deadline. The deadline *stands* until an operation that has seen it replaces
+it, puts a value, finds the key expired or empty, or leaves it empty. The latest of the standing deadlines counts. It
+ends the writes that a node held together with a standing deadline while the key was live.
+"""
+
+from collections.abc import Callable, Mapping
+from typing import NamedTuple
+
+from crdtkv.checking.specification.operation import COVER, SET_EXPIRY, SUPERSEDE, Dot, Dots, Operation
+
+
+class _Standing(NamedTuple):
+    """What holds after some operations: the deadline, the writes that it ends, and those made after one had passed."""
+
+    at: int | None
+    covered: Dots
+    restarts: list[Operation]
+    renewals: list[Operation]
+
+
+class Deadlines:
+    """The deadlines of one key. `shows` tells whether a reader of some operations sees a value at a time."""
+
+    def __init__(
+        self,
+        operations: Mapping[Dot, Operation],
+        shows: Callable[[Dots, int], bool],
+        is_collection: bool,
+        is_replaced_whole: bool,
+    ) -> None:
+        self._operations = operations
+        self._shows = shows
+        self._is_collection = is_collection
+        self._is_replaced_whole = is_replaced_whole
+        self._standing: dict[Dots, _Standing] = {}
+        self._found: dict[Dot, bool] = {}
+        self._keeps: dict[Dot, bool] = {}
+
+    def work_out(self) -> None:
+        """Judge the operations in causal order, so that no later question recurses through the whole history."""
+        for one in sorted(self._operations.values(), key=lambda one: len(one.held)):
+            self._after(one.held)
+
+    def own_expiry(self, one: Operation, expires_at: int | None, dots: Dots) -> int | None:
+        """Return the expiry that a write was given, unless it is of a single value and one of these has replaced it."""
+        if expires_at is None or self._is_collection:
+            return expires_at
+        renewals = self._after(dots).renewals
+        return None if any(one.dot in by.held and by.moment < expires_at for by in renewals) else expires_at
+
+    def has_ended(self, one: Operation, dots: Dots, now: int) -> bool:
+        """Return whether the deadline that stands after these operations has passed, and ends a write."""
+        return self._is_past(dots, now) and one.dot in self._after(dots).covered
+
+    def restarts(self, dots: Dots) -> list[Operation]:
+        """Return the operations that found the key expired, and removed all that had expired."""
+        return self._after(dots).restarts
+
+    def _after(self, dots: Dots) -> _Standing:
+        if dots not in self._standing:
+            seen = [self._operations[dot] for dot in dots if dot in self._operations]
+            acting = [one for one in seen if self._acts(one)]
+            renewals = [one for one in acting if one.name == SET_EXPIRY]
+            standing = [one for one in renewals if not any(self._removes(other, one) for other in acting)]
+            times = [one.expires_at for one in standing]
+            at = None if None in times else max(filter(None, times), default=None)
+            covering = [one for one in acting if any(deadline.dot in one.held for deadline in standing)]
+            holders = standing if self._is_replaced_whole else standing + covering
+            covered = frozenset(one.dot for one in holders).union(*(one.held for one in holders))
+            restarts = [one for one in acting if self._is_past(one.held, one.moment)]
+            self._standing[dots] = _Standing(at, covered, restarts, renewals)
+        return self._standing[dots]
+
+    def _is_past(self, dots: Dots, now: int) -> bool:
+        at = self._after(dots).at
+        return at is not None and at <= now
+
+    def _acts(self, one: Operation) -> bool:
+        if one.name == COVER:
+            return not self._is_past(one.held, one.moment)
+        return self._finds_value(one) if one.name in (SET_EXPIRY, "touch") else one.name != SUPERSEDE
+
+    def _finds_value(self, one: Operation) -> bool:
+        if one.dot not in self._found:
+            self._found[one.dot] = self._shows(one.held, one.moment)
+        return self._found[one.dot]
+
+    def _removes(self, one: Operation, deadline: Operation) -> bool:
+        if deadline.dot not in one.held:
+            return False
+        if one.name == SET_EXPIRY or self._is_past(one.held, one.moment):
+            return True
+        if self._is_replaced_whole and one.name != COVER:
+            return deadline.dot in one.seen
+        return not self._finds_value(one) or not self._leaves_value(one)
+
+    def _leaves_value(self, one: Operation) -> bool:
+        if one.dot not in self._keeps:
+            # An operation on several elements is recorded as one for each.
+            parts = [dot for dot, part in self._operations.items() if (dot[0], part.timestamp) == _call_of(one)]
+            after = one.held.union(parts)
+            # The deadline has not passed, so whether it stands makes no difference to the value.
+            self._keeps.update(dict.fromkeys(parts, True))
+            self._keeps.update(dict.fromkeys(parts, self._shows(after, one.moment)))
+            self._standing.pop(after, None)
+        return self._keeps[one.dot]
+
+
+def _call_of(one: Operation) -> tuple[str, int]:
+    return one.dot[0], one.timestamp
