@@ -9,6 +9,7 @@ from crdtkv.client.bucket import Bucket
 from crdtkv.client.change import CAUGHT_UP, Change
 from crdtkv.client.client import Client
 from crdtkv.client.codecs import BYTES, CBOR, JSON, TEXT, Codec, model
+from crdtkv.client.conditional import ConditionalResult
 from crdtkv.client.connecting import connect
 from crdtkv.client.entry import ReadContext, ValueEntry
 from crdtkv.client.session import Session
@@ -71,6 +72,7 @@ __all__ = [
     "Client",
     "ClosedError",
     "Codec",
+    "ConditionalResult",
     "ConfigError",
     "ConsistencyLevel",
     "CrdtkvError",

@@ -15,6 +15,7 @@ from typing import Any, TypeVar
 
 from crdtkv.client.arguments import checked_timeout, ttl_ms
 from crdtkv.client.codecs import CBOR, Codec, V, encoded
+from crdtkv.client.conditional import ConditionalResult, ConditionalValue
 from crdtkv.client.container import Container
 from crdtkv.client.entry import ReadContext, ValueEntry
 from crdtkv.client.handles import BoundedCounterHandle, RegisterHandle
@@ -149,7 +150,7 @@ class Bucket(Keys[V], Container):
         error, because the write would lose it.
 
         A concurrent write is not overwritten: both values are kept as siblings, which the next update resolves. This
-        is not a compare-and-set. Exception: on `lww()` the write has no context, so the latest write wins.
+        is not a compare-and-set; `modify` is. Exception: on `lww()` the write has no context, so the latest write wins.
 
         Raises:
             InvalidRequest: the codec rejects a stored value, and there is no `resolve`. Also the errors of `get` and
@@ -166,6 +167,65 @@ class Bucket(Keys[V], Container):
         context = None if self._type_tag == "lww" else found.context
         await self.put(key, changed, context=context, ttl=ttl, consistency=consistency, timeout=timeout)
         return changed
+
+    async def put_if_absent(
+        self, key: str | bytes, value: V, *, ttl: Ttl = None, keep_ttl: bool = False, timeout: float | None = None
+    ) -> ConditionalResult[V]:
+        """Write a value if the key has none; otherwise the result is false and has the current entry.
+
+        Conditional writes are linearizable in the data center that decides them: the bucket's `conditional_datacenter`,
+        or else the client's own. They need a majority of the key's replicas there and never fail over. They see plain
+        writes acknowledged at `LOCAL_QUORUM` before they began, but do not exclude concurrent ones.
+
+        Raises:
+            WriteTimeout: the write may have been applied, or may be applied later, at most once (`maybe_applied`).
+            Unavailable, Overloaded, InsufficientStorage, NoNodeReachable, ClosedError: it was not applied.
+            ValueTooLarge, InvalidKey, UnknownBucket, InvalidRequest: an argument is invalid, or the cluster version
+                is below 3; it was not applied.
+        """
+        return await self._conditional(key).put(value, [], ttl, keep_ttl, timeout)
+
+    async def put_if_unchanged(
+        self,
+        key: str | bytes,
+        value: V,
+        entry: ValueEntry[Any],
+        *,
+        ttl: Ttl = None,
+        keep_ttl: bool = False,
+        timeout: float | None = None,
+    ) -> ConditionalResult[V]:
+        """Write a value if the key holds the very writes that `entry` shows, or no value if that shows none.
+
+        A later write of an equal value is a change; a new time to live is not. With `keep_ttl`, the value expires when
+        the one it replaces would have, and `ttl` applies only if there is none. Otherwise as `put_if_absent`.
+        """
+        target = self._conditional(key)
+        return await target.put(value, target.expected(entry), ttl, keep_ttl, timeout)
+
+    async def delete_if_unchanged(
+        self, key: str | bytes, entry: ValueEntry[Any], *, timeout: float | None = None
+    ) -> ConditionalResult[V]:
+        """Delete a key under the condition of `put_if_unchanged`. Raises the errors of `put_if_absent`."""
+        target = self._conditional(key)
+        return await target.delete(target.expected(entry), timeout)
+
+    async def modify(
+        self,
+        key: str | bytes,
+        function: Callable[[Any], V],
+        *,
+        default: Any = None,
+        ttl: Ttl = None,
+        keep_ttl: bool = False,
+        timeout: float | None = None,
+    ) -> V:
+        """Atomically replace a value by `function(value)`, or by `function(default)` if there is none; return that.
+
+        Concurrent callers take turns. `function` may be called again if the key changes meanwhile, but only one result
+        is written; if it raises, none is. `timeout` covers the whole call. Otherwise as `put_if_unchanged`.
+        """
+        return await self._conditional(key).modify(function, default, ttl, keep_ttl, timeout)
 
     async def put_many(
         self,
@@ -283,6 +343,9 @@ class Bucket(Keys[V], Container):
 
     def _at(self, type_tag: str, name: str | bytes) -> ValueRef:
         return self._scope.ref(type_tag, name)
+
+    def _conditional(self, key: str | bytes) -> ConditionalValue[V]:
+        return ConditionalValue(self._scope.ref(self._type_tag, key), self._codec)
 
     def _one(self, key: str | bytes) -> RegisterHandle[V]:
         return RegisterHandle(self._scope.ref(self._type_tag, key), self._codec)

@@ -5,6 +5,11 @@ from random import Random
 
 from crdtkv.config.model import ClusterConfig
 from crdtkv.merkle.forest import MerkleForest
+from crdtkv.node.conditional.acceptor import Acceptor
+from crdtkv.node.conditional.handover import Handover
+from crdtkv.node.conditional.proposer import Proposer
+from crdtkv.node.conditional.requests import ConditionalRequests
+from crdtkv.node.conditional.service import ConditionalService
 from crdtkv.node.coordinate.background_read_repair import BackgroundReadRepair
 from crdtkv.node.coordinate.coordinator import Coordinator
 from crdtkv.node.coordinate.earlier_tries import EarlierTries
@@ -133,6 +138,9 @@ class Parts:
     rights: Rights
     coordinator: Coordinator
     mutation_flow: MutationFlow
+    conditional: ConditionalService
+    conditional_requests: ConditionalRequests
+    handover: Handover
     hot_keys: HotKeys
     geo: GeoReplication
     geo_anti_entropy: GeoAntiEntropy
@@ -244,6 +252,10 @@ def assemble(  # noqa: PLR0915
         if described.ttl_s
     }
     watching = Watching(kernel, replica, store, keys, random)
+    acceptor = Acceptor(kernel, store, replica, keys, operations, attempt_fences)
+    proposer = Proposer(kernel, replica, local, acceptor, random, calls_max)
+    conditional = ConditionalService(kernel, acceptor, proposer, random)
+    buckets = config.all_buckets
     return Parts(
         kernel=kernel,
         keys=keys,
@@ -292,6 +304,11 @@ def assemble(  # noqa: PLR0915
             elsewhere,
             bucket_ttls_ms,
         ),
+        conditional=conditional,
+        conditional_requests=ConditionalRequests(
+            kernel, placing, local, remote_forwarding, proposer, lambda bucket: buckets[bucket]
+        ),
+        handover=Handover(kernel, acceptor),
         hot_keys=HotKeys(kernel.step, keys),
         geo=geo,
         geo_anti_entropy=geo_anti_entropy,
@@ -307,6 +324,7 @@ def assemble(  # noqa: PLR0915
             offers,
             # Early: what the requests of this step have begun is sent before a replica can be found lost.
             quorum_calls,
+            conditional,
             enrollment,
             PowerLoss(kernel, store, anti_entropy, operations),
             anti_entropy,

@@ -52,6 +52,7 @@ from crdtkv.wire.client_messages import (
     WaitRequest,
     WatchRequest,
 )
+from crdtkv.wire.conditional_messages import ConditionalRequest
 from crdtkv.wire.datacenter_messages import GeoWrite
 from crdtkv.wire.node_messages import (
     ApplyEntries,
@@ -94,6 +95,7 @@ class NodeCore:
             GetRequest: parts.coordinator.get,
             QueryRequest: parts.coordinator.query,
             MutateRequest: parts.mutation_flow.mutate,
+            ConditionalRequest: parts.conditional_requests.begin,
             ScanRequest: parts.coordinator.scan,
             RangeRequest: parts.coordinator.read_range,
             WatchRequest: parts.watching.poll,
@@ -112,6 +114,7 @@ class NodeCore:
             KeepHint: parts.service.keep_hint,
             FindOperation: parts.attempts.find_operation,
             SettleOffers: parts.attempts.settle_offers,
+            **parts.conditional.handlers,
             HandOff: parts.service.hand_off,
             ReadRange: parts.service.read_range,
             ReadPartition: parts.service.read_partition,
@@ -139,6 +142,7 @@ class NodeCore:
             parts.membership,
             parts.service.acknowledge,
             parts.hot_keys,
+            parts.handover,
             from_client,
             from_node,
         )
@@ -168,7 +172,7 @@ class NodeCore:
     @property
     def awaits_commit(self) -> bool:
         """Whether `Durable` should cause a step; otherwise it need only precede the next event."""
-        return self.parts.offers.awaits_commit
+        return self.parts.offers.awaits_commit or self.parts.conditional.proposer.awaits_commit
 
     def handle(self, events: Sequence[Event], now: Now) -> Effects:
         """Handle events, commit once, and return the effects.

@@ -5,10 +5,12 @@ replica carries out another node's request only under its own ring epoch, and on
 """
 
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import Any, Final
 
 from crdtkv.errors import CrdtkvError, InsufficientStorage, Overloaded, StorageError
 from crdtkv.logs.log_text import LineRate
+from crdtkv.node.conditional.handover import Handover
 from crdtkv.node.coordinate.admission import ADMITTED, Admission
 from crdtkv.node.coordinate.hot_keys import HotKeys
 from crdtkv.node.kernel.events import Peer, Received
@@ -30,6 +32,16 @@ from crdtkv.wire.client_messages import (
     SurveyRequest,
     TopologyRequest,
     WatchRequest,
+)
+from crdtkv.wire.conditional_messages import (
+    Accept,
+    Acknowledged,
+    Commit,
+    ConditionalReply,
+    Inherit,
+    Preempted,
+    Prepare,
+    Promise,
 )
 from crdtkv.wire.flat_rows import write_ids
 from crdtkv.wire.messages import Message, Traced
@@ -78,7 +90,7 @@ _ANSWERS: Final = frozenset(
     (
         ReplicaSuperseded, ReplicaEntry, DigestReply, PartitionRows, RootsReply, LeafReply,
         EntriesTaken, EntriesReply, MutateReply, ScanReply, StatusReply, ErrorReply, TombstonesReply, TombstonesDropped,
-        OperationFound, OffersSettled, QueryReply,
+        OperationFound, OffersSettled, QueryReply, ConditionalReply, Promise, Acknowledged, Preempted,
     )
 )  # fmt: skip
 _FORWARDED: Final = frozenset(ADMITTED)
@@ -87,7 +99,7 @@ _COUNTED: Final = frozenset(
     (
         ReadReplica, DigestRead, FindOperation, WriteReplica, WriteReplicas, ApplyEntries, KeepHint, HandOff, ReadRange,
         ReadPartition, GiveEntries, TombstonesRequest, DropTombstones, RightsRequest, RootsRequest, LeafRequest,
-        SettleOffers, ReadShard, CheckHeld, SegmentsRequest,
+        SettleOffers, ReadShard, CheckHeld, SegmentsRequest, Prepare, Accept, Commit, Inherit,
     )
 )  # fmt: skip
 #: Requests that only show something to operators, whatever ring the two nodes use.
@@ -101,7 +113,7 @@ _CHARGES: dict[type, int] = {
     RepairRequest: 1024 * 1024,
 }
 #: Requests that a learner refuses. Only a node without the document that made it a learner sends them.
-_READS: Final = frozenset((ReadReplica, DigestRead, FindOperation, SettleOffers, ReadPartition, ReadRange))
+_READS: Final = frozenset((ReadReplica, DigestRead, FindOperation, SettleOffers, ReadPartition, ReadRange, Prepare))
 #: Refused while other data centers fill this node: it would report keys as absent.
 _READS_OF_ENTRIES: Final = _READS - {FindOperation, SettleOffers}
 
@@ -121,6 +133,7 @@ class Dispatch:
         membership: Membership,
         acknowledge: Callable[[str], None],
         hot_keys: HotKeys,
+        handover: Handover,
         from_client: Mapping[type, Callable[[Peer, Any], None]],
         from_node: Mapping[type, Callable[[str, Any], None]],
     ) -> None:
@@ -133,6 +146,7 @@ class Dispatch:
         self._membership = membership
         self._acknowledge = acknowledge
         self._hot_keys = hot_keys
+        self._handover = handover
         self._from_client = from_client
         self._from_node = from_node
         self._dropped_lines = LineRate()
@@ -212,7 +226,7 @@ class Dispatch:
         elif epoch != self._cluster.epoch and kind not in _SHOWING:
             self._step.stats.count("epoch_refusals")
             self._refuse_node(node, request, "wrong_epoch", [self._cluster.epoch])
-        else:
+        elif kind is not RootsRequest or not self._handover.defers(node, partial(self._serve, node, epoch, request)):
             self._load.served += len(request.rows) // APPLY_WIDTH if kind is ApplyEntries else len(_numbers_in(request))
             try:
                 handler(node, request)

@@ -1,5 +1,7 @@
 """The layout of a node's store: one letter of prefix per kind of row.
 
+cp <shard 8>             the ballot promised for conditional writes, and its owner; the last shard stands for all
+ca <identity>            an accepted proposal of a conditional write that the entry has not reached yet
 d <token 8> <identity>   an entry, by storage key: partitions are contiguous ranges
 e <length 2> <storage key> <number 4>   a patch of a large entry (`patching`)
 k <identity>             the key index, for ranges; the value is empty
@@ -88,6 +90,29 @@ OFFERS_RANGE: Final = (_OFFERS, _META + b"offers!")
 
 _ATTEMPT_FENCE: Final = _META + b"attempt-fence "
 ATTEMPT_FENCE_RANGE: Final = (_ATTEMPT_FENCE, _META + b"attempt-fence!")
+
+PROMISE_RANGE: Final = (b"cp", b"cq")
+PROPOSAL_RANGE: Final = (b"ca", b"cb")
+
+
+def promise_row(shard: int) -> bytes:
+    """Return the row of the promise for a shard."""
+    return PROMISE_RANGE[0] + shard.to_bytes(8, "big")
+
+
+def promised_in(row: bytes) -> int:
+    """Return the shard of a `promise_row`."""
+    return int.from_bytes(row[2:], "big")
+
+
+def proposal_row(identity: bytes) -> bytes:
+    """Return the row of a key's open proposal."""
+    return PROPOSAL_RANGE[0] + identity
+
+
+def proposed_in(row: bytes) -> bytes:
+    """Return the identity of a `proposal_row`."""
+    return row[2:]
 
 
 def offers_row(number: int) -> bytes:

@@ -34,6 +34,17 @@ from crdtkv.wire.client_messages import (
     WatchReply,
     WatchRequest,
 )
+from crdtkv.wire.conditional_messages import (
+    Accept,
+    Acknowledged,
+    Commit,
+    ConditionalReply,
+    ConditionalRequest,
+    Inherit,
+    Preempted,
+    Prepare,
+    Promise,
+)
 from crdtkv.wire.datacenter_messages import (
     BusSender,
     Confirm,
@@ -147,6 +158,7 @@ Message = (
     | ReadReplica | ReplicaEntry | DigestRead | DigestReply
     | WriteReplica | WriteReplicas | ApplyEntries | ReplicaWritten | ReplicaSuperseded
     | FindOperation | OperationFound | SettleOffers | OffersSettled
+    | ConditionalRequest | ConditionalReply | Prepare | Promise | Accept | Commit | Inherit | Acknowledged | Preempted
     | KeepHint | HandOff | ReadPartition | PartitionRows | RootsRequest | RootsReply | LeafRequest | LeafReply
     | TombstonesRequest | TombstonesReply | DropTombstones | TombstonesDropped
     | RightsRequest | MembersPush | MembersReply | TopologyNews | Refusal | GeoBatch | Confirm | RightsWanted
@@ -204,6 +216,15 @@ NUMBERS: dict[type, int] = {
     OperationFound: 35,
     SettleOffers: 97,
     OffersSettled: 98,
+    ConditionalRequest: 100,
+    ConditionalReply: 101,
+    Prepare: 102,
+    Promise: 103,
+    Accept: 104,
+    Commit: 105,
+    Inherit: 106,
+    Acknowledged: 107,
+    Preempted: 108,
     RootsRequest: 40,
     RootsReply: 41,
     LeafRequest: 42,

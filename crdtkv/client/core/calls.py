@@ -4,7 +4,7 @@ A call ends once, with a result or an error: in the effects, or, if it is a part
 `part_ended`. All attempts share one deadline, and each attempt carries the remaining time.
 """
 
-from typing import Any, Protocol
+from typing import Any, ClassVar, Protocol
 
 from crdtkv.client.core.datacenter import DatacenterView
 from crdtkv.client.core.failures import RETRIED, LinkLost, NoAnswer
@@ -67,6 +67,8 @@ class RoutedCall(Call):
 
     __slots__ = ("_coordinators", "_retries", "deadline_s", "identity", "level", "timeout_s", "view")
 
+    #: Whether the request goes to the first home replica of its key, whichever nodes the client prefers.
+    prefers_first_replica: ClassVar[bool] = False
     deadline_s: float
     #: The number of coordinators that the client used at the first attempt.
     _coordinators: int
@@ -94,16 +96,16 @@ class RoutedCall(Call):
         """Choose a node and send the request there."""
         if self.is_over:
             return
-        routing, retries = self.parts.routing, self._retries
+        routing, retries, first = self.parts.routing, self._retries, self.prefers_first_replica
         try:
             if retries is None:
                 self._coordinators = routing.coordinators.number
-                self.view, link = routing.route(self.identity, self.level)
+                self.view, link = routing.route(self.identity, self.level, prefers_first=first)
             else:
                 skip = retries.skip(routing.views[0].factor_of(self.identity))
                 last = self.view if self.view not in retries.refused_by else None
                 self.view, link = routing.route(
-                    self.identity, self.level, skip, retries.refused_by, self.pinned, last, self._coordinators
+                    self.identity, self.level, skip, retries.refused_by, self.pinned, last, self._coordinators, first
                 )
             self.send(link)
         except CrdtkvError as error:

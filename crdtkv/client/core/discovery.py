@@ -59,6 +59,13 @@ class Discovery:
             for link in unanswered:
                 routing.hang_up_unused(link)
 
+    def is_home(self, view: DatacenterView) -> bool:
+        """Return whether a data center is known to be the client's home, although the first address may be down."""
+        if view.rank == 0 or view.name == self.policy.home:
+            return True
+        has_first_address = any(link.address in self._seeds[:1] for link in view.links.values())
+        return self.policy.home is None and (has_first_address or len(view.datacenters) <= 1)
+
     def linked(self, link: NodeLink) -> None:
         """Ask a node at a dialed address for the topology of its data center; called when a link opens or closes."""
         self._reseed_soon()

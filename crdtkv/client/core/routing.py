@@ -82,19 +82,21 @@ class Routing:
         pinned: DatacenterView | None = None,
         last: DatacenterView | None = None,
         coordinators: int = 0,
+        prefers_first: bool = False,
     ) -> tuple[DatacenterView, NodeLink]:
         """Return the data center and the link for a request; `skip` nodes are skipped if a data center has more.
 
         At `LINEARIZABLE` it is always the first data center, because another one may not have its writes yet. With
         `pinned` it is this one; it is none of those `avoided`. A retry stays in the `last` one if it can. It has the
-        number of `coordinators` of the first attempt, so that it skips the nodes that were asked.
+        number of `coordinators` of the first attempt, so that it skips the nodes that were asked. With `prefers_first`
+        the home replicas are tried in the order of the ring, whatever the key.
 
         Raises:
             NoNodeReachable: no usable link is open.
             ClosedError: the client was closed.
         """
         partition = partition_at(identity, self._partitions)
-        is_ordered = self._is_ordered(identity)
+        is_ordered = prefers_first or self._is_ordered(identity)
         place = -1 - partition if is_ordered else partition
         is_first_choice = skip == 0 and pinned is None and not avoided and last is None
         if is_first_choice and place in self._first_choices:
@@ -115,7 +117,7 @@ class Routing:
         if level.is_linearizable:
             raise NoNodeReachable(
                 f"no node in {self.views[0].name} is reachable, and LINEARIZABLE requests cannot fail over to another "
-                "data center: retry later, or use another level"
+                "data center, nor can conditional writes: retry later, or use another level"
             )
         refused = next((link.refused for link in self.links.values() if link.refused is not None), None)
         if refused is not None:

@@ -35,6 +35,7 @@ from crdtkv.wire.client_messages import (
     ScanRequest,
     WaitRequest,
 )
+from crdtkv.wire.conditional_messages import ConditionalRequest
 from crdtkv.wire.messages import Message
 from crdtkv.wire.sizes import weight_of
 
@@ -58,7 +59,7 @@ UNITS_MAX: Final = 100 * BUDGET_MAX
 DISK_TEXT: Final = "the node's disk is overloaded: back off and retry"
 DISK_RETRY_MS: Final = 100
 
-ADMITTED: Final = (GetRequest, QueryRequest, MutateRequest, ScanRequest, RangeRequest, WaitRequest)
+ADMITTED: Final = (GetRequest, QueryRequest, MutateRequest, ScanRequest, RangeRequest, WaitRequest, ConditionalRequest)
 _ONE: Final = ONE.to_wire()
 
 

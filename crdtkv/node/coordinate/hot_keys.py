@@ -19,6 +19,7 @@ from crdtkv.ids import parse_identity, printable
 from crdtkv.node.kernel.keys import KeyCheck
 from crdtkv.node.kernel.step import Step
 from crdtkv.wire.client_messages import GetRequest, MutateRequest, QueryRequest
+from crdtkv.wire.conditional_messages import ConditionalRequest
 from crdtkv.wire.messages import Message, SpreadReads
 
 SAMPLE_EVERY = 64
@@ -76,10 +77,10 @@ class HotKeys:
 
     def asked(self, client: int, request: Message) -> None:
         """Note a request of a client."""
-        if type(request) is MutateRequest or type(request) is QueryRequest:
+        if type(request) is MutateRequest or type(request) is QueryRequest or type(request) is ConditionalRequest:
             self._skipped -= 1
             if self._skipped < 0:
-                self._sample(client, request.identity, is_write=type(request) is MutateRequest)
+                self._sample(client, request.identity, is_write=type(request) is not QueryRequest)
         elif type(request) is GetRequest:
             self._skipped -= len(request.identities)
             while self._skipped < 0:

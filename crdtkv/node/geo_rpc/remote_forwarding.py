@@ -12,6 +12,9 @@ used without a probe.
 A read is sent again if there is no answer. An operation is not, because it may have been carried out. When the client
 retries one, the next coordinator has to ask the nodes that may have done that (`MutateRequest.tried`). Those are the
 nodes that this one has sent it to; or any node there, if another node of this data center has forwarded it.
+
+A conditional write goes to one data center only, even from one that holds the bucket (`forward_to`). It is given up
+when the node there falls silent, and its client retries it.
 """
 
 from collections.abc import Collection, Sequence
@@ -23,9 +26,10 @@ from crdtkv.node.geo_rpc.bus_link import BusLink
 from crdtkv.node.kernel.calls import Call
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.requester import Requester
-from crdtkv.node.quorum_calls.forwarding import Forwardable, to_clock_of
+from crdtkv.node.quorum_calls.forwarding import Forwardable, begin_by_at, to_clock_of
 from crdtkv.node.replica.operations import HandedOn, Operations
 from crdtkv.wire.client_messages import MutateRequest, WaitRequest
+from crdtkv.wire.conditional_messages import ConditionalRequest
 from crdtkv.wire.datacenter_messages import Probe, Probed
 from crdtkv.wire.messages import Message
 from crdtkv.wire.sizes import weight_of
@@ -40,10 +44,12 @@ PROBE_WITHIN_S = 0.9
 #: How long after its last answer a node is used without a probe, and how long its clock counts as known.
 ALIVE_S = 1.0
 CLOCK_KNOWN_S = 60.0
+#: After how long without any answer of its node a conditional write is given up.
+SILENT_S = 2.0
 #: The most bytes of forwarded requests in flight; further ones are refused.
 BYTES_IN_FLIGHT = 64 * 1024 * 1024
 
-_Request = Forwardable | WaitRequest
+_Request = Forwardable | WaitRequest | ConditionalRequest
 
 
 class _Contact(NamedTuple):
@@ -98,8 +104,25 @@ class RemoteForwarding(Call):
                 else "cannot forward the request a second time"
             )
             raise InvalidRequest(f"data center {here} does not store bucket {bucket!r} and {why}: connect to {where}")
-        if is_linearizable:
-            holders = holders[:1]
+        self._begin(requester, request, holders[:1] if is_linearizable else holders, deadline_s)
+
+    def forward_to(
+        self, datacenter: str, requester: Requester, request: ConditionalRequest, shard: int, deadline_s: float
+    ) -> None:
+        """Forward a conditional write to the data center that decides it. Raises the errors of `forward`."""
+        here, bucket = self._cluster.datacenter, request.identity.partition(b"\0")[0].decode()
+        if isinstance(requester.peer, str):
+            raise InvalidRequest(f"the nodes disagree about the conditional_datacenter of bucket {bucket!r}")
+        if bucket in self._refused and not self._cluster.factor(shard):
+            raise InvalidRequest(
+                f"data center {here} does not store bucket {bucket!r} and does not forward requests for it: connect to "
+                f"{datacenter}"
+            )
+        if datacenter not in self._cluster.holders(shard):
+            raise Unavailable(1, 0, [datacenter])
+        self._begin(requester, request, [datacenter], deadline_s)
+
+    def _begin(self, requester: Requester, request: _Request, holders: Sequence[str], deadline_s: float) -> None:
         if not holders or not self._bus.is_up:
             raise Unavailable(1, 0, holders)
         if self.bytes_in_flight >= BYTES_IN_FLIGHT:
@@ -150,12 +173,20 @@ class RemoteForwarding(Call):
         if known is not None and known.node == node:
             self._contacts[datacenter] = known._replace(heard_s=self._step.now.monotonic_s)
 
+    def heard_s(self, node: str) -> float:
+        """Return when a node last answered, if it is the contact of its data center; else 0."""
+        known = self._contacts.get(self._cluster.peer_of.get(node, ""))
+        return known.heard_s if known is not None and known.node == node else 0.0
+
     def send(self, node: str, request: _Request) -> None:
         """Send a request to a node, when it is noted that this one may have carried it out."""
         if isinstance(request, MutateRequest):
             request = to_clock_of(request, self._cluster.clocks_ahead_s.get(node, 0.0))
             if request.operation_id:
                 self._operations.note_handed_on(request.operation_id, node)
+        elif isinstance(request, ConditionalRequest):
+            ahead_s = self._cluster.clocks_ahead_s.get(node, 0.0)
+            request = request._replace(begin_by_ms=begin_by_at(request.begin_by_ms, ahead_s))
         self._bus.send(node, request)
 
     def _serve_waiting(self) -> None:
@@ -228,7 +259,7 @@ class _RemoteForward(Call):
         """Send the request as soon as a node is known that answers."""
         self._number = self._calls.add(self)
         self._forwarding.bytes_in_flight += self._size
-        is_write = isinstance(self._request, MutateRequest)
+        is_write = isinstance(self._request, (MutateRequest, ConditionalRequest))
         search_until_s = min(self._deadline_s, self._began_s + PROBE_WITHIN_S) if is_write else self._deadline_s
         self._calls.set_timer(self._number, search_until_s, "search")
         self._calls.set_timer(self._number, self._deadline_s, "deadline")
@@ -240,7 +271,9 @@ class _RemoteForward(Call):
         self._targets.add(node)
         left_ms = max(1, int((self._deadline_s - now_s) * 1000))
         self._forwarding.send(node, self._request._replace(id=self._number, timeout_ms=left_ms))
-        if not isinstance(self._request, MutateRequest):
+        if isinstance(self._request, ConditionalRequest):
+            self._calls.set_timer(self._number, now_s + SILENT_S * self._request.attempt, "silence")
+        elif not isinstance(self._request, MutateRequest):
             self._calls.set_timer(self._number, now_s + ATTEMPT_S, "again")
 
     def answered(self, replica: str, message: Message) -> None:
@@ -256,9 +289,12 @@ class _RemoteForward(Call):
 
     def timer(self, purpose: str) -> None:
         """Send a read again; fail at the deadline, or when no node has answered in time."""
+        silent_at_s = max([self._forwarding.heard_s(node) for node in self._targets], default=0.0) + SILENT_S
         if purpose == "again":
             self._forwarding.search(self)
-        elif purpose == "deadline" or not self._targets:
+        elif purpose == "silence" and silent_at_s > self._step.now.monotonic_s:
+            self._calls.set_timer(self._number, silent_at_s, purpose)
+        elif purpose != "search" or not self._targets:
             self._end()
             self._requester.refuse(self._step, self._failure())
 
@@ -270,6 +306,6 @@ class _RemoteForward(Call):
     def _failure(self) -> CrdtkvError:
         if not self._targets:
             return Unavailable(1, 0, self._datacenters)
-        if isinstance(self._request, MutateRequest):
+        if isinstance(self._request, (MutateRequest, ConditionalRequest)):
             return WriteTimeout(0, 1, self._datacenters)
         return ReadTimeout(0, 1, self._datacenters)

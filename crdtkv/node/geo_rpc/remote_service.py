@@ -19,10 +19,14 @@ from crdtkv.node.kernel.keys import KeyCheck, PlacedKey
 from crdtkv.node.quorum_calls.quorum_calls import QuorumCalls
 from crdtkv.quorum.level import majority
 from crdtkv.wire.client_messages import EntriesReply, ErrorReply, MutateReply, QueryReply, ScanReply, StatusReply
+from crdtkv.wire.conditional_messages import ConditionalReply
 from crdtkv.wire.datacenter_messages import GeoEntry, GeoRead, GeoWrite, GeoWritten, Probe, Probed
 from crdtkv.wire.messages import Message
 
-_ANSWERS = (GeoWritten, GeoEntry, Probed, EntriesReply, MutateReply, QueryReply, ScanReply, StatusReply, ErrorReply)
+_ANSWERS = (
+    GeoWritten, GeoEntry, Probed, EntriesReply, MutateReply, QueryReply, ScanReply, StatusReply, ErrorReply,
+    ConditionalReply,
+)  # fmt: skip
 
 
 class RemoteService:

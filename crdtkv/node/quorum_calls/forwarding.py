@@ -105,5 +105,9 @@ def to_clock_of(request: MutateRequest, ahead_s: float) -> MutateRequest:
     """Return a request for a node whose clock is at least `ahead_s` ahead of this node's: it never begins too late."""
     if not request.begin_by_ms:
         return request
-    begin_by_ms = request.begin_by_ms + int(ahead_s * 1000)
-    return request._replace(begin_by_ms=min(max(1, begin_by_ms), MAX_CLOCK_MS))
+    return request._replace(begin_by_ms=begin_by_at(request.begin_by_ms, ahead_s))
+
+
+def begin_by_at(begin_by_ms: int, ahead_s: float) -> int:
+    """Return a time of this node's clock by a clock that is at least `ahead_s` ahead of it."""
+    return min(max(1, begin_by_ms + int(ahead_s * 1000)), MAX_CLOCK_MS)

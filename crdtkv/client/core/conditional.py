@@ -1,0 +1,184 @@
+"""`ConditionalWrite`: one conditional operation, retried until its outcome is known.
+
+All attempts have one operation id, by which the replicas recognize a write that they have decided. They all go to the
+client's home data center: another one would decide for itself, and could choose a second winner.
+"""
+
+from typing import Any, ClassVar, NamedTuple
+
+from crdtkv.client.core.calls import RoutedCall
+from crdtkv.client.core.datacenter import DatacenterView
+from crdtkv.client.core.failures import LinkLost, NoAnswer, Unsettled
+from crdtkv.client.core.node_link import GRACE_S, NodeLink
+from crdtkv.client.core.observations import Observations
+from crdtkv.client.core.parts import ClientParts
+from crdtkv.crdt.entry import Entry
+from crdtkv.errors import CrdtkvError, InvalidRequest, NoNodeReachable, ReadTimeout, Unavailable, WriteTimeout
+from crdtkv.quorum.level import LINEARIZABLE, majority
+from crdtkv.wire.attempts import OPERATION_ID_BYTES
+from crdtkv.wire.conditional_messages import (
+    CONDITIONAL_FROM,
+    GET,
+    RETRY_WITHIN_MS,
+    ConditionalReply,
+    ConditionalRequest,
+)
+
+#: How much longer than the one before each attempt waits for a silent node.
+PATIENCE_S = 0.5
+
+
+class Condition(NamedTuple):
+    """An operation and what it expects; `ConditionalRequest` describes the fields."""
+
+    operation: str
+    value: bytes | None
+    expected: list[object]
+    ttl_ms: int | None = None
+    keeps_ttl: bool = False
+    turn: bytes = b""
+    turn_ms: int = 0
+
+
+class Decided(NamedTuple):
+    """The revision of the write, 0 if there was none, and the entry; see `ConditionalReply`."""
+
+    revision: int
+    entry: Entry | None
+
+
+class ConditionalWrite(RoutedCall):
+    """One conditional operation with its retries; the result is `Decided`."""
+
+    __slots__ = ("_attempt", "_began_at", "_condition", "_link", "_observations", "_operation_id", "_timeout")
+
+    prefers_first_replica: ClassVar[bool] = True
+    _link: NodeLink
+
+    def __init__(self, identity: bytes, condition: Condition, timeout_s: float, observations: Observations) -> None:
+        super().__init__(identity, LINEARIZABLE, timeout_s)
+        self._condition = condition
+        self._observations = observations
+        self._operation_id = b""
+        self._attempt = 1
+        self._began_at = 0.0
+        #: The error of an operation that stays unknown, None if no attempt may have been applied.
+        self._timeout: CrdtkvError | None = None
+
+    @property
+    def operation(self) -> str:
+        """The name of the operation."""
+        return self._condition.operation
+
+    @property
+    def pinned(self) -> DatacenterView | None:
+        """The data center of the first attempt."""
+        return self.view
+
+    def begin(self, parts: ClientParts) -> None:
+        """Draw the operation id and send; in a session, only if the session has room for the key."""
+        self.parts = parts
+        self._operation_id = parts.random.randbytes(OPERATION_ID_BYTES)
+        try:
+            self._observations.check_room(self.identity)
+        except InvalidRequest as error:
+            self.end(error=error)
+            return
+        super().begin(parts)
+
+    def send(self, link: NodeLink) -> None:
+        """Send an attempt, or wait until the window of the link has room."""
+        view = self.view
+        assert view is not None
+        if not self.parts.discovery.is_home(view):
+            self.view = None
+            raise NoNodeReachable(
+                f"the home data center has not been reached, and conditional writes cannot fail over to {view.name}: "
+                f"retry later, or connect with datacenter={view.name!r}"
+            )
+        if view.cluster_version < CONDITIONAL_FROM:
+            self.parts.routing.refresh(view, link)
+            raise InvalidRequest(
+                f"conditional writes need cluster version {CONDITIONAL_FROM}: upgrade all nodes, then run "
+                "`crdtkv upgrade`"
+            )
+        self._link = link
+        if link.window.is_full:
+            link.window.wait(self, self.deadline_s)
+        else:
+            self._send_now()
+
+    def placed(self) -> None:
+        """Send the attempt: the window of the link has room."""
+        try:
+            self._send_now()
+        except CrdtkvError as error:
+            self.failed(error)
+
+    def _send_now(self) -> None:
+        link, now, condition = self._link, self.parts.step.now, self._condition
+        if self._timeout is None or condition.operation == GET:
+            self._began_at = now
+        begin_by = self._began_at + RETRY_WITHIN_MS / 1000
+        if self._timeout is not None and now >= begin_by:
+            raise self._timeout  # nodes are about to forget the operation
+        left_s = self.deadline_s - now
+        request = ConditionalRequest(
+            link.next_id(),
+            self.identity,
+            condition.operation,
+            condition.value,
+            condition.expected,
+            self._observations.newest,
+            max(1, int(left_s * 1000)),
+            condition.ttl_ms,
+            condition.keeps_ttl,
+            self._operation_id,
+            self._attempt,
+            max(1, link.clock_ms(begin_by)),
+            condition.turn,
+            condition.turn_ms,
+        )
+        link.ask(request, self, left_s + GRACE_S, PATIENCE_S * self._attempt)
+
+    def answered(self, reply: Any) -> None:
+        """End with the decision."""
+        if self.is_over:
+            return
+        assert isinstance(reply, ConditionalReply)
+        try:
+            entry = None if reply.entry is None else Entry.from_bytes(reply.entry)
+            if entry is not None:
+                self._observations.observe(entry.state.newest())
+                self._observations.read(self.identity, entry.context)
+        except CrdtkvError as error:
+            error.maybe_applied = reply.revision > 0
+            self.end(error=error)
+            return
+        self.end(Decided(reply.revision, entry))
+
+    def failed(self, error: CrdtkvError) -> None:
+        """Handle the failure of an attempt; if it may have been applied, note that the outcome is unknown."""
+        if error is self._timeout:
+            self.end(error=error)
+            return
+        if isinstance(error, (NoAnswer, WriteTimeout)) or (isinstance(error, LinkLost) and error.was_sent):
+            assert self.view is not None
+            self._attempt += 1
+            required = majority(self.view.factor_of(self.identity))
+            if self._condition.operation == GET:
+                self._timeout = ReadTimeout(0, required)
+            else:
+                self._timeout = error if isinstance(error, WriteTimeout) else WriteTimeout(0, required)
+            error = Unsettled(retry_at=0.0)
+        elif self._timeout is not None and isinstance(error, Unavailable):
+            error = Unsettled(retry_at=0.0)  # the nodes that know the outcome may be back before the deadline
+        super().failed(error)
+
+    def no_answer(self) -> CrdtkvError:
+        """Return `NoNodeReachable`: no node has accepted the request."""
+        return NoNodeReachable("no node accepted the conditional write before the deadline: it was not applied")
+
+    def verdict(self, error: CrdtkvError) -> CrdtkvError:
+        """Return the timeout if an earlier attempt may have been applied, else `error`."""
+        return error if error.maybe_applied or self._timeout is None else self._timeout

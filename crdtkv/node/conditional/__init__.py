@@ -1,0 +1,11 @@
+"""Conditional writes: CASPaxos on the home replicas of a key.
+
+- `requests`: checks a client's request, and forwards it to the preferred proposer or the deciding data center.
+- `proposer`, `line`, `round`, `deciding`: queue requests by key, run the three phases, and compute what to propose.
+- `acceptor`, `tenure`, `proposal`: the promises and votes of a replica.
+- `handover`: passes them to a node that replaces a disk or gains shards.
+
+Invariant: only decided states enter an entry, and each one descends from all that were decided before it.
+
+Source: Rystsov, "CASPaxos: Replicated State Machines without logs" (2018).
+"""

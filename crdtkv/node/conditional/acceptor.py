@@ -1,0 +1,260 @@
+"""`Acceptor`: the promises and votes of one replica.
+
+A promise covers a whole shard, so a proposer that keeps its ballot causes no write by preparing. An accepted proposal
+is *open* until the stored entry reaches its rank; then its row is deleted. What remains of it are the records of its
+operations, or a doubt about those of which this node cannot tell whether they were decided. So every node that
+accepted a decided write keeps a trace of it for as long as its client may retry.
+"""
+
+from collections.abc import Sequence
+from typing import Final
+
+from crdtkv.errors import Overloaded, ProtocolError, Unavailable
+from crdtkv.node.conditional.proposal import (
+    BALLOT_MAX,
+    MESSAGE_BYTES,
+    Effect,
+    Proposal,
+    actor_of,
+    ballot_of,
+    proposal_from,
+)
+from crdtkv.node.conditional.tenure import Tenure
+from crdtkv.node.kernel.calls import FENCED, IN_DOUBT
+from crdtkv.node.kernel.kernel import Kernel
+from crdtkv.node.kernel.keys import KeyCheck, PlacedKey
+from crdtkv.node.replica.attempt_fences import AttemptFences
+from crdtkv.node.replica.entry_limits import disk_is_full
+from crdtkv.node.replica.operations import ID_BYTES, Operations, Record
+from crdtkv.node.replica.replica import Replica
+from crdtkv.storage import rows
+from crdtkv.storage.store import Store, scan_all
+from crdtkv.wire.conditional_messages import Accept, Acknowledged, Commit, Inherit, Preempted, Prepare, Promise
+from crdtkv.wire.flat_rows import rows_of
+
+#: The most bytes of open proposals; further ones are refused.
+OPEN_BYTES_MAX: Final = 128 * 1024 * 1024
+ATTEMPT_BYTES: Final = ID_BYTES + 4
+#: The promise under this number holds for all shards, and for no owner.
+_ALL_SHARDS: Final = (1 << 64) - 1
+_NO_PROMISE: Final = (0, 0)
+_PREPARE_TYPES: Final = (bytes, bytes, bytes)
+_PROPOSAL_TYPES: Final = (bytes, bytes)
+
+
+class OpenProposal:
+    """An accepted proposal, and since when (monotonic) this node has held it."""
+
+    __slots__ = ("key", "proposal", "since_s")
+
+    def __init__(self, key: PlacedKey, proposal: Proposal, since_s: float) -> None:
+        self.key = key
+        self.proposal = proposal
+        self.since_s = since_s
+
+
+class Acceptor:
+    """The Paxos state of one node; `open` is by storage key, and `highest` is the highest ballot it has promised."""
+
+    def __init__(
+        self,
+        kernel: Kernel,
+        store: Store,
+        replica: Replica,
+        keys: KeyCheck,
+        operations: Operations,
+        fences: AttemptFences,
+    ) -> None:
+        self._cluster = kernel.cluster
+        self._step = kernel.step
+        self._store = store
+        self._replica = replica
+        self._commits = replica.entries.commits
+        self._keys = keys
+        self._operations = operations
+        self._fences = fences
+        self.tenure = Tenure(kernel)
+        self.actor = actor_of(kernel.cluster.datacenter)
+        #: By shard: ballot and owner.
+        self._promises: dict[int, tuple[int, int]] = {}
+        for row, value in scan_all(store, *rows.PROMISE_RANGE):
+            self._promises[rows.promised_in(row)] = (int.from_bytes(value[:8], "big"), int.from_bytes(value[8:], "big"))
+        self.highest = max([ballot for ballot, _ in self._promises.values()], default=0)
+        #: The commit with the last promise or fence.
+        self._promised_in = 0
+        self.open: dict[bytes, OpenProposal] = {}
+        self._open_bytes = 0
+        for row, value in scan_all(store, *rows.PROPOSAL_RANGE):
+            key = keys.from_peer(rows.proposed_in(row))
+            self.open[key.storage_key] = OpenProposal(key, proposal_from(value), kernel.step.now.monotonic_s)
+            self._open_bytes += len(value)
+
+    def prepare(self, request: Prepare) -> tuple[Promise | Preempted, bool]:
+        """Promise a ballot and fence earlier attempts; return the answer, and whether all that it shows is durable.
+
+        Raises:
+            ProtocolError, Unavailable: nothing was promised.
+        """
+        asked = [(self._served(row[0]), row[1], row[2]) for row in rows_of(request.rows, _PREPARE_TYPES)]
+        wanted = (_checked(request.ballot), request.owner)
+        for key, _, _ in asked:
+            promised = self._promise_for(key.shard)
+            if promised != wanted and promised[0] >= request.ballot:
+                return Preempted(request.id, promised[0]), True
+        found: list[object] = []
+        size, is_durable = 0, True
+        for key, digest, attempts in asked:
+            if size >= MESSAGE_BYTES:
+                break
+            self._promise(key.shard, wanted)
+            entry, held = self._replica.entries.get(key.storage_key), self.open.get(key.storage_key)
+            other: bytes | None = None
+            if digest != (b"" if entry is None else entry.digest_bytes(key.storage_key)):
+                other = b"" if entry is None else entry.to_bytes()
+            proposal = b"" if held is None else held.proposal.encoded
+            found += (other, proposal, self.tenure.of_ms(key.shard), self._traces(attempts))
+            size += len(other or b"") + len(proposal)
+            is_durable = is_durable and self._commits.is_durable(key.storage_key)
+        return Promise(request.id, found), is_durable and self._promised_in <= self._commits.last_durable
+
+    def accept(self, request: Accept) -> Acknowledged | Preempted:
+        """Accept proposals; the answer holds once the step's commit is durable.
+
+        Raises:
+            ProtocolError, Unavailable, InsufficientStorage, Overloaded: none was accepted.
+        """
+        offered = [(self._served(row[0]), proposal_from(row[1])) for row in rows_of(request.proposals, _PROPOSAL_TYPES)]
+        if not self._replica.entries.has_disk_space:
+            raise disk_is_full()
+        if self._open_bytes >= OPEN_BYTES_MAX and any(key.storage_key not in self.open for key, _ in offered):
+            raise Overloaded("too many conditional writes are undecided: back off and retry")
+        for key, proposal in offered:
+            ballot, promised = _checked(ballot_of(proposal.rank)), self._promise_for(key.shard)[0]
+            if promised > ballot or not self._is_news(key, proposal):
+                return Preempted(request.id, max(promised, ballot_of(self._rank_held(key))))
+        for key, proposal in offered:
+            if ballot_of(proposal.rank) > self._promise_for(key.shard)[0]:
+                self._promise(key.shard, (ballot_of(proposal.rank), request.owner))
+            self._hold(key, proposal)
+        return Acknowledged(request.id)
+
+    def commit(self, request: Commit) -> Acknowledged:
+        """Store decided proposals; the answer holds once the step's commit is durable.
+
+        Raises:
+            ProtocolError, Unavailable, InsufficientStorage: one was not stored; those before it were.
+        """
+        for identity, encoded in rows_of(request.proposals, _PROPOSAL_TYPES):
+            key, proposal = self._keys.from_peer(identity), proposal_from(encoded)
+            if not self._cluster.is_home(key.shard):
+                raise Unavailable(1, 0)
+            self._replica.take(key, proposal.entry)
+            self.learned(key, proposal)
+        return Acknowledged(request.id)
+
+    def learned(self, key: PlacedKey, proposal: Proposal) -> None:
+        """Record the operations of a decided proposal whose entry was just merged."""
+        for effect in proposal.effects:
+            self._note(effect)
+        held = self.open.get(key.storage_key)
+        if held is not None and held.proposal.rank <= proposal.rank:
+            self._close(held, proposal.base, proposal.effects)
+
+    def inherit(self, request: Inherit) -> Acknowledged:
+        """Take over from another replica; the answer holds once the step's commit is durable.
+
+        Raises:
+            ProtocolError: the request is malformed.
+        """
+        if _checked(request.ballot) > self._promises.get(_ALL_SHARDS, _NO_PROMISE)[0]:
+            self._promise(_ALL_SHARDS, (request.ballot, 0))
+        for identity, encoded in rows_of(request.proposals, _PROPOSAL_TYPES):
+            key, proposal = self._keys.from_peer(identity), proposal_from(encoded)
+            if self._cluster.is_home(key.shard) and self._is_news(key, proposal):
+                self._hold(key, proposal)
+        return Acknowledged(request.id)
+
+    def close_if_over(self, held: OpenProposal) -> bool:
+        """Drop a proposal that the entry has reached otherwise, or whose shard has moved; return whether it did."""
+        position = self._position(held.key)
+        if position < held.proposal.rank and self._cluster.is_home(held.key.shard):
+            return False
+        self._close(held, position, [])
+        return True
+
+    def _served(self, identity: bytes) -> PlacedKey:
+        key = self._keys.from_peer(identity)
+        if not self._cluster.serves(key.shard):
+            raise Unavailable(1, 0)
+        return key
+
+    def _promise_for(self, shard: int) -> tuple[int, int]:
+        promised, inherited = self._promises.get(shard, _NO_PROMISE), self._promises.get(_ALL_SHARDS, _NO_PROMISE)
+        return promised if promised[0] > inherited[0] else inherited
+
+    def _promise(self, shard: int, promise: tuple[int, int]) -> None:
+        if self._promises.get(shard) != promise:
+            self._promises[shard] = promise
+            self.highest = max(self.highest, promise[0])
+            self._store.put(rows.promise_row(shard), promise[0].to_bytes(8, "big") + promise[1].to_bytes(8, "big"))
+            self._promised_in = self._commits.covering
+
+    def _traces(self, attempts: bytes) -> list[object]:
+        """Return what is known of some operations, and fence the earlier attempts of those that are retried."""
+        traces: list[object] = []
+        for at in range(0, len(attempts), ATTEMPT_BYTES):
+            operation_id = attempts[at : at + ID_BYTES]
+            attempt = int.from_bytes(attempts[at + ID_BYTES : at + ATTEMPT_BYTES], "big")
+            if attempt > 1:
+                self._fences.fence(operation_id, attempt)
+                self._promised_in = self._commits.covering
+            record = self._operations.find(operation_id)
+            if isinstance(record, Record):
+                traces += (operation_id, record.to_bytes())
+            elif self._fences.refuses(operation_id, attempt):
+                traces += (operation_id, FENCED)
+            elif self._fences.is_in_doubt(operation_id):
+                traces += (operation_id, IN_DOUBT)
+        return traces
+
+    def _position(self, key: PlacedKey) -> int:
+        entry = self._replica.entries.get(key.storage_key)
+        return 0 if entry is None else entry.context.highest(self.actor)
+
+    def _rank_held(self, key: PlacedKey) -> int:
+        held = self.open.get(key.storage_key)
+        return max(self._position(key), 0 if held is None else held.proposal.rank)
+
+    def _is_news(self, key: PlacedKey, proposal: Proposal) -> bool:
+        return proposal.rank > self._rank_held(key)
+
+    def _hold(self, key: PlacedKey, proposal: Proposal) -> None:
+        before = self.open.get(key.storage_key)
+        if before is not None:
+            self._close(before, proposal.base, proposal.effects)
+        self.open[key.storage_key] = OpenProposal(key, proposal, self._step.now.monotonic_s)
+        self._open_bytes += len(proposal.encoded)
+        self._store.put(rows.proposal_row(key.identity), proposal.encoded)
+
+    def _close(self, held: OpenProposal, position: int, carried: Sequence[Effect]) -> None:
+        """Drop a proposal for a state that builds on `position`, and has the `carried` effects besides."""
+        for effect in held.proposal.effects:
+            if effect not in carried:
+                is_decided = held.proposal.is_in(effect, position)
+                if is_decided:
+                    self._note(effect)
+                elif is_decided is None:
+                    self._fences.doubt(effect.operation_id)
+        del self.open[held.key.storage_key]
+        self._open_bytes -= len(held.proposal.encoded)
+        self._store.delete(rows.proposal_row(held.key.identity))
+
+    def _note(self, effect: Effect) -> None:
+        self._operations.note(Record(effect.operation_id, self.actor, effect.counter, effect.timestamp).to_bytes())
+
+
+def _checked(ballot: int) -> int:
+    """Return a peer's ballot; proposers count up a little beyond `BALLOT_MAX`."""
+    if ballot > BALLOT_MAX + (BALLOT_MAX >> 2):
+        raise ProtocolError("a ballot is out of range")
+    return ballot

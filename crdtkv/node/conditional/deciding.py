@@ -1,0 +1,135 @@
+"""`Decision`: the change function of CASPaxos. It applies the requests of a round to the latest state of a key.
+
+Its answers are valid once its proposal is committed. There is no proposal if nothing is written, the acceptors agree,
+and no request may be part of a proposal that they have not seen: that one must be outranked before it can be denied.
+"""
+
+from typing import Final
+
+from crdtkv.causality.context import EMPTY
+from crdtkv.causality.dot import Dot
+from crdtkv.causality.hybrid_clock import wall_ms_of
+from crdtkv.crdt.causal import Event
+from crdtkv.crdt.entry import Entry
+from crdtkv.errors import ValueTooLarge
+from crdtkv.ids import Actor
+from crdtkv.node.conditional.findings import Findings
+from crdtkv.node.conditional.line import Claim
+from crdtkv.node.conditional.proposal import SEQUENCE_BITS, Effect, Proposal, at_position, covering
+from crdtkv.node.kernel.keys import PlacedKey
+from crdtkv.node.replica.replica import Replica
+from crdtkv.wire.client_messages import ErrorReply
+from crdtkv.wire.conditional_messages import GET, ConditionalReply, ConditionalRequest, writes_in
+
+#: A proposal that carries so many effects of undecided ones takes no new write.
+EFFECTS_MAX: Final = 256
+
+
+class Term:
+    """A ballot, and the ranks that its owner has used."""
+
+    def __init__(self, ballot: int, owner: int) -> None:
+        self.ballot = ballot
+        self.owner = owner
+        self.last_rank = ballot << SEQUENCE_BITS
+
+    @property
+    def ranks_left(self) -> int:
+        """The number of unused ranks."""
+        return ((self.ballot + 1) << SEQUENCE_BITS) - 1 - self.last_rank
+
+    def next_rank(self) -> int:
+        """Use a rank."""
+        assert self.ranks_left > 0
+        self.last_rank += 1
+        return self.last_rank
+
+
+class Decision:
+    """The next state of one key; `answers` are in the order in which the requests took effect."""
+
+    def __init__(self, key: PlacedKey, findings: Findings, replica: Replica, actor: Actor, term: Term) -> None:
+        """Begin with the latest state.
+
+        Raises:
+            ProtocolError: an unfinished proposal has no valid entry.
+        """
+        self.key = key
+        self._findings = findings
+        self._replica = replica
+        self._actor = actor
+        self._term = term
+        self.entry = findings.entry or Entry.empty(key.type_tag)
+        self.base = findings.position
+        self._effects: list[Effect] = []
+        unfinished = findings.unfinished
+        if unfinished is not None:
+            self.entry = self.entry.merge(Entry.from_replica(unfinished.entry, key.type_tag))
+            self.base, self._effects = unfinished.rank, [*unfinished.effects]
+        self.has_room = len(self._effects) < EFFECTS_MAX
+        self._must_propose = not findings.is_settled
+        self.answers: list[tuple[Claim, ConditionalReply | ErrorReply]] = []
+        self.writers: list[Claim] = []
+        self.proposal: Proposal | None = None
+
+    def evaluate(self, claim: Claim) -> None:
+        """Carry out a request that no earlier state contains, unless it has an effect already."""
+        request = claim.request
+        self._must_propose = self._must_propose or claim.may_be_proposed
+        effect = None if request.operation == GET else self._effect_of(request.operation_id)
+        shown = self.entry.at(self._replica.expiry_now)
+        answer: ConditionalReply | ErrorReply
+        if effect is not None:
+            self._must_propose = True
+            answer = ConditionalReply(request.id, effect.counter, self._after(request, effect, shown).to_bytes())
+        elif request.operation == GET or writes_in(shown.state) != request.expected:
+            answer = ConditionalReply(request.id, 0, shown.to_bytes() if shown.context else None)
+        else:
+            try:
+                answer = ConditionalReply(request.id, self._write(claim, shown), self.entry.to_bytes())
+            except ValueTooLarge as error:
+                answer = ErrorReply.of(request.id, error)
+        self.answers.append((claim, answer))
+
+    def finish(self) -> Proposal | None:
+        """Return the proposal, None if the answers are valid without one."""
+        if self._must_propose and not self.writers:
+            self.entry = at_position(self.entry, self._actor, self._term.next_rank())
+        if self._must_propose or self.writers:
+            rank = self.entry.context.highest(self._actor)
+            self.proposal = Proposal(rank, self.base, self._effects, self.entry.to_bytes())
+        return self.proposal
+
+    def _effect_of(self, operation_id: bytes) -> Effect | None:
+        for effect in self._effects:
+            if effect.operation_id == operation_id:
+                return effect
+        return self._findings.effect_of(operation_id)
+
+    def _write(self, claim: Claim, shown: Entry) -> int:
+        """Replace the entry; return the rank of the write."""
+        request, replica, ttl_ms = claim.request, self._replica, claim.ttl_ms
+        if request.keeps_ttl and request.expected:
+            expires_at = shown.expires_at
+            ttl_ms = 0 if expires_at is None else max(1, wall_ms_of(expires_at) - wall_ms_of(replica.expiry_now))
+        rank = self._term.next_rank()
+        before = Entry(self.entry.state, covering(self.entry.context, self._actor, rank - 1))
+        arguments = _arguments_of(request)
+        write, self.entry = replica.made(
+            self._actor, before, request.operation, arguments, None, request.observed, ttl_ms if arguments else 0
+        )
+        self._effects.append(Effect(request.operation_id, rank, write.event.timestamp))
+        self.writers.append(claim)
+        return rank
+
+    def _after(self, request: ConditionalRequest, effect: Effect, shown: Entry) -> Entry:
+        """Return the entry after an earlier attempt: never a later value, which its client would take for its own."""
+        dot = Dot(self._actor, effect.counter)
+        if writes_in(shown.state) == [*dot]:
+            return shown
+        before = Entry(Entry.empty(self.key.type_tag).state, covering(EMPTY, self._actor, effect.counter - 1))
+        return before.delta(request.operation, _arguments_of(request), Event(dot, effect.timestamp))
+
+
+def _arguments_of(request: ConditionalRequest) -> list[object]:
+    return [] if request.value is None else [request.value]

@@ -1,0 +1,94 @@
+"""`Line`: the requests for one key that wait at its proposer; `Claim`: one of them.
+
+One round at a time takes all requests that have arrived. Read-modify-write loops would then waste all attempts but one,
+and the fastest client would always win. So they take *turns*: a round admits one of them, in the order of arrival, and
+if that one only reads, the others wait until it has written or its time is up. Turns affect progress, never safety.
+"""
+
+from collections import deque
+from typing import Final
+
+from crdtkv.node.kernel.keys import PlacedKey
+from crdtkv.node.kernel.requester import Requester
+from crdtkv.wire.conditional_messages import GET, TURN_MAX_MS, ConditionalRequest
+
+#: The most requests of one key in a round.
+CLAIMS_A_ROUND: Final = 64
+
+
+class Claim:
+    """A checked request; `deadline_s` is monotonic, and a `ttl_ms` of 0 means never.
+
+    `was_proposed` says that a proposal with its write has left this node.
+    """
+
+    __slots__ = ("deadline_s", "request", "requester", "ttl_ms", "was_proposed")
+
+    def __init__(self, requester: Requester, request: ConditionalRequest, ttl_ms: int, deadline_s: float) -> None:
+        self.requester = requester
+        self.request = request
+        self.ttl_ms = ttl_ms
+        self.deadline_s = deadline_s
+        self.was_proposed = False
+
+    @property
+    def may_be_proposed(self) -> bool:
+        """Whether this or an earlier attempt may be in a proposal."""
+        return self.request.operation != GET and (self.was_proposed or self.request.attempt > 1)
+
+
+class Line:
+    """The waiting requests of a key. After `failures` failed rounds in a row, the next begins at `paused_until_s`.
+
+    A line that `must_settle` gets a round even without requests.
+    """
+
+    def __init__(self, key: PlacedKey) -> None:
+        self.key = key
+        self.is_busy = False
+        self.must_settle = False
+        self.failures = 0
+        self.paused_until_s = 0.0
+        self._ready: deque[Claim] = deque()
+        self._waiting_for_turn: deque[Claim] = deque()
+        self._turn = b""
+        self.turn_ends_s = 0.0
+
+    def add(self, claim: Claim) -> None:
+        """Queue a request."""
+        self._queue_of(claim).append(claim)
+
+    def put_back(self, claims: list[Claim]) -> None:
+        """Queue requests that were taken and not answered, in their old places."""
+        for claim in reversed(claims):
+            self._queue_of(claim).appendleft(claim)
+
+    def take(self, now_s: float) -> list[Claim]:
+        """Remove the requests of the next round."""
+        taken = [self._ready.popleft() for _ in range(min(len(self._ready), CLAIMS_A_ROUND))]
+        if self._waiting_for_turn and (now_s >= self.turn_ends_s or any(self._ends_turn(one) for one in taken)):
+            taken.append(self._waiting_for_turn.popleft())
+        return taken
+
+    def take_all(self) -> list[Claim]:
+        """Remove all requests."""
+        taken = [*self._ready, *self._waiting_for_turn]
+        self._ready.clear()
+        self._waiting_for_turn.clear()
+        return taken
+
+    def answered(self, claim: Claim, is_applied: bool, now_s: float) -> None:
+        """End or begin a turn, as the answer to a request requires."""
+        request = claim.request
+        if self._ends_turn(claim):
+            self._turn, self.turn_ends_s = b"", 0.0
+        elif request.turn_ms and not is_applied:
+            self._turn, self.turn_ends_s = request.turn, now_s + min(request.turn_ms, TURN_MAX_MS) / 1000
+
+    def _ends_turn(self, claim: Claim) -> bool:
+        request = claim.request
+        return bool(self._turn) and request.turn == self._turn and (request.operation != GET or not request.turn_ms)
+
+    def _queue_of(self, claim: Claim) -> "deque[Claim]":
+        request = claim.request
+        return self._waiting_for_turn if request.turn_ms and request.turn != self._turn else self._ready

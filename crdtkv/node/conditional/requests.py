@@ -1,0 +1,157 @@
+"""`ConditionalRequests`: checks a client's conditional write, and takes it to its proposer.
+
+That is the first live replica of the key, in the data center that decides the bucket. Any replica could propose, so
+the preference only avoids duels. A retry is proposed where it arrives, because the preferred node may be what failed.
+"""
+
+from collections.abc import Callable
+from typing import Final
+
+from crdtkv.config.model import BucketConfig
+from crdtkv.errors import CrdtkvError, InvalidRequest, Unavailable, WriteTimeout
+from crdtkv.node.conditional.line import Claim
+from crdtkv.node.conditional.proposer import Proposer
+from crdtkv.node.conditional.round import voters_of
+from crdtkv.node.coordinate.mutation_flow import MAX_TTL_MS
+from crdtkv.node.coordinate.placing import UNKNOWN, Placing, deadline_of
+from crdtkv.node.geo_rpc.remote_forwarding import RemoteForwarding
+from crdtkv.node.handoff.local_copy import LocalCopy
+from crdtkv.node.kernel.calls import Call
+from crdtkv.node.kernel.events import Peer
+from crdtkv.node.kernel.kernel import Kernel
+from crdtkv.node.kernel.keys import PlacedKey
+from crdtkv.node.kernel.requester import Requester, requester_of
+from crdtkv.node.quorum_calls.forwarding import begin_by_at
+from crdtkv.node.replica.operations import ID_BYTES
+from crdtkv.quorum.level import LINEARIZABLE, majority
+from crdtkv.wire.conditional_messages import CONDITIONAL_FROM, DELETE, GET, PUT, ConditionalRequest
+from crdtkv.wire.messages import Message
+
+#: A forwarded request is given up when its proposer has answered none for this long.
+SILENT_S: Final = 1.25
+_KINDS: Final = {GET: "get", PUT: "put_if", DELETE: "delete_if"}
+
+
+class ConditionalRequests:
+    """The conditional writes that arrive at one node; `bucket_named` returns the options of a declared bucket."""
+
+    def __init__(
+        self,
+        kernel: Kernel,
+        placing: Placing,
+        local: LocalCopy,
+        remote: RemoteForwarding,
+        proposer: Proposer,
+        bucket_named: Callable[[str], BucketConfig],
+    ) -> None:
+        self._kernel = kernel
+        self._cluster = kernel.cluster
+        self._step = kernel.step
+        self._placing = placing
+        self._local = local
+        self._remote = remote
+        self._proposer = proposer
+        self._bucket_named = bucket_named
+        #: By node: when it last answered a forwarded request, monotonic.
+        self._heard_s: dict[str, float] = {}
+
+    def begin(self, peer: Peer, request: ConditionalRequest) -> None:
+        """Propose, forward or refuse a request."""
+        kind = _KINDS.get(request.operation, UNKNOWN)
+        requester = requester_of(self._step, peer, request.id, kind, LINEARIZABLE.name, request.identity)
+        try:
+            key = self._placing.keys.from_client(request.identity)
+            self._check(key, request)
+            self._placing.check_load()
+            self._place(requester, request, key)
+        except CrdtkvError as error:
+            requester.refuse(self._step, error)
+
+    def _check(self, key: PlacedKey, request: ConditionalRequest) -> None:
+        version = self._cluster.ring.topology.cluster_version
+        if version < CONDITIONAL_FROM:
+            raise InvalidRequest(
+                f"conditional writes need cluster version {CONDITIONAL_FROM}, but the cluster is at version {version}: "
+                "upgrade all nodes, then run `crdtkv upgrade`"
+            )
+        if key.type_tag not in ("register", "lww"):
+            raise InvalidRequest(f"a conditional write requires a register or an lww, not a {key.type_tag}")
+        if request.operation not in _KINDS or (request.operation == PUT) != (request.value is not None):
+            raise InvalidRequest("a conditional operation must be put with a value, or delete or get without one")
+        if len(request.operation_id) != ID_BYTES or not 0 < request.attempt < 1 << 32:
+            raise InvalidRequest(f"a conditional write needs an operation id of {ID_BYTES} bytes and an attempt from 1")
+        if len(request.turn) > ID_BYTES or (request.turn_ms and not request.turn):
+            raise InvalidRequest(f"a turn must be named by 1 to {ID_BYTES} bytes")
+        if (request.ttl_ms or 0) > MAX_TTL_MS:
+            raise InvalidRequest(f"a time to live must be at most {MAX_TTL_MS // 1000} seconds")
+        self._local.check_arguments(request.operation, [request.value])
+
+    def _place(self, requester: Requester, request: ConditionalRequest, key: PlacedKey) -> None:
+        cluster, peer = self._cluster, requester.peer
+        bucket = self._bucket_named(key.identity.partition(b"\0")[0].decode())
+        deadline_s = deadline_of(requester, request.timeout_ms)
+        if not cluster.factor(key.shard) and bucket.conditional_datacenter is None:
+            self._remote.forward(requester, request, key.identity, key.shard, True, deadline_s)
+            return
+        decider = bucket.conditional_datacenter
+        if decider is not None and decider != cluster.datacenter:
+            self._remote.forward_to(decider, requester, request, key.shard, deadline_s)
+            return
+        voters = voters_of(cluster, cluster.replica_set(key.shard))
+        is_forwarded = isinstance(peer, str) and peer not in cluster.peer_of
+        if cluster.node in voters and (voters[0] == cluster.node or is_forwarded or request.attempt > 1):
+            ttl_ms = int(bucket.ttl_s * 1000) if request.ttl_ms is None else request.ttl_ms
+            self._proposer.add(key, Claim(requester, request, ttl_ms, deadline_s))
+            return
+        required = majority(cluster.factor(key.shard))
+        if is_forwarded or not voters:
+            raise Unavailable(required, 0)
+        # Retries go to each replica in turn.
+        target = voters[(request.attempt - 1) % len(voters)]
+        _Forward(self._kernel, self._heard_s, requester, target, required).start(request, deadline_s)
+
+
+class _Forward(Call):
+    """A request at its proposer. It is never sent twice: the client retries it as a new attempt."""
+
+    def __init__(
+        self, kernel: Kernel, heard_s: dict[str, float], requester: Requester, target: str, required: int
+    ) -> None:
+        self._cluster = kernel.cluster
+        self._step = kernel.step
+        self._calls = kernel.calls
+        self._heard_s = heard_s
+        self._requester = requester
+        self._target = target
+        self._required = required
+        self._sent_s = kernel.step.now.monotonic_s
+        self._number = 0
+
+    def start(self, request: ConditionalRequest, deadline_s: float) -> None:
+        """Send the request."""
+        self._number = self._calls.add(self)
+        self._calls.set_timer(self._number, deadline_s, "deadline")
+        self._calls.set_timer(self._number, self._sent_s + SILENT_S * request.attempt, "silence")
+        begin_by_ms = begin_by_at(request.begin_by_ms, self._cluster.clocks_ahead_s.get(self._target, 0.0))
+        self._step.effects.send(self._target, request._replace(id=self._number, begin_by_ms=begin_by_ms))
+
+    def answered(self, replica: str, message: Message) -> None:
+        """Pass on the answer."""
+        if replica == self._target:
+            self._calls.end(self._number)
+            self._heard_s[replica] = self._step.now.monotonic_s
+            self._requester.pass_on(self._step, replica, self._sent_s, message)
+
+    def lost(self, replica: str) -> None:
+        """Fail with the proposer."""
+        if replica == self._target:
+            self.timer("deadline")
+
+    def timer(self, purpose: str) -> None:
+        """Fail at the deadline, or if the proposer is silent."""
+        silent_at_s = self._heard_s.get(self._target, 0.0) + SILENT_S
+        if purpose == "silence" and silent_at_s > self._step.now.monotonic_s:
+            self._calls.set_timer(self._number, silent_at_s, purpose)
+            return
+        self._calls.end(self._number)
+        self._requester.refuse(self._step, WriteTimeout(0, self._required))

@@ -1,0 +1,350 @@
+"""`Round`: prepare, accept and commit, in lockstep for keys that have the same replicas.
+
+Each phase sends one message to each replica and needs a majority; in the joint phase of a ring change, one of each
+ring. This node answers its own messages like any replica, and counts when its answer is durable. A round belongs to one
+ring epoch and fails with it, so nothing is decided on the votes of replicas that have since been replaced.
+"""
+
+from collections.abc import Collection
+from typing import ClassVar, Final, Protocol
+
+from crdtkv.errors import CrdtkvError, InvalidRequest, Overloaded, ProtocolError, StorageError, Unavailable
+from crdtkv.node.conditional.acceptor import Acceptor
+from crdtkv.node.conditional.deciding import Decision, Term
+from crdtkv.node.conditional.findings import Findings
+from crdtkv.node.conditional.line import Claim, Line
+from crdtkv.node.conditional.proposal import BALLOT_MAX, MESSAGE_BYTES, ballot_of
+from crdtkv.node.handoff.local_copy import LocalCopy
+from crdtkv.node.kernel.calls import Call
+from crdtkv.node.kernel.cluster_view import ClusterView, Replicas
+from crdtkv.node.kernel.kernel import Kernel
+from crdtkv.node.replica.replica import Replica
+from crdtkv.quorum.level import majority
+from crdtkv.quorum.tally import Outcome, Tally, tally_of
+from crdtkv.wire.client_messages import ErrorReply
+from crdtkv.wire.conditional_messages import (
+    GET,
+    Accept,
+    Acknowledged,
+    Commit,
+    ConditionalReply,
+    Preempted,
+    Prepare,
+    Promise,
+)
+from crdtkv.wire.messages import Message
+
+#: How long a phase may take, times one more than the failures before it, so that slow disks get through.
+PHASE_S: Final = 1.0
+PHASE_MAX_S: Final = 8.0
+#: How long to wait for further promises if a majority cannot tell the fate of an operation.
+STRAGGLERS_S: Final = 0.1
+_PREPARING, _ACCEPTING, _COMMITTING, _ANSWERED = range(4)
+_PROMISE_WIDTH: Final = 4
+
+
+class Share:
+    """One key in a round; `claims` are its requests that are not answered yet."""
+
+    __slots__ = ("claims", "decision", "findings", "line")
+
+    findings: Findings
+
+    def __init__(self, line: Line, claims: list[Claim]) -> None:
+        self.line = line
+        self.claims = claims
+        self.decision: Decision | None = None
+
+
+class RoundOwner(Protocol):
+    """The proposer, as its rounds see it."""
+
+    def answer(self, line: Line, claim: Claim, answer: ConditionalReply | ErrorReply) -> None:
+        """Answer a request."""
+        ...
+
+    def refuse(self, claim: Claim, error: CrdtkvError) -> None:
+        """Answer that a request was not carried out, or that this is unknown if it was proposed."""
+        ...
+
+    def release(self, share: Share, has_failed: bool) -> None:
+        """Take back a key with its unanswered requests."""
+        ...
+
+    def outbid(self, ballot: int) -> None:
+        """Use a higher ballot from the next round on."""
+        ...
+
+    def answer_when_durable(self, number: int, answer: Message) -> None:
+        """Pass this node's own answer to a call when all writes so far are durable."""
+        ...
+
+
+def tally_for(homes: Replicas, nodes: Collection[str]) -> Tally:
+    """Return a tally of some nodes against a majority of the home replicas."""
+    required = majority(len(homes.before))
+    return tally_of(nodes, required, homes.joint(required))
+
+
+def voters_of(cluster: ClusterView, homes: Replicas) -> list[str]:
+    """Return the home replicas that count and are alive."""
+    uncounted = cluster.uncounted
+    return [name for name in homes.counted if cluster.is_alive(name) and name not in uncounted]
+
+
+class Round(Call):
+    """One round in flight. Each phase has a number of its own, so late answers of an earlier one are ignored."""
+
+    counts_replicas: ClassVar[bool] = True
+
+    def __init__(
+        self,
+        kernel: Kernel,
+        replica: Replica,
+        local: LocalCopy,
+        acceptor: Acceptor,
+        owner: RoundOwner,
+        term: Term,
+        homes: Replicas,
+        shares: list[Share],
+    ) -> None:
+        self._cluster = kernel.cluster
+        self._step = kernel.step
+        self._calls = kernel.calls
+        self._replica = replica
+        self._local = local
+        self._acceptor = acceptor
+        self._owner = owner
+        self._term = term
+        self._homes = homes
+        self._shares = shares
+        self._epoch = kernel.cluster.epoch
+        self._timeout_s = min(PHASE_MAX_S, PHASE_S * (1 + max([share.line.failures for share in shares])))
+        self._number = 0
+        self._phase = _PREPARING
+        self._tally = tally_for(homes, ())
+        self._waiting: set[str] = set()
+        self._waits_for_stragglers = False
+        self._proposals: list[object] = []
+
+    @property
+    def storage_keys(self) -> Collection[bytes]:
+        """The keys of the round."""
+        return [share.line.key.storage_key for share in self._shares]
+
+    def start(self) -> None:
+        """Begin the first phase."""
+        rows: list[object] = []
+        for share in self._shares:
+            key = share.line.key
+            entry = self._replica.entries.get(key.storage_key)
+            share.findings = Findings(key, self._acceptor.actor, entry)
+            writes = [claim.request for claim in share.claims if claim.request.operation != GET]
+            attempts = b"".join([write.operation_id + write.attempt.to_bytes(4, "big") for write in writes])
+            rows += (key.identity, b"" if entry is None else entry.digest_bytes(key.storage_key), attempts)
+        self._begin(_PREPARING, voters_of(self._cluster, self._homes))
+        request = Prepare(self._number, self._term.ballot, self._term.owner, rows)
+        answer, is_durable = self._acceptor.prepare(request)
+        self._ask(request, answer, is_durable)
+
+    def answered(self, replica: str, message: Message) -> None:
+        """Count an answer, and go on if the phase is complete."""
+        if replica not in self._waiting:
+            return
+        if isinstance(message, Preempted):
+            self._owner.outbid(message.ballot)
+        is_vote = self._took(replica, message) if self._phase == _PREPARING else isinstance(message, Acknowledged)
+        if not is_vote:
+            self.lost(replica)
+            return
+        self._waiting.discard(replica)
+        self._tally.ok(replica)
+        self._progress()
+
+    def lost(self, replica: str) -> None:
+        """Go on without a replica."""
+        if replica in self._waiting:
+            self._waiting.discard(replica)
+            self._tally.fail(replica)
+            self._hint([replica])
+            self._progress()
+
+    def timer(self, purpose: str) -> None:
+        """Stop waiting for answers."""
+        if purpose == "stragglers":
+            self._progress(is_patient=False)
+        else:
+            self._end()
+
+    def _begin(self, phase: int, nodes: list[str]) -> None:
+        self._calls.end(self._number)
+        self._phase, self._number = phase, self._calls.add(self)
+        self._waiting = set(nodes)
+        self._tally = tally_for(self._homes, voters_of(self._cluster, self._homes))
+        self._calls.set_timer(self._number, self._step.now.monotonic_s + self._timeout_s, "phase")
+
+    def _ask(self, request: Message, own: Message, is_durable: bool, sends_at_once: bool = True) -> None:
+        """Send the request of a phase to the other replicas, unless this one has refused it."""
+        me = self._cluster.node
+        if isinstance(own, Preempted):
+            self._owner.outbid(own.ballot)
+            self._end()
+            return
+        for node in sorted(self._waiting):
+            if node != me:
+                self._step.answer(node, request, sends_at_once)
+        if is_durable:
+            self.answered(me, own)
+        else:
+            self._owner.answer_when_durable(self._number, own)
+
+    def _took(self, replica: str, message: Message) -> bool:
+        """Add a promise to the findings; keys for which it had no room leave the round."""
+        if not isinstance(message, Promise) or len(message.rows) < _PROMISE_WIDTH:
+            return False
+        self._keep(len(message.rows) // _PROMISE_WIDTH)
+        try:
+            for index, share in enumerate(self._shares):
+                share.findings.add(replica, message.rows[index * _PROMISE_WIDTH : (index + 1) * _PROMISE_WIDTH])
+        except ProtocolError:
+            self._step.stats.count("junk_messages")
+            return False
+        return True
+
+    def _keep(self, count: int) -> None:
+        for share in self._shares[count:]:
+            self._owner.release(share, False)
+        del self._shares[count:]
+
+    def _progress(self, is_patient: bool = True) -> None:
+        cluster = self._cluster
+        if self._phase == _ANSWERED:
+            if not self._waiting:
+                self._end()
+        elif self._tally.outcome is Outcome.IMPOSSIBLE or cluster.epoch != self._epoch or not cluster.counts:
+            self._end()
+        elif self._tally.outcome is Outcome.REACHED:
+            try:
+                self._complete_phase(is_patient)
+            except StorageError:
+                raise
+            except CrdtkvError:  # such as a full disk
+                self._end()
+
+    def _complete_phase(self, is_patient: bool) -> None:
+        if self._phase == _ACCEPTING:
+            self._commit()
+        elif self._phase == _COMMITTING:
+            for share in self._shares:
+                self._answer(share)
+            self._phase = _ANSWERED
+            self._progress()
+        elif self._cluster.node in self._waiting:
+            return  # this node's promise has the proposals of its own failed rounds
+        elif not (is_patient and self._waiting and self._has_unknown_fates()):
+            self._accept()
+        elif not self._waits_for_stragglers:
+            self._waits_for_stragglers = True
+            self._calls.set_timer(self._number, self._step.now.monotonic_s + STRAGGLERS_S, "stragglers")
+
+    def _has_unknown_fates(self) -> bool:
+        return any(not self._is_fate_known(share.findings, claim) for share in self._shares for claim in share.claims)
+
+    def _is_fate_known(self, findings: Findings, claim: Claim) -> bool:
+        """Return whether the latest state certainly contains the write of a request, or certainly does not."""
+        request = claim.request
+        if request.operation == GET or findings.effect_of(request.operation_id) is not None:
+            return True
+        deniers = findings.deniers(request, self._step.now.monotonic_s)
+        return tally_for(self._homes, deniers).outcome is not Outcome.IMPOSSIBLE
+
+    def _accept(self) -> None:
+        """Decide what to propose for each key, and answer at once for those that need no proposal."""
+        size = 0
+        for share in [*self._shares]:
+            decision = self._decide(share) if size < MESSAGE_BYTES else None
+            proposal = None if decision is None else decision.finish()
+            if proposal is None:
+                self._shares.remove(share)
+                self._answer(share)
+            else:
+                self._proposals += (share.line.key.identity, proposal.encoded)
+                size += len(proposal.encoded)
+        if not self._shares:
+            self._end()
+            return
+        self._begin(_ACCEPTING, voters_of(self._cluster, self._homes))
+        request = Accept(self._number, self._term.owner, self._proposals)
+        answer = self._acceptor.accept(request)
+        for share in self._shares if isinstance(answer, Acknowledged) else []:
+            assert share.decision is not None
+            for claim in share.decision.writers:
+                claim.was_proposed = True
+        self._ask(request, answer, False)
+
+    def _decide(self, share: Share) -> Decision | None:
+        """Evaluate the requests of a key; return None if this term cannot."""
+        findings, term, now_s = share.findings, self._term, self._step.now.monotonic_s
+        decision = Decision(share.line.key, findings, self._replica, self._acceptor.actor, term)
+        if decision.base > term.last_rank or term.ranks_left <= len(share.claims):
+            if ballot_of(decision.base) > max(BALLOT_MAX, term.ballot):
+                self._refuse(share, [*share.claims], InvalidRequest("the key's causal context is out of range"))
+            else:
+                self._owner.outbid(max(term.ballot, ballot_of(decision.base)))
+            return None
+        share.decision = decision
+        if findings.unfinished is not None:
+            self._step.stats.count("proposals_recovered")
+        for claim in [*share.claims] if decision.has_room else []:
+            is_late = claim.request.begin_by_ms < now_s * 1000 or findings.is_fenced(claim.request.operation_id)
+            if is_late or not self._is_fate_known(findings, claim):
+                self._refuse(share, [claim], Overloaded("the replicas of the key have just changed: retry"))
+            else:
+                decision.evaluate(claim)
+        return decision
+
+    def _refuse(self, share: Share, claims: list[Claim], error: CrdtkvError) -> None:
+        for claim in claims:
+            share.claims.remove(claim)
+            self._owner.refuse(claim, error)
+
+    def _commit(self) -> None:
+        """Store the decided entries here, then at the other home replicas."""
+        cluster, is_shipped = self._cluster, False
+        for share in self._shares:
+            decision, key = share.decision, share.line.key
+            assert decision is not None
+            assert decision.proposal is not None
+            if not cluster.serves(key.shard):
+                raise Unavailable(1, 0)
+            self._replica.merge(key, decision.entry)
+            self._replica.send_elsewhere(key)
+            self._acceptor.learned(key, decision.proposal)
+            is_shipped = is_shipped or bool(cluster.holders(key.shard))
+        self._step.stats.count("proposals_decided", len(self._shares))
+        self._begin(_COMMITTING, [name for name in self._homes.nodes if cluster.is_alive(name)])
+        self._hint([name for name in self._homes.nodes if name not in self._waiting])
+        # Only this node has outbox rows for the entries, so no other may hold them before those are durable.
+        self._ask(Commit(self._number, self._proposals), Acknowledged(self._number), False, not is_shipped)
+
+    def _answer(self, share: Share) -> None:
+        for claim, answer in share.decision.answers if share.decision is not None else []:
+            share.claims.remove(claim)
+            self._owner.answer(share.line, claim, answer)
+        self._owner.release(share, False)
+
+    def _hint(self, nodes: list[str]) -> None:
+        """Note that replicas have missed the commit."""
+        for node in nodes if self._phase >= _COMMITTING else []:
+            for share in self._shares:
+                if node != self._cluster.node and node in self._cluster.replicas(share.line.key.shard):
+                    self._local.add_hint_ref(share.line.key, node)
+
+    def _end(self) -> None:
+        """End the round; requests that it has not answered wait for another one."""
+        self._calls.end(self._number)
+        self._hint(sorted(self._waiting))
+        self._waiting = set()
+        for share in self._shares if self._phase != _ANSWERED else []:
+            self._owner.release(share, True)
+        self._shares = []
