@@ -251,11 +251,11 @@ def assemble(  # noqa: PLR0915
         for bucket, described in config.all_buckets.items()
         if described.ttl_s
     }
-    watching = Watching(kernel, replica, store, keys, random)
     acceptor = Acceptor(kernel, store, replica, keys, operations, attempt_fences)
     proposer = Proposer(kernel, replica, local, acceptor, random, calls_max)
     conditional = ConditionalService(kernel, acceptor, proposer, random)
     buckets = config.all_buckets
+    watching = Watching(kernel, replica, store, keys, random, gate)
     return Parts(
         kernel=kernel,
         keys=keys,
