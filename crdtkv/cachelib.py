@@ -3,7 +3,8 @@
 kv = crdtkv.sync.connect("127.0.0.1:7401")
 app.config.update(SESSION_TYPE="cachelib", SESSION_CACHELIB=crdtkv.cachelib.Cache(kv))
 
-The last write wins. `add` and `inc` are not atomic: use `kv.counter(…)` for exact counts.
+The last write wins. `add`, `inc` and `dec` are conditional writes, so they are atomic and do not fail over to another
+data center; with `atomic=False` it is the other way around.
 """
 
 import logging
@@ -30,9 +31,10 @@ class Cache(BaseCache):
         key_prefix: str = "cachelib:",
         default_timeout: int | timedelta = 300,
         ignore_delete_many_errors: bool = True,
+        atomic: bool = True,
     ) -> None:
         super().__init__(default_timeout, ignore_delete_many_errors)
-        self._cache = PickledCache(kv, bucket, key_prefix)
+        self._cache = PickledCache(kv, bucket, key_prefix, atomic)
 
     def get(self, key: str) -> Any:
         """Return a value, None if there is none."""
@@ -58,8 +60,8 @@ class Cache(BaseCache):
 
     def inc(self, key: str, delta: int = 1) -> int | None:
         """Add to a value without changing its expiry; a missing key starts at 0 with the default timeout."""
-        value: int | None = self._cache.increment(key, delta)
-        return delta if value is None and self.set(key, delta) else value
+        value: int | None = self._cache.increment(key, delta, True, self._normalize_timeout(None) or None)
+        return value
 
     def dec(self, key: str, delta: int = 1) -> int | None:
         """Subtract from a value, as `inc` adds."""
@@ -67,7 +69,11 @@ class Cache(BaseCache):
 
     def add(self, key: str, value: Any, timeout: int | timedelta | None = None) -> bool:
         """Set a value if the key has none; return whether it had none."""
-        return not self.has(key) and self.set(key, value, timeout)
+        try:
+            return self._cache.add(key, value, self._normalize_timeout(timeout) or None)
+        except crdtkv.ValueTooLarge as error:
+            log.warning("a value was not cached: %s", error)
+            return False
 
     def delete(self, key: str) -> bool:
         """Delete a value; return whether there was one."""

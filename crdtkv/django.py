@@ -9,7 +9,8 @@ CACHES = {
 }
 SESSION_ENGINE = "django.contrib.sessions.backends.cache"
 
-The last write wins. `add` and `incr` are not atomic: use a counter from `crdtkv.sync` for exact counts.
+The last write wins. `add`, `incr` and `decr` are conditional writes, so they are atomic and do not fail over to another
+data center; with the option `"atomic": False` it is the other way around.
 """
 
 from collections.abc import Iterable, Mapping
@@ -25,6 +26,8 @@ from crdtkv.errors import without_errors
 
 #: The prefix of all keys, so that `clear` deletes only cache entries.
 PREFIX = "cache:"
+#: Django adds a session under a random key, for which nobody competes. A plain write lets logins fail over.
+_SESSION_PREFIX = "django.contrib.sessions.cache"
 
 
 class Cache(BaseCache):  # type: ignore[misc]
@@ -34,7 +37,9 @@ class Cache(BaseCache):  # type: ignore[misc]
         super().__init__(params)
         options = params.get("OPTIONS", {})
         self._bucket = options.get("bucket", "default")
-        self._options = {name: options[name] for name in options.keys() - {"bucket", "MAX_ENTRIES", "CULL_FREQUENCY"}}
+        self._is_atomic = options.get("atomic", True)
+        own = {"bucket", "atomic", "MAX_ENTRIES", "CULL_FREQUENCY"}
+        self._options = {name: options[name] for name in options.keys() - own}
         is_address_list = isinstance(location, str) and not ("://" in location or location.endswith((".yaml", ".yml")))
         self._location = str(location).replace(";", ",") if is_address_list else location
         self._connected: PickledCache | None = None
@@ -42,15 +47,14 @@ class Cache(BaseCache):  # type: ignore[misc]
     @property
     def _cache(self) -> PickledCache:
         if self._connected is None:
-            self._connected = PickledCache(shared_client(self._location, **self._options), self._bucket, PREFIX)
+            kv = shared_client(self._location, **self._options)
+            self._connected = PickledCache(kv, self._bucket, PREFIX, self._is_atomic)
         return self._connected
 
     def add(self, key: str, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
         """Set a value if the key has none; return whether it had none."""
-        if self.has_key(key, version):
-            return False
-        self.set(key, value, timeout, version)
-        return True
+        is_session = isinstance(key, str) and key.startswith(_SESSION_PREFIX)
+        return self._cache.add(self._name(key, version), value, self._ttl(timeout), is_contended=not is_session)
 
     def get(self, key: str, default: Any = None, version: int | None = None) -> Any:
         """Return a value, `default` if there is none."""

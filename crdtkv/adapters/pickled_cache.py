@@ -2,12 +2,16 @@
 
 Values are pickled into last-writer-wins keys. A timeout is in seconds: None never expires, whatever the bucket's
 default, and zero or less deletes the key.
+
+`add` and `increment` are conditional writes. Before cluster version 3, or if the cache is not `atomic`, they are a read
+and then a write.
 """
 
 import pickle
 import struct
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from typing import Any
 
 import crdtkv
@@ -17,7 +21,7 @@ from crdtkv.client.arguments import MAX_TTL_S, ttl_ms
 from crdtkv.crdt.lww import LastWriterWins
 from crdtkv.errors import without_errors
 
-#: `increment` appends the original expiry time and a marker to the pickle; `pickle.loads` ignores trailing bytes.
+#: A non-atomic increment appends its expiry and a marker to the pickle; `pickle.loads` ignores trailing bytes.
 #: Writes take a relative TTL, so otherwise latency and clock skew would postpone the expiry with every increment.
 _EXPIRY = struct.Struct(">dc")
 _MARKER = b"@"
@@ -26,7 +30,10 @@ _MARKER = b"@"
 class PickledCache:
     """The keys with one prefix in one bucket."""
 
-    def __init__(self, kv: "crdtkv.sync.Client", bucket: str, prefix: str) -> None:
+    def __init__(self, kv: "crdtkv.sync.Client", bucket: str, prefix: str, atomic: bool = True) -> None:
+        if not isinstance(atomic, bool):
+            raise crdtkv.InvalidRequest(f"atomic must be True or False, not {atomic!r:.40}")
+        self._is_atomic = atomic
         self._kv = kv.bucket(bucket, of=crdtkv.BYTES).lww()
         self._prefix = prefix
 
@@ -57,8 +64,42 @@ class PickledCache:
             self.delete_many(stale)
         return errors
 
-    def increment(self, key: str, delta: Any) -> Any:
-        """Add to a value, keeping its expiry; return the sum, or None if the key does not exist. Not atomic."""
+    def add(self, key: str, value: Any, timeout_s: float | None, is_contended: bool = True) -> bool:
+        """Store a value if the key has none; return whether it had none."""
+        if self._is_atomic and is_contended and (timeout_s is None or timeout_s > 0):
+            with _unless_cluster_is_older():
+                return self._kv.put_if_absent(self._name(key), _dumps(value), ttl=_ttl(timeout_s)).applied
+        if self.has(key):
+            return False
+        without_errors(self.set_many({key: value}, timeout_s))
+        return True
+
+    def increment(self, key: str, delta: Any, creates: bool = False, timeout_s: float | None = None) -> Any:
+        """Add to a value, keeping its expiry; return the sum.
+
+        If the key does not exist, return None; or, if the call `creates` it, store `delta` with the timeout.
+        """
+        is_stored = creates and (timeout_s is None or timeout_s > 0)
+
+        def added(stored: bytes | None) -> bytes:
+            if stored is None and not is_stored:
+                raise _AbsentError
+            return _dumps(delta if stored is None else _loads(stored) + delta)
+
+        if self._is_atomic:
+            ttl = _ttl(timeout_s) if is_stored else 0
+            try:
+                with _unless_cluster_is_older():
+                    return _loads(self._kv.modify(self._name(key), added, ttl=ttl, keep_ttl=True))
+            except _AbsentError:
+                return delta if creates else None
+        value = self._read_and_increment(key, delta)
+        if value is None and creates:
+            without_errors(self.set_many({key: delta}, timeout_s))
+            return delta
+        return value
+
+    def _read_and_increment(self, key: str, delta: Any) -> Any:
         entry = self._kv.entry(self._name(key))
         stored, expires_at_s = entry.value, entry.expires_at_s
         if stored is None:
@@ -96,6 +137,20 @@ class PickledCache:
 
     def _name(self, key: str) -> bytes:
         return fitted(self._prefix + key)
+
+
+class _AbsentError(Exception):
+    """Ends an increment that finds no value."""
+
+
+@contextmanager
+def _unless_cluster_is_older() -> Iterator[None]:
+    """Leave the block if the cluster has no conditional writes yet."""
+    try:
+        yield
+    except crdtkv.InvalidRequest as error:
+        if "cluster version" not in str(error):
+            raise
 
 
 def _ttl(timeout_s: float | None) -> float:
