@@ -10,7 +10,19 @@ One client serves all threads and greenlets of a process. A forked worker (gunic
 import functools
 from typing import Any
 
-from crdtkv.client import bucket, buckets, client, connecting, container, expiring, handles, keys, session, watching
+from crdtkv.client import (
+    bucket,
+    buckets,
+    client,
+    connecting,
+    container,
+    expiring,
+    handles,
+    keys,
+    lock,
+    session,
+    watching,
+)
 from crdtkv.sync.mirror import lazy_client, mirrored
 
 BoardHandle = mirrored(handles.BoardHandle)
@@ -24,6 +36,7 @@ Expiring = mirrored(expiring.Expiring)
 FlagHandle = mirrored(handles.FlagHandle)
 Handle = mirrored(handles.Handle)
 Keys = mirrored(keys.Keys)
+Lock = mirrored(lock.Lock)
 MapHandle = mirrored(container.MapHandle)
 NumberHandle = mirrored(handles.NumberHandle)
 RegisterHandle = mirrored(handles.RegisterHandle)

@@ -3,12 +3,13 @@
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Generic, Literal
+from typing import Any, Generic, Literal, Self
 
 from crdtkv.client.admin import Held
 from crdtkv.client.bucket import KeyType
 from crdtkv.client.change import Change, Mark
 from crdtkv.client.codecs import CBOR, Codec, V
+from crdtkv.client.conditional import ConditionalResult
 from crdtkv.client.entry import ReadContext, ValueEntry
 from crdtkv.client.handles import M
 from crdtkv.client.targets import Target
@@ -208,6 +209,17 @@ class Keys(Generic[V]):
     def persist(self, key: str | bytes, *, consistency: Level = None, timeout: float | None = None) -> bool: ...
     def ttl(self, key: str | bytes, *, consistency: Level = None, timeout: float | None = None) -> float | None: ...
 
+class Lock:
+    @property
+    def token(self) -> int | None: ...
+    @property
+    def is_held(self) -> bool: ...
+    def acquire(self) -> bool: ...
+    def renew(self) -> bool: ...
+    def release(self) -> bool: ...
+    def __enter__(self) -> Self: ...
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None: ...
+
 class Bucket(Keys[V], Container):
     def get(
         self, key: str | bytes, default: Any = None, *, consistency: Level = None, timeout: float | None = None
@@ -247,6 +259,32 @@ class Bucket(Keys[V], Container):
         consistency: Level = None,
         timeout: float | None = None,
     ) -> V: ...
+    def put_if_absent(
+        self, key: str | bytes, value: V, *, ttl: Ttl = None, keep_ttl: bool = False, timeout: float | None = None
+    ) -> ConditionalResult[V]: ...
+    def put_if_unchanged(
+        self,
+        key: str | bytes,
+        value: V,
+        entry: ValueEntry[Any],
+        *,
+        ttl: Ttl = None,
+        keep_ttl: bool = False,
+        timeout: float | None = None,
+    ) -> ConditionalResult[V]: ...
+    def delete_if_unchanged(
+        self, key: str | bytes, entry: ValueEntry[Any], *, timeout: float | None = None
+    ) -> ConditionalResult[V]: ...
+    def modify(
+        self,
+        key: str | bytes,
+        function: Callable[[Any], V],
+        *,
+        default: Any = None,
+        ttl: Ttl = None,
+        keep_ttl: bool = False,
+        timeout: float | None = None,
+    ) -> V: ...
     def put_many(
         self, values: Mapping[KeyType, V], *, ttl: Ttl = None, consistency: Level = None, timeout: float | None = None
     ) -> dict[KeyType, CrdtkvError | None]: ...
@@ -259,6 +297,9 @@ class Bucket(Keys[V], Container):
     def watch(
         self, prefix: str | bytes = "", *, of_type: str | None = None, token: str | None = None
     ) -> Watch[V | Any]: ...
+    def lock(
+        self, name: str | bytes, *, ttl: Ttl = 30, wait: float | None = None, timeout: float | None = None
+    ) -> Lock: ...
     def bcounter(self, name: str | bytes) -> BoundedCounterHandle: ...
     def lww(self) -> Bucket[V]: ...
     def keys_of(self, type_tag: str | None) -> Keys[Any]: ...

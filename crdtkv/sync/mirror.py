@@ -22,6 +22,7 @@ from crdtkv.client.connecting import Connecting
 from crdtkv.client.container import Container
 from crdtkv.client.expiring import Expiring
 from crdtkv.client.keys import Keys
+from crdtkv.client.lock import Lock
 from crdtkv.client.session import Session
 from crdtkv.client.watching import Watch
 from crdtkv.errors import CrdtkvError, InvalidRequest
@@ -30,7 +31,7 @@ from crdtkv.sync.client_thread import ClientThread
 #: The most items that a scan gets at a time from the thread of the event loop.
 ITEMS_AT_A_TIME = 200
 #: Classes with a mirror; so have all that are derived from them.
-_BASES = (Keys, Container, Expiring, Watch)
+_BASES = (Keys, Container, Expiring, Lock, Watch)
 
 T = TypeVar("T")
 
@@ -172,7 +173,7 @@ def _doc(member: Any) -> str | None:
 
 
 class _InThisThread:
-    """A bucket for `Bucket.update`: the caller's function then runs in the caller's thread, and may use the client."""
+    """A bucket for `update` and `modify`: the caller's function runs in the caller's thread, and may use the client."""
 
     def __init__(self, bucket: Any) -> None:
         self._bucket = bucket
@@ -184,15 +185,34 @@ class _InThisThread:
     async def put(self, *args: Any, **options: Any) -> Any:
         return self._bucket.put(*args, **options)
 
+    def _conditional(self, key: str | bytes) -> Any:
+        target, thread = self._bucket._plain()._conditional(key), self._bucket._thread
+        run = target._run
 
-@functools.wraps(Bucket.update)
-def _update(self: Mirror, *args: Any, **options: Any) -> Any:
-    updating: Coroutine[Any, Any, Any] = Bucket.update(_InThisThread(self), *args, **options)  # type: ignore[arg-type]
-    try:
-        updating.send(None)
-    except StopIteration as end:
-        return end.value
-    raise AssertionError("nothing in it waits for the event loop")
+        async def run_and_wait(condition: Any, timeout_s: float) -> Any:
+            return thread.run(run(condition, timeout_s), timeout_s)
+
+        target._run = run_and_wait
+        return target
+
+
+def _in_this_thread(method: Callable[..., Coroutine[Any, Any, Any]]) -> Callable[..., Any]:
+    """Return the mirror of a method of `Bucket` that calls a function of its caller."""
+
+    @functools.wraps(method)
+    def call(self: Mirror, *args: Any, **options: Any) -> Any:
+        try:
+            method(_InThisThread(self), *args, **options).send(None)
+        except StopIteration as end:
+            return end.value
+        raise AssertionError("nothing in it waits for the event loop")
+
+    return call
+
+
+def _enter(self: Mirror) -> Mirror:
+    self._thread.run(self._plain().__aenter__(), math.inf)
+    return self
 
 
 def _next(self: Mirror) -> Any:
@@ -204,7 +224,14 @@ def _next(self: Mirror) -> Any:
 
 #: What differs from the asynchronous class in more than waiting.
 _OVERRIDES: dict[type, dict[str, Any]] = {
-    Bucket: {"update": _update},
+    Bucket: {"update": _in_this_thread(Bucket.update), "modify": _in_this_thread(Bucket.modify)},
+    Lock: {
+        "acquire": functools.wraps(Lock.acquire)(lambda self: self._thread.run(self._plain().acquire(), math.inf)),
+        "renew": functools.wraps(Lock.renew)(lambda self: self._thread.run(self._plain().renew(), math.inf)),
+        "release": functools.wraps(Lock.release)(lambda self: self._thread.run(self._plain().release(), math.inf)),
+        "__enter__": _enter,
+        "__exit__": lambda self, *raised: self._thread.run(self._plain().__aexit__(*raised), math.inf),
+    },
     Client: {
         "close": functools.wraps(Client.close)(lambda self: self._thread.close()),
         "__enter__": lambda self: self,

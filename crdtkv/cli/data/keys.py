@@ -7,6 +7,7 @@ from typing import Annotated, Any
 import typer
 
 from crdtkv.cli.arguments import either, key_of, only_for, parsed_number, parsed_value
+from crdtkv.cli.data.conditional import IfVersion, KeepTtl, expected_of, report, values_in
 from crdtkv.cli.options import (
     CONFIG,
     AsText,
@@ -26,6 +27,7 @@ from crdtkv.cli.session import with_client
 from crdtkv.cli.showing import WITH_SIBLINGS, cell_of, fields_of, print_read
 from crdtkv.client.bucket import Bucket
 from crdtkv.client.client import Client
+from crdtkv.client.conditional import ConditionalResult
 from crdtkv.client.entry import ValueEntry
 from crdtkv.client.written import Written
 from crdtkv.crdt.number import Number
@@ -87,14 +89,31 @@ def put(
     type_tag: Annotated[str, typer.Option("--type", "-t", help="register or lww.")] = "register",
     text: AsText = False,
     ttl: Ttl = None,
+    if_absent: Annotated[bool, typer.Option("--if-absent", help="Only if the key has no value.")] = False,
+    if_version: IfVersion = None,
+    keep_ttl: KeepTtl = False,
     config: ConfigFile = CONFIG,
     dc: Datacenter = None,
     level: LevelText = None,
     timeout: Timeout = 5.0,
     json_output: Json = False,
 ) -> None:
-    """Write a value, replacing the current one."""
+    """Write a value, replacing the current one.
+
+    Exits with 1 if a condition does not hold.
+    """
     only_for("put", type_tag, ("register", "lww"))
+    expected = expected_of(if_absent, if_version, type_tag, level)
+    if keep_ttl and if_version is None:
+        raise InvalidRequest("--keep-ttl requires --if-version")
+    if expected is not None:
+
+        async def put_if(client: Client) -> ConditionalResult[Any]:
+            target = values_in(client, bucket, type_tag)._conditional(key)
+            return await target.put(parsed_value(value, text), expected, ttl, keep_ttl, None)
+
+        report(with_client(config, dc, None, timeout, put_if), key, type_tag, f"wrote {shown(key)}", json_output)
+        return
 
     async def act(client: Client) -> Written:
         handle: Any = client.bucket(bucket).of_type(type_tag, key)
@@ -109,6 +128,7 @@ def delete(
     key: Key,
     bucket: BucketName = DEFAULT_BUCKET,
     type_tag: TypeName = "register",
+    if_version: IfVersion = None,
     config: ConfigFile = CONFIG,
     dc: Datacenter = None,
     level: LevelText = None,
@@ -117,8 +137,16 @@ def delete(
 ) -> None:
     """Delete a key, or reset a counter.
 
-    Concurrent writes survive. A bcounter cannot be deleted.
+    Concurrent writes survive. A bcounter cannot be deleted. Exits with 1 if a condition does not hold.
     """
+    expected = expected_of(False, if_version, type_tag, level)
+    if expected is not None:
+
+        async def delete_if(client: Client) -> ConditionalResult[Any]:
+            return await values_in(client, bucket, type_tag)._conditional(key).delete(expected, None)
+
+        report(with_client(config, dc, None, timeout, delete_if), key, type_tag, f"deleted {shown(key)}", json_output)
+        return
 
     async def act(client: Client) -> None:
         await client.bucket(bucket).of_type(type_tag, key).delete()

@@ -19,13 +19,14 @@ MODULES = (
     "container",
     "watching",
     "keys",
+    "lock",
     "bucket",
     "buckets",
     "session",
     "client",
     "connecting",
 )
-NOT_MIRRORED = {"Connecting"}
+NOT_MIRRORED = {"Connecting", "LockLost", "LockTimeout"}
 SYNCHRONOUS = {
     "AsyncIterator": "Iterator",
     "__aenter__": "__enter__",
