@@ -7,13 +7,14 @@ import typer
 
 from crdtkv.cli.arguments import only_for, parsed_value
 from crdtkv.cli.options import CONFIG, BucketName, ConfigFile, Datacenter, Json, Key, Timeout, Ttl
-from crdtkv.cli.output import EXIT_NO, as_json, complain, named, plain, say, shown, value_text
+from crdtkv.cli.output import EXIT_NO, as_json, complain, named, say, shown, value_text
 from crdtkv.cli.session import with_client
 from crdtkv.cli.showing import WITH_SIBLINGS, fields_of
 from crdtkv.client.bucket import Bucket
 from crdtkv.client.client import Client
 from crdtkv.client.conditional import ConditionalResult
 from crdtkv.encoding import cbor, strict_json
+from crdtkv.encoding.json_text import plain
 from crdtkv.errors import InvalidRequest, ProtocolError
 from crdtkv.ids import DEFAULT_BUCKET
 
