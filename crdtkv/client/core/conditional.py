@@ -50,7 +50,7 @@ class Decided(NamedTuple):
 class ConditionalWrite(RoutedCall):
     """One conditional operation with its retries; the result is `Decided`."""
 
-    __slots__ = ("_attempt", "_began_at", "_condition", "_link", "_observations", "_operation_id", "_timeout")
+    __slots__ = ("_attempt", "_began_at", "_condition", "_link", "_observations", "_timeout", "operation_id")
 
     prefers_first_replica: ClassVar[bool] = True
     _link: NodeLink
@@ -59,7 +59,7 @@ class ConditionalWrite(RoutedCall):
         super().__init__(identity, LINEARIZABLE, timeout_s)
         self._condition = condition
         self._observations = observations
-        self._operation_id = b""
+        self.operation_id = b""
         self._attempt = 1
         self._began_at = 0.0
         #: The error of an operation that stays unknown, None if no attempt may have been applied.
@@ -78,7 +78,7 @@ class ConditionalWrite(RoutedCall):
     def begin(self, parts: ClientParts) -> None:
         """Draw the operation id and send; in a session, only if the session has room for the key."""
         self.parts = parts
-        self._operation_id = parts.random.randbytes(OPERATION_ID_BYTES)
+        self.operation_id = parts.random.randbytes(OPERATION_ID_BYTES)
         try:
             self._observations.check_room(self.identity)
         except InvalidRequest as error:
@@ -133,7 +133,7 @@ class ConditionalWrite(RoutedCall):
             max(1, int(left_s * 1000)),
             condition.ttl_ms,
             condition.keeps_ttl,
-            self._operation_id,
+            self.operation_id,
             self._attempt,
             max(1, link.clock_ms(begin_by)),
             condition.turn,

@@ -248,6 +248,23 @@ def _hints_that_stay(random: Random, shape: Shape, datacenters: tuple[str, ...],
             yield Incident(round(random.uniform(0, seconds / 4), 4), "cut", one, other, round(seconds, 4))
 
 
+def _contended(random: Random, shape: Shape) -> Shape:
+    factor = random.choice((3, 3, 3, 3, 5, 2))
+    nodes, datacenters = factor + random.choice((0, 0, 1, 2)), random.choice((1, 1, 1, 2))
+    shape = replace(shape, datacenters=datacenters, nodes=nodes, replication_factor=factor, clients=1)
+    shape = replace(shape, partitions=random.choice((1, 1, 2)), calls_in_flight_max=20_000)
+    return replace(shape, contenders=random.randint(3, 6), gossip_interval_s=random.choice((0.2, 0.5, 2.0)))
+
+
+def _interrupted_proposers(
+    random: Random, shape: Shape, datacenters: tuple[str, ...], seconds: float
+) -> Iterable[Incident]:
+    """Let replicas miss rounds, and be replaced while proposals are open."""
+    yield from _replicas_that_differ(random, shape, datacenters[:1], seconds)
+    if shape.nodes > shape.replication_factor and random.random() < 0.7:
+        yield from _weights(random, shape, datacenters[:1], seconds)
+
+
 #: The class of a plan without a class.
 AT_LARGE = FaultClass("a little of everything", weight=3, kinds=frozenset())
 CLASSES: dict[str, FaultClass] = {
@@ -388,6 +405,16 @@ CLASSES: dict[str, FaultClass] = {
         disk_losses=("never", "once"),
         shaped=_at_least_three_nodes,
         is_watched=True,
+    ),
+    "conditions": FaultClass(
+        "clients that compete with conditional writes, while proposers fail and replicas are lost or replaced",
+        weight=2,
+        kinds=_kinds("kill", "power_loss", "pause", "cut", "one_way", "slow_link", "ring_change"),
+        disk_losses=("never", "never", "never", "once", "once", "often"),
+        shaped=_contended,
+        weathered=_reliable_bus,
+        more=_interrupted_proposers,
+        scans=(0,),
     ),
 }
 #: The name for all classes in turn, with runs at large among them.
