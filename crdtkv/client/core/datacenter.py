@@ -121,8 +121,8 @@ class DatacenterView:
     @property
     def suspected(self) -> Iterator[NodeLink]:
         """Yield the open links to suspected nodes."""
-        for link in self.links.values():
-            if link.is_suspected and link.is_open:
+        for link in self.linked.values():
+            if link.is_suspected:
                 yield link
 
     @property
