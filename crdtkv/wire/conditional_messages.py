@@ -86,10 +86,13 @@ class Accept(NamedTuple):
 
 
 class Commit(NamedTuple):
-    """Merge the entries of decided proposals. Answered by `Acknowledged`."""
+    """Merge the entries of decided proposals. Answered by `Acknowledged`.
+
+    `rows` are `[identity, proposal, made_on, newest, identity…]`; the last two are as in `ApplyEntries`.
+    """
 
     id: int
-    proposals: list[object]
+    rows: list[object]
 
 
 class Inherit(NamedTuple):

@@ -103,7 +103,8 @@ class ConditionalWrite(RoutedCall):
                 "`crdtkv upgrade`"
             )
         self._link = link
-        if link.window.is_full:
+        # Requests that wait for their turn may fill the window, so the write that ends a turn passes them.
+        if link.window.is_full and not (self._condition.turn and self._condition.operation != GET):
             link.window.wait(self, self.deadline_s)
         else:
             self._send_now()

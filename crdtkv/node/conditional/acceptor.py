@@ -9,7 +9,10 @@ accepted a decided write keeps a trace of it for as long as its client may retry
 from collections.abc import Sequence
 from typing import Final
 
+from crdtkv.causality.dot import Dot
+from crdtkv.crdt.causal import Event
 from crdtkv.errors import Overloaded, ProtocolError, Unavailable
+from crdtkv.hashing import DIGEST_BYTES
 from crdtkv.node.conditional.proposal import (
     BALLOT_MAX,
     MESSAGE_BYTES,
@@ -25,7 +28,7 @@ from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import KeyCheck, PlacedKey
 from crdtkv.node.replica.attempt_fences import AttemptFences
 from crdtkv.node.replica.entry_limits import disk_is_full
-from crdtkv.node.replica.operations import ID_BYTES, Operations, Record
+from crdtkv.node.replica.operations import ID_BYTES, Operations, Record, encoded_record
 from crdtkv.node.replica.replica import Replica
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store, scan_all
@@ -40,6 +43,7 @@ _ALL_SHARDS: Final = (1 << 64) - 1
 _NO_PROMISE: Final = (0, 0)
 _PREPARE_TYPES: Final = (bytes, bytes, bytes)
 _PROPOSAL_TYPES: Final = (bytes, bytes)
+_COMMIT_TYPES: Final = (bytes, bytes, bytes, int)
 
 
 class OpenProposal:
@@ -107,10 +111,8 @@ class Acceptor:
             if size >= MESSAGE_BYTES:
                 break
             self._promise(key.shard, wanted)
-            entry, held = self._replica.entries.get(key.storage_key), self.open.get(key.storage_key)
-            other: bytes | None = None
-            if digest != (b"" if entry is None else entry.digest_bytes(key.storage_key)):
-                other = b"" if entry is None else entry.to_bytes()
+            held = self.open.get(key.storage_key)
+            other = None if digest == self.digest_of(key) else self._replica.entries.read(key.storage_key)[0] or b""
             proposal = b"" if held is None else held.proposal.encoded
             found += (other, proposal, self.tenure.of_ms(key.shard), self._traces(attempts))
             size += len(other or b"") + len(proposal)
@@ -144,13 +146,26 @@ class Acceptor:
         Raises:
             ProtocolError, Unavailable, InsufficientStorage: one was not stored; those before it were.
         """
-        for identity, encoded in rows_of(request.proposals, _PROPOSAL_TYPES):
-            key, proposal = self._keys.from_peer(identity), proposal_from(encoded)
+        for identity, encoded, made_on, newest in rows_of(request.rows, _COMMIT_TYPES):
+            key = self._keys.from_peer(identity)
             if not self._cluster.is_home(key.shard):
                 raise Unavailable(1, 0)
-            self._replica.take(key, proposal.entry)
+            held = self.open.get(key.storage_key)
+            proposal = (
+                held.proposal if held is not None and held.proposal.encoded == encoded else proposal_from(encoded)
+            )
+            if not self._replica.adopt(key, proposal.entry, made_on, newest):
+                self._replica.take(key, proposal.entry)
             self.learned(key, proposal)
         return Acknowledged(request.id)
+
+    def digest_of(self, key: PlacedKey) -> bytes:
+        """Return the digest of the stored entry, empty if there is none."""
+        known = self._replica.entries.held(key.storage_key).digest
+        if known:
+            return known.to_bytes(DIGEST_BYTES, "big")
+        entry = self._replica.entries.get(key.storage_key)
+        return b"" if entry is None else entry.digest_bytes(key.storage_key)
 
     def learned(self, key: PlacedKey, proposal: Proposal) -> None:
         """Record the operations of a decided proposal whose entry was just merged."""
@@ -250,7 +265,8 @@ class Acceptor:
         self._store.delete(rows.proposal_row(held.key.identity))
 
     def _note(self, effect: Effect) -> None:
-        self._operations.note(Record(effect.operation_id, self.actor, effect.counter, effect.timestamp).to_bytes())
+        event = Event(Dot(self.actor, effect.counter), effect.timestamp)
+        self._operations.note(encoded_record(effect.operation_id, event))
 
 
 def _checked(ballot: int) -> int:

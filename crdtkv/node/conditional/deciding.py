@@ -12,11 +12,13 @@ from crdtkv.causality.hybrid_clock import wall_ms_of
 from crdtkv.crdt.causal import Event
 from crdtkv.crdt.entry import Entry
 from crdtkv.errors import ValueTooLarge
+from crdtkv.hashing import DIGEST_BYTES
 from crdtkv.ids import Actor
 from crdtkv.node.conditional.findings import Findings
 from crdtkv.node.conditional.line import Claim
 from crdtkv.node.conditional.proposal import SEQUENCE_BITS, Effect, Proposal, at_position, covering
 from crdtkv.node.kernel.keys import PlacedKey
+from crdtkv.node.replica.adoption import may_adopt_write
 from crdtkv.node.replica.replica import Replica
 from crdtkv.wire.client_messages import ErrorReply
 from crdtkv.wire.conditional_messages import GET, ConditionalReply, ConditionalRequest, writes_in
@@ -99,6 +101,23 @@ class Decision:
             rank = self.entry.context.highest(self._actor)
             self.proposal = Proposal(rank, self.base, self._effects, self.entry.to_bytes())
         return self.proposal
+
+    def store(self) -> bytes:
+        """Merge the decided entry here; return the digest of the entry on which other replicas may adopt it, if any.
+
+        Raises:
+            InsufficientStorage: the disk is almost full; nothing was written.
+        """
+        replica, key, findings = self._replica, self.key, self._findings
+        before = replica.entries.held(key.storage_key)
+        if findings.is_settled and replica.entries.get(key.storage_key) is findings.own:
+            # The entry was made on the stored one and has no other new dots than ranks, so it is the merge.
+            replica.entries.put(key, self.entry, None)
+            if may_adopt_write(before, self.entry, replica.limits.small_bytes(key.type_tag), EMPTY, 0):
+                return before.digest.to_bytes(DIGEST_BYTES, "big")
+        else:
+            replica.merge(key, self.entry)
+        return b""
 
     def _effect_of(self, operation_id: bytes) -> Effect | None:
         for effect in self._effects:

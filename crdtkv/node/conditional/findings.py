@@ -16,11 +16,12 @@ DRIFT: Final = 1.25
 
 
 class Findings:
-    """The answers for one key. `entry` is the merge of the acceptors' entries, beginning with the proposer's own."""
+    """The answers for one key. `entry` is the merge of the acceptors' entries, beginning with the proposer's `own`."""
 
     def __init__(self, key: PlacedKey, actor: Actor, own: Entry | None) -> None:
         self._key = key
         self._actor = actor
+        self.own = own
         self.entry = own
         #: Whether all acceptors hold the proposer's entry, and no proposal.
         self.is_settled = True

@@ -71,13 +71,12 @@ class Proposer(RoundOwner):
         return bool(self._syncing)
 
     def add(self, key: PlacedKey, claim: Claim) -> None:
-        """Queue a request.
-
-        Raises:
-            Overloaded: too many wait.
-        """
+        """Queue a request, or refuse it if too many wait."""
         if not self._room or self._waiting_bytes >= WAITING_BYTES_MAX:
-            raise Overloaded("too many conditional writes are waiting: back off and retry")
+            claim.requester.refuse(
+                self._step, Overloaded("too many conditional writes are waiting: back off and retry")
+            )
+            return
         self._room -= 1
         self._waiting_bytes += len(claim.request.value or b"")
         self._line_of(key).add(claim)

@@ -5,10 +5,11 @@ the preference only avoids duels. A retry is proposed where it arrives, because 
 """
 
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from crdtkv.config.model import BucketConfig
-from crdtkv.errors import CrdtkvError, InvalidRequest, Unavailable, WriteTimeout
+from crdtkv.errors import CrdtkvError, InsufficientStorage, InvalidRequest, Unavailable, WriteTimeout
 from crdtkv.node.conditional.line import Claim
 from crdtkv.node.conditional.proposer import Proposer
 from crdtkv.node.conditional.round import voters_of
@@ -24,11 +25,13 @@ from crdtkv.node.kernel.requester import Requester, requester_of
 from crdtkv.node.quorum_calls.forwarding import begin_by_at
 from crdtkv.node.replica.operations import ID_BYTES
 from crdtkv.quorum.level import LINEARIZABLE, majority
+from crdtkv.wire.client_messages import ErrorReply
 from crdtkv.wire.conditional_messages import CONDITIONAL_FROM, DELETE, GET, PUT, ConditionalRequest
 from crdtkv.wire.messages import Message
 
 #: A forwarded request is given up when its proposer has answered none for this long.
 SILENT_S: Final = 1.25
+_CANNOT_PROPOSE: Final = (Unavailable.code, InsufficientStorage.code)
 _KINDS: Final = {GET: "get", PUT: "put_if", DELETE: "delete_if"}
 
 
@@ -98,48 +101,71 @@ class ConditionalRequests:
             self._remote.forward_to(decider, requester, request, key.shard, deadline_s)
             return
         voters = voters_of(cluster, cluster.replica_set(key.shard))
-        is_forwarded = isinstance(peer, str) and peer not in cluster.peer_of
-        if cluster.node in voters and (voters[0] == cluster.node or is_forwarded or request.attempt > 1):
-            ttl_ms = int(bucket.ttl_s * 1000) if request.ttl_ms is None else request.ttl_ms
-            self._proposer.add(key, Claim(requester, request, ttl_ms, deadline_s))
-            return
-        required = majority(cluster.factor(key.shard))
-        if is_forwarded or not voters:
-            raise Unavailable(required, 0)
-        # Retries go to each replica in turn.
-        target = voters[(request.attempt - 1) % len(voters)]
-        _Forward(self._kernel, self._heard_s, requester, target, required).start(request, deadline_s)
+        if isinstance(peer, str) and peer not in cluster.peer_of:
+            voters = [name for name in voters if name == cluster.node]  # it is not forwarded again
+        elif request.attempt > 1 and voters:
+            first = voters.index(cluster.node) if cluster.node in voters else (request.attempt - 1) % len(voters)
+            voters = voters[first:] + voters[:first]
+        ttl_ms = int(bucket.ttl_s * 1000) if request.ttl_ms is None else request.ttl_ms
+        self._hand_to(voters, key, Claim(requester, request, ttl_ms, deadline_s))
+
+    def _hand_to(self, proposers: list[str], key: PlacedKey, claim: Claim) -> None:
+        """Give a request to the first of these nodes, and to the next if that one cannot propose."""
+        required = majority(self._cluster.factor(key.shard))
+        if not proposers:
+            claim.requester.refuse(self._step, Unavailable(required, 0))
+        elif proposers[0] == self._cluster.node:
+            self._proposer.add(key, claim)
+        else:
+            otherwise = partial(self._hand_to, proposers[1:], key, claim) if len(proposers) > 1 else None
+            _Forward(self._kernel, self._heard_s, claim, proposers[0], required, otherwise).start()
 
 
 class _Forward(Call):
-    """A request at its proposer. It is never sent twice: the client retries it as a new attempt."""
+    """A request at its proposer. If that node cannot propose it, `otherwise` goes on.
+
+    One without an answer is never sent again: the client retries it as a new attempt.
+    """
 
     def __init__(
-        self, kernel: Kernel, heard_s: dict[str, float], requester: Requester, target: str, required: int
+        self,
+        kernel: Kernel,
+        heard_s: dict[str, float],
+        claim: Claim,
+        target: str,
+        required: int,
+        otherwise: Callable[[], None] | None,
     ) -> None:
         self._cluster = kernel.cluster
         self._step = kernel.step
         self._calls = kernel.calls
         self._heard_s = heard_s
-        self._requester = requester
+        self._claim = claim
+        self._requester = claim.requester
+        self._otherwise = otherwise
         self._target = target
         self._required = required
         self._sent_s = kernel.step.now.monotonic_s
         self._number = 0
 
-    def start(self, request: ConditionalRequest, deadline_s: float) -> None:
+    def start(self) -> None:
         """Send the request."""
+        request = self._claim.request
         self._number = self._calls.add(self)
-        self._calls.set_timer(self._number, deadline_s, "deadline")
+        self._calls.set_timer(self._number, self._claim.deadline_s, "deadline")
         self._calls.set_timer(self._number, self._sent_s + SILENT_S * request.attempt, "silence")
         begin_by_ms = begin_by_at(request.begin_by_ms, self._cluster.clocks_ahead_s.get(self._target, 0.0))
         self._step.effects.send(self._target, request._replace(id=self._number, begin_by_ms=begin_by_ms))
 
     def answered(self, replica: str, message: Message) -> None:
-        """Pass on the answer."""
-        if replica == self._target:
-            self._calls.end(self._number)
-            self._heard_s[replica] = self._step.now.monotonic_s
+        """Pass on the answer, unless another node may do better."""
+        if replica != self._target:
+            return
+        self._calls.end(self._number)
+        self._heard_s[replica] = self._step.now.monotonic_s
+        if self._otherwise is not None and isinstance(message, ErrorReply) and message.code in _CANNOT_PROPOSE:
+            self._otherwise()
+        else:
             self._requester.pass_on(self._step, replica, self._sent_s, message)
 
     def lost(self, replica: str) -> None:

@@ -125,7 +125,6 @@ class Round(Call):
         self._tally = tally_for(homes, ())
         self._waiting: set[str] = set()
         self._waits_for_stragglers = False
-        self._proposals: list[object] = []
 
     @property
     def storage_keys(self) -> Collection[bytes]:
@@ -137,14 +136,17 @@ class Round(Call):
         rows: list[object] = []
         for share in self._shares:
             key = share.line.key
-            entry = self._replica.entries.get(key.storage_key)
-            share.findings = Findings(key, self._acceptor.actor, entry)
+            share.findings = Findings(key, self._acceptor.actor, self._replica.entries.get(key.storage_key))
             writes = [claim.request for claim in share.claims if claim.request.operation != GET]
             attempts = b"".join([write.operation_id + write.attempt.to_bytes(4, "big") for write in writes])
-            rows += (key.identity, b"" if entry is None else entry.digest_bytes(key.storage_key), attempts)
+            rows += (key.identity, self._acceptor.digest_of(key), attempts)
         self._begin(_PREPARING, voters_of(self._cluster, self._homes))
         request = Prepare(self._number, self._term.ballot, self._term.owner, rows)
-        answer, is_durable = self._acceptor.prepare(request)
+        try:
+            answer, is_durable = self._acceptor.prepare(request)
+        except ProtocolError:  # a peer has driven the ballots out of range
+            self._end()
+            return
         self._ask(request, answer, is_durable)
 
     def answered(self, replica: str, message: Message) -> None:
@@ -260,6 +262,7 @@ class Round(Call):
 
     def _accept(self) -> None:
         """Decide what to propose for each key, and answer at once for those that need no proposal."""
+        proposals: list[object] = []
         size = 0
         for share in [*self._shares]:
             decision = self._decide(share) if size < MESSAGE_BYTES else None
@@ -268,13 +271,13 @@ class Round(Call):
                 self._shares.remove(share)
                 self._answer(share)
             else:
-                self._proposals += (share.line.key.identity, proposal.encoded)
+                proposals += (share.line.key.identity, proposal.encoded)
                 size += len(proposal.encoded)
         if not self._shares:
             self._end()
             return
         self._begin(_ACCEPTING, voters_of(self._cluster, self._homes))
-        request = Accept(self._number, self._term.owner, self._proposals)
+        request = Accept(self._number, self._term.owner, proposals)
         answer = self._acceptor.accept(request)
         for share in self._shares if isinstance(answer, Acknowledged) else []:
             assert share.decision is not None
@@ -311,13 +314,14 @@ class Round(Call):
     def _commit(self) -> None:
         """Store the decided entries here, then at the other home replicas."""
         cluster, is_shipped = self._cluster, False
+        rows: list[object] = []
         for share in self._shares:
             decision, key = share.decision, share.line.key
             assert decision is not None
             assert decision.proposal is not None
             if not cluster.serves(key.shard):
                 raise Unavailable(1, 0)
-            self._replica.merge(key, decision.entry)
+            rows += (key.identity, decision.proposal.encoded, decision.store(), decision.entry.state.newest())
             self._replica.send_elsewhere(key)
             self._acceptor.learned(key, decision.proposal)
             is_shipped = is_shipped or bool(cluster.holders(key.shard))
@@ -325,7 +329,7 @@ class Round(Call):
         self._begin(_COMMITTING, [name for name in self._homes.nodes if cluster.is_alive(name)])
         self._hint([name for name in self._homes.nodes if name not in self._waiting])
         # Only this node has outbox rows for the entries, so no other may hold them before those are durable.
-        self._ask(Commit(self._number, self._proposals), Acknowledged(self._number), False, not is_shipped)
+        self._ask(Commit(self._number, rows), Acknowledged(self._number), False, not is_shipped)
 
     def _answer(self, share: Share) -> None:
         for claim, answer in share.decision.answers if share.decision is not None else []:

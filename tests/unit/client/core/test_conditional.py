@@ -1,0 +1,99 @@
+"""How the client routes and retries conditional writes."""
+
+from dataclasses import replace
+
+from crdtkv.client.core.conditional import Condition, ConditionalWrite, Decided
+from crdtkv.client.core.events import LinkUp, TopologySeen
+from crdtkv.client.core.failover import Failover
+from crdtkv.client.core.observations import Observations
+from crdtkv.errors import InvalidRequest, NoNodeReachable, Overloaded, Unavailable, WriteTimeout
+from crdtkv.ring.token import storage_key_of
+from crdtkv.wire.conditional_messages import ConditionalReply, ConditionalRequest
+from crdtkv.wire.messages import Hello
+
+from .stage import KEY, Stage, topology, topology_reply
+
+EU, US = (replace(topology(name), cluster_version=3) for name in ("eu", "us"))
+
+
+def write(stage: Stage) -> ConditionalWrite:
+    call = ConditionalWrite(KEY, Condition("put", b"x", []), 5.0, Observations())
+    stage.begin(call)
+    return call
+
+
+def test_all_clients_ask_the_first_replica() -> None:
+    for seed in range(4):
+        stage = Stage(EU, seed=seed)
+        write(stage)
+        stage.take(stage.core.routing.views[0].ring.preference_list(storage_key_of(KEY))[0], ConditionalRequest)
+
+
+def test_only_an_attempt_of_unknown_outcome_makes_the_next_one_a_retry() -> None:
+    stage = Stage(EU)
+    call = write(stage)
+    node, refused = stage.take_any(ConditionalRequest)
+    stage.refuse(node, refused, Overloaded())
+    stage.advance(0.1)
+    node, lost = stage.take_any(ConditionalRequest)
+    stage.down(node)
+    stage.advance(0.1)
+    node, retry = stage.take_any(ConditionalRequest)
+    assert (lost.attempt, retry.attempt) == (1, 2)
+    assert (retry.operation_id, retry.begin_by_ms) == (lost.operation_id, lost.begin_by_ms)
+    stage.answer(node, ConditionalReply(retry.id, 7, None))
+    assert stage.ended[call] == Decided(7, None)
+
+
+def test_a_refusal_at_home_is_final() -> None:
+    stage = Stage(EU, US)
+    call = write(stage)
+    for _ in range(3):
+        node, request = stage.take_any(ConditionalRequest)
+        assert node.startswith("eu")
+        stage.refuse(node, request, Unavailable(2, 1))
+    assert isinstance(stage.ended[call], Unavailable)
+
+
+def test_nothing_goes_elsewhere_when_home_is_down() -> None:
+    stage = Stage(EU, US)
+    sent = write(stage)
+    stage.sent.clear()
+    for node in EU.nodes:
+        stage.down(node.name)
+    unsent = write(stage)
+    stage.advance(6)
+    assert isinstance(stage.ended[sent], WriteTimeout)
+    assert isinstance(stage.ended[unsent], NoNodeReachable)
+    assert not stage.sent
+
+
+def test_nothing_goes_elsewhere_when_home_was_never_reached() -> None:
+    stage = Stage(US)
+    stage.core.routing.views[0].rank = 1
+    stage.core._discovery.policy = Failover(home="eu")
+    call = write(stage)
+    stage.advance(6)
+    assert "cannot fail over to us" in str(stage.ended[call])
+    assert not stage.sent
+
+
+def test_an_older_cluster_is_not_sent_a_request_that_it_would_ignore() -> None:
+    stage = Stage(replace(EU, cluster_version=2))
+    error = stage.ended[write(stage)]
+    assert isinstance(error, InvalidRequest)
+    assert "crdtkv upgrade" in str(error)
+
+
+def test_a_suspected_node_at_a_given_address_is_used_if_there_is_no_other() -> None:
+    stage = Stage(US)
+    stage.core.routing.drop([*stage.core.routing.views])
+    stage.step(TopologySeen("eu", 0, topology_reply(EU), (("published", 1),)))
+    [contact] = stage.core.routing.views[0].contacts
+    stage.step(LinkUp(contact.number, Hello("shop", "eu", "node", "eu-1")))
+    write(stage)
+    stage.advance(6)
+    assert contact.is_suspected
+    stage.sent.clear()
+    write(stage)
+    stage.take("published", ConditionalRequest)

@@ -1,0 +1,342 @@
+"""Conditional writes among node cores, with the decisive messages lost by script."""
+
+from collections.abc import Callable
+from dataclasses import replace
+from random import Random
+from typing import Any
+
+import pytest
+
+from crdtkv.crdt.entry import Entry
+from crdtkv.ids import identity_of
+from crdtkv.node.conditional.proposal import Effect, Proposal, proposal_from
+from crdtkv.node.kernel.events import DiskSpace, Received, TopologyChanged
+from crdtkv.storage import rows
+from crdtkv.storage.memory import MemoryStore
+from crdtkv.wire.client_messages import ErrorReply
+from crdtkv.wire.conditional_messages import (
+    RETRY_WITHIN_MS,
+    Accept,
+    Acknowledged,
+    Commit,
+    ConditionalReply,
+    ConditionalRequest,
+    Prepare,
+    Promise,
+    writes_in,
+)
+from crdtkv.wire.messages import Message
+from crdtkv.wire.node_messages import Refusal
+
+from .several_nodes import CLIENT, KEY, Ring
+
+Loses = Callable[[str, str, Message], bool]
+_PAXOS = (Prepare, Promise, Accept, Commit, Acknowledged)
+
+
+class Paxos(Ring):
+    """A ring whose first three home replicas are `a`, `b` and `c`."""
+
+    def __init__(self, nodes: int = 3, **sections: Any) -> None:
+        super().__init__(nodes, **sections)
+        self.a, self.b, self.c = self.homes
+        self._random = Random(1)
+
+    def request(self, operation: str, value: bytes | None = None, on: Any = None, **fields: Any) -> ConditionalRequest:
+        """Return a request that expects the entry of the reply `on`, or no value."""
+        self._requests += 1
+        expected = writes_in(Entry.from_bytes(on.entry).state) if on is not None and on.entry else []
+        begin_by_ms = int(self.now_s * 1000) + RETRY_WITHIN_MS
+        operation_id = self._random.randbytes(16)
+        request = ConditionalRequest(
+            self._requests, KEY, operation, value, expected, 0, 900, None, False, operation_id, 1, begin_by_ms
+        )
+        return request._replace(**fields)
+
+    def send(self, request: ConditionalRequest, at: str | None = None) -> Any:
+        """Return the answer, None if there is none yet."""
+        self.answers.clear()
+        self.handle(at or self.a, Received(CLIENT, 0, [request]))
+        return self.answer_to(request)
+
+    def wait_for(self, request: ConditionalRequest, at: str | None = None) -> Any:
+        answer = self.send(request, at)
+        for _ in range(12):
+            if answer is None:
+                self.run(0.25)
+                answer = self.answer_to(request)
+        return answer
+
+    def answer_to(self, request: ConditionalRequest) -> Any:
+        return next((answer for answer in self.answers if answer[0] == request.id), None)
+
+    def rows_in(self, bounds: tuple[bytes, bytes]) -> list[str]:
+        """Return a node's name for each of its rows in a range."""
+        return [name for name in self.names for _ in self.stores[name].scan(*bounds, 100)]
+
+    def interrupt(self, request: ConditionalRequest, loses: Loses) -> None:
+        """Let `a` begin a request, and die."""
+        self.loses = loses
+        assert self.send(request) is None
+        self.stop(self.a)
+        self.loses = lambda *_: False
+
+    def decide_unnoticed(self, request: ConditionalRequest) -> None:
+        """Let `a` decide a request with the vote of `b`, and die before `b` learns that, or `c` of the proposal."""
+        self.interrupt(request, lambda _, to, one: type(one) is Commit or (type(one) is Accept and to == self.c))
+        assert self.holders() == [self.a]
+
+
+def value_in(reply: Any) -> bytes | None:
+    assert isinstance(reply, ConditionalReply), reply
+    versions = Entry.from_bytes(reply.entry).state.versions if reply.entry else ()  # type: ignore[attr-defined]
+    assert len(versions) <= 1
+    return versions[0].value if versions else None
+
+
+def retry_of(request: ConditionalRequest) -> ConditionalRequest:
+    return request._replace(id=request.id + 1000, attempt=request.attempt + 1, timeout_ms=5000)
+
+
+def test_plain_writes_cause_no_paxos_message_and_no_row() -> None:
+    cluster = Paxos()
+    cluster.mutate("put", b"x")
+    cluster.run(3)
+    assert not [message for _, _, message in cluster.sent if isinstance(message, _PAXOS)]
+    assert cluster.rows_in((b"c", b"d")) == []
+
+
+def test_a_decided_write_leaves_only_one_promise_for_its_shard() -> None:
+    cluster = Paxos()
+    for number in range(3):
+        key = identity_of("default", "lww", f"k{number}")
+        assert cluster.send(cluster.request("put", b"x", identity=key)).revision
+        assert cluster.holders(key) == cluster.names
+    assert cluster.rows_in((b"c", b"d")) == cluster.names
+    assert cluster.counted("ballots_taken") == 1
+
+
+def test_the_writes_of_one_step_share_their_messages() -> None:
+    cluster = Paxos()
+    requests = [cluster.request("put", b"x", identity=identity_of("default", "register", f"k{n}")) for n in range(9)]
+    cluster.handle(cluster.a, Received(CLIENT, 0, [*requests]))
+    assert all(cluster.answer_to(request).revision for request in requests)
+    sent = [type(one) for _, to, one in cluster.sent if to == cluster.b and isinstance(one, _PAXOS)]
+    assert sent == [Prepare, Accept, Commit]
+
+
+def test_a_failed_condition_takes_one_round_trip_and_no_commit() -> None:
+    cluster = Paxos()
+    cluster.send(cluster.request("put", b"first"))
+    cluster.sent.clear()
+    reply = cluster.send(cluster.request("put", b"second"))
+    assert (reply.revision, value_in(reply)) == (0, b"first")
+    assert {type(message) for _, _, message in cluster.sent} == {Prepare, Promise}
+
+
+def test_a_condition_sees_a_quorum_write_that_its_proposer_missed() -> None:
+    cluster = Paxos()
+    cluster.loses = lambda _, to, message: to == cluster.a
+    cluster.mutate("put", b"plain", at=cluster.b, level="LOCAL_QUORUM")
+    cluster.loses = lambda *_: False
+    assert value_in(cluster.send(cluster.request("put", b"x"))) == b"plain"
+
+
+def test_a_minority_refuses() -> None:
+    cluster = Paxos()
+    cluster.stop(cluster.b)
+    assert cluster.send(cluster.request("put", b"x")).revision
+    cluster.stop(cluster.c)
+    assert cluster.send(cluster.request("get")).code == "unavailable"
+
+
+def test_another_replica_proposes_if_the_first_has_a_full_disk() -> None:
+    cluster = Paxos()
+    cluster.handle(cluster.a, DiskSpace(False, 99))
+    assert cluster.send(cluster.request("put", b"x"), at=cluster.c).revision
+
+
+def test_a_write_that_was_decided_unnoticed_still_wins_after_a_restart_of_its_voter() -> None:
+    cluster = Paxos()
+    cluster.decide_unnoticed(cluster.request("put", b"first"))
+    cluster.stop(cluster.b)
+    cluster.start(cluster.b)
+    cluster.run(0.5)
+    reply = cluster.wait_for(cluster.request("put", b"second"), at=cluster.c)
+    assert (reply.revision, value_in(reply)) == (0, b"first")
+
+
+def test_a_retry_learns_its_outcome_and_not_a_later_value() -> None:
+    cluster = Paxos()
+    first = cluster.request("put", b"first")
+    cluster.decide_unnoticed(first)
+    read = cluster.wait_for(cluster.request("get"), at=cluster.b)
+    deleted = cluster.send(cluster.request("delete", on=read), at=cluster.b)
+    reply = cluster.wait_for(retry_of(first), at=cluster.c)
+    assert 0 < reply.revision < deleted.revision
+    assert value_in(reply) == b"first"
+    assert value_in(cluster.wait_for(cluster.request("get"), at=cluster.b)) is None
+
+
+def test_an_attempt_that_arrives_after_its_retry_has_failed_is_not_applied() -> None:
+    cluster = Paxos()
+    held = cluster.send(cluster.request("put", b"holder"))
+    late = cluster.request("put", b"late")
+    assert cluster.wait_for(retry_of(late), at=cluster.b).revision == 0
+    assert cluster.wait_for(cluster.request("delete", on=held)).revision
+    assert isinstance(cluster.wait_for(late), ErrorReply)
+    assert value_in(cluster.wait_for(cluster.request("get"))) is None
+
+
+def test_a_proposal_whose_retry_has_failed_is_never_recovered() -> None:
+    cluster = Paxos()
+    request = cluster.request("put", b"denied")
+    cluster.interrupt(request, lambda _, to, message: type(message) is Accept)
+    cluster.mutate("put", b"plain", at=cluster.b, level="LOCAL_QUORUM")
+    assert cluster.wait_for(retry_of(request), at=cluster.b).revision == 0
+    cluster.start(cluster.a)
+    cluster.run(5)
+    assert value_in(cluster.wait_for(cluster.request("get"))) == b"plain"
+    assert cluster.rows_in(rows.PROPOSAL_RANGE) == []
+
+
+def test_a_replica_that_cannot_know_of_an_operation_does_not_deny_it() -> None:
+    cluster = Paxos()
+    request = cluster.request("put", b"x")
+    cluster.run(1)
+    cluster.stop(cluster.a)
+    cluster.stop(cluster.b)
+    cluster.start(cluster.b)
+    assert isinstance(cluster.wait_for(retry_of(request), at=cluster.c), ErrorReply)
+    assert cluster.holders() == []
+
+
+def test_replicas_settle_a_proposal_that_nobody_asks_about() -> None:
+    cluster = Paxos()
+    cluster.decide_unnoticed(cluster.request("put", b"x"))
+    assert cluster.rows_in(rows.PROPOSAL_RANGE) == [cluster.b]
+    cluster.run(5)
+    assert cluster.rows_in(rows.PROPOSAL_RANGE) == []
+    assert cluster.holders() == cluster.names
+
+
+def test_a_learner_inherits_the_votes_of_its_lost_disk() -> None:
+    cluster = Paxos()
+    cluster.decide_unnoticed(cluster.request("put", b"first"))
+    cluster.loses = lambda sender, to, message: type(message) is Prepare
+    cluster.stores[cluster.a] = MemoryStore()
+    cluster.start(cluster.a, incarnation=99)
+    for _ in range(80):
+        if not cluster.counted("learners_promoted"):
+            cluster.run(0.25)
+    cluster.stop(cluster.b)
+    cluster.loses = lambda *_: False
+    reply = cluster.wait_for(cluster.request("put", b"second", timeout_ms=5000))
+    assert (reply.revision, value_in(reply)) == (0, b"first")
+
+
+def test_a_new_replica_inherits_the_votes_of_the_one_it_replaces() -> None:
+    cluster = Paxos(4)
+    new = cluster.fallback
+    cluster.decide_unnoticed(cluster.request("put", b"first"))
+    cluster.loses = lambda sender, to, message: type(message) is Prepare
+    cluster.run(3)
+    assert not isinstance(cluster.change("lost", cluster.a), ErrorReply)
+    for _ in range(80):
+        if cluster.topology.phase:
+            cluster.run(0.25)
+    cluster.stop(cluster.b)
+    cluster.loses = lambda *_: False
+    reply = cluster.wait_for(cluster.request("put", b"second", timeout_ms=5000), at=new)
+    assert (reply.revision, value_in(reply)) == (0, b"first")
+
+
+def test_revisions_grow_after_a_tombstone_is_collected_and_the_clocks_are_set_back() -> None:
+    cluster = Paxos()
+    deleted = cluster.send(cluster.request("delete", on=cluster.send(cluster.request("put", b"x"))))
+    cluster.run(30)
+    assert cluster.holders() == []
+    cluster.wall_offset_ms = dict.fromkeys(cluster.names, -3_600_000)
+    cluster.stop(cluster.a)
+    assert cluster.send(cluster.request("put", b"y"), at=cluster.b).revision > deleted.revision
+
+
+def test_an_expired_value_is_absent() -> None:
+    cluster = Paxos()
+    lease = cluster.send(cluster.request("put", b"lease", ttl_ms=1000))
+    assert not cluster.send(cluster.request("put", b"next")).revision
+    cluster.run(1)
+    assert not cluster.send(cluster.request("put", b"renewed", on=lease)).revision
+    assert cluster.send(cluster.request("put", b"next")).revision > lease.revision
+
+
+def test_contenders_get_their_turns_in_the_order_of_arrival() -> None:
+    cluster = Paxos()
+    reads = [cluster.request("get", turn=bytes([n]), turn_ms=500, timeout_ms=9000) for n in range(32)]
+    cluster.handle(cluster.a, Received(CLIENT, 0, [*reads]))
+    for number, read in enumerate(reads[:30]):
+        [shown] = [answer for answer in cluster.answers if not answer.revision]  # type: ignore[union-attr]
+        assert shown[0] == read.id
+        assert cluster.send(cluster.request("put", b"%d" % number, on=shown, turn=read.turn, turn_ms=500)).revision
+    assert cluster.answer_to(reads[31]) is None
+    cluster.run(0.5)  # the holder of the turn never writes
+    assert value_in(cluster.answer_to(reads[31])) == b"29"
+
+
+def test_before_cluster_version_3_the_error_says_what_to_do() -> None:
+    cluster = Paxos()
+    cluster.topology = replace(cluster.topology, cluster_version=2)
+    cluster.stop(cluster.a)
+    cluster.stores[cluster.a] = MemoryStore()
+    cluster.cores.clear()
+    cluster.start(cluster.a)
+    assert "crdtkv upgrade" in cluster.send(cluster.request("put", b"x")).fields[0]
+
+
+def test_a_round_does_not_outlive_its_epoch() -> None:
+    cluster = Paxos()
+    votes: list[tuple[str, Message]] = []
+    cluster.loses = lambda sender, _, one: type(one) is Acknowledged and not votes.append((sender, one))
+    assert cluster.send(cluster.request("put", b"x")) is None
+    cluster.handle(cluster.a, TopologyChanged(replace(cluster.topology, epoch=cluster.topology.epoch + 1)))
+    cluster.loses = lambda *_: True
+    cluster.handle(cluster.a, *[Received(sender, cluster.topology.epoch, [vote]) for sender, vote in votes])
+    assert cluster.holders() == []
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"identity": identity_of("default", "counter", "k")},
+        {"operation": "touch"},
+        {"value": None},
+        {"value": bytes(600_000)},
+        {"operation_id": b"short"},
+        {"attempt": 0},
+        {"attempt": 1 << 40},
+        {"turn_ms": 5},
+        {"ttl_ms": 1 << 60},
+    ],
+    ids=lambda fields: next(iter(fields)),
+)
+def test_a_malformed_request_is_refused(fields: dict[str, Any]) -> None:
+    cluster = Paxos()
+    assert cluster.send(cluster.request("put", b"x")._replace(**fields)).code in ("invalid_request", "value_too_large")
+
+
+@pytest.mark.parametrize(
+    "message",
+    [Prepare(1, 1 << 60, 1, [KEY, b"", b""]), Prepare(1, 1, 1, [KEY]), Accept(1, 1, [KEY, b"x"]), Commit(1, [1, 2])],
+)
+def test_a_malformed_message_of_a_peer_is_refused(message: Message) -> None:
+    cluster = Paxos()
+    cluster.handle(cluster.a, Received(cluster.b, cluster.topology.epoch, [message]))
+    assert isinstance(cluster.sent[-1][2], Refusal)
+    assert cluster.rows_in((b"c", b"d")) == []
+
+
+def test_an_effect_is_in_doubt_only_if_a_later_state_may_or_may_not_build_on_it() -> None:
+    effect = Effect(bytes(16), 10, 1)
+    proposal = proposal_from(Proposal(12, 5, [effect], b"entry").encoded)
+    assert proposal.effects == [effect]
+    assert [proposal.is_in(effect, position) for position in (5, 10, 11, 12, 13)] == [False, True, None, True, None]
