@@ -45,6 +45,18 @@ async def test_the_time_to_live_of_a_put_is_the_expiry_of_its_key(eu):
     assert await eu.ttl("expiry:put") is None
 
 
+@pytest.mark.parametrize("type_tag", ["register", "lww"])
+async def test_conditional_writes_see_the_expiry_of_a_key(eu, type_tag):
+    keys = eu.lww() if type_tag == "lww" else eu
+    first = await keys.put_if_absent("expiry:claim", 1)
+    await keys.expire("expiry:claim", DAY)
+    assert await keys.put_if_unchanged("expiry:claim", 2, first.entry, keep_ttl=True)
+    assert round(await keys.ttl("expiry:claim") / DAY) == 1
+    await keys.expire("expiry:claim", 0.001)
+    await eventually(lambda: keys.put_if_absent("expiry:claim", 3), bool)
+    assert (await keys.get("expiry:claim"), await keys.ttl("expiry:claim")) == (3, None)
+
+
 async def test_wrong_calls_are_refused(eu):
     calls = [
         *(eu.expire("expiry:wrong", ttl) for ttl in (0, None, -1, "1")),

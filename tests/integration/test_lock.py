@@ -107,7 +107,8 @@ async def test_the_synchronous_client_locks_and_modifies_in_the_callers_thread(c
         return kv.modify("lock:modified", add_step, default=0)
 
     def run():
-        with crdtkv.sync.connect(*addresses(cluster.config, "eu")) as kv, ThreadPoolExecutor(4) as threads:
+        seeds = addresses(cluster.config, "eu")
+        with crdtkv.sync.connect(*seeds, datacenter="eu", failover=False) as kv, ThreadPoolExecutor(4) as threads:
             assert [bool(kv.put_if_absent("lock:step", step)) for step in (1, 2)] == [True, False]
             assert sorted(threads.map(partial(work, kv), range(8))) == list(range(1, 9))
             assert kv.get("lock:guarded") == 8
