@@ -252,7 +252,7 @@ def assemble(  # noqa: PLR0915
         if described.ttl_s
     }
     acceptor = Acceptor(kernel, store, replica, keys, operations, attempt_fences)
-    proposer = Proposer(kernel, replica, local, acceptor, random, calls_max)
+    proposer = Proposer(kernel, replica, local, keys, acceptor, random, calls_max)
     conditional = ConditionalService(kernel, acceptor, proposer, random)
     buckets = config.all_buckets
     watching = Watching(kernel, replica, store, keys, random, gate)

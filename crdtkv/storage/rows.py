@@ -1,6 +1,6 @@
 """The layout of a node's store: one letter of prefix per kind of row.
 
-cp <shard 8>             the ballot promised for conditional writes, and its owner; the last shard stands for all
+cp <partition 4>         the ballot promised for conditional writes, and its owner; the last number stands for all
 ca <identity>            an accepted proposal of a conditional write that the entry has not reached yet
 d <token 8> <identity>   an entry, by storage key: partitions are contiguous ranges
 e <length 2> <storage key> <number 4>   a patch of a large entry (`patching`)
@@ -95,13 +95,13 @@ PROMISE_RANGE: Final = (b"cp", b"cq")
 PROPOSAL_RANGE: Final = (b"ca", b"cb")
 
 
-def promise_row(shard: int) -> bytes:
-    """Return the row of the promise for a shard."""
-    return PROMISE_RANGE[0] + shard.to_bytes(8, "big")
+def promise_row(partition: int) -> bytes:
+    """Return the row of the promise for a partition."""
+    return PROMISE_RANGE[0] + partition.to_bytes(4, "big")
 
 
 def promised_in(row: bytes) -> int:
-    """Return the shard of a `promise_row`."""
+    """Return the partition of a `promise_row`."""
     return int.from_bytes(row[2:], "big")
 
 

@@ -53,7 +53,7 @@ class ConditionalReply(NamedTuple):
 
 
 class Prepare(NamedTuple):
-    """Promise to accept no lower ballot for the shards of these keys. Answered by `Promise` or `Preempted`.
+    """Promise to accept no lower ballot for the partitions of these keys. Answered by `Promise` or `Preempted`.
 
     `rows` are `[identity, digest, attempts, identity…]`: the digest of the proposer's entry, empty if it has none, and
     the operation ids, each followed by its attempt in four bytes. `owner` tells apart proposers of the same ballot.

@@ -20,7 +20,7 @@ def unfinished_proposal_ignored() -> Any:
 
 def promises_broken() -> Any:
     """An acceptor takes part in any ballot."""
-    return replaced(Acceptor, "_promise_for", lambda self, shard: (0, 0))
+    return replaced(Acceptor, "_promise_for", lambda self, key: (0, 0))
 
 
 def decided_by_one_vote() -> Any:

@@ -1,6 +1,6 @@
 """`Acceptor`: the promises and votes of one replica.
 
-A promise covers a whole shard, so a proposer that keeps its ballot causes no write by preparing. An accepted proposal
+A promise covers a whole partition, so a proposer that keeps its ballot prepares without a write. An accepted proposal
 is *open* until the stored entry reaches its rank; then its row is deleted. What remains of it are the records of its
 operations, or a doubt about those of which this node cannot tell whether they were decided. So every node that
 accepted a decided write keeps a trace of it for as long as its client may retry.
@@ -30,6 +30,7 @@ from crdtkv.node.replica.attempt_fences import AttemptFences
 from crdtkv.node.replica.entry_limits import disk_is_full
 from crdtkv.node.replica.operations import ID_BYTES, Operations, Record, encoded_record
 from crdtkv.node.replica.replica import Replica
+from crdtkv.ring.token import partition_in
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store, scan_all
 from crdtkv.wire.conditional_messages import Accept, Acknowledged, Commit, Inherit, Preempted, Prepare, Promise
@@ -38,8 +39,8 @@ from crdtkv.wire.flat_rows import rows_of
 #: The most bytes of open proposals; further ones are refused.
 OPEN_BYTES_MAX: Final = 128 * 1024 * 1024
 ATTEMPT_BYTES: Final = ID_BYTES + 4
-#: The promise under this number holds for all shards, and for no owner.
-_ALL_SHARDS: Final = (1 << 64) - 1
+#: The promise under this number holds for all partitions, and for no owner.
+_EVERYWHERE: Final = (1 << 32) - 1
 _NO_PROMISE: Final = (0, 0)
 _PREPARE_TYPES: Final = (bytes, bytes, bytes)
 _PROPOSAL_TYPES: Final = (bytes, bytes)
@@ -79,13 +80,14 @@ class Acceptor:
         self._fences = fences
         self.tenure = Tenure(kernel)
         self.actor = actor_of(kernel.cluster.datacenter)
-        #: By shard: ballot and owner.
+        #: By partition: ballot and owner.
         self._promises: dict[int, tuple[int, int]] = {}
         for row, value in scan_all(store, *rows.PROMISE_RANGE):
             self._promises[rows.promised_in(row)] = (int.from_bytes(value[:8], "big"), int.from_bytes(value[8:], "big"))
         self.highest = max([ballot for ballot, _ in self._promises.values()], default=0)
         #: The commit with the last promise or fence.
         self._promised_in = 0
+        self._epoch = -1
         self.open: dict[bytes, OpenProposal] = {}
         self._open_bytes = 0
         for row, value in scan_all(store, *rows.PROPOSAL_RANGE):
@@ -102,7 +104,7 @@ class Acceptor:
         asked = [(self._served(row[0]), row[1], row[2]) for row in rows_of(request.rows, _PREPARE_TYPES)]
         wanted = (_checked(request.ballot), request.owner)
         for key, _, _ in asked:
-            promised = self._promise_for(key.shard)
+            promised = self._promise_for(key)
             if promised != wanted and promised[0] >= request.ballot:
                 return Preempted(request.id, promised[0]), True
         found: list[object] = []
@@ -110,7 +112,7 @@ class Acceptor:
         for key, digest, attempts in asked:
             if size >= MESSAGE_BYTES:
                 break
-            self._promise(key.shard, wanted)
+            self._promise(self._partition_of(key), wanted)
             held = self.open.get(key.storage_key)
             other = None if digest == self.digest_of(key) else self._replica.entries.read(key.storage_key)[0] or b""
             proposal = b"" if held is None else held.proposal.encoded
@@ -131,12 +133,12 @@ class Acceptor:
         if self._open_bytes >= OPEN_BYTES_MAX and any(key.storage_key not in self.open for key, _ in offered):
             raise Overloaded("too many conditional writes are undecided: back off and retry")
         for key, proposal in offered:
-            ballot, promised = _checked(ballot_of(proposal.rank)), self._promise_for(key.shard)[0]
+            ballot, promised = _checked(ballot_of(proposal.rank)), self._promise_for(key)[0]
             if promised > ballot or not self._is_news(key, proposal):
                 return Preempted(request.id, max(promised, ballot_of(self._rank_held(key))))
         for key, proposal in offered:
-            if ballot_of(proposal.rank) > self._promise_for(key.shard)[0]:
-                self._promise(key.shard, (ballot_of(proposal.rank), request.owner))
+            if ballot_of(proposal.rank) > self._promise_for(key)[0]:
+                self._promise(self._partition_of(key), (ballot_of(proposal.rank), request.owner))
             self._hold(key, proposal)
         return Acknowledged(request.id)
 
@@ -181,18 +183,28 @@ class Acceptor:
         Raises:
             ProtocolError: the request is malformed.
         """
-        if _checked(request.ballot) > self._promises.get(_ALL_SHARDS, _NO_PROMISE)[0]:
-            self._promise(_ALL_SHARDS, (request.ballot, 0))
+        if _checked(request.ballot) > self._promises.get(_EVERYWHERE, _NO_PROMISE)[0]:
+            self._promise(_EVERYWHERE, (request.ballot, 0))
         for identity, encoded in rows_of(request.proposals, _PROPOSAL_TYPES):
             key, proposal = self._keys.from_peer(identity), proposal_from(encoded)
             if self._cluster.is_home(key.shard) and self._is_news(key, proposal):
                 self._hold(key, proposal)
         return Acknowledged(request.id)
 
-    def close_if_over(self, held: OpenProposal) -> bool:
-        """Drop a proposal that the entry has reached otherwise, or whose shard has moved; return whether it did."""
+    def follow(self) -> None:
+        """Drop the proposals of keys that have left this node, as soon as they have; called in every step."""
+        self.tenure.follow()
+        if self._epoch != self._cluster.epoch:
+            self._epoch = self._cluster.epoch
+            for held in [*self.open.values()]:
+                held.key = self._keys.from_peer(held.key.identity)
+                if not self._cluster.is_home(held.key.shard):
+                    self._close(held, 0, [])
+
+    def close_if_reached(self, held: OpenProposal) -> bool:
+        """Drop a proposal that the entry has reached without a commit; return whether it did."""
         position = self._position(held.key)
-        if position < held.proposal.rank and self._cluster.is_home(held.key.shard):
+        if position < held.proposal.rank:
             return False
         self._close(held, position, [])
         return True
@@ -203,15 +215,19 @@ class Acceptor:
             raise Unavailable(1, 0)
         return key
 
-    def _promise_for(self, shard: int) -> tuple[int, int]:
-        promised, inherited = self._promises.get(shard, _NO_PROMISE), self._promises.get(_ALL_SHARDS, _NO_PROMISE)
+    def _partition_of(self, key: PlacedKey) -> int:
+        return partition_in(key.storage_key, self._cluster.ring.partitions)
+
+    def _promise_for(self, key: PlacedKey) -> tuple[int, int]:
+        promised = self._promises.get(self._partition_of(key), _NO_PROMISE)
+        inherited = self._promises.get(_EVERYWHERE, _NO_PROMISE)
         return promised if promised[0] > inherited[0] else inherited
 
-    def _promise(self, shard: int, promise: tuple[int, int]) -> None:
-        if self._promises.get(shard) != promise:
-            self._promises[shard] = promise
+    def _promise(self, partition: int, promise: tuple[int, int]) -> None:
+        if self._promises.get(partition) != promise:
+            self._promises[partition] = promise
             self.highest = max(self.highest, promise[0])
-            self._store.put(rows.promise_row(shard), promise[0].to_bytes(8, "big") + promise[1].to_bytes(8, "big"))
+            self._store.put(rows.promise_row(partition), promise[0].to_bytes(8, "big") + promise[1].to_bytes(8, "big"))
             self._promised_in = self._commits.covering
 
     def _traces(self, attempts: bytes) -> list[object]:

@@ -56,6 +56,7 @@ class _HandoverCall(Call):
         self.epoch = kernel.cluster.epoch
         self.is_done = False
         self.has_failed = False
+        acceptor.follow()
         self._left = [key for key, held in acceptor.open.items() if node in kernel.cluster.replicas(held.key.shard)]
         self._number = 0
 

@@ -40,11 +40,12 @@ class Claim:
 class Line:
     """The waiting requests of a key. After `failures` failed rounds in a row, the next begins at `paused_until_s`.
 
-    A line that `must_settle` gets a round even without requests.
+    A line that `must_settle` gets a round even without requests. `epoch` is that under which `key` was placed.
     """
 
-    def __init__(self, key: PlacedKey) -> None:
+    def __init__(self, key: PlacedKey, epoch: int) -> None:
         self.key = key
+        self.epoch = epoch
         self.is_busy = False
         self.must_settle = False
         self.failures = 0

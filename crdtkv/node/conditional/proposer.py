@@ -1,6 +1,6 @@
 """`Proposer`: queues conditional writes by key, and begins the rounds of a step.
 
-It keeps one ballot for all its shards until another proposer outbids it. Ballots follow the wall clock only so that
+It keeps one ballot for all its keys until another proposer outbids it. Ballots follow the wall clock only so that
 they still grow after a whole data center has been rebuilt; no promise depends on a clock. A failed round is repeated
 after a random pause, which ends duels between proposers.
 """
@@ -19,7 +19,7 @@ from crdtkv.node.conditional.round import Round, RoundOwner, Share, tally_for, v
 from crdtkv.node.handoff.local_copy import LocalCopy
 from crdtkv.node.kernel.cluster_view import Replicas
 from crdtkv.node.kernel.kernel import Kernel
-from crdtkv.node.kernel.keys import PlacedKey
+from crdtkv.node.kernel.keys import KeyCheck, PlacedKey
 from crdtkv.node.replica.entry_limits import disk_is_full
 from crdtkv.node.replica.replica import Replica
 from crdtkv.quorum.level import majority
@@ -42,7 +42,14 @@ class Proposer(RoundOwner):
     """The conditional writes that one node proposes; at most `claims_max` wait."""
 
     def __init__(
-        self, kernel: Kernel, replica: Replica, local: LocalCopy, acceptor: Acceptor, random: Random, claims_max: int
+        self,
+        kernel: Kernel,
+        replica: Replica,
+        local: LocalCopy,
+        keys: KeyCheck,
+        acceptor: Acceptor,
+        random: Random,
+        claims_max: int,
     ) -> None:
         self._kernel = kernel
         self._cluster = kernel.cluster
@@ -51,6 +58,7 @@ class Proposer(RoundOwner):
         self._replica = replica
         self._commits = replica.entries.commits
         self._local = local
+        self._keys = keys
         self._acceptor = acceptor
         self._random = random
         self._room = claims_max
@@ -109,6 +117,8 @@ class Proposer(RoundOwner):
         groups: dict[Replicas, list[Line]] = {}
         for line in due.values():
             if not line.is_busy:
+                if line.epoch != self._cluster.epoch:  # its bucket may have another placement by now
+                    line.key, line.epoch = self._keys.from_peer(line.key.identity), self._cluster.epoch
                 groups.setdefault(self._cluster.homes(line.key.shard), []).append(line)
         for homes, lines in groups.items():
             self._begin(homes, lines, now_s)
@@ -152,7 +162,7 @@ class Proposer(RoundOwner):
     def _line_of(self, key: PlacedKey) -> Line:
         line = self._lines.get(key.storage_key)
         if line is None:
-            line = self._lines[key.storage_key] = Line(key)
+            line = self._lines[key.storage_key] = Line(key, self._cluster.epoch)
         self._due[key.storage_key] = line
         return line
 

@@ -91,14 +91,18 @@ class ConditionalRequests:
 
     def _place(self, requester: Requester, request: ConditionalRequest, key: PlacedKey) -> None:
         cluster, peer = self._cluster, requester.peer
-        bucket = self._bucket_named(key.identity.partition(b"\0")[0].decode())
+        name = key.identity.partition(b"\0")[0].decode()
+        bucket = self._bucket_named(name)
         deadline_s = deadline_of(requester, request.timeout_ms)
-        if not cluster.factor(key.shard) and bucket.conditional_datacenter is None:
-            self._remote.forward(requester, request, key.identity, key.shard, True, deadline_s)
-            return
         decider = bucket.conditional_datacenter
         if decider is not None and decider != cluster.datacenter:
+            if isinstance(peer, str):
+                raise InvalidRequest(f"the nodes disagree about which data center decides bucket {name!r}")
+            if bucket.elsewhere == "refuse" and not cluster.factor(key.shard):
+                raise InvalidRequest(f"{cluster.datacenter} does not forward bucket {name!r}: connect to {decider}")
             self._remote.forward_to(decider, requester, request, key.shard, deadline_s)
+            return
+        if self._placing.forward_elsewhere(requester, request, key.identity, key.shard, is_linearizable=True):
             return
         voters = voters_of(cluster, cluster.replica_set(key.shard))
         if isinstance(peer, str) and peer not in cluster.peer_of:

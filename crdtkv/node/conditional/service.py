@@ -49,7 +49,7 @@ class ConditionalService(Scheduled):
 
     def run_due(self) -> None:
         """Settle overdue proposals, and begin the rounds of this step."""
-        self.acceptor.tenure.follow()
+        self.acceptor.follow()
         if (self.acceptor.open or self._in_flight) and self._step.now.monotonic_s >= self._sweep_at_s:
             self._sweep(self._step.now.monotonic_s)
         self.proposer.run_due()
@@ -58,7 +58,7 @@ class ConditionalService(Scheduled):
         self._sweep_at_s = now_s + SWEEP_S * (0.5 + self._random.random())
         overdue = [held for held in self.acceptor.open.values() if now_s - held.since_s >= OVERDUE_S]
         for held in self._random.sample(overdue, min(len(overdue), SWEEP_KEYS)):
-            if not self.acceptor.close_if_over(held):
+            if not self.acceptor.close_if_reached(held):
                 self.proposer.settle(held.key)
         self._calls.end(self._in_flight)
         self._in_flight = self._calls.add(_Undecided(self.acceptor)) if overdue else 0

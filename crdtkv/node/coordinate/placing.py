@@ -19,6 +19,7 @@ from crdtkv.node.quorum_calls.replica_selector import ReplicaSelector
 from crdtkv.node.replica.operations import Operations
 from crdtkv.quorum.level import ConsistencyLevel, level_named
 from crdtkv.wire.client_messages import MutateRequest, ScanRequest, WaitRequest
+from crdtkv.wire.conditional_messages import ConditionalRequest
 
 MAX_LEVELS: Final = 256
 UNKNOWN: Final = "unknown"
@@ -87,7 +88,7 @@ class Placing:
     def forward_elsewhere(
         self,
         requester: Requester,
-        request: Forwardable | WaitRequest,
+        request: Forwardable | WaitRequest | ConditionalRequest,
         identity: bytes,
         shard: int,
         is_linearizable: bool = False,

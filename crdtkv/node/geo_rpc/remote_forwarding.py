@@ -109,15 +109,11 @@ class RemoteForwarding(Call):
     def forward_to(
         self, datacenter: str, requester: Requester, request: ConditionalRequest, shard: int, deadline_s: float
     ) -> None:
-        """Forward a conditional write to the data center that decides it. Raises the errors of `forward`."""
-        here, bucket = self._cluster.datacenter, request.identity.partition(b"\0")[0].decode()
-        if isinstance(requester.peer, str):
-            raise InvalidRequest(f"the nodes disagree about the conditional_datacenter of bucket {bucket!r}")
-        if bucket in self._refused and not self._cluster.factor(shard):
-            raise InvalidRequest(
-                f"data center {here} does not store bucket {bucket!r} and does not forward requests for it: connect to "
-                f"{datacenter}"
-            )
+        """Forward a conditional write to the data center that decides it.
+
+        Raises:
+            Unavailable, Overloaded: as `forward` does.
+        """
         if datacenter not in self._cluster.holders(shard):
             raise Unavailable(1, 0, [datacenter])
         self._begin(requester, request, [datacenter], deadline_s)

@@ -106,7 +106,7 @@ def test_plain_writes_cause_no_paxos_message_and_no_row() -> None:
     assert cluster.rows_in((b"c", b"d")) == []
 
 
-def test_a_decided_write_leaves_only_one_promise_for_its_shard() -> None:
+def test_a_decided_write_leaves_only_one_promise_for_its_partition() -> None:
     cluster = Paxos()
     for number in range(3):
         key = identity_of("default", "lww", f"k{number}")
