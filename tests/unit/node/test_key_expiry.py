@@ -4,6 +4,8 @@ from dataclasses import replace
 
 import pytest
 
+from crdtkv.backup.records import with_deadline
+from crdtkv.causality.hybrid_clock import wall_ms_of
 from crdtkv.crdt.entry import Entry
 from crdtkv.ids import identity_of
 from crdtkv.sim.world.shown import plain, values_of
@@ -188,6 +190,15 @@ def test_an_expiry_needs_cluster_version_3():
     key.cluster.run(3)
     reply = key.cluster.try_to_mutate("set_expiry", key=key.identity, at="eu-1", ttl_ms=1000, level="ONE")
     assert "needs cluster version 3" in repr(reply)
+
+
+def test_a_backup_keeps_the_expiry_of_a_key():
+    key = Key()
+    key.do("add", b"\x01")
+    key.expire(10)
+    saved = Entry.from_peer(key.cluster.stored("eu-1", key.identity), "set")
+    assert with_deadline({}, saved) == {"key_expires_at_s": wall_ms_of(saved.expires_at) / 1000}
+    assert Entry.empty("set").merge(saved).deadlines == saved.deadlines
 
 
 def test_a_bounded_counter_is_refused():
