@@ -24,6 +24,7 @@ nav:
       - modeling.md
       - consistency-levels.md
       - client.md
+      - conditional-writes.md
       - frameworks.md
       - recipes.md
       - redis.md

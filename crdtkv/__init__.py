@@ -12,6 +12,7 @@ from crdtkv.client.codecs import BYTES, CBOR, JSON, TEXT, Codec, model
 from crdtkv.client.conditional import ConditionalResult
 from crdtkv.client.connecting import connect
 from crdtkv.client.entry import ReadContext, ValueEntry
+from crdtkv.client.lock import Lock, LockLost, LockTimeout
 from crdtkv.client.session import Session
 from crdtkv.client.values import Undecodable
 from crdtkv.client.watching import Watch
@@ -81,6 +82,9 @@ __all__ = [
     "InsufficientStorage",
     "InvalidKey",
     "InvalidRequest",
+    "Lock",
+    "LockLost",
+    "LockTimeout",
     "NoNodeReachable",
     "Overloaded",
     "ProtocolError",

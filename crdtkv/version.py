@@ -14,7 +14,7 @@ VERSION = "0.3.0"
 CLUSTER_VERSION: Final = 3
 SEVERAL_AT_ONCE: Final = "a change of several fields or scores"
 #: The operations that the first cluster version did not have, and the one that brought each.
-NEEDS_CLUSTER_VERSION: Final[Mapping[str, int]] = {"touch": 2, SEVERAL_AT_ONCE: 3}
+NEEDS_CLUSTER_VERSION: Final[Mapping[str, int]] = {"touch": 2, SEVERAL_AT_ONCE: 3, "set_expiry": 3}
 #: The cluster version from which on nodes send a write while they sync it. A node of an earlier version of the package
 #: does not notice a power loss, and could then give the dot of such a write to another one.
 SENT_WHILE_SYNCED: Final = 2

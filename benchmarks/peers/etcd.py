@@ -22,12 +22,16 @@ MEMBERS = 3
 PACKAGE = "etcdserverpb"
 #: Fields by message: (name, number, type), the type a scalar of protobuf, a message, or with `*` several of these.
 MESSAGES = {
-    "KeyValue": [("key", 1, "bytes"), ("value", 5, "bytes")],
-    "ResponseHeader": [("member_id", 2, "uint64")],
+    "KeyValue": [("key", 1, "bytes"), ("mod_revision", 3, "int64"), ("value", 5, "bytes")],
+    "ResponseHeader": [("member_id", 2, "uint64"), ("revision", 3, "int64")],
     "PutRequest": [("key", 1, "bytes"), ("value", 2, "bytes")],
     "PutResponse": [("header", 1, "ResponseHeader")],
     "RangeRequest": [("key", 1, "bytes"), ("range_end", 2, "bytes"), ("limit", 3, "int64")],
     "RangeResponse": [("header", 1, "ResponseHeader"), ("kvs", 2, "*KeyValue")],
+    "Compare": [("target", 2, "int64"), ("key", 3, "bytes"), ("mod_revision", 6, "int64")],
+    "RequestOp": [("request_put", 2, "PutRequest")],
+    "TxnRequest": [("compare", 1, "*Compare"), ("success", 2, "*RequestOp")],
+    "TxnResponse": [("header", 1, "ResponseHeader"), ("succeeded", 2, "bool")],
     "StatusRequest": [],
     "StatusResponse": [("header", 1, "ResponseHeader"), ("leader", 4, "uint64")],
 }
@@ -118,6 +122,7 @@ class _Verbs(Verbs):
         super().__init__(values)
         self._put = _method(channel, "KV/Put", "Put")
         self._range = _method(channel, "KV/Range", "Range")
+        self._txn = _method(channel, "KV/Txn", "Txn")
         self._put_request, self._range_request = _messages()["PutRequest"], _messages()["RangeRequest"]
 
     async def put(self, key: str, value: bytes) -> None:
@@ -128,6 +133,20 @@ class _Verbs(Verbs):
         """Return a value, None if there is none."""
         found = (await self._range(self._range_request(key=key.encode()))).kvs
         return found[0].value if found else None
+
+    async def revised(self, key: bytes) -> tuple[bytes, int]:
+        """Return a value and the revision of its last change; no bytes and 0 if there is none."""
+        found = (await self._range(self._range_request(key=key))).kvs
+        return (found[0].value, found[0].mod_revision) if found else (b"", 0)
+
+    async def swap(self, key: bytes, value: bytes, revision: int) -> int:
+        """Write a value if its key was last changed at a revision; return the new one, 0 if it was not."""
+        request = _messages()["TxnRequest"]()
+        request.compare.add(target=2, key=key, mod_revision=revision)  # the target MOD
+        put = request.success.add().request_put
+        put.key, put.value = key, value
+        reply = await self._txn(request)
+        return reply.header.revision if reply.succeeded else 0
 
     async def scan(self, key: str, count: int) -> None:
         """Read so many records from a key on, in the order of the keys."""

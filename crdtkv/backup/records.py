@@ -11,7 +11,8 @@
 | map | `"fields": [record, …]`, each with `"field"` in the place of `"key"` |
 | hll | `"value"`, the count, and `"sketch"`, hexadecimal |
 
-A sibling, member or field may have an earlier `"expires_at_s"` of its own.
+A sibling, member or field may have an earlier `"expires_at_s"` of its own. `"key_expires_at_s"` is the expiry that
+`expire` gave the key, which later writes keep.
 
 Other fields are an error, because they would be dropped. Values that JSON cannot represent are kept exactly:
 `"key_hex"` (`"field_hex"`) for names that are not UTF-8, `"cbor"` (hexadecimal) in place of any `"value"` that contains
@@ -24,10 +25,14 @@ from collections.abc import Callable, Collection
 from typing import Any
 
 from crdtkv.backup.lifetimes import Expiry, earliest, expiry_of, part_expiries
+from crdtkv.causality.hybrid_clock import wall_ms_of
 from crdtkv.client.arguments import MAX_TTL_S
 from crdtkv.client.values import values_of
 from crdtkv.crdt.board import Board
 from crdtkv.crdt.causal import CausalState
+from crdtkv.crdt.deadlines import deadline_of
+from crdtkv.crdt.deltas import REPLACED_WHOLE
+from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.expiries import NEVER, Expiries
 from crdtkv.crdt.hll import HyperLogLog, checked_sketch
 from crdtkv.crdt.map import Map
@@ -44,6 +49,7 @@ Record = dict[str, Any]
 GROWING = ("gset", "maxreg", "minreg", "hll")
 _DEFAULT_TYPE = "register"
 _EXPIRY = "expires_at_s"
+DEADLINE = "key_expires_at_s"
 _FORM = frozenset(("value", "cbor"))
 
 
@@ -59,6 +65,14 @@ def record_of(name: str | bytes, state: CausalState, expiries: Expiries = NEVER,
     return record
 
 
+def with_deadline(record: Record, stored: Entry) -> Record:
+    """Return the record of a stored entry with the expiry of its key, if that ends all of it."""
+    deadline = None if stored.type_tag in REPLACED_WHOLE else deadline_of(stored.deadlines)
+    if deadline is None or deadline < (stored.expires_at or deadline + 1):
+        return record
+    return {**record, DEADLINE: wall_ms_of(deadline) / 1000}
+
+
 def check_record(record: Record, named: str = "key") -> None:
     """Check that a record has only known fields, with valid values.
 
@@ -68,8 +82,11 @@ def check_record(record: Record, named: str = "key") -> None:
     type_tag = type_in(record)
     content, read = _READ[type_tag]
     known = {named, f"{named}_hex", "type", *content} | (set() if type_tag == "bcounter" else {_EXPIRY})
+    if named == "key" and type_tag != "bcounter":
+        known.add(DEADLINE)
     key_bytes(name_in(record, named))
     expiry_in(record)
+    expiry_in(record, DEADLINE)
     read(record)
     _refuse_others(record, known)
 
@@ -102,11 +119,11 @@ def type_in(record: Record) -> str:
     return type_tag
 
 
-def expiry_in(record: Record) -> float | None:
-    """Return when all of a record expires, Unix seconds, None for never."""
-    expiry = record.get(_EXPIRY)
+def expiry_in(record: Record, name: str = _EXPIRY) -> float | None:
+    """Return when all of a record expires, or its `DEADLINE`; Unix seconds, None for never."""
+    expiry = record.get(name)
     if expiry is not None and not (is_number(expiry) and expiry <= time.time() + MAX_TTL_S):
-        raise InvalidRequest(f'"{_EXPIRY}" must be a Unix time in seconds, at most 100 years ahead, not {expiry!r:.40}')
+        raise InvalidRequest(f'"{name}" must be a Unix time in seconds, at most 100 years ahead, not {expiry!r:.40}')
     return expiry
 
 

@@ -19,7 +19,17 @@ from collections.abc import Iterable
 from crdtkv.backup.importing import WORKERS, Retries
 from crdtkv.backup.lifetimes import Expiry, earliest, is_same
 from crdtkv.backup.record_writer import write_record
-from crdtkv.backup.records import Record, expiry_in, fields_in, name_in, parts_in, record_of, scores_in, type_in
+from crdtkv.backup.records import (
+    Record,
+    expiry_in,
+    fields_in,
+    name_in,
+    parts_in,
+    record_of,
+    scores_in,
+    type_in,
+    with_deadline,
+)
 from crdtkv.backup.tally import Tally
 from crdtkv.causality.hybrid_clock import from_wall_ms
 from crdtkv.client.client import Client
@@ -84,7 +94,7 @@ class Undelete:
             return "unchanged"  # one that was never written reads 0 too
         if outcome == "kept" or self._is_dry:
             return outcome
-        result = await write_record(bucket, record, present=present)
+        result = await write_record(bucket, with_deadline(record, stored), present=present)
         return outcome if result == "written" else result
 
 

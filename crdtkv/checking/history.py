@@ -20,7 +20,7 @@ Dot = tuple[str, int]
 WRITES = frozenset(
     (
         "put", "delete", "increment", "decrement", "add", "remove", "enable", "disable", "set", "update", "transfer",
-        "touch",
+        "touch", "set_expiry",
     )
 )  # fmt: skip
 #: `scan` is a key in a page of a scan; `final` is a read of everything in one data center, at the end, when the cluster
@@ -155,7 +155,7 @@ class KeyHistory:
     @property
     def is_timed(self) -> bool:
         """Whether any value that may have been written expires."""
-        return any(write.ttl_ms for write in self.possible)
+        return any(write.ttl_ms or write.kind == "set_expiry" for write in self.possible)
 
 
 def by_key(history: Iterable[Operation]) -> Iterator[KeyHistory]:

@@ -15,11 +15,11 @@ from crdtkv.checking.history import Dot, KeyHistory, Operation, dots_of
 from crdtkv.checking.registers import was_seen_by_quorum
 from crdtkv.checking.specification.operation import Operation as Made
 from crdtkv.checking.specification.types import SPECIFICATIONS
-from crdtkv.checking.specification.view import Everything, View
+from crdtkv.checking.specification.view import View
 from crdtkv.checking.violation import Violation
 
 #: Operations that read a quorum first, at levels that have one.
-_REMOVING = frozenset(("delete", "remove", "disable"))
+_REMOVING = frozenset(("delete", "remove", "disable", "set_expiry"))
 
 
 def check(key: KeyHistory, made: Mapping[Dot, Made], is_forgetful: bool) -> Iterator[Violation]:
@@ -43,16 +43,16 @@ def check(key: KeyHistory, made: Mapping[Dot, Made], is_forgetful: bool) -> Iter
                 yield Violation("value", f"it should be {shown[dots]}: {read} {read.context}")
             continue
         right: list[list[Any]] = []
-        for now in _moments(read, everything):
+        for now in _moments(read, made):
             values = specification.values(View(everything, dots, now))
             right += [values] if values not in right else []
         if read.values not in right:
             yield Violation("value", f"it should be one of {right}: {read} {read.context}")
 
 
-def _moments(read: Operation, everything: Everything) -> list[int]:
+def _moments(read: Operation, made: Mapping[Dot, Made]) -> list[int]:
     """Return the hybrid times at which a read may have been answered, one for each expiry in the interval."""
-    expiries = {one.expires_at for one in everything.operations.values() if one.expires_at is not None}
+    expiries = {one.expires_at for one in made.values() if one.expires_at is not None}
     return [read.earliest, *sorted(at for at in expiries if read.earliest < at <= read.latest)]
 
 

@@ -29,7 +29,17 @@ from crdtkv.cli.cluster import (
     up,
     upgrading,
 )
-from crdtkv.cli.data import collections, fields, import_export, keys, ranges, redis_gateway, watching
+from crdtkv.cli.data import (
+    collections,
+    conditional,
+    expiry,
+    fields,
+    import_export,
+    keys,
+    ranges,
+    redis_gateway,
+    watching,
+)
 from crdtkv.cli.examples import example_of
 from crdtkv.cli.observe import cluster_status, doctor, hot_keys, inspect, statistics, streams, tools, top, torture
 from crdtkv.cli.output import EXIT_CALL, EXIT_CLUSTER, EXIT_NO, complain, escaped, say
@@ -48,7 +58,7 @@ from crdtkv.version import shown_version
 #: The verbs in `--help`: a title, and the modules that register them.
 SECTIONS: dict[str, tuple[Any, ...]] = {
     "Run a cluster": (up, node, partition, redis_gateway),
-    "Read and write": (keys, ranges, collections, fields, watching, import_export),
+    "Read and write": (keys, conditional, expiry, ranges, collections, fields, watching, import_export),
     "Monitor": (cluster_status, top, doctor, inspect, hot_keys, statistics, streams),
     "Change a cluster": (ring_changes, scaling, datacenters, upgrading, repair, data_loss),
     "Security and backups": (certificates, backups),

@@ -11,6 +11,10 @@ get user:1 --level ONE
 put user:1 '{"name": "Ada"}' --ttl 3600
 delete user:1
 delete-prefix session:
+modify user:1 -- jq '.visits += 1'
+expire cart:ada 3600
+persist cart:ada
+ttl cart:ada
 incr views 3
 set highest 42 --type maxreg
 scan user: --limit 20

@@ -11,7 +11,9 @@ from crdtkv.crdt.board import Board
 from crdtkv.crdt.number import Number
 from crdtkv.crdt.remove_wins_set import RemoveWinsSet
 from crdtkv.crdt.sets import AddWinsSet
+from crdtkv.encoding import cbor
 from crdtkv.encoding.json_text import in_order, member_text
+from crdtkv.wire.conditional_messages import writes_in
 
 SETS = ("set", "rwset", "gset")
 FLAGS = ("flag", "dwflag")
@@ -39,6 +41,7 @@ def fields_of(type_tag: str, entry: ValueEntry[Any]) -> dict[str, Any]:
     fields: dict[str, Any] = {"value": document_of(type_tag, entry)}
     if type_tag in WITH_SIBLINGS:
         fields["siblings"] = entry.siblings
+        fields["version"] = cbor.encode_text(writes_in(entry.state))
     fields["timestamp_ms"] = wall_ms_of(entry.timestamp) or None
     if entry.expires_at_s is not None:
         fields["expires_at_s"] = entry.expires_at_s

@@ -20,6 +20,7 @@ from crdtkv.client.container import Container
 from crdtkv.client.entry import ReadContext, ValueEntry
 from crdtkv.client.handles import BoundedCounterHandle, RegisterHandle
 from crdtkv.client.keys import Keys, each_key
+from crdtkv.client.lock import Lock
 from crdtkv.client.value_ref import BucketScope, Level, Ttl, ValueRef
 from crdtkv.client.watching import Watch
 from crdtkv.client.written import Written
@@ -311,6 +312,15 @@ class Bucket(Keys[V], Container):
         prefixes = self.keys_of(of_type)._prefixes(prefix)
         codecs = {type_tag: self._codec if type_tag == self._type_tag else CBOR for type_tag in TYPES}
         return Watch(self._scope.executor, prefixes, codecs, token)
+
+    def lock(
+        self, name: str | bytes, *, ttl: Ttl = 30, wait: float | None = None, timeout: float | None = None
+    ) -> Lock:
+        """Return a lock that is stored in the register `name`, and leased for `ttl` seconds at a time.
+
+        Acquiring it waits up to `wait` seconds, by default without a limit. `timeout` applies to each request.
+        """
+        return Lock(self._scope.ref("register", name), ttl, wait, timeout)
 
     def bcounter(self, name: str | bytes) -> BoundedCounterHandle:
         """Return a handle to a bounded counter: it never goes below 0."""

@@ -197,4 +197,6 @@ class Gate:
 
 def _is_touch(request: MutateRequest) -> bool:
     """Return whether the result of a write only says whether it took effect."""
+    if request.operation == "set_expiry":
+        return True
     return request.operation == "touch" and request.identity.split(b"\0", 2)[1] == b"lww"

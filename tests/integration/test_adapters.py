@@ -4,19 +4,23 @@ import asyncio
 import pickle
 import time
 import types
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from celery import Celery
+from django.contrib.sessions.backends.cache import KEY_PREFIX as SESSION_PREFIX
 
 import crdtkv.cachelib
 import crdtkv.django
 import crdtkv.starsessions
 from crdtkv.adapters import pickled_cache, shared_clients
 from crdtkv.adapters.shared_clients import shared_client
+from crdtkv.version import CLUSTER_VERSION
 
 from .conftest import addresses
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
+AT_HOME = {"datacenter": "eu", "failover": False}
 
 
 @pytest.fixture(scope="module")
@@ -28,12 +32,12 @@ def address(cluster):
 
 @pytest.fixture
 def django(address):
-    return crdtkv.django.Cache(address, {"KEY_FUNCTION": lambda key, *_: key})
+    return crdtkv.django.Cache(address, {"KEY_FUNCTION": lambda key, *_: key, "OPTIONS": AT_HOME})
 
 
 @pytest.fixture
 def flask(address):
-    return crdtkv.cachelib.Cache(shared_client(address))
+    return crdtkv.cachelib.Cache(shared_client(address, **AT_HOME))
 
 
 async def test_deleting_an_absent_key_outranks_earlier_writes_in_other_data_centers(django, flask, eu):
@@ -55,13 +59,49 @@ async def test_a_value_that_is_too_large_evicts_the_previous_one(django, flask):
         assert [cache.get(key) for key in ("one", "many", "small")] == [None, None, 1]
 
 
-async def test_increments_keep_the_expiry_and_do_not_accumulate_clock_skew(django, flask, eu, monkeypatch):
+async def test_add_has_one_winner_and_no_increment_is_lost(django, flask):
+    django.set("hits", 0)
+    with ThreadPoolExecutor(8) as threads:
+        for cache, increment in ((django, django.incr), (flask, flask.inc)):
+            for key in ("claim:1", "claim:2", "claim:3"):
+                won = list(threads.map(cache.add, [key] * 8, range(8)))
+                assert (sum(won), cache.get(key)) == (1, won.index(True))
+            assert sorted(threads.map(increment, ["hits"] * 40)) == list(range(1, 41))
+    with pytest.raises(ValueError, match="not found"):
+        django.incr("no-hits")
+    assert flask.add("too large", bytes(600_000)) is False
+
+
+async def test_only_sessions_are_added_while_conditional_writes_are_refused(django, monkeypatch):
+    def refuse(*_, **__):
+        raise crdtkv.NoNodeReachable("conditional writes cannot fail over")
+
+    monkeypatch.setattr(crdtkv.sync.Bucket, "put_if_absent", refuse)
+    assert [django.add(f"{SESSION_PREFIX}8f3a", {}) for _ in range(2)] == [True, False]
+    with pytest.raises(crdtkv.NoNodeReachable):
+        django.add("job", 1)
+
+
+async def test_a_cache_that_is_not_atomic_shares_its_values_with_one_that_is(django, address):
+    plain = crdtkv.django.Cache(address, {"KEY_FUNCTION": lambda key, *_: key, "OPTIONS": {**AT_HOME, "atomic": False}})
+    assert [plain.add("mixed", 1, 3600), plain.add("mixed", 5), django.add("mixed", 5)] == [True, False, False]
+    assert [plain.incr("mixed"), django.incr("mixed"), plain.incr("mixed")] == [2, 3, 4]
+
+
+@pytest.mark.parametrize("has_conditions", [True, pytest.param(False, marks=pytest.mark.interpreted)])
+async def test_increments_keep_the_expiry_and_do_not_accumulate_clock_skew(
+    django, flask, eu, monkeypatch, has_conditions
+):
     async def hours_left(key):
         return round(((await eu.lww().entry(key)).expires_at_s - time.time()) / 3600)
 
     monkeypatch.setattr(pickled_cache, "time", types.SimpleNamespace(time=lambda: time.time() - 1200))
-    django.set("quota", 0, 3600)
-    flask.set("quota", 0, 3600)
+    if not has_conditions:
+        monkeypatch.setattr("crdtkv.client.core.conditional.CONDITIONAL_FROM", CLUSTER_VERSION + 1)
+    flask.delete("new quota")
+    for cache in (django, flask):
+        cache.delete("quota")
+        assert [cache.add("quota", 0, 3600), cache.add("quota", 7)] == [True, False]
     assert [django.incr("quota"), django.decr("quota", 3), await django.aincr("quota")] == [1, -2, -1]
     assert [flask.inc("quota"), flask.dec("quota"), flask.dec("new quota")] == [1, 0, -1]
     assert [await hours_left("cache:quota"), await hours_left("cachelib:quota")] == [1, 1]

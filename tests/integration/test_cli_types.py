@@ -48,6 +48,14 @@ async def test_members_are_added_removed_and_printed_one_a_line(run: Run, eu: Cl
     assert await handle.members() == {10, "9", "lamp", "1"}
 
 
+async def test_a_key_is_given_an_expiry_and_loses_it(run: Run, eu: Client) -> None:
+    assert (await run("expire", "cli:brief", "3600")).complaint == "crdtkv: cli:brief has no value"
+    await eu.set("cli:brief").add(1)
+    assert await run("expire", "cli:brief", "3600") == Outcome(0, "cli:brief expires in 3600 s\n", "")
+    assert 0 < (await run("ttl", "cli:brief", "--json")).json["ttl_s"] <= 3600
+    assert [(await run(verb, "cli:brief")).code for verb in ("ttl", "persist", "persist", "ttl")] == [0, 0, 1, 1]
+
+
 async def test_members_that_are_one_to_python_are_all_printed(run: Run) -> None:
     assert (await run("add", "cli:one", "1", "true", "1.0", "--type", "gset")).code == 0
     assert (await run("members", "cli:one", "--type", "gset")).out == "1\n1.0\ntrue\n"

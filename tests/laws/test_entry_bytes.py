@@ -52,7 +52,10 @@ def the_bytes_of_an_entry_are_those_of_its_parts(history: History, random: Rando
 def entries_that_differ_in_anything_are_different_bytes(history: History, random: Random) -> None:
     one, other = random.choices(history.entries, k=2)
     # Some types show less than they hold: their wire form is all of it.
-    parts = [(e.state.to_wire(), list(e.context.dots()), sorted(e.own_expiries.items()), sorted(e.deadlines.items())) for e in (one, other)]
+    parts = [
+        (e.state.to_wire(), list(e.context.dots()), sorted(e.own_expiries.items()), sorted(e.deadlines.items()))
+        for e in (one, other)
+    ]
     same = parts[0] == parts[1] and repr(parts[0]) == repr(parts[1])
     assert (one.to_bytes() == other.to_bytes()) == same
     assert (one == other) == same

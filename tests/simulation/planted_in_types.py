@@ -6,9 +6,12 @@ from crdtkv.causality.context import CausalContext
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import HybridTimestamp
 from crdtkv.crdt import counter as counters
+from crdtkv.crdt import deltas
 from crdtkv.crdt.board import Board, Score
 from crdtkv.crdt.bounded_counter import BoundedCounter
 from crdtkv.crdt.causal import Delta
+from crdtkv.crdt.deadlines import covering
+from crdtkv.crdt.deltas import Timed
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.flags import EnableWinsFlag
 from crdtkv.crdt.hll import HyperLogLog
@@ -114,10 +117,10 @@ def expiry_lost_in_a_merge() -> Any:
 def short_time_to_live_takes_the_longer_with_it() -> Any:
     """What is counted or joined expires when the last write does, whatever it goes on with."""
 
-    def wrong(self: Entry, expires_at: HybridTimestamp, continued: Any) -> HybridTimestamp | None:
+    def wrong(expiries: Any, expires_at: HybridTimestamp, carried_dots: Any) -> HybridTimestamp | None:
         return expires_at
 
-    return replaced(Entry, "_latest", wrong)
+    return replaced(deltas, "_latest", wrong)
 
 
 def expires_a_little_early() -> Any:
@@ -182,6 +185,22 @@ def touch_that_counts_as_a_write() -> Any:
     return replaced(Winner, "touched_by", lambda self, event: Winner(event.timestamp, event.dot, self.value))
 
 
+def write_that_drops_the_deadline() -> Any:
+    """A write to a live key removes its expiry."""
+    return replaced(deltas, "covering", lambda deadlines, context: {})
+
+
+def deadline_that_ends_unseen_writes() -> Any:
+    """A deadline ends all that its key holds, also what a node that had missed it wrote afterwards."""
+    right = Timed.merge
+
+    def wrong(self: Timed, other: Timed) -> Timed:
+        merged = right(self, other)
+        return Timed(merged.state, merged.context, merged.expiries, covering(merged.deadlines, merged.context))
+
+    return replaced(Timed, "merge", wrong)
+
+
 #: Bug: within how many seeds it must be found.
 BUGS_OF_TYPES: dict[Bug, int] = {
     counters_not_keyed_by_actor: 50,
@@ -201,6 +220,8 @@ BUGS_OF_TYPES: dict[Bug, int] = {
     expiry_lost_in_a_merge: 150,
     short_time_to_live_takes_the_longer_with_it: 150,
     expires_a_little_early: 150,
+    write_that_drops_the_deadline: 250,
+    deadline_that_ends_unseen_writes: 250,
 }
 
 CLASSES_OF_TYPES: dict[Bug, str] = {touch_that_counts_as_a_write: "streams"}

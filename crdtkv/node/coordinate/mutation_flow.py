@@ -17,6 +17,7 @@ from crdtkv.causality.context import CausalContext, from_client
 from crdtkv.causality.hybrid_clock import surely_before
 from crdtkv.crdt.bounded_counter import BoundedCounter
 from crdtkv.crdt.causal import Event
+from crdtkv.crdt.deltas import REPLACED_WHOLE
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.outcome import counts, outcome_of
 from crdtkv.crdt.registry import OPERATIONS, TYPES, changes_several
@@ -154,9 +155,13 @@ class MutationFlow:
 
     def _read(self, mutation: Mutation) -> None:
         """Read first, if the operation needs it."""
+        key, required = mutation.key, mutation.quorum.read_required
         if mutation.read_first == 0:
-            self._make(mutation)
-            return
+            # The write would remove the expired contents, and this node may have missed a renewal.
+            if key.type_tag in REPLACED_WHOLE or required == 1 or not self._local.is_past_deadline(key):
+                self._make(mutation)
+                return
+            mutation.read_first = required
 
         def read(entry: bytes | None, _: bool) -> None:
             if self._earlier_tries.merged(mutation, entry):

@@ -71,7 +71,12 @@ class LocalCopy:
         """Return the state of a key that a reader would see now: of `unstored`, or else of this node's entry."""
         entry = unstored or self.entry(key)[0]
         assert entry is not None
-        return entry.at(self._replica.expiry_now).state
+        return entry.state_at(self._replica.expiry_now)
+
+    def is_past_deadline(self, key: PlacedKey) -> bool:
+        """Return whether the whole key has expired, as far as this node knows."""
+        entry = self.entry(key)[0]
+        return entry is not None and entry.is_past_deadline(self._replica.expiry_now)
 
     def check_arguments(self, operation: str, arguments: list[object]) -> None:
         """Check the size of an operation's arguments.

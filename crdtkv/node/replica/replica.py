@@ -8,6 +8,7 @@ If a message contains a dot of this node's own incarnation that the node does no
 that lost a synced write, a restored copy). It then takes a new incarnation at once; it never skips a counter ahead.
 """
 
+from contextlib import suppress
 from random import Random
 
 from crdtkv.causality.context import EMPTY as NOTHING
@@ -17,10 +18,11 @@ from crdtkv.causality.hybrid_clock import HybridClock, HybridTimestamp, from_wal
 from crdtkv.config.model import LimitsConfig
 from crdtkv.crdt.causal import Event
 from crdtkv.crdt.conflicts import CONFLICTING, conflict_in
+from crdtkv.crdt.deadlines import COVER
 from crdtkv.crdt.entry import Entry, check_head, may_expire
 from crdtkv.crdt.plain_values import PlainValues
 from crdtkv.crdt.registry import CLEARED, EXCLUSIVE, TYPES
-from crdtkv.errors import InsufficientStorage, StaleReplica, Unavailable
+from crdtkv.errors import InsufficientStorage, StaleReplica, Unavailable, ValueTooLarge
 from crdtkv.hashing import DIGEST_BYTES, digest_of
 from crdtkv.ids import Actor, parse_identity, type_in
 from crdtkv.node.kernel.kernel import Kernel
@@ -252,6 +254,9 @@ class Replica:
             self.entries.put(key, result, incoming if is_change else None)
             if before is not None and not supersede_before and key.type_tag in CONFLICTING:
                 self._look_for_conflict(key, before, incoming, result, reports)
+            if result.needs_cover(self.expiry_now) and not self._cluster.takes_no_writes:
+                with suppress(ValueTooLarge):
+                    self.mutate(key, COVER, [], None, 0, 0)
         if trimmed is None:
             return None
         # Dropping older versions is an operation of this replica, with its own dot: send it to other data centers.

@@ -37,7 +37,9 @@ def _marked_live(state: State, over: Over) -> list[Dot]:
 def _lww_claims(state: State) -> Claims:
     if state:
         timestamp, actor, counter, value, *touched = state
-        yield (actor, counter), (timestamp, value, *touched)
+        yield (actor, counter), (timestamp, *touched)
+        if value is not None:  # the first write after a key's expiry removes the values of its fields
+            yield ((actor, counter), "value"), value
 
 
 def _lww_live(state: State, over: Over) -> list[Dot]:

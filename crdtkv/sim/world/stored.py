@@ -57,7 +57,8 @@ def violated(invariant: str, story: str) -> NoReturn:
 def parse(entry: bytes) -> Stored:
     """Parse an entry's bytes."""
     _, type_tag, state, vector, cloud, timed = cbor2.loads(entry)
-    expiries = tuple(((actor, counter), at) for actor, counter, at in zip(*[iter(timed or ())] * 3, strict=True))
+    own, deadlines = timed if timed and len(timed) == 2 else (timed, [])
+    expiries = tuple(((actor, counter), at) for actor, counter, at in zip(*[iter(own or ())] * 3, strict=True))
     return Stored(
         dict(zip(vector[::2], vector[1::2], strict=True)),
         frozenset(zip(cloud[::2], cloud[1::2], strict=True)),
@@ -65,8 +66,17 @@ def parse(entry: bytes) -> Stored:
         [*CLAIMS[type_tag](state), *(((dot, "expires at"), at) for dot, at in expiries)],
         type_tag,
         state,
-        expiries,
+        expiries + _ended_by(deadlines),
     )
+
+
+def _ended_by(deadlines: list[Any]) -> tuple[tuple[Dot, int], ...]:
+    """Read `[actor, counter, time, vector, cloud, …]`; return the dots that they cover, each with the latest time."""
+    dots: list[Dot] = []
+    for vector, cloud in zip(deadlines[3::5], deadlines[4::5], strict=True):
+        dots += zip(cloud[::2], cloud[1::2], strict=True)
+        dots += [(actor, n + 1) for actor, last in zip(vector[::2], vector[1::2], strict=True) for n in range(last)]
+    return tuple((dot, max(deadlines[2::5])) for dot in dots)
 
 
 def has(stored: Stored, dot: Dot) -> bool:
