@@ -9,8 +9,10 @@ from crdtkv.client.bucket import Bucket
 from crdtkv.client.change import CAUGHT_UP, Change
 from crdtkv.client.client import Client
 from crdtkv.client.codecs import BYTES, CBOR, JSON, TEXT, Codec, model
+from crdtkv.client.conditional import ConditionalResult
 from crdtkv.client.connecting import connect
 from crdtkv.client.entry import ReadContext, ValueEntry
+from crdtkv.client.lock import Lock, LockLost, LockTimeout
 from crdtkv.client.session import Session
 from crdtkv.client.values import Undecodable
 from crdtkv.client.watching import Watch
@@ -71,6 +73,7 @@ __all__ = [
     "Client",
     "ClosedError",
     "Codec",
+    "ConditionalResult",
     "ConfigError",
     "ConsistencyLevel",
     "CrdtkvError",
@@ -79,6 +82,9 @@ __all__ = [
     "InsufficientStorage",
     "InvalidKey",
     "InvalidRequest",
+    "Lock",
+    "LockLost",
+    "LockTimeout",
     "NoNodeReachable",
     "Overloaded",
     "ProtocolError",
