@@ -1,17 +1,17 @@
-"""Numbers, pairs and options in the arguments of commands. All raise `InvalidRequest` for what Redis refuses."""
+"""Pairs, counts and options in the arguments of commands. All raise `InvalidRequest` for what Redis refuses."""
 
-import math
-import re
-from typing import NamedTuple
+import random
+from typing import NamedTuple, TypeVar
 
-from crdtkv.crdt.number import MAX_WHOLE, Number
 from crdtkv.errors import InvalidRequest
+from crdtkv.resp.numbers import integer
 from crdtkv.resp.patterns import Matcher, matcher
 from crdtkv.resp.table import Arguments
 
-_INTEGER = re.compile(rb"0|-?[1-9]\d{0,18}")
-_WHOLE = re.compile(rb"[+-]?\d{1,19}")
-_FLOAT = re.compile(rb"[+-]?(?:(?:\d++\.?\d*+|\.\d++)(?:e[+-]?\d++)?|(inf(?:inity)?))", re.IGNORECASE)
+#: The most members that a command draws at random with repetition.
+DRAWN_MAX = 100_000
+
+T = TypeVar("T")
 
 
 def syntax_error() -> InvalidRequest:
@@ -19,49 +19,44 @@ def syntax_error() -> InvalidRequest:
     return InvalidRequest("syntax error")
 
 
-def integer(argument: bytes) -> int:
-    """Return a signed integer of 64 bits."""
-    if not _INTEGER.fullmatch(argument) or not -(2**63) <= int(argument) < 2**63:
-        raise InvalidRequest("value is not an integer or out of range")
-    return int(argument)
-
-
-def score(argument: bytes) -> Number:
-    """Return an integer of 64 bits exactly; otherwise a finite double, as an integer if it is a small whole one."""
-    number = _number(argument)
-    if math.isinf(number):
-        raise InvalidRequest("an infinite score is not supported: use a large number")
-    return int(number) if abs(number) <= 2**53 and number == int(number) else number
-
-
-def bound(argument: bytes, inward: float) -> Number:
-    """Return an inclusive bound of scores; `(` makes it exclusive, so it moves one step toward `inward`."""
-    if not argument.startswith(b"("):
-        return _number(argument)
-    number = _number(argument[1:])
-    if 2**53 <= abs(number) <= 2**63:  # here integers lie closer together than doubles
-        beside = int(number) + (1 if inward > 0 else -1)
-        if abs(beside) <= MAX_WHOLE:
-            return beside
-        if abs(number) == MAX_WHOLE:
-            return float(beside)
-    return math.nextafter(number, inward)
-
-
-def _number(argument: bytes) -> Number:
-    if _WHOLE.fullmatch(argument) and abs(int(argument)) <= MAX_WHOLE:
-        return int(argument)
-    found = _FLOAT.fullmatch(argument)
-    if found is None or (math.isinf(float(argument)) and not found[1]):
-        raise InvalidRequest("value is not a valid float")
-    return float(argument)
-
-
 def pairs(arguments: Arguments) -> list[tuple[bytes, bytes]]:
     """Return arguments two by two."""
     if not arguments or len(arguments) % 2:
         raise InvalidRequest("wrong number of arguments: they must come in pairs")
     return [*zip(arguments[::2], arguments[1::2], strict=True)]
+
+
+def count_of(argument: bytes) -> int:
+    """Return an integer that is not negative."""
+    count = integer(argument)
+    if count < 0:
+        raise InvalidRequest("value is out of range, must be positive")
+    return count
+
+
+def counted_keys(arguments: Arguments) -> tuple[Arguments, Arguments]:
+    """Divide `numkeys key… option…` into keys and options."""
+    count = integer(arguments[0])
+    if not 0 < count < len(arguments):
+        raise InvalidRequest("numkeys must be at least 1, and at most the number of arguments that follow")
+    return arguments[1 : 1 + count], arguments[1 + count :]
+
+
+def random_options(options: Arguments, flag: bytes | None = None) -> tuple[int | None, bool]:
+    """Parse `[count [FLAG]]` of the commands that draw members."""
+    count = integer(options[0]) if options else None
+    if options[1:] and [option.upper() for option in options[1:]] != [flag]:
+        raise syntax_error()
+    if count is not None and count < -DRAWN_MAX:
+        raise InvalidRequest(f"value is out of range: at most {DRAWN_MAX:,} members can be drawn with repetition")
+    return count, len(options) == 2
+
+
+def drawn(items: list[T], count: int | None) -> list[T]:
+    """Return up to `count` distinct items (None: one) at random; for a negative count, so many with repetition."""
+    if count is not None and count < 0:
+        return random.choices(items, k=-count) if items else []  # noqa: S311 - no secret
+    return random.sample(items, min(1 if count is None else count, len(items)))
 
 
 class ScanOptions(NamedTuple):

@@ -6,79 +6,107 @@ has no meaning here is refused (`refusals`).
 """
 
 import logging
-from typing import NamedTuple
 
 from crdtkv.client.client import Client
-from crdtkv.errors import CrdtkvError, InvalidRequest, WriteTimeout
+from crdtkv.errors import CrdtkvError, Forbidden, GuardFailed, InvalidRequest, WriteTimeout
+from crdtkv.ids import key_bytes
+from crdtkv.resp.census import Census
+from crdtkv.resp.channels import Channels
+from crdtkv.resp.combinations import Combinations
+from crdtkv.resp.copies import Copies
+from crdtkv.resp.counters import Counters
+from crdtkv.resp.expiry import Expiry
 from crdtkv.resp.hashes import Hashes
-from crdtkv.resp.introspection import Introspection
+from crdtkv.resp.introspection import Figures, Introspection
 from crdtkv.resp.keys import Keys
+from crdtkv.resp.keyspace import Keyspace, attempts
+from crdtkv.resp.ranges import Ranges
 from crdtkv.resp.refusals import refusal
-from crdtkv.resp.replies import OK, Failure, Reply, Status
-from crdtkv.resp.sets import DistinctCounts, Sets
+from crdtkv.resp.relay import Relay
+from crdtkv.resp.replies import Failure, Reply
+from crdtkv.resp.sets import Sets
+from crdtkv.resp.sketches import Sketches
 from crdtkv.resp.sorted_sets import SortedSets
 from crdtkv.resp.strings import Strings
 from crdtkv.resp.table import Arguments, Command, Table
 
+_CODES: dict[type, str] = {InvalidRequest: "ERR", WriteTimeout: "TIMEOUT", Forbidden: "NOPERM"}
+
 log = logging.getLogger("crdtkv.resp")
 
 
-class Call(NamedTuple):
-    """A command with as many arguments as it takes."""
+class Call:
+    """A command with as many arguments as it takes; `keys` are those that it names."""
 
-    name: str
-    command: Command
-    arguments: Arguments
+    __slots__ = ("arguments", "command", "keys", "name")
 
-    @property
-    def keys(self) -> Arguments:
-        """The keys that it names."""
-        return self.command.keys_in(self.arguments)
+    def __init__(self, name: str, command: Command, arguments: Arguments) -> None:
+        self.name = name
+        self.command = command
+        self.arguments = arguments
+        self.keys = command.keys_in(arguments)
 
     async def run(self) -> Reply:
-        """Carry it out; an error is an answer, too."""
+        """Carry it out, again if a guard fails; an error is an answer, too."""
         try:
-            return await self.command.run(self.arguments)
+            for key in self.keys[1:]:
+                key_bytes(key)  # before the first key is written
+            try:
+                return await self.command.run(self.arguments)
+            except GuardFailed:
+                return await self._again()
         except CrdtkvError as error:
-            code = {InvalidRequest: "ERR", WriteTimeout: "TIMEOUT"}.get(type(error), error.code.upper())
-            return Failure(f"{code} {error}")
+            return Failure(f"{_CODES.get(type(error), error.code.upper())} {error}")
         except Exception as error:
             log.exception("%s failed", self.name)
             return Failure(f"ERR unexpected {type(error).__name__}: this is a bug in crdtkv")
 
+    async def _again(self) -> Reply:
+        async for _ in attempts():
+            try:
+                return await self.command.run(self.arguments)
+            except GuardFailed:
+                continue
+        raise AssertionError("attempts end with an error")
+
 
 def call_of(table: Table, words: Arguments) -> Call | Failure:
     """Return the call that a client's words ask for, or why it is refused."""
-    name, arguments = words[0][:64].decode(errors="replace").lower(), words[1:]
-    if reason := refusal(name, arguments):
-        return Failure(f"ERR {reason}")
-    if name not in table:
-        return Failure(f"ERR unknown command {name!r}: docs/redis.md lists the supported commands")
-    if not table[name].takes(len(arguments)):
+    name = words[0][:64].decode(errors="replace").lower()
+    command = table.get(name)
+    if command is None:
+        return Failure(f"ERR {refusal(name)}")
+    if not command.takes(len(words) - 1):
         return Failure(f"ERR wrong number of arguments for {name!r} command")
-    return Call(name, table[name], arguments)
+    return Call(name, command, words[1:])
 
 
 class Commands:
-    """The commands on one bucket that do not depend on the connection."""
+    """The commands of one user on one bucket that do not depend on the connection."""
 
-    def __init__(self, client: Client, bucket: str) -> None:
-        self.introspection = Introspection(client, bucket)
+    def __init__(self, client: Client, bucket: str, figures: Figures, channels: Channels) -> None:
+        keyspace = Keyspace(client.bucket(bucket))
+        self.relay = Relay(keyspace, channels)
+        self.census = Census(keyspace, channels, self.relay)
         self.table: Table = {
-            "ping": Command(self._ping, -1),
-            "echo": Command(self._echo, 2),
-            "select": Command(self._select, 2),
-            **self.introspection.table,
-            **Keys(client, bucket).table,
+            **Introspection(client, bucket, figures).table,
+            **Keys(client, keyspace).table,
+            **self.relay.table,
+            **self.census.table,
         }
-        for group in (Strings, Sets, Hashes, SortedSets, DistinctCounts):
-            self.table |= group(client.bucket(bucket)).table
+        for group in (Strings, Counters, Sets, Hashes, SortedSets, Ranges, Sketches, Expiry, Copies, Combinations):
+            for name, command in group(keyspace).table.items():
+                self.table[name] = _in_turn(keyspace, command) if command.takes_turns else command
 
-    async def _ping(self, arguments: Arguments) -> Reply:
-        return arguments[0] if arguments else Status("PONG")
+    async def close(self) -> None:
+        """End the work in the background."""
+        self.relay.close()
+        await self.census.close()
 
-    async def _echo(self, arguments: Arguments) -> Reply:
-        return arguments[0]
 
-    async def _select(self, arguments: Arguments) -> Reply:
-        return OK if arguments[0] == b"0" else Failure("ERR only database 0 exists: run one gateway per bucket")
+def _in_turn(keyspace: Keyspace, command: Command) -> Command:
+    async def run(arguments: Arguments) -> Reply:
+        async with keyspace.turn(arguments[0]):
+            return await command.run(arguments)
+
+    return command._replace(run=run)

@@ -1,21 +1,23 @@
 """`Connection`: the state of one client, the commands about that state, and the order in which commands run.
 
 Answers come in the order of the commands. Commands that arrive together run together as long as no two of them name the
-same key. One that names no key, such as `KEYS` or `HELLO`, runs alone.
+same key. One that names no key, such as `KEYS` or `HELLO`, runs alone; only `PUBLISH` runs together with its like.
 """
 
 import asyncio
-from collections.abc import AsyncIterator
 from functools import partial
+from typing import Protocol
 
 from crdtkv.errors import InvalidRequest
-from crdtkv.resp.arguments import integer, syntax_error
+from crdtkv.resp.arguments import syntax_error
 from crdtkv.resp.commands import Call, Commands, call_of
 from crdtkv.resp.introspection import REDIS_VERSION, describe_commands
-from crdtkv.resp.refusals import NO_PASSWORD
-from crdtkv.resp.replies import OK, Failure, Reply, encoded
+from crdtkv.resp.numbers import integer
+from crdtkv.resp.replies import OK, Failure, Pushes, Reply, Status, encoded
+from crdtkv.resp.subscriber import Subscriber
 from crdtkv.resp.table import Arguments, Command, Table
 from crdtkv.resp.transactions import Transactions
+from crdtkv.resp.users import DEFAULT_USER, Users
 
 #: The most commands of a connection that run together.
 TOGETHER_MAX = 64
@@ -26,66 +28,170 @@ _MODES_IN_EFFECT = {
     b"REPLY": (b"ON",),
     b"TRACKING": (b"OFF",),
 }
+_BEFORE_LOGIN = ("auth", "hello", "quit", "reset")
+_WHILE_SUBSCRIBED = ("subscribe", "psubscribe", "unsubscribe", "punsubscribe", "ping", "quit", "reset")
+_NO_AUTH = Failure("NOAUTH Authentication required.")
+
+
+class Outlet(Protocol):
+    """Where the answers go. `is_full` means that the client does not read them fast enough."""
+
+    is_full: bool
+
+    def send(self, data: bytes) -> None:
+        """Send bytes, or drop them if the client is gone."""
+
+    async def drain(self) -> None:
+        """Wait until the outlet is not full."""
+
+    def hang_up(self) -> None:
+        """Close the connection at once."""
 
 
 class Connection:
-    """One client. `number` is its id in this gateway."""
+    """One client. `number` is its id in this gateway; `is_known` tells whether it has logged in, or need not."""
 
-    def __init__(self, commands: Commands, number: int) -> None:
+    def __init__(self, users: Users, outlet: Outlet, number: int) -> None:
         self.number = number
         self.protocol = 2
         self.name = b""
-        self._library = {b"LIB-NAME": b"", b"LIB-VER": b""}
         self.has_quit = False
+        self._users = users
+        self._outlet = outlet
+        self._library = {b"LIB-NAME": b"", b"LIB-VER": b""}
         self._transactions = Transactions()
+        self._subscriber = Subscriber(users.channels, self._logged_in, self._push, outlet.hang_up)
+        self._become(DEFAULT_USER, users.anonymous)
+
+    async def run(self, arrived: list[Arguments]) -> None:
+        """Run commands, up to a `QUIT`, and send their answers."""
+        together: list[Call] = []
+        named: set[bytes] = set()
+        for words in arrived:
+            call = self._transactions.intercept(self._admitted(call_of(self._table, words)))
+            if together and not (isinstance(call, Call) and _may_join(call, together, named)):
+                await self._run(together)
+                together, named = [], set()
+            if not isinstance(call, Call):
+                self._outlet.send(encoded(call))
+                await self._outlet.drain()
+            elif call.keys or call.name == "publish":
+                together.append(call)
+                named.update(call.keys)
+            else:
+                await self._run([call])
+                if self.has_quit:
+                    return
+        if together:
+            await self._run(together)
+
+    def close(self) -> None:
+        """End the subscriptions."""
+        self._subscriber.clear()
+
+    async def _run(self, calls: list[Call]) -> None:
+        if len(calls) == 1:
+            self._outlet.send(encoded(await calls[0].run(), self.protocol))
+        else:
+            replies = await asyncio.gather(*[call.run() for call in calls])
+            self._outlet.send(b"".join([encoded(reply, self.protocol) for reply in replies]))
+        if self._outlet.is_full:
+            await self._outlet.drain()
+
+    def _admitted(self, call: Call | Failure) -> Call | Failure:
+        if not self.is_known and not (isinstance(call, Call) and call.name in _BEFORE_LOGIN):
+            return _NO_AUTH
+        if self._subscriber.count and self.protocol == 2 and isinstance(call, Call):
+            if call.name not in _WHILE_SUBSCRIBED:
+                return Failure(f"ERR Can't execute {call.name!r}: the connection is subscribed, and speaks RESP2")
+        return call
+
+    def _become(self, user: str, commands: Commands | None) -> None:
+        self._user, self._commands, self.is_known = user, commands, commands is not None
         self._table: Table = {
-            **commands.table,
+            **(commands.table if commands is not None else {}),
             **self._transactions.table,
+            **self._subscriber.table,
+            "auth": Command(self._auth, -2),
+            "acl": Command(self._acl, -2),
             "hello": Command(self._hello, -1),
+            "ping": Command(self._ping, -1),
+            "echo": Command(self._echo, 2),
+            "select": Command(self._select, 2),
+            "reset": Command(self._reset, 1),
             "quit": Command(self._quit, -1),
             "client": Command(self._client, -2),
         }
         self._table["command"] = Command(partial(describe_commands, self._table), -1)
 
-    async def answers(self, arrived: list[Arguments]) -> AsyncIterator[bytes]:
-        """Run commands, up to a `QUIT`; yield the encoded answers of each group."""
-        together: list[Call] = []
-        named: set[bytes] = set()
-        for words in arrived:
-            call = self._transactions.intercept(call_of(self._table, words))
-            keys = call.keys if isinstance(call, Call) else []
-            if together and (not keys or len(together) == TOGETHER_MAX or not named.isdisjoint(keys)):
-                yield await self._run(together)
-                together, named = [], set()
-            if not isinstance(call, Call):
-                yield encoded(call)
-            elif keys:
-                together.append(call)
-                named.update(keys)
-            else:
-                yield await self._run([call])
-                if self.has_quit:
-                    return
-        if together:
-            yield await self._run(together)
+    def _logged_in(self) -> Commands:
+        assert self._commands is not None
+        return self._commands
 
-    async def _run(self, calls: list[Call]) -> bytes:
-        replies = await asyncio.gather(*(call.run() for call in calls)) if calls[1:] else [await calls[0].run()]
-        return b"".join(encoded(reply, self.protocol) for reply in replies)
+    def _push(self, notice: Pushes) -> None:
+        if self._outlet.is_full:
+            self._outlet.hang_up()
+        else:
+            self._outlet.send(encoded(notice, self.protocol))
+
+    async def _auth(self, arguments: Arguments) -> Reply:
+        if len(arguments) > 2:
+            raise syntax_error()
+        if len(arguments) == 1 and not self._users.needs_password:
+            raise InvalidRequest("AUTH <password> called without any password configured for the default user")
+        user = arguments[0].decode(errors="replace") if arguments[1:] else DEFAULT_USER
+        commands = await self._users.login(user, arguments[-1])
+        if commands is None:
+            return Failure("WRONGPASS invalid username-password pair or user is disabled.")
+        if self._subscriber.count and commands is not self._commands:
+            raise InvalidRequest("a connection cannot change its user while it has subscriptions")
+        self._become(user, commands)
+        return OK
+
+    async def _acl(self, arguments: Arguments) -> Reply:
+        if [argument.upper() for argument in arguments] != [b"WHOAMI"]:
+            raise InvalidRequest("only ACL WHOAMI is supported: permissions are granted in access.yaml")
+        return self._user.encode()
 
     async def _hello(self, arguments: Arguments) -> Reply:
         protocol, options = integer(arguments[0]) if arguments else self.protocol, arguments[1:]
         if protocol not in (2, 3):
             return Failure("NOPROTO unsupported protocol version")
-        if b"AUTH" in map(bytes.upper, options[::2]):
-            raise InvalidRequest(f"AUTH is not supported: {NO_PASSWORD}")
-        if options:
-            if len(options) != 2 or options[0].upper() != b"SETNAME":
+        name, credentials = self.name, []
+        while options:
+            if options[0].upper() == b"AUTH" and len(options) >= 3:
+                credentials, options = options[1:3], options[3:]
+            elif options[0].upper() == b"SETNAME" and len(options) >= 2:
+                name, options = _checked_name(options[1]), options[2:]
+            else:
                 raise syntax_error()
-            self.name = _checked_name(options[1])
-        self.protocol = protocol
+        if credentials and (reply := await self._auth(credentials)) is not OK:
+            return reply
+        if not self.is_known:
+            return Failure("NOAUTH HELLO must be called with the client already authenticated, or with AUTH")
+        self.protocol, self.name = protocol, name
         server: dict[bytes, Reply] = {b"server": b"crdtkv", b"version": REDIS_VERSION.encode(), b"proto": protocol}
         return server | {b"id": self.number, b"mode": b"standalone", b"role": b"master", b"modules": []}
+
+    async def _ping(self, arguments: Arguments) -> Reply:
+        if arguments[1:]:
+            raise InvalidRequest("wrong number of arguments for 'ping' command")
+        if self._subscriber.count and self.protocol == 2:
+            return [b"pong", b"".join(arguments)]
+        return arguments[0] if arguments else Status("PONG")
+
+    async def _echo(self, arguments: Arguments) -> Reply:
+        return arguments[0]
+
+    async def _select(self, arguments: Arguments) -> Reply:
+        return OK if arguments[0] == b"0" else Failure("ERR only database 0 exists: run one gateway per bucket")
+
+    async def _reset(self, _: Arguments) -> Reply:
+        self._subscriber.clear()
+        self._transactions.reset()
+        self.protocol, self.name = 2, b""
+        self._become(DEFAULT_USER, self._users.anonymous)
+        return Status("RESET")
 
     async def _client(self, arguments: Arguments) -> Reply:
         match [arguments[0].upper(), *arguments[1:]]:
@@ -112,6 +218,13 @@ class Connection:
     async def _quit(self, _: Arguments) -> Reply:
         self.has_quit = True
         return OK
+
+
+def _may_join(call: Call, together: list[Call], named: set[bytes]) -> bool:
+    """Return whether a call may run beside others, which name these keys."""
+    if len(together) == TOGETHER_MAX:
+        return False
+    return bool(call.keys) and named.isdisjoint(call.keys) if named else call.name == "publish"
 
 
 def _checked_name(name: bytes) -> bytes:

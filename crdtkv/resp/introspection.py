@@ -5,10 +5,11 @@ It reports only what it knows. Figures of Redis that have no counterpart here, s
 
 import os
 import time
+from dataclasses import dataclass, field
 
 from crdtkv.client.client import Client
 from crdtkv.errors import InvalidRequest
-from crdtkv.resp.keys import TYPES
+from crdtkv.resp.keyspace import TYPES, Keyspace
 from crdtkv.resp.patterns import matcher
 from crdtkv.resp.replies import Reply, Status
 from crdtkv.resp.requests import COMMAND_BYTES_MAX
@@ -19,9 +20,15 @@ from crdtkv.version import VERSION
 REDIS_VERSION = "7.0.0"
 #: The most keys that `DBSIZE` counts: the cluster keeps no count by bucket, so it has to list them.
 COUNTED_MAX = 10_000
+CLIENTS_MAX = 10_000
 
 _SETTINGS = {
+    # Every write is logged and synced before it is acknowledged, and nothing takes periodic snapshots.
+    b"appendonly": b"yes",
+    b"appendfsync": b"always",
+    b"save": b"",
     b"databases": b"1",
+    b"maxclients": b"%d" % CLIENTS_MAX,
     b"maxmemory-policy": b"noeviction",
     b"notify-keyspace-events": b"",
     b"proto-max-bulk-len": b"%d" % COMMAND_BYTES_MAX,
@@ -29,14 +36,23 @@ _SETTINGS = {
 }
 
 
-class Introspection:
+@dataclass
+class Figures:
     """The figures of one gateway, which its connections keep up to date."""
 
-    def __init__(self, client: Client, bucket: str) -> None:
+    started_s: float = field(default_factory=time.monotonic)
+    connected: int = 0
+    connections_received: int = 0
+    commands_received: int = 0
+
+
+class Introspection:
+    """The commands about the gateway."""
+
+    def __init__(self, client: Client, bucket: str, figures: Figures) -> None:
         self._client = client
         self._bucket = bucket
-        self._started_s = time.monotonic()
-        self.connected = self.connections_received = self.commands_received = 0
+        self._figures = figures
         self.table: Table = {
             "info": Command(self._info, -1),
             "config": Command(self._config, -2),
@@ -54,13 +70,13 @@ class Introspection:
                 "datacenter": self._client.datacenter,
                 "bucket": self._bucket,
                 "process_id": os.getpid(),
-                "uptime_in_seconds": int(time.monotonic() - self._started_s),
+                "uptime_in_seconds": int(time.monotonic() - self._figures.started_s),
             },
-            "clients": {"connected_clients": self.connected},
+            "clients": {"connected_clients": self._figures.connected},
             "persistence": {"loading": 0},
             "stats": {
-                "total_connections_received": self.connections_received,
-                "total_commands_processed": self.commands_received,
+                "total_connections_received": self._figures.connections_received,
+                "total_commands_processed": self._figures.commands_received,
             },
             "replication": {"role": "master"},
             "cluster": {"cluster_enabled": 0},
@@ -81,8 +97,10 @@ class Introspection:
 
     async def _dbsize(self, _: Arguments) -> Reply:
         bucket, keys = self._client.bucket(self._bucket), set[str | bytes]()
+        level = Keyspace(bucket).level("set")
         for type_tag in TYPES:
-            keys.update([key async for key in bucket.keys_of(type_tag).range_keys(limit=COUNTED_MAX + 1)])
+            found = bucket.keys_of(type_tag).range_keys(limit=COUNTED_MAX + 1, consistency=level)
+            keys.update([key async for key in found])
             if len(keys) > COUNTED_MAX:
                 raise InvalidRequest(f"DBSIZE counts at most {COUNTED_MAX:,} keys: use `crdtkv stats` for an estimate")
         return len(keys)

@@ -1,80 +1,57 @@
 """Commands for keys of any type, and for finding keys."""
 
-import asyncio
-import math
 import re
-import time
-from functools import partial
+from collections.abc import AsyncIterator
 
 from crdtkv.client.client import Client
+from crdtkv.client.keys import Keys as KeysOfTypes
+from crdtkv.client.keys import each_key
+from crdtkv.client.scanning import FEW_KEYS
 from crdtkv.crdt.entry import Entry
-from crdtkv.errors import InvalidRequest
-from crdtkv.ids import MAX_KEY_BYTES, parse_identity
-from crdtkv.resp.arguments import ScanOptions, scan_options
-from crdtkv.resp.replies import Reply, Status
+from crdtkv.crdt.guards import EXISTS, guard_of
+from crdtkv.errors import GuardFailed, InvalidRequest, without_errors
+from crdtkv.ids import MAX_KEY_BYTES, key_bytes, parse_identity
+from crdtkv.resp.arguments import ScanOptions, scan_options, syntax_error
+from crdtkv.resp.keyspace import TYPES, Keyspace
+from crdtkv.resp.replies import OK, Reply, Status
 from crdtkv.resp.table import ALL_KEYS, NO_KEYS, Arguments, Table, reads, writes
-from crdtkv.resp.values import level_for, level_for_any_type
 
-#: The types of Redis, by type here.
-TYPES = {
-    "register": "string", "counter": "string", "set": "set", "hll": "string", "board": "zset", "map": "hash",
-}  # fmt: skip
 #: How many partitions one SCAN reads at most.
 SCAN_PARTITIONS = 64
+#: How many keys FLUSHDB finds before it deletes them.
+_FLUSHED_AT_ONCE = 1024
+_IS_THERE = guard_of(EXISTS, None, True)
 
 
 class Keys:
     """The commands for keys."""
 
-    def __init__(self, client: Client, bucket: str) -> None:
+    def __init__(self, client: Client, keyspace: Keyspace) -> None:
         self._client = client
-        self._name = bucket
-        self._kv = client.bucket(bucket)
+        self._keyspace = keyspace
+        self._scope = keyspace.bucket._scope
         self.table: Table = {
             "del": writes(-2, self._del, ALL_KEYS),
             "unlink": writes(-2, self._del, ALL_KEYS),
             "exists": reads(-2, self._exists, ALL_KEYS),
+            "touch": reads(-2, self._exists, ALL_KEYS),
             "type": reads(2, self._type),
-            "ttl": reads(2, partial(self._ttl, 1)),
-            "pttl": reads(2, partial(self._ttl, 1000)),
             "scan": reads(-2, self._scan, NO_KEYS),
             "keys": reads(2, self._keys, NO_KEYS),
+            "flushdb": writes(-1, self._flushdb, NO_KEYS),
         }
 
     async def _del(self, arguments: Arguments) -> Reply:
-        deleted = 0
-        for key in arguments:
-            types = await self._types_of(key)
-            for type_tag in types:
-                handle = self._kv.of_type(type_tag, key)
-                await handle.delete(consistency=level_for(handle._ref))
-            deleted += bool(types)
-        return deleted
+        async def one(key: bytes) -> bool:
+            return await delete(self._keyspace, key, await self._keyspace.types_of(key))
+
+        return sum(without_errors(await each_key(arguments, one)).values())
 
     async def _exists(self, arguments: Arguments) -> Reply:
-        return sum([bool(await self._types_of(key)) for key in arguments])
+        return sum([await self._keyspace.type_of(key) is not None for key in arguments])
 
     async def _type(self, arguments: Arguments) -> Reply:
-        types = await self._types_of(arguments[0])
-        return Status(TYPES[types[0]] if types else "none")
-
-    async def _ttl(self, units: int, arguments: Arguments) -> Reply:
-        for type_tag in await self._types_of(arguments[0]):
-            handle = self._kv.of_type(type_tag, arguments[0])
-            ends_s = (await handle.entry(consistency=level_for(handle._ref))).expires_at_s
-            return -1 if ends_s is None else max(0, math.ceil((ends_s - time.time()) * units))
-        return -2
-
-    async def _types_of(self, key: bytes) -> list[str]:
-        found = await asyncio.gather(*(self._has(type_tag, key) for type_tag in TYPES))
-        return [type_tag for type_tag, is_there in zip(TYPES, found, strict=True) if is_there]
-
-    async def _has(self, type_tag: str, key: bytes) -> bool:
-        handle = self._kv.of_type(type_tag, key)
-        level = level_for_any_type(handle._ref)
-        if type_tag in ("set", "board", "map"):
-            return bool(await handle._ref.query("size", (), level, None))
-        return (await handle.entry(consistency=level)).exists
+        return Status(TYPES.get(await self._keyspace.type_of(arguments[0]) or "", "none"))
 
     async def _scan(self, arguments: Arguments) -> Reply:
         """Read partitions until some keys are found; the cursor is the number of the next one."""
@@ -82,6 +59,10 @@ class Keys:
         partitions, start = self._client.topology.partitions, options.cursor
         if not 0 <= start < partitions:
             raise InvalidRequest("invalid cursor")
+        if start == 0:
+            few = [pair async for pair in self._with_prefix(options.pattern, FEW_KEYS + 1)]
+            if len(few) <= FEW_KEYS:
+                return [b"0", [*{key: None for type_tag, key in few if _is_wanted(options, type_tag, key)}]]
         found: dict[bytes, None] = {}
         partition = start
         while partition < min(partitions, start + SCAN_PARTITIONS) and len(found) < options.wanted:
@@ -90,22 +71,49 @@ class Keys:
         return [b"%d" % (partition if partition < partitions else 0), [*found]]
 
     async def _keys(self, arguments: Arguments) -> Reply:
-        found: dict[bytes, None] = {}
-        options = scan_options([b"0", b"MATCH", arguments[0]])
-        for partition in range(self._client.topology.partitions):
-            found |= dict.fromkeys(await self._in_partition(partition, options))
-        return [*found]
+        matches = scan_options([b"0", b"MATCH", arguments[0]]).matches
+        return [*{key: None async for _, key in self._with_prefix(arguments[0]) if matches(key)}]
+
+    async def _flushdb(self, arguments: Arguments) -> Reply:
+        if [argument.upper() for argument in arguments] not in ([], [b"SYNC"], [b"ASYNC"]):
+            raise syntax_error()
+        found: Arguments = []
+        async for _, key in self._with_prefix(b""):
+            found.append(key)
+            if len(found) == _FLUSHED_AT_ONCE:
+                await self._del(found)
+                found = []
+        await self._del(found)
+        return OK
+
+    async def _with_prefix(self, pattern: bytes, limit: int | None = None) -> AsyncIterator[tuple[str, bytes]]:
+        """Yield the types and keys that begin as a pattern does, which is also what a grant has to cover."""
+        keys, level = KeysOfTypes(self._scope, TYPES), self._keyspace.level("set")
+        async for key, entry in keys.scan(literal_prefix(pattern), limit=limit, consistency=level):
+            assert entry.state is not None
+            yield entry.state.type_tag, key_bytes(key)
 
     async def _in_partition(self, partition: int, options: ScanOptions) -> list[bytes]:
-        rows = await self._client.entries_in(partition, self._name, prefix=literal_prefix(options.pattern))
+        prefix, level = literal_prefix(options.pattern), self._keyspace.level("set")
+        rows = await self._client.entries_in(partition, self._scope.name, prefix=prefix, consistency=level)
         keys = [(parse_identity(identity), encoded) for identity, encoded in rows]
         return [
             key.key
             for key, encoded in keys
-            if TYPES.get(key.type_tag, "") in ((options.kind,) if options.kind else TYPES.values())
-            and options.matches(key.key)
-            and not Entry.from_bytes(encoded).is_tombstone
+            if _is_wanted(options, key.type_tag, key.key) and not Entry.from_bytes(encoded).is_tombstone
         ]
+
+
+async def delete(keyspace: Keyspace, key: bytes, types: list[str]) -> bool:
+    """Delete a key with these types; return whether it was this call that deleted it."""
+    if not types:
+        return False
+    await keyspace.delete(key, types[1:])
+    try:
+        await keyspace.write(keyspace.ref(types[0], key), "delete", [], _IS_THERE)
+    except GuardFailed:
+        return False
+    return True
 
 
 def literal_prefix(pattern: bytes) -> bytes:
@@ -113,3 +121,7 @@ def literal_prefix(pattern: bytes) -> bytes:
     literal = re.match(rb"(?:\\.|[^*?[\\])*", pattern, re.DOTALL)
     assert literal is not None
     return re.sub(rb"\\(.)", rb"\1", literal[0], flags=re.DOTALL)[:MAX_KEY_BYTES]
+
+
+def _is_wanted(options: ScanOptions, type_tag: str, key: bytes) -> bool:
+    return type_tag in TYPES and options.kind in ("", TYPES[type_tag]) and bool(options.matches(key))

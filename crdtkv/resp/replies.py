@@ -22,21 +22,30 @@ class Score(NamedTuple):
     number: float
 
 
-class Scored(NamedTuple):
-    """Members with their scores: a flat list in version 2, a list of pairs in version 3."""
+class Pairs(NamedTuple):
+    """Members with scores, or fields with values: a flat list in version 2, a list of pairs in version 3."""
 
-    pairs: list[tuple[bytes, float]]
+    pairs: list[tuple[bytes, Score | bytes]]
 
 
-Reply = Status | Failure | Score | Scored | int | bytes | list["Reply"] | set[bytes] | dict[bytes, "Reply"] | None
+class Pushes(NamedTuple):
+    """Notices of pub/sub, one after the other: lists in version 2, pushes in version 3."""
+
+    notices: list[list[bytes | int | None]]
+
+
+_Collection = Pairs | Pushes | list["Reply"] | set[bytes] | dict[bytes, "Reply"]
+Reply = Status | Failure | Score | int | bytes | _Collection | None
 OK = Status("OK")
 
 
 def encoded(reply: Reply, protocol: int = 2) -> bytes:
     """Return the bytes of an answer."""
+    if isinstance(reply, bytes):
+        return b"$%d\r\n%b\r\n" % (len(reply), reply)
+    if reply is OK:
+        return b"+OK\r\n"
     match reply:
-        case bytes():
-            return b"$%d\r\n%b\r\n" % (len(reply), reply)
         case Status(text) | Failure(text):
             return b"%b%b\r\n" % (b"+" if isinstance(reply, Status) else b"-", " ".join(text.split()).encode())
         case None:
@@ -53,14 +62,14 @@ def digits(score: float) -> bytes:
     return repr(score).removesuffix(".0").encode()
 
 
-def _encoded_collection(reply: Scored | list[Reply] | set[bytes] | dict[bytes, Reply], protocol: int) -> bytes:
+def _encoded_collection(reply: _Collection, protocol: int) -> bytes:
+    if isinstance(reply, Pushes):
+        return b"".join(_aggregate(b"*" if protocol == 2 else b">", len(one), one, protocol) for one in reply.notices)
     if isinstance(reply, list):
         return _aggregate(b"*", len(reply), reply, protocol)
     if isinstance(reply, set):
         return _aggregate(b"*" if protocol == 2 else b"~", len(reply), sorted(reply), protocol)
-    pairs: list[tuple[bytes, Reply]] = (
-        [*reply.items()] if isinstance(reply, dict) else [(member, Score(number)) for member, number in reply.pairs]
-    )
+    pairs: list[tuple[bytes, Reply]] = [*reply.items()] if isinstance(reply, dict) else [*reply.pairs]
     flat = (part for pair in pairs for part in pair)
     if protocol == 2:
         return _aggregate(b"*", 2 * len(pairs), flat, protocol)

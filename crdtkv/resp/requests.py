@@ -5,6 +5,7 @@ because a web page could otherwise send commands in its body to a gateway on loo
 """
 
 import re
+from collections import deque
 
 from crdtkv.errors import ProtocolError
 
@@ -16,6 +17,9 @@ LINE_BYTES_MAX = 64 * 1024
 _WORD = re.compile(rb"""\s*+([^\s"']*+)(?:"((?:\\.|[^"\\])*+)"|'((?:\\'|[^'])*+)')?(?=\s|\Z)""", re.DOTALL)
 _ESCAPE = re.compile(rb"\\(?:x([0-9a-fA-F]{2})|(.))", re.DOTALL)
 _CONTROL = {b"n": b"\n", b"r": b"\r", b"t": b"\t", b"b": b"\b", b"a": b"\a"}
+#: The most arguments, and bytes of one, that the fast path takes.
+_COUNTS = {b"*%d" % count: count for count in range(1, 65)}
+_LENGTHS = {b"$%d" % length: length for length in range(4097)}
 _HTTP = re.compile(rb"(?:post |host:|[a-z]+ [/*]\S* HTTP/\d)", re.IGNORECASE)
 
 
@@ -29,12 +33,31 @@ class Requests:
         self._arguments: list[bytes] = []
         self._size = 0
         self._missing = 0
+        #: Commands that precede the buffer.
+        self._ready: deque[list[bytes]] = deque()
+
+    @property
+    def held_bytes(self) -> int:
+        """The size of the incomplete command, once `take` has returned None."""
+        return len(self._buffer) - self._at + (self._size + len(self._arguments) if self._missing else 0)
 
     def feed(self, data: bytes) -> None:
         """Add received bytes."""
         del self._buffer[: self._at]
         self._at = 0
-        self._buffer += data
+        self._buffer += data if self._missing or self._buffer else self._split(data)
+
+    def _split(self, data: bytes) -> bytes:
+        """Parse the leading commands that are small, complete, and without line ends in arguments; return the rest."""
+        lines, at = data.split(b"\r\n"), 0
+        while count := _COUNTS.get(lines[at]):
+            end = at + 1 + 2 * count
+            arguments = lines[at + 2 : end : 2]
+            if end >= len(lines) or [*map(_LENGTHS.get, lines[at + 1 : end : 2])] != [*map(len, arguments)]:
+                break
+            self._ready.append(arguments)
+            at = end
+        return b"\r\n".join(lines[at:]) if at else data
 
     def take(self) -> list[bytes] | None:
         """Return the next command, None if it is not complete yet.
@@ -42,6 +65,10 @@ class Requests:
         Raises:
             ProtocolError: the bytes are malformed, or the command is too large.
         """
+        if self._ready:
+            return self._ready.popleft()
+        if self._at == len(self._buffer):
+            return None
         while not self._missing:
             line = self._line()
             if line is None:

@@ -1,89 +1,109 @@
-"""Sets, and counts of distinct elements."""
+"""Sets: add-wins sets. A member that a Python program stored as a number is found under its text."""
 
-from collections.abc import Callable
-from functools import partial
-from typing import Any
-
-from crdtkv.client.bucket import Bucket
-from crdtkv.resp.arguments import scan_options
+from crdtkv.errors import CrdtkvError
+from crdtkv.resp.arguments import count_of, drawn, random_options, scan_options, syntax_error
+from crdtkv.resp.keyspace import Guard, Keyspace
 from crdtkv.resp.replies import Reply
-from crdtkv.resp.table import ALL_KEYS, Arguments, Table, reads, writes
-from crdtkv.resp.values import ask_about, bytes_of, spellings, value_of
+from crdtkv.resp.table import TWO_KEYS, Arguments, Table, reads, rewrites, writes
+from crdtkv.resp.values import chunks, shown_member, spellings, stored
 
 
 class Sets:
-    """The commands for sets."""
+    """The commands for one set."""
 
-    def __init__(self, bucket: Bucket[Any]) -> None:
-        self._kv = bucket
+    def __init__(self, keyspace: Keyspace) -> None:
+        self._keyspace = keyspace
         self.table: Table = {
             "sadd": writes(-3, self._sadd),
             "srem": writes(-3, self._srem),
+            "spop": rewrites(-2, self._spop),
+            "smove": writes(4, self._smove, TWO_KEYS),
             "smembers": reads(2, self._smembers),
             "sismember": reads(3, self._sismember),
             "smismember": reads(-3, self._smismember),
             "scard": reads(2, self._scard),
+            "srandmember": reads(-2, self._srandmember),
             "sscan": reads(-3, self._sscan),
-            "sunion": reads(-2, partial(self._combined, set.union), ALL_KEYS),
-            "sinter": reads(-2, partial(self._combined, set.intersection), ALL_KEYS),
-            "sdiff": reads(-2, partial(self._combined, set.difference), ALL_KEYS),
         }
 
     async def _sadd(self, arguments: Arguments) -> Reply:
-        new = [*dict.fromkeys(arguments[1:])]
-        held = await self._held(arguments[0], new)
-        await self._kv.set(arguments[0]).add(*map(value_of, new))
-        return sum(not members for members in held)
+        key, names = arguments[0], [*dict.fromkeys(arguments[1:])]
+        held, guard = await self._held(key, names)
+        # A member that exists is added again, so that it survives a concurrent removal elsewhere.
+        members = [found[0] if found else stored(name) for name, found in zip(names, held, strict=True)]
+        await self._write(key, "add", members, guard)
+        return held.count([])
 
     async def _srem(self, arguments: Arguments) -> Reply:
-        held = await self._held(arguments[0], [*dict.fromkeys(arguments[1:])])
-        if gone := [member for members in held for member in members]:
-            await self._kv.set(arguments[0])._ref.write("remove", [*gone], None, None)
+        held, guard = await self._held(arguments[0], [*dict.fromkeys(arguments[1:])])
+        await self._write(arguments[0], "remove", [member for members in held for member in members], guard)
         return sum(map(bool, held))
 
-    async def _smembers(self, arguments: Arguments) -> set[bytes]:
-        return set(map(bytes_of, await self._kv.set(arguments[0]).members()))
+    async def _spop(self, arguments: Arguments) -> Reply:
+        key, *options = arguments
+        if options[1:]:
+            raise syntax_error()
+        count = count_of(options[0]) if options else None
+        names = drawn([*await members_of(self._keyspace, key)], count)
+        while names:
+            held, guard = await self._held(key, names)
+            if all(held):
+                await self._write(key, "remove", [member for members in held for member in members], guard)
+                break
+            names = drawn([*await members_of(self._keyspace, key)], count)
+        return set(names) if options else next(iter(names), None)
+
+    async def _smove(self, arguments: Arguments) -> Reply:
+        source, destination, name = arguments
+        [members], guard = await self._held(source, [name])
+        if members or await self._keyspace.size("set", source):
+            await self._keyspace.size("set", destination)
+        if members and source != destination:
+            await self._write(source, "remove", members, guard)
+            try:
+                await self._write(destination, "add", members, None)
+            except CrdtkvError as error:
+                if not error.maybe_applied:
+                    await self._write(source, "add", members, None)
+                raise
+        return int(bool(members))
+
+    async def _smembers(self, arguments: Arguments) -> Reply:
+        return await members_of(self._keyspace, arguments[0])
 
     async def _sismember(self, arguments: Arguments) -> Reply:
-        return int(any(await self._held(arguments[0], arguments[1:])))
+        return (await self._smismember(arguments))[0]
 
-    async def _smismember(self, arguments: Arguments) -> Reply:
-        return [int(bool(members)) for members in await self._held(arguments[0], arguments[1:])]
+    async def _smismember(self, arguments: Arguments) -> list[Reply]:
+        held, _ = await self._held(arguments[0], arguments[1:])
+        return [int(bool(members)) for members in held]
 
     async def _scard(self, arguments: Arguments) -> Reply:
-        return await self._kv.set(arguments[0]).size()
+        return await self._keyspace.size("set", arguments[0])
+
+    async def _srandmember(self, arguments: Arguments) -> Reply:
+        count, _ = random_options(arguments[1:])
+        names = drawn([*await members_of(self._keyspace, arguments[0])], count)
+        return next(iter(names), None) if count is None else [*names]
 
     async def _sscan(self, arguments: Arguments) -> Reply:
         """Return all matching members as one page, as Redis does for a small set."""
-        matches = scan_options(arguments[1:]).matches
-        return [b"0", [*filter(matches, sorted(await self._smembers(arguments)))]]
+        members = await members_of(self._keyspace, arguments[0])
+        matches = scan_options(arguments[1 : None if members else 2]).matches
+        return [b"0", [*filter(matches, sorted(members))]]
 
-    async def _combined(self, combine: Callable[..., set[bytes]], arguments: Arguments) -> Reply:
-        found = await self._smembers(arguments)
-        for key in arguments[1:]:
-            found = combine(found, await self._smembers([key]))
-        return found
-
-    async def _held(self, key: bytes, names: Arguments) -> list[list[bytes]]:
+    async def _held(self, key: bytes, names: Arguments) -> tuple[list[list[bytes]], Guard]:
         """Return for each name the encoded members of the set that Redis shows as that name."""
         spelled = [spellings(name) for name in names]
-        has = iter(await ask_about(self._kv.set(key)._ref, "has", [one for members in spelled for one in members]))
-        return [[member for member in members if next(has)] for members in spelled]
+        found, guard = await self._keyspace.about("set", key, "has", [one for members in spelled for one in members])
+        has = iter(found)
+        return [[member for member in members if next(has)] for members in spelled], guard
+
+    async def _write(self, key: bytes, operation: str, members: list[bytes], guard: Guard) -> None:
+        await self._keyspace.write_each(self._keyspace.ref("set", key), operation, chunks(members), guard)
 
 
-class DistinctCounts:
-    """The commands for counts of distinct elements."""
-
-    def __init__(self, bucket: Bucket[Any]) -> None:
-        self._kv = bucket
-        self.table: Table = {"pfadd": writes(-3, self._pfadd), "pfcount": reads(-2, self._pfcount, ALL_KEYS)}
-
-    async def _pfadd(self, arguments: Arguments) -> Reply:
-        sketch = self._kv.hll(arguments[0])
-        before = await sketch.count()
-        await sketch.add(*map(value_of, arguments[1:]))
-        return int(await sketch.count() != before)
-
-    async def _pfcount(self, arguments: Arguments) -> Reply:
-        first, *others = arguments
-        return await self._kv.hll(first).count_union(*others)
+async def members_of(keyspace: Keyspace, key: bytes) -> set[bytes]:
+    """Return the members of a set. Raises `WrongType`."""
+    state = await keyspace.whole("set", key)
+    return set() if state is None else set(map(shown_member, state.members))

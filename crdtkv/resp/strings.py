@@ -1,93 +1,300 @@
-"""Strings: registers, and counters for `INCR` and its kin."""
+"""Strings: registers. A key that only `INCR` and its kin have written is a counter (`counters`), and reads the same.
+
+A register hides a counter of the same name. So whatever ends a register, or gives it an expiry, deletes that counter.
+`SET` without conditions is a plain write. All that depends on the old value is a conditional write.
+"""
 
 import asyncio
 import contextlib
-import time
+from collections.abc import Callable
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
-from crdtkv.client.bucket import Bucket
-from crdtkv.errors import Forbidden, InvalidRequest, without_errors
-from crdtkv.resp.arguments import integer, pairs, syntax_error
+from crdtkv.client.entry import ValueEntry
+from crdtkv.client.keys import MANY_IN_FLIGHT, each_key
+from crdtkv.crdt.guards import STATE, guard_of
+from crdtkv.encoding.cbor import MAX_VALUE_BYTES
+from crdtkv.errors import CrdtkvError, Forbidden, ValueTooLarge, without_errors
+from crdtkv.quorum.level import ONE
+from crdtkv.resp.arguments import count_of, pairs, syntax_error
+from crdtkv.resp.expiry import UNITS, expire, persist, positive_ttl_s
+from crdtkv.resp.keyspace import Keyspace, WrongType, attempts, others
+from crdtkv.resp.numbers import integer
 from crdtkv.resp.replies import OK, Reply
-from crdtkv.resp.table import ALL_KEYS, Arguments, Table, reads, writes
-from crdtkv.resp.values import bytes_of, level_for, value_of
+from crdtkv.resp.table import ALL_KEYS, Arguments, Table, reads, rewrites, writes
+from crdtkv.resp.values import chunks, shown_value, stored, value_of
 
-#: The options of `SET` that give an expiry: the units in a second, and whether it is a Unix time.
-_EXPIRIES = {b"EX": (1, False), b"PX": (1000, False), b"EXAT": (1, True), b"PXAT": (1000, True)}
-#: The most keys that one `MGET` reads at a time.
-_READS_MAX = 256
+_NOT_REGISTERS = others("register")
+_NO_BYTES = "the bytes of a HyperLogLog cannot be read or changed: use PFCOUNT"
+
+
+class Lifetime(NamedTuple):
+    """The expiry of a string that is written: seconds (None: the bucket's default), or that of the old value."""
+
+    ttl_s: float | None = None
+    keeps: bool = False
+
+
+KEPT = Lifetime(keeps=True)
 
 
 class Strings:
     """The commands for strings."""
 
-    def __init__(self, bucket: Bucket[Any]) -> None:
-        self._kv = bucket
+    def __init__(self, keyspace: Keyspace) -> None:
+        self._keyspace = keyspace
+        self._kv = keyspace.bucket
         self.table: Table = {
             "get": reads(2, self._get),
             "mget": reads(-2, self._mget, ALL_KEYS),
             "strlen": reads(2, self._strlen),
+            "getrange": reads(4, self._getrange),
             "set": writes(-3, self._set),
             "setex": writes(4, partial(self._setex, b"EX")),
             "psetex": writes(4, partial(self._setex, b"PX")),
+            "setnx": writes(3, self._setnx),
             "mset": writes(-3, self._mset, (1, -1, 2)),
-            "incr": writes(2, partial(self._incr, 1)),
-            "decr": writes(2, partial(self._incr, -1)),
-            "incrby": writes(3, partial(self._incr, 1)),
-            "decrby": writes(3, partial(self._incr, -1)),
+            "msetnx": writes(-3, self._msetnx, (1, -1, 2)),
+            "getset": writes(3, self._getset),
+            "getex": writes(-2, self._getex),
+            "getdel": rewrites(2, self._getdel),
+            "append": rewrites(3, self._append),
+            "setrange": rewrites(4, self._setrange),
         }
 
+    async def rewrite(
+        self, key: bytes, change: Callable[[bytes | None], bytes | None], life: Lifetime = KEPT, replaces: bool = False
+    ) -> bytes | None:
+        """Atomically replace a string by the result of `change`, unless that is None; return the old string.
+
+        With `replaces`, a value of another type counts as an empty string; otherwise it raises `WrongType`.
+        """
+        entry = await self._kv.entry(key)
+        async for _ in attempts():
+            found: dict[str, Any] = {"register": entry.state}
+            if not entry.exists:
+                found = await self._keyspace.states(key, _NOT_REGISTERS)
+            old = b"" if replaces and found else _string_in(found)
+            new = change(old)
+            if new is None:
+                break
+            ttl_s, keeps = _written_ttl_s(life.ttl_s), life.keeps and entry.exists
+            if life.keeps and found and not entry.exists:
+                first = next(iter(found))
+                ttl_s = await self._kv.of_type(first, key).ttl(consistency=self._keyspace.level(first)) or 0
+            result = await self._kv.put_if_unchanged(key, value_of(new), entry, ttl=ttl_s, keep_ttl=keeps)
+            if result.applied:
+                await self._arrived(key, result.entry)
+                await self._keyspace.delete(key, [tag for tag in found if tag not in ("register", "counter")])
+                await self._finish(key, ["counter"] if life.ttl_s is not None or not entry.exists else [], life.ttl_s)
+                break
+            entry = _newer(entry, result.entry)
+        return old
+
     async def _get(self, arguments: Arguments) -> bytes | None:
-        entry = await self._kv.entry(arguments[0])
-        if entry.exists:
-            return bytes_of(entry.value)
-        counter = self._kv.counter(arguments[0])
-        count = await counter.entry(consistency=level_for(counter._ref))
-        return bytes_of(count.value) if count.exists else None
+        keyspace, key = self._keyspace, arguments[0]
+        state = keyspace.shown(await keyspace.reading("register", key))
+        if state is not None:
+            return shown_value(state)
+        # The register is read again, because it may have replaced the counter in the meantime.
+        found = await keyspace.states(key, _NOT_REGISTERS)
+        return _string_in(found or await keyspace.states(key, ["register"]))
 
     async def _mget(self, arguments: Arguments) -> Reply:
-        values: list[Reply] = []
-        for start in range(0, len(arguments), _READS_MAX):
-            values += await asyncio.gather(*(self._get([key]) for key in arguments[start : start + _READS_MAX]))
-        return values
+        keyspace, found = self._keyspace, dict[bytes, bytes]()
+        for type_tag in ("register", "counter", "hll"):
+            for keys in chunks([key for key in dict.fromkeys(arguments) if key not in found], MANY_IN_FLIGHT):
+                entries = await asyncio.gather(*[keyspace.reading(type_tag, key) for key in keys])
+                for key, state in zip(keys, map(keyspace.shown, entries), strict=True):
+                    if state is not None:
+                        found[key] = _string_in({type_tag: state}) or b""
+        return [found.get(key) for key in arguments]
 
     async def _strlen(self, arguments: Arguments) -> Reply:
         return len(await self._get(arguments) or b"")
 
+    async def _getrange(self, arguments: Arguments) -> Reply:
+        first, last = integer(arguments[1]), integer(arguments[2])
+        text = await self._get(arguments) or b""
+        start, end = (max(0, index + len(text)) if index < 0 else index for index in (first, last))
+        return b"" if last < first < 0 else text[start : end + 1]
+
     async def _set(self, arguments: Arguments) -> Reply:
+        if len(arguments) == 2:
+            await self._put(arguments[0], stored(arguments[1]), None)
+            return OK
         key, value, *options = arguments
-        ttl = _ttl(options) if options else None
-        await self._kv.put(key, value_of(value), ttl=ttl)
-        if ttl is not None:
-            # The string hides a counter of the same name only until it expires.
-            counter = self._kv.counter(key)
-            level = level_for(counter._ref)
-            with contextlib.suppress(Forbidden):  # a gateway that may only write cannot look
-                if (await counter.entry(consistency=level)).exists:
-                    await counter.delete(consistency=level)
-        return OK
+        flags, ttl_s = _options(options, (b"NX", b"XX", b"GET", b"KEEPTTL"))
+        if not flags:
+            await self._put(key, stored(value), _checked(ttl_s))
+            return OK
+        life = Lifetime(_checked(ttl_s), b"KEEPTTL" in flags)
+        if b"NX" in flags:
+            old = await self._create(key, value, life.ttl_s, b"GET" in flags)
+            return old if b"GET" in flags else OK if old is None else None
+        async with self._keyspace.turn(key):
+            must_exist = b"XX" in flags
+            old = await self.rewrite(
+                key, lambda old: None if must_exist and old is None else value, life, b"GET" not in flags
+            )
+        return old if b"GET" in flags else None if must_exist and old is None else OK
 
     async def _setex(self, unit: bytes, arguments: Arguments) -> Reply:
         key, duration, value = arguments
         return await self._set([key, value, unit, duration])
 
+    async def _setnx(self, arguments: Arguments) -> Reply:
+        return int(await self._create(arguments[0], arguments[1], None, False) is None)
+
+    async def _getset(self, arguments: Arguments) -> Reply:
+        return await self._set([*arguments, b"GET"])
+
     async def _mset(self, arguments: Arguments) -> Reply:
-        without_errors(await self._kv.put_many({key: value_of(value) for key, value in pairs(arguments)}))
+        values = {key: stored(value) for key, value in pairs(arguments)}
+        without_errors(await each_key(values, lambda key: self._put(key, values[key], None)))
         return OK
 
-    async def _incr(self, sign: int, arguments: Arguments) -> Reply:
-        key, amount = arguments[0], integer(arguments[1]) if len(arguments) > 1 else 1
-        if await self._kv.exists(key):
-            raise InvalidRequest("this key was written with SET and cannot be incremented: DEL it first")
-        return await self._kv.counter(key).increment(sign * amount)
+    async def _msetnx(self, arguments: Arguments) -> Reply:
+        """Claim the keys in the order of their names, so that one of several overlapping commands gets all of its."""
+        values, claimed = dict(pairs(arguments)), {}
+        for key, value in values.items():
+            stored(value)
+            if await self._keyspace.type_of(key) is not None:
+                return 0
+        for key in sorted(values):
+            result = await self._kv.put_if_absent(key, value_of(values[key]))
+            if not result.applied:
+                for mine, entry in claimed.items():
+                    await self._kv.delete_if_unchanged(mine, entry)
+                return 0
+            claimed[key] = result.entry
+        for key, entry in claimed.items():
+            await self._arrived(key, entry)
+        return 1
+
+    async def _getex(self, arguments: Arguments) -> Reply:
+        key, (flags, duration) = arguments[0], _options(arguments[1:], (b"PERSIST",))
+        value = await self._get(arguments)
+        if value is not None and flags:
+            await persist(self._keyspace, key)
+        elif value is not None and (ttl_s := _checked(duration)) is not None:
+            await expire(self._keyspace, key, await self._keyspace.types_of(key), ttl_s)
+        return value
+
+    async def _getdel(self, arguments: Arguments) -> Reply:
+        keyspace, key = self._keyspace, arguments[0]
+        entry = await self._kv.entry(key)
+        async for _ in attempts():
+            if entry.state is None or not entry.exists:
+                break
+            await keyspace.clear(key, ["counter"])
+            result = await self._kv.delete_if_unchanged(key, entry)
+            if result.applied:
+                await self._arrived(key, result.entry)
+                return shown_value(entry.state)
+            entry = _newer(entry, result.entry)
+        found = await keyspace.states(key, _NOT_REGISTERS)
+        if "counter" in found:
+            await keyspace.write(keyspace.ref("counter", key), "delete", [], guard_of(STATE, None, found["counter"]))
+        return _string_in(found)
+
+    async def _append(self, arguments: Arguments) -> Reply:
+        key, tail = arguments
+        return len(await self.rewrite(key, lambda old: (old or b"") + tail) or b"") + len(tail)
+
+    async def _setrange(self, arguments: Arguments) -> Reply:
+        key, start, part = arguments[0], count_of(arguments[1]), arguments[2]
+        if not part:
+            return await self._strlen(arguments)
+        end = start + len(part)
+        if end > MAX_VALUE_BYTES:
+            raise ValueTooLarge(end, MAX_VALUE_BYTES)
+        old = await self.rewrite(key, lambda old: (old or b"")[:start].ljust(start, b"\0") + part + (old or b"")[end:])
+        return max(end, len(old or b""))
+
+    async def _put(self, key: bytes, encoded: bytes, ttl_s: float | None) -> None:
+        """Write a string, and delete the values of other types.
+
+        A key that was a string has none. One replica is asked about that beside the write, which is much cheaper than
+        reading all other types. If it already shows this write, the other types are read.
+        """
+        keyspace = self._keyspace
+        before = keyspace.reading("register", key, ONE)
+        try:
+            written = await keyspace.ref("register", key).change(
+                "put", [encoded], None, None, ttl=_written_ttl_s(ttl_s)
+            )
+        except BaseException:
+            before.cancel()
+            raise
+        with contextlib.suppress(Forbidden):  # a user who may only write cannot look
+            state = keyspace.shown(await before)
+            if state is None or state.newest() >= written.timestamp:
+                await self._finish(key, _NOT_REGISTERS, ttl_s)
+            elif ttl_s is not None:
+                await self._finish(key, ["counter"], ttl_s)
+
+    async def _create(self, key: bytes, value: bytes, ttl_s: float | None, gets: bool) -> bytes | None:
+        """Write a string unless the key exists; return the old value, None if there was none."""
+        found = await self._keyspace.states(key, _NOT_REGISTERS)
+        if found:
+            return await self._get([key]) or b"" if gets else b""
+        result = await self._kv.put_if_absent(key, value_of(value), ttl=_written_ttl_s(ttl_s))
+        if result.applied:
+            await self._arrived(key, result.entry)
+            await self._finish(key, ["counter"], ttl_s)
+            return None
+        return _string_in({"register": result.entry.state})
+
+    async def _arrived(self, key: bytes, decided: ValueEntry[Any]) -> None:
+        """Wait a few seconds at most until a conditional write can be read here: another data center may decide it."""
+        with contextlib.suppress(CrdtkvError):  # the write has been applied in any case
+            async for _ in attempts():
+                if (await self._kv.entry(key)).context.seen.descends(decided.context.seen):
+                    break
+
+    async def _finish(self, key: bytes, replaced: list[str], ttl_s: float | None) -> None:
+        """Delete what a new string replaces, and the string itself if its expiry lies in the past."""
+        await self._keyspace.clear(key, replaced)
+        if ttl_s is not None and ttl_s <= 0:
+            await self._keyspace.delete(key, ["register"])
 
 
-def _ttl(options: Arguments) -> float:
-    """Return the seconds to live that the options of `SET` give; a time in the past gives the shortest."""
-    if len(options) != 2 or options[0].upper() not in _EXPIRIES:
+def _newer(read: ValueEntry[Any], decided: ValueEntry[Any]) -> ValueEntry[Any]:
+    """Return the entry for the next attempt: the deciding data center may not have received a local write yet."""
+    return read if read.exists and not decided.context.seen.descends(read.context.seen) else decided
+
+
+def _string_in(found: dict[str, Any]) -> bytes | None:
+    """Return the string among the values of a key. Raises `WrongType`."""
+    for type_tag in ("register", "counter"):
+        if type_tag in found:
+            return shown_value(found[type_tag])
+    if found:
+        raise WrongType(_NO_BYTES) if "hll" in found else WrongType()
+    return None
+
+
+def _options(options: Arguments, allowed: tuple[bytes, ...]) -> tuple[set[bytes], tuple[bytes, bytes] | None]:
+    """Parse the options of `SET` or `GETEX`; return the flags, and the unit and number of the expiry."""
+    flags: set[bytes] = set()
+    duration = None
+    while options:
+        option, options = options[0].upper(), options[1:]
+        if option in UNITS and options and (duration is None or duration[0] == option):
+            duration, options = (option, options[0]), options[1:]
+        elif option in allowed:
+            flags.add(option)
+        else:
+            raise syntax_error()
+    if flags >= {b"NX", b"XX"} or (duration and flags & {b"KEEPTTL", b"PERSIST"}):
         raise syntax_error()
-    (units, is_absolute), number = _EXPIRIES[options[0].upper()], integer(options[1])
-    if number <= 0:
-        raise InvalidRequest("invalid expire time in 'set' command")
-    return max(0.001, number / units - (time.time() if is_absolute else 0))
+    return flags, duration
+
+
+def _checked(duration: tuple[bytes, bytes] | None) -> float | None:
+    return None if duration is None else positive_ttl_s(*duration)
+
+
+def _written_ttl_s(ttl_s: float | None) -> float | None:
+    return None if ttl_s is None else max(0.001, ttl_s)

@@ -12,6 +12,7 @@ Positions = tuple[int, int, int]
 
 NO_KEYS: Positions = (0, 0, 0)
 ONE_KEY: Positions = (1, 1, 1)
+TWO_KEYS: Positions = (1, 2, 1)
 ALL_KEYS: Positions = (1, -1, 1)
 
 
@@ -22,6 +23,8 @@ class Command(NamedTuple):
     arity: int
     keys: Positions = NO_KEYS
     flag: str = ""
+    #: Whether calls with the same first key wait for each other (`Keyspace.turn`).
+    takes_turns: bool = False
 
     def takes(self, count: int) -> bool:
         """Return whether the command takes so many arguments, not counting its name."""
@@ -45,3 +48,8 @@ def reads(arity: int, run: Handler, keys: Positions = ONE_KEY) -> Command:
 def writes(arity: int, run: Handler, keys: Positions = ONE_KEY) -> Command:
     """Return a command that may write."""
     return Command(run, arity, keys, "write")
+
+
+def rewrites(arity: int, run: Handler) -> Command:
+    """Return a command of one key whose every call changes what the next one reads."""
+    return Command(run, arity, ONE_KEY, "write", takes_turns=True)

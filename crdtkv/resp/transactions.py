@@ -12,6 +12,7 @@ from crdtkv.resp.table import Arguments, Command, Table
 #: The most memory of one queue; each argument counts as `_ARGUMENT_BYTES` more than it has.
 QUEUE_BYTES_MAX = 64 * 1024 * 1024
 _ARGUMENT_BYTES = 100
+_NOT_QUEUED = ("auth", "hello", "subscribe", "psubscribe", "unsubscribe", "punsubscribe")
 
 
 class Transactions:
@@ -29,8 +30,10 @@ class Transactions:
 
     def intercept(self, call: Call | Failure) -> Call | Status | Failure:
         """Return a call that is to run now, or the answer to one that was queued or refused."""
-        if self._queue is None or (isinstance(call, Call) and call.name in (*self.table, "quit")):
+        if self._queue is None or (isinstance(call, Call) and call.name in (*self.table, "quit", "reset")):
             return call
+        if isinstance(call, Call) and call.name in _NOT_QUEUED:
+            call = Failure(f"ERR {call.name.upper()} is not allowed in a transaction")
         if isinstance(call, Call):
             self._bytes += sum(map(len, call.arguments)) + _ARGUMENT_BYTES * (1 + len(call.arguments))
             if self._bytes <= QUEUE_BYTES_MAX:
@@ -39,6 +42,10 @@ class Transactions:
             call = Failure(f"ERR a transaction must not exceed {QUEUE_BYTES_MAX} bytes")
         self._is_aborted = True
         return call
+
+    def reset(self) -> None:
+        """Forget the open transaction, if there is one."""
+        self._queue = None
 
     async def _multi(self, _: Arguments) -> Reply:
         if self._queue is not None:

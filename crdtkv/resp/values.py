@@ -4,13 +4,13 @@ import contextlib
 from typing import Any, TypeVar
 
 from crdtkv.client.codecs import CBOR
-from crdtkv.client.value_ref import Level, ValueRef
 from crdtkv.client.values import element_bytes, element_value
+from crdtkv.client.values import value_of as value_in
+from crdtkv.crdt.causal import CausalState
 from crdtkv.crdt.dotted import MAX_ELEMENTS
 from crdtkv.encoding import cbor, strict_json
 from crdtkv.encoding.json_text import json_text
 from crdtkv.errors import CrdtkvError
-from crdtkv.quorum.level import LOCAL_QUORUM
 
 #: The first bytes of numbers, lists, true, false and null.
 _JSON_STARTS = b"-0123456789[tfn"
@@ -38,8 +38,8 @@ def bytes_of(value: Any) -> bytes:
     return json_text(value).encode()
 
 
-def stored_member(argument: bytes) -> bytes:
-    """Return the encoding under which the gateway stores a member."""
+def stored(argument: bytes) -> bytes:
+    """Return the encoding under which the gateway stores a value or member."""
     return element_bytes(value_of(argument), CBOR)
 
 
@@ -50,7 +50,7 @@ def shown_member(member: bytes) -> bytes:
 
 def spellings(argument: bytes) -> list[bytes]:
     """Return the encodings of the members that are shown as `argument`: Python programs store more than text."""
-    found = {stored_member(argument): None, cbor.encode_value(argument): None}
+    found = {stored(argument): None, cbor.encode_value(argument): None}
     if argument[:1] in _JSON_STARTS:
         with contextlib.suppress(ValueError, CrdtkvError):
             member = cbor.encode_value(strict_json.loads(argument.decode()))
@@ -59,24 +59,11 @@ def spellings(argument: bytes) -> list[bytes]:
     return [*found]
 
 
-def level_for_any_type(value: ValueRef) -> Level:
-    """Return the gateway's level, or `LOCAL_QUORUM` in place of `LINEARIZABLE`, which only registers support."""
-    return LOCAL_QUORUM if value.scope.level(None).is_linearizable else None
-
-
-def level_for(value: ValueRef) -> Level:
-    """Return the level for a value that a command on strings, or on keys of any type, reads or deletes."""
-    return None if value.type_tag == "register" else level_for_any_type(value)
+def shown_value(state: CausalState) -> bytes:
+    """Return a string, a counter or a field of a hash as Redis shows it."""
+    return bytes_of(value_in(state, None))
 
 
 def chunks(items: list[T], size: int = MAX_ELEMENTS) -> list[list[T]]:
     """Divide members or fields into the lists that one request can carry."""
     return [items[start : start + size] for start in range(0, len(items), size)]
-
-
-async def ask_about(collection: ValueRef, kind: str, names: list[bytes]) -> list[Any]:
-    """Return the answers to a query about any number of members or fields."""
-    found: list[Any] = []
-    for some in chunks(names):
-        found += await collection.query(kind, some, None, None)
-    return found

@@ -2,7 +2,6 @@
 
 import asyncio
 import shutil
-import signal
 from collections.abc import AsyncIterator
 
 import pytest
@@ -12,27 +11,25 @@ from redis.asyncio import Redis
 
 from crdtkv import Client, InvalidRequest
 from crdtkv.local.cluster import LocalCluster
-from crdtkv.local.ports import free_ports
 from crdtkv.resp import introspection
 
-from .program import start
-from .waiting import eventually
+from .redis_gateways import Wire, gateway
+from .waiting import PATIENCE_S, eventually
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="session")
 async def redis(cluster: LocalCluster) -> AsyncIterator[Redis]:
-    [port] = free_ports(1)
-    process = await start("redis", "--port", str(port), "--dc", "eu", cwd=cluster.directory)
-    assert process.stdout is not None
-    async with asyncio.timeout(60):
-        assert b"redis-cli" in await process.stdout.readline()
-    async with Redis(port=port, decode_responses=True, protocol=2) as client:
+    async with gateway(cluster) as port, Redis(port=port, decode_responses=True, protocol=2) as client:
         yield client
-    process.send_signal(signal.SIGINT)
-    _, errors = await process.communicate()
-    assert (process.returncode, errors) == (0, b"")
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="session")
+async def beside(cluster: LocalCluster) -> AsyncIterator[Redis]:
+    """A second gateway of the same data center."""
+    async with gateway(cluster) as port, Redis(port=port, decode_responses=True, protocol=3) as client:
+        yield client
 
 
 async def test_strings_are_values_of_the_cluster(redis: Redis, eu: Client, us: Client) -> None:
@@ -58,8 +55,7 @@ async def test_numbers_count(redis: Redis, us: Client) -> None:
     assert await redis.get("r:views") == "9"
     assert await eventually(us.counter("r:views").value, lambda count: count == 9) == 9
     await redis.set("r:text", "5")
-    with pytest.raises(ResponseError, match="written with SET"):
-        await redis.incr("r:text")
+    assert (await redis.incr("r:text"), await redis.get("r:text")) == (6, "6")
 
 
 async def test_collections(redis: Redis, eu: Client) -> None:
@@ -166,7 +162,7 @@ async def test_the_gateway_tells_the_truth_about_itself(redis: Redis) -> None:
 
 
 async def test_dbsize_counts_each_key_once_or_refuses(eu: Client, monkeypatch: pytest.MonkeyPatch) -> None:
-    dbsize = introspection.Introspection(eu, "carts").table["dbsize"].run
+    dbsize = introspection.Introspection(eu, "carts", introspection.Figures()).table["dbsize"].run
     carts, before = eu.bucket("carts"), await dbsize([])
     await asyncio.gather(carts.put("size:1", 1), carts.set("size:1").add(1), carts.board("size:2").set(1, 1))
     assert await dbsize([]) == before + 2
@@ -197,12 +193,10 @@ async def test_a_pipeline_keeps_the_order_of_each_key(redis: Redis) -> None:
 
 async def test_what_is_refused_says_what_to_do_instead(redis: Redis) -> None:
     for command, reason in (
-        (("SUBSCRIBE", "x"), "crdtkv watch"),
-        (("EXPIRE", "x", "1"), "SET … EX"),
-        (("SET", "x", "1", "NX"), "NX is not supported"),
+        (("WATCH", "x"), "WATCH is not supported: transactions are not isolated"),
+        (("EVAL", "return 1", "0"), "EVAL is not supported: there are no scripts"),
         (("SET", "x", "1", "EX", "0"), "invalid expire time"),
-        (("SET", "x", "1", "EX", "9", "nx"), "NX is not supported"),
-        (("ZADD", "x", "CH", "GT", "1", "m"), "GT is not supported"),
+        (("ZADD", "x", "inf", "m"), "use a large number"),
         (("LPUSH", "x", "1"), "LPUSH is not supported: there are no lists"),
         (("SCAN", "-1"), "invalid cursor"),
         (("NOPE",), "unknown command 'nope'"),
@@ -237,9 +231,68 @@ async def test_a_transaction_is_a_queued_batch(redis: Redis) -> None:
     assert [line.split()[0] for line in answers] == ["-ERR", "+OK", "-ERR", "+QUEUED", "*1", "$1", "2"]
 
 
-@pytest.mark.parametrize("ending", [["DISCARD"], ["GET", "EXEC"], ["NOPE", "EXEC"], ["SET k v NX", "EXEC"], []])
+@pytest.mark.parametrize("ending", [["DISCARD"], ["GET", "EXEC"], ["NOPE", "EXEC"], ["LPUSH k v", "EXEC"], []])
 async def test_no_command_of_an_abandoned_transaction_is_applied(redis: Redis, ending: list[str]) -> None:
     answers = await exchange(redis, "MULTI", "INCR multi:never", *ending)
     assert answers[:2] == ["+OK", "+QUEUED"]
     assert answers[-1].startswith("-EXECABORT") == ("EXEC" in ending)
     assert await redis.get("multi:never") is None
+
+
+@pytest.mark.parametrize(
+    ("before", "command"),
+    [
+        ("DEL one", "SADD one m"),
+        ("SET one x", "DEL one"),
+        ("SADD one m", "DEL one"),
+        ("ZADD one 1 m", "ZREM one m"),
+        ("DEL one", "HSETNX one f x"),
+        ("DEL one", "SETNX one x"),
+        ("SET one x", "GETDEL one"),
+    ],
+)
+async def test_one_of_concurrent_commands_at_two_gateways_wins(
+    redis: Redis, beside: Redis, before: str, command: str
+) -> None:
+    for _ in range(3):
+        await redis.delete("one")
+        await redis.execute_command(*before.split())
+        replies = await asyncio.gather(*(client.execute_command(*command.split()) for client in 3 * [redis, beside]))
+        assert sum(map(bool, replies)) == 1
+
+
+async def test_no_increment_of_a_string_is_lost_between_two_gateways(redis: Redis, beside: Redis) -> None:
+    await redis.set("two:n", 10, ex=1000)
+    assert sorted(await asyncio.gather(*(client.incr("two:n") for client in 6 * [redis, beside]))) == [*range(11, 23)]
+    assert 0 < await beside.ttl("two:n") <= 1000
+
+
+async def test_messages_reach_the_subscribers_of_all_gateways_in_order(cluster: LocalCluster, redis: Redis) -> None:
+    await redis.publish("news:0", "too early")
+    async with (
+        gateway(cluster, dc="us") as port,
+        Wire.to(port) as far,
+        Wire.to(redis.connection_pool.connection_kwargs["port"]) as near,
+    ):
+        await far.ask(b"PSUBSCRIBE", b"news:[12]")
+        await near.ask(b"SUBSCRIBE", b"news:1")
+        async with redis.pipeline(transaction=False) as pipeline:
+            for number in range(150):
+                pipeline.publish(f"news:{number % 3}", number)
+            assert await pipeline.execute() == 50 * [0, 1, 0]
+        async with asyncio.timeout(PATIENCE_S):
+            for wire, channels in ((near, [1]), (far, [1, 2])):
+                wanted = [number for number in range(150) if number % 3 in channels]
+                assert [int((await wire.reply())[1][-1][1]) for _ in wanted] == wanted
+        await far.ask(b"SUBSCRIBE", b"news:1")
+        await eventually(lambda: redis.pubsub_numsub("news:1"), lambda counts: counts == [("news:1", 2)])
+    await eventually(lambda: redis.pubsub_channels("news:*"), lambda channels: not channels)
+    assert await redis.keys("__redis__*") == []
+
+
+async def test_a_client_that_stops_sending_still_gets_its_answers(redis: Redis) -> None:
+    async with Wire.to(redis.connection_pool.connection_kwargs["port"]) as wire:
+        wire.writer.write(3 * (b"*2\r\n$4\r\nECHO\r\n$3000000\r\n%b\r\n" % bytes(3_000_000)) + b"INCR half\r\n")
+        await wire.writer.drain()
+        wire.writer.write_eof()
+        assert (await wire.reader.read()).endswith(b"\0\r\n:1\r\n")

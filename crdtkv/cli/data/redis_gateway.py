@@ -1,6 +1,6 @@
 """`redis`: serves the commands of Redis in front of a cluster."""
 
-import asyncio
+from pathlib import Path
 from typing import Annotated
 
 import typer
@@ -10,9 +10,11 @@ from crdtkv.cli.output import say
 from crdtkv.cli.processes import run_loop, stop_signal
 from crdtkv.client.connecting import connect
 from crdtkv.config.loader import load
+from crdtkv.config.model import ClusterConfig
 from crdtkv.config.selection import only
 from crdtkv.errors import ConfigError
 from crdtkv.ids import DEFAULT_BUCKET
+from crdtkv.security.certificates import Certificates
 
 
 def register(app: typer.Typer) -> None:
@@ -23,32 +25,68 @@ def register(app: typer.Typer) -> None:
 def redis(
     port: Annotated[int, typer.Option(help="The port to listen on.", min=1, max=65535)] = 6379,
     host: Annotated[
-        str, typer.Option(help="Listen address. Anyone who can connect gets the gateway's permissions.")
+        str, typer.Option(help="Listen address. Without --passwords, every client gets the gateway's permissions.")
     ] = "127.0.0.1",
     bucket: BucketName = DEFAULT_BUCKET,
     config: ConfigFile = CONFIG,
     dc: Datacenter = None,
     level: LevelText = None,
+    passwords: Annotated[
+        Path | None, typer.Option(help="Require AUTH. Each line of the file is a user and a password's SHA-256 digest.")
+    ] = None,
+    tls_cert: Annotated[Path | None, typer.Option(help="Accept only TLS, with this certificate chain (PEM).")] = None,
+    tls_key: Annotated[Path | None, typer.Option(help="The private key, unless the --tls-cert file has it.")] = None,
+    tls_ca: Annotated[Path | None, typer.Option(help="Require client certificates issued by these CAs.")] = None,
 ) -> None:
     """Serve a bucket over the Redis protocol until interrupted."""
-    from crdtkv.resp.commands import Commands
-    from crdtkv.resp.gateway import Gateway
+    from crdtkv.resp.gateway import Gateway, tls_context
+    from crdtkv.resp.users import Users
 
     cluster = load(config)
     home = next(iter(only(cluster, dc).datacenters))
+    if tls_cert is None and (tls_key or tls_ca):
+        raise ConfigError("--tls-key and --tls-ca require --tls-cert")
+    tls = None if tls_cert is None else tls_context(tls_cert, tls_key, tls_ca)
+    if passwords is not None:
+        _check_users(cluster, passwords)
 
     async def serve() -> None:
         stopped = stop_signal()
-        async with connect(cluster, datacenter=home, consistency=level) as client:
-            gateway = Gateway(Commands(client, bucket))
+        users = Users(lambda user: connect(cluster, datacenter=home, consistency=level, user=user), bucket, passwords)
+        gateway = Gateway(users)
+        try:
+            await users.start()
             try:
-                server = await gateway.serve(host, port)
+                server = await gateway.serve(host, port, tls)
             except OSError as error:
                 raise ConfigError(f"{host}:{port} cannot be used ({error.strerror}): choose another --port") from None
-            say(f"redis-cli -h {host} -p {port}     serving bucket {bucket} in {home}; press Ctrl-C to stop")
+            client = f"redis-cli -h {host} -p {port}{' --tls' if tls else ''}"
+            say(f"{client}     serving bucket {bucket} in {home}; press Ctrl-C to stop")
             async with server:
                 await stopped
-                gateway.close()
-                await asyncio.sleep(0)
+                server.close()
+                await gateway.close()
+        finally:
+            await users.close()
 
+    if level is not None:
+        connect(cluster, consistency=level)  # checks the level, which otherwise only the first login would
     run_loop(serve())
+
+
+def _check_users(cluster: ClusterConfig, passwords: Path) -> None:
+    """Check that the gateway can connect as each user of a password file."""
+    from crdtkv.resp.users import DEFAULT_USER, read_passwords
+
+    directory = cluster.security.certificates
+    users = dict(read_passwords(passwords))
+    if not users:
+        raise ConfigError(f"{passwords}: lists no user, so nobody could log in")
+    for user in users:
+        if directory is not None:
+            Certificates.of_user(Path(directory), None if user == DEFAULT_USER else user)
+        elif user != DEFAULT_USER:
+            raise ConfigError(
+                f"{passwords}: a cluster without certificates has no access list, so the only user is "
+                f"{DEFAULT_USER!r}, not {user!r}"
+            )

@@ -3,7 +3,7 @@
 import pytest
 
 from crdtkv.errors import InvalidRequest
-from crdtkv.resp.arguments import integer, score
+from crdtkv.resp.numbers import fraction, fractional_sum, integer, score
 from crdtkv.resp.patterns import matcher
 
 NAMES = [b"a", b"b", b"w", b"*", b"ab", b"aab", b"a\nb"]
@@ -35,3 +35,18 @@ def test_what_only_python_reads_as_a_number_is_refused(text: bytes) -> None:
     for parse in (integer, score):
         with pytest.raises(InvalidRequest):
             parse(text)
+
+
+@pytest.mark.parametrize(
+    ("number", "amount", "total"),
+    [(b"10.50", b"0.1", b"10.6"), (b"5.0e3", b"2.0e2", b"5200"), (None, b"1000.1", b"1000.09999999999999998"),
+     (b"-1e-30", b"0", b"0")],
+)  # fmt: skip
+def test_fractions_add_up_as_in_redis_on_x86(number: bytes | None, amount: bytes, total: bytes) -> None:
+    assert fractional_sum(number, fraction(amount)) == total
+
+
+@pytest.mark.parametrize("text", [b"inf", b"1e999999999", b"1e-9999", b"1" * 5000])
+def test_a_huge_fraction_is_refused_before_it_is_computed(text: bytes) -> None:
+    with pytest.raises(InvalidRequest):
+        fraction(text)

@@ -1,5 +1,6 @@
 """Commands of the gateway on node cores in memory: levels, large commands, large scores and connection set-up."""
 
+import asyncio
 from types import SimpleNamespace
 
 import pytest
@@ -9,11 +10,12 @@ from crdtkv.client.core.observations import Observations
 from crdtkv.client.value_ref import BucketScope
 from crdtkv.crdt.dotted import MAX_ELEMENTS
 from crdtkv.encoding import cbor
-from crdtkv.errors import InvalidRequest
+from crdtkv.errors import error_from_wire
 from crdtkv.node.kernel.events import Received
 from crdtkv.quorum.level import level_named
 from crdtkv.resp.commands import Commands
 from crdtkv.resp.connection import Connection
+from crdtkv.resp.users import Users
 from crdtkv.wire.client_messages import ErrorReply, GetRequest, MutateRequest, QueryRequest
 from tests.unit.node.several_nodes import CLIENT, Cluster, config
 
@@ -22,19 +24,41 @@ MANY = [str(number) for number in range(MAX_ELEMENTS + 1)]
 
 
 class Gateway:
-    """One connection to a gateway; also the executor of its client's requests."""
+    """One connection to a gateway; also its outlet, and the executor and host of its client's requests."""
+
+    is_full, timeout_s, hang_up = False, 1.0, None
 
     def __init__(self):
         self.cluster = Cluster(config(limits={"entry_kib": 1024}))
         self.default, self.observations = "LOCAL_QUORUM", Observations()
         self.view = SimpleNamespace(cluster_version=3, entry_bytes=2**20)
-        client = SimpleNamespace(bucket=lambda name: Bucket(BucketScope(self, name, None)))
-        self._connection = Connection(Commands(client, "default"), 1)
+        self.host, self.kv = self, Bucket(BucketScope(self, "default", None))
+        #: A command that runs before the next write.
+        self.before_write = None
+        users = Users(None, "default", None)
+        users.anonymous = Commands(SimpleNamespace(bucket=lambda _: self.kv), "default", users.figures, users.channels)
+        self._connection, self._sent = Connection(users, self, 1), []
 
     async def __call__(self, line):
         """Return the lines of the answer to a command, without the lengths of strings and arrays."""
-        answer = b"".join([part async for part in self._connection.answers([line.encode().split()])]).decode()
+        await self._connection.run([line.encode().split()])
+        answer = self._sent.pop().decode()
         return [part for part in answer.splitlines() if part[0] not in "$*" or part == "$-1"]
+
+    def send(self, data):
+        self._sent.append(data)
+
+    async def drain(self):
+        pass
+
+    def begin(self, read):
+        found = asyncio.get_running_loop().create_future()
+        found.set_result(self._ask(GetRequest(1, [read.identity], read.level.to_wire(), 1000)).entries[0])
+        return found
+
+    async def run(self, write):
+        operation, arguments, guard, _ = write._mutation
+        return await self.mutate(write.identity, operation, arguments, guard, write.level, None)
 
     def level(self, explicit, bucket):
         return explicit or level_named(self.default)
@@ -46,13 +70,16 @@ class Gateway:
         return cbor.decode_value(self._ask(QueryRequest(1, identity, query.to_wire(), level.to_wire(), 1000)).result)
 
     async def mutate(self, identity, operation, arguments, context, level, timeout, ttl_ms=None):
+        interfere, self.before_write = self.before_write, None
+        if interfere is not None:
+            await self(interfere)
         return self._ask(MutateRequest(1, identity, operation, arguments, context, 0, level.to_wire(), 1000, ttl_ms))
 
     def _ask(self, request):
         self.cluster.handle(self.cluster.homes[0], Received(CLIENT, 0, [request]))
         reply = self.cluster.answers.pop()
         if isinstance(reply, ErrorReply):
-            raise InvalidRequest(f"{reply.code} {reply.fields}")
+            raise error_from_wire(reply.code, reply.fields)
         return reply
 
 
@@ -69,7 +96,8 @@ class Gateway:
 )
 async def test_a_linearizable_gateway_handles_the_other_types_under_a_key(command, answer, then):
     redis = Gateway()
-    assert await redis("INCR k") == await redis("SADD k m") == [":1"]
+    await redis.kv.counter("k").increment()
+    await redis.kv.set("k").add("m")
     redis.default = "LINEARIZABLE"
     assert await redis(command) == [answer]
     assert await redis("GET k") == [then]
@@ -109,3 +137,72 @@ async def test_the_set_up_of_a_connection_is_accepted_where_it_is_true():
     for mode in ("NO-EVICT", "NO-TOUCH maybe", "REPLY OFF", "TRACKING ON"):
         assert (await redis(f"CLIENT {mode}"))[0].startswith("-ERR")
     assert await redis("COMMAND DOCS") == await redis("COMMAND DOCS get") == []
+
+
+async def test_a_key_with_several_types_from_an_earlier_gateway_stays_readable():
+    redis = Gateway()
+    await redis.kv.counter("k").increment(5)
+    await redis.kv.put("k", "text")
+    await redis.kv.set("k").add("m")
+    await redis.kv.map("k").counter("f").increment(2)
+    await redis.kv.board("k").set("z", 1)
+    reads = "GET k", "SMEMBERS k", "HGETALL k", "ZRANGE k 0 -1"
+    assert [await redis(read) for read in reads] == [["text"], ["m"], ["f", "2"], ["z"]]
+    assert (await redis("DEL k"), await redis("EXISTS k")) == ([":1"], [":0"])
+
+
+@pytest.mark.parametrize("command", ["SET k v EX 1", "EXPIRE k 1", "GETEX k EX 1", "RENAME k other", "DEL k"])
+async def test_a_counter_under_a_string_does_not_come_back(command):
+    redis = Gateway()
+    await redis.kv.counter("k").increment(5)
+    await redis.kv.put("k", "text")
+    await redis(command)
+    redis.cluster.run(2)
+    assert await redis("GET k") == ["$-1"]
+
+
+async def test_a_counter_that_is_incremented_while_it_is_overwritten_does_not_come_back():
+    redis = Gateway()
+    redis.before_write = "SET k text EX 1"
+    assert (await redis("INCR k"))[0].startswith("-ERR value is not an integer")
+    redis.cluster.run(2)
+    assert await redis("GET k") == ["$-1"]
+
+
+@pytest.mark.parametrize(
+    ("before", "command", "between", "answer", "read", "left"),
+    [
+        ("SADD k a", "SADD k a b c", "SADD k b", [":1"], "SCARD k", [":3"]),
+        ("SADD k a", "SPOP k", "SREM k a", ["$-1"], "SCARD k", [":0"]),
+        ("SET k v", "DEL k", "DEL k", [":0"], "GET k", ["$-1"]),
+        ("ZADD k 1 a", "ZREM k a", "ZREM k a", [":0"], "ZCARD k", [":0"]),
+        ("ZADD k 1 a", "ZADD k GT 2 a", "ZADD k 3 a", [":0"], "ZSCORE k a", ["3"]),
+        ("ZADD k 1 a 2 b", "ZPOPMIN k", "ZINCRBY k 5 a", ["b", "2"], "ZRANGE k 0 -1", ["a"]),
+        ("HSET k a 1", "HSETNX k b 1", "HSET k b 2", [":0"], "HGET k b", ["2"]),
+        ("HSET k a 1", "HINCRBY k a 1", "HSET k a 5", [":6"], "HGET k a", ["6"]),
+        ("HINCRBY k a 1", "HINCRBY k a 1", "HSET k a 5", [":6"], "HLEN k", [":1"]),
+        ("INCR k", "GETDEL k", "INCR k", ["2"], "GET k", ["$-1"]),
+        ("SADD k a", "RENAME k new", "SADD k b", ["+OK"], "SMEMBERS new", ["a", "b"]),
+    ],
+)
+async def test_a_write_between_the_read_and_the_write_of_a_command_counts(before, command, between, answer, read, left):
+    redis = Gateway()
+    await redis(before)
+    redis.before_write = between
+    assert (await redis(command), await redis(read)) == (answer, left)
+
+
+async def test_below_cluster_version_3_collections_are_changed_one_by_one():
+    redis = Gateway()
+    redis.view.cluster_version = 2
+    for command, count in (("HSET h a 1 b 2", 2), ("HDEL h a b c", 2), ("ZADD z 1 a 2 b", 2), ("ZREM z a b", 2)):
+        assert await redis(command) == [f":{count}"]
+    assert await redis("EXISTS h z") == [":0"]
+
+
+@pytest.mark.parametrize("command", ["MSET a 1 {} 2", "DEL a {}", "RENAME a {}", "HSET h f 1 {} 2", "ZADD z 1 p {} q"])
+async def test_a_command_with_a_bad_argument_changes_nothing(command):
+    redis = Gateway()
+    await redis("SET a 0")
+    assert (await redis(command.format("x" * 1025)))[0].startswith("-")
+    assert (await redis("GET a"), await redis("EXISTS h z")) == (["0"], [":0"])

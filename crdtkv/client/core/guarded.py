@@ -1,0 +1,18 @@
+"""`GuardedWrite`: a write whose context is a guard (`crdt.guards`)."""
+
+from typing import ClassVar
+
+from crdtkv.client.core.writing import Write
+from crdtkv.errors import CrdtkvError, GuardFailed
+
+
+class GuardedWrite(Write):
+    """Goes to the first home replica, so that one node checks the guards of all clients."""
+
+    __slots__ = ()
+
+    prefers_first_replica: ClassVar[bool] = True
+
+    def verdict(self, error: CrdtkvError) -> CrdtkvError:
+        """Let a failed guard stand: a node checks it only once no earlier attempt can take effect."""
+        return error if isinstance(error, GuardFailed) else super().verdict(error)

@@ -1,0 +1,69 @@
+"""Guards: a write that its coordinator makes only if what the client has read is still true there.
+
+A guard takes the place of the context of a request: `[probe, query, digest]`. The probe says what is compared:
+
+| probe    | compares                                                    |
+|----------|-------------------------------------------------------------|
+| exists   | whether the key has a value                                 |
+| state    | the whole value                                             |
+| answer   | the result of the query (`queries`)                         |
+| presence | which items of the query's result are not None              |
+
+Clients send all guarded writes of a key to its first home replica, which makes them one at a time. So while that node
+answers, exactly one of several writes that falsify their own guard succeeds. This is not consensus: two coordinators,
+or two data centers, can each let one pass, and the writes then merge like any others.
+"""
+
+from typing import Any, Final
+
+from crdtkv.causality.hybrid_clock import HybridTimestamp
+from crdtkv.crdt.causal import CausalState
+from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.queries import Query, answer, query_from_wire
+from crdtkv.encoding import cbor
+from crdtkv.errors import GuardFailed, InvalidRequest
+from crdtkv.hashing import digest_of
+
+#: The cluster version from which all nodes check guards.
+GUARDED_FROM: Final = 3
+EXISTS: Final = "exists"
+STATE: Final = "state"
+ANSWER: Final = "answer"
+PRESENCE: Final = "presence"
+
+
+def is_guard(context: list[Any] | None) -> bool:
+    """Return whether the context of a request is a guard."""
+    return context is not None and len(context) == 3 and type(context[0]) is str
+
+
+def guard_of(probe: str, query: Query | None, found: Any) -> list[Any]:
+    """Return the guard of a read: `found` is a boolean, a state or None, or the result of the query."""
+    if probe == STATE:
+        found = None if found is None or found.is_empty else found.to_wire()
+    elif probe == PRESENCE:
+        found = [item is not None for item in found]
+    elif query is not None and query.kind == "fields":
+        # Without the context of the key, which a write of any other field changes.
+        found = Entry.from_bytes(found).state.to_wire()
+    return [probe, None if query is None else query.to_wire(), digest_of(b"", cbor.encode(found))]
+
+
+def check_guard(guard: list[Any], entry: Entry, now: HybridTimestamp) -> None:
+    """Check a guard against an entry, as a reader sees it at a hybrid time.
+
+    Raises:
+        GuardFailed: the client has read something else.
+        InvalidRequest: the guard is malformed.
+    """
+    probe, wire, digest = guard
+    if probe in (EXISTS, STATE) and wire is None:
+        state: CausalState = entry.at(now).state
+        actual = guard_of(probe, None, state if probe == STATE else not state.is_empty)
+    elif type(wire) is list and (probe == ANSWER or (probe == PRESENCE and wire[1:2] == ["scores"])):
+        query = query_from_wire(entry.type_tag, wire)
+        actual = guard_of(probe, query, answer(entry, query, now))
+    else:
+        raise InvalidRequest("a guard must be [probe, query, digest]")
+    if actual[2] != digest:
+        raise GuardFailed("the value has changed since it was read")

@@ -1,0 +1,109 @@
+"""The expiry of keys of any type."""
+
+import time
+from functools import partial
+
+from crdtkv.client.arguments import MAX_TTL_S
+from crdtkv.errors import InvalidRequest
+from crdtkv.resp.keys import delete
+from crdtkv.resp.keyspace import Keyspace
+from crdtkv.resp.numbers import integer
+from crdtkv.resp.replies import Reply
+from crdtkv.resp.table import Arguments, Table, reads, writes
+
+#: By the option of `SET` that names it: the units in a second, and whether it is a Unix time.
+UNITS = {b"EX": (1, False), b"PX": (1000, False), b"EXAT": (1, True), b"PXAT": (1000, True)}
+_CONDITIONS = {b"NX", b"XX", b"GT", b"LT"}
+
+
+class Expiry:
+    """The commands for times to live."""
+
+    def __init__(self, keyspace: Keyspace) -> None:
+        self._keyspace = keyspace
+        self.table: Table = {
+            "expire": writes(-3, partial(self._expire, b"EX")),
+            "pexpire": writes(-3, partial(self._expire, b"PX")),
+            "expireat": writes(-3, partial(self._expire, b"EXAT")),
+            "pexpireat": writes(-3, partial(self._expire, b"PXAT")),
+            "persist": writes(2, self._persist),
+            "ttl": reads(2, partial(self._ttl, b"EX")),
+            "pttl": reads(2, partial(self._ttl, b"PX")),
+            "expiretime": reads(2, partial(self._ttl, b"EXAT")),
+            "pexpiretime": reads(2, partial(self._ttl, b"PXAT")),
+        }
+
+    async def _expire(self, unit: bytes, arguments: Arguments) -> Reply:
+        key, number, flags = arguments[0], integer(arguments[1]), {flag.upper() for flag in arguments[2:]}
+        if not flags <= _CONDITIONS or flags >= {b"GT", b"LT"} or flags > {b"NX"}:
+            raise InvalidRequest("the options must be NX, or XX with at most one of GT and LT")
+        _ttl_s(unit, number)
+        types = await self._keyspace.types_of(key)
+        if flags and types:
+            left_s = await ttl_s_of(self._keyspace, key, types[0])
+            if not _allows(flags, None if left_s is None else _in_units(unit, left_s), number, UNITS[unit][1]):
+                return 0
+        return int(await expire(self._keyspace, key, types, _ttl_s(unit, number)))
+
+    async def _persist(self, arguments: Arguments) -> Reply:
+        return int(await persist(self._keyspace, arguments[0]))
+
+    async def _ttl(self, unit: bytes, arguments: Arguments) -> Reply:
+        keyspace, key = self._keyspace, arguments[0]
+        type_tag = await keyspace.type_of(key)
+        left_s = None if type_tag is None else await ttl_s_of(keyspace, key, type_tag)
+        if left_s is not None:
+            return round(_in_units(unit, left_s))
+        # A key that has just expired has no time to live either.
+        return -2 if type_tag is None or await keyspace.type_of(key) is None else -1
+
+
+async def expire(keyspace: Keyspace, key: bytes, types: list[str], ttl_s: float) -> bool:
+    """Let a key with these types expire, or delete it if `ttl_s` is not positive; return whether it exists."""
+    if ttl_s <= 0:
+        return await delete(keyspace, key, types)
+    if types[:2] == ["register", "counter"]:
+        await keyspace.delete(key, ["counter"])
+        types = [types[0], *types[2:]]
+    found = [await keyspace.bucket.of_type(tag, key).expire(ttl_s, consistency=keyspace.level(tag)) for tag in types]
+    return any(found)
+
+
+async def persist(keyspace: Keyspace, key: bytes) -> bool:
+    """Remove the expiry of a key; return whether it had one."""
+    types = await keyspace.types_of(key)
+    found = [await keyspace.bucket.of_type(tag, key).persist(consistency=keyspace.level(tag)) for tag in types]
+    return any(found)
+
+
+async def ttl_s_of(keyspace: Keyspace, key: bytes, type_tag: str) -> float | None:
+    """Return the seconds until a value expires, None if it never does or does not exist."""
+    return await keyspace.bucket.of_type(type_tag, key).ttl(consistency=keyspace.level(type_tag))
+
+
+def positive_ttl_s(unit: bytes, argument: bytes) -> float:
+    """Return the seconds from now that an option of `SET` names; they are negative for a time in the past."""
+    if integer(argument) <= 0:
+        raise InvalidRequest("invalid expire time: it must be positive")
+    return _ttl_s(unit, integer(argument))
+
+
+def _ttl_s(unit: bytes, number: int) -> float:
+    per_second, is_absolute = UNITS[unit]
+    ttl_s = number / per_second - (time.time() if is_absolute else 0)
+    if ttl_s > MAX_TTL_S or number * 1000 < -(2**63) * per_second:
+        raise InvalidRequest("invalid expire time: it must be within 100 years")
+    return ttl_s
+
+
+def _in_units(unit: bytes, left_s: float) -> float:
+    per_second, is_absolute = UNITS[unit]
+    return (left_s + (time.time() if is_absolute else 0)) * per_second
+
+
+def _allows(flags: set[bytes], before: float | None, after: int, is_absolute: bool) -> bool:
+    if before is None:
+        return not flags & {b"XX", b"GT"}
+    if is_absolute:
+        before = round(before)  # a node adds the time to live to its own clock, a moment later
+    return not (b"NX" in flags or (b"GT" in flags and after <= before) or (b"LT" in flags and after >= before))

@@ -1,0 +1,44 @@
+"""HyperLogLogs. Redis keeps them in strings; here they are a type of their own, whose bytes cannot be read."""
+
+from crdtkv.crdt.hll import REGISTERS, HyperLogLog, count_of_all, registers_of, sketch_of
+from crdtkv.resp.keyspace import Keyspace
+from crdtkv.resp.replies import OK, Reply
+from crdtkv.resp.table import ALL_KEYS, Arguments, Table, reads, writes
+from crdtkv.resp.values import chunks, stored
+
+
+class Sketches:
+    """The commands for counts of distinct elements."""
+
+    def __init__(self, keyspace: Keyspace) -> None:
+        self._keyspace = keyspace
+        self.table: Table = {
+            "pfadd": writes(-3, self._pfadd),
+            "pfcount": reads(-2, self._pfcount, ALL_KEYS),
+            "pfmerge": writes(-2, self._pfmerge, ALL_KEYS),
+        }
+
+    async def _pfadd(self, arguments: Arguments) -> Reply:
+        before = [sketch.joined for sketch in await self._read(arguments[:1])]
+        added = [HyperLogLog._value_of([*map(stored, some)]) for some in chunks(arguments[1:])]
+        await self._add(arguments[0], added)
+        return int(_union([*before, *added]) not in before)
+
+    async def _pfcount(self, arguments: Arguments) -> Reply:
+        return count_of_all(await self._read(arguments))
+
+    async def _pfmerge(self, arguments: Arguments) -> Reply:
+        if sketches := await self._read(arguments):
+            await self._add(arguments[0], [sketch.joined for sketch in sketches])
+        return OK
+
+    async def _read(self, keys: Arguments) -> list[HyperLogLog]:
+        return [sketch for key in keys if (sketch := await self._keyspace.whole("hll", key)) is not None]
+
+    async def _add(self, key: bytes, sketches: "list[bytes] | list[bytes | None]") -> None:
+        await self._keyspace.write(self._keyspace.ref("hll", key), "add", [[_union([*sketches])]])
+
+
+def _union(sketches: list[bytes | None]) -> bytes:
+    registers = [registers_of(sketch) for sketch in sketches if sketch is not None]
+    return sketch_of(bytes(map(max, bytes(REGISTERS), *registers)))

@@ -1,0 +1,125 @@
+"""The gateway and redis-server get the same commands, and must answer the same, in RESP2 and in RESP3.
+
+Where the gateway refuses a command for a documented limit, Redis does not get it. So the keys stay equal only if the
+refusal has changed nothing. CRDTKV_NIGHT=1 runs more episodes, with a new seed.
+"""
+
+import asyncio
+import contextlib
+import re
+import shutil
+from collections.abc import AsyncIterator
+from random import Random
+
+import pytest
+import pytest_asyncio
+
+from crdtkv.local.cluster import LocalCluster
+from crdtkv.local.ports import free_ports
+from tests.integration.redis_gateways import Wire, gateway
+from tests.integration.waiting import PATIENCE_S
+from tests.randomness import generator, scaled
+
+from .redis_episodes import ANY_KEY, DUMPS, TEMPLATES, Episode, are_same
+
+pytestmark = pytest.mark.asyncio(loop_scope="session")
+LIMITS = re.compile(rb"infinite score|1 to 1024 bytes|bytes of a HyperLogLog|per node")
+#: Commands whose replies describe the server, or that the scripts below cover.
+NOT_ABOUT_KEYS = """acl auth client command config dbsize discard echo exec flushdb hello info multi ping psubscribe
+    publish pubsub punsubscribe quit reset select subscribe time unsubscribe"""
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="session")
+async def ports(cluster: LocalCluster, tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[tuple[int, int]]:
+    """The ports of a gateway and of Redis."""
+    if shutil.which("redis-server") is None:
+        pytest.skip("redis-server is not on this machine")
+    [port] = free_ports(1)
+    options = "--bind", "127.0.0.1", "--port", str(port), "--save", ""
+    directory = tmp_path_factory.mktemp("redis")
+    redis = await asyncio.create_subprocess_exec(
+        "redis-server", *options, cwd=directory, stdout=asyncio.subprocess.PIPE
+    )
+    try:
+        async with asyncio.timeout(PATIENCE_S):
+            await redis.stdout.readuntil(b"Ready to accept")
+        async with gateway(cluster) as ours:
+            yield ours, port
+    finally:
+        redis.kill()
+        await redis.communicate()
+
+
+@contextlib.asynccontextmanager
+async def both(ports: tuple[int, int], protocol: bytes) -> AsyncIterator[tuple[Wire, Wire]]:
+    async with Wire.to(ports[0]) as ours, Wire.to(ports[1]) as theirs:
+        for wire in (ours, theirs):
+            await wire.ask(b"HELLO", protocol)
+        yield ours, theirs
+
+
+async def difference_in(episode: Episode, ours: Wire, theirs: Wire) -> str | None:
+    sent = []
+
+    async def differs(*words: bytes) -> str | None:
+        sent.append(" ".join(repr(word[:24])[2:-1] or "''" for word in words))
+        got = await ours.ask(*words)
+        if got[0] == "-" and LIMITS.search(got[1]):
+            return None
+        wanted = await theirs.ask(*words)
+        return None if are_same([*words], wanted, got) else f"{'; '.join(sent)}: {got!s:.200}, not {wanted!s:.200}"
+
+    for words in episode.commands(25):
+        if difference := await differs(*words):
+            return difference
+    for key in episode.keys:
+        name, *options = DUMPS.get((await theirs.ask(b"TYPE", key))[1], "EXISTS").encode().split()
+        if difference := await differs(name, key, *options) or await differs(b"TTL", key):
+            return difference
+    return None
+
+
+@pytest.mark.parametrize("protocol", [b"2", b"3"])
+async def test_random_commands_get_the_replies_of_redis(ports: tuple[int, int], protocol: bytes) -> None:
+    seed = generator().getrandbits(32)
+    seeds = iter(f"{seed}-{protocol.decode()}-{number}" for number in range(scaled(120)))
+    differences = []
+
+    async def play() -> None:
+        async with both(ports, protocol) as wires:
+            differences.extend([await difference_in(Episode(Random(one), f"{one}:"), *wires) for one in seeds])
+
+    await asyncio.gather(*(play() for _ in range(8)))
+    assert not any(differences), "\n\n".join(filter(None, differences))
+
+
+async def test_the_episodes_have_every_command(ports: tuple[int, int]) -> None:
+    templates = ",".join([*TEMPLATES.values(), ANY_KEY]).split(",")
+    covered = {name.lower() for template in templates for name in template.split()[0].split("/")}
+    async with Wire.to(ports[0]) as wire:
+        _, names = await wire.ask(b"COMMAND", b"LIST")
+    assert {name.decode() for _, name in names} == covered | {*NOT_ABOUT_KEYS.split()}
+
+
+@pytest.mark.parametrize("protocol", [b"2", b"3"])
+@pytest.mark.parametrize(
+    "script",
+    [
+        "EXEC, DISCARD, MULTI, MULTI, SET t 1, INCR t, SADD t m, GET t, EXEC, MULTI, DEL t, DISCARD, GETDEL t",
+        "MULTI, SET u 1, GET, EXEC, GET u, MULTI, SET u 1, NOPE, EXEC, MULTI, SET u 1, RESET, GET u",
+        "PING, PING a, PING a b, ECHO a, SELECT 0, AUTH a, AUTH a b, AUTH default b, ACL WHOAMI, HELLO 4",
+        "UNSUBSCRIBE, SUBSCRIBE c, SUBSCRIBE c, PSUBSCRIBE c*, GET k, PING, PING a, UNSUBSCRIBE d, PUNSUBSCRIBE, "
+        "UNSUBSCRIBE, GET k, PUBLISH c m, PUBSUB NUMSUB c",
+    ],
+    ids=["transactions", "aborted transactions", "connection", "subscriptions"],
+)
+async def test_the_state_of_a_connection_is_as_in_redis(ports: tuple[int, int], protocol: bytes, script: str) -> None:
+    def codes_only(reply: tuple) -> tuple:
+        mark, content = reply
+        if isinstance(content, list):
+            return mark, [*map(codes_only, content)]
+        return mark, content.split()[0] if mark == "-" else content
+
+    async with both(ports, protocol) as (ours, theirs):
+        for words in map(bytes.split, script.encode().split(b",")):
+            assert codes_only(await ours.ask(*words)) == codes_only(await theirs.ask(*words)), words

@@ -1,0 +1,81 @@
+"""A coordinator makes a guarded write only if what its client has read is still true."""
+
+import pytest
+
+from crdtkv.config.access import AccessConfig
+from crdtkv.crdt.guards import ANSWER, EXISTS, PRESENCE, STATE, guard_of
+from crdtkv.crdt.queries import Query
+from crdtkv.ids import identity_of
+from crdtkv.node.kernel.events import Received
+from crdtkv.security.gate import Gate
+from crdtkv.security.principal import Principal
+from crdtkv.wire.attempts import attempt_id
+from crdtkv.wire.client_messages import MutateRequest
+
+from .several_nodes import CLIENT, Cluster, config, is_write
+
+SET, BOARD, COUNTER = (identity_of("default", type_tag, "k") for type_tag in ("set", "board", "counter"))
+LACKS_M = guard_of(ANSWER, Query((), "has", (b"m",)), [False])
+
+
+def outcomes(cluster, identity, guard, *changes, is_tentative=False):
+    """Send guarded writes to one node in one step; return their error codes, or "ok"."""
+    version = cluster.cores["eu-1"].parts.kernel.cluster.ring_version
+    requests = [
+        MutateRequest(number, identity, operation, arguments, guard, 0, "LOCAL_QUORUM", 1000)._replace(
+            operation_id=attempt_id(bytes([number]) * 16, 1, version) if is_tentative else b""
+        )
+        for number, (operation, *arguments) in enumerate(changes)
+    ]
+    cluster.answers.clear()
+    cluster.handle("eu-1", Received(CLIENT, 0, requests))
+    return [getattr(answer, "code", "ok") for answer in sorted(cluster.answers, key=lambda answer: answer.id)]
+
+
+@pytest.fixture
+def cluster():
+    return Cluster(config(3))
+
+
+@pytest.mark.parametrize("is_tentative", [False, True])
+def test_one_of_several_writes_in_a_step_passes(cluster, is_tentative):
+    found = outcomes(cluster, SET, LACKS_M, *3 * [("add", b"m")], is_tentative=is_tentative)
+    assert found == ["ok", "guard_failed", "guard_failed"]
+
+
+def test_a_guard_sees_a_write_that_its_coordinator_has_missed(cluster):
+    cluster.loses = lambda _, receiver, message: receiver == "eu-1" and is_write(message)
+    cluster.mutate("add", b"m", at="eu-2", key=SET, level="LOCAL_QUORUM")
+    cluster.loses = lambda *_: False
+    assert outcomes(cluster, SET, LACKS_M, ("add", b"m")) == ["guard_failed"]
+
+
+def test_a_guard_ignores_what_it_does_not_ask_about(cluster):
+    cluster.mutate("set", b"m", 1, key=BOARD)
+    query = Query((), "scores", (b"m",))
+    assert outcomes(cluster, BOARD, guard_of(ANSWER, query, [1]), ("set", b"n", 5), ("set", b"m", 2)) == ["ok", "ok"]
+    assert outcomes(cluster, BOARD, guard_of(ANSWER, query, [1]), ("remove", b"m")) == ["guard_failed"]
+    assert outcomes(cluster, BOARD, guard_of(PRESENCE, query, [1]), *2 * [("remove", b"m")]) == ["ok", "guard_failed"]
+
+
+def test_a_guard_sees_changes_and_expiry(cluster):
+    cluster.mutate("increment", 1, key=COUNTER, ttl_ms=1000)
+    unchanged = guard_of(STATE, None, cluster.read(COUNTER).state)
+    cluster.mutate("increment", 1, key=COUNTER, ttl_ms=1000)
+    assert outcomes(cluster, COUNTER, unchanged, ("delete",)) == ["guard_failed"]
+    cluster.run(2)
+    assert outcomes(cluster, COUNTER, guard_of(EXISTS, None, True), ("delete",)) == ["guard_failed"]
+
+
+@pytest.mark.parametrize(
+    "guard", [["what", None, b""], [ANSWER, None, b""], [PRESENCE, [[], "size"], b""], [ANSWER, [[], "rank"], 0]]
+)
+def test_a_malformed_guard_is_refused(cluster, guard):
+    assert outcomes(cluster, SET, guard, ("add", b"m")) == ["invalid_request"]
+    assert cluster.read(SET) is None
+
+
+def test_a_guard_takes_the_permission_to_read():
+    gate = Gate(AccessConfig(roles={"feed": [{"bucket": "*", "allow": ["write"]}]}, users={"web": ["feed"]}))
+    request = MutateRequest(1, SET, "add", [b"m"], LACKS_M, 0, "ONE", 1000)
+    assert gate.passed(Principal("c", "client", "web"), [request], 0).forbidden == [("read", SET)]
