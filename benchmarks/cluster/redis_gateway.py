@@ -1,4 +1,4 @@
-"""GET and SET through the Redis gateway, beside `get` and `put` of the Python client, on one data center of three nodes.
+"""GET and SET through the Redis gateway, beside `get` and `put` of the Python client, on three nodes.
 
 Both keep the same number of requests in flight, at the default level, on keys that exist. redis-benchmark loads the
 gateway, once with one request on each connection and once in pipelines. Prints the medians of the rounds, and each

@@ -9,7 +9,7 @@ from crdtkv.resp.replies import Pushes
 
 
 class Listener(Protocol):
-    """A connection with subscriptions. `source` is the relay that brings it the messages of other gateways."""
+    """A connection with subscriptions. `source` is the relay of its user."""
 
     source: object
     push: Callable[[Pushes], None]
@@ -40,17 +40,20 @@ class Channels:
             if is_pattern:
                 del self._matchers[name]
 
-    def deliver(self, channel: bytes, message: bytes, source: object = None) -> int:
-        """Send a message to the listeners of one source, or to all; return the number of subscriptions that got it."""
+    def deliver(self, channel: bytes, message: bytes, source: object) -> int:
+        """Send a message to the listeners of one source; return the number of matching subscriptions of all sources.
+
+        Other users get it through their own relays, so that the nodes check their permissions.
+        """
         notices = [(one, Pushes([[b"message", channel, message]])) for one in self.by_name.get(channel, ())]
         for pattern, matches in self._matchers.items():
             if matches(channel):
                 notices += [
                     (one, Pushes([[b"pmessage", pattern, channel, message]])) for one in self.by_pattern[pattern]
                 ]
-        notices = [notice for notice in notices if source is None or notice[0].source is source]
         for listener, notice in notices:
-            listener.push(notice)
+            if listener.source is source:
+                listener.push(notice)
         return len(notices)
 
     def counts(self, is_pattern: bool, source: object = None) -> dict[bytes, int]:

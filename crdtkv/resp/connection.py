@@ -101,9 +101,9 @@ class Connection:
     def _admitted(self, call: Call | Failure) -> Call | Failure:
         if not self.is_known and not (isinstance(call, Call) and call.name in _BEFORE_LOGIN):
             return _NO_AUTH
-        if self._subscriber.count and self.protocol == 2 and isinstance(call, Call):
-            if call.name not in _WHILE_SUBSCRIBED:
-                return Failure(f"ERR Can't execute {call.name!r}: the connection is subscribed, and speaks RESP2")
+        is_listening = self._subscriber.count and self.protocol == 2
+        if is_listening and isinstance(call, Call) and call.name not in _WHILE_SUBSCRIBED:
+            return Failure(f"ERR Can't execute {call.name!r}: the connection is subscribed, and speaks RESP2")
         return call
 
     def _become(self, user: str, commands: Commands | None) -> None:

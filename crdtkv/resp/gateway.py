@@ -144,13 +144,14 @@ class _Link(asyncio.Protocol):
         figures.connected += 1
         figures.connections_received += 1
         connection = Connection(self._users, self, figures.connections_received)
-        timer = self._loop.call_later(LOGIN_TIMEOUT_S, lambda: connection.is_known or self.hang_up())
+        timer = self._loop.call_later(LOGIN_TIMEOUT_S, lambda: None if connection.is_known else self.hang_up())
         try:
             await self._talk(connection)
         except Exception:
             log.exception("a connection failed")
         finally:
-            timer.cancel()
+            if connection.is_known:  # closing waits until the client has read all answers
+                timer.cancel()
             connection.close()
             figures.connected -= 1
             del self._links[self]

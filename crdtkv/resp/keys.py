@@ -12,7 +12,7 @@ from crdtkv.crdt.guards import EXISTS, guard_of
 from crdtkv.errors import GuardFailed, InvalidRequest, without_errors
 from crdtkv.ids import MAX_KEY_BYTES, key_bytes, parse_identity
 from crdtkv.resp.arguments import ScanOptions, scan_options, syntax_error
-from crdtkv.resp.keyspace import TYPES, Keyspace
+from crdtkv.resp.keyspace import TYPES, Keyspace, attempts
 from crdtkv.resp.replies import OK, Reply, Status
 from crdtkv.resp.table import ALL_KEYS, NO_KEYS, Arguments, Table, reads, writes
 
@@ -106,14 +106,17 @@ class Keys:
 
 async def delete(keyspace: Keyspace, key: bytes, types: list[str]) -> bool:
     """Delete a key with these types; return whether it was this call that deleted it."""
-    if not types:
-        return False
-    await keyspace.delete(key, types[1:])
-    try:
-        await keyspace.write(keyspace.ref(types[0], key), "delete", [], _IS_THERE)
-    except GuardFailed:
-        return False
-    return True
+    async for _ in attempts():
+        if not types:
+            break
+        await keyspace.delete(key, types[1:])
+        try:
+            await keyspace.write(keyspace.ref(types[0], key), "delete", [], _IS_THERE)
+        except GuardFailed:
+            types = await keyspace.types_of(key)  # the other delete is not acknowledged yet, and may still fail
+        else:
+            return True
+    return False
 
 
 def literal_prefix(pattern: bytes) -> bytes:

@@ -4,7 +4,7 @@ They are refused before anything runs, so one of them in a transaction aborts it
 """
 
 _NAMES_BY_REASON = {
-    "transactions are not isolated; use SET … NX as a lock, or a command that reads and writes at once": "watch unwatch",
+    "transactions are not isolated; use SET … NX as a lock, or a single command": "watch unwatch",
     "there are no lists; use a sorted set with times as scores, or a NATS stream": """lpush rpush lpushx rpushx lpop
         rpop llen lrange lindex lset lrem ltrim linsert lpos rpoplpush lmove lmpop blpop brpop brpoplpush blmove
         blmpop sort sort_ro""",

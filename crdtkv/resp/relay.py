@@ -14,8 +14,8 @@ from collections import deque
 from typing import Any
 
 from crdtkv.client.change import CAUGHT_UP, Change
-from crdtkv.encoding.cbor import MAX_VALUE_BYTES
 from crdtkv.errors import CrdtkvError, NoNodeReachable, ValueTooLarge
+from crdtkv.ids import MAX_VALUE_BYTES
 from crdtkv.resp.channels import Channels
 from crdtkv.resp.keyspace import Keyspace
 from crdtkv.resp.replies import Reply
@@ -99,7 +99,7 @@ class Relay:
                         count.set_exception(error)
                 continue
             for message, count in taken:
-                delivered = self._channels.deliver(*message)
+                delivered = self._channels.deliver(*message, self)
                 if not count.done():
                     count.set_result(delivered)
 
@@ -119,7 +119,7 @@ class Relay:
                 async for change in watch:
                     if change is CAUGHT_UP:
                         is_current.set_result(None)
-                    elif (batch := _batch_in(change)) and not batch.publisher.startswith(self._channels.gateway):
+                    elif (batch := _batch_in(change)) and batch.publisher != self.name:
                         if is_current.done():
                             self._deliver(self._sequencer.add(batch, time.monotonic()))
                         else:

@@ -41,11 +41,9 @@ OK = Status("OK")
 
 def encoded(reply: Reply, protocol: int = 2) -> bytes:
     """Return the bytes of an answer."""
-    if isinstance(reply, bytes):
-        return b"$%d\r\n%b\r\n" % (len(reply), reply)
-    if reply is OK:
-        return b"+OK\r\n"
     match reply:
+        case bytes():
+            return b"$%d\r\n%b\r\n" % (len(reply), reply)
         case Status(text) | Failure(text):
             return b"%b%b\r\n" % (b"+" if isinstance(reply, Status) else b"-", " ".join(text.split()).encode())
         case None:

@@ -1,5 +1,8 @@
 """Sets: add-wins sets. A member that a Python program stored as a number is found under its text."""
 
+from crdtkv.crdt.dotted import MAX_ELEMENTS
+from crdtkv.crdt.guards import ANSWER, guard_of
+from crdtkv.crdt.queries import Query
 from crdtkv.errors import CrdtkvError
 from crdtkv.resp.arguments import count_of, drawn, random_options, scan_options, syntax_error
 from crdtkv.resp.keyspace import Guard, Keyspace
@@ -44,14 +47,12 @@ class Sets:
         if options[1:]:
             raise syntax_error()
         count = count_of(options[0]) if options else None
-        names = drawn([*await members_of(self._keyspace, key)], count)
-        while names:
-            held, guard = await self._held(key, names)
-            if all(held):
-                await self._write(key, "remove", [member for members in held for member in members], guard)
-                break
-            names = drawn([*await members_of(self._keyspace, key)], count)
-        return set(names) if options else next(iter(names), None)
+        state = await self._keyspace.whole("set", key)
+        members = drawn(state.members if state is not None else [], count)
+        guard = guard_of(ANSWER, Query((), "has", (*members,)), [True] * len(members))
+        await self._write(key, "remove", members, guard if len(members) <= MAX_ELEMENTS else None)
+        names = map(shown_member, members)
+        return set(names) if options else next(names, None)
 
     async def _smove(self, arguments: Arguments) -> Reply:
         source, destination, name = arguments

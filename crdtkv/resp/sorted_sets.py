@@ -1,4 +1,4 @@
-"""Sorted sets: boards, in the order of Redis (`crdt.ranking`). These are the commands for members; see also `ranges`."""
+"""Sorted sets: boards, in the order of Redis (`crdt.ranking`). See also `ranges`."""
 
 from functools import partial
 

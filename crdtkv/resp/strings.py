@@ -13,8 +13,8 @@ from typing import Any, NamedTuple
 from crdtkv.client.entry import ValueEntry
 from crdtkv.client.keys import MANY_IN_FLIGHT, each_key
 from crdtkv.crdt.guards import STATE, guard_of
-from crdtkv.encoding.cbor import MAX_VALUE_BYTES
 from crdtkv.errors import CrdtkvError, Forbidden, ValueTooLarge, without_errors
+from crdtkv.ids import MAX_VALUE_BYTES
 from crdtkv.quorum.level import ONE
 from crdtkv.resp.arguments import count_of, pairs, syntax_error
 from crdtkv.resp.expiry import UNITS, expire, persist, positive_ttl_s
@@ -96,9 +96,7 @@ class Strings:
         state = keyspace.shown(await keyspace.reading("register", key))
         if state is not None:
             return shown_value(state)
-        # The register is read again, because it may have replaced the counter in the meantime.
-        found = await keyspace.states(key, _NOT_REGISTERS)
-        return _string_in(found or await keyspace.states(key, ["register"]))
+        return _string_in(await keyspace.states(key, _NOT_REGISTERS))
 
     async def _mget(self, arguments: Arguments) -> Reply:
         keyspace, found = self._keyspace, dict[bytes, bytes]()
@@ -156,7 +154,7 @@ class Strings:
 
     async def _msetnx(self, arguments: Arguments) -> Reply:
         """Claim the keys in the order of their names, so that one of several overlapping commands gets all of its."""
-        values, claimed = dict(pairs(arguments)), {}
+        values, claimed = dict(pairs(arguments)), dict[bytes, ValueEntry[Any]]()
         for key, value in values.items():
             stored(value)
             if await self._keyspace.type_of(key) is not None:
@@ -239,11 +237,15 @@ class Strings:
         found = await self._keyspace.states(key, _NOT_REGISTERS)
         if found:
             return await self._get([key]) or b"" if gets else b""
-        result = await self._kv.put_if_absent(key, value_of(value), ttl=_written_ttl_s(ttl_s))
-        if result.applied:
-            await self._arrived(key, result.entry)
-            await self._finish(key, ["counter"], ttl_s)
-            return None
+        async for _ in attempts():
+            result = await self._kv.put_if_absent(key, value_of(value), ttl=_written_ttl_s(ttl_s))
+            if result.applied:
+                await self._arrived(key, result.entry)
+                await self._finish(key, ["counter"], ttl_s)
+                return None
+            here = await self._kv.entry(key)
+            if here.exists or not here.context.seen.descends(result.entry.context.seen):
+                break  # otherwise the value was deleted here, which the deciding data center has yet to learn
         return _string_in({"register": result.entry.state})
 
     async def _arrived(self, key: bytes, decided: ValueEntry[Any]) -> None:

@@ -65,11 +65,12 @@ class Subscriber:
 
     async def _unsubscribe(self, is_pattern: bool, names: Arguments) -> Reply:
         confirmations = Pushes([])
-        for name in names or [*self._names[is_pattern]] or [None]:
-            if name is not None and name in self._names[is_pattern]:
+        kind = b"punsubscribe" if is_pattern else b"unsubscribe"
+        for name in names or [*self._names[is_pattern]]:
+            if name in self._names[is_pattern]:
                 self._remove(name, is_pattern)
-            confirmations.notices.append([b"punsubscribe" if is_pattern else b"unsubscribe", name, self.count])
-        return confirmations
+            confirmations.notices.append([kind, name, self.count])
+        return confirmations if confirmations.notices else Pushes([[kind, None, self.count]])
 
     def _remove(self, name: bytes, is_pattern: bool) -> None:
         del self._names[is_pattern][name]

@@ -59,7 +59,8 @@ TEMPLATES = {
 }
 ANY_KEY = """DEL/UNLINK key _/key, EXISTS/TOUCH key key, TYPE key, TTL/PTTL/EXPIRETIME/PEXPIRETIME key, PERSIST key,
     EXPIRE key s _/NX/XX, PEXPIRE key ms, EXPIREAT key when _/NX/XX _/GT/LT, PEXPIREAT key whenms,
-    RENAME/RENAMENX key key, COPY key key _/REPLACE, KEYS keys, SCAN 0 MATCH keys COUNT 100000 _/TYPE+string/TYPE+zset"""
+    RENAME/RENAMENX key key, COPY key key _/REPLACE, KEYS keys,
+    SCAN 0 MATCH keys COUNT 100000 _/TYPE+string/TYPE+zset"""
 #: What shows all of a key, by its type.
 DUMPS = {b"string": "GET", b"hash": "HGETALL", b"set": "SMEMBERS", b"zset": "ZRANGE 0 -1 WITHSCORES"}
 

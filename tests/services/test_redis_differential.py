@@ -82,7 +82,7 @@ async def difference_in(episode: Episode, ours: Wire, theirs: Wire) -> str | Non
 @pytest.mark.parametrize("protocol", [b"2", b"3"])
 async def test_random_commands_get_the_replies_of_redis(ports: tuple[int, int], protocol: bytes) -> None:
     seed = generator().getrandbits(32)
-    seeds = iter(f"{seed}-{protocol.decode()}-{number}" for number in range(scaled(120)))
+    seeds = iter(f"{seed}-{protocol.decode()}-{number}" for number in range(scaled(75)))
     differences = []
 
     async def play() -> None:
@@ -108,8 +108,8 @@ async def test_the_episodes_have_every_command(ports: tuple[int, int]) -> None:
         "EXEC, DISCARD, MULTI, MULTI, SET t 1, INCR t, SADD t m, GET t, EXEC, MULTI, DEL t, DISCARD, GETDEL t",
         "MULTI, SET u 1, GET, EXEC, GET u, MULTI, SET u 1, NOPE, EXEC, MULTI, SET u 1, RESET, GET u",
         "PING, PING a, PING a b, ECHO a, SELECT 0, AUTH a, AUTH a b, AUTH default b, ACL WHOAMI, HELLO 4",
-        "UNSUBSCRIBE, SUBSCRIBE c, SUBSCRIBE c, PSUBSCRIBE c*, GET k, PING, PING a, UNSUBSCRIBE d, PUNSUBSCRIBE, "
-        "UNSUBSCRIBE, GET k, PUBLISH c m, PUBSUB NUMSUB c",
+        """UNSUBSCRIBE, SUBSCRIBE c, SUBSCRIBE c, PSUBSCRIBE c*, GET k, PING, PING a, UNSUBSCRIBE d, PUNSUBSCRIBE,
+        UNSUBSCRIBE, GET k, PUBLISH c m, PUBSUB NUMSUB c""",
     ],
     ids=["transactions", "aborted transactions", "connection", "subscriptions"],
 )

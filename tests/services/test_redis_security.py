@@ -24,6 +24,7 @@ from crdtkv.security.principal import Principal
 from tests.integration.conftest import DATACENTERS
 from tests.integration.program import run
 from tests.integration.redis_gateways import Wire, gateway
+from tests.integration.waiting import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 ACCESS = {
@@ -34,7 +35,7 @@ ACCESS = {
         ],
         "events": [{"bucket": "default", "prefix": "__redis__:", "allow": ["read", "write"]}],
     },
-    "users": {"web": ["shop"], "chat": ["events"], "former": ["shop"]},
+    "users": {"web": ["shop"], "chat": ["events"], "bot": ["events"], "former": ["shop"]},
     "denied": ["former"],
 }
 
@@ -113,6 +114,16 @@ async def test_a_connection_has_the_rights_of_its_last_login(secured: Secured) -
         assert (await wire.ask(*command.encode().split()))[1].startswith(begins.encode()), command
     wire.writer.write(b"*2\r\n$4\r\nECHO\r\n$1000000\r\n" + bytes(70_000))
     assert (await wire.reader.read()).startswith(b"-NOAUTH")
+    wire.writer.close()
+
+
+async def test_a_message_reaches_another_user_of_the_gateway(secured: Secured) -> None:
+    wire = await secured.wire()
+    await wire.ask(b"AUTH", b"bot", b"bot-secret")
+    await wire.ask(b"SUBSCRIBE", b"room")
+    async with secured.redis("chat") as chat, asyncio.timeout(PATIENCE_S):
+        assert [await chat.publish("room", text) for text in "ab"] == [1, 1]
+        assert [(await wire.reply())[1][2][1] for _ in "ab"] == [b"a", b"b"]
     wire.writer.close()
 
 

@@ -206,3 +206,10 @@ async def test_a_command_with_a_bad_argument_changes_nothing(command):
     await redis("SET a 0")
     assert (await redis(command.format("x" * 1025)))[0].startswith("-")
     assert (await redis("GET a"), await redis("EXISTS h z")) == (["0"], [":0"])
+
+
+async def test_a_string_that_is_not_new_survives_a_change_of_its_expiry():
+    redis = Gateway()
+    await redis("SET k v")
+    redis.cluster.run(2)
+    assert [await redis(command) for command in ("EXPIRE k 100", "PERSIST k", "GET k")] == [[":1"], [":1"], ["v"]]

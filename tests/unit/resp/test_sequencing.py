@@ -15,7 +15,7 @@ def numbers(messages):
     return [number for _, number in messages]
 
 
-@pytest.mark.parametrize("order", permutations([1, 2, 3]))
+@pytest.mark.parametrize("order", [*permutations([1, 2, 3])])
 def test_reordered_and_repeated_batches_pass_once_and_in_order(order):
     sequencer = Sequencer()
     assert numbers(message for one in 2 * order for message in sequencer.add(batch(one), 0)) == [1, 2, 3]
