@@ -8,12 +8,15 @@ from crdtkv.client.values import element_bytes, element_value
 from crdtkv.client.values import value_of as value_in
 from crdtkv.crdt.causal import CausalState
 from crdtkv.crdt.dotted import MAX_ELEMENTS
+from crdtkv.crdt.register import Register
 from crdtkv.encoding import cbor, strict_json
 from crdtkv.encoding.json_text import json_text
 from crdtkv.errors import CrdtkvError
 
 #: The first bytes of numbers, lists, true, false and null.
 _JSON_STARTS = b"-0123456789[tfn"
+#: The length of the head of a CBOR byte string or text, by its first byte.
+_HEAD_BYTES = {bytes([kind + size]): {24: 2, 25: 3, 26: 5}.get(size, 1) for kind in (0x40, 0x60) for size in range(27)}
 
 T = TypeVar("T")
 
@@ -61,6 +64,11 @@ def spellings(argument: bytes) -> list[bytes]:
 
 def shown_value(state: CausalState) -> bytes:
     """Return a string, a counter or a field of a hash as Redis shows it."""
+    if type(state) is Register and len(state.versions) == 1:
+        # Text and bytes are shown as they are stored, behind their CBOR head.
+        encoded = state.versions[0].value
+        if head := _HEAD_BYTES.get(encoded[:1]):
+            return encoded[head:]
     return bytes_of(value_in(state, None))
 
 

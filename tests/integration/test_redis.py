@@ -242,20 +242,20 @@ async def test_no_command_of_an_abandoned_transaction_is_applied(redis: Redis, e
 @pytest.mark.parametrize(
     ("before", "command"),
     [
-        ("DEL one", "SADD one m"),
-        ("SET one x", "DEL one"),
-        ("SADD one m", "DEL one"),
-        ("ZADD one 1 m", "ZREM one m"),
-        ("DEL one", "HSETNX one f x"),
-        ("DEL one", "SETNX one x"),
-        ("SET one x", "GETDEL one"),
+        ("DEL r:one", "SADD r:one m"),
+        ("SET r:one x", "DEL r:one"),
+        ("SADD r:one m", "DEL r:one"),
+        ("ZADD r:one 1 m", "ZREM r:one m"),
+        ("DEL r:one", "HSETNX r:one f x"),
+        ("DEL r:one", "SETNX r:one x"),
+        ("SET r:one x", "GETDEL r:one"),
     ],
 )
 async def test_one_of_concurrent_commands_at_two_gateways_wins(
     redis: Redis, beside: Redis, before: str, command: str
 ) -> None:
     for _ in range(3):
-        await redis.delete("one")
+        await redis.delete("r:one")
         await redis.execute_command(*before.split())
         replies = await asyncio.gather(*(client.execute_command(*command.split()) for client in 3 * [redis, beside]))
         assert sum(map(bool, replies)) == 1
@@ -292,7 +292,7 @@ async def test_messages_reach_the_subscribers_of_all_gateways_in_order(cluster: 
 
 async def test_a_client_that_stops_sending_still_gets_its_answers(redis: Redis) -> None:
     async with Wire.to(redis.connection_pool.connection_kwargs["port"]) as wire:
-        wire.writer.write(3 * (b"*2\r\n$4\r\nECHO\r\n$3000000\r\n%b\r\n" % bytes(3_000_000)) + b"INCR half\r\n")
+        wire.writer.write(3 * (b"*2\r\n$4\r\nECHO\r\n$3000000\r\n%b\r\n" % bytes(3_000_000)) + b"INCR r:half\r\n")
         await wire.writer.drain()
         wire.writer.write_eof()
         assert (await wire.reader.read()).endswith(b"\0\r\n:1\r\n")

@@ -105,11 +105,13 @@ async def test_the_episodes_have_every_command(ports: tuple[int, int]) -> None:
 @pytest.mark.parametrize(
     "script",
     [
-        "EXEC, DISCARD, MULTI, MULTI, SET t 1, INCR t, SADD t m, GET t, EXEC, MULTI, DEL t, DISCARD, GETDEL t",
-        "MULTI, SET u 1, GET, EXEC, GET u, MULTI, SET u 1, NOPE, EXEC, MULTI, SET u 1, RESET, GET u",
+        """EXEC, DISCARD, MULTI, MULTI, SET resp:t 1, INCR resp:t, SADD resp:t m, GET resp:t, EXEC, MULTI, DEL resp:t,
+        DISCARD, GETDEL resp:t""",
+        """MULTI, SET resp:u 1, GET, EXEC, GET resp:u, MULTI, SET resp:u 1, NOPE, EXEC, MULTI, SET resp:u 1, RESET,
+        GET resp:u""",
         "PING, PING a, PING a b, ECHO a, SELECT 0, AUTH a, AUTH a b, AUTH default b, ACL WHOAMI, HELLO 4",
-        """UNSUBSCRIBE, SUBSCRIBE c, SUBSCRIBE c, PSUBSCRIBE c*, GET k, PING, PING a, UNSUBSCRIBE d, PUNSUBSCRIBE,
-        UNSUBSCRIBE, GET k, PUBLISH c m, PUBSUB NUMSUB c""",
+        """UNSUBSCRIBE, SUBSCRIBE c, SUBSCRIBE c, PSUBSCRIBE c*, GET resp:k, PING, PING a, UNSUBSCRIBE d,
+        PUNSUBSCRIBE, UNSUBSCRIBE, GET resp:k, PUBLISH c m, PUBSUB NUMSUB c""",
     ],
     ids=["transactions", "aborted transactions", "connection", "subscriptions"],
 )

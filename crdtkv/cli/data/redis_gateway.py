@@ -13,7 +13,8 @@ from crdtkv.config.loader import load
 from crdtkv.config.model import ClusterConfig
 from crdtkv.config.selection import only
 from crdtkv.errors import ConfigError
-from crdtkv.ids import DEFAULT_BUCKET
+from crdtkv.ids import DEFAULT_BUCKET, check_name
+from crdtkv.quorum.level import level_named
 from crdtkv.security.certificates import Certificates
 
 
@@ -44,6 +45,10 @@ def redis(
 
     cluster = load(config)
     home = next(iter(only(cluster, dc).datacenters))
+    # With passwords, nothing connects before the first login.
+    check_name("bucket", bucket)
+    if level is not None:
+        level_named(level)
     if tls_cert is None and (tls_key or tls_ca):
         raise ConfigError("--tls-key and --tls-ca require --tls-cert")
     tls = None if tls_cert is None else tls_context(tls_cert, tls_key, tls_ca)
@@ -69,8 +74,6 @@ def redis(
         finally:
             await users.close()
 
-    if level is not None:
-        connect(cluster, consistency=level)  # checks the level, which otherwise only the first login would
     run_loop(serve())
 
 

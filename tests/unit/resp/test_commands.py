@@ -213,3 +213,11 @@ async def test_a_string_that_is_not_new_survives_a_change_of_its_expiry():
     await redis("SET k v")
     redis.cluster.run(2)
     assert [await redis(command) for command in ("EXPIRE k 100", "PERSIST k", "GET k")] == [[":1"], [":1"], ["v"]]
+
+
+@pytest.mark.parametrize("length", [23, 24, 255, 256, 65535, 65536])
+async def test_text_and_bytes_of_any_length_are_returned_as_they_are(length):
+    redis = Gateway()
+    for value in ("x" * length, b"x" * length):
+        await redis.kv.put("k", value)
+        assert await redis("GET k") == ["x" * length]
