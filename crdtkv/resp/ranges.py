@@ -3,6 +3,7 @@
 Nodes answer ranges of ranks and scores. For a range of names the gateway reads the whole set.
 """
 
+import contextlib
 import math
 from collections.abc import Callable
 from functools import partial
@@ -11,7 +12,7 @@ from typing import NamedTuple
 from crdtkv.client.board_queries import Section
 from crdtkv.crdt.number import MAX_WHOLE, Number
 from crdtkv.crdt.queries import BY_TEXT, BY_TEXT_REVERSED
-from crdtkv.errors import InvalidRequest
+from crdtkv.errors import GuardFailed, InvalidRequest
 from crdtkv.resp.arguments import count_of, drawn, random_options, scan_options, syntax_error
 from crdtkv.resp.keyspace import Guard, Keyspace
 from crdtkv.resp.numbers import bound, integer
@@ -72,12 +73,19 @@ class Ranges:
         return len((await select(self._keyspace, arguments[0], _selection(BYLEX, BY_TEXT, *arguments[1:])))[0])
 
     async def _zremrange(self, by: bytes, arguments: Arguments) -> Reply:
-        """Let the coordinator choose the members, so that one whose score has just changed is judged by the new one."""
+        """Let the coordinator choose the members, so that one whose score has just changed is judged by the new one.
+
+        Only the reply relies on the guard. Trimming a busy set matters more, so the last attempt has none.
+        """
         key, section = arguments[0], _selection(by, BY_TEXT, *arguments[1:]).section
-        total, guard = await self._count(key, section)
-        count = len(range(total)[section.start : section.stop])
-        if count:
-            await self._keyspace.write(self._keyspace.ref("board", key), "remove", [[*section[:4]]], guard)
+        board = self._keyspace.ref("board", key)
+        for is_last in (False, False, True):
+            total, guard = await self._count(key, section)
+            count = len(range(total)[section.start : section.stop])
+            with contextlib.suppress(GuardFailed):
+                if count:
+                    await self._keyspace.write(board, "remove", [[*section[:4]]], None if is_last else guard)
+                break
         return count
 
     async def _zremrangebylex(self, arguments: Arguments) -> Reply:

@@ -178,6 +178,7 @@ async def test_a_counter_that_is_incremented_while_it_is_overwritten_does_not_co
         ("ZADD k 1 a", "ZREM k a", "ZREM k a", [":0"], "ZCARD k", [":0"]),
         ("ZADD k 1 a", "ZADD k GT 2 a", "ZADD k 3 a", [":0"], "ZSCORE k a", ["3"]),
         ("ZADD k 1 a 2 b", "ZPOPMIN k", "ZINCRBY k 5 a", ["b", "2"], "ZRANGE k 0 -1", ["a"]),
+        ("ZADD k 1 a 2 b", "ZREMRANGEBYRANK k 0 -2", "ZADD k 3 c", [":2"], "ZRANGE k 0 -1", ["c"]),
         ("HSET k a 1", "HSETNX k b 1", "HSET k b 2", [":0"], "HGET k b", ["2"]),
         ("HSET k a 1", "HINCRBY k a 1", "HSET k a 5", [":6"], "HGET k a", ["6"]),
         ("HINCRBY k a 1", "HINCRBY k a 1", "HSET k a 5", [":6"], "HLEN k", [":1"]),
