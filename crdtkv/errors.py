@@ -164,6 +164,12 @@ class StaleReplica(CrdtkvError):
     code = "stale_replica"
 
 
+class GuardFailed(CrdtkvError):
+    """What a guarded write relies on has changed since it was read (`crdt.guards`); nothing was written."""
+
+    code = "guard_failed"
+
+
 class InsufficientRights(CrdtkvError):
     """A node has too few rights for a decrement of a bounded counter; nothing was written.
 
@@ -273,6 +279,7 @@ ERRORS_BY_CODE: dict[str, type[CrdtkvError]] = {
         UnknownBucket,
         ValueTooLarge,
         StaleReplica,
+        GuardFailed,
         InsufficientRights,
         Forbidden,
         InvalidRequest,

@@ -13,6 +13,7 @@ from itertools import groupby
 from typing import NamedTuple, cast
 
 from crdtkv.config.access import AccessConfig
+from crdtkv.crdt.guards import is_guard
 from crdtkv.errors import CrdtkvError, Forbidden, InsufficientRights, Overloaded, ProtocolError
 from crdtkv.ids import printable
 from crdtkv.security.principal import CLIENT, OPERATOR, Principal
@@ -159,6 +160,9 @@ class Gate:
             if not self._may(user, action, identity):
                 self._forbid(passed, request, action, identity)
                 return
+        if type(request) is MutateRequest and is_guard(request.context) and not self._may(user, READ, request.identity):
+            self._forbid(passed, request, READ, request.identity)  # its outcome would tell the value
+            return
         if type(request) is MutateRequest and not self._may(user, READ, request.identity) and not _is_touch(request):
             request = request._replace(id=request.id | _WRITE_ONLY)
         passed.requests.append(request)

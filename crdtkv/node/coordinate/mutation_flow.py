@@ -18,6 +18,7 @@ from crdtkv.causality.hybrid_clock import surely_before
 from crdtkv.crdt.bounded_counter import BoundedCounter
 from crdtkv.crdt.causal import Event
 from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.guards import is_guard
 from crdtkv.crdt.outcome import counts, outcome_of
 from crdtkv.crdt.registry import OPERATIONS, TYPES, changes_several
 from crdtkv.encoding import cbor
@@ -109,7 +110,7 @@ class MutationFlow:
         """Return the checked operation, None if it was forwarded."""
         placing = self._placing
         key = placing.keys.from_client(request.identity)
-        seen = from_client(request.context) if request.context is not None else None
+        seen = from_client(request.context) if request.context is not None and not is_guard(request.context) else None
         quorum = self._cluster.write_quorums.get((key.shard, request.level))
         level = placing.level(request.level) if quorum is None else quorum.level
         check_linearizable(level, key)
@@ -202,6 +203,8 @@ class MutationFlow:
             if must_wait:
                 self._offers.wait(mutation)
                 return
+            if request.context is not None and mutation.seen is None:
+                self._offers.check_guard(mutation, request.context)
             if mutation.attempt:
                 self._offer(mutation)
                 return
@@ -369,6 +372,7 @@ class MutationFlow:
             if quorum.read_required == 1:
                 return 0
             needs_quorum_read = TYPES[key.type_tag].needs_quorum_read(request.operation, request.arguments)
+            needs_quorum_read = needs_quorum_read or request.context is not None  # a guard
             return quorum.read_required if needs_quorum_read or quorum.level.is_linearizable else 0
         if not self._local.has_seen(key, seen):
             return max(quorum.read_required, majority(self._cluster.factor(key.shard)))
@@ -392,4 +396,5 @@ class MutationFlow:
 
 def _supersedes_before(mutation: Mutation, event: Event) -> int:
     """Return the timestamp below which a blind write replaces versions at other replicas; 0 for any other write."""
-    return surely_before(event.timestamp) if mutation.seen is None else 0
+    is_blind = mutation.seen is None and mutation.request.operation != "set_expiry"  # that one replaces no value
+    return surely_before(event.timestamp) if is_blind else 0

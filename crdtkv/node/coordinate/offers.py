@@ -14,6 +14,7 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.guards import check_guard
 from crdtkv.errors import InsufficientStorage, Overloaded
 from crdtkv.node.coordinate.mutation import Mutation
 from crdtkv.node.coordinate.settling import Settling
@@ -129,6 +130,13 @@ class Offers(Scheduled):
             raise Overloaded("too many writes are waiting for earlier writes of their keys: back off and retry")
         self._room -= 1
         self._waiting.setdefault(mutation.key.storage_key, []).append(mutation)
+
+    def check_guard(self, mutation: Mutation, guard: list[object]) -> None:
+        """Check a guard against the entry that a write would be made on now. Raises the errors of `check_guard`."""
+        key = mutation.key
+        pending = self._pending.get(key.storage_key)
+        entry = self._local.entry(key)[0] if pending is None else pending.offers[-1].result
+        check_guard(guard, entry or Entry.empty(key.type_tag), self._replica.expiry_now)
 
     def make(self, mutation: Mutation) -> Offer:
         """Make a tentative write that need not wait.
