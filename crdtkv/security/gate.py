@@ -13,6 +13,7 @@ from itertools import groupby
 from typing import NamedTuple, cast
 
 from crdtkv.config.access import AccessConfig
+from crdtkv.crdt.guards import is_guard
 from crdtkv.errors import CrdtkvError, Forbidden, InsufficientRights, Overloaded, ProtocolError
 from crdtkv.ids import printable
 from crdtkv.security.principal import CLIENT, OPERATOR, Principal
@@ -159,6 +160,9 @@ class Gate:
             if not self._may(user, action, identity):
                 self._forbid(passed, request, action, identity)
                 return
+        if type(request) is MutateRequest and is_guard(request.context) and not self._may(user, READ, request.identity):
+            self._forbid(passed, request, READ, request.identity)  # its outcome would tell the value
+            return
         if type(request) is MutateRequest and not self._may(user, READ, request.identity) and not _is_touch(request):
             request = request._replace(id=request.id | _WRITE_ONLY)
         passed.requests.append(request)
@@ -169,9 +173,12 @@ class Gate:
             return False
         bucket, _, typed = identity.partition(b"\0")
         _, is_whole, key = typed.partition(b"\0")
-        granted = self._granted[user.name]
-        prefixes = granted.get((bucket, action), []) + granted.get((b"*", action), [])
-        return bool(is_whole) and any(key.startswith(prefix) for prefix in prefixes)
+        return bool(is_whole) and any(key.startswith(prefix) for prefix in self.prefixes(user.name, action, bucket))
+
+    def prefixes(self, user: str, action: str, bucket: bytes) -> list[bytes]:
+        """Return the key prefixes of a bucket on which a client may take an action."""
+        granted = self._granted.get(user)
+        return granted.get((bucket, action), []) + granted.get((b"*", action), []) if granted else []
 
     def _forbid(self, passed: Passed, request: Message, action: str, *identities: object) -> None:
         known = [identity if type(identity) is bytes else b"" for identity in identities]
@@ -197,4 +204,6 @@ class Gate:
 
 def _is_touch(request: MutateRequest) -> bool:
     """Return whether the result of a write only says whether it took effect."""
+    if request.operation == "set_expiry":
+        return True
     return request.operation == "touch" and request.identity.split(b"\0", 2)[1] == b"lww"
