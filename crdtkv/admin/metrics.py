@@ -38,6 +38,7 @@ COUNTERS = {
     "superseded_by_replicas": "Older versions a replica dropped on its own for a blind write",
     "merkle_exchanges": "Anti-entropy exchanges that this node began with another replica",
     "entries_copied": "Entries that this node copied as a new replica or a learner",
+    "entries_filled": "Entries that this node copied from another data center to fill its own",
     "merkle_repaired": "Entries that anti-entropy sent or merged because two replicas differed",
     "merkle_trees_corrected": "Merkle trees that did not match the disk",
     "hints_kept": "Hints stored for replicas that were down",

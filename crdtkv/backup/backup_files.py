@@ -88,26 +88,26 @@ class NodeBackup:
         """The placements of all buckets."""
         return placements_in(self._store)
 
-    def read(self) -> tuple[Iterator[list[Row]], Iterator[list[Row]]]:
+    def read(self, start: bytes = b"") -> tuple[Iterator[list[Row]], Iterator[list[Row]]]:
         """Return the rows of the stored entries, and those of the hints: each in order, in pages that are not empty.
 
         The iterators raise `StorageError` if not everything could be read.
         """
-        return self._stored(), self._hinted()
+        return self._stored(rows.data_row(start)), self._hinted(rows.data_row(start))
 
-    def _stored(self) -> Iterator[list[Row]]:
-        start, stop = rows.DATA_RANGE
+    def _stored(self, start: bytes) -> Iterator[list[Row]]:
+        stop = rows.DATA_RANGE[1]
         while found := self._entries.scan(start, stop, _PAGE_ROWS):
             self.entries += len(found)
             start = found[-1][0] + b"\0"
             yield found
 
-    def _hinted(self) -> Iterator[list[Row]]:
+    def _hinted(self, start: bytes) -> Iterator[list[Row]]:
         """Yield the entries of hints in one page, under the rows in which a home replica would hold them."""
         found: list[Row] = []
         for row, value in scan_all(self._store, *rows.HINT_RANGE, _PAGE_ROWS):
             entry = entry_in(value)
-            if entry is not None:
+            if entry is not None and rows.data_row(rows.hint_in(row)[0]) >= start:
                 found.append((rows.data_row(rows.hint_in(row)[0]), entry))
         self.entries += len(found)
         if found:
@@ -119,7 +119,9 @@ class Backup(NamedTuple):
 
     nodes: list[NodeBackup]
 
-    def read(self, buckets: Collection[str] = (), prefix: bytes = b"") -> Iterator[tuple[bytes, Entry]]:
+    def read(
+        self, buckets: Collection[str] = (), prefix: bytes = b"", start: bytes = b""
+    ) -> Iterator[tuple[bytes, Entry]]:
         """Yield identities and entries of some buckets (all) with a key prefix: expired ones, but no tombstones.
 
         Raises:
@@ -128,7 +130,7 @@ class Backup(NamedTuple):
         beginnings = tuple(f"{bucket}\0".encode() for bucket in buckets)
         plain = PlainValues(lambda encoded, _: Entry.from_bytes(encoded))
         kind, type_tag = b"", ""  # bucket and type of the last key
-        for storage_key, versions in _by_key([pages for node in self.nodes for pages in node.read()]):
+        for storage_key, versions in _by_key([pages for node in self.nodes for pages in node.read(start)]):
             identity = identity_in(storage_key)
             if beginnings and not identity.startswith(beginnings):
                 continue

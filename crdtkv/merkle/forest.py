@@ -133,6 +133,10 @@ class MerkleForest:
         """Return whether a shard has a tree."""
         return shard in self._trees
 
+    def is_building(self, shard: int) -> bool:
+        """Return whether a scan is building a tree of a shard."""
+        return shard in self._building
+
     def changed(self, shard: int, storage_key: bytes, before: int, after: int) -> None:
         """Update the trees after an entry was written or dropped, by the digests before and after; 0 for none."""
         pending = self._pending.get(shard)

@@ -235,7 +235,7 @@ def assemble(  # noqa: PLR0915
         kernel, replica, outbox, fence, store, keys, applier, config.geo.batch_max, entry_bytes_max, Preread(gate)
     )
     geo_anti_entropy = GeoAntiEntropy(
-        kernel, replica, comparison, applier, anti_entropy, marks, bus, config.geo, entry_bytes_max
+        kernel, replica, store, comparison, applier, anti_entropy, marks, bus, config.geo, entry_bytes_max
     )
     stability = Stability(kernel, replica, hints, outbox, fence, config.collection.gc_grace_s)
     all_nodes = AllNodes(kernel, bus)
@@ -280,8 +280,8 @@ def assemble(  # noqa: PLR0915
         bus=bus,
         all_nodes=all_nodes,
         remote_service=remote_service,
-        restoring=Restoring(kernel, replica, keys, applier, calls_max),
-        pages=ShardPages(kernel, store, entries.commits),
+        restoring=Restoring(kernel, replica, keys, applier, comparison.pages, calls_max),
+        pages=ShardPages(kernel, store, entries.commits, comparison.trees),
         remote_forwarding=remote_forwarding,
         datacenter_changes=DatacenterChanges(kernel, store, marks),
         rights=rights,
@@ -333,7 +333,7 @@ def assemble(  # noqa: PLR0915
             AbsentNodes(kernel, membership, config.membership.remove_after_s),
             HintDelivery(kernel, replica, hints, local, anti_entropy, keys, config.handoff, Preread(gate)),
             collection,
-            ExpiredValues(kernel, replica, keys, gate, quorum_calls),
+            ExpiredValues(kernel, replica, keys, gate, quorum_calls, comparison.bookmarks, geo_anti_entropy.bookmarks),
             LostFence(kernel, all_nodes, fence),
             membership,
             rights,

@@ -40,7 +40,7 @@ from crdtkv.node.kernel.stats import Stats
 from crdtkv.ring.topology import PeerDatacenter, Topology
 from crdtkv.storage.gauge import Gauge
 from crdtkv.storage.store import Store
-from crdtkv.wire.bulk_messages import CheckHeld, ReadShard, RestoreEntries
+from crdtkv.wire.bulk_messages import CheckHeld, FillPage, ReadShard, RestoreEntries
 from crdtkv.wire.client_messages import (
     GetRequest,
     InspectRequest,
@@ -124,6 +124,7 @@ class NodeCore:
             LeafRequest: parts.anti_entropy.asked,
             SegmentsRequest: parts.anti_entropy.asked,
             GiveEntries: parts.anti_entropy.asked,
+            FillPage: parts.anti_entropy.asked,
             ReadShard: parts.pages.read,
             CheckHeld: parts.pages.check,
             TombstonesRequest: parts.collection.asked,

@@ -18,7 +18,7 @@ from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.membership.load_meter import LoadMeter
 from crdtkv.node.membership.membership import Membership
 from crdtkv.node.membership.ring_follower import RingFollower
-from crdtkv.wire.bulk_messages import CheckHeld, ReadShard
+from crdtkv.wire.bulk_messages import CheckHeld, FillPage, ReadShard
 from crdtkv.wire.client_messages import (
     EntriesReply,
     ErrorReply,
@@ -99,7 +99,7 @@ _COUNTED: Final = frozenset(
     (
         ReadReplica, DigestRead, FindOperation, WriteReplica, WriteReplicas, ApplyEntries, KeepHint, HandOff, ReadRange,
         ReadPartition, GiveEntries, TombstonesRequest, DropTombstones, RightsRequest, RootsRequest, LeafRequest,
-        SettleOffers, ReadShard, CheckHeld, SegmentsRequest, Prepare, Accept, Commit, Inherit,
+        SettleOffers, ReadShard, CheckHeld, SegmentsRequest, Prepare, Accept, Commit, Inherit, FillPage,
     )
 )  # fmt: skip
 #: Requests that only show something to operators, whatever ring the two nodes use.

@@ -2,6 +2,8 @@
 
 from crdtkv.sim.actors.client import clients_of
 from crdtkv.sim.actors.operator import Operator
+from crdtkv.sim.actors.querier import Querier
+from crdtkv.sim.actors.restorer import Restorer
 from crdtkv.sim.actors.watchers import watchers_of
 from crdtkv.sim.monitors.monitors import Monitors
 from crdtkv.sim.plan.plan import Plan
@@ -17,6 +19,8 @@ class SimCluster:
         self.world.observer = self.monitors
         #: The last client only reads everything at the end of a run.
         self.clients = clients_of(self.world, self.monitors.times)
+        self.querier = Querier(self.clients[0].hosts, self.world, self.monitors.times)
+        self.restorer = Restorer(self.clients[0].hosts, self.world, self.monitors.homes.majority_has)
         self.watchers = watchers_of(self.world)
         self.operator = Operator(self.world)
         hosts = [host for client in self.clients for host in client.hosts.values()]

@@ -122,6 +122,8 @@ class PatchingStore:
         while True:
             wanted = limit - len(found)
             raw = self._store.scan(start, stop, wanted, limit_bytes)
+            if not found and MARK not in [value[:1] for _, value in raw]:
+                return raw
             for row, value in raw:
                 whole = self._whole(row, value)
                 found.append((row, whole))
@@ -132,6 +134,17 @@ class PatchingStore:
             if is_whole(raw, wanted, limit_bytes) or len(found) == limit:
                 return found
             start = raw[-1][0] + b"\0"
+
+    def scan_unpatched(self, start: bytes, stop: bytes, limit: int) -> list[Row]:
+        """As `scan`, but return base rows as they are stored."""
+        return self._store.scan(start, stop, limit)
+
+    def delete_unpatched(self, row: bytes, size: int) -> None:
+        """Buffer the deletion of an entry of this size that is known to be no base row."""
+        self.deleted_bytes += size
+        if self.ahead.slots:
+            self.ahead.written(row)
+        self._store.delete(row)
 
     def scan_keys(self, start: bytes, stop: bytes, limit: int, reverse: bool = False) -> list[bytes]:
         """See `Store.scan_keys`."""

@@ -62,6 +62,7 @@ SCRUBBED: Final = _META + b"scrubbed"
 DROPPED_BYTES: Final = _META + b"dropped-bytes"
 HELD_SHARDS: Final = _META + b"held-shards"
 COPIED_UNTIL: Final = _META + b"copied-until"
+FILLED_UNTIL: Final = _META + b"filled-until"
 
 #: The values of `POWER_LOSS`: until the node has taken another actor; for a minute from then on; until it has compared
 #: its entries with all other nodes.

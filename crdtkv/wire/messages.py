@@ -7,7 +7,7 @@ travel as their stored bytes.
 
 from typing import NamedTuple
 
-from crdtkv.wire.bulk_messages import CheckHeld, EntriesRestored, ReadShard, RestoreEntries
+from crdtkv.wire.bulk_messages import CheckHeld, EntriesRestored, FillPage, ReadShard, RestoreEntries
 from crdtkv.wire.client_messages import (
     BackupRequest,
     DatacenterRequest,
@@ -162,7 +162,7 @@ Message = (
     | KeepHint | HandOff | ReadPartition | PartitionRows | RootsRequest | RootsReply | LeafRequest | LeafReply
     | TombstonesRequest | TombstonesReply | DropTombstones | TombstonesDropped
     | RightsRequest | MembersPush | MembersReply | TopologyNews | Refusal | GeoBatch | Confirm | RightsWanted
-    | ReadShard | CheckHeld | RestoreEntries | EntriesRestored
+    | ReadShard | FillPage | CheckHeld | RestoreEntries | EntriesRestored
     | SegmentsRequest | GiveEntries | EntriesTaken | BusSender | GeoWrite | GeoWritten | GeoRead | GeoEntry
     | Probe | Probed | PositionNotice | PositionRemembered | RangeRequest | ReadRange
 )  # fmt: skip
@@ -236,6 +236,7 @@ NUMBERS: dict[type, int] = {
     CheckHeld: 86,
     RestoreEntries: 87,
     EntriesRestored: 88,
+    FillPage: 125,
     MembersPush: 44,
     MembersReply: 45,
     TopologyNews: 46,

@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from crdtkv.errors import CrdtkvError, Overloaded, ProtocolError, ValueTooLarge
 from crdtkv.ring.token import storage_key_of
-from crdtkv.wire.bulk_messages import EntriesRestored, RestoreEntries
+from crdtkv.wire.bulk_messages import EntriesRestored, FillPage, RestoreEntries
 from crdtkv.wire.client_messages import (
     BackupRequest,
     EntriesReply,
@@ -97,7 +97,7 @@ _FROM_CLIENTS: Final = frozenset(
 _CAN_WAIT: Final = frozenset(
     (
         EntriesReply, ScanReply, WatchReply, StatusReply, TopologyReply, ReplicaEntry, PartitionRows, LeafReply,
-        OperationFound, GetRequest, MutateRequest, WriteReplica, WriteReplicas, KeepHint, HandOff,
+        OperationFound, GetRequest, MutateRequest, WriteReplica, WriteReplicas, KeepHint, HandOff, FillPage,
         DigestRead, ApplyEntries, GiveEntries, QueryRequest, QueryReply, OffersSettled,
     )
 )  # fmt: skip

@@ -8,7 +8,7 @@ frame can be sent (`crdtkv.wire.outgoing`).
 from collections.abc import Callable
 from typing import Any, Final
 
-from crdtkv.wire.bulk_messages import CheckHeld, EntriesRestored, RestoreEntries
+from crdtkv.wire.bulk_messages import CheckHeld, EntriesRestored, FillPage, RestoreEntries
 from crdtkv.wire.client_messages import (
     EntriesReply,
     GetRequest,
@@ -109,6 +109,7 @@ _WEIGHERS: dict[type, Callable[[Any], int]] = {
     PartitionRows: lambda message: _of_pairs(message.rows),
     LeafReply: lambda message: _of_pairs(message.entries) + weight_of_item(message.wanted),
     GiveEntries: lambda message: _of_pairs(message.entries),
+    FillPage: lambda message: _of_pairs(message.entries),
     LeafRequest: lambda message: _of_pairs(message.digests),
     WriteReplica: _of_written,
     WriteReplicas: _of_writes,

@@ -5,6 +5,7 @@ the search in `night` gives up.
 """
 
 from .planted_in_applying import BUGS_OF_APPLYING
+from .planted_in_bulk import BUGS_OF_BULK, CLASSES_OF_BULK
 from .planted_in_clients import BUGS_OF_CLIENTS, CLASSES_OF_CLIENTS
 from .planted_in_collection import BUGS_OF_COLLECTION, CLASSES_OF_COLLECTION
 from .planted_in_datacenters import BUGS_OF_DATACENTERS, CLASSES_OF_DATACENTERS
@@ -47,6 +48,7 @@ BUGS: dict[Bug, int] = {
     **BUGS_OF_CLIENTS,
     **BUGS_OF_COLLECTION,
     **BUGS_OF_APPLYING,
+    **BUGS_OF_BULK,
     **BUGS_OF_DATACENTERS,
     **BUGS_OF_PLACEMENT,
     **BUGS_OF_THE_RING,
@@ -66,6 +68,7 @@ BUGS: dict[Bug, int] = {
 #: The class of runs in which a bug is searched, because few others show it (`plan.fault_classes`).
 CLASSES_OF: dict[Bug, str] = {
     **CLASSES_OF_NODES,
+    **CLASSES_OF_BULK,
     **CLASSES_OF_CLIENTS,
     **CLASSES_OF_COLLECTION,
     **CLASSES_OF_DATACENTERS,

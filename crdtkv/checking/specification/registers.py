@@ -44,7 +44,7 @@ class LastWriterWinsSpecification(Specification):
     def values(self, view: View) -> list[Any]:
         """Return the last value, unless the last writer deleted."""
         last = _last(view)
-        if last is None or last.name == "delete":
+        if last is None or last.name == "delete" or _is_removed(view, last):
             return []
         renewed = _last_touch(view, last) or last
         return [] if view.is_over(renewed, renewed.expires_at, is_cleared_by_writes=False) else list(last.arguments)
@@ -53,6 +53,11 @@ class LastWriterWinsSpecification(Specification):
         """Return the last writer, or its last touch."""
         last = _last(view)
         return frozenset() if last is None else frozenset(((_last_touch(view, last) or last).dot,))
+
+
+def _is_removed(view: View, last: Operation) -> bool:
+    """Return whether a node has removed the expired value, knowing its last touch."""
+    return any((_last_touch(view, last) or last).dot in removal.held for removal in view.named("expire"))
 
 
 def _last(view: View) -> Operation | None:

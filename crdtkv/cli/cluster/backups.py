@@ -9,6 +9,7 @@ import contextlib
 import os
 import time
 from collections.abc import Awaitable, Callable
+from functools import partial
 from pathlib import Path
 from typing import Annotated, TypeVar
 
@@ -18,6 +19,7 @@ from crdtkv.backup.catalog import Catalog, Listing
 from crdtkv.backup.exporting import export_entries
 from crdtkv.backup.node_source import sources_of
 from crdtkv.backup.repository import repository_at
+from crdtkv.backup.restore_progress import RestoreProgress, state_directory
 from crdtkv.backup.restoring import Restore
 from crdtkv.backup.tally import Tally
 from crdtkv.backup.uploading import Upload, Uploaded
@@ -148,6 +150,7 @@ def restore(
     name: OfName = None,
     bucket: Annotated[list[str] | None, typer.Option("--bucket", "-b", help="Only this bucket; repeatable.")] = None,
     prefix: Annotated[str, typer.Option(help="Only keys with this prefix.")] = "",
+    restart: Annotated[bool, typer.Option("--restart", help="Send all keys, even after an interruption.")] = False,
     config: ConfigFile = CONFIG,
     json_output: Json = False,
     allow_incomplete: AllowIncomplete = False,
@@ -160,12 +163,15 @@ def restore(
     """
     cluster, began = load(config), time.monotonic()
     with opened(places, name, cache, allow_incomplete) as backup:
-        entries = backup.select(bucket or (), os.fsencode(prefix), allow_incomplete)
+        backup.select(bucket or (), os.fsencode(prefix), allow_incomplete)
+        read = partial(backup.read, bucket or (), os.fsencode(prefix))
+        what = [sorted((one.cluster, one.node, one.made_at_s) for one in backup.nodes), sorted(bucket or ()), prefix]
+        noted = RestoreProgress(state_directory(), what, complain, resumes=not restart)
         if time.time() - min(node.made_at_s for node in backup.nodes) > cluster.collection.gc_grace_s:
             complain("this backup is older than collection.gc_grace_s: keys that were deleted after it may come back")
         with progress_bar("restoring") as progress:
             tally, placements, rate = Tally(progress), cluster.placements, cluster.repair.max_mib_per_s
-            _with_clients(cluster, None, lambda clients: Restore(clients, placements, tally, rate).run(entries))
+            _with_clients(cluster, None, lambda clients: Restore(clients, placements, tally, rate).resume(read, noted))
     merged = sum(tally.counts[outcome] for outcome in ("written", "unchanged", "superseded"))
     report(json_output, time.monotonic() - began, tally.counts, restored=merged)
     if tally.counts["superseded"]:

@@ -68,10 +68,11 @@ class Applier:
         failed: Callable[[CrdtkvError], None],
         required: int | None = None,
         deadline_s: float | None = None,
+        stored: Sequence[tuple[PlacedKey, bytes]] = (),
     ) -> None:
         """Store entries that have the same home replicas; call `then` when `required` (a majority) have all of them.
 
-        What `then` sends must wait until this node's own commit is durable.
+        What `then` sends must wait until this node's own commit is durable. `stored` are more, which it has already.
         """
         is_home = self._cluster.node in homes.nodes
         try:
@@ -79,6 +80,7 @@ class Applier:
         except InsufficientStorage as error:
             failed(error)
             return
+        merged += [AppliedEntry(key, encoded, b"", 0) for key, encoded in stored]
         until_s = self._step.now.monotonic_s + APPLY_TIMEOUT_S if deadline_s is None else deadline_s
         self._quorum_calls.apply(merged, homes, until_s, then, failed, required)
 

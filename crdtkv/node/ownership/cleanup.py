@@ -112,7 +112,7 @@ class Cleanup(Scheduled):
             if not is_whole:
                 self._next_at = now_s + RETRY_S
             elif self.is_due and self._cluster.ring_version == ring_version:
-                self._drop(digests)
+                self._drop(self._comparison.pages.release(shard, digests, self._outbox.waits_with))
                 self._read_up_to(shard, end)
 
         self._is_handing_over = True

@@ -5,6 +5,7 @@ tombstone note and its place in the Merkle trees into one commit.
 
 - `replica`: what becomes of an operation, and of an entry from elsewhere.
 - `stored_entries`: the entries, with `commits`, `entry_cache`, `recent_deltas`, `entry_limits`, `change_log`.
+- `entry_pages`: the same for whole pages of simple entries.
 - `write_actor`: the actor under which this node mints dots. `operations`: the records of clients' operations.
 - `outbox`: the rows that other data centers have not confirmed. `tombstones`: the time of each tombstone.
 

@@ -75,6 +75,12 @@ class EntryCache:
         """Return whether a key is cached; this does not count as a use."""
         return storage_key in self._held
 
+    def discard(self, storage_key: bytes) -> None:
+        """Forget a key."""
+        held = self._held.pop(storage_key, None)
+        if held is not None:
+            self._bytes -= OVERHEAD_BYTES + held.size
+
     def clear(self) -> None:
         """Drop all entries."""
         self._held.clear()

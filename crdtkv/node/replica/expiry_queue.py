@@ -1,4 +1,4 @@
-"""`ExpiryQueue`: the larger values that this node wrote with a time to live, in the order of their expiry.
+"""`ExpiryQueue`: the larger entries that expire after a write of this node, in the order of their expiry.
 
 A row is only a reminder. It is not removed when its key is overwritten, and its reader checks the entry.
 """
@@ -8,13 +8,18 @@ from typing import Final, NamedTuple
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import wall_ms_of
 from crdtkv.crdt.entry import Entry
+from crdtkv.node.kernel.step import Step
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store
 
 #: The tombstone of a smaller entry, with its note and index rows, would not be much smaller.
 ENTRY_BYTES_MIN: Final = 256
-#: By type: the operation that removes an expired value, and wins against no concurrent write.
-REMOVALS: Final = {"register": "delete", "lww": "expire"}
+#: By type: the operation that removes an expired value, and wins against no concurrent write. Other types stay small.
+REMOVALS: Final = dict.fromkeys(("register", "set", "rwset", "gset", "board", "map", "hll"), "delete") | {
+    "lww": "expire"
+}
+#: How long an entry stays after its expiry.
+MARGIN_MS: Final = 10_000
 _NEVER_MS: Final = 1 << 60
 
 
@@ -30,16 +35,25 @@ class Reminder(NamedTuple):
 class ExpiryQueue:
     """The reminders of one store. None is due before `first_ms`; none is written unless the queue `is_kept`."""
 
-    def __init__(self, store: Store) -> None:
+    def __init__(self, store: Store, step: Step) -> None:
         self._store = store
+        self._step = step
+        self.entry_bytes_min = ENTRY_BYTES_MIN
+        self.margin_ms = MARGIN_MS
         self.is_kept = False
         self.first_ms = 0
 
     def written(self, storage_key: bytes, entry: Entry, dot: Dot, ttl_ms: int) -> None:
         """Note the result of the write `dot` with a time to live, in the store's current batch."""
-        if self.is_kept and entry.size >= ENTRY_BYTES_MIN and entry.type_tag in REMOVALS and dot in entry.expiries:
-            expires_ms = wall_ms_of(entry.expiries[dot])
-            self.add(Reminder(expires_ms, storage_key, expires_ms, ttl_ms))
+        if not self.is_kept or entry.type_tag not in REMOVALS:
+            return
+        # A collection may still grow after a write that only sets the expiry of the whole key.
+        if entry.size >= self.entry_bytes_min or (entry.state.has_partial_deltas and dot not in entry.expiries):
+            expires_ms = wall_ms_of(entry.expires_at or 0)
+            if expires_ms:
+                self.add(
+                    Reminder(expires_ms, storage_key, expires_ms, max(ttl_ms, expires_ms - self._step.now.wall_ms))
+                )
 
     def add(self, reminder: Reminder) -> None:
         """Write a reminder, in the store's current batch."""

@@ -13,7 +13,7 @@ from crdtkv.node.replica.key_index import identities_between, is_indexed, matchi
 from crdtkv.ring.token import MAX_PARTITIONS, identity_in, storage_key_of
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store
-from crdtkv.wire.bulk_messages import RestoreEntries
+from crdtkv.wire.bulk_messages import FillPage, RestoreEntries
 from crdtkv.wire.client_messages import (
     GetRequest,
     InspectRequest,
@@ -86,6 +86,7 @@ KEYED: Final[dict[type, Keyed]] = {
     HandOff: Keyed(_one, writes=True),
     RightsRequest: Keyed(_one, writes=True),
     GiveEntries: Keyed(lambda message: _by_storage_key(message.entries), writes=True),
+    FillPage: Keyed(lambda message: _by_storage_key(message.entries), writes=True),
     LeafReply: Keyed(lambda message: _by_storage_key(message.entries), writes=True),
     TombstonesRequest: Keyed(lambda message: _by_storage_key(message.tombstones)),
     DropTombstones: Keyed(lambda message: _by_storage_key(message.tombstones), writes=True),

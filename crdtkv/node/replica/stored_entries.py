@@ -53,7 +53,7 @@ class StoredEntries:
         self.commits = Commits(store)
         self._dirty = self.commits.dirty
         self.changes = ChangeLog()
-        self.expiring = ExpiryQueue(store)
+        self.expiring = ExpiryQueue(store, step)
         self._shrunk_bytes = 0
         self.recent = RecentDeltas()
         self._cache = EntryCache(cache_mib * 1024 * 1024)
@@ -164,6 +164,11 @@ class StoredEntries:
         self.index.remove(storage_key)
         self.recent.forget(storage_key)
         self._cache.put(storage_key, NOTHING)
+        self.commits.touch(storage_key)
+
+    def bypassed(self, storage_key: bytes) -> None:
+        """Note that `entry_pages` has stored or dropped the entry of a key."""
+        self._cache.discard(storage_key)
         self.commits.touch(storage_key)
 
     def forget_cached(self) -> None:

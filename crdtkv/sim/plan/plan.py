@@ -106,6 +106,7 @@ class Plan:
         shape = replace(_draw_shape(random), read_share=read_share, compare_interval_s=compare_interval_s)
         # A run has few keys, so its Merkle trees grow only if a segment holds a small fraction of one.
         shape = replace(shape, segment_entries=Random(f"segments {seed}").choice((16.0, 16.0, 2**-10, 2**-15)))
+        shape = replace(shape, query_share=0.4, restore_share=Random(f"restores {seed}").choice((0.0, 0.1, 0.4)))
         seconds = random.choice((2.0, 4.0, 8.0))
         focus, of_class = CLASSES.get(fault_class), Random(f"{fault_class} {seed}")
         if focus is not None:

@@ -32,6 +32,8 @@ class Shape:
     read_share: float = 0.01
     compare_interval_s: float = NO_COMPARISONS_S
     segment_entries: float = 16.0
+    query_share: float = 0.0
+    restore_share: float = 0.0
     watchers: int = 0
     watch_log_max: int = 50_000
     holders: int = 0

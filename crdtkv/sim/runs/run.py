@@ -101,6 +101,8 @@ class Run:
         monitors.retrying.completed()
         history = [monitors.collecting.completed(operation) for operation in self.history]
         made = monitors.operation_log.by_key()
+        history += self.cluster.querier.reads(made, monitors.collecting.completed)
+        history.sort(key=lambda operation: operation.began)
         monitors.coverage.take_history(history, made)
         violations = judge(history, plan.lost_disks, made)
         if plan.has_good_clocks:
@@ -121,6 +123,8 @@ class Run:
             calls = [replace(call, datacenter=first) for call in calls if call.level != "LINEARIZABLE"]
         for call in calls:
             client = clients[call.client]
+            self.cluster.querier.after(call)
+            self.cluster.restorer.after(call)
             if call.kind == "scan":
                 client.scanner.scan(call)
             elif call.kind == "move":
@@ -132,9 +136,10 @@ class Run:
 
     @property
     def _cleared(self) -> int:
-        """The number of keys that collectors have deleted."""
+        """The number of keys that collectors have deleted, or nodes have removed because they had expired."""
         cores = [node.core for node in self._world.nodes.values()]
-        return sum(core.stats.counters.get("tombstones_cleared", 0) for core in cores if core is not None)
+        names = ("tombstones_cleared", "expired_values_dropped")
+        return sum(core.stats.counters.get(name, 0) for core in cores if core is not None for name in names)
 
     @property
     def _collects_all(self) -> bool:

@@ -14,6 +14,7 @@ def config_of(shape: Shape, datacenters: tuple[str, ...]) -> ClusterConfig:
                 "republish_after_s": 2.0,
                 "batch_max": shape.batch_max,
                 "compare_interval_s": shape.compare_interval_s,
+                "compare_max_mib_per_s": 0.02 if shape.partitions <= 2 else 8,  # the low rate fills with pages of two
             },
             "storage": {"entry_cache_mib": shape.entry_cache_mib},
             "limits": {
