@@ -5,6 +5,11 @@ from random import Random
 
 from crdtkv.config.model import ClusterConfig
 from crdtkv.merkle.forest import MerkleForest
+from crdtkv.node.conditional.acceptor import Acceptor
+from crdtkv.node.conditional.handover import Handover
+from crdtkv.node.conditional.proposer import Proposer
+from crdtkv.node.conditional.requests import ConditionalRequests
+from crdtkv.node.conditional.service import ConditionalService
 from crdtkv.node.coordinate.background_read_repair import BackgroundReadRepair
 from crdtkv.node.coordinate.coordinator import Coordinator
 from crdtkv.node.coordinate.earlier_tries import EarlierTries
@@ -133,6 +138,9 @@ class Parts:
     rights: Rights
     coordinator: Coordinator
     mutation_flow: MutationFlow
+    conditional: ConditionalService
+    conditional_requests: ConditionalRequests
+    handover: Handover
     hot_keys: HotKeys
     geo: GeoReplication
     geo_anti_entropy: GeoAntiEntropy
@@ -227,7 +235,7 @@ def assemble(  # noqa: PLR0915
         kernel, replica, outbox, fence, store, keys, applier, config.geo.batch_max, entry_bytes_max, Preread(gate)
     )
     geo_anti_entropy = GeoAntiEntropy(
-        kernel, replica, comparison, applier, anti_entropy, marks, bus, config.geo, entry_bytes_max
+        kernel, replica, store, comparison, applier, anti_entropy, marks, bus, config.geo, entry_bytes_max
     )
     stability = Stability(kernel, replica, hints, outbox, fence, config.collection.gc_grace_s)
     all_nodes = AllNodes(kernel, bus)
@@ -243,6 +251,10 @@ def assemble(  # noqa: PLR0915
         for bucket, described in config.all_buckets.items()
         if described.ttl_s
     }
+    acceptor = Acceptor(kernel, store, replica, keys, operations, attempt_fences)
+    proposer = Proposer(kernel, replica, local, keys, acceptor, random, calls_max)
+    conditional = ConditionalService(kernel, acceptor, proposer, random)
+    buckets = config.all_buckets
     watching = Watching(kernel, replica, store, keys, random, gate)
     return Parts(
         kernel=kernel,
@@ -268,8 +280,8 @@ def assemble(  # noqa: PLR0915
         bus=bus,
         all_nodes=all_nodes,
         remote_service=remote_service,
-        restoring=Restoring(kernel, replica, keys, applier, calls_max),
-        pages=ShardPages(kernel, store, entries.commits),
+        restoring=Restoring(kernel, replica, keys, applier, comparison.pages, calls_max),
+        pages=ShardPages(kernel, store, entries.commits, comparison.trees),
         remote_forwarding=remote_forwarding,
         datacenter_changes=DatacenterChanges(kernel, store, marks),
         rights=rights,
@@ -292,6 +304,11 @@ def assemble(  # noqa: PLR0915
             elsewhere,
             bucket_ttls_ms,
         ),
+        conditional=conditional,
+        conditional_requests=ConditionalRequests(
+            kernel, placing, local, remote_forwarding, proposer, lambda bucket: buckets[bucket]
+        ),
+        handover=Handover(kernel, acceptor),
         hot_keys=HotKeys(kernel.step, keys),
         geo=geo,
         geo_anti_entropy=geo_anti_entropy,
@@ -307,6 +324,7 @@ def assemble(  # noqa: PLR0915
             offers,
             # Early: what the requests of this step have begun is sent before a replica can be found lost.
             quorum_calls,
+            conditional,
             enrollment,
             PowerLoss(kernel, store, anti_entropy, operations),
             anti_entropy,
@@ -315,7 +333,7 @@ def assemble(  # noqa: PLR0915
             AbsentNodes(kernel, membership, config.membership.remove_after_s),
             HintDelivery(kernel, replica, hints, local, anti_entropy, keys, config.handoff, Preread(gate)),
             collection,
-            ExpiredValues(kernel, replica, keys, gate, quorum_calls),
+            ExpiredValues(kernel, replica, keys, gate, quorum_calls, comparison.bookmarks, geo_anti_entropy.bookmarks),
             LostFence(kernel, all_nodes, fence),
             membership,
             rights,

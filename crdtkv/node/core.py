@@ -40,7 +40,7 @@ from crdtkv.node.kernel.stats import Stats
 from crdtkv.ring.topology import PeerDatacenter, Topology
 from crdtkv.storage.gauge import Gauge
 from crdtkv.storage.store import Store
-from crdtkv.wire.bulk_messages import CheckHeld, ReadShard, RestoreEntries
+from crdtkv.wire.bulk_messages import CheckHeld, FillPage, ReadShard, RestoreEntries
 from crdtkv.wire.client_messages import (
     GetRequest,
     InspectRequest,
@@ -52,6 +52,7 @@ from crdtkv.wire.client_messages import (
     WaitRequest,
     WatchRequest,
 )
+from crdtkv.wire.conditional_messages import ConditionalRequest
 from crdtkv.wire.datacenter_messages import GeoWrite
 from crdtkv.wire.node_messages import (
     ApplyEntries,
@@ -94,6 +95,7 @@ class NodeCore:
             GetRequest: parts.coordinator.get,
             QueryRequest: parts.coordinator.query,
             MutateRequest: parts.mutation_flow.mutate,
+            ConditionalRequest: parts.conditional_requests.begin,
             ScanRequest: parts.coordinator.scan,
             RangeRequest: parts.coordinator.read_range,
             WatchRequest: parts.watching.poll,
@@ -112,6 +114,7 @@ class NodeCore:
             KeepHint: parts.service.keep_hint,
             FindOperation: parts.attempts.find_operation,
             SettleOffers: parts.attempts.settle_offers,
+            **parts.conditional.handlers,
             HandOff: parts.service.hand_off,
             ReadRange: parts.service.read_range,
             ReadPartition: parts.service.read_partition,
@@ -121,6 +124,7 @@ class NodeCore:
             LeafRequest: parts.anti_entropy.asked,
             SegmentsRequest: parts.anti_entropy.asked,
             GiveEntries: parts.anti_entropy.asked,
+            FillPage: parts.anti_entropy.asked,
             ReadShard: parts.pages.read,
             CheckHeld: parts.pages.check,
             TombstonesRequest: parts.collection.asked,
@@ -139,6 +143,7 @@ class NodeCore:
             parts.membership,
             parts.service.acknowledge,
             parts.hot_keys,
+            parts.handover,
             from_client,
             from_node,
         )
@@ -168,7 +173,7 @@ class NodeCore:
     @property
     def awaits_commit(self) -> bool:
         """Whether `Durable` should cause a step; otherwise it need only precede the next event."""
-        return self.parts.offers.awaits_commit
+        return self.parts.offers.awaits_commit or self.parts.conditional.proposer.awaits_commit
 
     def handle(self, events: Sequence[Event], now: Now) -> Effects:
         """Handle events, commit once, and return the effects.

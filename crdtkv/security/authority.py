@@ -20,8 +20,8 @@ from crdtkv.runtime.extras import require
 from crdtkv.security.certificates import ACCESS, AUTHORITIES, HTTP_TOKEN, file_of
 from crdtkv.security.issued import REPLACED, Issued, issued_in, keys_for_nats, read_issued
 from crdtkv.security.nats_users import users_configuration, users_file
-from crdtkv.security.operator_tokens import token_file, write_tokens
-from crdtkv.security.principal import NATS, NODE, OPERATOR, Principal
+from crdtkv.security.operator_tokens import write_tokens
+from crdtkv.security.principal import CLIENT, NATS, NODE, OPERATOR, Principal
 from crdtkv.security.revocations import REVOKED, revoked_in
 from crdtkv.storage.files import make_private_directory, write_whole
 
@@ -109,7 +109,7 @@ def issue(
 def revoke(directory: Path, files: Iterable[Path]) -> list[Issued]:
     """Add the certificates in these files to the list of a directory, and return them.
 
-    The HTTP token of an operator is kept with the key, so it is deleted, and `provision` makes a new one.
+    The HTTP token of a user is kept with the key, so it is deleted, and `provision` makes a new one.
 
     Raises:
         ConfigError: the directory has no authority, or a file is no certificate of a node, user or NATS server.
@@ -126,8 +126,8 @@ def revoke(directory: Path, files: Iterable[Path]) -> list[Issued]:
         chosen[one.serial] = one
     added = [one for one in chosen.values() if not one.is_revoked]
     for one in added:
-        if one.principal is not None and one.principal.role == OPERATOR:
-            token_file(directory, one.principal.name).unlink(missing_ok=True)
+        assert one.principal is not None
+        file_of(directory, one.principal.role, one.principal.name).with_suffix(".token").unlink(missing_ok=True)
     lines = (directory / REVOKED).read_text().splitlines() if (directory / REVOKED).exists() else []
     lines += [f"{one.serial:X} {one.principal}" for one in added]
     write_whole(directory / REVOKED, "".join(f"{line}\n" for line in lines))
@@ -173,7 +173,8 @@ def provision(
         nats = config.datacenters[datacenter].nats
         hosts = {urlsplit(url).hostname or "" for urls in (nats.url, *nats.url_from.values()) for url in urls_in(urls)}
         issue(directory, server, days, overwrite=True, hosts=sorted(hosts))
-    write_tokens(directory, operators_in(directory))
+    clients = [one.name for one in _unrevoked_in(directory) if one.role == CLIENT]
+    write_tokens(directory, operators_in(directory), clients)
     file = users_file(directory, datacenter)
     operators, keys = operators_in(directory), keys_for_nats(directory)
     write_whole(file, users_configuration(config, datacenter, mounted_at or directory, operators, keys))
@@ -183,8 +184,11 @@ def provision(
 def operators_in(directory: Path) -> list[str]:
     """Return the names of the operators with a certificate there, unless it is revoked or they are denied."""
     denied = load_access(directory / ACCESS).denied if (directory / ACCESS).exists() else []
-    found = [one.principal for one in issued_in(directory) if one.principal is not None and not one.is_revoked]
-    return [one.name for one in found if one.role == OPERATOR and one.name not in denied]
+    return [one.name for one in _unrevoked_in(directory) if one.role == OPERATOR and one.name not in denied]
+
+
+def _unrevoked_in(directory: Path) -> list[Principal]:
+    return [one.principal for one in issued_in(directory) if one.principal is not None and not one.is_revoked]
 
 
 def _is_due(directory: Path, principal: Principal, days: float) -> bool:

@@ -7,7 +7,7 @@ travel as their stored bytes.
 
 from typing import NamedTuple
 
-from crdtkv.wire.bulk_messages import CheckHeld, EntriesRestored, ReadShard, RestoreEntries
+from crdtkv.wire.bulk_messages import CheckHeld, EntriesRestored, FillPage, ReadShard, RestoreEntries
 from crdtkv.wire.client_messages import (
     BackupRequest,
     DatacenterRequest,
@@ -33,6 +33,17 @@ from crdtkv.wire.client_messages import (
     WaitRequest,
     WatchReply,
     WatchRequest,
+)
+from crdtkv.wire.conditional_messages import (
+    Accept,
+    Acknowledged,
+    Commit,
+    ConditionalReply,
+    ConditionalRequest,
+    Inherit,
+    Preempted,
+    Prepare,
+    Promise,
 )
 from crdtkv.wire.datacenter_messages import (
     BusSender,
@@ -147,10 +158,11 @@ Message = (
     | ReadReplica | ReplicaEntry | DigestRead | DigestReply
     | WriteReplica | WriteReplicas | ApplyEntries | ReplicaWritten | ReplicaSuperseded
     | FindOperation | OperationFound | SettleOffers | OffersSettled
+    | ConditionalRequest | ConditionalReply | Prepare | Promise | Accept | Commit | Inherit | Acknowledged | Preempted
     | KeepHint | HandOff | ReadPartition | PartitionRows | RootsRequest | RootsReply | LeafRequest | LeafReply
     | TombstonesRequest | TombstonesReply | DropTombstones | TombstonesDropped
     | RightsRequest | MembersPush | MembersReply | TopologyNews | Refusal | GeoBatch | Confirm | RightsWanted
-    | ReadShard | CheckHeld | RestoreEntries | EntriesRestored
+    | ReadShard | FillPage | CheckHeld | RestoreEntries | EntriesRestored
     | SegmentsRequest | GiveEntries | EntriesTaken | BusSender | GeoWrite | GeoWritten | GeoRead | GeoEntry
     | Probe | Probed | PositionNotice | PositionRemembered | RangeRequest | ReadRange
 )  # fmt: skip
@@ -204,6 +216,15 @@ NUMBERS: dict[type, int] = {
     OperationFound: 35,
     SettleOffers: 97,
     OffersSettled: 98,
+    ConditionalRequest: 100,
+    ConditionalReply: 101,
+    Prepare: 102,
+    Promise: 103,
+    Accept: 104,
+    Commit: 105,
+    Inherit: 106,
+    Acknowledged: 107,
+    Preempted: 108,
     RootsRequest: 40,
     RootsReply: 41,
     LeafRequest: 42,
@@ -215,6 +236,7 @@ NUMBERS: dict[type, int] = {
     CheckHeld: 86,
     RestoreEntries: 87,
     EntriesRestored: 88,
+    FillPage: 125,
     MembersPush: 44,
     MembersReply: 45,
     TopologyNews: 46,

@@ -14,7 +14,14 @@ from typing import Any
 from crdtkv.checking.history import WRITES
 from crdtkv.sim.plan.fault_classes import AT_LARGE, CLASSES, FaultClass
 from crdtkv.sim.plan.incidents import DATA_LOSSES, DATACENTER_ADDED, KINDS, RARE, Incident, draw_incidents
-from crdtkv.sim.plan.more_types import NOT_DELETED, with_expiries, with_sets, with_touches, with_types
+from crdtkv.sim.plan.more_types import (
+    NOT_DELETED,
+    with_expiries,
+    with_key_expiries,
+    with_sets,
+    with_touches,
+    with_types,
+)
 from crdtkv.sim.plan.shape import COMPARES_S, GC_GRACE_S, NO_COMPARISONS_S, Shape, Weather
 from crdtkv.sim.plan.workload import GEO_LEVELS, NO_KEY, Call, draw_calls, draw_moves, draw_scans
 
@@ -99,6 +106,7 @@ class Plan:
         shape = replace(_draw_shape(random), read_share=read_share, compare_interval_s=compare_interval_s)
         # A run has few keys, so its Merkle trees grow only if a segment holds a small fraction of one.
         shape = replace(shape, segment_entries=Random(f"segments {seed}").choice((16.0, 16.0, 2**-10, 2**-15)))
+        shape = replace(shape, query_share=0.4, restore_share=Random(f"restores {seed}").choice((0.0, 0.1, 0.4)))
         seconds = random.choice((2.0, 4.0, 8.0))
         focus, of_class = CLASSES.get(fault_class), Random(f"{fault_class} {seed}")
         if focus is not None:
@@ -245,6 +253,7 @@ def _with_more_types(plan: Plan) -> Plan:
     if shape is plan.shape:
         shape = replace(shape, whole_entry_bytes=random.choice((0, 1024)))
     calls = with_touches(Random(f"touches {plan.seed}"), with_expiries(random, calls))
+    calls = with_key_expiries(Random(f"key expiries {plan.seed}"), calls)
     return replace(plan, shape=shape, calls=calls)
 
 

@@ -44,7 +44,7 @@ def test_a_bundle_has_what_its_machines_need_and_no_key_of_others(directory: Pat
         "node.eu-2.key",
         "node.eu-3.key",
     }
-    assert found["client.web"] == {"ca.crt", "client.web.crt", "client.web.key"}
+    assert found["client.web"] == {"ca.crt", "client.web.crt", "client.web.key", "client.web.token"}
     assert found["operator.ann"] == {
         "ca.crt",
         "operator.ann.crt",
@@ -117,11 +117,12 @@ def test_routes_accept_only_the_nats_certificate_of_their_data_center(directory,
     assert [one.file.name for one in issued_in(directory) if one.key_digest in routes] == ["nats.eu.crt"]
 
 
-def test_the_http_token_of_an_operator_ends_with_the_certificate(directory, config):
-    token = (directory / "operator.ann.token").read_text()
-    revoke(directory, [directory / "operator.ann.crt"])
+@pytest.mark.parametrize(("role", "name"), [("operator", "ann"), ("client", "web")])
+def test_the_http_token_of_a_user_ends_with_the_certificate(directory, config, role, name):
+    token = (directory / f"{role}.{name}.token").read_text()
+    revoke(directory, [directory / f"{role}.{name}.crt"])
     provision(directory, config, "eu", 365)
-    assert (directory / "operators.sha256").read_text() == ""
-    list(create_missing(directory, config, ["ann"], 365))
+    assert f" {name}\n" not in (directory / "operators.sha256").read_text()
+    issue(directory, Principal(config.cluster, role, name), 365, overwrite=True)
     provision(directory, config, "eu", 365)
-    assert (directory / "operator.ann.token").read_text() != token
+    assert (directory / f"{role}.{name}.token").read_text() != token
