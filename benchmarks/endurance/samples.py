@@ -17,6 +17,8 @@ Sample = dict[str, float]
 #: By how much the last third of a run may exceed the middle one, by the first word of a figure's name. A figure that
 #: grows steadily from zero exceeds it by 67%. Memory starts high, so a leak is a small share of it.
 TOLERANCES = {"memory": 0.02, "disk": 0.15, "files": 0.1, "tombstones": 0.25, "entry": 0.05, "p99": 0.5}
+#: An entry gains about this much when another node first writes it, which a late restart can cause. Nodes are few.
+ACTOR_BYTES = 32
 
 
 async def sample_of(cluster: LocalCluster, steady: list[str], kv: Client) -> Sample:
@@ -51,7 +53,8 @@ class Verdict(NamedTuple):
     @property
     def levels_off(self) -> bool:
         """Whether the last third is within the tolerance of the one before."""
-        return self.thirds[2] <= self.thirds[1] * (1 + TOLERANCES[self.name.split()[0]])
+        kind = self.name.split()[0]
+        return self.thirds[2] <= self.thirds[1] * (1 + TOLERANCES[kind]) + (ACTOR_BYTES if kind == "entry" else 0)
 
     @property
     def is_acceptable(self) -> bool:
