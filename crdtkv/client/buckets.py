@@ -14,7 +14,7 @@ class Buckets(Bucket[Any]):
     def bucket(self, name: str, *, of: Codec[V] = CBOR, consistency: Level = None) -> Bucket[V]:
         """Return another bucket. `of` is the codec of its values, `consistency` the default level of its calls.
 
-        The first request raises `UnknownBucket` if the bucket is not declared.
+        The first request raises `UnknownBucket` if there is no such bucket.
 
         Raises:
             InvalidKey: the name is not a valid bucket name.

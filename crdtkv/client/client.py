@@ -7,6 +7,8 @@ from typing import Any
 
 from crdtkv.client.admin import Admin
 from crdtkv.client.admin import Held as Held  # noqa: PLC0414 - re-exported
+from crdtkv.client.bucket_admin import BucketAdmin
+from crdtkv.client.bucket_description import BucketDescription
 from crdtkv.client.buckets import Buckets
 from crdtkv.client.host import ClientHost
 from crdtkv.client.request_executor import RequestExecutor
@@ -31,6 +33,7 @@ class Client(Buckets):
         self._routing = host.core.routing
         super().__init__(BucketScope(RequestExecutor(host, default_level, timeout_s), DEFAULT_BUCKET, None))
         self._admin = Admin(self._scope.executor)
+        self._bucket_admin = BucketAdmin(self._scope.executor)
 
     async def __aenter__(self) -> "Client":
         return self
@@ -67,6 +70,50 @@ class Client(Buckets):
     def buckets(self) -> list[str]:
         """The names of all buckets, sorted."""
         return sorted(self._routing.views[0].buckets)
+
+    async def describe_buckets(self, *, timeout: float = 5.0) -> list[BucketDescription]:
+        """Return the definition and state of every bucket, sorted by name.
+
+        Raises:
+            NoNodeReachable: no node of the first data center answered.
+        """
+        return await self._bucket_admin.describe_all(timeout)
+
+    async def describe_bucket(self, name: str, *, timeout: float = 5.0) -> BucketDescription:
+        """Return the definition and state of a bucket.
+
+        Raises:
+            UnknownBucket, NoNodeReachable: there is no such bucket, or no node answered.
+        """
+        return await self._bucket_admin.describe(name, timeout)
+
+    async def create_bucket(self, name: str, *, timeout: float = 30.0, **options: Any) -> BucketDescription:
+        """Create a bucket in all data centers, with the options of a bucket in `datacenters.yaml`.
+
+        It can be used when the call returns. A data center that is unreachable gets it later; `pending` names it.
+
+        Raises:
+            InvalidKey, InvalidRequest: the bucket exists, the name or an option is invalid, or the cluster version is
+                below 3.
+            Forbidden: the user is not an operator.
+            BusError: the change was not confirmed in time. It may still take effect, as after a cancellation.
+        """
+        return await self._bucket_admin.create(name, options, timeout)
+
+    async def alter_bucket(self, name: str, *, timeout: float = 30.0, **options: Any) -> BucketDescription:
+        """Change the given options of a bucket; None unsets `datacenters` and the other optional ones.
+
+        A change of `datacenters` or `replication_factor` moves data in the background, until `pending` is empty in
+        `describe_bucket`. Raises `UnknownBucket` and the errors of `create_bucket`.
+        """
+        return await self._bucket_admin.alter(name, options, timeout)
+
+    async def drop_bucket(self, name: str, *, timeout: float = 30.0) -> None:
+        """Drop a bucket, without asking. All data centers delete its entries in the background.
+
+        A bucket that is created under the same name is empty. Raises `UnknownBucket` and the errors of `create_bucket`.
+        """
+        await self._bucket_admin.drop(name, timeout)
 
     def session(self, token: str | None = None) -> Session:
         """Begin a session: it reads its own writes, and never reads an older state than before.

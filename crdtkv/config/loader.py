@@ -17,7 +17,7 @@ from yaml.nodes import MappingNode, Node, ScalarNode, SequenceNode
 from crdtkv.config.access import AccessConfig
 from crdtkv.config.addresses import redacted
 from crdtkv.config.contradictions import contradictions
-from crdtkv.config.model import ClusterConfig
+from crdtkv.config.model import BucketConfig, ClusterConfig
 from crdtkv.errors import ConfigError, InvalidRequest
 from crdtkv.ring.topology import PeerDatacenter
 
@@ -193,6 +193,20 @@ def check_added(datacenter: PeerDatacenter) -> None:
         ClusterConfig.model_validate({"datacenters": {datacenter.name: described}})
     except ValidationError as error:
         raise InvalidRequest("; ".join(_sentence(item, ClusterConfig) for item in error.errors())) from None
+
+
+def checked_options(options: object) -> dict[str, Any]:
+    """Check some options of a bucket by the rules of the file; return them as a bucket has them.
+
+    Raises:
+        InvalidRequest: the file would be refused with them.
+    """
+    if not isinstance(options, dict):
+        raise InvalidRequest("the options of a bucket must be a mapping")
+    try:
+        return BucketConfig.model_validate(options).model_dump(exclude_unset=True)
+    except ValidationError as error:
+        raise InvalidRequest("; ".join(_sentence(item, BucketConfig) for item in error.errors())) from None
 
 
 def dump(config: ClusterConfig) -> str:

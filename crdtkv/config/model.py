@@ -4,6 +4,7 @@ The model defines the allowed values and is the reference for every default. It 
 turns validation errors into `path must …` lines.
 """
 
+from collections.abc import Collection, Iterator
 from typing import Annotated, Literal
 
 from pydantic import AfterValidator, BeforeValidator, Field, model_validator
@@ -78,9 +79,9 @@ class BucketConfig(Section):
     ttl_s: float = Field(default=0, ge=0, le=100 * 365 * 86_400)
     """Default time to live of written values. 0 means no expiry."""
     datacenters: list[ShortName] | None = Field(default=None, min_length=1)
-    """Data centers that store the bucket, in order of preference for forwarding; all if unset. Fixed once in use."""
+    """Data centers that store the bucket, in order of preference for forwarding; all if unset."""
     replication_factor: int | None = Field(default=None, ge=1, le=9)
-    """Overrides the replication factor of each data center. Fixed once the bucket is in use."""
+    """Overrides the replication factor of each data center."""
     elsewhere: Literal["forward", "refuse"] = "forward"
     """What a data center that does not store the bucket does with requests for it."""
     conditional_datacenter: ShortName | None = None
@@ -90,6 +91,20 @@ class BucketConfig(Section):
     def placement(self) -> Placement:
         """Where the keys of the bucket are."""
         return Placement(tuple(self.datacenters or ()), self.replication_factor or 0)
+
+    def mistakes(self, datacenters: Collection[str]) -> Iterator[str]:
+        """Yield `option: must …` for each option that does not fit a cluster of these data centers."""
+        holders = self.datacenters or []
+        for index, holder in enumerate(holders):
+            if holder not in datacenters:
+                yield f"datacenters[{index}]: must be one of {', '.join(datacenters)}, got {holder!r}"
+            elif holders.index(holder) != index:
+                yield f"datacenters[{index}]: must be unique, got {holder!r}"
+        if self.conditional_datacenter not in (None, *(holders or datacenters)):
+            yield (
+                f"conditional_datacenter: must be one that stores the bucket ({', '.join(holders or datacenters)}), "
+                f"got {self.conditional_datacenter!r}"
+            )
 
 
 class StorageConfig(Section):
@@ -231,7 +246,8 @@ class ClusterConfig(Section):
     datacenters: dict[ShortName, DatacenterConfig] = Field(min_length=1)
     """Data centers by name."""
     buckets: dict[Name, BucketConfig] = Field(default_factory=dict)
-    """Buckets by name. The bucket `default` always exists."""
+    """Buckets by name. The bucket `default` always exists. Once `crdtkv bucket` has changed a bucket, its entry here is
+    ignored; use that command to change the placement of a bucket with data."""
     storage: StorageConfig = StorageConfig()
     geo: GeoConfig = GeoConfig()
     gossip: GossipConfig = GossipConfig()
@@ -256,23 +272,14 @@ class ClusterConfig(Section):
                 if other not in self.datacenters or other == dc_name:
                     raise ValueError(f"datacenters.{dc_name}.nats.url_from.{other}: must name another data center")
         for name, bucket in self.buckets.items():
-            for index, holder in enumerate(bucket.datacenters or ()):
-                where = f"buckets.{name}.datacenters[{index}]"
-                if holder not in self.datacenters:
-                    raise ValueError(f"{where}: must be one of {', '.join(self.datacenters)}, got {holder!r}")
-                if (bucket.datacenters or []).index(holder) != index:
-                    raise ValueError(f"{where}: must be unique, got {holder!r}")
+            for mistake in bucket.mistakes(self.datacenters):
+                raise ValueError(f"buckets.{name}.{mistake}")
         return self
 
     @property
     def placements(self) -> dict[str, Placement]:
         """The placement of every bucket."""
         return {name: bucket.placement for name, bucket in self.all_buckets.items()}
-
-    @property
-    def refused_elsewhere(self) -> list[str]:
-        """The buckets for which only the data centers that hold them take requests."""
-        return [name for name, bucket in self.all_buckets.items() if bucket.elsewhere == "refuse"]
 
     @property
     def all_buckets(self) -> dict[str, BucketConfig]:

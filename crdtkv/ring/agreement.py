@@ -14,12 +14,14 @@ Invariants:
   incarnation of every disk (`corrected`).
 - No data center that was added or removed is forgotten, and no step of a change of the ring is undone, for the same
   reason: nodes that have ended a change, and nodes that have not begun it, would have quorums that do not overlap.
+- No change of the bucket catalog is undone: a dropped bucket would come back.
 - The version of the cluster only grows: entries may need it. But the document of a first start, which names the newest
   version, does not raise that of a cluster whose bucket was lost: its disks are unknown there.
 """
 
 from dataclasses import replace
 
+from crdtkv.ring.catalog import joined_catalogs
 from crdtkv.ring.peers import joined
 from crdtkv.ring.topology import RingNode, Topology
 
@@ -50,7 +52,7 @@ def is_far_ahead(found: Topology, known: Topology) -> bool:
 
 
 def corrected(found: Topology, known: Topology) -> Topology:
-    """Return a document with the newer data that `known` has about disks, ring and data centers; or `found` itself.
+    """Return a document with the newer data that `known` has about disks, ring, peers and buckets; or `found`.
 
     A disk that replaced another one counts only if it names that one as the disk it has learned to replace.
     """
@@ -60,9 +62,9 @@ def corrected(found: Topology, known: Topology) -> Topology:
     version = known.cluster_version
     if _share_a_disk(found, known):
         version = max(found.cluster_version, version)
-    if right is found and (nodes, datacenters, version) == (found.nodes, found.datacenters, found.cluster_version):
-        return found
-    return replace(right, nodes=nodes, datacenters=datacenters, cluster_version=version)
+    buckets = joined_catalogs(found.buckets, known.buckets)
+    right = replace(right, nodes=nodes, datacenters=datacenters, cluster_version=version, buckets=buckets)
+    return found if right == found else right
 
 
 def differences(agreed: Topology, configured: Topology) -> list[str]:

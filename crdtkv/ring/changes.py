@@ -13,6 +13,8 @@ no process drives a change. A comparison needs both nodes to use the present doc
 replicas have entered it, and no request can do with an old quorum alone; and the new replicas hold all that an old
 quorum alone has acknowledged.
 
+A change of the replication factor of buckets goes through the same phases (`ring.moves`).
+
 Each function returns the next document. There is one change at a time. It may be taken back in both phases.
 
 Sources: Ongaro, "Consensus: Bridging Theory and Practice" (2014), section 4.3 (joint consensus); Cassandra's
@@ -23,6 +25,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import replace
 
 from crdtkv.errors import InvalidRequest
+from crdtkv.ring.catalog import Catalog, Definition, with_definitions
 from crdtkv.ring.hash_ring import HashRing
 from crdtkv.ring.topology import FILLING, JOINT, RingNode, Topology
 
@@ -185,7 +188,7 @@ def aborted(topology: Topology) -> Topology:
         )
         for node in topology.nodes
     )
-    return _next(replace(topology, nodes=nodes), phase="", ready=())
+    return _next(replace(topology, nodes=nodes, buckets=_with_factors(topology, is_done=False)), phase="", ready=())
 
 
 def with_ready(topology: Topology, name: str, movers: Collection[str]) -> Topology:
@@ -204,7 +207,7 @@ def with_ready(topology: Topology, name: str, movers: Collection[str]) -> Topolo
         )
         for node in topology.nodes
     )
-    ended = replace(topology, nodes=nodes)
+    ended = replace(topology, nodes=nodes, buckets=_with_factors(topology, is_done=True))
     return _next(_without(ended, [node.name for node in nodes if node.is_lost]), phase="", ready=())
 
 
@@ -230,7 +233,22 @@ def described(topology: Topology) -> str:
         for node in topology.nodes
         if node.next_weight is not None
     ]
+    for definition in topology.buckets:
+        own, usual = definition.holding(topology.datacenter), topology.replication_factor
+        if own.next_factor >= 0:
+            changes.append(f"bucket {definition.name}: replicas {own.factor or usual} → {own.next_factor or usual}")
     return ", ".join(changes)
+
+
+def _with_factors(topology: Topology, is_done: bool) -> Catalog:
+    """Return the catalog after a change of the ring has ended, or was taken back."""
+    changed: list[Definition] = []
+    for definition in topology.buckets:
+        own = definition.holding(topology.datacenter)
+        if own.next_factor >= 0:
+            factor = own.next_factor if is_done else own.factor
+            changed.append(definition.with_holding(replace(own, factor=factor, next_factor=-1)))
+    return with_definitions(topology.buckets, changed)
 
 
 def _is_under_way(

@@ -10,9 +10,12 @@ another, and a new bucket leaves the numbers of all others as they are.
 A bucket that is missing from a node's configuration is *undeclared* there, for example during a rolling restart that
 adds it. Its placement is unknown, so its keys get negative shard numbers, which belong to no placement. The node
 stores and repairs such entries within its own data center, but never exchanges them with another one.
+
+A bucket whose placement has changed has shards of its own, so that its replicas can change while those of other buckets
+stay (`ring.moves`). The keys of a *void* bucket have shard numbers without a placement, which no node holds.
 """
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
 from crdtkv.hashing import token_hash
@@ -45,20 +48,48 @@ class Placement(NamedTuple):
 EVERYWHERE = Placement()
 
 
+class Layout(NamedTuple):
+    """How a bucket is stored now.
+
+    One with a `label` has shards of its own. It has `next_factor` replicas after the ring change in progress. While
+    some of the data centers that store it take no requests, `servers` are the others.
+    """
+
+    placement: Placement
+    label: str = ""
+    next_factor: int | None = None
+    servers: tuple[str, ...] | None = None
+
+
 class Shards:
     """The numbers of all shards; `placements` are those of all declared buckets, by name."""
 
     def __init__(self, partitions: int, placements: Mapping[str, Placement] | None = None) -> None:
         self.partitions = partitions
-        #: By the number of its first shard.
+        #: By the number of its first shard. One that is no longer used stays, for the requests in flight.
         self.placements: dict[int, Placement] = {0: EVERYWHERE}
         #: By declared bucket: the first shard of its placement.
         self._first: dict[bytes, int] = {}
-        for bucket, placement in sorted({DEFAULT_BUCKET: EVERYWHERE, **(placements or {})}.items()):
-            first = 0 if placement == EVERYWHERE else _number_of(placement) * partitions
-            known = self.placements.setdefault(first, placement)
-            assert known == placement, "two placements have the same number"
+        #: The layouts in use, by their first shard.
+        self.layouts: dict[int, Layout] = {}
+        self.void: frozenset[bytes] = frozenset()
+        self.first_void = partitions << _NUMBER_BITS
+        #: Whether keys have changed their shards since the start, so that a number found earlier may be outdated.
+        self.were_regrouped = False
+        self.follow({bucket: Layout(placement) for bucket, placement in (placements or {}).items()}, ())
+
+    def follow(self, layouts: Mapping[str, Layout], void: Collection[str]) -> None:
+        """Use these buckets from now on."""
+        self.layouts = {0: Layout(EVERYWHERE)}
+        self._first = {}
+        for bucket, layout in {DEFAULT_BUCKET: Layout(EVERYWHERE), **layouts}.items():
+            first = _number_of(layout) * self.partitions
+            known = self.layouts.setdefault(first, layout)
+            assert known == layout, "two placements have the same number"
+            self.placements[first] = layout.placement
             self._first[bucket.encode()] = first
+        self.void = frozenset([bucket.encode() for bucket in void])
+        self._first.update(dict.fromkeys(self.void, self.first_void))
 
     def first_of(self, bucket: bytes) -> int:
         """Return the first shard of the placement of a bucket; the others follow in the order of their partitions."""
@@ -77,6 +108,10 @@ class Shards:
         """Return the placement of a shard, None if no bucket has it."""
         return self.placements.get(shard - shard % self.partitions)
 
+    def layout_of(self, shard: int) -> Layout | None:
+        """Return the layout of a shard, None if no bucket has it now."""
+        return self.layouts.get(shard - shard % self.partitions)
+
     def with_undeclared(self, shard: int) -> tuple[int, ...]:
         """Return a shard and, if it has the default placement, that of undeclared buckets, which has its replicas."""
         return (shard, shard - self.partitions) if 0 <= shard < self.partitions else (shard,)
@@ -87,7 +122,10 @@ def is_undeclared(shard: int) -> bool:
     return shard < 0
 
 
-def _number_of(placement: Placement) -> int:
-    """Return the number of a placement other than `EVERYWHERE`, above 0."""
-    text = f"{','.join(placement.datacenters)}/{placement.replication_factor}"
+def _number_of(layout: Layout) -> int:
+    """Return the number of a layout; only that of the default placement is 0."""
+    placement = layout.placement
+    if placement == EVERYWHERE and not layout.label:
+        return 0
+    text = layout.label or f"{','.join(placement.datacenters)}/{placement.replication_factor}"
     return (token_hash(text.encode()) >> (TOKEN_BITS - _NUMBER_BITS)) or 1

@@ -52,6 +52,11 @@ def identity_in(storage_key: bytes) -> bytes:
     return storage_key[TOKEN_BYTES:]
 
 
+def bucket_in(storage_key: bytes) -> bytes:
+    """Return the name of the bucket in a storage key."""
+    return storage_key[TOKEN_BYTES : storage_key.find(b"\0", TOKEN_BYTES)]
+
+
 def token_in(storage_key: bytes) -> int:
     """Return the token in a storage key."""
     return int.from_bytes(storage_key[:TOKEN_BYTES], "big")

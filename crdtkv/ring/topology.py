@@ -1,7 +1,8 @@
 """The topology document: the nodes of the ring of one data center, under an epoch.
 
 It also names the data centers that were added to the cluster, or removed from it, while it runs (`ring.peers`); all
-others are those of the configuration. And it says how far a change of the ring has come (`ring.changes`).
+others are those of the configuration. And it says how far a change of the ring has come (`ring.changes`),
+and which buckets operators have created, altered or dropped (`ring.catalog`).
 
 The document is agreed, not gossiped: one JSON document per data center, changed only by compare-and-set, each change
 with the next epoch. Every frame between nodes carries the epoch, and a replica refuses requests of another epoch, so
@@ -15,6 +16,8 @@ from typing import Any, Self
 
 from crdtkv.errors import ProtocolError
 from crdtkv.ids import MAX_EPOCH
+from crdtkv.ring import catalog
+from crdtkv.ring.catalog import Catalog
 from crdtkv.ring.token import MAX_PARTITIONS
 from crdtkv.version import CLUSTER_VERSION
 
@@ -132,7 +135,7 @@ class Topology:
 
     `datacenters` are the changes of data centers since the cluster was configured, by name. `ring_version` counts the
     steps of all changes of the ring; the last change is in `phase`, and the `ready` nodes have done their part in it.
-    `cluster_version` says which operations clients may use (`crdtkv.version`).
+    `cluster_version` says which operations clients may use (`crdtkv.version`). `buckets` is the catalog.
     """
 
     cluster: str
@@ -146,6 +149,7 @@ class Topology:
     phase: str = ""
     ready: tuple[str, ...] = ()
     cluster_version: int = 1
+    buckets: Catalog = ()
 
     @property
     def added(self) -> tuple[PeerDatacenter, ...]:
@@ -179,7 +183,7 @@ class Topology:
     def for_clients(self) -> "Topology":
         """Return the document as clients need it, without changes that are under way."""
         nodes = [replace(node, next_weight=None, leaves=False, is_lost=False) for node in self.nodes]
-        return replace(self, nodes=tuple(nodes), datacenters=(), ring_version=0, phase="", ready=(), cluster_version=1)
+        return Topology(self.cluster, self.datacenter, self.epoch, self.partitions, self.replication_factor, (*nodes,))
 
     def versions_for_clients(self) -> list[object]:
         """Return the versions that `for_clients` hides from older clients, as `TopologyReply.elsewhere` has them."""
@@ -199,7 +203,8 @@ class Topology:
                     del node[name]
             if node["next_weight"] is None:
                 del node["next_weight"]
-        for name in ("ring_version", "phase", "ready"):
+        fields["buckets"] = catalog.to_fields(self.buckets)
+        for name in ("ring_version", "phase", "ready", "buckets"):
             if not fields[name]:
                 del fields[name]
         for change in fields["datacenters"]:
@@ -225,7 +230,8 @@ class Topology:
             nodes = tuple(RingNode(**node) for node in fields.pop("nodes"))
             changes = tuple(DatacenterChange.from_fields(**change) for change in fields.pop("datacenters", ()))
             ready = tuple(fields.pop("ready", ()))
-            topology = cls(**fields, nodes=nodes, datacenters=changes, ready=ready)
+            buckets = catalog.from_fields(fields.pop("buckets", {}))
+            topology = cls(**fields, nodes=nodes, datacenters=changes, ready=ready, buckets=buckets)
         except (ValueError, TypeError, KeyError, AttributeError, RecursionError) as error:
             raise ProtocolError(f"not a topology document: {error}") from None
         topology._check()

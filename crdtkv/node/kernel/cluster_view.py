@@ -7,11 +7,13 @@ While the ring changes (`ring.changes`), the replicas of a shard are those befor
 latter count only in the second phase; then a quorum of each ring is necessary (`joint`).
 """
 
-from collections.abc import Sequence, Set
+from collections.abc import Collection, Mapping, Sequence, Set
 from dataclasses import replace
 from typing import NamedTuple
 
+from crdtkv.config.model import BucketConfig
 from crdtkv.errors import Unavailable
+from crdtkv.hashing import digest_of
 from crdtkv.node.kernel.events import PeerNodes
 from crdtkv.node.kernel.remote_liveness import RemoteLiveness
 from crdtkv.node.kernel.responsible import Responsible, responsibles_of
@@ -21,7 +23,8 @@ from crdtkv.quorum.tally import Joint
 from crdtkv.ring.changes import ring_after
 from crdtkv.ring.hash_ring import HashRing
 from crdtkv.ring.peers import peers_of
-from crdtkv.ring.shards import EVERYWHERE, Placement, Shards, is_undeclared
+from crdtkv.ring.shards import EVERYWHERE, Layout, Placement, Shards, is_undeclared
+from crdtkv.ring.token import bucket_in
 from crdtkv.ring.topology import FILLING, PeerDatacenter, PeerNode
 from crdtkv.version import SENT_WHILE_SYNCED, TENTATIVE_FROM
 
@@ -73,9 +76,20 @@ class ClusterView:
         self.datacenter = datacenter
         self.shards = shards or Shards(ring.partitions)
         #: The placements that this data center holds, by their first shard.
-        self.placements = {
-            first: placement for first, placement in self.shards.placements.items() if placement.includes(datacenter)
-        }
+        self.placements = self._held_placements()
+        #: The buckets in force by name, and how each is stored (`replica.bucket_layout`).
+        self.buckets: Mapping[str, BucketConfig] = {}
+        self.layouts: Mapping[str, Layout] = {}
+        self._is_any_moving = False
+        #: The default times to live of the buckets that have one; always the same dictionary.
+        self.ttls_ms: dict[bytes, int] = {}
+        #: The buckets of which this node stores nothing now.
+        self.closed: frozenset[bytes] = frozenset()
+        #: The generations above 0 by bucket; by node, the buckets of which it may have old entries (`ring.catalog`).
+        self.generations: dict[bytes, int] = {}
+        self.stale: dict[str, set[bytes]] = {}
+        #: Tells nodes apart whose configurations place buckets differently; empty if all have the default placement.
+        self.fingerprint = b""
         self._use(ring)
         self._configured = list(configured)
         #: By other data center: the nodes that its own topology document has.
@@ -112,13 +126,48 @@ class ClusterView:
     @ring.setter
     def ring(self, ring: HashRing) -> None:
         self._use(ring)
+        self._forget_replicas()
+        self._find_peers()
+
+    def use_buckets(
+        self,
+        buckets: Mapping[str, BucketConfig],
+        layouts: Mapping[str, Layout],
+        closed: Collection[str],
+        void: Collection[str],
+    ) -> None:
+        """Use these buckets from now on."""
+        catalog = self._ring.topology.buckets
+        self.buckets, self.layouts = buckets, layouts
+        self.closed = frozenset([name.encode() for name in closed])
+        self.shards.follow(layouts, void)
+        self.placements = self._held_placements()
+        self._is_any_moving = any(layout.servers is not None for layout in layouts.values())
+        self.ttls_ms.clear()
+        self.ttls_ms.update({name.encode(): int(one.ttl_s * 1000) for name, one in buckets.items() if one.ttl_s})
+        self.generations = {one.name.encode(): one.generation for one in catalog if one.generation}
+        self.stale = {}
+        for definition in catalog:
+            for node in definition.holding(self.datacenter).stale:
+                self.stale.setdefault(node, set()).add(definition.name.encode())
+        configured = sorted(set(buckets).difference([one.name for one in catalog]))
+        firsts = [(name, self.shards.first_of(name.encode())) for name in configured]
+        placed = [f"{name} {first}" for name, first in firsts if first and first in self.placements]
+        self.fingerprint = digest_of(b"", "\n".join(placed).encode()) if placed else b""
+        self._holders = {}
+        self._forget_replicas()
+
+    def _held_placements(self) -> dict[int, Placement]:
+        placements = {first: layout.placement for first, layout in sorted(self.shards.layouts.items())}
+        return {first: placement for first, placement in placements.items() if placement.includes(self.datacenter)}
+
+    def _forget_replicas(self) -> None:
         self._forget()
         self._replica_sets = {}
         self._serves = {}
         self._answers_alone = {}
         self._homes = {}
         self._movers = None
-        self._find_peers()
 
     def _use(self, ring: HashRing) -> None:
         self._ring = ring
@@ -142,6 +191,11 @@ class ClusterView:
     def epoch(self) -> int:
         """The epoch of the ring in use."""
         return self._ring.topology.epoch
+
+    @property
+    def datacenters(self) -> list[str]:
+        """The names of all data centers, sorted."""
+        return sorted([self.datacenter, *self.peers])
 
     @property
     def alive(self) -> Set[str]:
@@ -192,7 +246,7 @@ class ClusterView:
         placement = EVERYWHERE if is_undeclared(shard) else self.shards.placement_of(shard)
         if placement is None or not placement.includes(self.datacenter):
             return _NOWHERE
-        before, after = self._before_and_after(self.shards.partition_of(shard), placement)
+        before, after = self._before_and_after(shard, placement)
         if before == after:
             return Replicas(before, before, before, before)
         nodes = (*before, *[name for name in after if name not in before])
@@ -200,10 +254,13 @@ class ClusterView:
             return Replicas(nodes, before, before, before)
         return Replicas(nodes, nodes, before, after)
 
-    def _before_and_after(self, partition: int, placement: Placement) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    def _before_and_after(self, shard: int, placement: Placement) -> tuple[tuple[str, ...], tuple[str, ...]]:
         """Return the replicas before the change of the ring and after it; twice the same if none joins or leaves."""
-        factor = placement.replication_factor
+        partition, factor = self.shards.partition_of(shard), placement.replication_factor
         before = self._ring.replicas_of(partition, factor)
+        layout = self.shards.layout_of(shard)
+        if layout is not None and layout.next_factor is not None:
+            factor = layout.next_factor
         after = before if self._next_ring is None else self._next_ring.replicas_of(partition, factor)
         return before, before if set(before) == set(after) else after
 
@@ -243,9 +300,9 @@ class ClusterView:
 
     def _find_movers(self) -> frozenset[str]:
         movers: set[str] = set()
-        for placement in self.placements.values():
+        for first, placement in self.placements.items():
             for partition in range(self._ring.partitions):
-                before, after = self._before_and_after(partition, placement)
+                before, after = self._before_and_after(first + partition, placement)
                 if before != after:
                     movers.update([name for name in after if name not in before] or after)
         staying = [node.name for node in self._ring.topology.nodes if node.weight_after]
@@ -256,9 +313,31 @@ class ClusterView:
         holders = self._holders.get(shard)
         if holders is None:
             placement = self.shards.placement_of(shard) or EVERYWHERE
-            names = placement.datacenters or self.peers
+            names = placement.datacenters or (self.peers if shard < self.shards.first_void else ())
             holders = self._holders[shard] = tuple([name for name in names if name in self.peers])
         return holders
+
+    def receivers(self, storage_key: bytes) -> tuple[str, ...]:
+        """Return the other data centers to which this node sends its writes of a key."""
+        if self.closed and bucket_in(storage_key) in self.closed:
+            return ()
+        return self.holders(self.shards.shard_of(storage_key))
+
+    def servers(self, shard: int) -> tuple[str, ...] | None:
+        """Return the data centers that take requests for a shard while its bucket moves; None if all holders do."""
+        layout = self.shards.layout_of(shard)
+        return layout.servers if layout is not None else None
+
+    def takes_requests(self, shard: int) -> bool:
+        """Return whether this data center holds a shard, and is neither being filled with it nor giving it up."""
+        return self.factor(shard) > 0 and not self.is_bypassed(shard)
+
+    def is_bypassed(self, shard: int) -> bool:
+        """Return whether the bucket of a shard is moving, and other data centers take its requests."""
+        if not self._is_any_moving:
+            return False
+        servers = self.servers(shard)
+        return servers is not None and self.datacenter not in servers
 
     def shares(self, shard: int, datacenter: str) -> bool:
         """Return whether entries of a shard may pass between here and a data center: both are known to hold it."""
@@ -292,7 +371,7 @@ class ClusterView:
         if answers is None:
             found = self.replica_set(shard)
             is_in_both = self.node in found.before and self.node in found.after
-            answers = self._answers_alone[shard] = self.serves(shard) and is_in_both
+            answers = self._answers_alone[shard] = self.serves(shard) and is_in_both and self.takes_requests(shard)
         return answers
 
     def is_first_alive(self, shard: int) -> bool:

@@ -94,14 +94,14 @@ class RingFollower:
     def _is_contradicted(self, topology: Topology, known: Topology) -> bool:
         """Return whether a document lacks something that is known here.
 
-        That is a disk that does not count, or a data center that was added or removed. A document that names another
-        disk in the place of this node's own is followed: it makes this node quarantined.
+        That is a disk that does not count, or a change of data centers or buckets. A document that names another disk
+        in the place of this node's own is followed: it makes this node quarantined.
         """
         right = corrected(topology, known)
         if (right.ring_version, right.cluster_version) != (topology.ring_version, topology.cluster_version):
             return True
         wrong = [node for node, other in zip(topology.nodes, right.nodes, strict=True) if node != other]
-        return right.datacenters != topology.datacenters or any(
+        return (right.datacenters, right.buckets) != (topology.datacenters, topology.buckets) or any(
             node.name != self._cluster.node or not node.incarnation for node in wrong
         )
 
@@ -111,6 +111,12 @@ class RingFollower:
         if now_s >= self._told_at.get(node, 0.0):
             self._told_at[node] = now_s + TELL_EVERY_S
             self._step.effects.send(node, TopologyNews(self._cluster.ring.topology.to_json()))
+
+    def announce(self) -> None:
+        """Send the document to all live nodes now, because an operator waits for them to follow."""
+        news = TopologyNews(self._cluster.ring.topology.to_json())
+        for node in sorted(self._cluster.alive):
+            self._step.effects.send(node, news)
 
     def linked(self, node: str) -> None:
         """Note that a link to a node is new: documents that were sent to it before may be lost."""

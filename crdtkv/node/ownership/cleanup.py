@@ -73,6 +73,11 @@ class Cleanup(Scheduled):
         """The number of shards whose entries this node has still to give away."""
         return len(self._held.leftover)
 
+    @property
+    def placements_left(self) -> set[int]:
+        """The first shard of each placement of which this node has still to give entries away."""
+        return {shard - self._cluster.shards.partition_of(shard) for shard in self._held.leftover}
+
     def next_timer(self) -> float | None:
         """Return when to go on; the end of a handover is an event."""
         return self._next_at if not self._is_handing_over and self.is_due else None

@@ -1,7 +1,7 @@
 """`follow_declarations`: catches up on a bucket whose entries this node stored before it declared the bucket.
 
 While a bucket is undeclared, its entries go to no other data center: comparisons skip them, and a node that hands one
-over drops its outbox row. Nodes also assume the default replicas for them. So a start that declares such a bucket marks
+over drops its outbox row. Nodes also assume the default replicas for them. So a node that gets such a bucket marks
 the data centers that hold it for a comparison, and has the entries handed over of which it is no replica after all.
 """
 
@@ -18,7 +18,7 @@ from crdtkv.storage.store import Store
 def follow_declarations(
     cluster: ClusterView, store: Store, buckets: Iterable[str], marks: ComparisonMarks, held: HeldShards
 ) -> None:
-    """Note the buckets that this start declares, and what follows from them, in the store's current batch."""
+    """Note the buckets that this node has now, and what follows from them, in the store's current batch."""
     names, before = sorted([name.encode() for name in buckets]), store.get(rows.DECLARED_BUCKETS)
     if before == b"\0".join(names):
         return

@@ -1,9 +1,9 @@
-"""`keep_placements`: the placement of a bucket is fixed once the bucket has entries.
+"""`keep_placements`: the configuration cannot change the placement of a bucket that has entries.
 
 The entries of a bucket do not move when the configuration gives it another placement: other data centers would not get
 them, and those that remain in the old ones would come back from there after they are deleted. So a node notes the
 placement of every bucket, and does not start with another one if it stores entries of the bucket. A data center that
-has left the cluster makes no difference.
+has left the cluster makes no difference. Only a change of the catalog moves a bucket (`ring.moves`).
 """
 
 import json
@@ -29,10 +29,16 @@ def keep_placements(store: Store, placements: Mapping[str, Placement], datacente
         if not _is_same(before, placement, datacenters) and _has_entries(store, bucket):
             raise ConfigError(
                 f"buckets.{bucket}: stored in {before}, but configured for {placement}; a bucket's placement cannot "
-                "change: revert the setting, then copy the entries to a new bucket (`crdtkv export`, `crdtkv import`)"
+                f"change by a restart: revert the setting, then run `crdtkv bucket alter {bucket}`"
             )
-    document = json.dumps({bucket: [*placement] for bucket, placement in sorted({**known, **placements}.items())})
-    if document.encode() != noted:
+    note_placements(store, placements)
+
+
+def note_placements(store: Store, changed: Mapping[str, Placement | None]) -> None:
+    """Note the placements of some buckets, None for a dropped one, in the store's current batch."""
+    placements: dict[str, Placement | None] = {**placements_in(store), **changed}
+    document = json.dumps({name: [*one] for name in sorted(placements) if (one := placements[name]) is not None})
+    if document.encode() != store.get(rows.PLACEMENTS):
         store.put(rows.PLACEMENTS, document.encode())
 
 

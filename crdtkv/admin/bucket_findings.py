@@ -1,0 +1,67 @@
+"""Findings about buckets: definitions that differ between nodes, or from a configuration file."""
+
+import json
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any
+
+from crdtkv.config.buckets import values_of
+from crdtkv.config.model import BucketConfig
+
+#: The statuses of the nodes that answer, as `findings.answering` yields them.
+Answers = Iterable[tuple[str, str, dict[str, Any]]]
+
+
+def disagreements(answers: Answers) -> Iterator[str]:
+    """Yield a line for each bucket that nodes define differently."""
+    nodes = _buckets_by_node(answers)
+    for name in sorted({name for buckets in nodes.values() for name in buckets}):
+        found = {node: buckets.get(name) for node, buckets in nodes.items()}
+        defined = [bucket["options"] | {"generation": bucket["generation"]} for bucket in found.values() if bucket]
+        differing = [option for option in defined[0] if any(one[option] != defined[0][option] for one in defined)]
+        if not differing and len(defined) == len(found):
+            continue
+        groups: dict[str, list[str]] = {}
+        for node, bucket in found.items():
+            text = _shown(bucket | bucket["options"], differing) or "present" if bucket else "absent"
+            groups.setdefault(text, []).append(node)
+        advice = (
+            "a change has not reached them all; check that they can reach NATS and each other"
+            if any(bucket and bucket["is_managed"] for bucket in found.values())
+            else "restart them with the same configuration, or define it with `crdtkv bucket alter`"
+        )
+        told = "; ".join(f"{text} on {', '.join(names)}" for text, names in groups.items())
+        yield f"the nodes disagree about bucket {name!r} ({told}): {advice}"
+
+
+def differences_from(configured: Mapping[str, BucketConfig], answers: Answers) -> Iterator[str]:
+    """Yield a line for each bucket of a configuration file that no node has as the file says."""
+    nodes = _buckets_by_node(answers)
+    for name, bucket in configured.items() if nodes else ():
+        wanted = values_of(bucket)
+        found = [buckets[name] for buckets in nodes.values() if name in buckets]
+        if not found:
+            yield (
+                f"bucket {name!r} is in the configuration but not in the cluster: remove it from the file if it was "
+                f"dropped, or run `crdtkv bucket create {name}`"
+            )
+        elif all(one["options"] != wanted for one in found):
+            actual = found[0]["options"]
+            differing = [option for option in wanted if actual[option] != wanted[option]]
+            advice = "remove it from the file, which no longer defines it" if found[0]["is_managed"] else "fix the file"
+            yield (
+                f"bucket {name!r} has {_shown(actual, differing)}, but the configuration says "
+                f"{_shown(wanted, differing)}: {advice}, or run `crdtkv bucket alter {name}`"
+            )
+
+
+def _buckets_by_node(answers: Answers) -> dict[str, dict[str, dict[str, Any]]]:
+    """Return the buckets that exist on each node; a node of an earlier release does not report them."""
+    return {
+        name: {bucket: described for bucket, described in node["buckets"].items() if "options" in described}
+        for _, name, node in answers
+        if "buckets" in node
+    }
+
+
+def _shown(values: Mapping[str, Any], names: Iterable[str]) -> str:
+    return ", ".join(f"{name} {json.dumps(values[name]).removesuffix('.0')}" for name in names)

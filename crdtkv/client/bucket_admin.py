@@ -1,0 +1,181 @@
+"""`BucketAdmin`: describes and changes buckets. `Client` documents the arguments and errors.
+
+A change is a loop: ask all nodes what they have, and unless the change is there, ask one to propose it under the epoch
+that it has just reported. So a lost proposal is repeated, and a delayed one does nothing.
+"""
+
+import asyncio
+import json
+import time
+from collections.abc import Callable, Mapping
+from typing import Any, NamedTuple
+
+from crdtkv.client.arguments import checked_timeout
+from crdtkv.client.bucket_description import BucketDescription
+from crdtkv.client.core.asking import AskEach
+from crdtkv.client.request_executor import RequestExecutor
+from crdtkv.config.buckets import unknown_bucket, values_of
+from crdtkv.config.loader import checked_options
+from crdtkv.config.model import BucketConfig
+from crdtkv.errors import BusError, InvalidRequest, NoNodeReachable
+from crdtkv.ids import check_name
+from crdtkv.quorum.level import ConsistencyLevel
+from crdtkv.wire.bucket_messages import BucketRequest
+from crdtkv.wire.client_messages import TopologyReply, TopologyRequest
+from crdtkv.wire.messages import Message
+
+ANSWER_S = 2.0
+PAUSE_S = 0.05
+#: How long a change that is made waits for other nodes and data centers to have it.
+SPREAD_S = 3.0
+
+_Bucket = dict[str, Any]
+
+
+class _Seen(NamedTuple):
+    """What one node has reported (`node.admin.bucket_status`)."""
+
+    node: str
+    epoch: int
+    buckets: dict[str, _Bucket]
+
+    def live(self, name: str) -> _Bucket | None:
+        found = self.buckets.get(name)
+        return found if found is not None and "options" in found else None
+
+
+class BucketAdmin:
+    """The bucket requests of one client."""
+
+    def __init__(self, executor: RequestExecutor) -> None:
+        self._executor = executor
+
+    async def describe_all(self, timeout: float) -> list[BucketDescription]:
+        """Return all buckets, by name."""
+        seen = await self._look(time.monotonic() + checked_timeout(timeout))
+        return [_described(name, seen) for name in sorted(seen[0].buckets) if seen[0].live(name)]
+
+    async def describe(self, name: str, timeout: float) -> BucketDescription:
+        """Return one bucket."""
+        check_name("bucket", name)
+        return _described(name, await self._look(time.monotonic() + checked_timeout(timeout)))
+
+    async def create(self, name: str, options: Mapping[str, Any], timeout: float) -> BucketDescription:
+        """Create a bucket."""
+        wanted = values_of(BucketConfig(**_checked(options)))
+
+        def is_done(before: _Bucket | None, now: _Bucket | None) -> bool:
+            return before is None and now is not None and now["options"] == wanted
+
+        return _described(name, await self._change("create", name, wanted, is_done, timeout))
+
+    async def alter(self, name: str, options: Mapping[str, Any], timeout: float) -> BucketDescription:
+        """Change options of a bucket."""
+        wanted = _checked(options)
+        if not wanted:
+            raise InvalidRequest("name at least one option to change")
+
+        def is_done(_: _Bucket | None, now: _Bucket | None) -> bool:
+            return now is not None and now["is_managed"] and now["options"] | wanted == now["options"]
+
+        return _described(name, await self._change("alter", name, wanted, is_done, timeout))
+
+    async def drop(self, name: str, timeout: float) -> None:
+        """Drop a bucket, but none that takes its name meanwhile."""
+
+        def is_done(before: _Bucket | None, now: _Bucket | None) -> bool:
+            return before is not None and (now is None or now["generation"] > before["generation"])
+
+        await self._change("drop", name, {}, is_done, timeout)
+
+    async def _change(
+        self,
+        action: str,
+        name: str,
+        options: Mapping[str, Any],
+        is_done: Callable[[_Bucket | None, _Bucket | None], bool],
+        timeout: float,
+    ) -> list[_Seen]:
+        """Make a change; `is_done` gets the bucket before it and now. Return what the nodes report after it."""
+        check_name("bucket", name)
+        until_s = time.monotonic() + checked_timeout(timeout)
+        seen = await self._look(until_s)
+        before = _decider(name, seen).live(name)
+        while not is_done(before, _decider(name, seen).live(name)):
+            if time.monotonic() >= until_s:
+                raise BusError(
+                    f"the change of bucket {name!r} was not confirmed in time and may still take effect: check that "
+                    f"NATS is running in {self._executor.view.name}, then retry"
+                )
+            node, epoch, _ = _decider(name, seen)
+            request = BucketRequest(0, action, name, json.dumps(options).encode(), node, epoch)
+            await self._ask(lambda number: request._replace(id=number), until_s)  # noqa: B023 - called before the next
+            await asyncio.sleep(PAUSE_S)
+            seen = await self._look(until_s, seen)
+        epoch, until_s = seen[0].epoch, min(until_s, time.monotonic() + SPREAD_S)
+        while not self._has_spread(name, epoch, seen) and time.monotonic() < until_s:
+            await asyncio.sleep(PAUSE_S)
+            seen = await self._look(until_s, seen)
+        return seen
+
+    def _has_spread(self, name: str, epoch: int, seen: list[_Seen]) -> bool:
+        """Return whether this client, all nodes that answer, and the other data centers have followed a change."""
+        is_closed = any(not bucket["is_open"] for one in seen if (bucket := one.live(name)))
+        followed = min(self._executor.view.ring.topology.epoch, seen[-1].epoch)
+        return followed >= epoch and not is_closed and not _unaware(name, seen)
+
+    async def _look(self, until_s: float, before: list[_Seen] | None = None) -> list[_Seen]:
+        """Return what the nodes report, the newest first; `before` unless one is at least as new."""
+        while not (replies := await self._ask(TopologyRequest, until_s)) and not before:
+            if time.monotonic() >= until_s:
+                raise NoNodeReachable(f"no node in {self._executor.view.name} responds")
+            await asyncio.sleep(PAUSE_S)
+        found = [seen for node, reply in sorted(replies.items()) if (seen := _parsed(node, reply)) is not None]
+        found.sort(key=lambda one: -one.epoch)
+        if before and (not found or found[0].epoch < before[0].epoch):
+            return before
+        if not found:
+            raise InvalidRequest("the nodes run a release that cannot manage buckets: upgrade the cluster first")
+        return found
+
+    async def _ask(self, request: Callable[[int], Message], until_s: float) -> dict[str, Any]:
+        self._executor.host.check_loop()
+        timeout_s = min(ANSWER_S, max(until_s - time.monotonic(), PAUSE_S))
+        answers: dict[str, Any] = await self._executor.host.run(AskEach(request, timeout_s))
+        return answers
+
+
+def _checked(options: Mapping[str, Any]) -> dict[str, Any]:
+    level = options.get("consistency")
+    return checked_options({**options, "consistency": str(level)} if isinstance(level, ConsistencyLevel) else options)
+
+
+def _parsed(node: str, reply: TopologyReply) -> _Seen | None:
+    for item in reply.elsewhere or ():
+        match item:
+            case ["buckets", bytes() as document]:
+                return _Seen(node, json.loads(reply.document)["epoch"], json.loads(document))
+    return None
+
+
+def _decider(name: str, seen: list[_Seen]) -> _Seen:
+    """Return a node of the newest epoch; while configurations differ, one that has the bucket."""
+    return next((one for one in seen if one.epoch == seen[0].epoch and one.live(name)), seen[0])
+
+
+def _unaware(name: str, seen: list[_Seen]) -> list[str]:
+    """Return the data centers from which no node has heard that they have the last change of a bucket."""
+    told = [one.buckets.get(name, {}).get("unaware", []) for one in seen if one.epoch == seen[0].epoch]
+    return [datacenter for datacenter in told[0] if all(datacenter in others for others in told)]
+
+
+def _described(name: str, seen: list[_Seen]) -> BucketDescription:
+    found = _decider(name, seen).live(name)
+    if found is None:
+        raise unknown_bucket(name)
+    pending = [f"{datacenter} has not confirmed the change" for datacenter in _unaware(name, seen)]
+    for one in seen:
+        pending += one.buckets.get(name, {}).get("pending", []) if one.epoch == seen[0].epoch else []
+    state = {field: found[field] for field in ("is_managed", "version", "generation", "served_by")}
+    options = {option: found["options"][option] for option in BucketConfig.model_fields}
+    return BucketDescription(name, **options, **state, pending=[*dict.fromkeys(pending)])

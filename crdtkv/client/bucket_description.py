@@ -1,0 +1,35 @@
+"""`BucketDescription`: a bucket as the cluster defines it."""
+
+from dataclasses import dataclass
+from typing import Any
+
+from crdtkv.ring.catalog import OPTIONS
+
+
+@dataclass(frozen=True, slots=True)
+class BucketDescription:
+    """A bucket's options, named as in `datacenters.yaml`, and its state.
+
+    A bucket `is_managed` once it has been created or altered on the running cluster; until then the configuration file
+    defines it. `version` grows with each change, and `generation` counts the drops of its name. `served_by` are the
+    data centers that answer requests for it now. `pending` says what the last change still waits for, and is empty
+    when that is complete.
+    """
+
+    name: str
+    consistency: str
+    ttl_s: float
+    datacenters: list[str] | None
+    replication_factor: int | None
+    elsewhere: str
+    conditional_datacenter: str | None
+    is_managed: bool
+    version: int
+    generation: int
+    served_by: list[str]
+    pending: list[str]
+
+    @property
+    def options(self) -> dict[str, Any]:
+        """The options as keyword arguments of `create_bucket`."""
+        return {name: getattr(self, name) for name in OPTIONS}

@@ -1,0 +1,102 @@
+"""Bucket definitions: which ones are in force, and how an operator's request changes the catalog (`ring.catalog`).
+
+The configuration defines a bucket until it is first altered or dropped; from then on the catalog does. Pure.
+"""
+
+from collections.abc import Collection, Mapping
+from dataclasses import replace
+from typing import Any
+
+from crdtkv.config.model import BucketConfig, ClusterConfig
+from crdtkv.errors import InvalidRequest, UnknownBucket
+from crdtkv.ids import DEFAULT_BUCKET
+from crdtkv.ring.catalog import Catalog, Definition, definition_in, options_of
+from crdtkv.ring.moves import first_holding
+
+#: The catalog must fit a topology document, and a dropped name stays in it.
+BUCKETS_MAX = 256
+NAMES_MAX = 1024
+
+
+def in_force(config: ClusterConfig, catalog: Catalog) -> dict[str, BucketConfig]:
+    """Return the buckets that exist, by name."""
+    buckets = config.all_buckets
+    for definition in catalog:
+        if definition.is_dropped:
+            buckets.pop(definition.name, None)
+        else:
+            buckets[definition.name] = BucketConfig.model_construct(**definition.values)
+    return buckets
+
+
+def unknown_bucket(name: str) -> UnknownBucket:
+    """Return the error for a bucket that does not exist."""
+    return UnknownBucket(f"unknown bucket {name!r}: create it with `crdtkv bucket create {name}`")
+
+
+def created(
+    catalog: Catalog, buckets: Mapping[str, BucketConfig], name: str, wanted: BucketConfig, datacenters: Collection[str]
+) -> Definition:
+    """Return the definition of a new bucket; `buckets` are those in force, `datacenters` those of the cluster.
+
+    Raises:
+        InvalidRequest: it exists, there are too many, or it names an unknown data center.
+    """
+    if name in buckets:
+        raise InvalidRequest(f"bucket {name!r} already exists: change it with `crdtkv bucket alter {name}`")
+    dropped = definition_in(catalog, name)
+    if len(buckets) >= BUCKETS_MAX:
+        raise InvalidRequest(f"a cluster can have at most {BUCKETS_MAX} buckets: drop one first")
+    if dropped is None and len(catalog) >= NAMES_MAX:
+        raise InvalidRequest(f"a cluster can use at most {NAMES_MAX} bucket names: reuse the name of a dropped bucket")
+    _check_datacenters(wanted, BucketConfig(), datacenters)
+    return _first(name, dropped.generation if dropped is not None else 0, wanted, 1, datacenters)
+
+
+def altered(
+    catalog: Catalog, name: str, current: BucketConfig, changes: Mapping[str, Any], datacenters: Collection[str]
+) -> Definition:
+    """Return the definition of a bucket after valid changes of some options.
+
+    Raises:
+        InvalidRequest: the result names an unknown data center, or contradicts itself.
+    """
+    wanted = current.model_copy(update=changes)
+    _check_datacenters(wanted, current, datacenters)
+    before = definition_in(catalog, name) or _first(name, 0, current, 0, datacenters)
+    values, known = values_of(wanted), before.values
+    changed = options_of({key: value for key, value in values.items() if value != known[key]}, before.version + 1)
+    options = {option.name: option for option in (*before.options, *changed)}
+    return before.joined(replace(before, options=tuple(options.values())))
+
+
+def dropped(catalog: Catalog, name: str) -> Definition:
+    """Return the definition of a bucket after a drop.
+
+    Raises:
+        InvalidRequest: it is the default bucket.
+    """
+    if name == DEFAULT_BUCKET:
+        raise InvalidRequest("the bucket 'default' cannot be dropped: delete its keys with `crdtkv delete-prefix`")
+    before = definition_in(catalog, name)
+    return Definition(name, (before.generation if before is not None else 0) + 1)
+
+
+def values_of(bucket: BucketConfig) -> dict[str, Any]:
+    """Return all options of a bucket as JSON values."""
+    return {name: getattr(bucket, name) for name in BucketConfig.model_fields} | {"ttl_s": float(bucket.ttl_s)}
+
+
+def _first(name: str, generation: int, bucket: BucketConfig, version: int, datacenters: Collection[str]) -> Definition:
+    """Return a definition that is new to the catalog: until they say otherwise, data centers hold it as it says."""
+    holders = [one for one in sorted(datacenters) if bucket.placement.includes(one)]
+    holdings = tuple(first_holding(one, bucket.placement) for one in holders)
+    return Definition(name, generation, options_of(values_of(bucket), version), holdings)
+
+
+def _check_datacenters(wanted: BucketConfig, current: BucketConfig, datacenters: Collection[str]) -> None:
+    """Check only what changes: a data center that is named already may have been removed since."""
+    named = (wanted.datacenters, wanted.conditional_datacenter)
+    if named != (current.datacenters, current.conditional_datacenter):
+        for mistake in wanted.mistakes(sorted(datacenters)):
+            raise InvalidRequest(mistake.replace(": ", " ", 1))

@@ -1,0 +1,97 @@
+"""`CatalogExchange`: spreads the bucket catalog (`ring.catalog`) between data centers.
+
+A node sends its catalog to one node of another data center after the other, with growing pauses, until it hears that
+the data center has all of it. After that it does so rarely, in case the data center has started afresh. A cluster
+without a catalog sends nothing.
+"""
+
+import json
+from dataclasses import replace
+from typing import Final
+
+from crdtkv.errors import ProtocolError
+from crdtkv.node.geo_rpc.bus_link import BusLink
+from crdtkv.node.kernel.kernel import Kernel, Scheduled
+from crdtkv.ring.catalog import CATALOG_FROM, Catalog, Definition, from_fields, joined_catalogs, to_fields
+from crdtkv.wire.bucket_messages import CatalogNews
+
+PAUSE_MIN_S: Final = 0.1
+PAUSE_MAX_S: Final = 2.0
+AGREED_PAUSE_S: Final = 30.0
+
+
+class CatalogExchange(Scheduled):
+    """The exchanges of one node. `news` is what it has heard, until its data center's catalog has that."""
+
+    def __init__(self, kernel: Kernel, bus: BusLink) -> None:
+        self._cluster = kernel.cluster
+        self._step = kernel.step
+        self._bus = bus
+        self.news: Catalog = ()
+        self._own: Catalog = ()
+        self._document = b"{}"
+        #: By data center: its catalog as last heard, when to tell it next, and the pause after that.
+        self._heard: dict[str, dict[str, Definition]] = {}
+        self._tell_at: dict[str, float] = {}
+        self._pause_s: dict[str, float] = {}
+        self._next_at: float | None = None
+        self._turn = sum(self._cluster.node.encode())
+        self.follow()
+
+    def follow(self) -> None:
+        """Tell the other data centers soon if the catalog, or they, have changed."""
+        own, peers = tuple([one.public() for one in self._cluster.ring.topology.buckets]), self._cluster.peers
+        if not own or (own == self._own and [*peers] == [*self._tell_at]):
+            return
+        self._own, self._document = own, json.dumps(to_fields(own)).encode()
+        self._heard = {name: heard for name, heard in self._heard.items() if name in peers}
+        self._tell_at = dict.fromkeys(peers, 0.0)
+        self._pause_s = dict.fromkeys(peers, PAUSE_MIN_S)
+        self._next_at = self._step.now.monotonic_s if peers else None
+
+    def unaware(self, definition: Definition) -> list[str]:
+        """Return the data centers that are not known to have the options of a definition, or its drop."""
+        wanted = replace(definition, holdings=())
+        return [name for name in self._cluster.peers if not self._has(name, wanted)]
+
+    def received(self, node: str, message: CatalogNews) -> None:
+        """Take the catalog of another data center.
+
+        Raises:
+            ProtocolError: it is malformed.
+        """
+        if self._cluster.ring.topology.cluster_version < CATALOG_FROM:
+            return
+        try:
+            fields = json.loads(message.catalog)
+        except (ValueError, RecursionError):
+            raise ProtocolError("a bucket catalog must be JSON") from None
+        heard = tuple([one.public() for one in from_fields(fields)])
+        self._heard[self._bus.datacenter_of(node)] = {one.name: one for one in heard}
+        if joined_catalogs(self._own, heard) != self._own:
+            self.news = joined_catalogs(self.news, heard)
+        if not message.is_reply and self._bus.has_room(node):
+            self._bus.send(node, CatalogNews(self._document, True))
+
+    def next_timer(self) -> float | None:
+        """Return when a data center is told next."""
+        return self._next_at
+
+    def run_due(self) -> None:
+        """Tell the data centers whose turn it is."""
+        now_s = self._step.now.monotonic_s
+        if self._next_at is None or now_s < self._next_at:
+            return
+        self._turn += 1
+        for name in [name for name, at_s in self._tell_at.items() if at_s <= now_s]:
+            nodes, pause_s = self._bus.nodes_of(name), self._pause_s[name]
+            if nodes:
+                self._bus.send(nodes[self._turn % len(nodes)], CatalogNews(self._document, False))
+            is_agreed = all(self._has(name, definition) for definition in self._own)
+            self._tell_at[name] = now_s + (AGREED_PAUSE_S if is_agreed else pause_s)
+            self._pause_s[name] = min(2 * pause_s, PAUSE_MAX_S)
+        self._next_at = min(self._tell_at.values())
+
+    def _has(self, datacenter: str, definition: Definition) -> bool:
+        heard = self._heard.get(datacenter, {}).get(definition.name)
+        return heard is not None and (heard == definition or heard.joined(definition) == heard)

@@ -1,0 +1,76 @@
+"""`BucketLayout`: gives the cluster view its buckets, from the configuration, the catalog and this disk.
+
+A disk notes up to which drop, or move away from its data center, it has been emptied of each bucket. If the catalog is
+further, the bucket is *closed* here: nothing of it is stored until the old entries are gone (`ownership.purge`). If
+this node may be asked for its keys, it is also *void*: they belong to no shard, so that nothing finds those entries.
+"""
+
+from crdtkv.config.buckets import in_force
+from crdtkv.config.model import ClusterConfig
+from crdtkv.encoding import cbor
+from crdtkv.node.kernel.cluster_view import ClusterView
+from crdtkv.node.replica.placements import keep_placements, note_placements
+from crdtkv.ring.catalog import NONE, Definition
+from crdtkv.ring.moves import layout_of
+from crdtkv.ring.shards import Layout
+from crdtkv.storage import rows
+from crdtkv.storage.store import Store, scan_all
+
+
+class BucketLayout:
+    """The buckets of one node. `unpurged` are those with old entries on this disk, sorted."""
+
+    def __init__(self, cluster: ClusterView, store: Store, config: ClusterConfig) -> None:
+        """Set up the buckets of a start.
+
+        Raises:
+            ConfigError: the configuration gives a bucket with entries another placement.
+        """
+        self._cluster = cluster
+        self._store = store
+        self._config = config
+        self._emptied = {row[1:].decode(): [*cbor.decode(value)] for row, value in scan_all(store, *rows.EMPTIED_RANGE)}
+        self.unpurged: list[str] = []
+        catalog = cluster.ring.topology.buckets
+        if catalog and not any(store.scan(start, stop, 1) for start, stop in (rows.DATA_RANGE, rows.HINT_RANGE)):
+            for definition in catalog:
+                self.purged(definition)
+        managed = {definition.name for definition in catalog}
+        configured = {name: placement for name, placement in config.placements.items() if name not in managed}
+        keep_placements(store, configured, cluster.datacenters)
+        self.follow()
+
+    def follow(self) -> None:
+        """Use the catalog of the present topology document, in the store's current batch."""
+        cluster, topology = self._cluster, self._cluster.ring.topology
+        buckets = in_force(self._config, topology.buckets)
+        layouts = {name: Layout(bucket.placement) for name, bucket in buckets.items()}
+        closed: list[str] = []
+        void: list[str] = []
+        for definition in topology.buckets:
+            name, own = definition.name, definition.holding(cluster.datacenter)
+            if definition.is_dropped:
+                closed.append(name)
+                void.append(name)
+                continue
+            layouts[name] = layout_of(definition, topology, cluster.datacenters)
+            if own.role == NONE or cluster.node in own.stale or self._is_behind(definition):
+                closed.append(name)
+                if layouts[name].placement.includes(cluster.datacenter):
+                    void.append(name)
+        self.unpurged = [definition.name for definition in topology.buckets if self._is_behind(definition)]
+        cluster.use_buckets(buckets, layouts, closed, void)
+        managed = [one.name for one in topology.buckets]
+        note_placements(self._store, {name: layouts[name].placement if name in buckets else None for name in managed})
+
+    def purged(self, definition: Definition) -> None:
+        """Note that this disk has no old entry of a bucket, in the store's current batch."""
+        if self._is_behind(definition):
+            mark = self._emptied[definition.name] = self._mark_of(definition)
+            self._store.put(rows.EMPTIED_RANGE[0] + definition.name.encode(), cbor.encode(mark))
+
+    def _is_behind(self, definition: Definition) -> bool:
+        return self._emptied.get(definition.name, [0, 0]) < self._mark_of(definition)
+
+    def _mark_of(self, definition: Definition) -> list[int]:
+        return [definition.generation, definition.holding(self._cluster.datacenter).emptied]

@@ -1,0 +1,69 @@
+"""Keeps the entries of a dropped bucket out of a later bucket of the same name.
+
+Keys do not show their generation (`ring.catalog`), so messages are checked instead. A frame for another data center
+states the generations of the buckets that it names. Within a data center, nodes refuse requests of another epoch; but
+a frame gets its epoch when it leaves, which may be after a drop. So writes of a bucket are also refused from nodes that
+have not yet declared, in the topology document, that they are rid of its earlier entries.
+"""
+
+from collections.abc import Iterable
+from typing import Any
+
+from crdtkv.errors import CrdtkvError, ProtocolError
+from crdtkv.node.kernel.cluster_view import ClusterView
+from crdtkv.node.replica.keyed_messages import KEYED
+from crdtkv.wire.bucket_messages import Generations
+from crdtkv.wire.messages import Message
+
+#: Stands for a bucket that a node is still emptying; it equals no generation.
+_EMPTYING = 1 << 62
+
+
+def stamps_for(cluster: ClusterView, message: Message) -> list[Message]:
+    """Return what precedes a message in a frame for another data center: its generations, unless all are 0."""
+    if not cluster.generations and not cluster.shards.void:
+        return []
+    named = [(bucket, _generation(cluster, bucket)) for bucket in sorted(_buckets_in(message))]
+    rows: list[object] = [[bucket, generation] for bucket, generation in named if generation]
+    return [Generations(rows)] if rows else []
+
+
+def outdated_in(cluster: ClusterView, stamp: Generations | None, message: Message) -> set[bytes]:
+    """Return the buckets in a message of another data center that have another generation here.
+
+    Raises:
+        ProtocolError: the stamp is malformed.
+    """
+    if stamp is None and not cluster.generations:
+        return set()
+    theirs = _parsed(stamp.buckets) if stamp is not None else {}
+    return {bucket for bucket in _buckets_in(message) if theirs.get(bucket, 0) != cluster.generations.get(bucket, 0)}
+
+
+def is_stale_write(cluster: ClusterView, node: str, request: Any) -> bool:
+    """Return whether a node of this data center writes a bucket whose earlier entries it may still have."""
+    stale, keyed = cluster.stale.get(node), KEYED.get(type(request))
+    return stale is not None and keyed is not None and keyed.writes and not stale.isdisjoint(_buckets_in(request))
+
+
+def _generation(cluster: ClusterView, bucket: bytes) -> int:
+    return _EMPTYING if bucket in cluster.shards.void else cluster.generations.get(bucket, 0)
+
+
+def _buckets_in(message: Message) -> set[bytes]:
+    """Return the buckets that a message names; what is malformed is left to its handler."""
+    keyed = KEYED.get(type(message))
+    try:
+        identities: Iterable[object] = keyed.identities(message) if keyed is not None else []
+    except CrdtkvError:
+        return set()
+    return {one.partition(b"\0")[0] for one in identities if type(one) is bytes}
+
+
+def _parsed(rows: list[Any]) -> dict[bytes, int]:
+    found: dict[bytes, int] = {}
+    for row in rows:
+        if type(row) is not list or len(row) != 2 or type(row[0]) is not bytes or type(row[1]) is not int:
+            raise ProtocolError("a generation is [bucket, number]")
+        found[row[0]] = row[1]
+    return found

@@ -1,0 +1,78 @@
+"""Buckets across all data centers: the definitions in force, and waiting for a change to complete."""
+
+import asyncio
+import time
+from collections.abc import Callable, Collection
+
+from crdtkv.admin.findings import Statuses, answering
+from crdtkv.client.bucket_description import BucketDescription
+from crdtkv.config.model import BucketConfig, ClusterConfig
+from crdtkv.errors import InvalidRequest, NoNodeReachable
+from crdtkv.operations.survey import LOOK_EVERY_S, ask_everybody, connect_to
+
+_ANSWER_S = 2.0
+
+
+def with_live_buckets(config: ClusterConfig, datacenter: str | None = None) -> ClusterConfig:
+    """Return a configuration with the buckets that the cluster has, placed where they are served now.
+
+    `datacenter` is asked first. If no data center can tell, the configuration is returned as it is.
+    """
+    described = asyncio.run(_described(config, datacenter))
+    if described is None:
+        return config
+    buckets = {}
+    for one in described:
+        placed = {"datacenters": one.served_by} if one.pending and one.served_by else {}
+        buckets[one.name] = BucketConfig.model_construct(**one.options | placed)
+    return config.model_copy(update={"buckets": buckets})
+
+
+def check_stored_elsewhere(config: ClusterConfig, leaving: Collection[str]) -> None:
+    """Check that every bucket is in a data center that stays, and is not about to leave it.
+
+    Raises:
+        InvalidRequest: one is not.
+    """
+    described = asyncio.run(_described(config, None))
+    places = [(name, bucket.datacenters) for name, bucket in config.all_buckets.items()]
+    if described is not None:
+        places = [(one.name, names) for one in described for names in (one.datacenters, one.served_by)]
+    for name, holders in places:
+        if holders and set(holders) <= set(leaving):
+            raise InvalidRequest(
+                f"bucket {name!r} is stored only in {', '.join(holders)}: move it first (`crdtkv bucket alter {name} "
+                "--datacenters …`), or discard its entries with --lost"
+            )
+
+
+def pending_in(statuses: Statuses, name: str) -> list[str]:
+    """Return what the last change of a bucket waits for, according to all nodes that answer."""
+    found = [node.get("buckets", {}).get(name, {}) for _, _, node in answering(statuses)]
+    lines = [f"{other} has not confirmed the change" for bucket in found for other in bucket.get("unaware", ())]
+    lines += [line for bucket in found for line in bucket.get("pending", ())]
+    return sorted(set(lines)) if found else ["no node responds"]
+
+
+def wait_for_change(config: ClusterConfig, name: str, wait_s: float, tell: Callable[[str], None]) -> bool:
+    """Wait until the last change of a bucket is complete; return whether it is. `tell` gets what it waits for."""
+    until_s, told = time.monotonic() + wait_s, list[str]()
+    while pending := pending_in(asyncio.run(ask_everybody(config)), name):
+        if pending != told:
+            tell("; ".join(told := pending))
+        if time.monotonic() >= until_s:
+            return False
+        time.sleep(LOOK_EVERY_S)
+    return True
+
+
+async def _described(config: ClusterConfig, first: str | None) -> list[BucketDescription] | None:
+    for datacenter in sorted(config.datacenters, key=lambda name: name != first):
+        try:
+            async with connect_to(config, datacenter, timeout=_ANSWER_S) as client:
+                return await client.describe_buckets(timeout=_ANSWER_S)
+        except NoNodeReachable:
+            continue
+        except InvalidRequest:  # an earlier release, whose buckets are those of the configuration
+            return None
+    return None
