@@ -1,0 +1,28 @@
+"""`doctor` reports buckets that differ between nodes, or from the file."""
+
+from crdtkv.admin.bucket_findings import differences_from, disagreements
+from crdtkv.config.buckets import values_of
+from crdtkv.config.model import BucketConfig
+
+
+def node(name, is_managed=False, **options):
+    orders = {"options": values_of(BucketConfig(**options)), "generation": 0, "is_managed": is_managed}
+    return "eu", name, {"buckets": {"orders": orders}}
+
+
+def test_nodes_with_different_files_are_named():
+    (line,) = disagreements([node("eu-1", ttl_s=3600), node("eu-2"), node("eu-3"), ("eu", "eu-4", {"buckets": {}})])
+    assert "'orders' (ttl_s 3600 on eu-1; ttl_s 0 on eu-2, eu-3; absent on eu-4): restart them" in line
+
+
+def test_a_node_of_an_earlier_release_is_no_drift():
+    answers = [node("eu-1"), ("eu", "eu-2", {})]
+    assert [*disagreements(answers), *differences_from({"orders": BucketConfig()}, answers)] == []
+
+
+def test_a_file_is_compared_only_for_the_buckets_that_it_lists():
+    answers = [node("eu-1", is_managed=True, ttl_s=60)]
+    assert [*differences_from({}, answers)] == []
+    altered, dropped = differences_from({"orders": BucketConfig(), "carts": BucketConfig()}, answers)
+    assert "has ttl_s 60, but the configuration says ttl_s 0: remove it from the file" in altered
+    assert "'carts' is in the configuration but not in the cluster" in dropped
