@@ -8,7 +8,7 @@ from dataclasses import replace
 from typing import Any
 
 from crdtkv.config.model import BucketConfig, ClusterConfig
-from crdtkv.errors import InvalidRequest, UnknownBucket
+from crdtkv.errors import InvalidRequest
 from crdtkv.ids import DEFAULT_BUCKET
 from crdtkv.ring.catalog import Catalog, Definition, definition_in, options_of
 from crdtkv.ring.moves import first_holding
@@ -27,11 +27,6 @@ def in_force(config: ClusterConfig, catalog: Catalog) -> dict[str, BucketConfig]
         else:
             buckets[definition.name] = BucketConfig.model_construct(**definition.values)
     return buckets
-
-
-def unknown_bucket(name: str) -> UnknownBucket:
-    """Return the error for a bucket that does not exist."""
-    return UnknownBucket(f"unknown bucket {name!r}: create it with `crdtkv bucket create {name}`")
 
 
 def created(

@@ -195,8 +195,8 @@ def check_added(datacenter: PeerDatacenter) -> None:
         raise InvalidRequest("; ".join(_sentence(item, ClusterConfig) for item in error.errors())) from None
 
 
-def checked_options(options: object) -> dict[str, Any]:
-    """Check some options of a bucket by the rules of the file; return them as a bucket has them.
+def checked_options(options: object, with_defaults: bool = False) -> dict[str, Any]:
+    """Check some options of a bucket by the rules of the file; return them converted, or all `with_defaults`.
 
     Raises:
         InvalidRequest: the file would be refused with them.
@@ -204,7 +204,7 @@ def checked_options(options: object) -> dict[str, Any]:
     if not isinstance(options, dict):
         raise InvalidRequest("the options of a bucket must be a mapping")
     try:
-        return BucketConfig.model_validate(options).model_dump(exclude_unset=True)
+        return BucketConfig.model_validate(options).model_dump(exclude_unset=not with_defaults)
     except ValidationError as error:
         raise InvalidRequest("; ".join(_sentence(item, BucketConfig) for item in error.errors())) from None
 

@@ -15,7 +15,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
-from crdtkv.errors import ProtocolError
+from crdtkv.errors import ProtocolError, UnknownBucket
 from crdtkv.ids import MAX_EPOCH, is_name
 from crdtkv.ring.shards import Placement
 
@@ -153,6 +153,11 @@ class Definition:
 Catalog = tuple[Definition, ...]
 
 
+def unknown_bucket(name: str) -> UnknownBucket:
+    """Return the error for a bucket that does not exist."""
+    return UnknownBucket(f"unknown bucket {name!r}: create it with `crdtkv bucket create {name}`")
+
+
 def options_of(values: dict[str, Any], version: int) -> tuple[Option, ...]:
     """Return options with these values, sorted."""
     return tuple([Option(name, version, json.dumps(values[name])) for name in sorted(values)])
@@ -179,7 +184,7 @@ def joined_catalogs(one: Catalog, other: Catalog) -> Catalog:
     return with_definitions(one, [known.get(new.name, new).joined(new) for new in news])
 
 
-def to_fields(catalog: Catalog) -> dict[str, Any]:
+def fields_of_catalog(catalog: Catalog) -> dict[str, Any]:
     """Return a catalog as JSON values."""
     return {
         definition.name: {
@@ -192,8 +197,8 @@ def to_fields(catalog: Catalog) -> dict[str, Any]:
     }
 
 
-def from_fields(fields: Any) -> Catalog:
-    """Parse the result of `to_fields`.
+def catalog_from(fields: Any) -> Catalog:
+    """Parse the result of `fields_of_catalog`.
 
     Raises:
         ProtocolError: it is not a catalog.

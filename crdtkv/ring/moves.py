@@ -20,7 +20,6 @@ The replication factor changes within each data center, as a change of its ring 
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 
-from crdtkv.ring import topology as ring
 from crdtkv.ring.catalog import (
     DRAINING,
     FILLING,
@@ -37,6 +36,7 @@ from crdtkv.ring.catalog import (
     with_definitions,
 )
 from crdtkv.ring.shards import Layout, Placement
+from crdtkv.ring.topology import FILLING as FIRST_PHASE
 from crdtkv.ring.topology import Topology
 
 
@@ -60,17 +60,17 @@ def merged(known: Topology, news: Catalog, stored: Mapping[str, Placement], data
 def with_factors_changing(known: Topology) -> Topology:
     """Begin the ring change that gives buckets their replication factors; return `known` if none is due or possible."""
     changed: list[Definition] = []
-    for definition in () if known.phase else known.buckets:
+    for definition in known.buckets:
         own, wanted = definition.holding(known.datacenter), definition.placement.replication_factor
         if own.role in (FILLING, SERVING) and own.factor != wanted:
             changed.append(definition.with_holding(replace(own, next_factor=wanted)))
-    if not changed:
+    if known.phase or not changed:
         return known
     return replace(
         known,
         epoch=known.epoch + 1,
         ring_version=known.ring_version + 1,
-        phase=ring.FILLING,
+        phase=FIRST_PHASE,
         ready=(),
         buckets=with_definitions(known.buckets, changed),
     )

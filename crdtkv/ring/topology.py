@@ -16,8 +16,7 @@ from typing import Any, Self
 
 from crdtkv.errors import ProtocolError
 from crdtkv.ids import MAX_EPOCH
-from crdtkv.ring import catalog
-from crdtkv.ring.catalog import Catalog
+from crdtkv.ring.catalog import Catalog, catalog_from, fields_of_catalog
 from crdtkv.ring.token import MAX_PARTITIONS
 from crdtkv.version import CLUSTER_VERSION
 
@@ -203,7 +202,7 @@ class Topology:
                     del node[name]
             if node["next_weight"] is None:
                 del node["next_weight"]
-        fields["buckets"] = catalog.to_fields(self.buckets)
+        fields["buckets"] = fields_of_catalog(self.buckets)
         for name in ("ring_version", "phase", "ready", "buckets"):
             if not fields[name]:
                 del fields[name]
@@ -230,7 +229,7 @@ class Topology:
             nodes = tuple(RingNode(**node) for node in fields.pop("nodes"))
             changes = tuple(DatacenterChange.from_fields(**change) for change in fields.pop("datacenters", ()))
             ready = tuple(fields.pop("ready", ()))
-            buckets = catalog.from_fields(fields.pop("buckets", {}))
+            buckets = catalog_from(fields.pop("buckets", {}))
             topology = cls(**fields, nodes=nodes, datacenters=changes, ready=ready, buckets=buckets)
         except (ValueError, TypeError, KeyError, AttributeError, RecursionError) as error:
             raise ProtocolError(f"not a topology document: {error}") from None

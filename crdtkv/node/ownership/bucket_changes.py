@@ -23,7 +23,16 @@ from crdtkv.node.replica.bucket_layout import BucketLayout
 from crdtkv.node.replica.comparison_marks import GIVE, ComparisonMarks
 from crdtkv.node.replica.held_shards import HeldShards
 from crdtkv.node.replica.placements import placements_in
-from crdtkv.ring.catalog import CATALOG_FROM, GIVEN, SETTLING, Catalog, Definition, Holding, joined_catalogs
+from crdtkv.ring.catalog import (
+    CATALOG_FROM,
+    GIVEN,
+    SETTLING,
+    Catalog,
+    Definition,
+    Holding,
+    joined_catalogs,
+    unknown_bucket,
+)
 from crdtkv.ring.moves import have_settled, merged, targets_of, with_factors_changing
 from crdtkv.ring.token import bucket_in
 from crdtkv.ring.topology import Topology
@@ -133,7 +142,7 @@ class BucketChanges(Scheduled):
         if request.action not in ("alter", "drop"):
             raise InvalidRequest(f"unknown bucket change {request.action!r:.40}")
         if name not in cluster.buckets:
-            raise buckets.unknown_bucket(name)
+            raise unknown_bucket(name)
         if request.action == "drop":
             return buckets.dropped(catalog, name)
         return buckets.altered(catalog, name, cluster.buckets[name], changes, cluster.datacenters)

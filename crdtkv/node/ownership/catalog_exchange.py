@@ -12,7 +12,7 @@ from typing import Final
 from crdtkv.errors import ProtocolError
 from crdtkv.node.geo_rpc.bus_link import BusLink
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
-from crdtkv.ring.catalog import CATALOG_FROM, Catalog, Definition, from_fields, joined_catalogs, to_fields
+from crdtkv.ring.catalog import CATALOG_FROM, Catalog, Definition, catalog_from, fields_of_catalog, joined_catalogs
 from crdtkv.wire.bucket_messages import CatalogNews
 
 PAUSE_MIN_S: Final = 0.1
@@ -43,7 +43,7 @@ class CatalogExchange(Scheduled):
         own, peers = tuple([one.public() for one in self._cluster.ring.topology.buckets]), self._cluster.peers
         if not own or (own == self._own and [*peers] == [*self._tell_at]):
             return
-        self._own, self._document = own, json.dumps(to_fields(own)).encode()
+        self._own, self._document = own, json.dumps(fields_of_catalog(own)).encode()
         self._heard = {name: heard for name, heard in self._heard.items() if name in peers}
         self._tell_at = dict.fromkeys(peers, 0.0)
         self._pause_s = dict.fromkeys(peers, PAUSE_MIN_S)
@@ -66,7 +66,7 @@ class CatalogExchange(Scheduled):
             fields = json.loads(message.catalog)
         except (ValueError, RecursionError):
             raise ProtocolError("a bucket catalog must be JSON") from None
-        heard = tuple([one.public() for one in from_fields(fields)])
+        heard = tuple([one.public() for one in catalog_from(fields)])
         self._heard[self._bus.datacenter_of(node)] = {one.name: one for one in heard}
         if joined_catalogs(self._own, heard) != self._own:
             self.news = joined_catalogs(self.news, heard)

@@ -36,8 +36,13 @@ def keep_placements(store: Store, placements: Mapping[str, Placement], datacente
 
 def note_placements(store: Store, changed: Mapping[str, Placement | None]) -> None:
     """Note the placements of some buckets, None for a dropped one, in the store's current batch."""
-    placements: dict[str, Placement | None] = {**placements_in(store), **changed}
-    document = json.dumps({name: [*one] for name in sorted(placements) if (one := placements[name]) is not None})
+    placements = placements_in(store)
+    for bucket, placement in changed.items():
+        if placement is None:
+            placements.pop(bucket, None)
+        else:
+            placements[bucket] = placement
+    document = json.dumps({bucket: [*placements[bucket]] for bucket in sorted(placements)})
     if document.encode() != store.get(rows.PLACEMENTS):
         store.put(rows.PLACEMENTS, document.encode())
 
