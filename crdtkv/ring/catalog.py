@@ -124,7 +124,8 @@ class Definition:
         before = self.holding(holding.datacenter)
         holding = replace(holding, serial=before.serial, revision=before.revision)
         if not before.serial or holding.public() != before.public():
-            holding = replace(holding, serial=before.serial + 1)
+            # A revision above 0 wins against the public form that comes back from other data centers.
+            holding = replace(holding, serial=before.serial + 1, revision=before.revision + 1)
         elif holding != before:
             holding = replace(holding, revision=before.revision + 1)
         others = [one for one in self.holdings if one.datacenter != holding.datacenter]
