@@ -21,7 +21,7 @@ KEYS = [f"k{number}" for number in range(200)]
 async def copies(client, key="k0"):
     """Return how many nodes of a client's data center store a key."""
     return sum(
-        held.encoded is not None for held in (await client.inspect(identity_of("orders", "register", key))).values()
+        bool(held and held.encoded) for held in (await client.inspect(identity_of("orders", "register", key))).values()
     )
 
 

@@ -9,7 +9,7 @@ from crdtkv.node.kernel.events import Received, TopologyChanged
 from crdtkv.storage import rows
 from crdtkv.storage.store import scan_all
 from crdtkv.wire.bucket_messages import BucketRequest
-from crdtkv.wire.client_messages import MutateRequest, ScanRequest
+from crdtkv.wire.client_messages import InspectRequest, MutateRequest, ScanRequest
 from crdtkv.wire.node_messages import ReadPartition, Refusal, WriteReplica
 from tests.unit.node.bucket_world import BUCKET, EU, US, BucketWorld
 from tests.unit.node.several_nodes import CLIENT
@@ -178,6 +178,7 @@ def test_a_node_shows_no_old_entry_while_it_deletes_them():
     assert world.keys_on("eu-3") == ["old"]
     assert world.get("old", at="eu-3", level="ONE") == "overloaded"
     assert world.get("old", level="LOCAL_ALL") is None
+    assert world.request("eu-3", InspectRequest(0, identity_of(BUCKET, "register", "old"))).entries == [None]
     scanned = world.request("eu-1", ScanRequest(0, 0, [identity_prefix(BUCKET, "register")], b"", 9, "LOCAL_ALL", 999))
     assert any(isinstance(message, ReadPartition) and to == "eu-3" for _, to, message in world.sent)
     assert [identity for identity, _ in scanned.rows] == [identity_of(BUCKET, "register", "new")]
