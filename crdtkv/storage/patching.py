@@ -248,3 +248,8 @@ class PatchingStore:
 def page_rows(store: Store, limit: int) -> int:
     """Return the limit for one of many scans of a node's entries: lower while the disk is slow."""
     return store.gauge.page_rows(limit) if isinstance(store, PatchingStore) else limit
+
+
+def waited_for_rows(store: Store, limit: int) -> int:
+    """As `page_rows`, for longer pages: a client or a peer waits for them, and each costs a round trip."""
+    return min(limit, 8 * page_rows(store, limit))

@@ -16,7 +16,7 @@ from crdtkv.quorum.read_call import join
 from crdtkv.quorum.tally import Outcome, tally_of
 from crdtkv.ring.token import TOKEN_BYTES, identity_in, storage_key_of, token_in
 from crdtkv.storage import rows
-from crdtkv.storage.patching import page_rows
+from crdtkv.storage.patching import waited_for_rows
 from crdtkv.storage.store import SCAN_BYTES, Store, is_whole
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import PartitionRows, ReadPartition
@@ -54,7 +54,7 @@ def read_page(
     index, few = rows.partition_index(partition), max(limit, _SMALL_PAGE_ROWS)
     identities = matching(store, index, prefixes, few)
     if identities is None:
-        scanned = min(limit, 8 * page_rows(store, limit))  # longer than in the background: a page is a round trip
+        scanned = waited_for_rows(store, limit)
         page, end = _filtered_page(store, partitions, partition, prefixes, after, scanned)
         if end is None or 4 * len(page) >= scanned or 4 * sum([len(entry) for _, entry in page]) >= SCAN_BYTES:
             return page, end

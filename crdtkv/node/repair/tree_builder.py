@@ -15,13 +15,16 @@ from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.replica.stored_entries import StoredEntries
 from crdtkv.ring.shards import is_undeclared
 from crdtkv.storage import rows
-from crdtkv.storage.patching import page_rows
+from crdtkv.storage.patching import page_rows, waited_for_rows
 from crdtkv.storage.store import Store, is_whole
 
 #: One step scans at most this many rows, and this many partitions; then a pause follows.
 BUILD_ROWS = 500
 BUILD_PARTITIONS = 64
 BUILD_PAUSE_S = 0.01
+#: Steps are long on a busy node. The scrub then pauses for this multiple of the last one, up to a limit.
+SCRUB_YIELD = 20
+SCRUB_YIELD_MAX_S = 0.5
 #: The rate limit counts a row as at least this large, because small rows cost CPU time rather than disk bandwidth.
 ROW_BYTES_MIN = 1024
 #: For the size of segments, a larger entry counts once for each of this many bytes.
@@ -84,9 +87,9 @@ class TreeBuilder:
         self.due_at = self._step.now.monotonic_s + pause_s
 
     def _build_missing(self) -> float:
-        left = BUILD_ROWS
+        left = step_rows = waited_for_rows(self._store, BUILD_ROWS)
         for _ in range(BUILD_PARTITIONS):
-            if not self._to_build or left < BUILD_ROWS // 2:  # a short page would give a poor estimate
+            if not self._to_build or left < step_rows // 2:  # a short page would give a poor estimate
                 break
             left -= len(self._build_some(self._to_build[0], left))
             if self._to_build[0] not in self._cursors:
@@ -100,6 +103,7 @@ class TreeBuilder:
             self._step.effects.notes.append(f"the key index lacked {missing} rows of partition {partition}: corrected")
         size = sum([max(len(entry), ROW_BYTES_MIN) for _, entry in page])
         pause_s = size / (self._config.scrub_mib_per_s * 1024 * 1024)
+        pause_s = max(pause_s, min(SCRUB_YIELD * self._step.now.last_step_s, SCRUB_YIELD_MAX_S))
         if partition in self._cursors:
             self._is_long = True
             return max(pause_s, BUILD_PAUSE_S)

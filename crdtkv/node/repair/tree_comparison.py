@@ -25,6 +25,7 @@ from crdtkv.node.replica.replica import Replica
 from crdtkv.ring.token import TOKEN_BYTES
 from crdtkv.storage import rows
 from crdtkv.storage.patching import PatchingStore
+from crdtkv.storage.patching import waited_for_rows
 from crdtkv.storage.store import SCAN_BYTES, is_whole, scan_all
 from crdtkv.wire.key_range import INDEXED_FROM
 from crdtkv.wire.node_messages import ANY_LEAF, READS_SPANS, LeafReply, LeafRequest, RootsReply, RootsRequest
@@ -312,6 +313,8 @@ class TreeComparison:
         if end is not None:
             stop = min(stop, rows.data_row(end) + b"\0")
         limit, limit_bytes = pages * ROWS_A_REQUEST, pages * SCAN_BYTES
+        if pages == 1:  # this node chooses where the page ends
+            limit = waited_for_rows(self._store, limit)
         found = self._store.scan(start, stop, limit, limit_bytes) if start < stop else []
         until = None if is_whole(found, limit, limit_bytes) else rows.storage_key_in(found[-1][0])
         if until is not None and not self.trees.covers(shard, until):

@@ -166,3 +166,17 @@ def test_the_short_pages_of_a_slow_disk_size_a_tree_by_the_last_whole_scan():
     core.parts.gate._gauge.page_rows = lambda limit: 2
     resize(core, 1)
     assert [LEAVES << resize(core, entries) for entries in (1.4, 1.5)] == [2048, 1024]
+
+
+@pytest.mark.interpreted
+def test_on_a_slow_disk_comparisons_and_rebuilds_read_short_pages():
+    cluster = Counted(partitions=1, repair=QUIET)
+    cluster.fill(numbered(b"k", 1500))
+    cluster.parts.gate._gauge.page_rows = lambda limit: 2
+    digests, until, _ = cluster.parts.anti_entropy._comparison.digests(0, range(LEAVES), b"")
+    assert (len(digests), until) == (16, digests[-1][0])
+    builder = cluster.parts.anti_entropy._builder
+    builder._to_build = [0]
+    cluster.reads.clear()
+    builder.build()
+    assert cluster.reads[b"d"] == 16
