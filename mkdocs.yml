@@ -34,6 +34,7 @@ nav:
       - deploying.md
       - security.md
       - streams.md
+      - buckets.md
       - placement.md
       - monitoring.md
       - resizing.md
@@ -61,6 +62,7 @@ nav:
       - internals/recovery.md
       - internals/membership.md
       - internals/geo-replication.md
+      - internals/buckets.md
       - simulation.md
       - performance.md
       - scaling.md

@@ -6,6 +6,7 @@ await kv.get("user:1", consistency=crdtkv.ONE)
 """
 
 from crdtkv.client.bucket import Bucket
+from crdtkv.client.bucket_description import BucketDescription
 from crdtkv.client.change import CAUGHT_UP, Change
 from crdtkv.client.client import Client
 from crdtkv.client.codecs import BYTES, CBOR, JSON, TEXT, Codec, model
@@ -69,6 +70,7 @@ __all__ = [
     "SLOPPY_QUORUM",
     "TEXT",
     "Bucket",
+    "BucketDescription",
     "Change",
     "Client",
     "ClosedError",

@@ -136,7 +136,7 @@ class InvalidKey(CrdtkvError, ValueError):
 
 
 class UnknownBucket(CrdtkvError, ValueError):
-    """The bucket is not declared in the cluster's configuration; nothing was written."""
+    """The bucket does not exist, or was dropped; nothing was written."""
 
     code = "unknown_bucket"
 

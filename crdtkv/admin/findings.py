@@ -7,6 +7,8 @@ fields.
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, NamedTuple, TypeVar
 
+from crdtkv.admin.bucket_findings import disagreements
+
 K = TypeVar("K")
 #: The status of each node by data center, None for a node that does not answer.
 Statuses = dict[str, dict[str, dict[str, Any] | None]]
@@ -290,6 +292,7 @@ OTHERS: dict[str, Examine] = {
     "no data center is more than a minute behind": _lagging,
     "clocks agree": _clocks,
     "the ring is as configured": _drift,
+    "all nodes agree on the buckets": lambda statuses: disagreements(answering(statuses)),
     "disks have reserves, and are evenly used": _disks,
     "nodes that are up have got their hints": _hints,
     "all nodes run one version": _versions,

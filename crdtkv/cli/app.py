@@ -18,6 +18,7 @@ from typer.main import get_command_name
 from crdtkv.cli import manual
 from crdtkv.cli.cluster import (
     backups,
+    buckets,
     certificates,
     data_loss,
     datacenters,
@@ -60,7 +61,7 @@ SECTIONS: dict[str, tuple[Any, ...]] = {
     "Run a cluster": (up, node, partition, redis_gateway),
     "Read and write": (keys, conditional, expiry, ranges, collections, fields, watching, import_export),
     "Monitor": (cluster_status, top, doctor, inspect, hot_keys, statistics, streams),
-    "Change a cluster": (ring_changes, scaling, datacenters, upgrading, repair, data_loss),
+    "Change a cluster": (buckets, ring_changes, scaling, datacenters, upgrading, repair, data_loss),
     "Security and backups": (certificates, backups),
     "Measure and debug": (tools, torture),
     "Help": (manual,),

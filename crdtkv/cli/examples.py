@@ -62,6 +62,11 @@ man
 stream ls
 stream report
 stream view --last 20
+bucket create sessions --ttl 3600
+bucket list
+bucket show sessions
+bucket alter sessions --datacenters eu,us --replication-factor 2
+bucket drop sessions
 datacenter add ap
 datacenter remove ap
 upgrade

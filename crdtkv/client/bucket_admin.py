@@ -14,12 +14,10 @@ from crdtkv.client.arguments import checked_timeout
 from crdtkv.client.bucket_description import BucketDescription
 from crdtkv.client.core.asking import AskEach
 from crdtkv.client.request_executor import RequestExecutor
-from crdtkv.config.buckets import unknown_bucket, values_of
-from crdtkv.config.loader import checked_options
-from crdtkv.config.model import BucketConfig
 from crdtkv.errors import BusError, InvalidRequest, NoNodeReachable
 from crdtkv.ids import check_name
 from crdtkv.quorum.level import ConsistencyLevel
+from crdtkv.ring.catalog import OPTIONS, unknown_bucket
 from crdtkv.wire.bucket_messages import BucketRequest
 from crdtkv.wire.client_messages import TopologyReply, TopologyRequest
 from crdtkv.wire.messages import Message
@@ -62,7 +60,7 @@ class BucketAdmin:
 
     async def create(self, name: str, options: Mapping[str, Any], timeout: float) -> BucketDescription:
         """Create a bucket."""
-        wanted = values_of(BucketConfig(**_checked(options)))
+        wanted = _checked(options, with_defaults=True)
 
         def is_done(before: _Bucket | None, now: _Bucket | None) -> bool:
             return before is None and now is not None and now["options"] == wanted
@@ -145,9 +143,12 @@ class BucketAdmin:
         return answers
 
 
-def _checked(options: Mapping[str, Any]) -> dict[str, Any]:
+def _checked(options: Mapping[str, Any], with_defaults: bool = False) -> dict[str, Any]:
+    from crdtkv.config.loader import checked_options  # noqa: PLC0415 - pydantic is slow to import
+
     level = options.get("consistency")
-    return checked_options({**options, "consistency": str(level)} if isinstance(level, ConsistencyLevel) else options)
+    named = {**options, "consistency": str(level)} if isinstance(level, ConsistencyLevel) else options
+    return checked_options(named, with_defaults)
 
 
 def _parsed(node: str, reply: TopologyReply) -> _Seen | None:
@@ -177,5 +178,5 @@ def _described(name: str, seen: list[_Seen]) -> BucketDescription:
     for one in seen:
         pending += one.buckets.get(name, {}).get("pending", []) if one.epoch == seen[0].epoch else []
     state = {field: found[field] for field in ("is_managed", "version", "generation", "served_by")}
-    options = {option: found["options"][option] for option in BucketConfig.model_fields}
+    options = {option: found["options"][option] for option in OPTIONS}
     return BucketDescription(name, **options, **state, pending=[*dict.fromkeys(pending)])

@@ -69,7 +69,9 @@ class Connection:
         if self._hello.cluster and hello.cluster != self._hello.cluster:
             raise ProtocolError(f"{self._address} belongs to cluster {hello.cluster!r}, not {self._hello.cluster!r}")
         self._link = link
-        self._host.step([LinkUp(self._number, hello, link.clock_ahead_s)])
+        known = self._host.core.routing.links.get(self._number)
+        is_back = known is not None and known.server is not None
+        self._host.step([LinkUp(self._number, hello, link.clock_ahead_s, is_back)])
 
     def frame(self, link: Link, frame: Frame) -> None:
         """Pass a frame to the core."""
@@ -81,7 +83,10 @@ class Connection:
         self._host.step([Returned(self._number, outgoing.returned)])
 
     def beat(self, link: Link) -> None:
-        """Ignore a heartbeat; the link itself detects silence."""
+        """Pass on a new epoch, so that an idle client follows changes; the link itself detects silence."""
+        known = self._host.core.routing.links.get(self._number)
+        if known is not None and link.peer_epoch > known.epoch:
+            self.frame(link, Frame(link.peer_epoch, [], 0))
 
     def lost(self, link: Link, reason: str) -> None:
         """Report the loss of the link to the core, and reconnect."""

@@ -38,7 +38,7 @@ class RequestExecutor:
         self.default_level = default_level
         self.timeout_s = timeout_s
         self.observations = observations if observations is not None else Observations()
-        self._bucket_levels: dict[str, ConsistencyLevel] = {}
+        self._levels: dict[str, ConsistencyLevel] = {}
 
     @property
     def view(self) -> DatacenterView:
@@ -55,10 +55,10 @@ class RequestExecutor:
             return explicit if isinstance(explicit, ConsistencyLevel) else level_named(explicit)
         if self.default_level is not None:
             return self.default_level
-        level = self._bucket_levels.get(bucket)
+        text = self.view.buckets.get(bucket, "LOCAL_QUORUM")
+        level = self._levels.get(text)
         if level is None:
-            level = level_named(self.view.buckets.get(bucket, "LOCAL_QUORUM"))
-            self._bucket_levels[bucket] = level
+            level = self._levels[text] = level_named(text)
         return level
 
     async def entry(self, identity: bytes, level: ConsistencyLevel, timeout: float | None) -> bytes | None:

@@ -101,6 +101,8 @@ class Link(asyncio.Protocol):
         self._opened = opened
         self._own_hello = own_hello
         self._epoch = epoch
+        #: The epoch of the last heartbeat of the other side.
+        self.peer_epoch = 0
         self._shared_room = room or Room()
         self._held_bytes = 0
         self._splitter = FrameSplitter(HANDSHAKE_FRAME_BYTES)
@@ -161,6 +163,7 @@ class Link(asyncio.Protocol):
                     frame = self._greeting(frame, frame_version(payload))
                 elif frame.messages and type(frame.messages[0]) is Beat:
                     self._learn_clock(frame.messages[0].clock_ms)
+                    self.peer_epoch = frame.epoch
                     self._user.beat(self)
                     continue
                 if self.is_open and (frame.messages or frame.skipped):

@@ -44,7 +44,11 @@ from crdtkv.node.membership.load_meter import LoadMeter
 from crdtkv.node.membership.membership import Membership
 from crdtkv.node.membership.ring_follower import RingFollower
 from crdtkv.node.ownership.absent_nodes import AbsentNodes
+from crdtkv.node.ownership.bucket_changes import BucketChanges
+from crdtkv.node.ownership.bucket_follower import BucketFollower
+from crdtkv.node.ownership.catalog_exchange import CatalogExchange
 from crdtkv.node.ownership.cleanup import Cleanup
+from crdtkv.node.ownership.purge import Purge
 from crdtkv.node.ownership.ring_requests import RingRequests
 from crdtkv.node.ownership.takeover import Takeover
 from crdtkv.node.quorum_calls.attempt_service import AttemptService
@@ -56,6 +60,7 @@ from crdtkv.node.repair.power_loss import PowerLoss
 from crdtkv.node.repair.shard_pages import ShardPages
 from crdtkv.node.repair.tree_comparison import TreeComparison
 from crdtkv.node.replica.attempt_fences import AttemptFences
+from crdtkv.node.replica.bucket_layout import BucketLayout
 from crdtkv.node.replica.comparison_marks import ComparisonMarks
 from crdtkv.node.replica.declarations import follow_declarations
 from crdtkv.node.replica.disk_gate import DiskGate
@@ -66,7 +71,6 @@ from crdtkv.node.replica.key_index import KeyIndex
 from crdtkv.node.replica.open_offers import OpenOffers
 from crdtkv.node.replica.operations import Operations
 from crdtkv.node.replica.outbox import Outbox
-from crdtkv.node.replica.placements import keep_placements
 from crdtkv.node.replica.preread import Preread
 from crdtkv.node.replica.replica import Replica
 from crdtkv.node.replica.stored_entries import StoredEntries
@@ -78,7 +82,6 @@ from crdtkv.node.tombstone_gc.lost_fence import LostFence
 from crdtkv.node.tombstone_gc.stability import Stability
 from crdtkv.node.watch.watching import Watching
 from crdtkv.ring.hash_ring import HashRing
-from crdtkv.ring.shards import Shards
 from crdtkv.ring.topology import Topology
 from crdtkv.storage.gauge import Gauge
 from crdtkv.storage.patching import PatchingStore
@@ -151,6 +154,8 @@ class Parts:
     takeover: Takeover
     cleanup: Cleanup
     ring_requests: RingRequests
+    catalog_exchange: CatalogExchange
+    bucket_changes: BucketChanges
     watching: Watching
     scheduled: tuple[Scheduled, ...]
 
@@ -163,23 +168,20 @@ def assemble(  # noqa: PLR0915
     here = config.find_node(name)
     assert here is not None
     store = PatchingStore(host_store, config.limits.whole_entry_bytes, gauge)
-    shards = Shards(settings.topology.partitions, config.placements)
-    keys = KeyCheck(frozenset(config.all_buckets), shards)
     calls_max = config.limits.calls_in_flight_max
 
     configured = [config.description_of(peer, datacenter) for peer in config.peers_of(datacenter)]
-    cluster = ClusterView(name, datacenter, HashRing(settings.topology), configured, shards)
+    cluster = ClusterView(name, datacenter, HashRing(settings.topology), configured)
+    layout = BucketLayout(cluster, store, config)
+    keys = KeyCheck(frozenset(cluster.buckets), cluster.shards)
     kernel = Kernel(cluster, Step(now, config.limits.slow_request_ms / 1000), CallTable(random.getrandbits(40)))
     peers = [*cluster.peers]
-    keep_placements(store, config.placements, [datacenter, *peers])
     marks = ComparisonMarks(store, peers)
-    outbox = Outbox(
-        store, marks, config.geo.outbox_max, now.monotonic_s, lambda key: cluster.holders(shards.shard_of(key))
-    )
+    outbox = Outbox(store, marks, config.geo.outbox_max, now.monotonic_s, cluster.receivers)
     forest = MerkleForest(settings.topology.partitions)
-    summaries = Summaries(cluster, store, forest, settings.incarnation, [*config.placements])
+    summaries = Summaries(cluster, store, forest, settings.incarnation)
     entries = StoredEntries(
-        kernel.step,
+        kernel,
         store,
         forest,
         KeyIndex(kernel, store),
@@ -192,7 +194,7 @@ def assemble(  # noqa: PLR0915
     operations = Operations(kernel, store)
     held = HeldShards(cluster, store)
     comparison = TreeComparison(kernel, replica, store, keys, forest, held)
-    follow_declarations(cluster, store, config.placements, marks, held)
+    follow_declarations(cluster, store, cluster.buckets, marks, held)
     anti_entropy = AntiEntropy(kernel, replica, store, comparison, config.repair)
     hints = Hints(store, config.handoff.hints_max, config.handoff.hints_max_mib * 1024 * 1024, now.monotonic_s)
     local = LocalCopy(kernel, replica, hints, random)
@@ -244,18 +246,19 @@ def assemble(  # noqa: PLR0915
     takeover = Takeover(kernel, anti_entropy, marks)
     cleanup = Cleanup(kernel, replica, comparison, held, rights, outbox, hints)
     elsewhere = Elsewhere(kernel, bus)
-    remote_forwarding = RemoteForwarding(kernel, bus, operations, config.refused_elsewhere)
+    remote_forwarding = RemoteForwarding(kernel, bus, operations)
     placing = Placing(kernel, keys, selector, operations, remote_forwarding, calls_max)
-    bucket_ttls_ms = {
-        bucket.encode(): int(described.ttl_s * 1000)
-        for bucket, described in config.all_buckets.items()
-        if described.ttl_s
-    }
     acceptor = Acceptor(kernel, store, replica, keys, operations, attempt_fences)
     proposer = Proposer(kernel, replica, local, keys, acceptor, random, calls_max)
     conditional = ConditionalService(kernel, acceptor, proposer, random)
-    buckets = config.all_buckets
     watching = Watching(kernel, replica, store, keys, random, gate)
+    catalog_exchange = CatalogExchange(kernel, bus)
+    followers = [summaries.follow, collection.follow, catalog_exchange.follow]
+    buckets = BucketFollower(kernel, store, layout, keys, held, anti_entropy, marks, outbox, hints, followers)
+    ring = RingFollower(
+        kernel, store, buckets.follow, (marks.follow, outbox.follow, fence.follow, geo_anti_entropy.follow)
+    )
+    bucket_changes = BucketChanges(kernel, store, layout, catalog_exchange, marks, held, hints, ring.announce)
     return Parts(
         kernel=kernel,
         keys=keys,
@@ -268,9 +271,7 @@ def assemble(  # noqa: PLR0915
         hints=hints,
         local=local,
         load=load,
-        ring=RingFollower(
-            kernel, store, held.follow, (marks.follow, outbox.follow, fence.follow, geo_anti_entropy.follow)
-        ),
+        ring=ring,
         membership=membership,
         selector=selector,
         quorum_calls=quorum_calls,
@@ -302,11 +303,11 @@ def assemble(  # noqa: PLR0915
             offers,
             rights,
             elsewhere,
-            bucket_ttls_ms,
+            cluster.ttls_ms,
         ),
         conditional=conditional,
         conditional_requests=ConditionalRequests(
-            kernel, placing, local, remote_forwarding, proposer, lambda bucket: buckets[bucket]
+            kernel, placing, local, remote_forwarding, proposer, lambda bucket: cluster.buckets[bucket]
         ),
         handover=Handover(kernel, acceptor),
         hot_keys=HotKeys(kernel.step, keys),
@@ -319,6 +320,8 @@ def assemble(  # noqa: PLR0915
         takeover=takeover,
         cleanup=cleanup,
         ring_requests=RingRequests(kernel),
+        catalog_exchange=catalog_exchange,
+        bucket_changes=bucket_changes,
         watching=watching,
         scheduled=(
             offers,
@@ -330,6 +333,9 @@ def assemble(  # noqa: PLR0915
             anti_entropy,
             takeover,
             cleanup,
+            Purge(kernel, replica, store, buckets),
+            bucket_changes,
+            catalog_exchange,
             AbsentNodes(kernel, membership, config.membership.remove_after_s),
             HintDelivery(kernel, replica, hints, local, anti_entropy, keys, config.handoff, Preread(gate)),
             collection,

@@ -21,6 +21,8 @@ from crdtkv.node.kernel.events import (
     StandingElsewhere,
     StreamMessage,
 )
+from crdtkv.node.replica.generations import outdated_in
+from crdtkv.wire.bucket_messages import CatalogNews, Generations
 from crdtkv.wire.client_messages import (
     EntriesReply,
     InspectRequest,
@@ -79,10 +81,15 @@ class BusDispatch:
 
     def _from_bus(self, payload: bytes, datacenter: str) -> None:
         sender = None
+        stamp: Generations | None = None
         try:
             for message in decode_frame(payload).messages:
                 if isinstance(message, BusSender):
                     sender = message
+                elif isinstance(message, Generations):
+                    stamp = message
+                elif not isinstance(message, RightsWanted) and outdated_in(self._parts.kernel.cluster, stamp, message):
+                    self._parts.kernel.step.stats.count("geo_messages_refused")
                 elif sender is not None:
                     self._from_elsewhere(datacenter, sender, message)
                 elif isinstance(message, RightsWanted):
@@ -107,6 +114,9 @@ class BusDispatch:
         parts, node = self._parts, sender.node
         if not parts.bus.is_of(node, datacenter):
             parts.kernel.step.stats.count("geo_messages_of_strangers")
+            return
+        if isinstance(message, CatalogNews):
+            parts.catalog_exchange.received(node, message)
             return
         if isinstance(message, StatusRequest):
             if parts.bus.has_room(node):

@@ -13,11 +13,13 @@ from crdtkv.logs.log_text import LineRate
 from crdtkv.node.conditional.handover import Handover
 from crdtkv.node.coordinate.admission import ADMITTED, Admission
 from crdtkv.node.coordinate.hot_keys import HotKeys
+from crdtkv.node.kernel.calls import MOVED
 from crdtkv.node.kernel.events import Peer, Received
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.membership.load_meter import LoadMeter
 from crdtkv.node.membership.membership import Membership
 from crdtkv.node.membership.ring_follower import RingFollower
+from crdtkv.node.replica.generations import is_stale_write
 from crdtkv.wire.bulk_messages import CheckHeld, FillPage, ReadShard
 from crdtkv.wire.client_messages import (
     EntriesReply,
@@ -226,6 +228,8 @@ class Dispatch:
         elif epoch != self._cluster.epoch and kind not in _SHOWING:
             self._step.stats.count("epoch_refusals")
             self._refuse_node(node, request, "wrong_epoch", [self._cluster.epoch])
+        elif self._cluster.stale and is_stale_write(self._cluster, node, request):
+            self._refuse_node(node, request, MOVED, [])
         elif kind is not RootsRequest or not self._handover.defers(node, partial(self._serve, node, epoch, request)):
             self._load.served += len(request.rows) // APPLY_WIDTH if kind is ApplyEntries else len(_numbers_in(request))
             try:

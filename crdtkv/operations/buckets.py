@@ -23,8 +23,10 @@ def with_live_buckets(config: ClusterConfig, datacenter: str | None = None) -> C
         return config
     buckets = {}
     for one in described:
-        placed = {"datacenters": one.served_by} if one.pending and one.served_by else {}
-        buckets[one.name] = BucketConfig.model_construct(**one.options | placed)
+        options = one.options
+        if one.pending and one.served_by:
+            options["datacenters"] = one.served_by
+        buckets[one.name] = BucketConfig.model_construct(**options)
     return config.model_copy(update={"buckets": buckets})
 
 

@@ -14,6 +14,7 @@ from crdtkv.admin.findings import Statuses, answering
 from crdtkv.config.model import ClusterConfig
 from crdtkv.config.selection import only
 from crdtkv.errors import CrdtkvError, InvalidRequest, NoNodeReachable
+from crdtkv.operations.buckets import check_stored_elsewhere
 from crdtkv.operations.lag import comparisons_left, lag_rows
 from crdtkv.operations.survey import (
     FOLLOWED_WITHIN_S,
@@ -79,23 +80,9 @@ def remove(config: ClusterConfig, names: Sequence[str], lost: bool, wait_s: floa
     Raises the errors of `add`.
     """
     if not lost:
-        _check_others_hold(config, names)
+        check_stored_elsewhere(config, names)
     without = names if lost else []
     return all(_remove(_Changing(config, name, without), name, lost, wait_s, progress) for name in names)
-
-
-def _check_others_hold(config: ClusterConfig, leaving: Sequence[str]) -> None:
-    """Check that every bucket is in a data center that stays.
-
-    Raises:
-        InvalidRequest: one is not.
-    """
-    for bucket, placement in config.placements.items():
-        if placement.datacenters and set(placement.datacenters) <= {*leaving}:
-            raise InvalidRequest(
-                f"bucket {bucket!r} is stored only in {placement}: copy its entries to another bucket first (`crdtkv "
-                "export`, `crdtkv import`), or discard them with --lost"
-            )
 
 
 def _remove(changing: "_Changing", name: str, lost: bool, wait_s: float, progress: Progress) -> bool:

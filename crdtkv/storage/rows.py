@@ -20,6 +20,7 @@ m <name>                 metadata of the node (identity, starts, those noted in 
 p <minute 4> <number 8>  the operation records of one step, each its dot and timestamp, or the nodes it was forwarded
                          to; only minutes in which the node ran count (earlier versions: one row per operation id)
 z <time 8> <storage key>   when to look at a value that this node wrote with a time to live (`expiry_queue`)
+u <bucket>               the drop or move up to which this disk was emptied of a bucket (`bucket_layout`)
 x <number 8>             a dead letter: a message that could not be decoded
 """
 
@@ -73,6 +74,7 @@ DATA_RANGE: Final = (_DATA, b"e")
 PATCH_RANGE: Final = (_PATCH, b"f")
 DEAD_LETTER_RANGE: Final = (_DEAD_LETTER, b"y")
 EXPIRY_RANGE: Final = (b"z", b"{")
+EMPTIED_RANGE: Final = (b"u", b"v")
 HINT_RANGE: Final = (_HINT, b"i")
 NAMES_RANGE: Final = (_NAMES, b"o")
 PENDING_RANGE: Final = (b"q", b"r")

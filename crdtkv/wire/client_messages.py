@@ -290,8 +290,8 @@ class TopologyReply(NamedTuple):
 
     `datacenters` are the names of all data centers of the cluster, `entry_bytes` is the size limit of entries,
     `elsewhere` are addresses of nodes of the other data centers, as `[[datacenter, [[host, port]…]]…]`; None and 0 from
-    an older node. `elsewhere` ends with `["ring_version", number]` and `["cluster_version", number]`, because that is
-    the one place in this message where 0.2.0 clients skip what they do not know.
+    an older node. `elsewhere` ends with `["buckets", JSON]`, `["ring_version", number]` and `["cluster_version",
+    number]`, because that is the one place in this message where 0.2.0 clients skip what they do not know.
     """
 
     id: int

@@ -7,6 +7,7 @@ travel as their stored bytes.
 
 from typing import NamedTuple
 
+from crdtkv.wire.bucket_messages import BucketRequest, CatalogNews, Generations
 from crdtkv.wire.bulk_messages import CheckHeld, EntriesRestored, FillPage, ReadShard, RestoreEntries
 from crdtkv.wire.client_messages import (
     BackupRequest,
@@ -155,6 +156,7 @@ Message = (
     | TopologyRequest | StatusRequest | SurveyRequest | QueryRequest | QueryReply
     | RepairRequest | DatacenterRequest | RingRequest | UpgradeRequest | InspectRequest | WaitRequest | BackupRequest
     | EntriesReply | MutateReply | ScanReply | TopologyReply | StatusReply | ErrorReply | WatchRequest | WatchReply
+    | BucketRequest | CatalogNews | Generations
     | ReadReplica | ReplicaEntry | DigestRead | DigestReply
     | WriteReplica | WriteReplicas | ApplyEntries | ReplicaWritten | ReplicaSuperseded
     | FindOperation | OperationFound | SettleOffers | OffersSettled
@@ -192,6 +194,9 @@ NUMBERS: dict[type, int] = {
     DatacenterRequest: 64,
     RingRequest: 67,
     UpgradeRequest: 74,
+    BucketRequest: 116,
+    CatalogNews: 117,
+    Generations: 118,
     WatchRequest: 15,
     WatchReply: 16,
     Beat: 17,

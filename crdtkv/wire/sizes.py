@@ -123,7 +123,7 @@ _WEIGHERS: dict[type, Callable[[Any], int]] = {
     ReplicaSuperseded: lambda message: SMALL + len(message.entry),
     OperationFound: lambda message: SMALL + len(message.record) + len(message.entry or b""),
     StatusReply: lambda message: SMALL + len(message.document),
-    TopologyReply: lambda message: SMALL + len(message.document) + weight_of_item(message.buckets),
+    TopologyReply: lambda message: SMALL + sum(map(weight_of_item, message)),
     ReplicaWritten: lambda message: SMALL + 9 * len(message.ids),
 } | dict.fromkeys(
     (

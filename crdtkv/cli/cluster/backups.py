@@ -35,6 +35,7 @@ from crdtkv.config.loader import load
 from crdtkv.config.model import ClusterConfig
 from crdtkv.errors import InvalidRequest
 from crdtkv.ids import DEFAULT_BUCKET, check_name
+from crdtkv.operations.buckets import with_live_buckets
 
 T = TypeVar("T")
 _COLUMNS = ("backup", "made (UTC)", "datacenter", "node", "bytes", "directory")
@@ -161,7 +162,7 @@ def restore(
     Keys that were changed or deleted after the backup are left as they are and counted as superseded. To get their old
     values back, use `backup undelete`.
     """
-    cluster, began = load(config), time.monotonic()
+    cluster, began = with_live_buckets(load(config)), time.monotonic()
     with opened(places, name, cache, allow_incomplete) as backup:
         backup.select(bucket or (), os.fsencode(prefix), allow_incomplete)
         read = partial(backup.read, bucket or (), os.fsencode(prefix))

@@ -19,7 +19,7 @@ from crdtkv.cli.output import EXIT_NO, complain
 from crdtkv.cli.session import with_client
 from crdtkv.client.client import Client
 from crdtkv.config.loader import load
-from crdtkv.errors import UnknownBucket
+from crdtkv.errors import InvalidRequest, UnknownBucket
 from crdtkv.ids import DEFAULT_BUCKET
 
 
@@ -50,7 +50,7 @@ def import_(
             _require_bucket(client, bucket)
             with progress_bar("importing", records.count) as progress:
                 tally = Tally(progress)
-                await Import(client, bucket, tally, _has_ttl(config, bucket)).run(records.lines())
+                await Import(client, bucket, tally, await _has_ttl(client, bucket)).run(records.lines())
                 return tally
 
         tally = with_client(config, dc, level, timeout, act)
@@ -87,7 +87,7 @@ def export(
         _require_bucket(client, bucket)
         with progress_bar("exporting") as progress:
             return await export_bucket(
-                client.bucket(bucket), os.fsencode(prefix), file, progress, _has_ttl(config, bucket)
+                client.bucket(bucket), os.fsencode(prefix), file, progress, await _has_ttl(client, bucket)
             )
 
     began = time.monotonic()
@@ -96,10 +96,12 @@ def export(
         report(json_output, time.monotonic() - began, {"exported": count})
 
 
-def _has_ttl(config: Path, bucket: str) -> bool:
+async def _has_ttl(client: Client, bucket: str) -> bool:
     """Return whether a bucket may have a default TTL."""
-    declared = load(config).all_buckets.get(bucket)
-    return declared is None or bool(declared.ttl_s)
+    try:
+        return bool((await client.describe_bucket(bucket)).ttl_s)
+    except InvalidRequest:  # the nodes run an earlier release
+        return True
 
 
 def _require_bucket(client: Client, bucket: str) -> None:

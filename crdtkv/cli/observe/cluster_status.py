@@ -15,6 +15,7 @@ from crdtkv.client.ring_change import progress
 from crdtkv.config.loader import load
 from crdtkv.errors import CrdtkvError, InvalidRequest
 from crdtkv.ids import DEFAULT_BUCKET, identity_of
+from crdtkv.operations.buckets import with_live_buckets
 from crdtkv.operations.lag import comparisons_left, is_behind, lag_after, strangers
 from crdtkv.operations.survey import ask_everybody
 from crdtkv.ring.agreement import differences
@@ -147,7 +148,7 @@ def ring(
     identity = identity_of(bucket, type_tag, key)
     token = token_of(identity)
     partition = partition_of(token, topology.partitions)
-    placement = load(config).placements.get(bucket, EVERYWHERE)
+    placement = with_live_buckets(load(config), topology.datacenter).placements.get(bucket, EVERYWHERE)
     if not placement.includes(topology.datacenter):
         raise InvalidRequest(f"bucket {bucket!r} is stored in {placement}, not in {topology.datacenter}")
     replicas = hash_ring.replicas_of(partition, placement.replication_factor)

@@ -25,6 +25,7 @@ from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.registry import type_named
 from crdtkv.errors import NoNodeReachable
 from crdtkv.ids import DEFAULT_BUCKET, identity_of, parse_identity
+from crdtkv.operations.buckets import with_live_buckets
 from crdtkv.operations.survey import connect_to
 from crdtkv.ring.hash_ring import HashRing
 from crdtkv.ring.shards import EVERYWHERE
@@ -82,7 +83,7 @@ def inspect(
     """
     type_named(type_tag)
     identity = identity_of(bucket, type_tag, key)
-    rows = asyncio.run(_ask_everybody(load(config), identity))
+    rows = asyncio.run(_ask_everybody(with_live_buckets(load(config)), identity))
     verdict = verdict_on(rows)
     if json_output:
         document = {**named(key), "agree": verdict.is_agreed, "nodes": [_document(row, identity) for row in rows]}

@@ -19,6 +19,7 @@ from crdtkv.config.loader import load
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.register import Register
 from crdtkv.ids import parse_identity
+from crdtkv.operations.buckets import with_live_buckets
 from crdtkv.quorum.level import ONE
 
 LARGEST_SHOWN = 5
@@ -78,7 +79,7 @@ def stats(
 
     Also lists the largest keys in the sample.
     """
-    placements = load(config).placements
+    placements = with_live_buckets(load(config), dc).placements
 
     async def act(client: Client) -> tuple[int, int, Found]:
         buckets = [bucket for bucket, placement in placements.items() if placement.includes(client.datacenter)]

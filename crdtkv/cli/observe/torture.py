@@ -11,6 +11,7 @@ from crdtkv.cli.options import CONFIG, DAY_S, BucketName, ConfigFile
 from crdtkv.cli.output import EXIT_CLUSTER, EXIT_NO, complain, say
 from crdtkv.config.loader import load
 from crdtkv.ids import DEFAULT_BUCKET
+from crdtkv.operations.buckets import with_live_buckets
 from crdtkv.operations.torture import outcomes, run
 from crdtkv.storage.files import write_whole
 
@@ -44,7 +45,8 @@ def torture(
     While it runs, you can kill nodes, cut links or wipe JetStream. Repair the faults before it ends, because the final
     reads wait for all data centers to converge. The keys begin with `torture:` and are deleted if the check passes.
     """
-    history, violations, has_converged = asyncio.run(run(load(config), bucket, seconds, workers, settle, complain))
+    cluster = with_live_buckets(load(config))
+    history, violations, has_converged = asyncio.run(run(cluster, bucket, seconds, workers, settle, complain))
     if save is not None:
         write_whole(save, "".join(operation.to_json() + "\n" for operation in history))
     for violation in violations[:VIOLATIONS_SHOWN]:

@@ -121,8 +121,10 @@ class ClientCore:
         if link is None:
             return
         match event:
-            case LinkUp(_, hello, clock_ahead_s):
+            case LinkUp(_, hello, clock_ahead_s, may_have_restarted):
                 link.up(hello, clock_ahead_s)
+                if may_have_restarted:
+                    self.routing.reopened(link)
             case LinkDown(_, refused):
                 link.down(refused)
             case Returned(_, answers):

@@ -234,11 +234,17 @@ class Routing:
         if view is not None and epoch > view.ring.topology.epoch and link.is_open:
             self.refresh(view, link)
 
+    def reopened(self, link: NodeLink) -> None:
+        """Request the topology again over a link that is back: its node may have been restarted with other buckets."""
+        view = self._view_of.get(link.number)
+        if view is not None and link.node:
+            link.ask(TopologyRequest(link.next_id()), _TopologyRefresh(self, view, False), TOPOLOGY_TIMEOUT_S)
+
     def refresh(self, view: DatacenterView, link: NodeLink) -> None:
         """Request the topology from a node, unless a request for it is in flight."""
         if not view.is_refreshing:
             view.is_refreshing = True
-            link.ask(TopologyRequest(link.next_id()), _TopologyRefresh(self, view), TOPOLOGY_TIMEOUT_S)
+            link.ask(TopologyRequest(link.next_id()), _TopologyRefresh(self, view, True), TOPOLOGY_TIMEOUT_S)
 
     def close(self) -> None:
         """Close all links; later requests fail with `ClosedError`."""
@@ -339,13 +345,14 @@ def _after(links: Iterable[NodeLink], skip: int) -> NodeLink | None:
 class _TopologyRefresh:
     """A request for the topology. If it fails, the next frame of a newer epoch causes another one."""
 
-    def __init__(self, routing: Routing, view: DatacenterView) -> None:
+    def __init__(self, routing: Routing, view: DatacenterView, is_needed: bool) -> None:
+        self._is_needed = is_needed
         self._routing = routing
         self._view = view
 
     def answered(self, reply: Any) -> None:
         self._view.is_refreshing = False
-        if isinstance(reply, TopologyReply):
+        if isinstance(reply, TopologyReply) and (self._is_needed or reply.buckets != self._view.told.buckets):
             self._routing.relearn(self._view, reply)
 
     def failed(self, _: CrdtkvError) -> None:

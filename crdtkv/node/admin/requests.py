@@ -6,12 +6,14 @@ from typing import Any
 
 from crdtkv.config.model import ClusterConfig
 from crdtkv.errors import CrdtkvError, InvalidRequest
+from crdtkv.node.admin import bucket_status
 from crdtkv.node.admin.survey import Surveys
 from crdtkv.node.assembly import Parts
 from crdtkv.node.kernel.events import (
     Peer,
 )
 from crdtkv.node.replica.comparison_marks import GIVE
+from crdtkv.wire.bucket_messages import BucketRequest
 from crdtkv.wire.client_messages import (
     BackupRequest,
     DatacenterRequest,
@@ -46,6 +48,7 @@ class OperatorRequests:
             DatacenterRequest: lambda peer, request: self._change(peer, request, parts.datacenter_changes.requested),
             RingRequest: lambda peer, request: self._change(peer, request, self._change_ring),
             UpgradeRequest: lambda peer, request: self._change(peer, request, parts.ring_requests.upgrade),
+            BucketRequest: lambda peer, request: self._change(peer, request, parts.bucket_changes.requested),
             BackupRequest: self._back_up,
         }
 
@@ -59,10 +62,10 @@ class OperatorRequests:
             request.id,
             # Addresses of NATS servers may contain passwords, and are not for clients.
             cluster.ring.topology.for_clients().to_json(),
-            described_buckets(config),
+            bucket_status.routed_buckets(cluster),
             [*sorted([cluster.datacenter, *cluster.peers])],
             config.limits.entry_kib * 1024,
-            [*elsewhere, *cluster.ring.topology.versions_for_clients()],
+            [*elsewhere, bucket_status.for_clients(self._parts), *cluster.ring.topology.versions_for_clients()],
         )
         self._parts.kernel.step.effects.send(peer, reply)
 
@@ -115,11 +118,3 @@ class OperatorRequests:
 
     def _status_document(self) -> bytes:
         return json.dumps(self._status()).encode()
-
-
-def described_buckets(config: ClusterConfig) -> list[object]:
-    """Return the buckets as clients get them (`TopologyReply.buckets`)."""
-    return [
-        [name, bucket.consistency, [*bucket.placement.datacenters], bucket.placement.replication_factor]
-        for name, bucket in config.all_buckets.items()
-    ]

@@ -4,6 +4,7 @@ from typing import Any, NamedTuple
 
 from crdtkv.config.model import ClusterConfig
 from crdtkv.ids import parse_identity
+from crdtkv.node.admin.bucket_status import bucket_descriptions
 from crdtkv.node.assembly import Parts
 from crdtkv.node.kernel.stats import DEPRECATED_COUNTERS
 from crdtkv.ring.agreement import differences
@@ -76,6 +77,7 @@ def status_of(parts: Parts, config: ClusterConfig, requests_waiting: int, starte
             cluster.peers,
             [config.description_of(peer, datacenter) for peer in config.peers_of(datacenter)],
         ),
+        "buckets": bucket_descriptions(parts),
         "datacenters": [*cluster.peers],
         "unreached_datacenters": parts.bus.unreached,
         "removed_datacenters": [*cluster.ring.topology.removed],

@@ -209,7 +209,7 @@ class Coordinator:
         query: Query | None = None,
     ) -> None:
         check_linearizable(level, key)
-        if not self._cluster.serves(key.shard):
+        if not self._cluster.serves(key.shard) or self._cluster.is_bypassed(key.shard):
             request = (
                 GetRequest(requester.id, [key.identity], level.to_wire(), timeout_ms)
                 if query is None

@@ -98,7 +98,7 @@ class Placing:
         Raises:
             InvalidRequest, Unavailable, Overloaded: it was not forwarded.
         """
-        if self._cluster.factor(shard):
+        if self._cluster.takes_requests(shard):
             return False
         self.check_load()
         deadline_s = deadline_of(requester, request.timeout_ms)

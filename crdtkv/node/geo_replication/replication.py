@@ -19,18 +19,20 @@ from crdtkv.logs.log_text import LineRate
 from crdtkv.node.geo_replication.inbox import Delivery
 from crdtkv.node.geo_replication.pacing import Pacing
 from crdtkv.node.geo_rpc.applying import Applier, ArrivedEntry
-from crdtkv.node.kernel.cluster_view import Replicas
+from crdtkv.node.kernel.cluster_view import ClusterView, Replicas
 from crdtkv.node.kernel.effects import AckStream, Publish, SendBus
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.kernel.keys import KeyCheck
 from crdtkv.node.replica.fence import Fence
+from crdtkv.node.replica.generations import outdated_in, stamps_for
 from crdtkv.node.replica.outbox import Outbox
 from crdtkv.node.replica.preread import Preread
 from crdtkv.node.replica.replica import Replica
 from crdtkv.ring.shards import is_undeclared
-from crdtkv.ring.token import identity_in
+from crdtkv.ring.token import bucket_in, identity_in
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store
+from crdtkv.wire.bucket_messages import Generations
 from crdtkv.wire.codec import decode_frame, encode_for_bus
 from crdtkv.wire.datacenter_messages import Confirm, GeoBatch
 from crdtkv.wire.messages import Message
@@ -190,7 +192,8 @@ class GeoReplication(Scheduled):
                 size += len(entry)
                 self._pacing.sent(storage_key, len(entry), self._step.now.monotonic_s)
         if content:
-            payload = encode_for_bus(GeoBatch(self._cluster.node, self._sender, content, self._fence.number))
+            message = GeoBatch(self._cluster.node, self._sender, content, self._fence.number)
+            payload = encode_for_bus(*stamps_for(self._cluster, message), message)
             for receiver in self._receivers(batch[:taken]):
                 self._publishes += 1
                 self._in_flight[self._publishes] = [row[0] for row in content]  # type: ignore[index]
@@ -243,7 +246,7 @@ class GeoReplication(Scheduled):
             self._step.effects.held_acks.append(AckStream(handle, False))
             return
         try:
-            batch, parsed = _parse(payload, self._keys)
+            batch, parsed = _parse(payload, self._keys, self._cluster)
             if sender not in ("", batch.node):
                 raise ProtocolError(f"node {sender!r} publishes for {batch.node!r}")
         except CrdtkvError as error:
@@ -307,8 +310,11 @@ class GeoReplication(Scheduled):
             self._store.put(rows.dead_letter_row(self._step.now.wall_ms * 1000 + len(kept)), payload)
 
 
-def _parse(payload: bytes, keys: KeyCheck) -> tuple[GeoBatch, list[tuple[int, ArrivedEntry]]]:
+def _parse(payload: bytes, keys: KeyCheck, cluster: ClusterView) -> tuple[GeoBatch, list[tuple[int, ArrivedEntry]]]:
+    """Return a batch and its rows, without those of another generation of their bucket."""
     messages = decode_frame(payload).messages
+    stamp = messages[0] if messages and isinstance(messages[0], Generations) else None
+    messages = messages if stamp is None else messages[1:]
     if len(messages) != 1 or not isinstance(messages[0], GeoBatch):
         raise ProtocolError("a stream message is one batch of entries")
     batch = messages[0]
@@ -322,4 +328,5 @@ def _parse(payload: bytes, keys: KeyCheck) -> tuple[GeoBatch, list[tuple[int, Ar
                 parsed.append((outbox_seq, ArrivedEntry(key, Entry.from_peer(entry, key.type_tag))))
             case _:
                 raise ProtocolError("a row is [outbox_seq, identity, entry]")
-    return batch, parsed
+    outdated = outdated_in(cluster, stamp, batch)
+    return batch, [row for row in parsed if bucket_in(row[1].key.storage_key) not in outdated] if outdated else parsed

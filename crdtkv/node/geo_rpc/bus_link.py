@@ -8,6 +8,7 @@ from crdtkv.errors import ProtocolError
 from crdtkv.node.kernel.effects import SendBus
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.replica.fence import Fence
+from crdtkv.node.replica.generations import stamps_for
 from crdtkv.wire.codec import encode_for_bus
 from crdtkv.wire.datacenter_messages import BusSender, Probe
 from crdtkv.wire.messages import Message
@@ -107,6 +108,7 @@ class BusLink:
         datacenter = self._cluster.peer_of.get(node)
         if datacenter is None:
             return
-        payload = encode_for_bus(BusSender(self._cluster.node, self._fence.number), message)
+        sender = BusSender(self._cluster.node, self._fence.number)
+        payload = encode_for_bus(sender, *stamps_for(self._cluster, message), message)
         self._step.effects.charge(node, len(payload))
         self._step.effects.held_bus.append(SendBus(datacenter, node, payload))

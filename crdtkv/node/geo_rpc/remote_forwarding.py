@@ -17,7 +17,7 @@ A conditional write goes to one data center only, even from one that holds the b
 when the node there falls silent, and its client retries it.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from crdtkv.crdt.registry import REPEATABLE
@@ -61,19 +61,18 @@ class _Contact(NamedTuple):
 
 
 class RemoteForwarding(Call):
-    """The requests that one node forwards to other data centers; those for the buckets in `refused` it refuses.
+    """The requests that one node forwards to other data centers, unless their bucket forbids it.
 
     It is a call in flight itself while requests wait for a node that answers.
     """
 
-    def __init__(self, kernel: Kernel, bus: BusLink, operations: Operations, refused: Collection[str]) -> None:
+    def __init__(self, kernel: Kernel, bus: BusLink, operations: Operations) -> None:
         self._kernel = kernel
         self._cluster = kernel.cluster
         self._step = kernel.step
         self._calls = kernel.calls
         self._bus = bus
         self._operations = operations
-        self._refused = frozenset(refused)
         self._contacts: dict[str, _Contact] = {}
         self._waiting: list[_RemoteForward] = []
         self._number = 0
@@ -96,13 +95,14 @@ class RemoteForwarding(Call):
             Overloaded: too many wait for other data centers.
         """
         holders, bucket = self._cluster.holders(shard), identity.partition(b"\0")[0].decode()
-        if isinstance(requester.peer, str) or bucket in self._refused:
+        is_refused, servers = self._cluster.buckets[bucket].elsewhere == "refuse", self._cluster.servers(shard)
+        if servers is not None:  # the bucket is moving, and the sender may not know how far
+            holders = () if isinstance(requester.peer, str) else tuple([name for name in holders if name in servers])
+            if not holders:
+                raise Overloaded(f"bucket {bucket!r} is moving to another data center: retry")
+        if isinstance(requester.peer, str) or is_refused:
             here, where = self._cluster.datacenter, ", ".join(holders)
-            why = (
-                "does not forward requests for it"
-                if bucket in self._refused
-                else "cannot forward the request a second time"
-            )
+            why = "does not forward requests for it" if is_refused else "cannot forward the request a second time"
             raise InvalidRequest(f"data center {here} does not store bucket {bucket!r} and {why}: connect to {where}")
         self._begin(requester, request, holders[:1] if is_linearizable else holders, deadline_s)
 

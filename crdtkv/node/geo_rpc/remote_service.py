@@ -78,7 +78,7 @@ class RemoteService:
 
         try:
             key = self._keys.from_client(request.identity)
-            if not self._cluster.factor(key.shard):
+            if not self._cluster.takes_requests(key.shard):
                 raise InvalidRequest(f"{self._cluster.datacenter} does not store this key's bucket")
             entry = Entry.from_peer(request.entry, key.type_tag)
             if not self._may_serve:

@@ -93,7 +93,7 @@ class Restoring:
             except CrdtkvError:
                 placed.append(None)
                 continue
-            if shard is None and self._cluster.serves(key.shard):
+            if shard is None and self._cluster.serves(key.shard) and not self._cluster.is_bypassed(key.shard):
                 shard = key.shard
             placed.append((key, encoded) if key.shard == shard else None)
         return placed

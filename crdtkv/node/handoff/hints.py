@@ -19,6 +19,7 @@ from typing import NamedTuple
 
 from crdtkv.crdt.entry import Entry
 from crdtkv.errors import Overloaded
+from crdtkv.ring.token import bucket_in
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store, scan_all
 
@@ -115,6 +116,15 @@ class Hints:
     def has(self, storage_key: bytes) -> bool:
         """Return whether any hint for a key is stored."""
         return any(storage_key in kept for kept in self._of.values())
+
+    def of_buckets(self, buckets: frozenset[bytes]) -> list[Hint]:
+        """Return the hints of some buckets, without their entries."""
+        return [
+            Hint(storage_key, target, None, False, row.version)
+            for target, kept in self._of.items()
+            for storage_key, row in kept.items()
+            if bucket_in(storage_key) in buckets
+        ]
 
     def add_ref(self, storage_key: bytes, target: str, now: float) -> bool:
         """Store a hint by reference to this node's entry; return False if the target was marked instead."""

@@ -119,6 +119,7 @@ class LocalCopy:
             InsufficientStorage, Overloaded: it was not stored.
         """
         self.check_disk_space()
+        self._replica.entries.check_open(key)
         self._hints.store(key.storage_key, targets, entry, is_unsent, self._step.now.monotonic_s, is_bounded)
         self._step.stats.count("hints_kept")
 

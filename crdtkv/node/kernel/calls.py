@@ -96,6 +96,15 @@ class CallTable:
         """The number of requests in flight that a client has sent."""
         return sum(not call.is_background for call in self._calls.values()) + self.batched
 
+    @property
+    def last_number(self) -> int:
+        """The number of the call that began last."""
+        return self._last
+
+    def has_any_until(self, number: int) -> bool:
+        """Return whether a call with at most this number is in flight."""
+        return min(self._calls, default=number + 1) <= number
+
     def add(self, call: Call) -> int:
         """Add a call and return its number."""
         self._last += 1

@@ -7,8 +7,9 @@ requests share a few combinations.
 from typing import Final
 
 from crdtkv.crdt.registry import type_named
-from crdtkv.errors import InvalidKey, InvalidRequest, UnknownBucket
+from crdtkv.errors import InvalidKey, InvalidRequest, Overloaded
 from crdtkv.ids import MAX_KEY_BYTES, Key, identity_prefix, parse_identity
+from crdtkv.ring.catalog import unknown_bucket
 from crdtkv.ring.shards import Shards
 from crdtkv.ring.token import partition_in, storage_key_of
 
@@ -60,6 +61,12 @@ class KeyCheck:
         self._last: _Kind | None = None
         self._last_from_peer: _Kind | None = None
 
+    def follow(self, buckets: frozenset[str]) -> None:
+        """Accept these buckets from now on; their shards may have changed."""
+        self._buckets = buckets
+        self._known, self._from_peers = {}, {}
+        self._last = self._last_from_peer = None
+
     def from_client(self, identity: object) -> PlacedKey:
         """Check a client's key.
 
@@ -78,7 +85,9 @@ class KeyCheck:
         if kind is None:
             key = parse_identity(identity)
             if key.bucket not in self._buckets:
-                raise UnknownBucket(f"unknown bucket {key.bucket!r}: declare it under 'buckets' in datacenters.yaml")
+                raise unknown_bucket(key.bucket)
+            if key.bucket.encode() in self._shards.void:
+                raise Overloaded(f"the node is still deleting old entries of bucket {key.bucket!r}: retry")
             type_named(key.type_tag)
             kind = self._kind_of(identity, key)
             self._known[kind.prefix] = kind

@@ -8,7 +8,7 @@ from typing import Final
 
 from crdtkv.causality.context import CausalContext
 from crdtkv.crdt.entry import Entry, parsed
-from crdtkv.errors import CrdtkvError, ProtocolError, StorageError
+from crdtkv.errors import CrdtkvError, Overloaded, ProtocolError, StorageError
 from crdtkv.node.handoff.local_copy import LocalCopy
 from crdtkv.node.kernel.calls import BEHIND, MOVED
 from crdtkv.node.kernel.events import Peer
@@ -19,6 +19,7 @@ from crdtkv.node.quorum_calls.ranging import read_range
 from crdtkv.node.quorum_calls.scanning import MAX_PAGE_ROWS, read_page
 from crdtkv.node.replica.operations import Operations
 from crdtkv.node.replica.replica import Replica
+from crdtkv.ring.token import bucket_in
 from crdtkv.storage.store import Store
 from crdtkv.wire.attempts import unguarded
 from crdtkv.wire.client_messages import EntriesReply, ErrorReply, InspectRequest
@@ -109,6 +110,9 @@ class ReplicaService:
         """Answer a client with this node's entry of a key."""
         try:
             key = self._keys.from_client(request.identity)
+        except Overloaded:  # only old entries of the bucket are here, and are being deleted
+            self._step.effects.send(peer, EntriesReply(request.id, [None]))
+            return
         except CrdtkvError as error:
             self._step.effects.send(peer, ErrorReply.of(request.id, error))
             return
@@ -223,6 +227,8 @@ class ReplicaService:
             request.after,
             limit,
         )
+        if self._cluster.closed:
+            page = [row for row in page if bucket_in(row[0]) not in self._cluster.closed]
         answer = PartitionRows(request.id, [[storage_key, entry] for storage_key, entry in page], end)
         self._step.effects.send_when_durable(node, answer)
 

@@ -125,6 +125,15 @@ class AntiEntropy(Scheduled):
             self._began_before_its_comparison = self._is_exchanging
             self._exchange_at = min(self._exchange_at, self._step.now.monotonic_s + PAUSE_S)
 
+    def regroup(self, outdated: list[int]) -> None:
+        """Follow a change of buckets: build the trees of some shards again, and restart the sessions."""
+        peers = [*self._full_comparisons]
+        self._builder.discard(outdated)
+        self._of_epoch = 0
+        self._follow_ring()
+        for peer in peers:
+            self.begin_full_comparison(peer)
+
     @property
     def shards_to_copy(self) -> int:
         """The number of shards that this node has still to copy."""

@@ -13,16 +13,14 @@ from struct import pack, unpack
 from typing import Final
 
 from crdtkv.errors import ProtocolError
-from crdtkv.hashing import digest_of
 from crdtkv.merkle.forest import MerkleForest, MerkleTree
 from crdtkv.merkle.segments import LEAF_WIDTH, POSITIONS, SEGMENT_BYTES, position_of
 from crdtkv.node.kernel.cluster_view import ClusterView
 from crdtkv.node.repair.spans import Span, spans_of
-from crdtkv.node.replica.placements import placements_in
 from crdtkv.ring.shards import Shards
 from crdtkv.ring.token import TOKEN_BYTES
 from crdtkv.storage import rows
-from crdtkv.storage.store import Row, Store
+from crdtkv.storage.store import Row
 from crdtkv.wire.node_messages import LeafReply, SegmentsRequest
 
 PIECES: Final = 32
@@ -31,14 +29,16 @@ PIECES: Final = 32
 class ComparedTrees:
     """The trees for the nodes of this data center if `is_local`, else for those of others."""
 
-    def __init__(self, cluster: ClusterView, store: Store, forest: MerkleForest, is_local: bool) -> None:
+    def __init__(self, cluster: ClusterView, forest: MerkleForest, is_local: bool) -> None:
+        self._cluster = cluster
         self._shards = cluster.shards
         self._forest = forest
         self._is_local = is_local
-        firsts = [(bucket, cluster.shards.first_of(bucket.encode())) for bucket in sorted(placements_in(store))]
-        placed = [f"{bucket} {first}" for bucket, first in firsts if first and first in cluster.placements]
-        #: Empty for other data centers, and if no bucket here has a placement of its own.
-        self.fingerprint = digest_of(b"", "\n".join(placed).encode()) if placed and is_local else b""
+
+    @property
+    def fingerprint(self) -> bytes:
+        """Empty for other data centers, and if no configured bucket here has a placement of its own."""
+        return self._cluster.fingerprint if self._is_local else b""
 
     def covered(self, shard: int) -> tuple[int, ...]:
         """Return the shards whose entries are compared under this number."""

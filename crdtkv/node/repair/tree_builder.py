@@ -81,6 +81,12 @@ class TreeBuilder:
         if self._to_build:
             self.due_at = self._step.now.monotonic_s
 
+    def discard(self, shards: list[int]) -> None:
+        """Drop the trees of shards whose keys have changed; the next `follow` has those built that are needed."""
+        for shard in shards:
+            self._forest.forget(shard)
+        self._own, self._cursors = {}, {}
+
     def build(self) -> None:
         """Scan the next rows."""
         pause_s = self._build_missing() if self._to_build or not self._own else self._scrub()

@@ -24,8 +24,7 @@ from crdtkv.node.replica.held_shards import HeldShards
 from crdtkv.node.replica.replica import Replica
 from crdtkv.ring.token import TOKEN_BYTES
 from crdtkv.storage import rows
-from crdtkv.storage.patching import PatchingStore
-from crdtkv.storage.patching import waited_for_rows
+from crdtkv.storage.patching import PatchingStore, waited_for_rows
 from crdtkv.storage.store import SCAN_BYTES, is_whole, scan_all
 from crdtkv.wire.key_range import INDEXED_FROM
 from crdtkv.wire.node_messages import ANY_LEAF, READS_SPANS, LeafReply, LeafRequest, RootsReply, RootsRequest
@@ -107,7 +106,7 @@ class TreeComparison:
         self.keys = keys
         self.forest = forest
         self.held = held
-        self.trees = ComparedTrees(kernel.cluster, store, forest, is_local)
+        self.trees = ComparedTrees(kernel.cluster, forest, is_local)
         self.pages = EntryPages(kernel, replica, store, forest)
         self.bookmarks = Bookmarks()
         self._lines = LineRate(lines_max=1, interval_s=60.0)

@@ -32,6 +32,7 @@ class EntryPages:
     """The pages of one node."""
 
     def __init__(self, kernel: Kernel, replica: Replica, store: PatchingStore, forest: MerkleForest) -> None:
+        self._cluster = kernel.cluster
         self._step = kernel.step
         self._shards = kernel.cluster.shards
         self._replica = replica
@@ -51,6 +52,8 @@ class EntryPages:
         replica, entries = self._replica, self._entries
         if not entries.has_disk_space:
             raise disk_is_full()
+        for key, _ in page if self._cluster.closed else []:
+            entries.check_open(key)
         present, known_until = self._present([key.storage_key for key, _ in page])
         actor, small_bytes = replica.write_actor, replica.limits.small_bytes("register")
         new: list[Row] = []

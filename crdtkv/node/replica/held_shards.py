@@ -32,7 +32,8 @@ class HeldShards:
     def follow(self) -> None:
         """Note the shards of this node under the present ring, in the store's current batch."""
         shards, own = self._cluster.shards, frozenset(self._cluster.own_shards())
-        removed = frozenset([shard for shard in self._held if shards.placement_of(shard) is None])
+        placements = self._cluster.placements
+        removed = frozenset([shard for shard in self._held if shard - shards.partition_of(shard) not in placements])
         kept = self._still_replicated(removed)
         # The entries of a removed placement are undeclared, so the cleanup finds them in the default shard.
         moved = frozenset([shards.partition_of(shard) for shard in removed - kept])
@@ -46,6 +47,12 @@ class HeldShards:
         partitions = self._cluster.shards.partitions
         self._set(self._held | frozenset([first + shard for shard in self._held if shard < partitions]))
         self.follow()
+
+    def regroup(self, before: int, after: int) -> None:
+        """Note that entries of the placement that begins with shard `before` now belong to another one."""
+        if after in self._cluster.placements:
+            partitions, first = self._cluster.shards.partitions, max(before, 0)
+            self._set(self._held | frozenset([after + one for one in range(partitions) if first + one in self._held]))
 
     def received(self, shard: int) -> None:
         """Note that another node gave this one an entry of a shard, in the store's current batch.

@@ -89,6 +89,14 @@ class Outbox:
         for datacenter in peers:
             self._unconfirmed.setdefault(datacenter, 0)
 
+    def follow_buckets(self) -> None:
+        """Stop waiting for data centers that no longer get a row's key, and queue withheld rows again."""
+        for outbox_seq, row in list(self._rows.items()):
+            for gone in sorted(row.waiting_for.difference(self._holders(row.storage_key))):
+                self._confirmed(outbox_seq, row, gone)
+            if row.waiting_for and row.sent_at is None and outbox_seq not in self._aside:
+                self._queued[outbox_seq] = None
+
     def _every_peer(self, _: bytes) -> Sequence[str]:
         return self._peers
 

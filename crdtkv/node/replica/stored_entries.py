@@ -10,11 +10,12 @@ A read also returns whether its key is durable (`commits`); an answer with a key
 from crdtkv.causality.context import CausalContext
 from crdtkv.causality.hybrid_clock import wall_ms_of
 from crdtkv.crdt.entry import Entry
+from crdtkv.errors import InsufficientStorage
 from crdtkv.hashing import entry_digest
 from crdtkv.ids import type_in
 from crdtkv.merkle.forest import MerkleForest
+from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import PlacedKey
-from crdtkv.node.kernel.step import Step
 from crdtkv.node.replica.change_log import ChangeLog
 from crdtkv.node.replica.commits import Commits
 from crdtkv.node.replica.entry_cache import NOTHING, EntryCache, Held
@@ -23,7 +24,7 @@ from crdtkv.node.replica.expiry_queue import ExpiryQueue
 from crdtkv.node.replica.key_index import KeyIndex
 from crdtkv.node.replica.recent_deltas import Change, RecentDeltas
 from crdtkv.node.replica.tombstones import Tombstones
-from crdtkv.ring.token import identity_in
+from crdtkv.ring.token import bucket_in, identity_in
 from crdtkv.storage import rows
 from crdtkv.storage.patching import PatchingStore
 
@@ -37,7 +38,7 @@ class StoredEntries:
 
     def __init__(
         self,
-        step: Step,
+        kernel: Kernel,
         store: PatchingStore,
         forest: MerkleForest,
         index: KeyIndex,
@@ -45,7 +46,9 @@ class StoredEntries:
         limits: EntryLimits,
         cache_mib: int,
     ) -> None:
-        self._step = step
+        self._cluster = kernel.cluster
+        self._shards = kernel.cluster.shards
+        self._step = kernel.step
         self._store = store
         self.limits = limits
         self.index = index
@@ -53,7 +56,7 @@ class StoredEntries:
         self.commits = Commits(store)
         self._dirty = self.commits.dirty
         self.changes = ChangeLog()
-        self.expiring = ExpiryQueue(store, step)
+        self.expiring = ExpiryQueue(store, kernel.step)
         self._shrunk_bytes = 0
         self.recent = RecentDeltas()
         self._cache = EntryCache(cache_mib * 1024 * 1024)
@@ -116,6 +119,15 @@ class StoredEntries:
         stored, recent = self.get(storage_key), self.recent.all_of(storage_key)
         return recent if stored and recent and recent.makes_up(stored.context) else None
 
+    def check_open(self, key: PlacedKey) -> None:
+        """Check that this node stores the bucket of a key.
+
+        Raises:
+            InsufficientStorage: it does not (`bucket_layout`); callers treat that like a full disk.
+        """
+        if bucket_in(key.storage_key) in self._cluster.closed:
+            raise InsufficientStorage("the bucket was dropped or moved: this node does not store it now")
+
     def put(self, key: PlacedKey, entry: Entry, change: Entry | None) -> None:
         """Store an entry; `change` is its difference from the one before, if it is known.
 
@@ -124,6 +136,8 @@ class StoredEntries:
         """
         if not self.has_disk_space:
             raise disk_is_full()
+        if self._cluster.closed:
+            self.check_open(key)
         storage_key = key.storage_key
         # First, because it reads: if the disk fails now, nothing was written yet.
         before, expires_at = self.held(storage_key), entry.expires_at
@@ -153,6 +167,8 @@ class StoredEntries:
         """
         if not self.has_disk_space:
             raise disk_is_full()
+        if self._cluster.closed:
+            self.check_open(key)
         if before.is_noted:
             self.tombstones.forget(key.storage_key)
         self._put_small(key, before, encoded, False, None)
@@ -180,7 +196,8 @@ class StoredEntries:
     def _put_small(self, key: PlacedKey, before: Held, encoded: bytes, is_noted: bool, entry: Entry | None) -> None:
         storage_key = key.storage_key
         digest = entry_digest(storage_key, encoded)
-        self._forest.changed(key.shard, storage_key, before.digest, digest)
+        shard = self._shards.shard_of(storage_key) if self._shards.were_regrouped else key.shard
+        self._forest.changed(shard, storage_key, before.digest, digest)
         if before.may_be_patched:
             self._store.put_plain(storage_key, encoded, True)
         else:
@@ -196,7 +213,8 @@ class StoredEntries:
             self.recent.note(key.storage_key, before.context, change)
         else:
             self.recent.forget(key.storage_key)
-        self._forest.changed_largely(key.shard, key.storage_key, before.to_bytes if before is not None else _nothing)
+        shard = self._shards.shard_of(key.storage_key)
+        self._forest.changed_largely(shard, key.storage_key, before.to_bytes if before is not None else _nothing)
         self._store.put_entry(key.storage_key, entry.pieces, entry.size, may_be_patched)
 
     def _stored(self, storage_key: bytes, held: Held) -> None:

@@ -23,13 +23,12 @@ _FORMAT = 2
 class Summaries:
     """The summaries of one store. Creating it loads the trees into `forest`."""
 
-    def __init__(
-        self, cluster: ClusterView, store: Store, forest: MerkleForest, incarnation: int, buckets: list[str]
-    ) -> None:
+    def __init__(self, cluster: ClusterView, store: Store, forest: MerkleForest, incarnation: int) -> None:
         self._cluster = cluster
         self._store = store
         self._trees = StoredTrees(store, forest)
-        first_shards = {name: cluster.shards.first_of(name.encode()) for name in sorted(buckets)}
+        self._incarnation = incarnation
+        first_shards = _first_shards(cluster)
         self._basis = json.dumps([[_FORMAT, incarnation], first_shards]).encode()
         #: The stored tombstone count; None until summaries are stored.
         self._count: int | None = None
@@ -40,6 +39,12 @@ class Summaries:
         elif stored is not None:
             store.delete(rows.SUMMARY_BASIS)
         self.tombstones = Tombstones(store, self._count)
+
+    def follow(self) -> None:
+        """Note the present shards of the buckets; the same step discards the trees that this makes wrong."""
+        self._basis = json.dumps([[_FORMAT, self._incarnation], _first_shards(self._cluster)]).encode()
+        if self._count is not None:
+            self._store.put(rows.SUMMARY_BASIS, self._basis)
 
     def save(self) -> None:
         """Add the step's changes to its commit; no entry may be written between this and the commit."""
@@ -53,6 +58,11 @@ class Summaries:
         if count != self._count:
             self._count = count
             self._store.put(rows.TOMBSTONE_COUNT, count.to_bytes(8, "big"))
+
+
+def _first_shards(cluster: ClusterView) -> dict[str, int]:
+    names = sorted({*cluster.buckets, *[name.decode() for name in cluster.shards.void]})
+    return {name: cluster.shards.first_of(name.encode()) for name in names}
 
 
 def _still_holds(store: Store, basis: bytes, incarnation: int, first_shards: dict[str, int]) -> bool:

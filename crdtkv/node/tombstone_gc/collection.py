@@ -43,6 +43,13 @@ class Collection(Scheduled):
         self._note_alive_at = 0.0
         #: By their data centers, none for all.
         self._collectors: dict[frozenset[str], tuple[AllNodes, Collector]] = {}
+        self._parts = kernel, keys, bus
+        self.follow()
+
+    def follow(self) -> None:
+        """Have a collector for the data centers of each placement."""
+        kernel, keys, bus = self._parts
+        replica, stability, fence, config = self._replica, self._stability, self._fence, self._config
         for placement in kernel.cluster.placements.values():
             datacenters = frozenset(placement.datacenters)
             if datacenters not in self._collectors:

@@ -142,7 +142,7 @@ class Watching(Scheduled):
         """
         prefixes, placements = self._keys.check_prefixes(request.prefixes)
         for first in placements:
-            if not self._cluster.factor(first):
+            if not self._cluster.takes_requests(first):
                 where = ", ".join(self._cluster.holders(first))
                 raise InvalidRequest(
                     f"data center {self._cluster.datacenter} does not store this bucket: watch {where}"

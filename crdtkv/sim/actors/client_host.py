@@ -17,7 +17,6 @@ from crdtkv.client.core.client_core import ClientCore
 from crdtkv.client.core.effects import Dial, Effects
 from crdtkv.client.core.events import Canceled, Event, LinkDown, LinkUp, TopologySeen
 from crdtkv.errors import CrdtkvError
-from crdtkv.node.admin.requests import described_buckets
 from crdtkv.ring.topology import Topology
 from crdtkv.sim.world.host import SimNode
 from crdtkv.sim.world.sim_world import SimWorld
@@ -79,7 +78,11 @@ class ClientHost:
         for rank, datacenter in enumerate(self._datacenters):
             topology = self._world.topology_of(datacenter)
             document = topology.for_clients().to_json()
-            reply = TopologyReply(0, document, described_buckets(self._world.config), [*self._datacenters], 0)
+            buckets: list[object] = [
+                [name, one.consistency, one.datacenters or [], one.replication_factor or 0]
+                for name, one in self._world.config.all_buckets.items()
+            ]
+            reply = TopologyReply(0, document, buckets, [*self._datacenters], 0)
             reply = reply._replace(elsewhere=topology.versions_for_clients())
             contacts = tuple((node, 1) for node in self.given if self._datacenter(node) == datacenter)
             self.step(TopologySeen(datacenter, rank, self._shown(reply), contacts))

@@ -11,7 +11,7 @@ from crdtkv.config.model import BucketConfig
 from crdtkv.errors import InvalidRequest, ProtocolError
 from crdtkv.ring import changes
 from crdtkv.ring.agreement import document_to_write
-from crdtkv.ring.catalog import Definition, from_fields, to_fields
+from crdtkv.ring.catalog import Definition, catalog_from, fields_of_catalog
 from crdtkv.ring.moves import merged, with_factors_changing
 from crdtkv.ring.topology import Topology
 from tests.unit.node.several_nodes import config
@@ -90,7 +90,13 @@ def test_the_number_of_names_is_bounded():
     ],
 )
 def test_a_damaged_catalog_is_refused(old, new):
-    text = json.dumps(to_fields((CREATED,)))
+    text = json.dumps(fields_of_catalog((CREATED,)))
     assert old in text
     with pytest.raises(ProtocolError):
-        from_fields(json.loads(text.replace(old, new)))
+        catalog_from(json.loads(text.replace(old, new)))
+
+
+def test_the_echo_of_a_holding_does_not_erase_what_only_its_data_center_knows():
+    recreated = merged(FIRST, (DEFINITIONS[-1],), {}, DATACENTERS)
+    echoed = merged(recreated, (recreated.buckets[0].public(),), {}, DATACENTERS)
+    assert echoed.buckets[0].holding("eu").stale == ("eu-1", "eu-2", "eu-3")
