@@ -6,7 +6,6 @@ import pytest
 
 from crdtkv.ids import identity_prefix
 from crdtkv.node.kernel.events import Now
-from crdtkv.node.repair.tree_builder import BUILD_ROWS
 from crdtkv.node.replica.stored_trees import CHANGES_PER_SNAPSHOT, StoredTrees
 from crdtkv.ring.token import storage_key_of
 from crdtkv.storage import rows
@@ -130,7 +129,8 @@ def test_the_scrub_keeps_to_its_rate_and_resumes_after_a_restart():
 def test_the_scrub_yields_to_a_busy_node():
     cluster = Counted(repair=QUIET | {"rebuild_s": 0.01, "scrub_mib_per_s": 1000})
     cluster.fill(numbered(b"k", 2400))
-    idle = cluster._now
+    cluster.run(2)
+    read_when_idle, idle = cluster.reads.pop(b"d"), cluster._now
     cluster._now = lambda name: Now(cluster.now_s, idle(name).wall_ms, last_step_s=0.02)
-    cluster.run(1)
-    assert 0 < cluster.reads[b"d"] <= 3 * BUILD_ROWS
+    cluster.run(2)
+    assert 0 < cluster.reads[b"d"] < 0.7 * read_when_idle
