@@ -5,6 +5,8 @@ from crdtkv.node.membership.member import Load
 
 #: The weight of the commits since the last `read` in the moving average of their time.
 _WEIGHT = 0.25
+#: What remains of that average at a `read` without commits; otherwise one slow fsync would mark an idle node for good.
+_IDLE_DECAY = 0.95
 
 
 class LoadMeter:
@@ -37,4 +39,6 @@ class LoadMeter:
             lately_s = (commits.sum_s - sum_before_s) / (count - count_before)
             self.commit_s += (_WEIGHT if self.commit_s else 1.0) * (lately_s - self.commit_s)
             self._commits_before = count, commits.sum_s
+        else:
+            self.commit_s *= _IDLE_DECAY
         return Load(max(0, rate), len(self._calls), round(self.commit_s * 1e6), self.disk_used_percent)
