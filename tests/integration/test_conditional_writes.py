@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from crdtkv import Bucket, Client, InvalidRequest
+from crdtkv import CAUGHT_UP, Bucket, Client, InvalidRequest
 
 from .waiting import eventually
 
@@ -60,6 +60,13 @@ async def test_a_decided_value_reaches_the_other_datacenter(eu: Client, us: Clie
     assert await eu.put_if_absent("conditional:geo", "eu")
     await eventually(lambda: us.exists("conditional:geo"), bool)
     assert (await us.put_if_absent("conditional:geo", "us")).entry.value == "eu"
+
+
+async def test_a_watch_sees_a_decided_value(eu: Client) -> None:
+    async with asyncio.timeout(60), eu.watch("conditional:watched") as watch:
+        assert await anext(watch) is CAUGHT_UP
+        await eu.put_if_absent("conditional:watched", 1)
+        assert (await anext(watch)).value == 1
 
 
 async def test_wrong_arguments_and_failing_functions_write_nothing(eu: Client) -> None:

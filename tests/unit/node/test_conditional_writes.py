@@ -27,6 +27,7 @@ from crdtkv.wire.conditional_messages import (
 )
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import Refusal
+from crdtkv.wire.sizes import weight_of
 
 from .several_nodes import CLIENT, KEY, Ring
 
@@ -39,7 +40,7 @@ class Paxos(Ring):
 
     def __init__(self, nodes: int = 3, **sections: Any) -> None:
         super().__init__(nodes, **sections)
-        self.a, self.b, self.c = self.homes
+        self.a, self.b, self.c = (self.homes * 3)[:3]
         self._random = Random(1)
 
     def request(self, operation: str, value: bytes | None = None, on: Any = None, **fields: Any) -> ConditionalRequest:
@@ -123,6 +124,24 @@ def test_the_writes_of_one_step_share_their_messages() -> None:
     assert all(cluster.answer_to(request).revision for request in requests)
     sent = [type(one) for _, to, one in cluster.sent if to == cluster.b and isinstance(one, _PAXOS)]
     assert sent == [Prepare, Accept, Commit]
+
+
+def test_large_values_are_spread_over_several_rounds() -> None:
+    cluster = Paxos()
+    keys = [identity_of("default", "register", f"k{number}") for number in range(5)]
+    cluster.loses = lambda _, to, message: to == cluster.a
+    for key in keys:
+        cluster.mutate("put", bytes(400_000), at=cluster.b, key=key, level="LOCAL_QUORUM")
+    cluster.loses = lambda *_: False
+    requests = [cluster.request("put", b"x", identity=key) for key in keys]
+    cluster.handle(cluster.a, Received(CLIENT, 0, [*requests]))
+    assert [len(value_in(cluster.answer_to(request)) or b"") for request in requests] == [400_000] * 5
+    assert max(weight_of(one) for _, _, one in cluster.sent if isinstance(one, _PAXOS)) < 1_300_000
+
+
+def test_a_single_replica_decides_alone() -> None:
+    cluster = Paxos(1)
+    assert [bool(cluster.send(cluster.request("put", b"x")).revision) for _ in range(2)] == [True, False]
 
 
 def test_a_failed_condition_takes_one_round_trip_and_no_commit() -> None:
