@@ -11,6 +11,10 @@ get user:1 --level ONE
 put user:1 '{"name": "Ada"}' --ttl 3600
 delete user:1
 delete-prefix session:
+modify user:1 -- jq '.visits += 1'
+expire cart:ada 3600
+persist cart:ada
+ttl cart:ada
 incr views 3
 set highest 42 --type maxreg
 scan user: --limit 20
@@ -66,9 +70,11 @@ cert create-node eu-1
 cert create-client web
 cert create-operator ann
 cert list
-backup create before-release --dc eu
+backup create --to s3://backups/crdtkv --dc eu --keep 14
 backup list
 backup delete before-release
+backup prune s3://backups/crdtkv --keep-days 30 --dry-run
+backup undelete s3://backups/crdtkv --name nightly --bucket carts --prefix user:
 backup verify copies/
 backup restore copies/ --bucket carts
 backup export copies/ --bucket carts --prefix user:

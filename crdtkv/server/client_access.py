@@ -79,7 +79,8 @@ class ClientAccess:
             stats.count("requests_forbidden")
             self._audit(link.principal, link, action, identity, "forbidden")
         for message in passed.requests:
-            if isinstance(message, _CHANGES):
+            # An upload makes thousands of reads, which would crowd out other lines. Its `stage` request is logged.
+            if isinstance(message, _CHANGES) and getattr(message, "action", "") != "read":
                 self._audit(link.principal, link, type(message).__name__, b"", "allowed")
         if passed.answers:
             link.send(passed.answers)
@@ -93,6 +94,10 @@ class ClientAccess:
     def denies(self, user: str) -> bool:
         """Return whether the access list denies a user name."""
         return user in self._gate.denied
+
+    def grants(self, user: str, action: str, bucket: str) -> list[bytes]:
+        """Return the key prefixes that the access list grants to a client."""
+        return self._gate.prefixes(user, action, bucket.encode())
 
     async def follow(self) -> None:
         """Load files that have changed, and close the links of users that are denied now; runs until cancelled."""

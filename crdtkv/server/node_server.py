@@ -15,7 +15,9 @@ from pathlib import Path
 from random import SystemRandom
 from typing import Any
 
-from crdtkv.admin.http import HttpFace, application
+from crdtkv.admin.http import HttpFace
+from crdtkv.admin.recorder import Recorder
+from crdtkv.admin.routes import application
 from crdtkv.admin.startup_probes import answering_probes
 from crdtkv.bus.home import HomeBus
 from crdtkv.bus.remotes import RemoteBuses, canceled
@@ -80,6 +82,7 @@ class NodeServer:
         #: Whether it has ended because it is no part of the cluster any more.
         self.has_left = False
         self._page = PageClient(self._put)
+        self._recorder = Recorder(self._page.survey)
         self._remotes = RemoteBuses(config, self._datacenter, node, self._put, self._ended, certificates)
         self._tasks: set[asyncio.Task[None]] = set()
         self._on_stop = contextlib.AsyncExitStack()
@@ -143,22 +146,27 @@ class NodeServer:
         world.follow_peers(topology)
         entries = self.core.parts.replica.entries
         compacting = Compacting(disk.store, lambda: entries.dropped_bytes)
-        for work in (self._run_home(), disk.watch_space(self._put), compacting.run()):
+        for work in (self._run_home(), disk.watch_space(self._put), compacting.run(), self._backups.tidy()):
             self._spawn(work)
         if links.access is not None:
             self._spawn(links.access.follow())
         directory = self._certificates.directory if self._certificates is not None else None
         is_denied = links.access.denies if links.access is not None else lambda _: False
-        app = application(self.core, self._figures, self._page.survey, lambda: links.is_draining, directory, is_denied)
+        grants = links.access.grants if links.access is not None else lambda *_: []
+        recorder, ask = self._recorder, self._page.ask
+        app = application(
+            self.core, self._figures, recorder, ask, lambda: links.is_draining, directory, is_denied, grants
+        )
         serving = self._spawn(http.serve(app))
         on_stop.push_async_callback(asyncio.wait, [serving])
         on_stop.callback(http.stop)
+        self._spawn(self._recorder.run())
         log.info("%s serves on %s:%d, epoch %d", self._node, self._listen_on, self._node_config.port, topology.epoch)
 
     def _start_core(self, settings: NodeSettings, owner: identity.Owner) -> NodeWorld:
         """Build the core, and what feeds it and carries out its effects."""
         on_stop, store = self._on_stop, self._disk.store
-        backups = Backups(self._data, store, owner)
+        self._backups = backups = Backups(self._data, store, owner)
         on_stop.push_async_callback(backups.close)
         self.core = self._links.core = NodeCore(settings, store, SystemRandom(), clock(), store)
         self.core.host_status = self._host_status
@@ -168,6 +176,7 @@ class NodeServer:
             self.core,
             self._links,
             self._page,
+            self._recorder,
             self._home,
             self._remotes,
             self._disk,
@@ -221,7 +230,10 @@ class NodeServer:
 
     def _host_status(self) -> dict[str, Any]:
         return {
+            "backup": {"last_success_s": self._backups.last_success_s},
             "bus_warnings": self._home.warnings,
+            "events": self._recorder.own_events,
+            "figures": {name: value for name, _, value in self._figures()},
             "remote_bus_problems": self._remotes.problems,
             "certificate_expires_s": self._certificates.expires_s if self._certificates is not None else None,
         }
@@ -229,6 +241,8 @@ class NodeServer:
     def _figures(self) -> Iterable[tuple[str, str, float]]:
         yield "cpu_seconds", "CPU time the process has used", time.process_time()
         yield "client_links", "Connected clients", float(self._links.clients)
+        taken = "When the last complete backup to a destination was taken, in seconds since 1970; 0 if there is none"
+        yield "backup_last_success_timestamp_seconds", taken, self._backups.last_success_s or 0.0
         if self._certificates is not None:
             ends = "When the certificate of the node ends, in seconds since 1970"
             yield "certificate_expiry_timestamp_seconds", ends, self._certificates.expires_s

@@ -13,8 +13,20 @@ import crdtkv
 PACKAGE = Path(crdtkv.__file__).parent
 STUBS = PACKAGE / "sync" / "__init__.pyi"
 #: The modules of the classes that have mirrors, each after those that it needs.
-MODULES = ("handles", "container", "watching", "keys", "bucket", "buckets", "session", "client", "connecting")
-NOT_MIRRORED = {"Connecting"}
+MODULES = (
+    "expiring",
+    "handles",
+    "container",
+    "watching",
+    "keys",
+    "lock",
+    "bucket",
+    "buckets",
+    "session",
+    "client",
+    "connecting",
+)
+NOT_MIRRORED = {"Connecting", "LockLost", "LockTimeout"}
 SYNCHRONOUS = {
     "AsyncIterator": "Iterator",
     "__aenter__": "__enter__",
