@@ -17,13 +17,16 @@ from crdtkv.logs.log_text import LineRate
 from crdtkv.merkle.forest import LEAVES, MerkleForest, leaf_range
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import KeyCheck
-from crdtkv.node.repair.compared_trees import ComparedTrees
+from crdtkv.node.repair.compared_trees import ComparedTrees, of_shards
 from crdtkv.node.repair.spans import Bookmarks, Span
+from crdtkv.node.replica.entry_pages import EntryPages
 from crdtkv.node.replica.held_shards import HeldShards
 from crdtkv.node.replica.replica import Replica
 from crdtkv.ring.token import TOKEN_BYTES
 from crdtkv.storage import rows
-from crdtkv.storage.store import SCAN_BYTES, Store, is_whole, scan_all
+from crdtkv.storage.patching import PatchingStore
+from crdtkv.storage.patching import waited_for_rows
+from crdtkv.storage.store import SCAN_BYTES, is_whole, scan_all
 from crdtkv.wire.key_range import INDEXED_FROM
 from crdtkv.wire.node_messages import ANY_LEAF, READS_SPANS, LeafReply, LeafRequest, RootsReply, RootsRequest
 
@@ -90,7 +93,7 @@ class TreeComparison:
         self,
         kernel: Kernel,
         replica: Replica,
-        store: Store,
+        store: PatchingStore,
         keys: KeyCheck,
         forest: MerkleForest,
         held: HeldShards,
@@ -105,6 +108,7 @@ class TreeComparison:
         self.forest = forest
         self.held = held
         self.trees = ComparedTrees(kernel.cluster, store, forest, is_local)
+        self.pages = EntryPages(kernel, replica, store, forest)
         self.bookmarks = Bookmarks()
         self._lines = LineRate(lines_max=1, interval_s=60.0)
 
@@ -309,16 +313,15 @@ class TreeComparison:
         if end is not None:
             stop = min(stop, rows.data_row(end) + b"\0")
         limit, limit_bytes = pages * ROWS_A_REQUEST, pages * SCAN_BYTES
+        if pages == 1:  # this node chooses where the page ends
+            limit = waited_for_rows(self._store, limit)
         found = self._store.scan(start, stop, limit, limit_bytes) if start < stop else []
         until = None if is_whole(found, limit, limit_bytes) else rows.storage_key_in(found[-1][0])
         if until is not None and not self.trees.covers(shard, until):
             # The other node may not be allowed to see this key: stop after its token instead.
             until = until[:TOKEN_BYTES] + b"\xff"
             found += scan_all(self._store, found[-1][0] + b"\0", rows.data_row(until))
-        covered = self.trees.covered(shard)
-        page = [(rows.storage_key_in(row), entry) for row, entry in found]
-        size = sum([len(entry) for _, entry in page])
-        return [row for row in page if shards.shard_of(row[0]) in covered], until, size
+        return of_shards(found, shards, self.trees.covered(shard)), until, sum([len(entry) for _, entry in found])
 
 
 def _parsed_digests(digests: list[object]) -> dict[bytes, _Known]:
