@@ -56,6 +56,7 @@ nav:
       - internals/data-model.md
       - internals/storage.md
       - internals/write-path.md
+      - internals/conditional-writes.md
       - internals/read-path.md
       - internals/repair.md
       - internals/recovery.md

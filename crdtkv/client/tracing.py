@@ -16,6 +16,7 @@ from opentelemetry.trace import (  # type: ignore[import-not-found,unused-ignore
 )
 
 from crdtkv.client.core.calls import Call
+from crdtkv.client.core.conditional import ConditionalWrite
 from crdtkv.client.core.reading import Read
 from crdtkv.client.core.sessions import SessionRead
 from crdtkv.client.core.writing import Write
@@ -35,7 +36,7 @@ class Tracing:
         match call:
             case Read() | SessionRead():
                 operation, identity = "get", call.identity
-            case Write():
+            case Write() | ConditionalWrite():
                 operation, identity = call.operation, call.identity
             case _:
                 return  # a scan has hundreds of requests

@@ -31,6 +31,7 @@ from crdtkv.wire.client_messages import (
     WatchReply,
     WatchRequest,
 )
+from crdtkv.wire.conditional_messages import ConditionalRequest
 from crdtkv.wire.messages import Message, Traced
 
 READ, WRITE, ADMIN = "read", "write", "admin"
@@ -150,6 +151,9 @@ class Gate:
         kind = type(request)
         if kind is WatchRequest or kind is ScanRequest or kind is RangeRequest:
             action, wanted = READ, request.prefixes  # type: ignore[union-attr]
+        elif type(request) is ConditionalRequest:
+            # It needs both rights, because its reply has the entry.
+            action, wanted = READ if self._may(user, WRITE, request.identity) else WRITE, [request.identity]
         elif kind in _ACTIONS:
             action = _ACTIONS[kind]
             wanted = [request.identity]  # type: ignore[union-attr]

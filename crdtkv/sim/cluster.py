@@ -1,6 +1,7 @@
 """`SimCluster`: the world, the actors and the monitors of one simulated run, put together."""
 
 from crdtkv.sim.actors.client import clients_of
+from crdtkv.sim.actors.contenders import Contenders
 from crdtkv.sim.actors.operator import Operator
 from crdtkv.sim.actors.querier import Querier
 from crdtkv.sim.actors.restorer import Restorer
@@ -22,6 +23,7 @@ class SimCluster:
         self.querier = Querier(self.clients[0].hosts, self.world, self.monitors.times)
         self.restorer = Restorer(self.clients[0].hosts, self.world, self.monitors.homes.majority_has)
         self.watchers = watchers_of(self.world)
+        self.contenders = Contenders(self.world)
         self.operator = Operator(self.world)
         hosts = [host for client in self.clients for host in client.hosts.values()]
-        self.world.begin([*hosts, *self.watchers, self.operator])
+        self.world.begin([*hosts, *self.contenders.hosts, *self.watchers, self.operator])

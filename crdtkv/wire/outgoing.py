@@ -41,6 +41,7 @@ from crdtkv.wire.client_messages import (
     WatchRequest,
 )
 from crdtkv.wire.codec import encode_frame
+from crdtkv.wire.conditional_messages import ConditionalRequest, Promise
 from crdtkv.wire.datacenter_messages import GeoWrite
 from crdtkv.wire.flat_rows import split_writes, write_ids
 from crdtkv.wire.frames import MAX_FRAME_BYTES, TARGET_FRAME_BYTES, framed
@@ -84,13 +85,14 @@ _ANSWERS_TO_CLIENTS: Final = frozenset(
 _ANSWERS_TO_NODES: Final = frozenset(
     (
         ReplicaEntry, DigestReply, ReplicaSuperseded, OperationFound, PartitionRows, RootsReply, LeafReply,
-        EntriesTaken, TombstonesReply, TombstonesDropped, Refusal, OffersSettled,
+        EntriesTaken, TombstonesReply, TombstonesDropped, Refusal, OffersSettled, Promise,
     )
 )  # fmt: skip
 _FROM_CLIENTS: Final = frozenset(
     (
         GetRequest, MutateRequest, ScanRequest, WatchRequest, StatusRequest, SurveyRequest, TopologyRequest,
         RepairRequest, InspectRequest, WaitRequest, GeoWrite, BackupRequest, RangeRequest, RestoreEntries, QueryRequest,
+        ConditionalRequest,
     )
 )  # fmt: skip
 #: Messages that may be refused for lack of room: requests that were not begun, and answers to reads.
@@ -98,7 +100,7 @@ _CAN_WAIT: Final = frozenset(
     (
         EntriesReply, ScanReply, WatchReply, StatusReply, TopologyReply, ReplicaEntry, PartitionRows, LeafReply,
         OperationFound, GetRequest, MutateRequest, WriteReplica, WriteReplicas, KeepHint, HandOff, FillPage,
-        DigestRead, ApplyEntries, GiveEntries, QueryRequest, QueryReply, OffersSettled,
+        DigestRead, ApplyEntries, GiveEntries, QueryRequest, QueryReply, OffersSettled, ConditionalRequest, Promise,
     )
 )  # fmt: skip
 

@@ -20,6 +20,15 @@ from crdtkv.wire.client_messages import (
     TopologyReply,
     WatchReply,
 )
+from crdtkv.wire.conditional_messages import (
+    Accept,
+    Commit,
+    ConditionalReply,
+    ConditionalRequest,
+    Inherit,
+    Prepare,
+    Promise,
+)
 from crdtkv.wire.flat_rows import write_bytes
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import (
@@ -124,12 +133,16 @@ _WEIGHERS: dict[type, Callable[[Any], int]] = {
     OperationFound: lambda message: SMALL + len(message.record) + len(message.entry or b""),
     StatusReply: lambda message: SMALL + len(message.document),
     TopologyReply: lambda message: SMALL + len(message.document) + weight_of_item(message.buckets),
+    ConditionalRequest: lambda message: (
+        SMALL + len(message.identity) + len(message.value or b"") + weight_of_item(message.expected)
+    ),
+    ConditionalReply: lambda message: SMALL + len(message.entry or b""),
     ReplicaWritten: lambda message: SMALL + 9 * len(message.ids),
 } | dict.fromkeys(
     (
         RootsRequest, RootsReply, MembersPush, MembersReply, TombstonesRequest, TombstonesReply, TombstonesDropped,
         DigestReply, SettleOffers, OffersSettled, CheckHeld, RestoreEntries, EntriesRestored, SegmentsRequest,
-        QueryRequest, QueryReply,
+        QueryRequest, QueryReply, Prepare, Promise, Accept, Commit, Inherit,
     ),
     _of_fields,
 )  # fmt: skip

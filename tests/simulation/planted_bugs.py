@@ -8,6 +8,7 @@ from .planted_in_applying import BUGS_OF_APPLYING
 from .planted_in_bulk import BUGS_OF_BULK, CLASSES_OF_BULK
 from .planted_in_clients import BUGS_OF_CLIENTS, CLASSES_OF_CLIENTS
 from .planted_in_collection import BUGS_OF_COLLECTION, CLASSES_OF_COLLECTION
+from .planted_in_conditions import BUGS_OF_CONDITIONS, CLASSES_OF_CONDITIONS
 from .planted_in_datacenters import BUGS_OF_DATACENTERS, CLASSES_OF_DATACENTERS
 from .planted_in_digest_reads import BUGS_OF_DIGEST_READS
 from .planted_in_disk_waits import BUGS_OF_DISK_WAITS
@@ -47,6 +48,7 @@ BUGS: dict[Bug, int] = {
     **BUGS_OF_GROUP_COMMIT,
     **BUGS_OF_CLIENTS,
     **BUGS_OF_COLLECTION,
+    **BUGS_OF_CONDITIONS,
     **BUGS_OF_APPLYING,
     **BUGS_OF_BULK,
     **BUGS_OF_DATACENTERS,
@@ -71,6 +73,7 @@ CLASSES_OF: dict[Bug, str] = {
     **CLASSES_OF_BULK,
     **CLASSES_OF_CLIENTS,
     **CLASSES_OF_COLLECTION,
+    **CLASSES_OF_CONDITIONS,
     **CLASSES_OF_DATACENTERS,
     **CLASSES_OF_PLACEMENT,
     **CLASSES_OF_THE_RING,

@@ -23,6 +23,7 @@ from crdtkv.wire.client_messages import (
     ScanRequest,
     WaitRequest,
 )
+from crdtkv.wire.conditional_messages import Accept, Commit, ConditionalRequest, Inherit, Prepare
 from crdtkv.wire.datacenter_messages import GeoBatch, GeoRead, GeoWrite, RightsWanted
 from crdtkv.wire.flat_rows import write_identities
 from crdtkv.wire.key_range import prefix_end
@@ -82,6 +83,11 @@ KEYED: Final[dict[type, Keyed]] = {
     WriteReplica: Keyed(_one, writes=True),
     WriteReplicas: Keyed(write_identities, writes=True),
     ApplyEntries: Keyed(lambda message: message.rows[::APPLY_WIDTH], writes=True),
+    ConditionalRequest: Keyed(_one, writes=True),
+    Prepare: Keyed(lambda message: message.rows[::3]),
+    Accept: Keyed(lambda message: message.proposals[::2], writes=True),
+    Commit: Keyed(lambda message: message.rows[::4], writes=True),
+    Inherit: Keyed(lambda message: message.proposals[::2]),
     KeepHint: Keyed(_one, writes=True),
     HandOff: Keyed(_one, writes=True),
     RightsRequest: Keyed(_one, writes=True),

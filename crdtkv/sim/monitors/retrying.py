@@ -69,6 +69,8 @@ class Retrying(Monitor):
 
         So it may after it was forwarded to one.
         """
+        if any(node_of(actor) not in self._world.nodes for actor, _ in dots):
+            return False  # a conditional write
         datacenters = {self._world.nodes[node_of(actor)].place.datacenter for actor, _ in dots}
         is_harmless = operation.kind in REPEATABLE.get(operation.type, ())
         some_forward = self._world.plan.holders != self._world.plan.datacenters

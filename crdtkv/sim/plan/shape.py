@@ -39,6 +39,7 @@ class Shape:
     holders: int = 0
     bucket_replicas: int = 0
     remove_after_s: float = 0.0
+    contenders: int = 0
 
     @property
     def replicas(self) -> int:

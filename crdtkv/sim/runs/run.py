@@ -74,6 +74,7 @@ class Run:
         self._until_nothing_is_cleared(self._wait_for_watchers)
         self.cluster.monitors.watch.check(self.cluster.watchers)
         self._until_nothing_is_cleared(self._read_everything)
+        self.cluster.contenders.read_everything()
         # These reads repair replicas: they write a tombstone back to a replica that has just collected it.
         self._wait_for_quiet()
         self._check()
@@ -84,6 +85,7 @@ class Run:
         chaos = Chaos(self._world, self.cluster.operator)
         for (at_s, _, _), together in groupby(plan.calls, lambda call: (call.at_s, call.client, call.datacenter)):
             self._scheduler.after(at_s, partial(self._begin, list(together)))
+        self.cluster.contenders.start()
         for watcher in self.cluster.watchers:
             watcher.start(plan.seconds / 2)
         self._scheduler.run_until(began_s + plan.seconds)
@@ -104,7 +106,7 @@ class Run:
         history += self.cluster.querier.reads(made, monitors.collecting.completed)
         history.sort(key=lambda operation: operation.began)
         monitors.coverage.take_history(history, made)
-        violations = judge(history, plan.lost_disks, made)
+        violations = [*judge(history, plan.lost_disks, made), *self.cluster.contenders.violations()]
         if plan.has_good_clocks:
             violations += [
                 Violation("visibility", f"{op} at {op.timestamp} is not above what its client had seen, {op.observed}")
@@ -205,7 +207,7 @@ class Run:
                 return f"{node.place.node} {why}"
             assert node.core is not None
             documents.setdefault(node.place.datacenter, set()).add(node.core.topology)
-        if any(client.is_waiting for client in self.cluster.clients):
+        if self.cluster.contenders.is_waiting or any(client.is_waiting for client in self.cluster.clients):
             return "clients wait for answers"
         for dc, known in documents.items():
             if len(known) > 1:
@@ -278,6 +280,7 @@ def _why_busy(node: SimNode, collects: bool) -> str:
         (len(outbox) or has_rows, f"has {len(outbox)} outbox rows"),
         (len(core.parts.marks), "has to compare its entries with another data center"),
         (len(hints) or hints.needs_repair, f"keeps {len(hints)} hints, {hints.needing_repair} need repair"),
+        (node.disk.committed(*rows.PROPOSAL_RANGE), "keeps open proposals"),
         (state != "member", f"is {state}"),
         (core.topology.phase, f"has a ring that is changing ({core.topology.phase})"),
         (core.parts.kernel.cluster.is_taken_over, "has no share of the ring, although it is up again"),

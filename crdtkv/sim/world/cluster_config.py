@@ -3,9 +3,13 @@
 from crdtkv.config.model import ClusterConfig
 from crdtkv.sim.plan.shape import Shape
 
+#: The buckets of conditional writes, with a deciding data center and without one (`actors.contenders`).
+DECIDED_BUCKET, LOCAL_BUCKET = "decided", "local"
+
 
 def config_of(shape: Shape, datacenters: tuple[str, ...]) -> ClusterConfig:
     """Return the configuration of a cluster of this shape, with nodes named `eu-1`, `eu-2` and so on."""
+    contended = {DECIDED_BUCKET: {"conditional_datacenter": datacenters[0]}, LOCAL_BUCKET: {}}
     config = ClusterConfig.model_validate(
         {
             "cluster": "sim",
@@ -34,7 +38,8 @@ def config_of(shape: Shape, datacenters: tuple[str, ...]) -> ClusterConfig:
                 "default": {
                     "datacenters": list(datacenters[: shape.holders]) or None,
                     "replication_factor": shape.bucket_replicas or None,
-                }
+                },
+                **(contended if shape.contenders else {}),
             },
             "datacenters": {
                 dc: {

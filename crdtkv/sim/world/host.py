@@ -28,6 +28,7 @@ from crdtkv.storage import identity, rows
 from crdtkv.storage.start_check import Marked, StartCheck
 from crdtkv.wire.client_messages import BackupRequest, EntriesReply, MutateRequest
 from crdtkv.wire.codec import decode_frame
+from crdtkv.wire.conditional_messages import ConditionalRequest
 from crdtkv.wire.frames import LENGTH_BYTES
 from crdtkv.wire.messages import Message, SpreadReads
 from crdtkv.wire.outgoing import packed
@@ -235,7 +236,7 @@ class SimNode:
         if self.hot and not isinstance(peer, str) and any(isinstance(message, EntriesReply) for message in messages):
             messages = [*messages, *self.hot]
         outgoing = packed(self.core.topology.epoch, messages)
-        may_double = not any(isinstance(message, MutateRequest) for message in messages)
+        may_double = not any(isinstance(message, MutateRequest | ConditionalRequest) for message in messages)
         receiver = peer if isinstance(peer, str) else self.clients[peer]
         self._environment.observer.sent(self, peer, messages)
         for frame in outgoing.frames:

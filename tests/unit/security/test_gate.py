@@ -28,6 +28,7 @@ from crdtkv.wire.client_messages import (
     WatchReply,
     WatchRequest,
 )
+from crdtkv.wire.conditional_messages import ConditionalRequest
 from crdtkv.wire.datacenter_messages import GeoWrite
 from crdtkv.wire.messages import Beat, Message, Traced
 
@@ -197,3 +198,11 @@ def test_a_waiting_watch_delivers_nothing_after_its_grant_is_revoked():
     reply = WatchReply(10, [[key("carts", "k"), b"entry"]], b"", 1, 1)
     assert gate().replies(user("web"), [reply]) == [reply]
     assert gate(users={}).replies(user("web"), [reply]) == [ErrorReply(10, "forbidden", ["read", "carts"])]
+
+
+@pytest.mark.parametrize(("allow", "lacks"), [(["read", "write"], []), (["read"], ["write"]), (["write"], ["read"])])
+def test_a_conditional_write_needs_both_rights(allow: list[str], lacks: list[str]) -> None:
+    request = ConditionalRequest(10, key("carts", "1"), "put", b"x", [], 0, 1000, None, False, bytes(16), 1, 1)
+    access = gate(roles={"some": [{"bucket": "carts", "allow": allow}]}, users={"web": ["some"]})
+    passed = access.passed(user("web"), [request], 0.0)
+    assert ([action for action, _ in passed.forbidden], passed.requests) == (lacks, [] if lacks else [request])
