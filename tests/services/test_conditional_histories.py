@@ -16,9 +16,9 @@ from typing import NamedTuple
 
 import pytest
 import pytest_asyncio
-from crdtkv.checking.linearizable_swaps import Swap, why_swaps_not_linearizable
 
 import crdtkv
+from crdtkv.checking.linearizable_swaps import Swap, why_swaps_not_linearizable
 from tests.integration.conftest import addresses
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")

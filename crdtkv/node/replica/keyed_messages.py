@@ -87,7 +87,7 @@ KEYED: Final[dict[type, Keyed]] = {
     Prepare: Keyed(lambda message: message.rows[::3]),
     Accept: Keyed(lambda message: message.proposals[::2], writes=True),
     Commit: Keyed(lambda message: message.rows[::4], writes=True),
-    Inherit: Keyed(lambda message: message.proposals[::2]),
+    Inherit: Keyed(lambda message: message.proposals[::2], writes=True),
     KeepHint: Keyed(_one, writes=True),
     HandOff: Keyed(_one, writes=True),
     RightsRequest: Keyed(_one, writes=True),
