@@ -18,11 +18,12 @@ from nats.js import api
 from nats.js.errors import APIError, NotFoundError
 
 from crdtkv.bus.connection import Connection, canceled
-from crdtkv.bus.server_check import PAYLOAD_MIB, check_server
+from crdtkv.bus.server_check import check_server
 from crdtkv.bus.session import FAULTS, Session, reason_of
 from crdtkv.bus.streams import MIB, Streams
 from crdtkv.bus.topology_bucket import Damaged, TopologyBucket
 from crdtkv.config.model import ClusterConfig
+from crdtkv.config.nats_requirements import PAYLOAD_MIB
 from crdtkv.errors import BusError
 from crdtkv.node.geo_rpc.applying import APPLY_TIMEOUT_S
 from crdtkv.node.kernel.effects import OperatorEvent, Proposal, Publish

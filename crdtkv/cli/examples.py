@@ -75,6 +75,7 @@ cert create-node eu-1
 cert create-client web
 cert create-operator ann
 cert list
+cert revoke certs/node.eu-1.crt
 backup create --to s3://backups/crdtkv --dc eu --keep 14
 backup list
 backup delete before-release

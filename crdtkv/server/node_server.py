@@ -236,6 +236,7 @@ class NodeServer:
             "figures": {name: value for name, _, value in self._figures()},
             "remote_bus_problems": self._remotes.problems,
             "certificate_expires_s": self._certificates.expires_s if self._certificates is not None else None,
+            "revoked_certificates": self._certificates.revocations.count if self._certificates is not None else 0,
         }
 
     def _figures(self) -> Iterable[tuple[str, str, float]]:

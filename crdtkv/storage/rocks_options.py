@@ -32,6 +32,9 @@ def options_of(block_cache_mib: int, write_buffer_mib: int) -> Options:
     options.set_memtable_whole_key_filtering(True)
     options.set_memtable_prefix_bloom_ratio(0.02)
     options.set_keep_log_file_num(3)
+    # By default the info log is rotated only by a restart, and the manifest only at 1 GiB. Both grow with every flush.
+    options.set_max_log_file_size(write_buffer_mib * _MIB // 16)
+    options.set_max_manifest_file_size(64 * _MIB)
     options.set_max_open_files(OPEN_FILES_MAX)
     options.set_enable_blob_files(True)
     options.set_min_blob_size(blob_policy.BLOB_BYTES_MIN)

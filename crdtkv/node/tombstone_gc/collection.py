@@ -96,6 +96,8 @@ class Collection(Scheduled):
                 self._note_alive_at = now_s + max(self._config.interval_s, self._config.gc_grace_s / 4)
                 self._replica.note_alive()
             self._renew_actor()
+            # A collector asks about a candidate at least once in the longer of these periods.
+            self._stability.forget_unasked(4 * (self._stability.settle_s + self._config.interval_s))
         for _, collector in self._collectors.values():
             collector.run_due()
 

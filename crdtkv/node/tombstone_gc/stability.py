@@ -79,7 +79,8 @@ class Stability:
         self.settle_s = min(gc_grace_s, SETTLE_MAX_S)
         #: Whether a tombstone was refused because it has dots of the actor that this node writes under now.
         self.needs_new_actor = False
-        self._since: OrderedDict[bytes, tuple[bytes, float]] = OrderedDict()
+        #: By key, least recently asked first: the digest, when this node agreed, and when it was last asked.
+        self._since: OrderedDict[bytes, tuple[bytes, float, float]] = OrderedDict()
         self._of_epoch = kernel.cluster.epoch
         hints.on_kept = self._hint_kept
 
@@ -101,14 +102,27 @@ class Stability:
                 continue
             if known is not None and not is_new:
                 (settled if now_s - known[1] >= self.settle_s else agreed).append(storage_key)
+                self._since[storage_key] = (digest, known[1], now_s)
+                self._since.move_to_end(storage_key)
                 continue
             self._since.pop(storage_key, None)
-            self._since[storage_key] = (digest, now_s)
+            self._since[storage_key] = (digest, now_s, now_s)
             self._replica.stay_above(newest)
             agreed.append(storage_key)
             if len(self._since) > AGREEMENTS_MAX:
                 self._since.popitem(last=False)
         return settled, agreed
+
+    @property
+    def agreements(self) -> int:
+        """The number of agreements in memory."""
+        return len(self._since)
+
+    def forget_unasked(self, for_s: float) -> None:
+        """Drop the agreements that nobody has asked about for so long: their keys are collected, or live again."""
+        before_s = self._step.now.monotonic_s - for_s
+        while self._since and next(iter(self._since.values()))[2] < before_s:
+            self._since.popitem(last=False)
 
     def has_passed_since(self, wall_ms: int) -> bool:
         """Return whether `gc_grace_s` has passed since a wall clock time."""
