@@ -24,6 +24,8 @@ from crdtkv.errors import ClosedError, CrdtkvError, InvalidRequest, Overloaded, 
 FIRST_PAUSE_S, LAST_PAUSE_S = 0.01, 0.25
 #: A `with` block renews the lease so often within its time to live.
 RENEWALS = 3
+#: `acquire` gives up when so many leases have ended before their answers arrived.
+LAPSES = 3
 
 
 class LockTimeout(CrdtkvError):
@@ -83,6 +85,7 @@ class Lock:
 
         Raises:
             InvalidRequest: this object holds the lock, or is waiting for it.
+            LockLost: writes keep taking longer than `ttl`.
         """
         if self.is_held or self._is_acquiring or self._renewing is not None:
             raise InvalidRequest("this lock object is in use: each holder needs one of its own")
@@ -142,6 +145,7 @@ class Lock:
     async def _acquire(self, give_up_s: float) -> bool:
         owner, attempt, pause_s = secrets.token_hex(16), 0, FIRST_PAUSE_S
         expected: list[object] = []
+        lapses = 0
         while True:
             attempt += 1
             sent_s = time.monotonic()
@@ -151,9 +155,15 @@ class Lock:
                 if time.monotonic() >= give_up_s:
                     raise
             else:
-                if result.applied:
+                if result.applied and time.monotonic() < sent_s + self._ttl_s:
                     self._lease, self._token, self._until_s = result.entry, result.revision, sent_s + self._ttl_s
                     return True
+                if result.applied:
+                    # The lease may have passed to another holder while the answer was under way.
+                    lapses, expected = lapses + 1, []
+                    if lapses == LAPSES:
+                        raise LockLost("the lease keeps ending before it is confirmed: choose a longer ttl")
+                    continue
                 # An attempt of unknown outcome may have taken the lock. Writing over it yields a token.
                 is_own = any(str(value).startswith(owner) for value in result.entry.readable[:1])
                 expected = self._register.expected(result.entry) if is_own else []

@@ -5,6 +5,7 @@ import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
 
@@ -48,9 +49,11 @@ async def test_holders_exclude_each_other_and_get_rising_tokens(eu):
     assert tokens == sorted(set(tokens))
 
 
-async def test_a_lease_that_has_ended_passes_to_the_next_holder_for_good(eu):
+async def test_a_lease_that_has_ended_passes_to_the_next_holder_for_good(eu, monkeypatch):
     first, second = eu.lock("lock:brief", ttl=0.05), eu.lock("lock:brief", ttl=HOUR)
-    assert await first.acquire()
+    with monkeypatch.context() as patched:  # however long the answer takes
+        patched.setattr(locks, "time", SimpleNamespace(monotonic=lambda: 0.0))
+        assert await first.acquire()
     assert await second.acquire()
     assert second.token > first.token
     assert (first.is_held, await first.renew(), await first.release()) == (False, False, False)
