@@ -73,7 +73,7 @@ class Timed:
         """Return whether a deadline that has not passed lacks a concurrent write, or has lost its value to a delete."""
         if self.is_past(now):
             return False
-        if self.state.is_empty:
+        if self.state.is_empty and self.visible(now).is_empty:  # a removal that has expired hides nothing
             return True
         if self.state.type_tag in REPLACED_WHOLE or deadline_of(self.deadlines) is None:
             return False
