@@ -136,6 +136,9 @@ class Findings:
     #: Whether a pass has moved on without leaving anything out, and waits for the next exchange.
     has_advanced: bool = False
     is_unfilled: bool = False
+    is_answered: bool = False
+    #: Whether a tree differs, and both nodes are at the cluster version that has pages.
+    reads_pages: bool = False
 
     @property
     def is_cut_short(self) -> bool:
@@ -190,6 +193,8 @@ class ExchangeCall(ListeningCall):
         self._trees = comparison.trees
         self._shards = kernel.cluster.shards
         self._bookmarks = comparison.bookmarks.of(peer, kernel.cluster.epoch)
+        self._completed = comparison.bookmarks.completed(peer)
+        self._began_s = kernel.step.now.monotonic_s
         self._channel = channel
         self._bounds = channel.bounds
         self._entries_left = self._bounds.entries
@@ -246,12 +251,12 @@ class ExchangeCall(ListeningCall):
 
     def _look_into(self, reply: RootsReply) -> None:
         asked = self._findings.asked
-        self._findings.is_unfilled = reply.is_being_filled
+        self._findings.is_answered, self._findings.is_unfilled = True, reply.is_being_filled
         self._findings.unheld = set(asked).intersection(number for number in reply.unheld if type(number) is int)
         self._taken_up = set(asked).difference(
             self._findings.unheld, (number for number in reply.left if type(number) is int)
         )
-        self._uses_spans = self._comparison.uses_spans and READS_SPANS in reply.left
+        self._uses_spans = self._findings.reads_pages = self._comparison.uses_spans and READS_SPANS in reply.left
         if any(type(item) is bytes and item != self._trees.fingerprint for item in reply.left):
             self._incomplete.update(asked)
             self._comparison.report_other_buckets(self._findings.peer)
@@ -378,14 +383,16 @@ class ExchangeCall(ListeningCall):
         for _, after, _, _, shard in self._spans:
             self._stop_at(shard, after)
         for shard in sorted(self._taken_up):
-            before = self._bookmarks.pop(shard, Bookmark())
+            before = self._bookmarks.pop(shard, Bookmark(began_s=self._began_s))
             is_whole = before.is_whole and shard not in self._incomplete
             if shard in self._stopped_at:
-                self._bookmarks[shard] = Bookmark(self._stopped_at[shard], is_whole)
+                self._bookmarks[shard] = Bookmark(self._stopped_at[shard], is_whole, before.began_s)
                 if self._stopped_at[shard] > before.after and shard not in self._incomplete:
                     self._findings.has_advanced = True
             elif is_whole:
                 self._findings.compared.add(shard)
+                self._completed[shard] = before.began_s
+        self._completed.update(dict.fromkeys(self._findings.unheld, self._began_s))
 
     def _end(self) -> None:
         if not self._has_ended:
