@@ -21,9 +21,3 @@ def write_drops_renewable(entry: Entry, now: HybridTimestamp) -> bool:
     visible = entry.state_at(now)
     # The slot of a counter keeps its dot and its expiry after it is reset.
     return visible is not entry.state and visible.to_wire() != entry.state.to_wire()
-
-
-def ends_with_deadline(entry: Entry) -> bool:
-    """Return whether an entry has a deadline, and everything in it expires."""
-    expiries = entry.expiries
-    return bool(entry.deadlines) and all(dot in expiries for dot in entry.state.dots())
