@@ -34,6 +34,7 @@ nav:
       - deploying.md
       - security.md
       - streams.md
+      - buckets.md
       - placement.md
       - monitoring.md
       - resizing.md
@@ -56,11 +57,13 @@ nav:
       - internals/data-model.md
       - internals/storage.md
       - internals/write-path.md
+      - internals/conditional-writes.md
       - internals/read-path.md
       - internals/repair.md
       - internals/recovery.md
       - internals/membership.md
       - internals/geo-replication.md
+      - internals/buckets.md
       - simulation.md
       - performance.md
       - scaling.md
