@@ -17,6 +17,7 @@ from crdtkv.causality.context import CausalContext, from_client
 from crdtkv.causality.hybrid_clock import surely_before
 from crdtkv.crdt.bounded_counter import BoundedCounter
 from crdtkv.crdt.causal import Event
+from crdtkv.crdt.deadlines import COVER
 from crdtkv.crdt.deltas import REPLACED_WHOLE
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.guards import is_guard
@@ -159,7 +160,7 @@ class MutationFlow:
         key, required = mutation.key, mutation.quorum.read_required
         if mutation.read_first == 0:
             # The write would remove the expired contents, and this node may have missed a renewal.
-            if key.type_tag in REPLACED_WHOLE or required == 1 or not self._local.is_past_deadline(key):
+            if key.type_tag in REPLACED_WHOLE or required == 1 or not self._local.write_drops_renewable(key):
                 self._make(mutation)
                 return
             mutation.read_first = required
@@ -348,6 +349,8 @@ class MutationFlow:
         return cbor.encode_value(number) if number is not None else None
 
     def _check_writable(self, request: MutateRequest) -> None:
+        if request.operation == COVER:
+            raise InvalidRequest(f"unknown operation {COVER!r}")
         self._local.check_disk_space()
         if request.operation in NEEDS_CLUSTER_VERSION:
             self._check_version(request.operation)

@@ -10,15 +10,17 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from crdtkv.causality.hybrid_clock import HybridTimestamp
+from crdtkv.crdt.deadlines import SET_EXPIRY
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.plain_values import PlainValues
-from crdtkv.errors import CrdtkvError, InsufficientStorage
+from crdtkv.errors import CrdtkvError, InsufficientStorage, InvalidRequest
 from crdtkv.node.kernel.cluster_view import Replicas
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.quorum_calls.applying import AppliedEntry
 from crdtkv.node.quorum_calls.quorum_calls import QuorumCalls
 from crdtkv.node.replica.replica import Replica
+from crdtkv.version import NEEDS_CLUSTER_VERSION
 
 APPLY_TIMEOUT_S = 5.0
 
@@ -59,6 +61,16 @@ class Applier:
         plain_at = self._plain.timestamp(encoded, key.type_tag)
         entry = Entry.lasting(encoded, key.type_tag) if plain_at else Entry.from_peer(encoded, key.type_tag)
         return ArrivedEntry(key, entry, is_part, plain_at)
+
+    def check_restorable(self, entry: Entry) -> None:
+        """Check an entry of a backup, which may be of a cluster at a later version.
+
+        Raises:
+            InvalidRequest: some nodes of this cluster may be unable to read it.
+        """
+        needed = NEEDS_CLUSTER_VERSION[SET_EXPIRY]
+        if self._cluster.ring.topology.cluster_version < needed and entry.deadlines:
+            raise InvalidRequest(f"a key with an expiry needs cluster version {needed}: run `crdtkv upgrade` first")
 
     def apply(
         self,

@@ -81,6 +81,7 @@ class RemoteService:
             if not self._cluster.takes_requests(key.shard):
                 raise InvalidRequest(f"{self._cluster.datacenter} does not store this key's bucket")
             entry = Entry.from_peer(request.entry, key.type_tag)
+            self._applier.check_restorable(entry)
             if not self._may_serve:
                 raise Overloaded("the node is not accepting entries: back off and retry")
         except CrdtkvError as error:

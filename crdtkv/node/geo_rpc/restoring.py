@@ -113,6 +113,7 @@ class Restoring:
         """Add a valid entry to those that are merged, and return what that will do; else return no outcome."""
         try:
             one = self._applier.checked(*arrival)
+            self._applier.check_restorable(one.entry)
         except CrdtkvError:
             return ""
         arrived.append(one)

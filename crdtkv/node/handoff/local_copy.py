@@ -13,6 +13,7 @@ from crdtkv.causality.context import CausalContext
 from crdtkv.causality.hybrid_clock import HybridTimestamp
 from crdtkv.crdt.causal import CausalState
 from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.renewals import write_drops_renewable
 from crdtkv.ids import actor_name
 from crdtkv.node.handoff.hints import Hint, Hints
 from crdtkv.node.kernel.kernel import Kernel
@@ -73,10 +74,10 @@ class LocalCopy:
         assert entry is not None
         return entry.state_at(self._replica.expiry_now)
 
-    def is_past_deadline(self, key: PlacedKey) -> bool:
-        """Return whether the whole key has expired, as far as this node knows."""
+    def write_drops_renewable(self, key: PlacedKey) -> bool:
+        """Return whether a write would remove expired contents that another replica may have renewed."""
         entry = self.entry(key)[0]
-        return entry is not None and entry.is_past_deadline(self._replica.expiry_now)
+        return entry is not None and write_drops_renewable(entry, self._replica.expiry_now)
 
     def check_arguments(self, operation: str, arguments: list[object]) -> None:
         """Check the size of an operation's arguments.
