@@ -16,7 +16,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from crdtkv.errors import ProtocolError, UnknownBucket
-from crdtkv.ids import MAX_EPOCH, is_name
+from crdtkv.ids import DEFAULT_BUCKET, MAX_EPOCH, is_name
 from crdtkv.ring.shards import Placement
 
 #: The cluster version from which a topology document may have a catalog.
@@ -214,6 +214,8 @@ def _definition(name: Any, fields: Any) -> Definition:
     if not is_name(name) or not _is_count(fields["generation"]) or type(fields["is_moved"]) is not bool:
         raise ValueError("a bucket has a name and a generation")
     described = fields["options"]
+    if name == DEFAULT_BUCKET and (fields["generation"] or not described):
+        raise ValueError(f"bucket {name} cannot be dropped")
     if sorted(described.keys()) not in ([], [*OPTIONS]):
         raise ValueError(f"bucket {name} must have the options {', '.join(OPTIONS)}")
     options: list[Option] = []

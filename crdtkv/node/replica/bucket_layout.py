@@ -17,6 +17,11 @@ from crdtkv.storage import rows
 from crdtkv.storage.store import Store, scan_all
 
 
+def emptied_in(store: Store) -> dict[str, list[int]]:
+    """Return how far a disk has been emptied, by bucket: the generation, and the moves away within that."""
+    return {row[1:].decode(): [*cbor.decode(value)] for row, value in scan_all(store, *rows.EMPTIED_RANGE)}
+
+
 class BucketLayout:
     """The buckets of one node. `unpurged` are those with old entries on this disk, sorted."""
 
@@ -29,7 +34,7 @@ class BucketLayout:
         self._cluster = cluster
         self._store = store
         self._config = config
-        self._emptied = {row[1:].decode(): [*cbor.decode(value)] for row, value in scan_all(store, *rows.EMPTIED_RANGE)}
+        self._emptied = emptied_in(store)
         self.unpurged: list[str] = []
         catalog = cluster.ring.topology.buckets
         if catalog and not any(store.scan(start, stop, 1) for start, stop in (rows.DATA_RANGE, rows.HINT_RANGE)):

@@ -1,0 +1,172 @@
+"""Drops and moves meet conditional writes, crashes, old disks and documents, ring changes and the removal of a data center."""
+
+from copy import deepcopy
+from dataclasses import replace
+
+import pytest
+
+from crdtkv.errors import ProtocolError
+from crdtkv.ids import identity_of
+from crdtkv.node.kernel.events import Received
+from crdtkv.node.ownership import purge
+from crdtkv.ring.agreement import document_to_write
+from crdtkv.ring.catalog import Definition, catalog_from, fields_of_catalog
+from crdtkv.storage import rows
+from crdtkv.storage.store import scan_all
+from crdtkv.wire.bucket_messages import BucketRequest
+from crdtkv.wire.client_messages import DatacenterRequest
+from crdtkv.wire.conditional_messages import RETRY_WITHIN_MS, Accept, Commit, ConditionalRequest, Inherit
+from tests.unit.node.bucket_world import BUCKET, EU, US, BucketWorld
+from tests.unit.node.several_nodes import CLIENT, Ring
+from tests.unit.node.test_bucket_lifecycle import CONFIGURED, assert_only_new, recreate
+from tests.unit.node.two_datacenters import NAMES
+
+
+def claim(world, key):
+    """Begin a conditional write, which eu-3 proposes because it is a retry."""
+    number, begin_by_ms = len(world.outcomes) + 1, int(world.now_s * 1000) + RETRY_WITHIN_MS
+    identity = identity_of(BUCKET, "register", key)
+    request = ConditionalRequest(number, identity, "put", b"\1", [], 0, 1000, None, False, bytes(16), 2, begin_by_ms)
+    world.expect(number)
+    world.step("eu-3", Received(CLIENT, 0, [request]))
+    world.flow()
+
+
+@pytest.mark.parametrize("kind", [Accept, Commit, Inherit])
+def test_a_proposal_that_gets_its_epoch_after_a_drop_is_refused(kind):
+    world = BucketWorld(buckets=CONFIGURED)
+    claim(world, "old")
+    sent = {type(message): message for sender, _, message in world.sent if sender == "eu-3"}
+    late = Inherit(7, 1, sent[Accept].proposals) if kind is Inherit else sent[kind]
+    world.isolate("eu-3")
+    recreate(world)
+    world.step("eu-1", Received("eu-3", world.cores["eu-1"].topology.epoch, [late]))
+    world.rejoin("eu-3")
+    assert_only_new(world)
+
+
+@pytest.mark.parametrize("is_restarted", [False, True])
+def test_an_open_proposal_ends_with_its_bucket(is_restarted):
+    world = BucketWorld(buckets=CONFIGURED)
+    loses, world.loses = world.loses, lambda sender, receiver, message: isinstance(message, Accept)
+    claim(world, "old")
+    world.loses = loses
+    world.isolate("eu-3")
+    assert [*scan_all(world.stores["eu-3"], *rows.PROPOSAL_RANGE)]
+    recreate(world)
+    if is_restarted:
+        world.crash("eu-3")
+        world.isolated, world.unheard = set(), set()
+        world.start("eu-3")
+    else:
+        world.rejoin("eu-3")
+    assert_only_new(world)
+    assert not [*scan_all(world.stores["eu-3"], *rows.PROPOSAL_RANGE)]
+
+
+@pytest.mark.interpreted
+def test_a_purge_goes_on_after_a_crash(monkeypatch):
+    monkeypatch.setattr(purge, "PAGE_ROWS", 1)
+    world = BucketWorld(buckets=CONFIGURED)
+    for number in range(6):
+        world.put(f"old{number}", level="LOCAL_ALL")
+    world.change("drop")
+    world.settle(0.25)
+    assert 0 < len(world.keys_on("eu-3")) < 6
+    world.crash("eu-3")
+    world.change("create")
+    world.settle(3)
+    assert world.put("new")
+    world.start("eu-3")
+    assert_only_new(world)
+
+
+def test_a_restored_topology_bucket_neither_undoes_a_drop_nor_repeats_it():
+    world = BucketWorld(buckets=CONFIGURED)
+    world.put("old")
+    restored = world.cores["eu-1"].topology
+    recreate(world)
+    world.complete()
+    known = world.cores["eu-1"].topology
+    world._topologies["eu"] = document_to_write(replace(restored, epoch=known.epoch + 1), known, restored)
+    for name in EU:
+        world.crash(name)
+        world.start(name)
+    assert_only_new(world)
+
+
+def test_no_catalog_drops_the_default_bucket():
+    with pytest.raises(ProtocolError, match="cannot be dropped"):
+        catalog_from(fields_of_catalog((Definition("default", 1),)))
+
+
+@pytest.mark.parametrize("before", [["eu"], None])
+def test_a_bucket_does_not_move_to_a_data_center_that_is_being_removed(before):
+    world = BucketWorld(buckets={BUCKET: {"datacenters": before}})
+    world.put("k", level="LOCAL_ALL")
+    world.request("us-1", DatacenterRequest(0, "leave", "us"))
+    world.change("alter", datacenters=["us"])
+    world.settle(15)
+    assert world.holders("k")[:3] == EU
+    world.request("us-1", DatacenterRequest(0, "stay", "us"))
+    world.complete()
+    assert world.holders("k") == US
+
+
+def test_a_bucket_still_moves_away_from_a_data_center_that_is_being_removed():
+    world = BucketWorld(buckets={BUCKET: {"datacenters": ["us"]}})
+    world.put("k", at="us-1")
+    world.request("us-1", DatacenterRequest(0, "leave", "us"))
+    world.change("alter", datacenters=None)
+    world.complete()
+    assert world.holders("k") == NAMES
+
+
+def hold_up_purge(store):
+    """Make a purge wait, as a large bucket would; return a function that lets it go on."""
+    until = store.get(rows.INDEXED_UNTIL)
+    store.delete(rows.INDEXED_UNTIL)
+    return lambda: store.put(rows.INDEXED_UNTIL, until)
+
+
+def test_a_disk_from_before_a_drop_counts_only_when_it_has_the_new_bucket():
+    world = BucketWorld(buckets=CONFIGURED)
+    world.put("old", level="LOCAL_ALL")
+    restored = deepcopy(world.stores["eu-3"])
+    world.change("drop")
+    world.change("create", datacenters=["eu"])
+    world.complete()
+    world.loses = lambda sender, receiver, _: receiver == "eu-2"
+    assert world.put("acknowledged")
+    assert world.holders("acknowledged") == ["eu-1", "eu-3"]
+    world.lose_disk("eu-3")
+    world.stores["eu-3"] = restored
+    world.loses = lambda sender, receiver, _: {sender, receiver} == {"eu-1", "eu-2"}
+    world.start("eu-3")
+    go_on = hold_up_purge(restored)
+    world.settle(8)
+    assert world.get("acknowledged", at="eu-2") is not None
+    go_on()
+    while world.cores["eu-3"].status()["standing"] != "member":
+        assert world.now_s < 200
+        world.settle(0.25)
+    assert world.keys_on("eu-3") == ["acknowledged"]
+
+
+def test_a_ring_change_waits_until_a_new_replica_can_store_the_new_bucket():
+    ring, key = Ring(buckets=CONFIGURED), identity_of(BUCKET, "register", "k")
+    gaining, leaving = ring.fallback, ring.homes[0]
+    go_on = hold_up_purge(ring.stores[gaining])
+    for action, options in (("drop", b"{}"), ("create", b'{"datacenters": ["eu"]}')):
+        request = BucketRequest(1, action, BUCKET, options, leaving, ring.topology.epoch)
+        ring.handle(leaving, Received(CLIENT, 0, [request]))
+        ring.run(2)
+    ring.mutate("put", b"\1", key=key)
+    ring.change("weight", leaving, 0)
+    ring.run(10)
+    assert ring.topology.phase
+    go_on()
+    while ring.topology.phase:
+        assert ring.now_s < 200
+        ring.run(0.25)
+    assert gaining in ring.holders(key)
