@@ -1,4 +1,4 @@
-"""Drops and moves meet conditional writes, crashes, old disks and documents, ring changes and the removal of a data center."""
+"""Drops and moves meet conditional writes, crashes, old disks and documents, and changes of the cluster."""
 
 from copy import deepcopy
 from dataclasses import replace
