@@ -9,7 +9,7 @@ import json
 import time
 from bisect import bisect_right
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from functools import reduce
 from itertools import chain, islice
 from operator import itemgetter
@@ -23,10 +23,11 @@ from crdtkv.crdt.plain_values import PlainValues
 from crdtkv.errors import ConfigError, StorageError
 from crdtkv.ids import identity_prefix, parse_identity
 from crdtkv.node.handoff.hints import entry_in
+from crdtkv.node.replica.bucket_layout import emptied_in
 from crdtkv.node.replica.placements import placements_in
 from crdtkv.ring.hash_ring import HashRing
 from crdtkv.ring.shards import EVERYWHERE, Placement
-from crdtkv.ring.token import identity_in
+from crdtkv.ring.token import bucket_in, identity_in
 from crdtkv.ring.topology import Topology
 from crdtkv.server.backups import ABOUT, STORE
 from crdtkv.storage import rows
@@ -88,12 +89,22 @@ class NodeBackup:
         """The placements of all buckets."""
         return placements_in(self._store)
 
-    def read(self, start: bytes = b"") -> tuple[Iterator[list[Row]], Iterator[list[Row]]]:
+    @property
+    def generations(self) -> dict[str, int]:
+        """How often the node knew each bucket of its catalog to have been dropped."""
+        stored = self._store.get(rows.TOPOLOGY)
+        return {one.name: one.generation for one in Topology.from_json(stored).buckets} if stored is not None else {}
+
+    def read(self, start: bytes, generations: Mapping[str, int]) -> list[Iterator[list[Row]]]:
         """Return the rows of the stored entries, and those of the hints: each in order, in pages that are not empty.
 
+        A bucket is left out if the node had not finished deleting its entries from before `generations`.
         The iterators raise `StorageError` if not everything could be read.
         """
-        return self._stored(rows.data_row(start)), self._hinted(rows.data_row(start))
+        emptied = emptied_in(self._store)
+        dropped = {name.encode() for name, generation in generations.items() if emptied.get(name, [0])[0] < generation}
+        sources = [self._stored(rows.data_row(start)), self._hinted(rows.data_row(start))]
+        return [_without(dropped, pages) for pages in sources] if dropped else sources
 
     def _stored(self, start: bytes) -> Iterator[list[Row]]:
         stop = rows.DATA_RANGE[1]
@@ -130,7 +141,9 @@ class Backup(NamedTuple):
         beginnings = tuple(f"{bucket}\0".encode() for bucket in buckets)
         plain = PlainValues(lambda encoded, _: Entry.from_bytes(encoded))
         kind, type_tag = b"", ""  # bucket and type of the last key
-        for storage_key, versions in _by_key([pages for node in self.nodes for pages in node.read(start)]):
+        generations = dict(sorted([item for node in self.nodes for item in node.generations.items()]))  # the highest
+        sources = [pages for node in self.nodes for pages in node.read(start, generations)]
+        for storage_key, versions in _by_key(sources):
             identity = identity_in(storage_key)
             if beginnings and not identity.startswith(beginnings):
                 continue
@@ -223,6 +236,12 @@ def _copies_in(place: Path) -> list[Path]:
     if not found:
         raise ConfigError(f"{place}: contains no backup (no readable {ABOUT} below it)")
     return found
+
+
+def _without(buckets: set[bytes], pages: Iterator[list[Row]]) -> Iterator[list[Row]]:
+    for page in pages:
+        if kept := [row for row in page if bucket_in(rows.storage_key_in(row[0])) not in buckets]:
+            yield kept
 
 
 def _by_key(sources: list[Iterator[list[Row]]]) -> Iterator[tuple[bytes, list[bytes]]]:

@@ -48,6 +48,25 @@ def check_stored_elsewhere(config: ClusterConfig, leaving: Collection[str]) -> N
             )
 
 
+def check_brings_no_drop(statuses: Statuses, added: str) -> None:
+    """Check that a data center has dropped no bucket while it was outside the cluster: all others would follow.
+
+    Raises:
+        InvalidRequest: it has.
+    """
+    own: list[tuple[str, int]] = []
+    others: list[tuple[str, int]] = []
+    for _, _, node in answering(statuses):
+        (own if node["datacenter"] == added else others).extend(node.get("bucket_generations", {}).items())
+    known = dict(sorted(others))
+    for name, generation in sorted(own):
+        if generation > known.get(name, 0):
+            raise InvalidRequest(
+                f"{added} has dropped bucket {name!r} on its own, so adding it would delete that bucket everywhere. "
+                "Stop its nodes and NATS server, then restart them with empty directories"
+            )
+
+
 def pending_in(statuses: Statuses, name: str) -> list[str]:
     """Return what the last change of a bucket waits for, according to all nodes that answer."""
     found = [node.get("buckets", {}).get(name, {}) for _, _, node in answering(statuses)]

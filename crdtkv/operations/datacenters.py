@@ -14,7 +14,7 @@ from crdtkv.admin.findings import Statuses, answering
 from crdtkv.config.model import ClusterConfig
 from crdtkv.config.selection import only
 from crdtkv.errors import CrdtkvError, InvalidRequest, NoNodeReachable
-from crdtkv.operations.buckets import check_stored_elsewhere
+from crdtkv.operations.buckets import check_brings_no_drop, check_stored_elsewhere
 from crdtkv.operations.lag import comparisons_left, lag_rows
 from crdtkv.operations.survey import (
     FOLLOWED_WITHIN_S,
@@ -54,6 +54,8 @@ def add(config: ClusterConfig, name: str, wait_s: float, progress: Progress) -> 
             f"{name} was removed and its nodes hold stale data, so deleted keys would come back. Stop its nodes and "
             "NATS server, then restart them with empty directories"
         )
+    if changing.is_unknown():
+        check_brings_no_drop(changing.statuses, name)
     if not changing.is_known_everywhere():
         progress.step(f"adding {name} to {', '.join(changing.others)}")
         changing.fill()

@@ -22,13 +22,14 @@ from crdtkv.node.kernel.stats import Stats
 from crdtkv.security.certificates import ACCESS, Certificates
 from crdtkv.security.gate import Gate
 from crdtkv.security.principal import NODE, Principal
+from crdtkv.wire.bucket_messages import BucketRequest
 from crdtkv.wire.client_messages import BackupRequest, DatacenterRequest, RepairRequest, RingRequest, UpgradeRequest
 from crdtkv.wire.messages import Message
 
 LOOK_EVERY_S = 2.0
 #: How long before its end a certificate is reported.
 EXPIRES_SOON_S = 14 * 86_400
-_CHANGES = (DatacenterRequest, RepairRequest, RingRequest, UpgradeRequest, BackupRequest)
+_CHANGES = (DatacenterRequest, RepairRequest, RingRequest, UpgradeRequest, BackupRequest, BucketRequest)
 
 log = logging.getLogger("crdtkv.node")
 audit = logging.getLogger("crdtkv.audit")

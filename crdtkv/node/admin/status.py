@@ -78,6 +78,7 @@ def status_of(parts: Parts, config: ClusterConfig, requests_waiting: int, starte
             [config.description_of(peer, datacenter) for peer in config.peers_of(datacenter)],
         ),
         "buckets": bucket_descriptions(parts),
+        "bucket_generations": {name.decode(): generation for name, generation in cluster.generations.items()},
         "datacenters": [*cluster.peers],
         "unreached_datacenters": parts.bus.unreached,
         "removed_datacenters": [*cluster.ring.topology.removed],
