@@ -30,7 +30,7 @@ def prune(
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only name the backups that would be deleted.")] = False,
     json_output: Json = False,
 ) -> None:
-    """Delete old backups from a destination, and the files that no backup needs.
+    """Delete old backups and unused files from a destination.
 
     A backup stays if either option keeps it. Without options, all backups stay. Safe while backups are running.
     """

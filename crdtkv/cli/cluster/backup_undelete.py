@@ -45,7 +45,7 @@ def undelete(
     allow_incomplete: AllowIncomplete = False,
     cache: Cache = None,
 ) -> None:
-    """Bring deleted keys back from a backup, with their types and expiries.
+    """Bring deleted keys back from a backup.
 
     Shows what would be written, then asks for confirmation. Run it again to resume.
     """

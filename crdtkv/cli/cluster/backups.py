@@ -75,7 +75,7 @@ def create(
     wait: Annotated[int, typer.Option(min=0, help="Seconds that an upload waits for a node that is down.")] = 60,
     allow_incomplete: AllowIncomplete = False,
 ) -> None:
-    """Back up a running cluster, to a destination or to the nodes' own disks.
+    """Back up a running cluster, to a destination or its own disks.
 
     One data center (--dc) is enough if it stores every bucket. With --to, only files that the destination lacks are
     uploaded. If the command fails or is interrupted, run it again to resume.
