@@ -76,7 +76,7 @@ async def test_the_status_page_tells_what_the_client_is_told(cluster: LocalClust
     shown = json.loads(body)
     told = (await eu.status())["eu-1"]
     assert told is not None
-    assert set(shown) - {"figures"} == set(told)
+    assert set(shown) == set(told)
     for name in ("node", "datacenter", "actor", "epoch", "peers_up", "bus_up", "disk_space", "comparing_elsewhere"):
         assert shown[name] == told[name]
     assert shown["peers_up"] == ["eu-2", "eu-3"]
