@@ -122,6 +122,8 @@ class StepInvariants(Monitor):
             return
         for identity, entry in entries:
             self._world.count("applied_entries_checked")
+            if self._collecting.is_gone(identity, parse(entry)):
+                continue  # a replica does not store a tombstone again that it has just collected
             if not self._homes.majority_has(
                 node.place.datacenter, rows.data_row(storage_key_of(identity)), parse(entry)
             ):
