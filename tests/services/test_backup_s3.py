@@ -120,6 +120,7 @@ async def kill_the_command(cluster: LocalCluster, repository: Repository) -> Non
 
 
 async def kill_a_node(cluster: LocalCluster, repository: Repository) -> None:
+    before = repository.manifest("one").sizes
     running = await begin_slowly(cluster, 1, "two", "--keep", "1")
     running.send_signal(signal.SIGSTOP)  # so that it cannot finish first
     await cluster.nodes["eu-2"].kill()
@@ -128,8 +129,11 @@ async def kill_a_node(cluster: LocalCluster, repository: Repository) -> None:
     outcome = await ended(running)
     assert outcome.code == 0, outcome.err
     assert (outcome.json["missing_nodes"], outcome.json["deleted"]) == ([], ["one"])
-    assert 6_000_000 < outcome.json["uploaded_bytes"] < outcome.json["bytes"] - 6_000_000
-    assert await files_in(repository) == repository.manifest("two").sizes.keys()
+    # Replicas may have identical blob files, which are stored once.
+    sizes = repository.manifest("two").sizes
+    new_bytes = sum(size for file, size in sizes.items() if file not in before)
+    assert 2_000_000 < outcome.json["uploaded_bytes"] == new_bytes < sum(sizes.values()) - 2_000_000
+    assert await files_in(repository) == sizes.keys()
 
 
 async def kill_the_server(cluster: LocalCluster, repository: Repository, server: SeaweedFs) -> None:

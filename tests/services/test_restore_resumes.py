@@ -1,7 +1,6 @@
 """`crdtkv backup restore` continues where it was interrupted."""
 
 import asyncio
-from functools import partial
 from pathlib import Path
 
 import pytest
@@ -12,7 +11,7 @@ from crdtkv.backup import restoring
 from crdtkv.backup.pages import Page
 from crdtkv.cli.app import app
 from crdtkv.local.cluster import LocalCluster
-from tests.integration.program import run
+from tests.integration.program import Outcome, run, start
 from tests.services.test_backup import alone
 
 pytestmark = pytest.mark.asyncio
@@ -37,7 +36,12 @@ async def test_an_interrupted_restore_sends_only_the_rest(tmp_path: Path, monkey
     async with LocalCluster(alone(), tmp_path / "second") as second, crdtkv.connect(second.config) as kv:
         arguments = ["backup", "restore", copy["directory"], "--config", str(second.directory / "datacenters.yaml")]
         assert (await asyncio.to_thread(CliRunner().invoke, app, arguments)).exit_code
-        restore = partial(run, *arguments, "--json", cwd=second.directory)
+
+        async def restore() -> Outcome:  # not `run`, whose fork server has the environment of an earlier test
+            process = await start(*arguments, "--json", cwd=second.directory)
+            out, err = await process.communicate()
+            return Outcome(process.returncode, out.decode(), err.decode())
+
         resumed = await restore()
         assert "resuming an interrupted restore" in resumed.err
         assert (resumed.json["written"], resumed.json["unchanged"]) == (200 - len(sent), 1)
