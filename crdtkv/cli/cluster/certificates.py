@@ -157,7 +157,7 @@ def provision(
     config: ConfigFile = CONFIG,
     directory: Directory = None,
 ) -> None:
-    """Create or renew certificates, and write the NATS user lists.
+    """Create or renew certificates and NATS user lists.
 
     Add `include nats.DC.conf` to each NATS server's configuration (`include nats-users.conf` with --bundles). After
     adding nodes or operators, run this command again and reload the servers (nats-server --signal reload=PID).
