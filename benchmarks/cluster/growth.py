@@ -5,7 +5,7 @@ are killed and restarted before anything is read. Restart CPU is the total of al
 ready. Write amplification counts the bytes that one node sends to the disk, log included, per byte of value (Linux
 only). The operating system's page cache stays warm.
 
-Run: python benchmarks growth [--keys 20000 200000 2000000] [--value-bytes 1000] [--memory-mib 320] [--plot FILE.svg]
+Run: python benchmarks growth [--keys 20000 200000 2000000] [--value-bytes 1000] [--memory-mib 412] [--plot FILE.svg]
 """
 
 import argparse
@@ -165,7 +165,7 @@ if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=(__doc__ or "").split("\n", 1)[0])
     parser.add_argument("--keys", type=int, nargs="+", default=[20_000, 200_000, 2_000_000])
     parser.add_argument("--value-bytes", type=int, default=1000)
-    parser.add_argument("--memory-mib", type=int, default=320)
+    parser.add_argument("--memory-mib", type=int, default=412)
     parser.add_argument("--plot", type=Path, metavar="FILE.svg")
     arguments = parser.parse_args()
     if min(arguments.keys) <= FEW or arguments.value_bytes < 1:

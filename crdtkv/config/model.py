@@ -110,9 +110,9 @@ class BucketConfig(Section):
 class StorageConfig(Section):
     """Memory and disk use of each node."""
 
-    memory_mib: int | None = Field(default=None, ge=192)
+    memory_mib: int | None = Field(default=None, ge=256)
     """Resident memory of a node, including the interpreter and RocksDB's indexes and filters. If set, it overrides the
-    next three settings, whose defaults need about 320."""
+    next three settings, whose defaults need about 400."""
     entry_cache_mib: int = Field(default=32, ge=0)
     """Size of the cache of decoded entries."""
     block_cache_mib: int = Field(default=64, ge=1)
@@ -125,12 +125,12 @@ class StorageConfig(Section):
 
     @property
     def sized(self) -> "StorageConfig":
-        """These settings with `memory_mib` divided among the caches and two memtables, less a reserve."""
+        """These settings with `memory_mib` divided among the caches and three memtables, less a reserve."""
         if self.memory_mib is None:
             return self
-        eighth = (self.memory_mib - 96) // 8  # an idle node takes about 96 MiB
-        memtable = min(eighth, 128)  # a start replays the log of the last memtable
-        sizes = {"entry_cache_mib": eighth, "block_cache_mib": 5 * eighth - 2 * memtable, "write_buffer_mib": memtable}
+        ninth = (self.memory_mib - 160) // 9  # a busy node takes about 160 MiB without them
+        memtable = min(ninth, 128)  # a start replays the log of the last memtable
+        sizes = {"entry_cache_mib": ninth, "block_cache_mib": 6 * ninth - 3 * memtable, "write_buffer_mib": memtable}
         return self.model_copy(update=sizes)
 
 

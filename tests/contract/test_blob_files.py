@@ -96,7 +96,7 @@ def disk_at(db, **settings):
     return NodeDisk(db.parent, StorageConfig(**settings), Owner("test", "eu", "eu-1"))
 
 
-@pytest.mark.parametrize(("memory_mib", "cache_mib", "memtable_mib"), [(256, 60, 20), (8096, 4744, 128)])
+@pytest.mark.parametrize(("memory_mib", "cache_mib", "memtable_mib"), [(412, 84, 28), (9160, 5616, 128)])
 def test_one_setting_sizes_the_caches_and_covers_indexes_and_filters(db, memory_mib, cache_mib, memtable_mib):
     asyncio.run(disk_at(db, memory_mib=memory_mib).close(is_sound=True))
     log = (db / "LOG").read_text()
