@@ -306,9 +306,7 @@ def assemble(  # noqa: PLR0915
             cluster.ttls_ms,
         ),
         conditional=conditional,
-        conditional_requests=ConditionalRequests(
-            kernel, placing, local, remote_forwarding, proposer, lambda bucket: cluster.buckets[bucket]
-        ),
+        conditional_requests=ConditionalRequests(kernel, placing, local, remote_forwarding, proposer),
         handover=Handover(kernel, acceptor),
         hot_keys=HotKeys(kernel.step, keys),
         geo=geo,

@@ -13,6 +13,7 @@ from itertools import groupby
 from typing import NamedTuple, cast
 
 from crdtkv.config.access import AccessConfig
+from crdtkv.crdt.deadlines import SET_EXPIRY
 from crdtkv.crdt.guards import is_guard
 from crdtkv.errors import CrdtkvError, Forbidden, InsufficientRights, Overloaded, ProtocolError
 from crdtkv.ids import printable
@@ -208,6 +209,6 @@ class Gate:
 
 def _is_touch(request: MutateRequest) -> bool:
     """Return whether the result of a write only says whether it took effect."""
-    if request.operation == "set_expiry":
+    if request.operation == SET_EXPIRY:
         return True
     return request.operation == "touch" and request.identity.split(b"\0", 2)[1] == b"lww"

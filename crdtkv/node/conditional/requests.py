@@ -8,7 +8,6 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from crdtkv.config.model import BucketConfig
 from crdtkv.errors import CrdtkvError, InsufficientStorage, InvalidRequest, Unavailable, WriteTimeout
 from crdtkv.node.conditional.line import Claim
 from crdtkv.node.conditional.proposer import Proposer
@@ -36,7 +35,7 @@ _KINDS: Final = {GET: "get", PUT: "put_if", DELETE: "delete_if"}
 
 
 class ConditionalRequests:
-    """The conditional writes that arrive at one node; `bucket_named` returns the options of a declared bucket."""
+    """The conditional writes that arrive at one node."""
 
     def __init__(
         self,
@@ -45,7 +44,6 @@ class ConditionalRequests:
         local: LocalCopy,
         remote: RemoteForwarding,
         proposer: Proposer,
-        bucket_named: Callable[[str], BucketConfig],
     ) -> None:
         self._kernel = kernel
         self._cluster = kernel.cluster
@@ -54,7 +52,6 @@ class ConditionalRequests:
         self._local = local
         self._remote = remote
         self._proposer = proposer
-        self._bucket_named = bucket_named
         #: By node: when it last answered a forwarded request, monotonic.
         self._heard_s: dict[str, float] = {}
 
@@ -92,7 +89,7 @@ class ConditionalRequests:
     def _place(self, requester: Requester, request: ConditionalRequest, key: PlacedKey) -> None:
         cluster, peer = self._cluster, requester.peer
         name = key.identity.partition(b"\0")[0].decode()
-        bucket = self._bucket_named(name)
+        bucket = cluster.buckets[name]
         deadline_s = deadline_of(requester, request.timeout_ms)
         decider = bucket.conditional_datacenter
         if decider is not None and decider != cluster.datacenter:

@@ -17,7 +17,7 @@ from crdtkv.causality.context import CausalContext, from_client
 from crdtkv.causality.hybrid_clock import surely_before
 from crdtkv.crdt.bounded_counter import BoundedCounter
 from crdtkv.crdt.causal import Event
-from crdtkv.crdt.deadlines import COVER
+from crdtkv.crdt.deadlines import COVER, SET_EXPIRY
 from crdtkv.crdt.deltas import REPLACED_WHOLE
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.guards import is_guard
@@ -404,5 +404,5 @@ class MutationFlow:
 
 def _supersedes_before(mutation: Mutation, event: Event) -> int:
     """Return the timestamp below which a blind write replaces versions at other replicas; 0 for any other write."""
-    is_blind = mutation.seen is None and mutation.request.operation != "set_expiry"  # that one replaces no value
+    is_blind = mutation.seen is None and mutation.request.operation != SET_EXPIRY  # that one replaces no value
     return surely_before(event.timestamp) if is_blind else 0
