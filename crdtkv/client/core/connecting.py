@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from crdtkv.client.core.calls import Call
+from crdtkv.client.core.datacenter import has_node_at
 from crdtkv.client.core.failover import Failover
 from crdtkv.client.core.node_link import NodeLink
 from crdtkv.client.core.parts import ClientParts
@@ -73,7 +74,8 @@ class Connect(Call):
         if reply is None:
             self._met.discard(name)
         else:
-            rank = self._policy.rank(name, link.address == tuple(self._addresses[0]))
+            first = self._contacts[0].address
+            rank = self._policy.rank(name, link.address == first or has_node_at(reply, [first]))
             if rank is not None:
                 self.parts.routing.add(name, rank, reply)
         self._settled(link)

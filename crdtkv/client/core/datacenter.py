@@ -146,6 +146,11 @@ class DatacenterView:
         return contact.server is not None and contact.server.datacenter == self.name
 
 
+def has_node_at(reply: TopologyReply, addresses: Sequence[tuple[str, int]]) -> bool:
+    """Return whether the described data center has a node at one of these addresses."""
+    return any((node.host, node.port) in addresses for node in Topology.from_json(reply.document).nodes)
+
+
 def _version_in(reply: TopologyReply, name: str) -> int:
     for item in reply.elsewhere or []:
         match item:

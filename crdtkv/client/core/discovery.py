@@ -11,7 +11,7 @@ name or load balancer leads to the nodes even after all of them have moved.
 from collections.abc import Sequence
 from typing import Any
 
-from crdtkv.client.core.datacenter import DatacenterView
+from crdtkv.client.core.datacenter import DatacenterView, has_node_at
 from crdtkv.client.core.failover import Failover
 from crdtkv.client.core.node_link import NodeLink
 from crdtkv.client.core.routing import TOPOLOGY_TIMEOUT_S, Routing
@@ -63,8 +63,7 @@ class Discovery:
         """Return whether a data center is known to be the client's home, although the first address may be down."""
         if view.rank == 0 or view.name == self.policy.home:
             return True
-        has_first_address = any(link.address in self._seeds[:1] for link in view.links.values())
-        return self.policy.home is None and (has_first_address or len(view.datacenters) <= 1)
+        return self.policy.home is None and len(view.datacenters) <= 1
 
     def linked(self, link: NodeLink) -> None:
         """Ask a node at a dialed address for the topology of its data center; called when a link opens or closes."""
@@ -87,8 +86,10 @@ class Discovery:
     def described(self, link: NodeLink, name: str, reply: TopologyReply | None) -> None:
         """Handle a node's description of its data center, None if it did not answer: it is asked again when linked."""
         self._asked.discard(name)
-        rank = self._rank(link)
-        if reply is None or rank is None or self._is_known(name):
+        if reply is None or self._is_known(name):
+            return
+        rank = self.policy.rank(name, link.address in self._seeds[:1] or has_node_at(reply, self._seeds[:1]))
+        if rank is None:
             return
         self._lend(self._routing.add(name, rank, reply), link)
         for other in [other for other in self._contacts.values() if other.server is not None]:

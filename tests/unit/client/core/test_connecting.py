@@ -1,5 +1,6 @@
 """`Connect`: the nodes that it asks, and how long it waits for the preferred data center."""
 
+from dataclasses import replace
 from random import Random
 
 from crdtkv import InvalidRequest, NoNodeReachable, ProtocolError
@@ -36,11 +37,12 @@ class Meeting:
     def greet(self, address: str) -> None:
         self.stage.step(LinkUp(self.contact(address), Hello("shop", address[:2], "node", address)))
 
-    def tell(self, address: str) -> None:
-        """Answer the topology request to an address."""
+    def tell(self, address: str, port: int = 1) -> None:
+        """Answer the topology request to an address, with nodes that listen on `port`."""
         (request,) = self.stage.sent.pop(address)
         assert isinstance(request, TopologyRequest)
         ring = topology(address[:2])
+        ring = replace(ring, nodes=tuple(replace(node, port=port) for node in ring.nodes))
         self.stage.receive(self.contact(address), topology_reply(ring, request.id))
 
     @property
@@ -119,3 +121,11 @@ def test_the_error_for_an_unknown_data_center_names_the_known_ones() -> None:
     error = meeting.stage.ended[meeting.call]
     assert isinstance(error, InvalidRequest)
     assert "one of eu, us" in str(error)
+
+
+def test_the_data_center_of_the_first_address_is_home_whichever_of_its_nodes_answers_first() -> None:
+    meeting = Meeting("eu-1", "eu-2", "us-1")
+    for address in ("us-1", "eu-2"):
+        meeting.greet(address)
+        meeting.tell(address, port=7401)
+    assert [(view.name, view.rank) for view in meeting.stage.core.routing.views] == [("eu", 0), ("us", 1)]
