@@ -3,7 +3,7 @@
 The types know nothing of time. Here an operation is applied to the state without its expired values, and its delta gets
 the expiries of what it writes (`expiries`) and its effect on the deadline of the key (`deadlines`):
 
-- A write to a live key keeps the deadline, which then covers it. A put replaces the value together with its deadline.
+- A write to a live key keeps the deadline, and inherits it. A put replaces the value together with its deadline.
 - A write that finds the key empty, or leaves it empty, removes the deadline.
 - The first write after the deadline also removes all that has expired, so the key starts empty.
 - An operation that finds nothing to renew changes nothing, so it cannot undo a concurrent renewal.
@@ -25,9 +25,10 @@ from crdtkv.crdt.deadlines import (
     Deadline,
     Deadlines,
     covered_by,
-    covering,
     deadline_of,
+    inherited,
     joined_deadlines,
+    set_ones,
 )
 from crdtkv.crdt.expiries import NEVER, Expiries, expired_by, expiries_of, joined_expiries, with_deadline
 from crdtkv.crdt.map import Map
@@ -70,9 +71,11 @@ class Timed:
         return deadline is not None and deadline <= now
 
     def needs_cover(self, now: HybridTimestamp) -> bool:
-        """Return whether a deadline that has not passed lacks a concurrent write, or has lost its value to a delete."""
+        """Return whether a deadline that has not passed lacks a concurrent write, or the key was emptied meanwhile."""
         if self.is_past(now):
             return False
+        if not set_ones(self.deadlines):
+            return True
         if self.state.is_empty and self.visible(now).is_empty:  # a removal that has expired hides nothing
             return True
         if self.state.type_tag in REPLACED_WHOLE or deadline_of(self.deadlines) is None:
@@ -120,8 +123,7 @@ def delta_of(stored: Timed, operation: Operation) -> Timed:
         return delta
     before = stored.visible(operation.now)
     lives = not before.is_empty and not before.merge(stored.context, delta.state, delta.context).is_empty
-    kept = covering(stored.deadlines, stored.context.merge(delta.context)) if lives else NO_DEADLINES
-    return _replacing(stored, delta, kept)
+    return _inheriting(stored, delta, operation.event.dot) if lives else _without_deadlines(stored, delta)
 
 
 def _renewal(stored: Timed, operation: Operation) -> Timed:
@@ -135,9 +137,9 @@ def _renewal(stored: Timed, operation: Operation) -> Timed:
     is_empty = stored.visible(now).is_empty
     if operation.name == COVER and not stored.is_past(now):
         if is_empty:
-            return _replacing(stored, nothing, NO_DEADLINES)
+            return _without_deadlines(stored, nothing)
         if stored.state.type_tag not in REPLACED_WHOLE:
-            return _replacing(stored, nothing, covering(stored.deadlines, context))
+            return _inheriting(stored, nothing, dot)
     if is_empty or operation.name == COVER:
         return nothing
     deadlines = {dot: Deadline(operation.expires_at or FOREVER, context)}
@@ -159,8 +161,22 @@ def _nothing(stored: Timed, dot: Dot) -> Timed:
 
 
 def _replacing(stored: Timed, delta: Timed, deadlines: Deadlines) -> Timed:
-    """Return a delta that also replaces the stored deadlines."""
-    return Timed(delta.state, delta.context.merge(CausalContext(cloud=stored.deadlines)), delta.expiries, deadlines)
+    """Return a delta that also replaces the stored deadlines, by some that cover the inherited ones."""
+    replaced = CausalContext(cloud=set_ones(stored.deadlines))
+    return Timed(delta.state, delta.context.merge(replaced), delta.expiries, deadlines)
+
+
+def _inheriting(stored: Timed, delta: Timed, dot: Dot) -> Timed:
+    """Return the delta of the operation `dot` on a live key, with the key's deadline."""
+    if not set_ones(stored.deadlines):  # a concurrent operation has emptied the key, which then starts without one
+        return _without_deadlines(stored, delta)
+    return _replacing(stored, delta, inherited(stored.deadlines, dot, stored.context.merge(delta.context)))
+
+
+def _without_deadlines(stored: Timed, delta: Timed) -> Timed:
+    """Return the whole entry after a delta, without deadlines; a part could not remove the inherited ones."""
+    whole = stored.merge(delta)
+    return Timed(whole.state, whole.context, whole.expiries, NO_DEADLINES)
 
 
 def _restarted(stored: Timed, now: HybridTimestamp) -> Timed:

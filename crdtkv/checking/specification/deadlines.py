@@ -2,7 +2,10 @@
 
 A `set_expiry` that finds a value sets a deadline. The deadline *stands* until an operation that has seen it replaces
 it, puts a value, finds the key expired or empty, or leaves it empty. The latest of the standing deadlines counts. It
-ends the writes that a node held together with a standing deadline while the key was live.
+ends the writes that its operation held.
+
+An operation that keeps a standing deadline is its *heir*, until another one has seen it. The deadline also ends what an
+heir held, unless that heir inherited a later one. If no deadline stands, the latest that an heir inherited counts.
 """
 
 from collections.abc import Callable, Mapping
@@ -18,6 +21,7 @@ class _Standing(NamedTuple):
     covered: Dots
     restarts: list[Operation]
     renewals: list[Operation]
+    is_set: bool
 
 
 class Deadlines:
@@ -64,14 +68,22 @@ class Deadlines:
             acting = [one for one in seen if self._acts(one)]
             renewals = [one for one in acting if one.name == SET_EXPIRY]
             standing = [one for one in renewals if not any(self._removes(other, one) for other in acting)]
-            times = [one.expires_at for one in standing]
+            replaced = frozenset[Dot]().union(*(one.held for one in acting))
+            heirs = {
+                one.dot: self._after(one.held).at for one in acting if one.dot not in replaced and self._is_heir(one)
+            }
+            times = [one.expires_at for one in standing] or [*heirs.values()]
             at = None if None in times else max(filter(None, times), default=None)
-            covering = [one for one in acting if any(deadline.dot in one.held for deadline in standing)]
-            holders = standing if self._is_replaced_whole else standing + covering
+            holders = standing + [self._operations[dot] for dot, its in heirs.items() if at and its and its <= at]
             covered = frozenset(one.dot for one in holders).union(*(one.held for one in holders))
             restarts = [one for one in acting if self._is_past(one.held, one.moment)]
-            self._standing[dots] = _Standing(at, covered, restarts, renewals)
+            self._standing[dots] = _Standing(at, covered, restarts, renewals, bool(standing))
         return self._standing[dots]
+
+    def _is_heir(self, one: Operation) -> bool:
+        if self._is_replaced_whole or one.name == SET_EXPIRY or not self._after(one.held).is_set:
+            return False
+        return not self._is_past(one.held, one.moment) and self._finds_value(one) and self._leaves_value(one)
 
     def _is_past(self, dots: Dots, now: int) -> bool:
         at = self._after(dots).at

@@ -31,8 +31,8 @@ every_type = pytest.mark.parametrize("type_tag", WRITES)
 class Key:
     """One key on three nodes."""
 
-    def __init__(self, type_tag="set"):
-        self.cluster = Cluster(config(3))
+    def __init__(self, type_tag="set", **sections):
+        self.cluster = Cluster(config(3, **sections))
         self.identity = identity_of("default", type_tag, "k")
 
     def do(self, *call, at="eu-1", ttl_s=0, missed_by=()):
@@ -127,6 +127,16 @@ def test_the_write_of_a_node_that_missed_the_expiry_ends_with_the_key_only_if_it
     key.do("add", b"b", at="eu-3")
     key.wait(1)
     assert key.read() == left
+
+
+def test_a_concurrent_write_ends_with_a_key_that_a_merge_has_made_too_large():
+    key = Key(limits={"entry_kib": 64})
+    key.do("add", b"a" * 50_000, missed_by=("eu-2", "eu-3"))
+    key.expire(10, missed_by=("eu-2", "eu-3"))
+    key.do("add", b"b" * 50_000, at="eu-2", missed_by=("eu-1", "eu-3"))
+    assert len(key.read()) == 2
+    key.wait(10)
+    assert key.read() == []
 
 
 def test_a_node_that_missed_a_renewal_does_not_empty_the_key():

@@ -6,6 +6,7 @@ from crdtkv.config.model import CollectionConfig
 from crdtkv.ids import identity_of
 from crdtkv.node.kernel.events import Received
 from crdtkv.ring.token import storage_key_of
+from crdtkv.sim.world.shown import values_of
 from crdtkv.wire.client_messages import MutateReply, MutateRequest
 
 from .several_nodes import CLIENT, Cluster, config
@@ -56,26 +57,51 @@ def test_only_the_first_increment_after_an_expiry_reads_a_quorum():
     assert not [message for _, _, message in key.cluster.sent if "Read" in type(message).__name__]
 
 
-def test_the_early_removal_of_a_value_waits_for_other_data_centers():
-    world, key = World(), identity_of("default", "register", "session")
+class FarKey:
+    """One key in two data centers."""
 
-    def do(at, operation, arguments, ttl_ms):
-        outcome = world.expect(len(world.outcomes) + 1)
-        request = MutateRequest(len(world.outcomes), key, operation, arguments, None, 0, "LOCAL_ALL", 1000, ttl_ms)
+    def __init__(self, type_tag, **options):
+        self.world, self.identity = World(**options), identity_of("default", type_tag, "session")
+
+    def do(self, at, operation, *arguments, ttl_ms=0):
+        world = self.world
+        outcome = world.expect(number := len(world.outcomes) + 1)
+        request = MutateRequest(number, self.identity, operation, [*arguments], None, 0, "LOCAL_ALL", 1000, ttl_ms)
         world.step(at, Received(CLIENT, 0, [request]))
         world.settle(0.5)
         assert isinstance(outcome.answer, MutateReply)
 
-    def pass_time(seconds):
+    def pass_time(self, seconds):
         for _ in range(seconds):
-            world.wait(1)
-            world.flow()
+            self.world.wait(1)
+            self.world.flow()
 
-    do("eu-1", "put", [VALUE], 2000)
-    world.is_cut = True
-    do("us-1", "set_expiry", [], 0)
-    pass_time(15)
-    world.is_cut = False
-    pass_time(3)
-    kept = [core.parts.replica.entries.get(storage_key_of(key)) for core in world.cores.values()]
-    assert [entry is not None and not entry.is_tombstone for entry in kept] == 6 * [True]
+    def shown(self):
+        """Return what readers see at each node."""
+        replicas = [core.parts.replica for core in self.world.cores.values()]
+        states = [one.entries.get(storage_key_of(self.identity)).state_at(one.expiry_now) for one in replicas]
+        return [values_of(state) for state in states]
+
+
+def test_the_early_removal_of_a_value_waits_for_other_data_centers():
+    key = FarKey("register")
+    key.do("eu-1", "put", VALUE, ttl_ms=2000)
+    key.world.is_cut = True
+    key.do("us-1", "set_expiry")
+    key.pass_time(15)
+    key.world.is_cut = False
+    key.pass_time(3)
+    assert key.shown() == 6 * [[VALUE]]
+
+
+def test_a_write_that_has_expired_in_one_data_center_does_not_return_in_the_other():
+    key = FarKey("set")
+    key.do("eu-1", "add", b"first")
+    key.do("eu-1", "set_expiry", ttl_ms=3000)
+    key.world.is_cut = True
+    key.do("us-1", "add", b"before")
+    key.pass_time(3)
+    key.do("eu-1", "add", b"after")
+    key.world.is_cut = False
+    key.pass_time(3)
+    assert key.shown() == 6 * [[b"after"]]
