@@ -2,9 +2,6 @@
 
 Names keep changing, so whatever a dead key or member leaves behind adds up. Each kind of work is a function of its own
 step number, and may be repeated after an error.
-
-By design, a removed member leaves a trace in its entry if it was ever incremented, or belongs to an `rwset`. Such
-members come from a fixed range, except in one board that shows the growth (`GROWING`).
 """
 
 import asyncio
@@ -75,27 +72,23 @@ async def online(kv: Client, step: int) -> None:
 
 async def blocked(kv: Client, step: int) -> None:
     members, turn = kv.rwset(f"blocked:{step % KEYS}"), step // KEYS
-    await members.add(_reused(turn))
-    await members.remove(_reused(turn - MEMBERS))
+    await members.add(_member(turn))
+    await members.remove(_member(turn - MEMBERS))
 
 
 async def document(kv: Client, step: int) -> None:
     turn = step // KEYS
     await kv.map(f"document:{step % KEYS}").update(
         put={_member(turn): step},
-        increment={_reused(turn): 1, "edits": 1},
-        delete=[_member(turn - MEMBERS), _reused(turn - MEMBERS)],
+        increment={_member(turn): 1, "edits": 1},
+        delete=[_member(turn - MEMBERS)],
     )
 
 
 async def scores(kv: Client, step: int) -> None:
     board, turn = kv.board(f"scores:{step % KEYS}"), step // KEYS
-    name = _member if turn % 2 else _reused
-    await (board.set(name(turn), step) if turn % 2 else board.increment(name(turn), 5))
-    await board.remove(name(turn - MEMBERS))
-    if step % KEYS == 0:
-        await kv.board("growing:0").increment(_member(turn))
-        await kv.board("growing:0").remove(_member(turn - MEMBERS))
+    await (board.set(_member(turn), step) if turn % 3 == 0 else board.increment(_member(turn), 5))
+    await board.remove(_member(turn - MEMBERS))
 
 
 async def switch(kv: Client, step: int) -> None:
@@ -121,7 +114,6 @@ MIX: list[Callable[[Client, int], Awaitable[None]]] = [
     *(session, job, read, rate_limit, page, profile, visits, session, job, read, stock),
     *(cart, online, read, blocked, document, session, job, read, scores, switch, statistics, read),
 ]
-GROWING = "board of ever new, incremented members"
 #: The entries whose size is measured, by type.
 MEASURED = {
     label: [identity_of("default", type_tag, f"{name}:{number}") for number in range(KEYS)]
@@ -130,17 +122,13 @@ MEASURED = {
         *(("bcounter", "bcounter", "stock"), ("set", "set", "cart"), ("expiring set", "set", "online")),
         *(("rwset", "rwset", "blocked"), ("map", "map", "document"), ("board", "board", "scores")),
         *(("flag", "flag", "switch"), ("dwflag", "dwflag", "switch"), ("maxreg", "maxreg", "statistics")),
-        *(("hll", "hll", "statistics"), (GROWING, "board", "growing")),
+        ("hll", "hll", "statistics"),
     )
 }
 
 
 def _member(number: int) -> str:
     return f"{number:08}"
-
-
-def _reused(number: int) -> str:
-    return f"reused-{number % (2 * MEMBERS):02}"
 
 
 class Workload:

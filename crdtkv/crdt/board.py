@@ -4,7 +4,7 @@ A member's score is the last score that was set, plus all increments that no lat
 from all nodes add up; of concurrent sets the one with the highest timestamp counts; an increment that is concurrent
 with a set is added to it; and a member that is removed at one node and scored concurrently at another stays, with
 exactly the concurrent scores. Scores that were set are stored under dots, increments in `slots`, which stay, invisible,
-when a member is removed.
+when a member is removed, until they are pruned (`traces`).
 
 Members of equal score are ordered by their encoding. A delta holds the members of the call.
 """
@@ -135,7 +135,8 @@ class Board(Parts[bytes, Score]):
 
         def join(_: bytes, mine_here: Score | None, theirs_here: Score | None) -> Score | None:
             one, another = mine_here or _NO_SCORE, theirs_here or _NO_SCORE
-            score = Score(survivors(one.sets, mine, another.sets, theirs), merged(one.slots, another.slots))
+            slots = merged(one.slots, mine, another.slots, theirs)
+            score = Score(survivors(one.sets, mine, another.sets, theirs), slots)
             return None if score == _NO_SCORE else score
 
         return self._joined(mine, other, theirs, Score.dots, join)

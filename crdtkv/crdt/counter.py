@@ -73,7 +73,7 @@ class Counter:
 
     def merge(self, mine: CausalContext, other: Self, theirs: CausalContext) -> Self:
         """Take the newer of each half of each slot."""
-        return type(self)(merged(self.slots, other.slots))
+        return type(self)(merged(self.slots, mine, other.slots, theirs))
 
     def carried_dots(self, operation: str, arguments: list[object], actor: Actor) -> Iterable[Dot]:
         """Return the dot of the actor's slot for an increment, whose total includes the earlier ones."""

@@ -37,6 +37,14 @@ from crdtkv.errors import InvalidRequest
 
 #: The types whose writes replace the whole value, and with it the deadline.
 REPLACED_WHOLE: Final = frozenset(("register", "lww"))
+#: Removes the dots of its context, which are `traces`.
+PRUNE: Final = "prune"
+#: Removes the values of a key that has expired altogether. Unlike a delete, it wins against no concurrent write.
+CLEAR: Final = "clear"
+#: The operations that only nodes make.
+OF_NODES: Final = frozenset((COVER, PRUNE, CLEAR))
+#: The operations that no type knows.
+OF_ENTRIES: Final = OF_NODES | {SET_EXPIRY}
 
 
 class Timed:
@@ -110,8 +118,14 @@ def delta_of(stored: Timed, operation: Operation) -> Timed:
     """Return the delta of an operation. Raises the errors of `Entry.delta`."""
     if operation.name in (SET_EXPIRY, COVER):
         return _renewal(stored, operation)
-    if not stored.deadlines:
-        return _write(stored, operation)
+    if operation.name == PRUNE:
+        return _pruned(stored, operation)
+    if operation.name == CLEAR:
+        return _cleared(stored, operation)
+    return _write_under_deadline(stored, operation) if stored.deadlines else _write(stored, operation)
+
+
+def _write_under_deadline(stored: Timed, operation: Operation) -> Timed:
     if operation.name == "touch" and stored.visible(operation.now).is_empty:
         _write(stored, operation)  # checks the arguments
         return _nothing(stored, operation.event.dot)
@@ -151,6 +165,22 @@ def _renewal(stored: Timed, operation: Operation) -> Timed:
     # Members and fields keep their own times to live. That of a single value is the expiry of its key, and is replaced.
     kept = {held: at for held, at in stored.expiries.items() if is_collection or at <= now}
     return Timed(stored.state, context, kept, deadlines)
+
+
+def _pruned(stored: Timed, operation: Operation) -> Timed:
+    """Return the whole entry without some dots. A part could remove an inherited deadline that has one of them."""
+    if operation.seen is None:
+        raise InvalidRequest(f"{PRUNE} takes a context")
+    state = stored.state.merge(stored.context, type(stored.state)(), operation.seen)
+    context = stored.context.with_dot(operation.event.dot)
+    return Timed(state, context, expiries_of(state, stored.expiries), stored.deadlines)
+
+
+def _cleared(stored: Timed, operation: Operation) -> Timed:
+    cleared = _restarted(stored, operation.now)
+    if not cleared.state.is_empty:
+        raise InvalidRequest(f"{CLEAR} applies to a key that has expired")
+    return Timed(cleared.state, stored.context.with_dot(operation.event.dot), cleared.expiries, NO_DEADLINES)
 
 
 def _nothing(stored: Timed, dot: Dot) -> Timed:

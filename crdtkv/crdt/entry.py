@@ -19,8 +19,8 @@ from crdtkv.causality.context import EMPTY, CausalContext
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import HybridTimestamp
 from crdtkv.crdt.causal import CausalState, Event
-from crdtkv.crdt.deadlines import COVER, NO_DEADLINES, SET_EXPIRY, Deadlines, covered_by, deadline_of
-from crdtkv.crdt.deltas import Operation, Timed, delta_of
+from crdtkv.crdt.deadlines import NO_DEADLINES, Deadlines, covered_by, deadline_of
+from crdtkv.crdt.deltas import OF_ENTRIES, Operation, Timed, delta_of
 from crdtkv.crdt.entry_format import BUNDLE, FORMAT, HEADS, check_head, may_expire, parsed
 from crdtkv.crdt.expiries import (
     NEVER,
@@ -229,7 +229,7 @@ class Entry:
             InvalidRequest: unknown operation or wrong argument.
             InsufficientRights: from a bounded counter.
         """
-        if self.own_expiries or self.deadlines or expires_at is not None or operation in (SET_EXPIRY, COVER):
+        if self.own_expiries or self.deadlines or expires_at is not None or operation in OF_ENTRIES:
             timed = Operation(operation, arguments, event, seen, expires_at, event.timestamp if now is None else now)
             return _entry_of(delta_of(self._timed, timed))
         delta = self.state.apply(self.context, operation, arguments, event, seen)

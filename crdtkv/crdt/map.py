@@ -10,8 +10,8 @@ A `batch` changes several fields of one map in one delta, so no reader sees some
 step has dots of its own and acts on the state before the batch: they merge as concurrent operations do.
 
 Counters and boards keep their slots after a reset, and a delete of an `lww` field is a write as well: such a field
-stays in the state, invisible, until the whole map is deleted and collected. These types take no context; deleting a map
-with a context removes such a field if it is unchanged since it was read, and keeps it otherwise.
+stays in the state, invisible, until it is pruned (`traces`) or the map is collected. These types take no context;
+deleting a map with a context removes such a field if it is unchanged since it was read, and keeps it otherwise.
 
 Source: Almeida, Shoker, Baquero (2018), section 7.4.4 (ORMap); Riak's map.
 """

@@ -1,9 +1,9 @@
 """`rwset`: a remove-wins set. An element that is added and removed concurrently is not a member.
 
 Each element has the dots of the adds and removes that nothing has superseded; both supersede all dots of the element
-that they have seen. An element is a member if there is an add among them and no remove. So a remove leaves its dot, as
-long as the key exists: that dot makes it win against adds that have not arrived yet. Deleting the whole key is no
-removal of each element: concurrent adds survive it, as with every type.
+that they have seen. An element is a member if there is an add among them and no remove. So a remove leaves its dot
+until it is pruned (`traces`): that dot makes it win against adds that have not arrived yet. Deleting the whole key is
+no removal of each element: concurrent adds survive it, as with every type.
 
 Source: Bieniusa et al., "An Optimized Conflict-free Replicated Set" (2012); AntidoteDB's `set_rw`.
 """

@@ -9,11 +9,13 @@ orders it.
 A reset does not set the total to 0. So an increment that was concurrent with it survives exactly: its total includes
 the reset amount, and the reset half contains that amount. This avoids the anomaly of counters embedded as
 add-and-remove dots, where a concurrent increment brings back what was reset (riak_dt's `emcntr`). The cost is a slot
-per node that ever counted, kept also after a reset.
+per node that counted, kept also after a reset, until that node prunes it (`traces`). A slot that one side of a merge
+lacks, although it has seen the slot's dot, was pruned.
 
 An actor that finds its whole slot reset restarts both halves at 0. Otherwise deleted increments would round later ones
 (1e17 + 1 - 1e17 is 0.0) and use up the range. The zero must outrank every earlier reset and be outranked by every later
-one, so it takes a dot of its own, just before that of the increment.
+one, so it takes a dot of its own, just before that of the increment. A new slot may follow a pruned one, so its reset
+half begins at the counter before its first increment; pruning took a dot, so that is above every earlier reset.
 
 Source: Shapiro et al. (2011), section 3.1.3; Almeida and Baquero, "Scalable Eventually Consistent Counters" (2019).
 """
@@ -22,7 +24,7 @@ import math
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
-from crdtkv.causality.context import MAX_COUNTER
+from crdtkv.causality.context import MAX_COUNTER, CausalContext
 from crdtkv.causality.dot import Dot
 from crdtkv.crdt.causal import is_counter
 from crdtkv.crdt.number import MAX_WHOLE, Number
@@ -59,11 +61,15 @@ def slot_dots(slots: Slots) -> list[Dot]:
     return [Dot(actor, slot.counter) for actor, slot in slots.items()]
 
 
-def merged(mine: Slots, theirs: Slots) -> dict[Actor, Slot]:
-    """Take the newer of each half of each slot."""
-    result = dict(mine)
+def merged(mine: Slots, my_context: CausalContext, theirs: Slots, their_context: CausalContext) -> dict[Actor, Slot]:
+    """Take the newer of each half of each slot; drop a slot that one side has pruned."""
+    result = {
+        actor: slot for actor, slot in mine.items() if actor in theirs or Dot(actor, slot.counter) not in their_context
+    }
     for actor, their_slot in theirs.items():
-        my_slot = result.get(actor, _NO_SLOT)
+        if actor not in mine and Dot(actor, their_slot.counter) in my_context:
+            continue
+        my_slot = mine.get(actor, _NO_SLOT)
         counter, total = max(my_slot[:2], their_slot[:2])
         reset_counter, reset_total = max(my_slot[2:], their_slot[2:])
         result[actor] = Slot(counter, total, reset_counter, reset_total)
@@ -76,8 +82,8 @@ def incremented(slots: Slots, dot: Dot, amount: Number) -> dict[Actor, Slot]:
     Raises:
         InvalidRequest: its total would be out of range.
     """
-    slot = slots.get(dot.actor, _NO_SLOT)
     counter = dot.counter
+    slot = slots.get(dot.actor) or Slot(0, 0, counter - 1, 0)
     if restarts(slots, dot.actor):
         slot = Slot(counter, 0, counter, 0)
         counter += 1

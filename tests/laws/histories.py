@@ -16,7 +16,9 @@ from crdtkv.causality.hybrid_clock import HybridClock, HybridTimestamp, from_wal
 from crdtkv.checking.specification.operation import SUPERSEDE, Operation
 from crdtkv.crdt.causal import Event
 from crdtkv.crdt.deadlines import COVER, SET_EXPIRY
+from crdtkv.crdt.deltas import CLEAR, PRUNE
 from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.traces import TRACED, lasting_removals, spent_slots
 from crdtkv.errors import InsufficientRights
 from crdtkv.ids import actor_name
 from tests.laws.specifications import TRIED, Call, Tried
@@ -109,6 +111,21 @@ class History:
         self._receive(replica, delta)
         if to is not None and to != at:
             self._take_blind_write(self.replicas[to], timestamp if seen is None else 0)
+
+    def free_space(self, at: int) -> None:
+        """Let a replica clear a map that has expired, or else prune all it can: removals too, however early."""
+        replica = self.replicas[at]
+        entry, dot = replica.entry, replica.next_dot()
+        now = replica.clock.tick(self.now_ms + replica.skew_ms, above=entry.state.newest())
+        traces = spent_slots(entry, dot.actor, now) + [one for dots in lasting_removals(entry) for one in dots]
+        clears = self.type_tag == "map" and 0 < (entry.expires_at or 0) <= now
+        if clears or traces:
+            name, seen = (CLEAR, None) if clears else (PRUNE, CausalContext(cloud=traces))
+            delta, held = entry.delta(name, [], Event(dot, now), seen), _dots(entry.context)
+            assert repr(delta.at(now).state) == repr(entry.at(now).state)
+            self._happened(delta, Operation(dot, now, name, (), held if clears else frozenset(traces), held))
+            self._sent(replica, delta, entry.context)
+            self._receive(replica, delta)
 
     def merge(self, at: int, other: int) -> None:
         """Let a replica merge all that another one holds."""
@@ -203,6 +220,8 @@ def _lived(type_tag: str, program: bytes, is_timed: bool, everything_expires: bo
             history.operate(at % REPLICAS, (name, ()), None, other // 4 % REPLICAS, choice % 8 or None)
         else:
             _live(history, choice % 16 if expires else None, act, at, other, choice)
+        if type_tag in TRACED and at // REPLICAS % 3 == 1:
+            history.free_space(at % REPLICAS)
     return history
 
 

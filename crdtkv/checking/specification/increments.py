@@ -39,7 +39,10 @@ def _by_actor(operations: Iterable[Operation]) -> dict[str, list[Operation]]:
 def _is_reset(one: Operation, here: list[Operation], view: View, concerns: Concerns, name: Any) -> bool:
     if any(other.name != "increment" and one.dot in other.seen for other in here):
         return True
-    clearing = [*(other for other in here if other.name == "increment"), *view.restarts]
+    increments = [other for other in here if other.name == "increment"]
+    # Pruning resets nothing but a slot that has expired.
+    prunes = [by for other in increments if other.dot[0] == one.dot[0] for by in view.prunes(other.dot)]
+    clearing = [*increments, *view.restarts, *prunes]
     return any(one.dot in by.held and _has_found_expired(one, by, view.everything, concerns, name) for by in clearing)
 
 

@@ -9,6 +9,8 @@ Dots = frozenset[Dot]
 SUPERSEDE = "supersede"
 #: The operations on the expiry of a whole key (`deadlines`); the second is a replica's own.
 SET_EXPIRY, COVER = "set_expiry", "cover"
+#: A replica's own operations that free space: of the invisible dots in `seen`, and of a key that has expired.
+PRUNE, CLEAR = "prune", "clear"
 
 
 class Operation(NamedTuple):

@@ -8,7 +8,7 @@ from collections.abc import Callable, Hashable, Iterable, Mapping
 from typing import Any, NamedTuple, TypeVar
 
 from crdtkv.checking.specification.deadlines import Deadlines
-from crdtkv.checking.specification.operation import COVER, SET_EXPIRY, Dot, Dots, Operation
+from crdtkv.checking.specification.operation import CLEAR, COVER, PRUNE, SET_EXPIRY, Dot, Dots, Operation
 
 T = TypeVar("T")
 Field = tuple[str, Any]
@@ -18,7 +18,7 @@ class Everything:
     """All operations on one value by dot: a key, or a field of one.
 
     `clearing` are the operations that clear expired values, anywhere in the key. None means all operations on the
-    value. `deadlines` are those of the key, if it ever had one.
+    value. `deadlines` are those of the key, if it ever had one; `upkeep` are its prunes and clears.
     """
 
     def __init__(
@@ -26,7 +26,9 @@ class Everything:
         operations: Mapping[Dot, Operation],
         clearing: Iterable[Operation] | None = None,
         deadlines: Deadlines | None = None,
+        upkeep: Iterable[Operation] = (),
     ) -> None:
+        self.upkeep = tuple(upkeep)
         self.operations = operations
         self.deadlines = deadlines
         self.is_timed = deadlines is not None or any(one.expires_at is not None for one in operations.values())
@@ -46,10 +48,10 @@ class Everything:
         A delete is one if it had seen an operation on the field. A field whose type takes no context is deleted whole:
         only if its client had read everything in it that its coordinator held.
         """
-        return self.once(
-            ("field", field),
-            lambda: Everything(self._field_operations(field, specification), self.clearing, self.deadlines),
-        )
+        return self.once(("field", field), lambda: self._of(self._field_operations(field, specification)))
+
+    def _of(self, operations: Mapping[Dot, Operation]) -> "Everything":
+        return Everything(operations, self.clearing, self.deadlines, self.upkeep)
 
     def _field_operations(self, field: Field, specification: "Specification") -> Mapping[Dot, Operation]:
         found: dict[Dot, Operation] = {}
@@ -61,8 +63,8 @@ class Everything:
                 found[one.dot] = one._replace(name=call[0], arguments=call[1])
         deletes = [one for one in self.operations.values() if one.name == "delete" and not one.seen.isdisjoint(found)]
         for delete in sorted(deletes, key=lambda one: one.age):
-            before = View(Everything(found, self.clearing, self.deadlines), delete.held, delete.moment)
-            if delete.seen.issuperset(specification.deleted_whole(before)):
+            before = View(self._of(found), delete.held, delete.moment)
+            if delete.seen.issuperset(dot for dot in specification.deleted_whole(before) if not before.prunes(dot)):
                 found = {**found, delete.dot: delete}
         return found
 
@@ -96,7 +98,12 @@ class View(NamedTuple):
     def restarts(self) -> list[Operation]:
         """The operations seen that found the whole key expired; they clear expired values of every type."""
         deadlines = self.everything.deadlines
-        return [] if deadlines is None else deadlines.restarts(self.dots)
+        clears = [one for one in self.everything.upkeep if one.name == CLEAR and one.dot in self.dots]
+        return clears if deadlines is None else clears + deadlines.restarts(self.dots)
+
+    def prunes(self, dot: Dot) -> list[Operation]:
+        """Return the operations seen that have pruned a dot."""
+        return [one for one in self.everything.upkeep if one.name == PRUNE and one.dot in self.dots and dot in one.seen]
 
     def own_expiry(self, one: Operation, expires_at: int | None) -> int | None:
         """Return the expiry that a write was given, None if the expiry of the key has replaced it."""
@@ -111,7 +118,9 @@ class View(NamedTuple):
         return deadlines is not None and deadlines.has_ended(one, self.dots, self.now)
 
     def is_over(self, one: Operation, expires_at: int | None, is_cleared_by_writes: bool = True) -> bool:
-        """Return whether the value of an operation has expired, or was cleared because it had."""
+        """Return whether the value of an operation has expired, or was cleared because it had, or was pruned."""
+        if self.prunes(one.dot):
+            return True
         clearing = self.everything.clearing if is_cleared_by_writes and expires_at is not None else ()
         return self.has_expired(one, expires_at) or any(
             one.dot in other.held and other.dot in self.dots and self.before(other).has_expired(one, expires_at)
@@ -146,15 +155,16 @@ class Specification:
 
     def everything(self, operations: Mapping[Dot, Operation]) -> Everything:
         """Return the operations on a key of this type."""
-        on_value = {dot: one for dot, one in operations.items() if one.name not in (SET_EXPIRY, COVER)}
+        on_value = {dot: one for dot, one in operations.items() if one.name not in (SET_EXPIRY, COVER, PRUNE)}
+        upkeep = [one for one in operations.values() if one.name in (PRUNE, CLEAR)]
 
         def shows(dots: Dots, now: int) -> bool:
             return bool(self.values(View(everything, dots, now)))
 
         deadlines = None
-        if len(on_value) < len(operations):
+        if any(one.name in (SET_EXPIRY, COVER) for one in operations.values()):
             deadlines = Deadlines(operations, shows, self.is_collection, self.is_replaced_whole)
-        everything = Everything(on_value, () if self.tells_all else None, deadlines)
+        everything = Everything(on_value, () if self.tells_all else None, deadlines, upkeep)
         if deadlines is not None:
             deadlines.work_out()
         return everything

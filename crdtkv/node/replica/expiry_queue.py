@@ -7,6 +7,7 @@ from typing import Final, NamedTuple
 
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import wall_ms_of
+from crdtkv.crdt.deltas import CLEAR
 from crdtkv.crdt.entry import Entry
 from crdtkv.node.kernel.step import Step
 from crdtkv.storage import rows
@@ -15,8 +16,9 @@ from crdtkv.storage.store import Store
 #: The tombstone of a smaller entry, with its note and index rows, would not be much smaller.
 ENTRY_BYTES_MIN: Final = 256
 #: By type: the operation that removes an expired value, and wins against no concurrent write. Other types stay small.
-REMOVALS: Final = dict.fromkeys(("register", "set", "rwset", "gset", "board", "map", "hll"), "delete") | {
-    "lww": "expire"
+REMOVALS: Final = dict.fromkeys(("register", "set", "rwset", "gset", "board", "hll"), "delete") | {
+    "lww": "expire",
+    "map": CLEAR,
 }
 #: How long an entry stays after its expiry.
 MARGIN_MS: Final = 10_000

@@ -4,6 +4,8 @@ Buckets may be in different data centers (`ring.shards`), and a tombstone concer
 there is a `Collector` for each set of data centers. One that is away stops the collection of its own tombstones only.
 """
 
+from collections.abc import Callable
+
 from crdtkv.config.model import CollectionConfig
 from crdtkv.errors import ProtocolError
 from crdtkv.node.geo_rpc.all_nodes import AllNodes
@@ -13,7 +15,8 @@ from crdtkv.node.kernel.keys import KeyCheck
 from crdtkv.node.replica.fence import Fence
 from crdtkv.node.replica.replica import Replica
 from crdtkv.node.tombstone_gc.collector import Collector
-from crdtkv.node.tombstone_gc.stability import Question, Stability, parsed_questions
+from crdtkv.node.tombstone_gc.round import CollectionRound
+from crdtkv.node.tombstone_gc.stability import NO_TOMBSTONE, Question, Stability, parsed_questions
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import DropTombstones, TombstonesDropped, TombstonesReply, TombstonesRequest
 
@@ -100,6 +103,17 @@ class Collection(Scheduled):
             self._stability.forget_unasked(4 * (self._stability.settle_s + self._config.interval_s))
         for _, collector in self._collectors.values():
             collector.run_due()
+
+    def find_unhinted(self, storage_keys: list[bytes], found: Callable[[frozenset[bytes]], None]) -> None:
+        """Ask all nodes about keys; call `found` with those for which none keeps a hint, once for each round."""
+        shards = self._cluster.shards
+        for nodes, _ in self._collectors.values():
+            asked = [Question(key, NO_TOMBSTONE, 0) for key in storage_keys if nodes.hold(shards.shard_of(key))]
+            if asked and not nodes.unreachable:
+                one = CollectionRound(
+                    self._parts[0], nodes, self._fence, asked, lambda _: False, lambda _, end: found(end.agreed)
+                )
+                one.start(*self._stability.judge(asked))
 
     def received(self, sender: str, message: Message) -> bool:
         """Handle a message of a node of another data center; return False if it is none of a collection.

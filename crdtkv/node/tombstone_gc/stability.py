@@ -46,6 +46,8 @@ from crdtkv.node.replica.tombstones import Noted
 SETTLE_MAX_S = 900.0
 #: Above this number the oldest agreement is dropped; its tombstone settles later.
 AGREEMENTS_MAX = 200_000
+#: In place of a digest: the key may be live, and the question is only whether a node is free of hints for it.
+NO_TOMBSTONE = bytes(DIGEST_BYTES)
 
 
 class Question(NamedTuple):
@@ -95,6 +97,10 @@ class Stability:
         now_s = self._step.now.monotonic_s
         for question in questions:
             storage_key, digest, newest = question
+            if digest == NO_TOMBSTONE:
+                if self._is_at_rest(storage_key):
+                    agreed.append(storage_key)
+                continue
             known = self._since.get(storage_key)
             is_new = known is None or known[0] != digest
             if not self._agrees(question) or (is_new and storage_key in carried):
@@ -137,17 +143,19 @@ class Stability:
 
     def _agrees(self, question: Question) -> bool:
         storage_key, digest, newest = question
-        step = self._step
-        homes = self._cluster.replicas(self._cluster.shards.shard_of(storage_key))
-        if self._cluster.is_quarantined or not self._fence.is_known or self._cluster.is_changing:
-            return False
-        if not self._cluster.ring.learners.isdisjoint(homes):
-            return False
-        if newest > from_wall_ms(step.now.wall_ms) or self._hints.has(storage_key):
+        if not self._is_at_rest(storage_key) or newest > from_wall_ms(self._step.now.wall_ms):
             return False
         if self._replica.entries.get(storage_key) is None:
             return self._replica.entries.commits.is_durable(storage_key)
+        homes = self._cluster.replicas(self._cluster.shards.shard_of(storage_key))
         return self._cluster.node in homes and self._holds(storage_key, digest)
+
+    def _is_at_rest(self, storage_key: bytes) -> bool:
+        """Return whether, as far as this node can see, the home replicas of a key hold all of its versions."""
+        if self._cluster.is_quarantined or not self._fence.is_known or self._cluster.is_changing:
+            return False
+        homes = self._cluster.replicas(self._cluster.shards.shard_of(storage_key))
+        return self._cluster.ring.learners.isdisjoint(homes) and not self._hints.has(storage_key)
 
     def _holds(self, storage_key: bytes, digest: bytes) -> bool:
         """Return whether this home replica can drop the tombstone."""

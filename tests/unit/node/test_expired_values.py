@@ -9,7 +9,7 @@ from crdtkv.crdt.causal import Event
 from crdtkv.crdt.entry import Entry
 from crdtkv.ids import identity_of
 from crdtkv.node.replica.expiry_queue import MARGIN_MS
-from crdtkv.node.tombstone_gc.expired_values import BATCH, BATCH_BYTES
+from crdtkv.node.tombstone_gc.upkeep import BATCH, BATCH_BYTES
 from crdtkv.sim.world.shown import values_of
 from crdtkv.storage import rows
 
@@ -180,11 +180,29 @@ def test_a_collection_is_removed_when_its_last_write_has_expired_and_a_concurren
 
 
 @pytest.mark.parametrize("path", [["lww", b"name"], ["map", b"inner", "lww", b"name"]])
-def test_a_map_stays_whose_deletion_would_win_against_a_concurrent_write(cluster, path):
+def test_a_map_is_removed_without_winning_against_a_concurrent_write(cluster, path):
     key = identity_of("default", "map", "many")
-    cluster.mutate("update", path, "put", VALUE, key=key, ttl_ms=TTL_S * 1000)
+    cluster.mutate("update", ["dwflag", b"on"], "enable", key=key, ttl_ms=TTL_S * 1000)
+    written = cluster.mutate("update", path, "put", VALUE, key=key, ttl_ms=TTL_S * 1000)
+    before = elsewhere = Entry.from_bytes(cluster.stored("eu-1", key))
+    for counter, arguments in enumerate(([path, "put", b"new"], [["dwflag", b"on"], "enable"]), 1):
+        event = Event(Dot("us-1/0", counter), written.timestamp + counter)
+        elsewhere = elsewhere.merge(elsewhere.delta("update", arguments, event))
     pass_margin(cluster, TTL_S)
-    assert keeping(cluster, key) == 3
+    assert keeping(cluster, key) == 0
+    removed = Entry.from_bytes(cluster.stored("eu-1", key))
+    assert removed.merge(before) == removed
+    assert values_of(removed.merge(elsewhere).state) == values_of(elsewhere.state)
+
+
+def test_an_expired_counter_is_no_larger_than_its_tombstone(cluster):
+    key = identity_of("default", "counter", "hits")
+    for name in cluster.names:
+        cluster.mutate("increment", 1000, key=key, ttl_ms=1000, at=name)
+    pass_margin(cluster, 1)
+    expired = cluster.stored("eu-1", key)
+    cluster.mutate("delete", key=key)
+    assert len(expired) <= len(cluster.stored("eu-1", key))
 
 
 def test_a_short_write_does_not_let_a_jump_of_the_clock_remove_a_long_one(cluster):

@@ -1,0 +1,73 @@
+"""Traces: what removed members and fields leave in an entry, and which of them a node may `prune`.
+
+- A slot that is reset stays, because its actor may still add to its running total. Only that actor knows that it will
+  not, so only it prunes the slot. That needs no agreement with any other node.
+- A remove of an `rwset` or a disable of a `dwflag` stays to win against concurrent writes. It may be pruned, with the
+  writes that it hides, once those have all arrived. Pruning it earlier lets such a write win, but replicas converge.
+
+A deleted `lww` field is never pruned: versions merge by timestamp, so an older one would come back.
+"""
+
+from collections.abc import Iterator
+from typing import Final
+
+from crdtkv.causality.dot import Dot
+from crdtkv.causality.hybrid_clock import HybridTimestamp
+from crdtkv.crdt.board import Board
+from crdtkv.crdt.causal import CausalState
+from crdtkv.crdt.counter import Counter
+from crdtkv.crdt.dotted import Dotted
+from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.flags import DisableWinsFlag
+from crdtkv.crdt.map import Map
+from crdtkv.crdt.remove_wins_set import RemoveWinsSet
+from crdtkv.crdt.slots import Slots
+from crdtkv.ids import Actor
+
+#: The types whose entries can grow by traces.
+TRACED: Final = frozenset((Board.type_tag, Map.type_tag, RemoveWinsSet.type_tag))
+
+
+def spent_slots(entry: Entry, actor: Actor, now: HybridTimestamp) -> list[Dot]:
+    """Return the dots of an actor's slots that are reset, or whose own time to live has passed by `now`."""
+    found: list[Dot] = []
+    expiries = entry.own_expiries
+    for state in _leaves(entry.state):
+        for slots in _slots_in(state):
+            slot = slots.get(actor)
+            if slot is not None:
+                dot = Dot(actor, slot.counter)
+                if slot.counter == slot.reset_counter or (dot in expiries and expiries[dot] <= now):
+                    found.append(dot)
+    return found
+
+
+def lasting_removals(entry: Entry) -> list[list[Dot]]:
+    """Return, for each member or flag that a removal without a time to live hides, all of its dots."""
+    expiries = entry.own_expiries
+    return [
+        [*marks]
+        for state in _leaves(entry.state)
+        for marks in _marks_in(state)
+        if any(not mark and dot not in expiries for dot, mark in marks.items())
+    ]
+
+
+def _leaves(state: CausalState) -> Iterator[CausalState]:
+    if isinstance(state, Map):
+        for field in state.fields.values():
+            yield from _leaves(field)
+    else:
+        yield state
+
+
+def _slots_in(state: CausalState) -> list[Slots]:
+    if isinstance(state, Board):
+        return [score.slots for score in state.scores.values()]
+    return [state.slots] if isinstance(state, Counter) else []
+
+
+def _marks_in(state: CausalState) -> list[Dotted[bool]]:
+    if isinstance(state, RemoveWinsSet):
+        return [*state.groups.values()]
+    return [state.group] if isinstance(state, DisableWinsFlag) else []

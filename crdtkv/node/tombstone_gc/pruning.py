@@ -1,0 +1,152 @@
+"""`Pruning`: removes the traces of removed members and fields from large entries (`crdt.traces`).
+
+A node looks at an entry a while after it has changed, and prunes its own spent slots at once. Those that have only
+expired count as spent if the node has since coordinated a write: it trusts its clock no further than that write did.
+
+Removals that win are pruned by the first home replica, after three steps in this order:
+
+1. Anti-entropy has compared the shard with every other replica. All of them now make their writes after the removals.
+2. Every node, in all data centers, has answered that it keeps no hint for the key.
+3. Anti-entropy has compared the shard again. So every earlier write that a replica or a hint held is here.
+
+The steps are kept in memory, under one ring epoch. After a restart they begin again with the next change of the key.
+"""
+
+from functools import partial
+from typing import Final
+
+from crdtkv.causality.context import CausalContext
+from crdtkv.causality.dot import Dot
+from crdtkv.causality.hybrid_clock import HybridTimestamp
+from crdtkv.crdt.deltas import PRUNE
+from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.parts import Parts
+from crdtkv.crdt.traces import lasting_removals, spent_slots
+from crdtkv.node.kernel.kernel import Kernel, Scheduled
+from crdtkv.node.replica.replica import Replica
+from crdtkv.node.tombstone_gc.collection import Collection
+from crdtkv.node.tombstone_gc.round import ROUND_TIMEOUT_S
+from crdtkv.node.tombstone_gc.upkeep import BATCH, BATCH_BYTES, Upkeep
+
+PAUSE_S: Final = 1.0
+#: Pruning sends the whole entry, so it waits until there is a trace for so many visible members or fields.
+MEMBERS_A_TRACE: Final = 16
+#: The most keys whose removals wait. Another one begins to wait at a later change.
+WAITING_MAX: Final = 1024
+
+
+class _Wait:
+    """The removals in `context`, which wait for a comparison that began after `since_s`."""
+
+    __slots__ = ("ask_at_s", "context", "has_no_hints", "is_over", "since_s")
+
+    def __init__(self, context: CausalContext, since_s: float) -> None:
+        self.context = context
+        self.since_s = since_s
+        self.ask_at_s = since_s
+        self.has_no_hints = False
+        self.is_over = False
+
+
+class Pruning(Scheduled):
+    """Works off the traced keys of one node, one batch at a time."""
+
+    def __init__(self, kernel: Kernel, replica: Replica, upkeep: Upkeep, collection: Collection) -> None:
+        self._cluster = kernel.cluster
+        self._step = kernel.step
+        self._replica = replica
+        self._traced = replica.entries.traced
+        self._upkeep = upkeep
+        self._collection = collection
+        self._next_at = kernel.step.now.monotonic_s
+        self._of_epoch = kernel.cluster.epoch
+        self._waiting: dict[bytes, _Wait] = {}
+
+    def next_timer(self) -> float | None:
+        """Return None: pruning can wait for any step."""
+        return None
+
+    def run_due(self) -> None:
+        """Advance the waiting removals and begin the next batch, if it is time."""
+        now_s = self._step.now.monotonic_s
+        if now_s < self._next_at or self._upkeep.is_busy:
+            return
+        self._next_at = now_s + PAUSE_S
+        if not self._upkeep.may_write:
+            return
+        self._advance(now_s)
+        due = self._traced.due(now_s - self._replica.entries.expiring.margin_ms / 1000, BATCH)
+        if due:
+            self._upkeep.begin(due, partial(self._prune_all, due))
+
+    def _advance(self, now_s: float) -> None:
+        if self._of_epoch != self._cluster.epoch:
+            for storage_key in self._waiting:
+                self._traced.note(storage_key, now_s)
+            self._of_epoch, self._waiting = self._cluster.epoch, {}
+        asked: dict[bytes, _Wait] = {}
+        for storage_key, wait in self._waiting.items():
+            if not self._upkeep.serves(storage_key):
+                self._traced.note(storage_key, now_s)  # which ends the wait
+            elif not self._upkeep.is_compared_since(storage_key, wait.since_s):
+                continue
+            elif wait.has_no_hints:
+                wait.is_over = True
+                self._traced.note(storage_key, now_s)
+            elif wait.ask_at_s <= now_s and len(asked) < BATCH:
+                wait.ask_at_s = now_s + ROUND_TIMEOUT_S
+                asked[storage_key] = wait
+        if asked:
+            self._collection.find_unhinted([*asked], partial(self._found_unhinted, asked))
+
+    def _found_unhinted(self, asked: dict[bytes, _Wait], storage_keys: frozenset[bytes]) -> None:
+        for storage_key, wait in asked.items():
+            if storage_key in storage_keys and not wait.has_no_hints:
+                wait.has_no_hints, wait.since_s = True, self._after_now_s
+
+    @property
+    def _after_now_s(self) -> float:
+        """A time after that of any comparison that began earlier in this step."""
+        return self._step.now.monotonic_s + 0.001
+
+    def _prune_all(self, due: list[bytes]) -> None:
+        size_bytes = 0
+        for storage_key in due:
+            if size_bytes >= BATCH_BYTES:
+                break
+            written_at = self._traced.pop(storage_key).written_at
+            entry = self._replica.entries.get(storage_key) if self._upkeep.serves(storage_key) else None
+            if entry is None:
+                self._waiting.pop(storage_key, None)
+            elif storage_key in self._replica.write_actor.reserved:  # an operation now would give the key a new actor
+                self._traced.note(storage_key, self._step.now.monotonic_s)
+            else:
+                size_bytes += entry.size
+                self._prune(storage_key, entry, min(written_at, self._replica.expiry_now))
+
+    def _prune(self, storage_key: bytes, entry: Entry, expired_by: HybridTimestamp) -> None:
+        actor = self._replica.write_actor.name_for(storage_key, entry.context)
+        slots = spent_slots(entry, actor, expired_by)
+        dots = self._settled_removals(storage_key, entry) + (slots if _is_worth_it(len(slots), entry) else [])
+        if dots:
+            self._step.stats.count("entries_pruned")
+            self._upkeep.make(storage_key, PRUNE, CausalContext(cloud=dots))
+
+    def _settled_removals(self, storage_key: bytes, entry: Entry) -> list[Dot]:
+        """Return the dots of the removals that have waited long enough; let the others begin to wait."""
+        cluster, wait = self._cluster, self._waiting.get(storage_key)
+        if wait is not None and not wait.is_over:
+            return []
+        self._waiting.pop(storage_key, None)
+        if cluster.replicas(cluster.shards.shard_of(storage_key))[0] != cluster.node:
+            return []
+        removals = lasting_removals(entry)
+        settled = [dots for dots in removals if wait is not None and all(dot in wait.context for dot in dots)]
+        if _is_worth_it(len(removals) - len(settled), entry) and len(self._waiting) < WAITING_MAX:
+            self._waiting[storage_key] = _Wait(entry.context, self._after_now_s)
+        return [dot for dots in settled for dot in dots]
+
+
+def _is_worth_it(traces: int, entry: Entry) -> bool:
+    state = entry.state
+    return traces > 0 and isinstance(state, Parts) and traces * MEMBERS_A_TRACE >= state.count

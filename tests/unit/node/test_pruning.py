@@ -1,0 +1,136 @@
+"""Collections with changing members stay small, and a removal wins for as long as an earlier write may arrive."""
+
+from dataclasses import replace
+
+import pytest
+
+from crdtkv.config.model import CollectionConfig
+from crdtkv.crdt.deltas import OF_NODES
+from crdtkv.crdt.entry import Entry
+from crdtkv.ids import identity_of
+from crdtkv.sim.world.shown import values_of
+
+from .several_nodes import Cluster, config
+from .test_missed_renewals import FarKey, cut_off
+
+#: Long enough for a prune, with the steps that removals wait for.
+PRUNED_S = 40
+NAMES = [b"%0100d" % number for number in range(12)]
+RWSET = identity_of("default", "rwset", "k")
+
+
+def field(type_tag, write, removal):
+    return (
+        "map",
+        lambda name: ("update", [type_tag, name], *write),
+        lambda name: ("update", [type_tag, name], *removal),
+    )
+
+
+#: The type of a key, and the write and the removal of a member.
+KINDS = {
+    "board": ("board", lambda name: ("increment", name, 1), lambda name: ("remove", name)),
+    "rwset": ("rwset", lambda name: ("add", name), lambda name: ("remove", name)),
+    "counter fields": field("counter", ("increment", 1), ("delete",)),
+    "dwflag fields": field("dwflag", ("enable",), ("disable",)),
+    "rwset fields": field("rwset", ("add", b"m"), ("remove", b"m")),
+}
+
+
+def nodes(count=3):
+    return Cluster(config(count).model_copy(update={"collection": CollectionConfig()}))
+
+
+def parts(cluster, key):
+    """Return how many members or fields, visible or not, each replica stores."""
+    return [len(Entry.from_bytes(cluster.stored(name, key)).state.parts) for name in cluster.homes]
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_removed_members_leave_nothing_behind(kind):
+    cluster, (type_tag, write, removal) = nodes(), KINDS[kind]
+    key = identity_of("default", type_tag, "k")
+    for name in NAMES:
+        cluster.mutate(*write(name), key=key, at="eu-2")
+    for name in NAMES[1:]:
+        cluster.mutate(*removal(name), key=key, at="eu-3")
+    before = values_of(cluster.read(key).state)
+    cluster.run(PRUNED_S)
+    assert parts(cluster, key) == [1, 1, 1]
+    assert values_of(cluster.read(key).state) == before
+
+
+def test_expired_increments_go_after_a_later_write_but_not_by_a_jump_of_the_clock_alone():
+    cluster, key = nodes(), identity_of("default", "board", "k")
+    cluster.mutate("increment", b"stays", 1, key=key)
+    for name in NAMES:
+        cluster.mutate("increment", name, 1, key=key, ttl_ms=60_000)
+    cluster.wall_offset_ms = dict.fromkeys(cluster.names, 60_000)
+    cluster.run(12)
+    assert parts(cluster, key) == [13, 13, 13]
+    cluster.mutate("increment", b"new", 1, key=key, ttl_ms=60_000)
+    cluster.run(12)
+    assert parts(cluster, key) == [2, 2, 2]
+
+
+def test_a_removal_waits_for_the_add_of_a_replica_that_is_cut_off():
+    cluster = nodes()
+    cut_off(cluster, cluster.homes[2])
+    cluster.mutate("add", NAMES[0], key=RWSET, at=cluster.homes[2], level="ONE")
+    cluster.mutate("remove", *NAMES, key=RWSET, level="ONE")
+    cluster.run(PRUNED_S)
+    cut_off(cluster, None)
+    cluster.run(PRUNED_S)
+    assert parts(cluster, RWSET) == [0, 0, 0]
+
+
+def test_a_removal_waits_for_the_add_in_a_hint():
+    cluster = nodes(4)
+    homes, fallback = cluster.homes, cluster.fallback
+    for name in homes:
+        cluster.stop(name)
+    cluster.mutate("add", NAMES[0], key=RWSET, at=fallback, level="ANY")
+    cluster.loses = lambda sender, _, message: sender == fallback and "Tombstones" not in type(message).__name__
+    for name in homes:
+        cluster.start(name)
+    cluster.run(3)
+    cluster.mutate("remove", *NAMES, key=RWSET)
+    cluster.run(PRUNED_S)
+    assert parts(cluster, RWSET) == 3 * [len(NAMES)]
+    cut_off(cluster, None)
+    cluster.run(PRUNED_S)
+    assert parts(cluster, RWSET) == [0, 0, 0]
+
+
+def test_a_removal_waits_for_the_add_of_another_data_center():
+    key = FarKey("rwset", repair={"interval_s": 1}, geo={"compare_interval_s": 1})
+    key.do("eu-1", "add", b"stays")
+    key.world.is_cut = True
+    key.do("us-1", "add", NAMES[0])
+    key.do("eu-1", "remove", *NAMES)
+    key.pass_time(PRUNED_S)
+    assert not key.world.counted("entries_pruned")
+    key.world.is_cut = False
+    key.pass_time(PRUNED_S)
+    assert key.world.counted("entries_pruned")
+    assert key.shown() == 6 * [[b"stays"]]
+
+
+def test_nothing_is_pruned_before_cluster_version_3():
+    cluster, key = nodes(), identity_of("default", "board", "k")
+    cluster.topology = replace(cluster.topology, cluster_version=2)
+    for name in cluster.names:
+        cluster.stop(name)
+        cluster.start(name)
+    cluster.run(3)
+    for name in NAMES:
+        cluster.mutate("increment", name, 1, key=key)
+    cluster.mutate("delete", key=key)
+    cluster.run(12)
+    assert parts(cluster, key) == 3 * [len(NAMES)]
+
+
+def test_clients_cannot_make_the_operations_of_nodes():
+    cluster = nodes()
+    for operation in OF_NODES:
+        assert "unknown operation" in repr(cluster.try_to_mutate(operation, key=RWSET))
