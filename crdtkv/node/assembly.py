@@ -229,7 +229,7 @@ def assemble(  # noqa: PLR0915
         enrollment.remembered,
     )
     selector = ReplicaSelector(kernel, random, membership.load_of)
-    quorum_calls = QuorumCalls(kernel, replica, local, store, selector)
+    quorum_calls = QuorumCalls(kernel, replica, local, store, gate, selector)
     applier = Applier(kernel, replica, quorum_calls)
     remote_service = RemoteService(kernel, bus, keys, applier, quorum_calls, calls_max)
     entry_bytes_max = config.limits.message_bytes - ENVELOPE_BYTES

@@ -20,6 +20,7 @@ from crdtkv.node.quorum_calls.replica_selector import ReplicaSelector
 from crdtkv.node.quorum_calls.scanning import PageRequest, ScanCall, ScanThen
 from crdtkv.node.quorum_calls.shared_writing import MESSAGE_BYTES, SharedWrites
 from crdtkv.node.quorum_calls.writing import PutCall
+from crdtkv.node.replica.disk_gate import DiskGate
 from crdtkv.node.replica.replica import Replica
 from crdtkv.node.replica.writes import Part
 from crdtkv.quorum.level import majority
@@ -30,12 +31,19 @@ class QuorumCalls(Scheduled):
     """Begins the calls of one node. All deadlines are monotonic."""
 
     def __init__(
-        self, kernel: Kernel, replica: Replica, local: LocalCopy, store: Store, selector: ReplicaSelector
+        self,
+        kernel: Kernel,
+        replica: Replica,
+        local: LocalCopy,
+        store: Store,
+        gate: DiskGate,
+        selector: ReplicaSelector,
     ) -> None:
         self._kernel = kernel
         self._replica = replica
         self._local = local
         self._store = store
+        self._gate = gate
         self._selector = selector
         self._replica_sets = ReplicaSets(kernel.cluster)
         self._hedging = Hedging(selector.latencies)
@@ -107,8 +115,10 @@ class QuorumCalls(Scheduled):
         self, page: PageRequest, shard: int, required: int, deadline_s: float, then: ScanThen, failed: Failed
     ) -> None:
         """Read one page of a shard from `required` replicas."""
-        ScanCall(self._kernel, self._store, self._selector, then, failed).start(page, shard, required, deadline_s)
+        call = ScanCall(self._kernel, self._store, self._gate, self._selector, then, failed)
+        call.start(page, shard, required, deadline_s)
 
     def read_range(self, page: RangePage, deadline_s: float, then: ScanThen, failed: Failed) -> None:
         """Read one page of a key range from a quorum of every shard."""
-        RangeCall(self._kernel, self._store, self._selector, self._replica_sets, page, then, failed).start(deadline_s)
+        call = RangeCall(self._kernel, self._store, self._gate, self._selector, self._replica_sets, page, then, failed)
+        call.start(deadline_s)

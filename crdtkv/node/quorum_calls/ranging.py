@@ -6,6 +6,7 @@ of the shortest answer, and includes tombstones.
 """
 
 from collections.abc import Callable, Collection
+from functools import partial
 from typing import ClassVar, Final, NamedTuple
 
 from crdtkv.errors import CrdtkvError, ReadTimeout, Unavailable
@@ -14,6 +15,7 @@ from crdtkv.node.kernel.cluster_view import ClusterView, Replicas
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.quorum_calls.replica_selector import ReplicaSelector
 from crdtkv.node.quorum_calls.scanning import Page, ScanThen, page_in
+from crdtkv.node.replica.disk_gate import DiskGate
 from crdtkv.node.replica.key_index import entries_of, identities_between, is_indexed
 from crdtkv.quorum.level import ConsistencyLevel
 from crdtkv.quorum.read_call import join
@@ -77,6 +79,7 @@ class RangeCall(Call):
         self,
         kernel: Kernel,
         store: Store,
+        gate: DiskGate,
         selector: ReplicaSelector,
         sets: ReplicaSets,
         page: RangePage,
@@ -87,6 +90,7 @@ class RangeCall(Call):
         self._step = kernel.step
         self._calls = kernel.calls
         self._store = store
+        self._gate = gate
         self._selector = selector
         self._sets = sets
         self._page = page
@@ -166,18 +170,28 @@ class RangeCall(Call):
         """Ask more nodes, until those asked form a quorum of every shard."""
         me, keys = self._cluster.node, self._page.keys
         request = ReadRange(self._number, [*keys.prefixes], keys.start, keys.stop, keys.reverse, self._share)
+        was_asked = me in self._pages
         for homes in self._homes:
             for name in self._usable:
                 if name in homes.counted and name not in self._pages and not self._is_quorum(homes, self._pages):
                     self._pages[name] = None
                     if name != me:
                         self._step.effects.send(name, request)
-        if me not in self._pages or self._pages[me] is not None:
+        if was_asked or me not in self._pages:
             self._finish_if_complete()
-        elif self._cluster.counts:
-            self._take(me, read_range(self._cluster, self._store, keys, self._share))
         else:
-            self.lost(me)
+            own = partial(self._answer_own, self._number)
+            self._gate.serve_own(request, partial(own, True), partial(own, False))
+
+    def _answer_own(self, number: int, may_read: bool) -> None:
+        """Add this node's page, unless the call has ended or started over while it waited for the disk."""
+        cluster = self._cluster
+        if self._calls.get(number) is not self or self._restarted():
+            return
+        if may_read and cluster.counts:
+            self._take(cluster.node, read_range(cluster, self._store, self._page.keys, self._share))
+        else:
+            self.lost(cluster.node)
 
     def _take(self, replica: str, page: Page) -> None:
         if page[1] == UNINDEXED:

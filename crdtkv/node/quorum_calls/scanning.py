@@ -5,12 +5,14 @@ rows beyond that are left for the next page. A page includes tombstones: the cli
 """
 
 from collections.abc import Callable
+from functools import partial
 from typing import ClassVar, NamedTuple
 
 from crdtkv.errors import CrdtkvError, ReadTimeout, Unavailable
 from crdtkv.node.kernel.calls import Call
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.quorum_calls.replica_selector import ReplicaSelector
+from crdtkv.node.replica.disk_gate import DiskGate
 from crdtkv.node.replica.key_index import entries_of, matching
 from crdtkv.quorum.read_call import join
 from crdtkv.quorum.tally import Outcome, tally_of
@@ -110,6 +112,7 @@ class ScanCall(Call):
         self,
         kernel: Kernel,
         store: Store,
+        gate: DiskGate,
         selector: ReplicaSelector,
         then: ScanThen,
         failed: Callable[[CrdtkvError], None],
@@ -118,6 +121,7 @@ class ScanCall(Call):
         self._step = kernel.step
         self._calls = kernel.calls
         self._store = store
+        self._gate = gate
         self._selector = selector
         self._then = then
         self._failed = failed
@@ -171,8 +175,19 @@ class ScanCall(Call):
     def _ask(self, replica: str) -> None:
         if replica != self._cluster.node:
             self._step.effects.send(replica, self._request)
+        else:
+            own = partial(self._answer_own, self._cluster.epoch)
+            self._gate.serve_own(self._request, partial(own, True), partial(own, False))
+
+    def _answer_own(self, epoch: int, may_read: bool) -> None:
+        """Add this node's page. After a wait for the disk it refuses what any other replica would refuse."""
+        cluster = self._cluster
+        if self._calls.get(self._number) is not self:
             return
-        self._take(replica, read_page(self._store, self._cluster.ring.partitions, *self._page))
+        if may_read and cluster.counts and epoch == cluster.epoch:
+            self._take(cluster.node, read_page(self._store, cluster.ring.partitions, *self._page))
+        else:
+            self.lost(cluster.node)
 
     def _take(self, replica: str, page: Page) -> None:
         self._pages.append(page)

@@ -173,6 +173,18 @@ class DiskGate(Scheduled):
         else:
             self._add(need, work)
 
+    def serve_own(self, request: Message, resume: Callable[[], None], refuse: Callable[[], None]) -> None:
+        """Gate a request that a coordinator makes of its own replica, so that the other replicas read meanwhile.
+
+        Raises:
+            StorageError: the disk failed.
+        """
+        need = self.need_of([request]) if self.is_active else None
+        if need is None:
+            resume()
+        else:
+            self.hold(need, Work(None, 0, self._step.now.monotonic_s + REQUEST_WAIT_S, resume, refuse))
+
     def defers(self, wanted: list[bytes], resume: Callable[[], None], give_up: Callable[[], None]) -> bool:
         """Hold a background job and return True if any of its rows is cold. There is always room: jobs are few."""
         cold = self._cold_among(wanted)

@@ -14,15 +14,7 @@ from crdtkv.ring.token import MAX_PARTITIONS, identity_in, storage_key_of
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store
 from crdtkv.wire.bulk_messages import FillPage, RestoreEntries
-from crdtkv.wire.client_messages import (
-    GetRequest,
-    InspectRequest,
-    MutateRequest,
-    QueryRequest,
-    RangeRequest,
-    ScanRequest,
-    WaitRequest,
-)
+from crdtkv.wire.client_messages import GetRequest, InspectRequest, MutateRequest, QueryRequest, WaitRequest
 from crdtkv.wire.conditional_messages import Accept, Commit, ConditionalRequest, Inherit, Prepare
 from crdtkv.wire.datacenter_messages import GeoBatch, GeoRead, GeoWrite, RightsWanted
 from crdtkv.wire.flat_rows import write_identities
@@ -102,8 +94,8 @@ KEYED: Final[dict[type, Keyed]] = {
     GeoRead: Keyed(_one),
     RightsWanted: Keyed(_one, writes=True),
 }
-#: The requests for a page, whose keys the key index knows.
-PAGED: Final = frozenset((RangeRequest, ReadRange, ScanRequest, ReadPartition))
+#: The requests for a replica's page, whose keys the key index knows.
+PAGED: Final = frozenset((ReadRange, ReadPartition))
 
 
 def storage_keys_of(identities: Iterable[object]) -> list[bytes]:
@@ -120,7 +112,7 @@ def keys_of_page(store: Store, request: Any, at_most: int) -> list[bytes]:
     limit = min(max(request.limit, 1), at_most, INDEX_ROWS_MAX)
     try:
         prefixes = prefixes_in(request.prefixes)
-        if isinstance(request, (RangeRequest, ReadRange)):
+        if isinstance(request, ReadRange):
             return _of_range(store, request, prefixes, limit)
     except StorageError:
         raise

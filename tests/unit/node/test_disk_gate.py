@@ -1,10 +1,21 @@
 """Messages wait for cold rows and for a stalled store, and no step reads a cold row itself."""
 
+from dataclasses import replace
+
 import pytest
 
 from crdtkv.crdt.entry import Entry
 from crdtkv.node.kernel.effects import AckStream
-from crdtkv.node.kernel.events import BusUp, ClientGone, Fetched, PeerDown, PeerUp, Received, StreamMessage
+from crdtkv.node.kernel.events import (
+    BusUp,
+    ClientGone,
+    Fetched,
+    PeerDown,
+    PeerUp,
+    Received,
+    StreamMessage,
+    TopologyChanged,
+)
 from crdtkv.node.replica import disk_gate
 from crdtkv.node.replica.keyed_messages import KEYED
 from crdtkv.ring.partition_set import to_bits
@@ -151,6 +162,41 @@ def test_a_message_is_handled_when_its_cold_row_has_been_read(node, peer, messag
     assert node.wanted == [row_of(COLD)]
     assert to(node.step(node.read()), answer)
     assert node.is_idle
+
+
+PAGES = [
+    (ScanRequest(7, PARTITION, [PREFIX], b"", 10, "LOCAL_QUORUM", 5000), ReadPartition),
+    (RangeRequest(7, [PREFIX], b"", b"\xff", False, 10, False, "LOCAL_QUORUM", 5000), ReadRange),
+]
+
+
+@pytest.mark.parametrize(("page", "asking"), PAGES)
+def test_another_replica_reads_its_page_while_the_coordinator_reads_its_own(node, page, asking):
+    [(peer, asked)] = to(node.ask(page), asking).items()
+    assert node.wanted == [row_of(COLD)]
+    assert not node.from_node(peer, PartitionRows(asked.id, [], None))
+    assert to(node.step(node.read()), ScanReply)[CLIENT].rows == [[COLD, node.entry]]
+    assert node.is_idle
+
+
+@pytest.mark.parametrize(("page", "asking"), PAGES)
+def test_a_page_comes_from_the_other_replicas_if_the_coordinators_disk_hangs(node, page, asking):
+    [(first, asked)] = to(node.ask(page), asking).items()
+    [second] = to(node.wait(disk_gate.REQUEST_WAIT_S), asking)
+    answer = PartitionRows(asked.id, [[storage_key_of(COLD), node.entry]], None)
+    node.from_node(first, answer)
+    assert to(node.from_node(second, answer), ScanReply)[CLIENT].rows == [[COLD, node.entry]]
+
+
+@pytest.mark.parametrize(("page", "asking"), PAGES)
+def test_the_coordinators_page_does_not_count_if_the_ring_changed_during_the_wait(node, page, asking):
+    [(peer, asked)] = to(node.ask(page), asking).items()
+    node.from_node(peer, PartitionRows(asked.id, [], None))
+    topology = node.core.parts.kernel.cluster.ring.topology
+    node.step(TopologyChanged(replace(topology, epoch=topology.epoch + 1)))
+    sent = node.step(node.read())
+    assert to(sent, asking)
+    assert not to(sent, ScanReply)
 
 
 def test_a_watcher_that_has_fallen_behind_waits_for_cold_changes(node):
