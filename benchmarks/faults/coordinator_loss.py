@@ -5,9 +5,9 @@ paused, or black-holed. For crdtkv they put, increment and delete, and the histo
 returned. The other systems get puts and gets through a surviving server, without retries.
 
 A black hole drops every packet that the node sends. It requires root and nftables, and the benchmark then runs in a
-network namespace of its own.
+network namespace of its own. The fault `none` is the control: it shows how much the machine itself varies.
 
-Run: python benchmarks coordinator_loss kill pause blackhole [--runs 20] [--peer-runs 3]
+Run: python benchmarks coordinator_loss kill pause blackhole none [--runs 20] [--peer-runs 3]
 """
 
 import argparse
@@ -59,12 +59,16 @@ class Request(NamedTuple):
 
 
 class Result(NamedTuple):
-    """One run. `worst_share` is the goodput of the worst second of the fault, relative to the time before it."""
+    """One run. `worst_share` is the goodput of the worst second of the fault, relative to the time before it.
+
+    `worst_second` counts from 0, the second of the strike.
+    """
 
     requests: int
     failed: int
     slowest_s: float
     worst_share: float
+    worst_second: int
     violations: int | None
 
 
@@ -72,11 +76,13 @@ def result_of(requests: list[Request], struck_at: float, fault_s: float, violati
     """Summarize the requests that were in flight at the strike, or began later."""
     seconds = Counter((request.ended - struck_at) // 1 for request in requests if request.is_ok)
     affected = [request for request in requests if request.ended >= struck_at]
+    worst = min(range(int(fault_s)), key=seconds.__getitem__)
     return Result(
         len(requests),
         sum(not request.is_ok for request in affected),
         max(request.ended - request.began for request in affected),
-        min(seconds[second] for second in range(int(fault_s))) / seconds[-1],
+        seconds[worst] / seconds[-1],
+        worst,
         violations,
     )
 
@@ -100,14 +106,14 @@ async def struck(fault: str, cluster: LocalCluster, node: str, group: int | None
     rule = f"table inet hole {{ chain out {{ type filter hook output priority 0; meta skgid {group} drop; }}; }}"
     if fault == "blackhole":
         await asyncio.to_thread(subprocess.run, ["nft", rule], check=True)
-    else:
+    elif fault != "none":
         cluster.nodes[node].send_signal(signal.SIGKILL if fault == "kill" else signal.SIGSTOP)
     yield
     if fault == "blackhole":
         await asyncio.to_thread(subprocess.run, ["nft", "delete table inet hole"], check=True)
     elif fault == "pause":
         cluster.nodes[node].send_signal(signal.SIGCONT)
-    else:
+    elif fault == "kill":
         with in_group(group):
             await cluster.start_node(node, ready=False)
     await cluster.ready(node)
@@ -228,7 +234,7 @@ async def measure(options: argparse.Namespace) -> dict[tuple[str, str], list[Res
         except AbsentError as error:
             print(f"{system.name} is skipped: {error}")
             continue
-        for fault in [fault for fault in options.faults if fault != "blackhole"] * options.peer_runs:
+        for fault in [fault for fault in options.faults if fault in ("kill", "pause")] * options.peer_runs:
             with tempfile.TemporaryDirectory(prefix="crdtkv-coordinator-") as directory:
                 result = await run_peer(system, fault, Path(directory), options.workers)
             print(f"{system.name} {fault}: {result}", flush=True)
@@ -253,7 +259,7 @@ def print_table(results: dict[tuple[str, str], list[Result]]) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("faults", nargs="+", choices=("kill", "pause", "blackhole"))
+    parser.add_argument("faults", nargs="+", choices=("kill", "pause", "blackhole", "none"))
     parser.add_argument("--runs", type=int, default=3, help="of each fault")
     parser.add_argument("--peer-runs", type=int, default=1, help="of each fault, for etcd and NATS KV")
     parser.add_argument("--workers", type=int, default=64)
