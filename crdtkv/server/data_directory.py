@@ -28,6 +28,7 @@ from crdtkv.errors import DamagedStore, StorageError
 from crdtkv.storage.files import write_whole
 from crdtkv.storage.identity import FILE_NAME, IdentityFile, disown
 from crdtkv.storage.rocks import RocksStore
+from crdtkv.storage.rocks_options import OPEN_FILES_MIN
 
 _STORE = "db"
 _MARK = "damaged"
@@ -35,7 +36,7 @@ _MARK = "damaged"
 log = logging.getLogger("crdtkv.node")
 
 
-def open_store(data: Path, config: StorageConfig) -> RocksStore:
+def open_store(data: Path, config: StorageConfig, open_files: int = OPEN_FILES_MIN) -> RocksStore:
     """Open the store of a data directory; a damaged one is set aside, and an empty one opened.
 
     Raises:
@@ -46,17 +47,17 @@ def open_store(data: Path, config: StorageConfig) -> RocksStore:
         _set_aside(data, "a corrupt block was read")
         (data / _MARK).unlink()
     try:
-        return _open(data, config)
+        return _open(data, config, open_files)
     except DamagedStore as damage:
         if not (data / FILE_NAME).exists():
             raise
         with contextlib.suppress(DamagedStore):
-            return _salvage(data, config)
+            return _salvage(data, config, open_files)
         _set_aside(data, str(damage))
-    return _open(data, config)
+    return _open(data, config, open_files)
 
 
-def fence(store: RocksStore, data: Path, config: StorageConfig) -> RocksStore:
+def fence(store: RocksStore, data: Path, config: StorageConfig, open_files: int = OPEN_FILES_MIN) -> RocksStore:
     """Set aside a store that is too old to take part; return an empty one.
 
     Raises:
@@ -64,7 +65,7 @@ def fence(store: RocksStore, data: Path, config: StorageConfig) -> RocksStore:
     """
     store.close()
     _set_aside(data, "it is a copy older than collection.gc_grace_s, and could resurrect deleted keys", "fenced")
-    return _open(data, config)
+    return _open(data, config, open_files)
 
 
 def mark_damaged(data: Path) -> None:
@@ -84,11 +85,12 @@ def _keep_private(data: Path) -> None:
             log.warning("%s: accessible to other users (mode %03o): chmod 700 %s", data, mode, data)
 
 
-def _open(data: Path, config: StorageConfig) -> RocksStore:
-    return RocksStore(data / _STORE, config.sized.block_cache_mib, config.sized.write_buffer_mib)
+def _open(data: Path, config: StorageConfig, open_files: int, salvages: bool = False) -> RocksStore:
+    cache_mib, buffer_mib = config.sized.block_cache_mib, config.sized.write_buffer_mib
+    return RocksStore(data / _STORE, cache_mib, buffer_mib, salvages=salvages, open_files=open_files)
 
 
-def _salvage(data: Path, config: StorageConfig) -> RocksStore:
+def _salvage(data: Path, config: StorageConfig, open_files: int) -> RocksStore:
     """Open a store with the commits that precede the damage in its log.
 
     Raises:
@@ -100,7 +102,7 @@ def _salvage(data: Path, config: StorageConfig) -> RocksStore:
         kept.mkdir(exist_ok=True)
         for path in (data / _STORE).glob("*.log"):
             shutil.copy(path, kept)
-        store = RocksStore(data / _STORE, config.sized.block_cache_mib, config.sized.write_buffer_mib, salvages=True)
+        store = _open(data, config, open_files, salvages=True)
     except OSError as error:
         raise StorageError(f"{kept}: cannot preserve the damaged log: {error.strerror}") from None
     except DamagedStore:

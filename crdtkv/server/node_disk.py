@@ -16,6 +16,7 @@ from crdtkv.server.data_directory import fence, open_store
 from crdtkv.server.run_marker import RunMarker
 from crdtkv.storage import identity, rows
 from crdtkv.storage.blob_policy import compaction_reserve_bytes
+from crdtkv.storage.rocks_options import OPEN_FILES_MIN
 from crdtkv.storage.start_check import StartCheck
 
 SPACE_CHECK_S = 1.0
@@ -27,7 +28,9 @@ log = logging.getLogger("crdtkv.node")
 class NodeDisk:
     """An open data directory. `who` is the identity of this start."""
 
-    def __init__(self, data: Path, config: StorageConfig, owner: identity.Owner) -> None:
+    def __init__(
+        self, data: Path, config: StorageConfig, owner: identity.Owner, open_files: int = OPEN_FILES_MIN
+    ) -> None:
         """Open the directory; `establish` must follow.
 
         Raises:
@@ -36,7 +39,8 @@ class NodeDisk:
         self.directory = data
         self._config = config
         self._owner = owner
-        self.store = open_store(data, config)
+        self._open_files = open_files
+        self.store = open_store(data, config, open_files)
         self._is_established = False
         self._boot = _present_boot()
         self.marker = RunMarker(data, owner.node, self._boot)
@@ -80,7 +84,7 @@ class NodeDisk:
         if not identity.is_fenced(self.who, self.store, wall_ms, grace_s):
             return
         topology, starts = self.store.get(rows.TOPOLOGY), self.who.starts
-        self.store = fence(self.store, self.directory, self._config)
+        self.store = fence(self.store, self.directory, self._config, self._open_files)
         if topology is not None:
             self.store.put(rows.TOPOLOGY, topology)
         self.who = identity.establish(self._record, self.store, self._owner, secrets.randbits(64), self.who.boot)

@@ -33,6 +33,7 @@ from crdtkv.server.data_directory import mark_damaged
 from crdtkv.server.node_disk import NodeDisk
 from crdtkv.server.node_links import NodeLinks
 from crdtkv.server.node_world import NodeWorld
+from crdtkv.server.open_files import files_for_store
 from crdtkv.server.page_client import PageClient
 from crdtkv.server.read_threads import ReadThreads
 from crdtkv.server.request_log import RequestLog
@@ -107,7 +108,8 @@ class NodeServer:
         on_stop = self._on_stop
         self._links = links = NodeLinks(self._config, self._datacenter, self._node, self._certificates, self._put)
         owner = identity.Owner(self._config.cluster, self._datacenter, self._node)
-        self._disk = disk = NodeDisk(self._data, self._config.storage, owner)
+        open_files = files_for_store(self._config.limits.connections_max, len(self._config.nodes))
+        self._disk = disk = NodeDisk(self._data, self._config.storage, owner, open_files)
         on_stop.push_async_callback(lambda: disk.close(is_sound=not self.failed.done()))
         disk.establish()
         self._home = HomeBus(self._config, self._datacenter, self._node, self._put, self._certificates)

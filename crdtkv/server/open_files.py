@@ -2,7 +2,8 @@
 
 A node without file descriptors can neither accept a connection nor open a table of its store. So the soft limit is
 raised to the hard one at the start, and clients get only the places that remain after everything else: the store's
-tables, links to nodes, NATS, HTTP, connections before their handshake.
+tables, links to nodes, NATS, HTTP, connections before their handshake. The store gets most of what clients leave,
+because a large one has thousands of files, and opening one takes several reads.
 """
 
 import logging
@@ -11,7 +12,7 @@ import resource
 from crdtkv.admin.http import CONNECTIONS_MAX as HTTP_CONNECTIONS_MAX
 from crdtkv.errors import ConfigError
 from crdtkv.server.client_links import HALF_OPEN_MAX
-from crdtkv.storage.rocks_options import OPEN_FILES_MAX, OTHER_FILES
+from crdtkv.storage.rocks_options import OPEN_FILES_MAX, OPEN_FILES_MIN, OTHER_FILES
 
 #: NATS of all data centers, the listening ports, logs, and files of the interpreter.
 _SPARE = 64
@@ -30,7 +31,7 @@ def places_for_clients(connections_max: int, nodes: int) -> int:
         ConfigError: there is hardly any place.
     """
     allowed = _raise_limit()
-    others = OPEN_FILES_MAX + OTHER_FILES + HALF_OPEN_MAX + HTTP_CONNECTIONS_MAX + 2 * nodes + _SPARE
+    others = _needed_without_clients(nodes)
     if allowed is None or allowed >= others + connections_max:
         return connections_max
     places = allowed - others
@@ -42,6 +43,19 @@ def places_for_clients(connections_max: int, nodes: int) -> int:
         raise ConfigError(advice)
     log.warning("%s; until then %d clients may connect", advice, places)
     return places
+
+
+def files_for_store(connections_max: int, nodes: int) -> int:
+    """Raise the limit of open files as far as possible; return how many tables and blob files may stay open."""
+    allowed = _raise_limit()
+    if allowed is None:
+        return OPEN_FILES_MAX
+    left = max(allowed - _needed_without_clients(nodes) - connections_max, 0)
+    return min(OPEN_FILES_MIN + left * 3 // 4, OPEN_FILES_MAX)  # the rest is for backups
+
+
+def _needed_without_clients(nodes: int) -> int:
+    return OPEN_FILES_MIN + OTHER_FILES + HALF_OPEN_MAX + HTTP_CONNECTIONS_MAX + 2 * nodes + _SPARE
 
 
 def _raise_limit() -> int | None:

@@ -38,7 +38,7 @@ from crdtkv.errors import StorageError
 from crdtkv.storage import blob_policy
 from crdtkv.storage.read_pace import SLOW_S, ReadPace
 from crdtkv.storage.rocks_errors import in_one_line, is_damage, opening_failed, reading_failed
-from crdtkv.storage.rocks_options import STALL_BYTES, STALL_MEMTABLES, STALL_TABLES, options_of
+from crdtkv.storage.rocks_options import OPEN_FILES_MIN, STALL_BYTES, STALL_MEMTABLES, STALL_TABLES, options_of
 from crdtkv.storage.rows import is_data
 from crdtkv.storage.store import SCAN_BYTES, Row, overlaid, overlaid_keys
 from crdtkv.storage.wal_tail import cut_off, zeroed_tail
@@ -58,6 +58,7 @@ class RocksStore:
         write_buffer_mib: int = 32,
         is_read_only: bool = False,
         salvages: bool = False,
+        open_files: int = OPEN_FILES_MIN,
     ) -> None:
         """Open the store, creating it if there is none; with `is_read_only` nothing in the directory is changed.
 
@@ -76,7 +77,7 @@ class RocksStore:
                 raise StorageError(
                     f"{directory}: not writable ({error.strerror}): choose another --data directory"
                 ) from None
-        options = options_of(block_cache_mib, write_buffer_mib)
+        options = options_of(block_cache_mib, write_buffer_mib, open_files)
         if salvages:
             options.set_wal_recovery_mode(DBRecoveryMode.point_in_time())
         self._links: tempfile.TemporaryDirectory[str] | None = None

@@ -4,8 +4,9 @@ from rocksdict import BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressi
 
 from crdtkv.storage import blob_policy
 
-#: The most tables that are open at a time; by default RocksDB would open all of them.
-OPEN_FILES_MAX = 256
+#: Bounds on how many tables and blob files may be open at a time; by default RocksDB opens all of them at startup.
+OPEN_FILES_MIN = 256
+OPEN_FILES_MAX = 32_768
 #: Further files: the log, the manifest, locks, and tables that are being written.
 OTHER_FILES = 32
 #: New writes wait from this backlog on: memtables to flush, tables in level 0, bytes to compact.
@@ -16,7 +17,7 @@ STALL_BYTES = 64 << 30
 _MIB = 1024 * 1024
 
 
-def options_of(block_cache_mib: int, write_buffer_mib: int) -> Options:
+def options_of(block_cache_mib: int, write_buffer_mib: int, open_files: int) -> Options:
     """Return the options for these sizes."""
     options = Options(raw_mode=True)
     options.create_if_missing(True)
@@ -35,7 +36,7 @@ def options_of(block_cache_mib: int, write_buffer_mib: int) -> Options:
     # By default the info log is rotated only by a restart, and the manifest only at 1 GiB. Both grow with every flush.
     options.set_max_log_file_size(write_buffer_mib * _MIB // 16)
     options.set_max_manifest_file_size(64 * _MIB)
-    options.set_max_open_files(OPEN_FILES_MAX)
+    options.set_max_open_files(open_files)
     options.set_enable_blob_files(True)
     options.set_min_blob_size(blob_policy.BLOB_BYTES_MIN)
     options.set_blob_file_size(write_buffer_mib * _MIB)  # of one size, because collection picks a share by count

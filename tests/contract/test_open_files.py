@@ -5,6 +5,8 @@ import sys
 
 import pytest
 
+from crdtkv.server import open_files
+
 PROGRAM = """
 import logging, resource, sys
 from crdtkv.errors import ConfigError
@@ -52,3 +54,12 @@ def test_a_node_that_hardly_any_client_could_reach_does_not_start(hard: int, wan
     (line,) = told(256, hard, wanted)
     assert line.startswith(f"refused: the open file limit is {hard}, but limits.connections_max = {wanted} needs ")
     assert line.endswith("raise the limit (`ulimit -Hn`, LimitNOFILE=)")
+
+
+@pytest.mark.parametrize(
+    ("allowed", "clients", "files"),
+    [(1024, 1_000, 256), (5550, 1_000, 3256), (65_536, 64_986, 256), (65_536, 1_000, 32_768), (None, 1_000, 32_768)],
+)
+def test_the_store_gets_most_of_the_files_that_clients_leave(monkeypatch, allowed, clients, files):
+    monkeypatch.setattr(open_files, "_raise_limit", lambda: allowed)
+    assert open_files.files_for_store(clients, nodes=3) == files

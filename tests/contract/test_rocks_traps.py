@@ -18,7 +18,7 @@ from crdtkv.storage import identity
 from crdtkv.storage.identity import Owner
 from crdtkv.storage.rocks import RocksStore
 from crdtkv.storage.rocks_errors import opening_failed, reading_failed
-from crdtkv.storage.rocks_options import OPEN_FILES_MAX
+from crdtkv.storage.rocks_options import OPEN_FILES_MAX, OPEN_FILES_MIN, options_of
 
 ROWS = 20_000
 ALL = (b"", b"\xff")
@@ -380,12 +380,26 @@ def test_a_manifest_that_cannot_be_found_is_an_error_to_look_at_and_changes_noth
     assert sorted(path.name for path in tmp_path.iterdir() if not path.name.startswith("LOG")) == before
 
 
-def test_a_store_opens_only_so_many_tables(tmp_path: Path) -> None:
-    store = RocksStore(tmp_path)
-    fill(store, 10, per_commit=10)
-    options = max(tmp_path.glob("OPTIONS-*")).read_text()
-    store.close()
-    assert f"max_open_files={OPEN_FILES_MAX}" in options
+@pytest.mark.skipif(sys.platform != "linux", reason="counts open files in /proc")
+def test_blob_files_stay_open_up_to_the_limit_but_are_not_opened_by_a_start(tmp_path: Path) -> None:
+    def open_blobs() -> int:
+        targets = [os.path.realpath(link) for link in Path("/proc/self/fd").iterdir()]
+        return sum(target.startswith(str(tmp_path)) and target.endswith(".blob") for target in targets)
+
+    files = OPEN_FILES_MIN + 10
+    options = options_of(8, 8, OPEN_FILES_MIN)
+    options.set_blob_file_size(1)
+    with Rdict(str(tmp_path), options) as db:
+        for number in range(files):
+            db[row(number)] = bytes(1000)
+    opened = []
+    for limit in (OPEN_FILES_MIN, OPEN_FILES_MAX):
+        store = RocksStore(tmp_path, open_files=limit)
+        assert open_blobs() == 0
+        assert all(store.get(row(number)) for number in range(files))
+        opened.append(open_blobs())
+        store.close()
+    assert opened[0] <= OPEN_FILES_MIN < opened[1] == files
 
 
 def test_the_configured_options_apply_to_an_existing_store(tmp_path: Path) -> None:
