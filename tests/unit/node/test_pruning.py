@@ -8,6 +8,7 @@ from crdtkv.config.model import CollectionConfig
 from crdtkv.crdt.deltas import OF_NODES
 from crdtkv.crdt.entry import Entry
 from crdtkv.ids import identity_of
+from crdtkv.ring.token import storage_key_of
 from crdtkv.sim.world.shown import values_of
 
 from .several_nodes import Cluster, config
@@ -58,6 +59,19 @@ def test_removed_members_leave_nothing_behind(kind):
     cluster.run(PRUNED_S)
     assert parts(cluster, key) == [1, 1, 1]
     assert values_of(cluster.read(key).state) == before
+
+
+@pytest.mark.parametrize("kind", ["board", "rwset"])
+def test_a_collection_that_never_rests_levels_off_in_two_data_centers(kind):
+    type_tag, write, removal = KINDS[kind]
+    key = FarKey(type_tag, repair={"interval_s": 1}, geo={"compare_interval_s": 1})
+    entries, sizes = key.world.cores["us-3"].parts.replica.entries, []
+    for turn in range(100):  # one second each
+        key.do(("eu-1", "us-2")[turn % 2], *write(b"%0100d" % turn))
+        key.do("eu-2", *removal(b"%0100d" % (turn - 5)))
+        sizes.append(len(entries.get(storage_key_of(key.identity)).state.parts))
+    assert max(sizes) < 55
+    assert [len(members) for members in key.shown()] == 6 * [5]
 
 
 def test_expired_increments_go_after_a_later_write_but_not_by_a_jump_of_the_clock_alone():
