@@ -97,12 +97,15 @@ def parsed_record(record: bytes) -> Record | HandedOn:
 class _Index:
     """In which rows the records of one minute are, by operation id."""
 
-    def __init__(self) -> None:
+    def __init__(self, first: int) -> None:
+        #: The rows of this minute have the numbers from `first` up to, but not including, `end`.
+        self.first = self.end = first
         # An id is random, so its first byte divides them evenly, and a search looks at a 256th of them.
         self._items: dict[int, bytearray] = {}
 
     def add(self, records: list[bytes], number: int) -> None:
         """Note that records are in the row of this number."""
+        self.end = number + 1
         row = number.to_bytes(_NUMBER_BYTES, "big")
         for record in records:
             items = self._items.get(record[0])
@@ -140,8 +143,10 @@ class Operations(Scheduled):
         if is_forgetful and len(kernel.cluster.ring.topology.nodes) > 1:
             self.vouches_from_s = kernel.step.now.monotonic_s + MINUTE_S
         self._drop_at = 0.0
-        self._dropped_until = rows.operations_from(0)
+        #: By minute, oldest first, until its rows are deleted.
         self._indexes: dict[int, _Index] = {}
+        #: The rows in the form of earlier versions.
+        self._single_rows: list[bytes] = []
         #: The records of this step, and the number of their row.
         self._noted: list[bytes] = []
         self._number = 0
@@ -188,7 +193,7 @@ class Operations(Scheduled):
         if self._noted:
             self._noted_in = self._minute
             self._store.put(rows.operations_row(self._minute, self._number), _joined(self._noted))
-            self._index(self._minute).add(self._noted, self._number)
+            self._add(self._minute, self._number, self._noted)
             self._noted = []
             self._number += 1
         self._note_lost_records()
@@ -201,13 +206,21 @@ class Operations(Scheduled):
             if self._noted_in is not None and self._noted_in + KEPT_MINUTES >= self._minute:
                 self._minute += 1
                 self._store.put(rows.OPERATIONS_MINUTE, self._minute.to_bytes(4, "big"))
-                self._indexes.pop(self._minute - KEPT_MINUTES - 1, None)
-        stop = rows.operations_from(max(0, self._minute - KEPT_MINUTES))
-        if self._dropped_until < stop:
-            # Continue where the last scan ended, so that deleted rows are not scanned again.
-            for row, _ in self._store.scan(self._dropped_until, stop, DROPPED_AT_ONCE):
-                self._store.delete(row)
-                self._dropped_until = row
+        self._drop_some()
+
+    def _drop_some(self) -> None:
+        """Delete old rows by name: a scan would read their values, and step over all rows deleted before."""
+        for _ in range(min(len(self._single_rows), DROPPED_AT_ONCE)):
+            self._store.delete(self._single_rows.pop())
+        minute = min(self._indexes, default=self._minute)
+        if minute + KEPT_MINUTES < self._minute:
+            index = self._indexes[minute]
+            end = min(index.first + DROPPED_AT_ONCE, index.end)
+            for number in range(index.first, end):
+                self._store.delete(rows.operations_row(minute, number))
+            index.first = end
+            if end == index.end:
+                del self._indexes[minute]
 
     def _note_lost_records(self) -> None:
         """Keep a node from vouching while it is a learner, and for a minute after that, through restarts."""
@@ -222,22 +235,23 @@ class Operations(Scheduled):
 
     def _load(self) -> None:
         """Index the records that are stored."""
-        oldest = max(0, self._minute - KEPT_MINUTES)
-        start, stop = rows.operations_from(oldest), rows.operations_from(self._minute + 1)
+        start, stop = rows.operations_from(0), rows.operations_from(self._minute + 1)
         for row, value in scan_all(self._store, start, stop, _LOAD_ROWS):
             self._noted_in = self._minute
-            if rows.is_single_operation(row):
-                self.note(value)  # as earlier versions stored it; the next step writes it again
-                continue
             minute, number = rows.operations_in(row)
-            self._number = max(self._number, number + 1)
-            self._index(minute).add(records_in(value), number)
+            if not rows.is_single_operation(row):
+                self._number = max(self._number, number + 1)
+                self._add(minute, number, records_in(value))
+                continue
+            self._single_rows.append(row)
+            if minute + KEPT_MINUTES >= self._minute:
+                self.note(value)  # the next step writes it again
 
-    def _index(self, minute: int) -> _Index:
+    def _add(self, minute: int, number: int, records: list[bytes]) -> None:
         index = self._indexes.get(minute)
         if index is None:
-            index = self._indexes[minute] = _Index()
-        return index
+            index = self._indexes[minute] = _Index(number)
+        index.add(records, number)
 
 
 def _last_of(operation_id: bytes, records: list[bytes]) -> Record | HandedOn | None:

@@ -3,7 +3,7 @@
 from random import Random
 
 from crdtkv.ids import actor_name
-from crdtkv.node.replica.operations import ID_BYTES, KEPT_MINUTES, Operations, Record, _Index
+from crdtkv.node.replica.operations import DROPPED_AT_ONCE, ID_BYTES, KEPT_MINUTES, MINUTE_S, Operations, Record, _Index
 from crdtkv.storage import rows
 from tests.unit.node.one_node import OneNode
 
@@ -67,6 +67,23 @@ def test_rows_of_an_earlier_version_are_found_and_written_again() -> None:
     assert again.find(old.operation_id) == old
     again.run_due()
     assert started_again(node).find(old.operation_id) == old
+    assert node.store.get(rows.operations_from(0) + old.operation_id) is None
+
+
+def test_old_records_are_dropped_without_a_scan_after_a_restart_too() -> None:
+    node = OneNode()
+    for number in range(DROPPED_AT_ONCE + 5):
+        operations_of(node).note(record(number % 200).to_bytes())
+        operations_of(node).run_due()
+    again, scan = started_again(node), node.store.scan
+    node.store.scan = None
+    for seconds in [MINUTE_S] * (KEPT_MINUTES + 1) + [1]:
+        assert scan(rows.operations_from(0), rows.operations_from(9), 1)
+        node.now_s += seconds
+        node.core.parts.kernel.step.begin(node._now())
+        again.run_due()
+    assert scan(rows.operations_from(0), rows.operations_from(9), 1) == []
+    assert not again._indexes
 
 
 def test_bytes_that_are_no_record_are_not_kept() -> None:
@@ -82,7 +99,7 @@ def test_bytes_that_are_no_record_are_not_kept() -> None:
 
 def test_the_index_finds_what_a_dictionary_finds_and_not_what_lies_across_items() -> None:
     random = Random(5)
-    index, known = _Index(), {}
+    index, known = _Index(0), {}
     # Few different bytes, so that ids appear at places where none begins.
     ids = [bytes([1]) + bytes(random.choices((0, 1), k=ID_BYTES - 1)) for _ in range(3_000)]
     for number, operation_id in enumerate(ids[:2_000]):
