@@ -23,7 +23,7 @@ from collections.abc import Callable
 from typing import Final
 
 from crdtkv.hashing import DIGEST_BYTES, entry_digest
-from crdtkv.merkle.segments import DEPTH_MAX, Segments, position_of
+from crdtkv.merkle.segments import DEPTH_MAX, SEGMENT_MASK, Segments, position_of
 from crdtkv.ring.token import partition_start
 
 LEAF_BITS: Final = 8
@@ -62,6 +62,12 @@ class MerkleTree:
         """Return the numbers of the leaves that differ from those of another tree."""
         theirs = [leaf_bytes[at : at + DIGEST_BYTES] for at in range(0, len(leaf_bytes), DIGEST_BYTES)]
         return [n for n, leaf in enumerate(self.leaves) if leaf.to_bytes(DIGEST_BYTES, "big") != theirs[n]]
+
+    def digests(self, first: int, width: int, count: int) -> list[int]:
+        """As `Segments.digests`; in a tree without segments, the only piece is a leaf."""
+        if self.segments.depth:
+            return self.segments.digests(first, width, count)
+        return [self.leaves[first >> DEPTH_MAX] & SEGMENT_MASK]
 
     def toggle(self, position: int, digest: int) -> None:
         """Add the digest of the entry at a position (`position_of`), or remove it."""

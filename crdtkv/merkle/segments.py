@@ -22,7 +22,7 @@ LEAF_WIDTH: Final = 1 << DEPTH_MAX
 SEGMENT_BYTES: Final = 8
 PAGE_BITS: Final = 9
 PAGE_SEGMENTS: Final = 1 << PAGE_BITS
-_SEGMENT_MASK: Final = (1 << 64) - 1
+SEGMENT_MASK: Final = (1 << 64) - 1
 
 
 class Segments:
@@ -49,7 +49,7 @@ class Segments:
         page = self.pages.get(index >> PAGE_BITS)
         if page is None:
             page = self.pages[index >> PAGE_BITS] = array("Q", bytes(PAGE_SEGMENTS * SEGMENT_BYTES))
-        page[index & (PAGE_SEGMENTS - 1)] ^= digest & _SEGMENT_MASK
+        page[index & (PAGE_SEGMENTS - 1)] ^= digest & SEGMENT_MASK
 
     def digests(self, first: int, width: int, count: int) -> list[int]:
         """Return the digests of `count` consecutive pieces of `width` positions, each made of whole segments."""

@@ -65,9 +65,9 @@ class ComparedTrees:
         return max([tree.segments.width for tree in self._trees(shard)], default=LEAF_WIDTH)
 
     def request(self, number: int, shard: int, span: Span) -> SegmentsRequest | None:
-        """Return the request that narrows a span down; None if this node cannot divide it."""
+        """Return the request that narrows a span down or checks a leaf again; None if this node can do neither."""
         first, finest = position_of(span.after, self._shards.partitions), self.width(shard)
-        if span.width <= finest or not _is_piece(first, span.width):
+        if (span.width <= finest and span.width < LEAF_WIDTH) or not _is_piece(first, span.width):
             return None
         width = max(finest, span.width // PIECES)
         digests = self._digests(shard, first, width, span.width // width)
@@ -84,7 +84,7 @@ class ComparedTrees:
         if len(request.digests) != count * SEGMENT_BYTES or count > PIECES or not _is_piece(first, whole):
             raise ProtocolError(f"no {count} segments of width {request.width} at position {first}")
         finest = self.width(shard)
-        if finest >= whole:
+        if finest > whole:
             width, firsts = whole, [first]
         else:
             width = max(finest, request.width)
@@ -92,7 +92,8 @@ class ComparedTrees:
             for index, digest in enumerate(unpack(f">{count}Q", request.digests)):
                 differences[index * request.width // width] ^= digest
             firsts = [first + index * width for index, difference in enumerate(differences) if difference]
-        spans = spans_of(self._shards.partition_of(shard), self._shards.partitions, firsts, width, width > finest)
+        is_divisible = finest < width < whole
+        spans = spans_of(self._shards.partition_of(shard), self._shards.partitions, firsts, width, is_divisible)
         return LeafReply(request.id, shard, [], [span.to_wire() for span in spans], True)
 
     def _trees(self, shard: int) -> list[MerkleTree]:
@@ -104,7 +105,7 @@ class ComparedTrees:
     def _digests(self, shard: int, first: int, width: int, count: int) -> list[int]:
         found = [0] * count
         for tree in self._trees(shard):
-            for index, digest in enumerate(tree.segments.digests(first, width, count)):
+            for index, digest in enumerate(tree.digests(first, width, count)):
                 found[index] ^= digest
         return found
 

@@ -23,7 +23,7 @@ from crdtkv.merkle.forest import LEAVES
 from crdtkv.merkle.segments import LEAF_WIDTH
 from crdtkv.node.kernel.calls import Call
 from crdtkv.node.kernel.kernel import Kernel
-from crdtkv.node.repair.spans import Bookmark, Span, leaf_spans, span_in
+from crdtkv.node.repair.spans import FEW_LEAVES, Bookmark, Span, leaf_spans, span_in
 from crdtkv.node.repair.tree_comparison import Item, TreeComparison, in_messages
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import (
@@ -279,9 +279,10 @@ class ExchangeCall(ListeningCall):
         if tree is None:
             return False
         self._ranks.setdefault(shard, len(self._ranks))
-        is_divisible = self._uses_spans and self._trees.width(shard) < LEAF_WIDTH
+        differing = tree.differing(leaves)
+        is_divisible = self._uses_spans and (self._trees.width(shard) < LEAF_WIDTH or len(differing) <= FEW_LEAVES)
         partition = self._shards.partition_of(shard)
-        for span in leaf_spans(partition, self._shards.partitions, tree.differing(leaves), is_divisible):
+        for span in leaf_spans(partition, self._shards.partitions, differing, is_divisible):
             self._queue(shard, span)
         return True
 

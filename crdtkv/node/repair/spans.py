@@ -15,6 +15,8 @@ from crdtkv.merkle.segments import LEAF_WIDTH, boundary
 
 #: If more leaves than this differ in a tree without segments, all from the first to the last are one span.
 MANY_LEAVES = LEAVES // 4
+#: So few leaves often differ only by writes in flight. They are compared again before their entries are read.
+FEW_LEAVES = 8
 #: Before any monotonic time.
 NEVER_S = -1e18
 

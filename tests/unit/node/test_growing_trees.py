@@ -13,7 +13,7 @@ from crdtkv.node.replica.comparison_marks import GIVE
 from crdtkv.ring.token import storage_key_of
 from crdtkv.storage import rows
 from crdtkv.wire.codec import decode_frame
-from crdtkv.wire.node_messages import ANY_LEAF, LeafRequest, SegmentsRequest
+from crdtkv.wire.node_messages import ANY_LEAF, LeafRequest, RootsReply, SegmentsRequest
 from tests.unit.node.counted_rows import HEAD, QUIET, Counted, numbered
 from tests.unit.node.test_scanning import entry
 from tests.unit.node.two_datacenters import World
@@ -76,6 +76,27 @@ def test_ten_differences_cost_no_more_among_ten_times_the_keys_whichever_tree_is
     assert all(large <= 2 * small for small, large in reads.values()), reads
     assert cluster.mismatch() == ""
     assert cluster.counted("merkle_trees_corrected") == 0
+
+
+@pytest.mark.parametrize("settings", [(100, 100), (100, 0.1), (0.1, 100), (0.1, 0.1)])
+@pytest.mark.parametrize("arrives", [True, False])
+def test_a_write_in_flight_makes_no_node_read_entries(settings, arrives):
+    cluster, one, other = pair()
+    for core, segment_entries in zip((one, other), settings, strict=True):
+        store(core, numbered(b"k", 1000))
+        assert (resize(core, segment_entries) > 0) == (segment_entries < 1)
+    store(one, [b"late"])
+
+    def write_after_the_roots(sender, receiver, message):
+        if arrives and isinstance(message, RootsReply):
+            store(other, [b"late"])
+            cluster.reads.clear()
+        return False
+
+    cluster.loses = write_after_the_roots
+    assert compare(cluster, "eu-1", "eu-2")
+    assert (cluster.reads[b"d"] == 0) == arrives
+    assert cluster.holders(HEAD + b"late") == ["eu-1", "eu-2"]
 
 
 @pytest.mark.parametrize("remote_version", [2, 3])
