@@ -5,6 +5,7 @@ appeared or cleared. Conflicts are kept apart from the rest, so that a stream of
 They name keys, which stay in their data center: they come from the `conflicts` of a status, never from its `events`.
 """
 
+import re
 from collections import deque
 from collections.abc import Iterable, Iterator
 from dataclasses import asdict, dataclass, replace
@@ -23,6 +24,10 @@ CONFLICTS_MAX = 100
 TEXT_MAX = 1000
 #: Equal reports of several nodes within this time are one event.
 SAME_MS = 5000
+#: A warning that returns within this time has not cleared. Otherwise one that flaps would push out all other events.
+RETURNS_MS = 600_000
+
+_FIGURES = re.compile(r"[\d,.]+")
 
 INFO, WARNING, CRITICAL = "info", "warning", "critical"
 #: By kind: the severity, and the text with the event's fields; `here` is the data center of the reporting node.
@@ -88,6 +93,8 @@ class EventLog:
         #: The last status of each node, kept while it does not answer.
         self._known: dict[str, dict[str, Any]] = {}
         self._problems: list[Problem] = []
+        #: The warnings that have cleared lately, each with the event that says so.
+        self._cleared: list[tuple[Problem, Logged]] = []
 
     def observe(self, snapshot: Snapshot) -> None:
         """Log what is new in a snapshot."""
@@ -136,17 +143,31 @@ class EventLog:
         silent = {name for name, status in nodes.items() if status is None}
         now = [(finding, _subjects(finding, nodes, snapshot.statuses)) for finding in findings(snapshot.statuses)]
         at_ms, asked = snapshot.ended_ms, snapshot.asked
+        self._cleared = [(problem, event) for problem, event in self._cleared if at_ms - event.at_ms < RETURNS_MS]
         before, self._problems = self._problems, []
         for finding, subjects in before:
             if subjects & (silent | _subjects_in(now, finding.area)):
                 self._problems.append((finding, subjects))
             else:
                 self._events.append(Logged(at_ms, INFO, "problem_cleared", finding.text[:TEXT_MAX], [asked]))
+                if not finding.is_urgent:
+                    self._cleared.append(((finding, subjects), self._events[-1]))
         for finding, subjects in now:
             if not subjects <= _subjects_in(self._problems, finding.area):
                 self._problems.append((finding, subjects))
-                severity = CRITICAL if finding.is_urgent else WARNING
-                self._events.append(Logged(at_ms, severity, "problem_found", finding.text[:TEXT_MAX], [asked]))
+                if finding.is_urgent or not self._withdraws_clearing(finding, subjects):
+                    severity = CRITICAL if finding.is_urgent else WARNING
+                    self._events.append(Logged(at_ms, severity, "problem_found", finding.text[:TEXT_MAX], [asked]))
+
+    def _withdraws_clearing(self, finding: Finding, subjects: set[str]) -> bool:
+        """Remove the event by which this warning has just cleared; return whether there was one."""
+        for number, ((earlier, about), event) in enumerate(self._cleared):
+            is_same = about == subjects and _FIGURES.sub("", earlier.text) == _FIGURES.sub("", finding.text)
+            if is_same and event in self._events:
+                self._events.remove(event)
+                del self._cleared[number]
+                return True
+        return False
 
 
 def _subjects(finding: Finding, nodes: Iterable[str], datacenters: Iterable[str]) -> set[str]:

@@ -67,6 +67,16 @@ def test_a_problem_is_one_event_while_its_figures_change():
     assert [event["kind"] for event in logged(*lags)] == ["node_started", "problem_found", "problem_cleared"]
 
 
+def test_a_warning_that_flaps_is_one_problem_unless_it_stays_away():
+    def waiting(at_s, count):
+        return snapshot(at_s, eu_1={"uptime_s": at_s, "tombstones": {"waiting_for": {"us": count} if count else {}}})
+
+    events = logged(*[waiting(at_s, at_s % 2 * at_s) for at_s in range(1, 21)], waiting(700, 1))
+    assert [(event["at_ms"] // 1000, event["kind"]) for event in events[1:]] == [
+        (1, "problem_found"), (20, "problem_cleared"), (700, "problem_found"),
+    ]  # fmt: skip
+
+
 def test_a_backup_is_one_event():
     done = {"backup": {"last_success_s": 5.0}}
     assert texts(logged(snapshot(1, eu_1={}, us_1={}), *[snapshot(at_s, eu_1=done, us_1=done) for at_s in (6, 7)])) == [
