@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from crdtkv.client.client import Client
 from crdtkv.local.cluster import LocalCluster
-from endurance.workload import GROWING, MEASURED
+from endurance.workload import MEASURED
 
 MIB = 1024**2
 Sample = dict[str, float]
@@ -56,11 +56,6 @@ class Verdict(NamedTuple):
         kind = self.name.split()[0]
         return self.thirds[2] <= self.thirds[1] * (1 + TOLERANCES[kind]) + (ACTOR_BYTES if kind == "entry" else 0)
 
-    @property
-    def is_acceptable(self) -> bool:
-        """Whether the figure levels off, or is the one that is known not to."""
-        return self.levels_off or GROWING in self.name
-
 
 def verdicts(samples: list[Sample]) -> list[Verdict]:
     """Judge every figure that has at least three samples. For latency the median counts, because restarts are rare."""
@@ -79,7 +74,7 @@ def table(judged: Iterable[Verdict]) -> str:
     lines = ["| Figure | First third | Second | Last | Levels off |", "|---|--:|--:|--:|---|"]
     for verdict in judged:
         thirds = " | ".join(f"{value:,.1f}" for value in verdict.thirds)
-        answer = "yes" if verdict.levels_off else "no, by design" if verdict.is_acceptable else "NO"
+        answer = "yes" if verdict.levels_off else "NO"
         lines.append(f"| {verdict.name} | {thirds} | {answer} |")
     return "\n".join(lines)
 

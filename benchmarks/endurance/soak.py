@@ -127,7 +127,7 @@ async def soak(directory: Path, seconds: float, rate: float) -> bool:
     print(table(judged))
     print(f"{seconds * rate:,.0f} steps; failed attempts: {dict(collections.Counter(load.errors)) or 'none'}")
     print(f"CPU of all processes: {sum(os.times()[:4]) / seconds:.2f} cores")
-    return all(verdict.is_acceptable for verdict in judged)
+    return all(verdict.levels_off for verdict in judged)
 
 
 def main() -> None:

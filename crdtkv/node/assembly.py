@@ -79,7 +79,9 @@ from crdtkv.node.rights.rights import Rights
 from crdtkv.node.tombstone_gc.collection import Collection
 from crdtkv.node.tombstone_gc.expired_values import ExpiredValues
 from crdtkv.node.tombstone_gc.lost_fence import LostFence
+from crdtkv.node.tombstone_gc.pruning import Pruning
 from crdtkv.node.tombstone_gc.stability import Stability
+from crdtkv.node.tombstone_gc.upkeep import Upkeep
 from crdtkv.node.watch.watching import Watching
 from crdtkv.ring.hash_ring import HashRing
 from crdtkv.ring.topology import Topology
@@ -259,6 +261,7 @@ def assemble(  # noqa: PLR0915
         kernel, store, buckets.follow, (marks.follow, outbox.follow, fence.follow, geo_anti_entropy.follow)
     )
     bucket_changes = BucketChanges(kernel, store, layout, catalog_exchange, marks, held, hints, ring.announce)
+    upkeep = Upkeep(kernel, replica, keys, gate, quorum_calls, comparison.bookmarks, geo_anti_entropy.bookmarks)
     return Parts(
         kernel=kernel,
         keys=keys,
@@ -337,7 +340,8 @@ def assemble(  # noqa: PLR0915
             AbsentNodes(kernel, membership, config.membership.remove_after_s),
             HintDelivery(kernel, replica, hints, local, anti_entropy, keys, config.handoff, Preread(gate)),
             collection,
-            ExpiredValues(kernel, replica, keys, gate, quorum_calls, comparison.bookmarks, geo_anti_entropy.bookmarks),
+            ExpiredValues(kernel, replica, upkeep),
+            Pruning(kernel, replica, upkeep, collection),
             LostFence(kernel, all_nodes, fence),
             membership,
             rights,

@@ -7,7 +7,9 @@ from crdtkv.node.geo_replication.filling import Filling
 from crdtkv.node.geo_rpc.applying import Applier
 from crdtkv.node.geo_rpc.restoring import Restoring
 from crdtkv.node.replica.entry_pages import EntryPages
+from crdtkv.node.tombstone_gc import pruning
 from crdtkv.node.tombstone_gc.expired_values import ExpiredValues
+from crdtkv.node.tombstone_gc.upkeep import Upkeep
 
 from .planting import Bug, replaced
 
@@ -50,7 +52,12 @@ def removal_that_trusts_the_clock() -> Any:
 
 def removal_without_a_comparison() -> Any:
     """An expired value is removed although another replica may hold a renewal."""
-    return replaced(ExpiredValues, "_is_compared_since", lambda self, storage_key, since_s: True)
+    return replaced(Upkeep, "is_compared_since", lambda self, storage_key, since_s: True)
+
+
+def pruning_of_live_members() -> Any:
+    """A node prunes all that it has written, removed or not."""
+    return replaced(pruning, "spent_slots", lambda entry, actor, _: [d for d in entry.state.dots() if d.actor == actor])
 
 
 #: Bug: within how many seeds it must be found.
@@ -61,6 +68,7 @@ BUGS_OF_BULK: dict[Bug, int] = {
     query_that_counts_expired_members: 150,
     removal_that_trusts_the_clock: 400,
     removal_without_a_comparison: 400,
+    pruning_of_live_members: 150,
 }
 
 CLASSES_OF_BULK: dict[Bug, str] = {

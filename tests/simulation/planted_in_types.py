@@ -10,7 +10,6 @@ from crdtkv.crdt import deltas
 from crdtkv.crdt.board import Board, Score
 from crdtkv.crdt.bounded_counter import BoundedCounter
 from crdtkv.crdt.causal import Delta
-from crdtkv.crdt.deadlines import covering
 from crdtkv.crdt.deltas import Timed
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.flags import EnableWinsFlag
@@ -187,7 +186,7 @@ def touch_that_counts_as_a_write() -> Any:
 
 def write_that_drops_the_deadline() -> Any:
     """A write to a live key removes its expiry."""
-    return replaced(deltas, "covering", lambda deadlines, context: {})
+    return replaced(deltas, "inherited", lambda deadlines, dot, context: {})
 
 
 def deadline_that_ends_unseen_writes() -> Any:
@@ -196,7 +195,11 @@ def deadline_that_ends_unseen_writes() -> Any:
 
     def wrong(self: Timed, other: Timed) -> Timed:
         merged = right(self, other)
-        return Timed(merged.state, merged.context, merged.expiries, covering(merged.deadlines, merged.context))
+        deadlines = {
+            dot: one if one.is_inherited else one._replace(covered=CausalContext(cloud=merged.state.dots()))
+            for dot, one in merged.deadlines.items()
+        }
+        return Timed(merged.state, merged.context, merged.expiries, deadlines)
 
     return replaced(Timed, "merge", wrong)
 

@@ -17,8 +17,8 @@ from crdtkv.causality.context import CausalContext, from_client
 from crdtkv.causality.hybrid_clock import surely_before
 from crdtkv.crdt.bounded_counter import BoundedCounter
 from crdtkv.crdt.causal import Event
-from crdtkv.crdt.deadlines import COVER, SET_EXPIRY
-from crdtkv.crdt.deltas import REPLACED_WHOLE
+from crdtkv.crdt.deadlines import SET_EXPIRY
+from crdtkv.crdt.deltas import OF_NODES, REPLACED_WHOLE
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.guards import is_guard
 from crdtkv.crdt.outcome import counts, outcome_of
@@ -349,8 +349,8 @@ class MutationFlow:
         return cbor.encode_value(number) if number is not None else None
 
     def _check_writable(self, request: MutateRequest) -> None:
-        if request.operation == COVER:
-            raise InvalidRequest(f"unknown operation {COVER!r}")
+        if request.operation in OF_NODES:
+            raise InvalidRequest(f"unknown operation {request.operation!r}")
         self._local.check_disk_space()
         if request.operation in NEEDS_CLUSTER_VERSION:
             self._check_version(request.operation)

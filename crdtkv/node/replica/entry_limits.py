@@ -1,20 +1,21 @@
 """`EntryLimits`: the largest size of an entry, and the size from which an entry counts as large.
 
-A write that would make an entry larger than the limit is refused. Merging never refuses. Neither do removals, which may
-make an entry larger by the context they add. For a small change of a large entry, nodes do not send, write or read the
-whole entry.
+A write that would make an entry larger than the limit is refused. Merging never refuses. Neither do removals and a
+node's own operations, which may make an entry larger by the context they add. For a small change of a large entry,
+nodes do not send, write or read the whole entry.
 """
 
 from typing import Final
 
 from crdtkv.config.model import LimitsConfig
+from crdtkv.crdt.deltas import OF_NODES
 from crdtkv.crdt.entry import Entry
 from crdtkv.errors import InsufficientStorage, ValueTooLarge
 from crdtkv.ids import MAX_VALUE_BYTES
 
 #: Space for an entry's context and the names in it, in addition to the limit.
 CONTEXT_BYTES: Final = 16 * 1024
-REMOVALS: Final = frozenset(("delete", "remove", "disable"))
+REMOVALS: Final = frozenset(("delete", "remove", "disable", *OF_NODES))
 
 #: A put replaces the whole value of a register, so handling only differences pays off much later.
 REPLACED_WHOLE_FACTOR: Final = 16

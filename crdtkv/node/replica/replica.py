@@ -8,7 +8,6 @@ If a message contains a dot of this node's own incarnation that the node does no
 that lost a synced write, a restored copy). It then takes a new incarnation at once; it never skips a counter ahead.
 """
 
-from contextlib import suppress
 from random import Random
 
 from crdtkv.causality.context import EMPTY as NOTHING
@@ -22,7 +21,7 @@ from crdtkv.crdt.deadlines import COVER
 from crdtkv.crdt.entry import Entry, check_head, may_expire
 from crdtkv.crdt.plain_values import PlainValues
 from crdtkv.crdt.registry import CLEARED, EXCLUSIVE, TYPES
-from crdtkv.errors import InsufficientStorage, StaleReplica, Unavailable, ValueTooLarge
+from crdtkv.errors import InsufficientStorage, StaleReplica, Unavailable
 from crdtkv.hashing import DIGEST_BYTES, digest_of
 from crdtkv.ids import Actor, parse_identity, type_in
 from crdtkv.node.kernel.kernel import Kernel
@@ -154,6 +153,7 @@ class Replica:
         entries.put(key, merged, write.delta)
         if ttl_ms:
             entries.expiring.written(storage_key, merged, write.event.dot, ttl_ms)
+            entries.traced.written(storage_key, self.expiry_now)
         self.send_elsewhere(key)
         self.note_made(key, write, stored, operation, arguments, seen, ttl_ms)
         return write
@@ -255,8 +255,7 @@ class Replica:
             if before is not None and not supersede_before and key.type_tag in CONFLICTING:
                 self._look_for_conflict(key, before, incoming, result, reports)
             if result.needs_cover(self.expiry_now) and not self._cluster.takes_no_writes:
-                with suppress(ValueTooLarge):
-                    self.mutate(key, COVER, [], None, 0, 0)
+                self.mutate(key, COVER, [], None, 0, 0)
         if trimmed is None:
             return None
         # Dropping older versions is an operation of this replica, with its own dot: send it to other data centers.

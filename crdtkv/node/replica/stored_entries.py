@@ -10,6 +10,7 @@ A read also returns whether its key is durable (`commits`); an answer with a key
 from crdtkv.causality.context import CausalContext
 from crdtkv.causality.hybrid_clock import wall_ms_of
 from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.traces import TRACED
 from crdtkv.errors import InsufficientStorage
 from crdtkv.hashing import entry_digest
 from crdtkv.ids import type_in
@@ -24,6 +25,7 @@ from crdtkv.node.replica.expiry_queue import ExpiryQueue
 from crdtkv.node.replica.key_index import KeyIndex
 from crdtkv.node.replica.recent_deltas import Change, RecentDeltas
 from crdtkv.node.replica.tombstones import Tombstones
+from crdtkv.node.replica.traced_keys import TracedKeys
 from crdtkv.ring.token import bucket_in, identity_in
 from crdtkv.storage import rows
 from crdtkv.storage.patching import PatchingStore
@@ -57,6 +59,7 @@ class StoredEntries:
         self._dirty = self.commits.dirty
         self.changes = ChangeLog()
         self.expiring = ExpiryQueue(store, kernel.step)
+        self.traced = TracedKeys()
         self._shrunk_bytes = 0
         self.recent = RecentDeltas()
         self._cache = EntryCache(cache_mib * 1024 * 1024)
@@ -216,6 +219,8 @@ class StoredEntries:
         shard = self._shards.shard_of(key.storage_key)
         self._forest.changed_largely(shard, key.storage_key, before.to_bytes if before is not None else _nothing)
         self._store.put_entry(key.storage_key, entry.pieces, entry.size, may_be_patched)
+        if key.type_tag in TRACED:
+            self.traced.note(key.storage_key, self._step.now.monotonic_s)
 
     def _stored(self, storage_key: bytes, held: Held) -> None:
         self._cache.put(storage_key, held)

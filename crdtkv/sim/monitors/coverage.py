@@ -23,6 +23,7 @@ REQUIRED: Mapping[str, str] = {
     "restored_entries_written": "a page of a backup brought an entry to a replica that lacked it",
     "queries_answered": "a node answered a query about a collection",
     "expired_values_dropped": "a node replaced an expired entry by a tombstone",
+    "entries_pruned": "a node removed the traces of removed members or fields",
     "hints_kept": "a hint was stored for a replica that was down",
     "hints_delivered": "a hint was delivered, and dropped when its target had it durably",
     "hints_dropped": "a hint did not fit, and its target was marked as needing repair",

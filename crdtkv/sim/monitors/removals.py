@@ -3,15 +3,21 @@
 - Readers at that node see nothing of it.
 - If that node made the write that lasts longest, its time to live has passed in virtual time, whatever the clocks did.
 - The node has seen all that any home replica, in any data center, had on its disk when that time to live ended.
+
+And pruning changes nothing that readers see, and takes a removal only if every home replica has seen it.
 """
 
+from collections.abc import Iterator
+
 from crdtkv.causality.hybrid_clock import from_wall_ms
+from crdtkv.crdt.deltas import PRUNE
+from crdtkv.crdt.traces import lasting_removals
 from crdtkv.node.core import NodeCore
 from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.replica.write_observer import MadeOperation
 from crdtkv.sim.monitors.home_replicas import HomeReplicas
 from crdtkv.sim.monitors.monitor import Monitor
-from crdtkv.sim.world.stored import Stored, descends, parse, violated
+from crdtkv.sim.world.stored import Stored, descends, has, parse, violated
 from crdtkv.sim.world.view import NodeView, WorldView
 from crdtkv.storage import rows
 from crdtkv.storage.memory import Batch
@@ -40,6 +46,8 @@ class Removals(Monitor):
         """Note a write with a time to live, or check a removal."""
         assert node.core is not None
         name, row = node.place.node, rows.data_row(key.storage_key)
+        if operation.operation == PRUNE:
+            self._check_pruning(name, row, operation)
         if operation.ttl_ms:
             expires_at = operation.now + from_wall_ms(operation.ttl_ms)
             self._ends_s[name, row, expires_at] = self._world.now + operation.ttl_ms / 1000
@@ -58,12 +66,33 @@ class Removals(Monitor):
         if not self._loses_data and not self._world.plan.collects:
             self._has_seen_all(name, row, stored, end_s - 0.25)
 
+    def _check_pruning(self, name: str, row: bytes, operation: MadeOperation) -> None:
+        before, pruned = operation.stored, operation.seen
+        assert pruned is not None
+        stored = parse(before.to_bytes())
+        after = parse(before.delta(PRUNE, [], operation.event, pruned, now=operation.now).to_bytes())
+        if stored.live(operation.now) != after.live(operation.now):
+            violated("expiry", f"{name} prunes {row!r}, and readers see {after.live(operation.now)} afterwards")
+        removals = [dot for dots in lasting_removals(before) for dot in dots if dot in pruned]
+        if self._loses_data or self._world.plan.collects:
+            return
+        for _, other, theirs in self._held_at_home(name, row):
+            if not descends(stored, theirs) and not all(has(theirs, dot) for dot in removals):
+                violated(
+                    "expiry", f"{name} prunes removals of {row!r} without having seen a concurrent write at {other}"
+                )
+
     def _has_seen_all(self, name: str, row: bytes, stored: Stored, until_s: float) -> None:
+        for at_s, other, theirs in self._held_at_home(name, row):
+            if at_s < until_s and not descends(stored, theirs):
+                violated("expiry", f"{name} removes {row!r} without having seen what {other} had before it expired")
+
+    def _held_at_home(self, name: str, row: bytes) -> Iterator[tuple[float, str, Stored]]:
+        """Yield when which home replica that a node knows of has made which entry durable."""
         core = self._world.nodes[name].core
         assert core is not None
         for at_s, holder, entry in self._durable.get(row, ()):
             datacenter, other = holder.place.datacenter, holder.place.node
             is_known = datacenter in core.peers or datacenter == core.topology.datacenter
-            is_home = is_known and other in self._homes.newest(datacenter, row)
-            if at_s < until_s and is_home and not descends(stored, parse(entry)):
-                violated("expiry", f"{name} removes {row!r} without having seen what {other} had before it expired")
+            if is_known and other in self._homes.newest(datacenter, row):
+                yield at_s, other, parse(entry)

@@ -82,7 +82,7 @@ def _grouped_live(live: Callable[[State, Over], list[Dot]]) -> Callable[[State, 
 def _board_claims(state: State) -> Claims:
     for member, (sets, slots) in _rows(state, 2):
         yield from (((member, dot), claim) for dot, claim in _dotted_claims(2)(sets))
-        yield from (((member, dot), claim) for dot, claim in _slot_claims(slots))
+        yield from (((member, "slot", dot), claim) for dot, claim in _slot_claims(slots))
 
 
 def _board_live(state: State, over: Over) -> list[Dot]:

@@ -71,12 +71,19 @@ def parse(entry: bytes) -> Stored:
 
 
 def _ended_by(deadlines: list[Any]) -> tuple[tuple[Dot, int], ...]:
-    """Read `[actor, counter, time, vector, cloud, …]`; return the dots that they cover, each with the latest time."""
+    """Read `[actor, counter, time, vector, cloud, …]`; return the dots that they cover, each with the latest time.
+
+    A negative time is inherited: it counts only if there is no other, and covers nothing if it is later.
+    """
     dots: list[Dot] = []
-    for vector, cloud in zip(deadlines[3::5], deadlines[4::5], strict=True):
+    times = deadlines[2::5]
+    latest = max([at for at in times if at > 0] or [-at for at in times], default=0)
+    for at, vector, cloud in zip(times, deadlines[3::5], deadlines[4::5], strict=True):
+        if abs(at) > latest:
+            continue
         dots += zip(cloud[::2], cloud[1::2], strict=True)
         dots += [(actor, n + 1) for actor, last in zip(vector[::2], vector[1::2], strict=True) for n in range(last)]
-    return tuple((dot, max(deadlines[2::5])) for dot in dots)
+    return tuple((dot, latest) for dot in dots)
 
 
 def has(stored: Stored, dot: Dot) -> bool:
