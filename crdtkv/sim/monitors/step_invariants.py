@@ -198,9 +198,10 @@ class StepInvariants(Monitor):
             own = self._own(node, row, stored)
             if own is None:
                 continue  # a write of another node, which has it in its outbox
-            if node.place.node in self._homes.of(node.place.datacenter, row) and not self._homes.majority_has(
-                peer, row, own
-            ):
+            cluster = node.core.parts.kernel.cluster
+            if not cluster.is_home(cluster.shards.shard_of(rows.storage_key_in(row))):
+                continue  # the node that took the shard over has set a mark of its own
+            if not self._homes.majority_has(peer, row, own):
                 violated("outbox", f"{node.place.node} has compared all with {peer}, which lacks {row!r} {own.vector}")
 
     def _own(self, node: NodeView, row: bytes, value: bytes | None) -> Stored | None:
