@@ -13,6 +13,7 @@ from crdtkv.resp.replies import Failure, encoded
 from crdtkv.resp.requests import Requests
 from crdtkv.resp.table import Arguments
 from crdtkv.resp.users import Users
+from crdtkv.security.revocations import Revocations
 
 #: A connection is not read while this much of it waits to be run.
 UNREAD_BYTES_MAX = 1024 * 1024
@@ -30,6 +31,8 @@ log = logging.getLogger("crdtkv.resp")
 def tls_context(certificate: Path, key: Path | None, authorities: Path | None) -> ssl.SSLContext:
     """Return the context of a server; with `authorities`, clients need a certificate from one of them.
 
+    The list of revoked certificates beside that file applies, to open connections too.
+
     Raises:
         ConfigError: a file is missing or wrong.
     """
@@ -40,6 +43,7 @@ def tls_context(certificate: Path, key: Path | None, authorities: Path | None) -
         if authorities is not None:
             context.load_verify_locations(authorities)
             context.verify_mode = ssl.CERT_REQUIRED
+            Revocations(authorities.parent).enforce(context)
     except OSError as error:
         files = ", ".join(str(file) for file in (certificate, key, authorities) if file is not None)
         raise ConfigError(f"{files}: cannot be used for TLS: {error.strerror or error}") from None

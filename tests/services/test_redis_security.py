@@ -2,6 +2,7 @@
 
 import asyncio
 import hashlib
+import shutil
 import ssl
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -24,7 +25,7 @@ from crdtkv.security.principal import Principal
 from tests.integration.conftest import DATACENTERS
 from tests.integration.program import run
 from tests.integration.redis_gateways import Wire, gateway
-from tests.integration.waiting import PATIENCE_S
+from tests.integration.waiting import PATIENCE_S, eventually
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 ACCESS = {
@@ -153,6 +154,30 @@ async def test_tls_is_required_and_so_is_a_certificate_if_asked_for(secured: Sec
 
     async with gateway(secured.cluster, *options, *tls_options(certificates)) as port:
         assert [await is_answered(context) for context in (None, without, having)] == [False, False, True]
+
+
+async def test_a_revoked_certificate_loses_its_connection_and_gets_no_other(secured: Secured, tmp_path: Path) -> None:
+    certificates, own = secured.certificates, tmp_path / "clients"
+    shutil.copytree(certificates, own)
+
+    async def wire_of(user: str) -> Wire:
+        context = ssl.create_default_context(cafile=own / "ca.crt")
+        context.load_cert_chain(own / f"client.{user}.crt", own / f"client.{user}.key")
+        return Wire(*await asyncio.open_connection("127.0.0.1", port, ssl=context))
+
+    async def is_answered(user: str, wire: Wire | None = None) -> bool:
+        try:
+            return bool(await (wire or await wire_of(user)).ask(b"PING" if wire else b"QUIT"))
+        except (ConnectionError, ssl.SSLError, asyncio.IncompleteReadError):
+            return False
+
+    options = "--passwords", write_passwords(tmp_path / "passwords", "web"), "--tls-ca", own / "ca.crt"
+    async with gateway(secured.cluster, *options, *tls_options(certificates)) as port:
+        wire = await wire_of("bot")
+        assert await wire.ask(b"AUTH", b"web", b"web-secret") == ("+", b"OK")
+        authority.revoke(own, [own / "client.bot.crt"])
+        await eventually(lambda: is_answered("bot", wire), lambda answered: not answered)
+        assert (await is_answered("bot"), await is_answered("web")) == (False, True)
 
 
 async def test_wrong_files_are_reported_at_the_start(secured: Secured, tmp_path: Path) -> None:

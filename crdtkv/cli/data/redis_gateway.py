@@ -37,7 +37,9 @@ def redis(
     ] = None,
     tls_cert: Annotated[Path | None, typer.Option(help="Accept only TLS, with this certificate chain (PEM).")] = None,
     tls_key: Annotated[Path | None, typer.Option(help="The private key, unless the --tls-cert file has it.")] = None,
-    tls_ca: Annotated[Path | None, typer.Option(help="Require client certificates issued by these CAs.")] = None,
+    tls_ca: Annotated[
+        Path | None, typer.Option(help="Require client certificates from these CAs; revoked.txt beside it applies.")
+    ] = None,
 ) -> None:
     """Serve a bucket over the Redis protocol until interrupted."""
     from crdtkv.resp.gateway import Gateway, tls_context
