@@ -1,7 +1,7 @@
 """`RENAME` and `COPY`, and storing a whole value under a key.
 
 The keys are on different nodes, so these take several steps. The source is deleted last, and only if it is unchanged:
-a failure can leave both keys, but never neither.
+a failure can leave both keys, but never neither. A destination that must be new is written under a guard.
 """
 
 from typing import Any
@@ -14,7 +14,7 @@ from crdtkv.errors import GuardFailed, InvalidRequest
 from crdtkv.resp.arguments import syntax_error
 from crdtkv.resp.expiry import expire, ttl_s_of
 from crdtkv.resp.hashes import Step, change_fields
-from crdtkv.resp.keyspace import TYPES, Keyspace, attempts
+from crdtkv.resp.keyspace import IS_ABSENT, TYPES, Guard, Keyspace, attempts
 from crdtkv.resp.replies import OK, Reply
 from crdtkv.resp.sorted_sets import set_scores
 from crdtkv.resp.table import TWO_KEYS, Arguments, Table, writes
@@ -32,13 +32,14 @@ class Copies:
             "copy": writes(-3, self._copy, TWO_KEYS),
         }
 
-    async def _rename(self, arguments: Arguments) -> Reply:
+    async def _rename(self, arguments: Arguments, guard: Guard = None) -> Reply:
         keyspace, (source, destination) = self._keyspace, arguments
         async for _ in attempts():
             type_tag, state = await self._read(source)
             if source == destination:
                 break
-            await self._write(source, destination, type_tag, state)
+            await self._write(source, destination, type_tag, state, guard)
+            guard = None
             if type_tag == "register":
                 await keyspace.clear(source, ["counter"])
             try:
@@ -51,7 +52,7 @@ class Copies:
     async def _renamenx(self, arguments: Arguments) -> Reply:
         if await self._keyspace.type_of(arguments[1]) and await self._keyspace.type_of(arguments[0]):
             return 0
-        await self._rename(arguments)
+        await self._rename(arguments, IS_ABSENT)
         return 1
 
     async def _copy(self, arguments: Arguments) -> Reply:
@@ -62,7 +63,7 @@ class Copies:
             raise InvalidRequest("source and destination objects are the same")
         if not await self._keyspace.type_of(source) or (not options and await self._keyspace.type_of(destination)):
             return 0
-        await self._write(source, destination, *await self._read(source))
+        await self._write(source, destination, *await self._read(source), None if options else IS_ABSENT)
         return 1
 
     async def _read(self, key: bytes) -> tuple[str, Any]:
@@ -70,30 +71,35 @@ class Copies:
             return found
         raise InvalidRequest("no such key")
 
-    async def _write(self, source: bytes, destination: bytes, type_tag: str, state: Any) -> None:
+    async def _write(self, source: bytes, destination: bytes, type_tag: str, state: Any, guard: Guard) -> None:
         keyspace, content = self._keyspace, _content(state)
         ttl_s = await ttl_s_of(keyspace, source, type_tag)
         if ttl_s is None and await keyspace.type_of(source) is None:
             raise InvalidRequest("no such key")  # it has just expired, and its copy never would
-        await replace(keyspace, destination, type_tag, content, ttl_s)
+        await replace(keyspace, destination, type_tag, content, ttl_s, guard)
 
 
-async def replace(keyspace: Keyspace, key: bytes, type_tag: str, content: Any, ttl_s: float | None = None) -> None:
-    """Give a key a new value in the form of `_content`; an empty collection deletes it."""
-    ref, types = keyspace.ref(type_tag, key), await keyspace.types_of(key)
+async def replace(
+    keyspace: Keyspace, key: bytes, type_tag: str, content: Any, ttl_s: float | None = None, guard: Guard = None
+) -> None:
+    """Give a key a new value in the form of `_content`; an empty collection deletes it.
+
+    With a guard, the key is new: nothing is deleted.
+    """
+    ref, types = keyspace.ref(type_tag, key), await keyspace.types_of(key) if guard is None else []
     if type_tag == "register":  # readers see the old string or the new one, and nothing in between
-        await ref.change("put", [content], None, None, ttl=ttl_s)
+        await keyspace.write(ref, "put", [content], guard, ttl_s)
         await keyspace.delete(key, [tag for tag in types if tag != type_tag])
         return
     await keyspace.delete(key, types)
     if type_tag == "set":
-        await keyspace.write_each(ref, "add", chunks(content), None)
+        await keyspace.write_each(ref, "add", chunks(content), guard)
     elif type_tag == "board":
-        await set_scores(keyspace, key, content)
+        await set_scores(keyspace, key, content, guard)
     elif type_tag == "map":
-        await change_fields(keyspace, key, content)
+        await change_fields(keyspace, key, content, guard)
     else:
-        await keyspace.write(ref, "increment" if type_tag == "counter" else "add", [content])
+        await keyspace.write(ref, "increment" if type_tag == "counter" else "add", [content], guard)
     if ttl_s is not None:
         await expire(keyspace, key, [type_tag], ttl_s)
 

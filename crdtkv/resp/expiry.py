@@ -4,9 +4,10 @@ import time
 from functools import partial
 
 from crdtkv.client.arguments import MAX_TTL_S
+from crdtkv.crdt.deadlines import SET_EXPIRY
+from crdtkv.crdt.guards import EXPIRY, guard_of
 from crdtkv.errors import InvalidRequest
-from crdtkv.resp.keys import delete
-from crdtkv.resp.keyspace import Keyspace
+from crdtkv.resp.keyspace import COLLECTIONS, IS_THERE, Guard, Keyspace, Seen
 from crdtkv.resp.numbers import integer
 from crdtkv.resp.replies import Reply
 from crdtkv.resp.table import Arguments, Table, reads, writes
@@ -39,14 +40,19 @@ class Expiry:
             raise InvalidRequest("the options must be NX, or XX with at most one of GT and LT")
         _ttl_s(unit, number)
         types = await self._keyspace.types_of(key)
-        if flags and types:
-            left_s = await ttl_s_of(self._keyspace, key, types[0])
+        if not types:
+            return 0
+        guard: Guard = IS_THERE
+        if flags:
+            (now_ms, end_ms, _), guard = await _expiry_of(self._keyspace, key, types[0])
+            # Below cluster version 3 the answer has no time.
+            left_s = None if end_ms is None else (end_ms - (now_ms or time.time() * 1000)) / 1000
             if not _allows(flags, None if left_s is None else _in_units(unit, left_s), number, UNITS[unit][1]):
                 return 0
-        return int(await expire(self._keyspace, key, types, _ttl_s(unit, number)))
+        return int(await expire(self._keyspace, key, types, _ttl_s(unit, number), guard))
 
     async def _persist(self, arguments: Arguments) -> Reply:
-        return int(await persist(self._keyspace, arguments[0]))
+        return int(await persist(self._keyspace, arguments[0], await self._keyspace.types_of(arguments[0])))
 
     async def _ttl(self, unit: bytes, arguments: Arguments) -> Reply:
         keyspace, key = self._keyspace, arguments[0]
@@ -58,22 +64,40 @@ class Expiry:
         return -2 if type_tag is None or await keyspace.type_of(key) is None else -1
 
 
-async def expire(keyspace: Keyspace, key: bytes, types: list[str], ttl_s: float) -> bool:
-    """Let a key with these types expire, or delete it if `ttl_s` is not positive; return whether it exists."""
-    if ttl_s <= 0:
-        return await delete(keyspace, key, types)
+async def expire(keyspace: Keyspace, key: bytes, types: list[str], ttl_s: float, guard: Guard = None) -> bool:
+    """Let a key with these types expire, or delete it if `ttl_s` is not positive; return whether it exists.
+
+    The guard is about the first type.
+    """
     if types[:2] == ["register", "counter"]:
         await keyspace.delete(key, ["counter"])
         types = [types[0], *types[2:]]
-    found = [await keyspace.bucket.of_type(tag, key).expire(ttl_s, consistency=keyspace.level(tag)) for tag in types]
-    return any(found)
+    exists = ttl_s <= 0
+    for type_tag in types:
+        if ttl_s <= 0:
+            await keyspace.write(keyspace.ref(type_tag, key), "delete", [], guard)
+        else:
+            exists |= bool(await keyspace.write(keyspace.ref(type_tag, key), SET_EXPIRY, [], guard, ttl_s))
+        guard = None
+    return exists
 
 
-async def persist(keyspace: Keyspace, key: bytes) -> bool:
-    """Remove the expiry of a key; return whether it had one."""
-    types = await keyspace.types_of(key)
-    found = [await keyspace.bucket.of_type(tag, key).persist(consistency=keyspace.level(tag)) for tag in types]
-    return any(found)
+async def persist(keyspace: Keyspace, key: bytes, types: list[str], guard: Guard = None) -> bool:
+    """Remove the expiry of a key with these types; return whether it had one. The guard is about the first type."""
+    had_one = False
+    for type_tag in types:
+        (_, end_ms, deadline_ms), unchanged = await _expiry_of(keyspace, key, type_tag)
+        # Members and fields keep their own times to live.
+        if (deadline_ms if type_tag in COLLECTIONS else end_ms) is not None:
+            had_one |= bool(await keyspace.write(keyspace.ref(type_tag, key), SET_EXPIRY, [], guard or unchanged, 0))
+        guard = None
+    return had_one
+
+
+async def _expiry_of(keyspace: Keyspace, key: bytes, type_tag: str) -> Seen:
+    """Read a node's time, and the end and the deadline of a value, in Unix milliseconds."""
+    found = await keyspace.ref(type_tag, key).query("expiry", (), keyspace.level(type_tag), None)
+    return Seen(found, guard_of(EXPIRY, None, found[1:]))
 
 
 async def ttl_s_of(keyspace: Keyspace, key: bytes, type_tag: str) -> float | None:

@@ -8,11 +8,10 @@ from crdtkv.client.keys import Keys as KeysOfTypes
 from crdtkv.client.keys import each_key
 from crdtkv.client.scanning import FEW_KEYS
 from crdtkv.crdt.entry import Entry
-from crdtkv.crdt.guards import EXISTS, guard_of
 from crdtkv.errors import GuardFailed, InvalidRequest, without_errors
 from crdtkv.ids import MAX_KEY_BYTES, key_bytes, parse_identity
 from crdtkv.resp.arguments import ScanOptions, scan_options, syntax_error
-from crdtkv.resp.keyspace import TYPES, Keyspace, attempts
+from crdtkv.resp.keyspace import IS_THERE, TYPES, Keyspace, attempts
 from crdtkv.resp.replies import OK, Reply, Status
 from crdtkv.resp.table import ALL_KEYS, NO_KEYS, Arguments, Table, reads, writes
 
@@ -20,7 +19,6 @@ from crdtkv.resp.table import ALL_KEYS, NO_KEYS, Arguments, Table, reads, writes
 SCAN_PARTITIONS = 64
 #: How many keys FLUSHDB finds before it deletes them.
 _FLUSHED_AT_ONCE = 1024
-_IS_THERE = guard_of(EXISTS, None, True)
 
 
 class Keys:
@@ -43,7 +41,7 @@ class Keys:
 
     async def _del(self, arguments: Arguments) -> Reply:
         async def one(key: bytes) -> bool:
-            return await delete(self._keyspace, key, await self._keyspace.types_of(key))
+            return await _delete(self._keyspace, key, await self._keyspace.types_of(key))
 
         return sum(without_errors(await each_key(arguments, one)).values())
 
@@ -104,14 +102,14 @@ class Keys:
         ]
 
 
-async def delete(keyspace: Keyspace, key: bytes, types: list[str]) -> bool:
+async def _delete(keyspace: Keyspace, key: bytes, types: list[str]) -> bool:
     """Delete a key with these types; return whether it was this call that deleted it."""
     async for _ in attempts():
         if not types:
             break
         await keyspace.delete(key, types[1:])
         try:
-            await keyspace.write(keyspace.ref(types[0], key), "delete", [], _IS_THERE)
+            await keyspace.write(keyspace.ref(types[0], key), "delete", [], IS_THERE)
         except GuardFailed:
             types = await keyspace.types_of(key)  # the other delete is not acknowledged yet, and may still fail
         else:

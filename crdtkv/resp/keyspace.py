@@ -14,15 +14,17 @@ import random
 from collections.abc import AsyncIterator, Iterable, Sequence
 from typing import Any, Final, NamedTuple
 
+from crdtkv.client.arguments import ttl_ms
 from crdtkv.client.bucket import Bucket
 from crdtkv.client.core.guarded import GuardedWrite
 from crdtkv.client.core.reading import Read
 from crdtkv.client.core.writing import Mutation
 from crdtkv.client.value_ref import ValueRef
 from crdtkv.crdt.causal import CausalState
+from crdtkv.crdt.deadlines import SET_EXPIRY
 from crdtkv.crdt.dotted import MAX_ELEMENTS
 from crdtkv.crdt.entry import Entry
-from crdtkv.crdt.guards import ANSWER, GUARDED_FROM, guard_of
+from crdtkv.crdt.guards import ANSWER, EXISTS, GUARDED_FROM, guard_of
 from crdtkv.crdt.queries import Query
 from crdtkv.encoding import cbor
 from crdtkv.errors import CrdtkvError
@@ -33,11 +35,13 @@ from crdtkv.resp.values import chunks
 TYPES: Final = {
     "register": "string", "counter": "string", "set": "set", "hll": "string", "board": "zset", "map": "hash",
 }  # fmt: skip
-_COLLECTIONS: Final = ("set", "board", "map")
+COLLECTIONS: Final = ("set", "board", "map")
 #: How often a command is tried while other gateways keep changing its key.
 ATTEMPTS_MAX: Final = 200
 
 Guard = list[Any] | None
+IS_THERE: Final = guard_of(EXISTS, None, True)
+IS_ABSENT: Final = guard_of(EXISTS, None, False)
 
 
 class WrongType(CrdtkvError):
@@ -73,8 +77,13 @@ class Keyspace:
         #: By key: its lock, and the number of commands that hold or await it.
         self._turns: dict[bytes, tuple[asyncio.Lock, int]] = {}
 
+    @property
+    def has_guards(self) -> bool:
+        """Whether the cluster checks guards."""
+        return self._executor.view.cluster_version >= GUARDED_FROM
+
     def level(self, type_tag: str) -> ConsistencyLevel:
-        """Return the level for reading or deleting a type; only registers support `LINEARIZABLE`."""
+        """Return the level for reading, deleting or expiring a type; only registers support `LINEARIZABLE`."""
         level = self._scope.level(None)
         return LOCAL_QUORUM if level.is_linearizable and type_tag != "register" else level
 
@@ -103,12 +112,12 @@ class Keyspace:
 
     async def types_of(self, key: bytes) -> list[str]:
         """Return the types of a key in the order of `TYPES`, without transferring a collection."""
-        refs = [self.ref(tag, key) for tag in _COLLECTIONS]
+        refs = [self.ref(tag, key) for tag in COLLECTIONS]
         found, *sizes = await asyncio.gather(
-            self.states(key, others(*_COLLECTIONS)),
+            self.states(key, others(*COLLECTIONS)),
             *[ref.query("size", (), self.level(ref.type_tag), None) for ref in refs],
         )
-        present = {*found, *(tag for tag, size in zip(_COLLECTIONS, sizes, strict=True) if size)}
+        present = {*found, *(tag for tag, size in zip(COLLECTIONS, sizes, strict=True) if size)}
         return [tag for tag in TYPES if tag in present]
 
     async def type_of(self, key: bytes) -> str | None:
@@ -147,18 +156,25 @@ class Keyspace:
             await self.size(type_tag, key)
         return Seen(found, guard_of(probe, Query((), kind, (*names,)), found) if len(names) <= MAX_ELEMENTS else None)
 
-    async def write(self, ref: ValueRef, operation: str, arguments: Sequence[object], guard: Guard = None) -> Any:
+    async def write(
+        self,
+        ref: ValueRef,
+        operation: str,
+        arguments: Sequence[object],
+        guard: Guard = None,
+        ttl_s: float | None = None,
+    ) -> Any:
         """Carry out an operation on a key, and return its number, if it has one.
 
         Raises:
             GuardFailed: nothing was written. Below the cluster version that has guards, they are left out.
         """
         executor = self._executor
-        level = self.level(ref.type_tag) if operation == "delete" else self._scope.level(None)
-        if guard is None or executor.view.cluster_version < GUARDED_FROM:
-            reply = await executor.mutate(ref.identity, operation, [*arguments], None, level, None)
+        level = self.level(ref.type_tag) if operation in ("delete", SET_EXPIRY) else self._scope.level(None)
+        if guard is None or not self.has_guards:
+            reply = await executor.mutate(ref.identity, operation, [*arguments], None, level, None, ttl_ms(ttl_s))
         else:
-            mutation = Mutation(operation, [*arguments], guard)
+            mutation = Mutation(operation, [*arguments], guard, ttl_ms(ttl_s))
             write = GuardedWrite(ref.identity, mutation, level, executor.timeout_s, executor.observations)
             reply = await executor.host.run(write)
         return cbor.decode_value(reply.value) if reply.value is not None else None

@@ -2,24 +2,28 @@
 
 A register hides a counter of the same name. So whatever ends a register, or gives it an expiry, deletes that counter.
 `SET` without conditions is a plain write. All that depends on the old value is a conditional write.
+
+A string replaces a counter in two steps, so increments that are on their way can still reach the counter. The command
+therefore deletes it under a guard, and accounts for exactly the increments that it has deleted.
 """
 
 import asyncio
 import contextlib
 from collections.abc import Callable
+from fractions import Fraction
 from functools import partial
 from typing import Any, NamedTuple
 
 from crdtkv.client.entry import ValueEntry
 from crdtkv.client.keys import MANY_IN_FLIGHT, each_key
 from crdtkv.crdt.guards import STATE, guard_of
-from crdtkv.errors import CrdtkvError, Forbidden, ValueTooLarge, without_errors
+from crdtkv.errors import CrdtkvError, Forbidden, GuardFailed, InvalidRequest, ValueTooLarge, without_errors
 from crdtkv.ids import MAX_VALUE_BYTES
 from crdtkv.quorum.level import ONE
 from crdtkv.resp.arguments import count_of, pairs, syntax_error
 from crdtkv.resp.expiry import UNITS, expire, persist, positive_ttl_s
-from crdtkv.resp.keyspace import Keyspace, WrongType, attempts, others
-from crdtkv.resp.numbers import integer
+from crdtkv.resp.keyspace import IS_THERE, TYPES, Keyspace, WrongType, attempts, others
+from crdtkv.resp.numbers import fractional_sum, integer
 from crdtkv.resp.replies import OK, Reply
 from crdtkv.resp.table import ALL_KEYS, Arguments, Table, reads, rewrites, writes
 from crdtkv.resp.values import chunks, shown_value, stored, value_of
@@ -62,10 +66,39 @@ class Strings:
             "setrange": rewrites(4, self._setrange),
         }
 
-    async def rewrite(
-        self, key: bytes, change: Callable[[bytes | None], bytes | None], life: Lifetime = KEPT, replaces: bool = False
-    ) -> bytes | None:
-        """Atomically replace a string by the result of `change`, unless that is None; return the old string.
+    async def rewrite(self, key: bytes, change: Callable[[bytes | None], bytes]) -> bytes | None:
+        """Atomically replace a string by the result of `change`; return the old string. Raises `WrongType`."""
+        old, count = await self._swap(key, change, KEPT)
+        if count is not None:
+            await self._add(key, count - int(old or 0))
+        return old
+
+    async def absorb(self, key: bytes) -> bytes | None:
+        """Move the count of a counter that was created beside a string into it; return the sum, if there is one."""
+        return await self._add(key, await self._take_counter(key) or 0)
+
+    async def _add(self, key: bytes, amount: int) -> bytes | None:
+        add = partial(fractional_sum, amount=Fraction(amount))
+        with contextlib.suppress(InvalidRequest):  # a string that is no number has overwritten the increments
+            return add(await self.rewrite(key, add)) if amount else None
+        return None
+
+    async def _take_counter(self, key: bytes) -> int | None:
+        """Delete the counter of a key; return its last value, None if there was none."""
+        keyspace = self._keyspace
+        async for _ in attempts():
+            state = keyspace.shown(await keyspace.reading("counter", key))
+            if state is None:
+                break
+            with contextlib.suppress(GuardFailed):
+                await keyspace.write(keyspace.ref("counter", key), "delete", [], guard_of(STATE, None, state))
+                return int(state.value)
+        return None
+
+    async def _swap(
+        self, key: bytes, change: Callable[[bytes | None], bytes | None], life: Lifetime, replaces: bool = False
+    ) -> tuple[bytes | None, int | None]:
+        """Replace a string unless `change` returns None; return it, and the last value of a counter that has ended.
 
         With `replaces`, a value of another type counts as an empty string; otherwise it raises `WrongType`.
         """
@@ -86,10 +119,11 @@ class Strings:
             if result.applied:
                 await self._arrived(key, result.entry)
                 await self._keyspace.delete(key, [tag for tag in found if tag not in ("register", "counter")])
-                await self._finish(key, ["counter"] if life.ttl_s is not None or not entry.exists else [], life.ttl_s)
-                break
+                count = None if entry.exists else await self._take_counter(key)
+                await self._finish(key, ["counter"] if life.ttl_s is not None and entry.exists else [], life.ttl_s)
+                return old, count
             entry = _newer(entry, result.entry)
-        return old
+        return old, None
 
     async def _get(self, arguments: Arguments) -> bytes | None:
         keyspace, key = self._keyspace, arguments[0]
@@ -132,9 +166,11 @@ class Strings:
             return old if b"GET" in flags else OK if old is None else None
         async with self._keyspace.turn(key):
             must_exist = b"XX" in flags
-            old = await self.rewrite(
+            old, count = await self._swap(
                 key, lambda old: None if must_exist and old is None else value, life, b"GET" not in flags
             )
+        if count is not None:
+            old = b"%d" % count
         return old if b"GET" in flags else None if must_exist and old is None else OK
 
     async def _setex(self, unit: bytes, arguments: Arguments) -> Reply:
@@ -168,15 +204,25 @@ class Strings:
             claimed[key] = result.entry
         for key, entry in claimed.items():
             await self._arrived(key, entry)
+            await self.absorb(key)
         return 1
 
     async def _getex(self, arguments: Arguments) -> Reply:
         key, (flags, duration) = arguments[0], _options(arguments[1:], (b"PERSIST",))
-        value = await self._get(arguments)
-        if value is not None and flags:
-            await persist(self._keyspace, key)
-        elif value is not None and (ttl_s := _checked(duration)) is not None:
-            await expire(self._keyspace, key, await self._keyspace.types_of(key), ttl_s)
+        if not flags and duration is None:
+            return await self._get(arguments)
+        found = await self._keyspace.states(key, [*TYPES])
+        value = _string_in(found)
+        if value is None:
+            return None
+        first, ttl_s = next(iter(found)), _checked(duration)
+        # An increment of a counter has the same effect before and after a change of its expiry.
+        commutes = first == "counter" and (ttl_s is None or ttl_s > 0)
+        guard = IS_THERE if commutes else guard_of(STATE, None, found[first])
+        if ttl_s is None:
+            await persist(self._keyspace, key, [*found], guard)
+        else:
+            await expire(self._keyspace, key, [*found], ttl_s, guard)
         return value
 
     async def _getdel(self, arguments: Arguments) -> Reply:
@@ -241,7 +287,8 @@ class Strings:
             result = await self._kv.put_if_absent(key, value_of(value), ttl=_written_ttl_s(ttl_s))
             if result.applied:
                 await self._arrived(key, result.entry)
-                await self._finish(key, ["counter"], ttl_s)
+                await self.absorb(key)
+                await self._finish(key, [], ttl_s)
                 return None
             here = await self._kv.entry(key)
             if here.exists or not here.context.seen.descends(result.entry.context.seen):

@@ -249,6 +249,9 @@ async def test_no_command_of_an_abandoned_transaction_is_applied(redis: Redis, e
         ("DEL r:one", "HSETNX r:one f x"),
         ("DEL r:one", "SETNX r:one x"),
         ("SET r:one x", "GETDEL r:one"),
+        ("INCR r:one", "EXPIRE r:one 1000 NX"),
+        ("SET r:one x EX 1000", "PERSIST r:one"),
+        ("DEL r:one", "PFADD r:one m"),
     ],
 )
 async def test_one_of_concurrent_commands_at_two_gateways_wins(
@@ -265,6 +268,13 @@ async def test_no_increment_of_a_string_is_lost_between_two_gateways(redis: Redi
     await redis.set("two:n", 10, ex=1000)
     assert sorted(await asyncio.gather(*(client.incr("two:n") for client in 6 * [redis, beside]))) == [*range(11, 23)]
     assert 0 < await beside.ttl("two:n") <= 1000
+
+
+async def test_an_expiry_survives_the_increments_of_a_string_at_another_gateway(redis: Redis, beside: Redis) -> None:
+    for _ in range(5):
+        await redis.set("two:e", 0)
+        await asyncio.gather(redis.expire("two:e", 1000), *(beside.incr("two:e") for _ in range(4)))
+        assert 0 < await redis.ttl("two:e") <= 1000
 
 
 async def test_messages_reach_the_subscribers_of_all_gateways_in_order(cluster: LocalCluster, redis: Redis) -> None:

@@ -3,7 +3,7 @@
 import pytest
 
 from crdtkv.config.access import AccessConfig
-from crdtkv.crdt.guards import ANSWER, EXISTS, PRESENCE, STATE, guard_of
+from crdtkv.crdt.guards import ANSWER, EXISTS, EXPIRY, PRESENCE, STATE, guard_of
 from crdtkv.crdt.queries import Query
 from crdtkv.ids import identity_of
 from crdtkv.node.kernel.events import Received
@@ -79,3 +79,12 @@ def test_a_guard_takes_the_permission_to_read():
     gate = Gate(AccessConfig(roles={"feed": [{"bucket": "*", "allow": ["write"]}]}, users={"web": ["feed"]}))
     request = MutateRequest(1, SET, "add", [b"m"], LACKS_M, 0, "ONE", 1000)
     assert gate.passed(Principal("c", "client", "web"), [request], 0).forbidden == [("read", SET)]
+
+
+def test_a_guard_of_the_expiry_ignores_increments_but_not_a_deadline_or_a_delete(cluster):
+    lasts = guard_of(EXPIRY, None, [None, None])
+    assert outcomes(cluster, COUNTER, lasts, ("increment", 1)) == ["guard_failed"]
+    cluster.mutate("increment", 1, key=COUNTER)
+    assert outcomes(cluster, COUNTER, lasts, *2 * [("increment", 1)]) == ["ok", "ok"]
+    cluster.mutate("set_expiry", key=COUNTER, ttl_ms=60_000)
+    assert outcomes(cluster, COUNTER, lasts, ("increment", 1)) == ["guard_failed"]

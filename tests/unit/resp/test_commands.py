@@ -1,86 +1,14 @@
 """Commands of the gateway on node cores in memory: levels, large commands, large scores and connection set-up."""
 
-import asyncio
-from types import SimpleNamespace
-
 import pytest
 
-from crdtkv.client.bucket import Bucket
-from crdtkv.client.core.observations import Observations
-from crdtkv.client.value_ref import BucketScope
 from crdtkv.crdt.dotted import MAX_ELEMENTS
-from crdtkv.encoding import cbor
-from crdtkv.errors import error_from_wire
-from crdtkv.node.kernel.events import Received
-from crdtkv.quorum.level import level_named
-from crdtkv.resp.commands import Commands
-from crdtkv.resp.connection import Connection
-from crdtkv.resp.users import Users
-from crdtkv.wire.client_messages import ErrorReply, GetRequest, MutateRequest, QueryRequest
-from tests.unit.node.several_nodes import CLIENT, Cluster, config
+from crdtkv.resp import counters
+
+from .in_memory import Gateway
 
 pytestmark = [pytest.mark.asyncio, pytest.mark.interpreted]
 MANY = [str(number) for number in range(MAX_ELEMENTS + 1)]
-
-
-class Gateway:
-    """One connection to a gateway; also its outlet, and the executor and host of its client's requests."""
-
-    is_full, timeout_s, hang_up = False, 1.0, None
-
-    def __init__(self):
-        self.cluster = Cluster(config(limits={"entry_kib": 1024}))
-        self.default, self.observations = "LOCAL_QUORUM", Observations()
-        self.view = SimpleNamespace(cluster_version=3, entry_bytes=2**20)
-        self.host, self.kv = self, Bucket(BucketScope(self, "default", None))
-        #: A command that runs before the next write.
-        self.before_write = None
-        users = Users(None, "default", None)
-        users.anonymous = Commands(SimpleNamespace(bucket=lambda _: self.kv), "default", users.figures, users.channels)
-        self._connection, self._sent = Connection(users, self, 1), []
-
-    async def __call__(self, line):
-        """Return the lines of the answer to a command, without the lengths of strings and arrays."""
-        await self._connection.run([line.encode().split()])
-        answer = self._sent.pop().decode()
-        return [part for part in answer.splitlines() if part[0] not in "$*" or part == "$-1"]
-
-    def send(self, data):
-        self._sent.append(data)
-
-    async def drain(self):
-        pass
-
-    def begin(self, read):
-        found = asyncio.get_running_loop().create_future()
-        found.set_result(self._ask(GetRequest(1, [read.identity], read.level.to_wire(), 1000)).entries[0])
-        return found
-
-    async def run(self, write):
-        operation, arguments, guard, _ = write._mutation
-        return await self.mutate(write.identity, operation, arguments, guard, write.level, None)
-
-    def level(self, explicit, bucket):
-        return explicit or level_named(self.default)
-
-    async def entry(self, identity, level, timeout):
-        return self._ask(GetRequest(1, [identity], level.to_wire(), 1000)).entries[0]
-
-    async def query(self, identity, query, level, timeout):
-        return cbor.decode_value(self._ask(QueryRequest(1, identity, query.to_wire(), level.to_wire(), 1000)).result)
-
-    async def mutate(self, identity, operation, arguments, context, level, timeout, ttl_ms=None):
-        interfere, self.before_write = self.before_write, None
-        if interfere is not None:
-            await self(interfere)
-        return self._ask(MutateRequest(1, identity, operation, arguments, context, 0, level.to_wire(), 1000, ttl_ms))
-
-    def _ask(self, request):
-        self.cluster.handle(self.cluster.homes[0], Received(CLIENT, 0, [request]))
-        reply = self.cluster.answers.pop()
-        if isinstance(reply, ErrorReply):
-            raise error_from_wire(reply.code, reply.fields)
-        return reply
 
 
 @pytest.mark.parametrize(
@@ -161,10 +89,11 @@ async def test_a_counter_under_a_string_does_not_come_back(command):
     assert await redis("GET k") == ["$-1"]
 
 
-async def test_a_counter_that_is_incremented_while_it_is_overwritten_does_not_come_back():
+async def test_a_counter_that_is_incremented_while_it_is_overwritten_does_not_come_back(monkeypatch):
+    monkeypatch.setattr(counters, "PAUSE_S", 0)
     redis = Gateway()
     redis.before_write = "SET k text EX 1"
-    assert (await redis("INCR k"))[0].startswith("-ERR value is not an integer")
+    assert (await redis("INCR k"), await redis("GET k")) == ([":1"], ["text"])
     redis.cluster.run(2)
     assert await redis("GET k") == ["$-1"]
 
@@ -182,6 +111,22 @@ async def test_a_counter_that_is_incremented_while_it_is_overwritten_does_not_co
         ("HSET k a 1", "HSETNX k b 1", "HSET k b 2", [":0"], "HGET k b", ["2"]),
         ("HSET k a 1", "HINCRBY k a 1", "HSET k a 5", [":6"], "HGET k a", ["6"]),
         ("HINCRBY k a 1", "HINCRBY k a 1", "HSET k a 5", [":6"], "HLEN k", [":1"]),
+        ("INCR k", "EXPIRE k 100 NX", "EXPIRE k 200 NX", [":0"], "TTL k", [":200"]),
+        ("INCR k", "EXPIRE k 100 NX", "INCR k", [":1"], "TTL k", [":100"]),
+        ("INCR k", "EXPIRE k -1 NX", "DEL k", [":0"], "TTL k", [":-2"]),
+        ("INCR k", "EXPIRE k 100", "SET k v", [":1"], "TTL k", [":100"]),
+        ("SADD k a", "EXPIRE k 100 LT", "EXPIRE k 50", [":0"], "TTL k", [":50"]),
+        ("SET k v EX 50", "EXPIRE k 100 GT", "EXPIRE k 200 GT", [":0"], "TTL k", [":200"]),
+        ("SET k v EX 50", "EXPIRE k -1 XX", "PERSIST k", [":0"], "GET k", ["v"]),
+        ("SET k v EX 50", "PERSIST k", "PERSIST k", [":0"], "TTL k", [":-1"]),
+        ("SET k v", "GETEX k EX 100", "SET k w", ["w"], "TTL k", [":100"]),
+        ("SET k v EX 50", "GETEX k PERSIST", "SET k w EX 50", ["w"], "TTL k", [":-1"]),
+        ("INCR k", "GETEX k PXAT 1", "INCR k", ["2"], "GET k", ["$-1"]),
+        ("INCR k", "INCR k", "SET k 7", [":8"], "GET k", ["8"]),
+        ("PFADD k a", "PFADD k b", "PFADD k b", [":0"], "PFCOUNT k", [":2"]),
+        ("PFADD k a", "PFADD k b", "PFADD k c", [":1"], "PFCOUNT k", [":3"]),
+        ("SET k v", "RENAMENX k new", "SET new w", [":0"], "MGET k new", ["v", "w"]),
+        ("SADD k a", "COPY k new", "SADD new b", [":0"], "SMEMBERS new", ["b"]),
         ("INCR k", "GETDEL k", "INCR k", ["2"], "GET k", ["$-1"]),
         ("SADD k a", "RENAME k new", "SADD k b", ["+OK"], "SMEMBERS new", ["a", "b"]),
     ],

@@ -1,0 +1,96 @@
+"""A gateway whose client asks node cores in memory."""
+
+import asyncio
+from itertools import count
+from types import SimpleNamespace
+
+from crdtkv.client.bucket import Bucket
+from crdtkv.client.core.conditional import ConditionalWrite, Decided
+from crdtkv.client.core.observations import Observations
+from crdtkv.client.value_ref import BucketScope
+from crdtkv.crdt.entry import Entry
+from crdtkv.encoding import cbor
+from crdtkv.errors import error_from_wire
+from crdtkv.node.kernel.events import Received
+from crdtkv.quorum.level import level_named
+from crdtkv.resp.commands import Commands
+from crdtkv.resp.connection import Connection
+from crdtkv.resp.users import Users
+from crdtkv.wire.client_messages import ErrorReply, GetRequest, MutateRequest, QueryRequest
+from crdtkv.wire.conditional_messages import RETRY_WITHIN_MS, ConditionalRequest
+from tests.unit.node.several_nodes import CLIENT, Cluster, config
+
+_operations = count(1)
+
+
+class Gateway:
+    """One connection to a gateway; also its outlet, and the executor and host of its client's requests.
+
+    With `random`, each request lets other tasks run for a while before it arrives.
+    """
+
+    is_full, timeout_s, hang_up = False, 1.0, None
+
+    def __init__(self, cluster=None, random=None):
+        self.cluster, self._random = cluster or Cluster(config(limits={"entry_kib": 1024})), random
+        self.default, self.observations = "LOCAL_QUORUM", Observations()
+        self.view = SimpleNamespace(cluster_version=3, entry_bytes=2**20)
+        self.host, self.kv = self, Bucket(BucketScope(self, "default", None))
+        #: A command that runs before the next write.
+        self.before_write = None
+        users = Users(None, "default", None)
+        users.anonymous = Commands(SimpleNamespace(bucket=lambda _: self.kv), "default", users.figures, users.channels)
+        self._connection, self._sent = Connection(users, self, 1), []
+
+    async def __call__(self, line):
+        """Return the lines of the answer to a command, without the lengths of strings and arrays."""
+        await self._connection.run([line.encode().split()])
+        answer = self._sent.pop().decode()
+        return [part for part in answer.splitlines() if part[0] not in "$*" or part == "$-1"]
+
+    def send(self, data):
+        self._sent.append(data)
+
+    async def drain(self):
+        pass
+
+    def begin(self, read):
+        return asyncio.ensure_future(self.entry(read.identity, read.level, None))
+
+    async def run(self, write):
+        if not isinstance(write, ConditionalWrite):
+            operation, arguments, guard, ttl_ms = write._mutation
+            return await self.mutate(write.identity, operation, arguments, guard, write.level, None, ttl_ms)
+        condition, operation_id = write._condition, next(_operations).to_bytes(16, "big")
+        begin_by_ms = int(self.cluster.now_s * 1000) + RETRY_WITHIN_MS
+        reply = await self._ask(
+            ConditionalRequest(1, write.identity, *condition[:3], 0, 900, *condition[3:5], operation_id, 1, begin_by_ms)
+        )
+        return Decided(reply.revision, reply.entry and Entry.from_bytes(reply.entry))
+
+    def level(self, explicit, bucket):
+        return explicit or level_named(self.default)
+
+    async def entry(self, identity, level, timeout):
+        return (await self._ask(GetRequest(1, [identity], level.to_wire(), 1000))).entries[0]
+
+    async def query(self, identity, query, level, timeout):
+        reply = await self._ask(QueryRequest(1, identity, query.to_wire(), level.to_wire(), 1000))
+        return cbor.decode_value(reply.result)
+
+    async def mutate(self, identity, operation, arguments, context, level, timeout, ttl_ms=None):
+        interfere, self.before_write = self.before_write, None
+        if interfere is not None:
+            await self(interfere)
+        return await self._ask(
+            MutateRequest(1, identity, operation, arguments, context, 0, level.to_wire(), 1000, ttl_ms)
+        )
+
+    async def _ask(self, request):
+        for _ in range(self._random.choice((0, 0, 1, 5, 30)) if self._random else 0):
+            await asyncio.sleep(0)
+        self.cluster.handle(self.cluster.homes[0], Received(CLIENT, 0, [request]))
+        reply = self.cluster.answers.pop()
+        if isinstance(reply, ErrorReply):
+            raise error_from_wire(reply.code, reply.fields)
+        return reply

@@ -1,0 +1,54 @@
+"""Increments at several gateways, while another command turns their counter into a string."""
+
+import asyncio
+from random import Random
+
+import pytest
+
+from crdtkv.resp import counters
+from tests.randomness import scaled
+
+from .in_memory import Gateway
+
+pytestmark = [pytest.mark.asyncio, pytest.mark.interpreted]
+
+
+@pytest.fixture(autouse=True)
+def _no_pauses(monkeypatch):
+    monkeypatch.setattr(counters, "PAUSE_S", 0)
+
+
+async def races(start, command):
+    """Run a command beside three increments, in many orders; yield its answer, and the value afterward."""
+    redis = Gateway()
+    for seed in range(scaled(45)):
+        random, key = Random(seed), f"k{seed}"
+        if start:
+            await redis(f"INCRBY {key} {start}")
+        lines = [command.format(key), *3 * [f"INCR {key}"]]
+        [answer], *counts = await asyncio.gather(*(Gateway(redis.cluster, random)(line) for line in lines))
+        assert all(count[0].startswith(":") for count in counts), counts
+        [value] = await redis(f"GET {key}")
+        if await redis.kv.get(key) is not None:
+            assert await redis.kv.counter(key).value() == 0
+        yield answer, value
+
+
+@pytest.mark.parametrize("start", [0, 10])
+async def test_each_increment_counts_once_beside_incrbyfloat(start):
+    assert {value async for _, value in races(start, "INCRBYFLOAT {} 100")} == {str(start + 103)}
+
+
+@pytest.mark.parametrize("start", [0, 10])
+async def test_getset_resets_a_counter_without_losing_or_repeating_an_increment(start):
+    found = {(0 if old == "$-1" else int(old), int(value)) async for old, value in races(start, "GETSET {} 0")}
+    assert {sum(pair) for pair in found} == {start + 3}
+    assert len(found) > 1
+
+
+async def test_setnx_overwrites_no_increment():
+    assert {pair async for pair in races(0, "SETNX {} 100")} == {(":0", "3"), (":1", "103")}
+
+
+async def test_an_overwritten_count_does_not_come_back():
+    assert {value async for _, value in races(10, "SET {} 100 XX")} <= {"100", "101", "102", "103"}
