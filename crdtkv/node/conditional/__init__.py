@@ -4,6 +4,7 @@
 - `proposer`, `line`, `round`, `deciding`: queue requests by key, run the three phases, and compute what to propose.
 - `acceptor`, `tenure`, `proposal`: the promises and votes of a replica.
 - `handover`: passes them to a node that replaces a disk or gains shards.
+- `deciders`: keeps two data centers from deciding while a bucket changes from one to the other.
 
 Invariant: only decided states enter an entry, and each one descends from all that were decided before it.
 

@@ -13,6 +13,7 @@ from crdtkv.causality.dot import Dot
 from crdtkv.crdt.causal import Event
 from crdtkv.errors import Overloaded, ProtocolError, Unavailable
 from crdtkv.hashing import DIGEST_BYTES
+from crdtkv.node.conditional.deciders import keep_deciders
 from crdtkv.node.conditional.proposal import (
     BALLOT_MAX,
     MESSAGE_BYTES,
@@ -78,6 +79,7 @@ class Acceptor:
         self._keys = keys
         self._operations = operations
         self._fences = fences
+        keep_deciders(kernel.cluster, store)
         self.tenure = Tenure(kernel)
         self.actor = actor_of(kernel.cluster.datacenter)
         #: By partition: ballot and owner.

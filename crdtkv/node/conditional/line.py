@@ -6,6 +6,7 @@ if that one only reads, the others wait until it has written or its time is up. 
 """
 
 from collections import deque
+from collections.abc import Callable
 from typing import Final
 
 from crdtkv.node.kernel.keys import PlacedKey
@@ -41,6 +42,7 @@ class Line:
     """The waiting requests of a key. After `failures` failed rounds in a row, the next begins at `paused_until_s`.
 
     A line that `must_settle` gets a round even without requests. `epoch` is that under which `key` was placed.
+    `postponed` are the guarded writes that wait for the round in flight.
     """
 
     def __init__(self, key: PlacedKey, epoch: int) -> None:
@@ -48,6 +50,7 @@ class Line:
         self.epoch = epoch
         self.is_busy = False
         self.must_settle = False
+        self.postponed: list[Callable[[], None]] = []
         self.failures = 0
         self.paused_until_s = 0.0
         self._ready: deque[Claim] = deque()

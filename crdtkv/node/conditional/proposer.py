@@ -3,15 +3,20 @@
 It keeps one ballot for all its keys until another proposer outbids it. Ballots follow the wall clock only so that
 they still grow after a whole data center has been rebuilt; no promise depends on a clock. A failed round is repeated
 after a random pause, which ends duels between proposers.
+
+Guarded writes (`crdt.guards`) go to the same node, and are made between the rounds of their key. A round would neither
+see such a write nor be seen by it, and so could undo a delete or an expiry.
 """
 
 import heapq
 from collections import deque
+from collections.abc import Callable
 from random import Random
 from typing import Final
 
 from crdtkv.errors import CrdtkvError, Overloaded, Unavailable, WriteTimeout
 from crdtkv.node.conditional.acceptor import Acceptor
+from crdtkv.node.conditional.deciders import pause_of
 from crdtkv.node.conditional.deciding import Term
 from crdtkv.node.conditional.line import Claim, Line
 from crdtkv.node.conditional.proposal import BALLOT_MAX, CLOCK_BALLOT_MAX, SEQUENCE_BITS
@@ -34,6 +39,8 @@ WAITING_BYTES_MAX: Final = 64 * 1024 * 1024
 #: The longest pause after one failed round; it doubles with each further one, up to `PAUSE_MAX_S`.
 PAUSE_S: Final = 0.01
 PAUSE_MAX_S: Final = 0.25
+#: The pause after postponed writes: the next round begins in a later step, so that they are sent before it.
+YIELD_S: Final = 0.0001
 #: A term is renewed when fewer ranks are left, which suffice for its rounds in flight.
 RANKS_MIN: Final = 1 << (SEQUENCE_BITS - 3)
 
@@ -89,6 +96,21 @@ class Proposer(RoundOwner):
         self._waiting_bytes += len(claim.request.value or b"")
         self._line_of(key).add(claim)
 
+    def postpone(self, key: PlacedKey, resume: Callable[[], None]) -> bool:
+        """Call `resume` when the round of a key has ended; return False if there is none.
+
+        Raises:
+            Overloaded: too many writes wait.
+        """
+        line = self._lines.get(key.storage_key)
+        if line is None or not line.is_busy:
+            return False
+        if not self._room:
+            raise Overloaded("too many writes are waiting for conditional writes: back off and retry")
+        self._room -= 1
+        line.postponed.append(resume)
+        return True
+
     def settle(self, key: PlacedKey) -> None:
         """Run a round for a key, so that its open proposal is decided or outranked."""
         self._line_of(key).must_settle = True
@@ -118,7 +140,7 @@ class Proposer(RoundOwner):
         for line in due.values():
             if not line.is_busy:
                 if line.epoch != self._cluster.epoch:  # its bucket may have another placement by now
-                    line.key, line.epoch = self._keys.from_peer(line.key.identity), self._cluster.epoch
+                    self._follow(line)
                 groups.setdefault(self._cluster.homes(line.key.shard), []).append(line)
         for homes, lines in groups.items():
             self._begin(homes, lines, now_s)
@@ -150,6 +172,13 @@ class Proposer(RoundOwner):
             pause_s = self._random.random() * min(PAUSE_MAX_S, PAUSE_S * (1 << line.failures) / 2)
             line.paused_until_s = self._step.now.monotonic_s + pause_s
         self._due[line.key.storage_key] = line
+        if line.postponed:
+            line.paused_until_s = max(line.paused_until_s, self._step.now.monotonic_s + YIELD_S)
+            postponed, line.postponed = line.postponed, []
+            self._room += len(postponed)
+            self._step.stats.count("guarded_writes_postponed", len(postponed))
+            for resume in postponed:
+                resume()
 
     def outbid(self, ballot: int) -> None:
         """See `RoundOwner`."""
@@ -165,6 +194,14 @@ class Proposer(RoundOwner):
             line = self._lines[key.storage_key] = Line(key, self._cluster.epoch)
         self._due[key.storage_key] = line
         return line
+
+    def _follow(self, line: Line) -> None:
+        """Place a key under the present epoch; refuse its requests if this data center has stopped deciding."""
+        line.key, line.epoch = self._keys.from_peer(line.key.identity), self._cluster.epoch
+        pause = pause_of(self._cluster, line.key.identity)
+        if pause is not None:
+            for claim in line.take_all():
+                self.refuse(claim, pause)
 
     def _begin(self, homes: Replicas, lines: list[Line], now_s: float) -> None:
         obstacle = self._obstacle(homes)

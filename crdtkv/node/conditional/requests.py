@@ -9,6 +9,7 @@ from functools import partial
 from typing import Final
 
 from crdtkv.errors import CrdtkvError, InsufficientStorage, InvalidRequest, Unavailable, WriteTimeout
+from crdtkv.node.conditional.deciders import pause_of
 from crdtkv.node.conditional.line import Claim
 from crdtkv.node.conditional.proposer import Proposer
 from crdtkv.node.conditional.round import voters_of
@@ -92,6 +93,8 @@ class ConditionalRequests:
         bucket = cluster.buckets[name]
         deadline_s = deadline_of(requester, request.timeout_ms)
         decider = bucket.conditional_datacenter
+        if decider is not None and (pause := pause_of(cluster, key.identity)) is not None:
+            raise pause
         if decider is not None and decider != cluster.datacenter:
             if isinstance(peer, str):
                 raise InvalidRequest(f"the nodes disagree about which data center decides bucket {name!r}")

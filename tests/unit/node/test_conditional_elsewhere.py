@@ -1,13 +1,18 @@
-"""Conditional writes in two data centers, with and without one that decides."""
+"""Conditional writes in two data centers, with and without one that decides, and beside guarded writes."""
 
 from typing import Any
 
+import pytest
+
 from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.guards import EXISTS, guard_of
 from crdtkv.ids import identity_of
 from crdtkv.node.kernel.events import BusDown, Received
 from crdtkv.ring.token import storage_key_of
 from crdtkv.storage import rows
-from crdtkv.wire.conditional_messages import RETRY_WITHIN_MS, Commit, ConditionalRequest
+from crdtkv.wire.attempts import attempt_id
+from crdtkv.wire.client_messages import MutateRequest
+from crdtkv.wire.conditional_messages import RETRY_WITHIN_MS, Commit, ConditionalRequest, writes_in
 
 from .several_nodes import CLIENT
 from .two_datacenters import NAMES, Outcome, World
@@ -108,3 +113,31 @@ def test_no_other_replica_gets_a_decided_entry_before_its_outbox_row_is_durable(
         for name in NAMES if not values_at(world, proposer) else ():
             world.sync(name)
     assert [name for name in NAMES if values_at(world, name)] == [proposer]
+
+
+@pytest.mark.parametrize("is_tentative", [False, True])
+@pytest.mark.parametrize("steps", range(6))
+def test_no_round_undoes_a_guarded_delete(steps: int, is_tentative: bool) -> None:
+    world = world_with()
+    cluster = next(iter(world.cores.values())).parts.kernel.cluster
+    first = cluster.ring.preference_list(storage_key_of(KEY))[0]
+    created = claim(world, first, b"1")
+    world.settle(1)
+    expected = writes_in(Entry.from_bytes(answer_of(created).entry).state)
+    begin_by_ms = int(world.now_s * 1000) + RETRY_WITHIN_MS
+    swap = ConditionalRequest(2, KEY, "put", b"2", expected, 0, 9000, None, False, bytes(16), 1, begin_by_ms)
+    delete = MutateRequest(3, KEY, "delete", [], guard_of(EXISTS, None, True), 0, "LOCAL_QUORUM", 9000)
+    if is_tentative:
+        delete = delete._replace(operation_id=attempt_id(b"d" * 16, 1, cluster.ring_version))
+    world.expect(2)
+    deleted = world.expect(3)
+    # The delete arrives from two steps before the conditional write to three after it.
+    for step in range(6):
+        world.step(first, Received(CLIENT, 0, [*[swap] * (step == 2), *[delete] * (step == steps)]))
+        for pair in [pair for pair, messages in world.links.items() if messages]:
+            while world.links[pair]:
+                world.deliver(*pair)
+        for name in NAMES:
+            world.sync(name)
+    world.settle(1)
+    assert (repr(deleted), values_at(world, first)) == ("ok", [])

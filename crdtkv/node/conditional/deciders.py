@@ -1,0 +1,48 @@
+"""Changes of the data center that decides a bucket's conditional writes.
+
+Two data centers must never both decide, so every change goes through a pause (`config.buckets`). Nodes restart one by
+one, so the configuration file cannot make such a change: a node notes the choice of the file, and keeps to it.
+"""
+
+import json
+
+from crdtkv.errors import ConfigError, Overloaded
+from crdtkv.node.kernel.cluster_view import ClusterView
+from crdtkv.node.replica.key_index import matching
+from crdtkv.ring.catalog import PAUSED, definition_in
+from crdtkv.storage import rows
+from crdtkv.storage.store import Store
+from crdtkv.wire.conditional_messages import CONDITIONAL_FROM
+
+
+def pause_of(cluster: ClusterView, identity: bytes) -> Overloaded | None:
+    """Return the refusal of a conditional write if its bucket is paused; clients retry it until their timeout."""
+    name = identity.partition(b"\0")[0].decode()
+    bucket = cluster.buckets.get(name)
+    if bucket is None or bucket.conditional_datacenter != PAUSED:
+        return None
+    return Overloaded(f"conditional writes of bucket {name!r} are paused until it has a conditional_datacenter: retry")
+
+
+def keep_deciders(cluster: ClusterView, store: Store) -> None:
+    """Note the deciding data centers of the buckets that follow the file, in the store's current batch.
+
+    Raises:
+        ConfigError: a bucket that may have entries here had another one before.
+    """
+    topology, row = cluster.ring.topology, store.get(rows.DECIDERS)
+    noted: dict[str, str | None] = json.loads(row or b"{}")
+    for name, bucket in cluster.buckets.items():
+        if definition_in(topology.buckets, name) is not None:
+            continue
+        wanted = bucket.conditional_datacenter
+        is_changed = noted.get(name, wanted) != wanted and topology.cluster_version >= CONDITIONAL_FROM
+        if is_changed and matching(store, rows.KEY_INDEX, (name.encode() + b"\0",), 0) is None:
+            raise ConfigError(
+                f"buckets.{name}.conditional_datacenter: was {noted[name] or 'unset'}, and cannot change by a restart: "
+                f"revert the setting, then run `crdtkv bucket alter {name} --conditional-datacenter {PAUSED}`"
+            )
+        noted[name] = wanted
+    document = json.dumps(noted, sort_keys=True).encode()
+    if document != row:
+        store.put(rows.DECIDERS, document)
