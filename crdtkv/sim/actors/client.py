@@ -3,7 +3,7 @@
 The core of the real client (`client.core`) decides what is sent, and to which node. A simulated client has one core for
 every data center that it prefers in turn, as a program with several clients has. They share the observations, so a
 session spans all data centers. About half of the clients are in a session, which another client may continue by its
-token. `scanner` does the scans, `recorder` keeps the history.
+token. `scanner` does the scans, `recorder` keeps the history, and `guarding` checks the guarded writes.
 """
 
 from dataclasses import dataclass
@@ -11,19 +11,20 @@ from itertools import cycle
 from random import Random
 from typing import Any
 
-from crdtkv.causality.context import CausalContext
 from crdtkv.causality.seen import Seen
 from crdtkv.checking.history import Operation
 from crdtkv.client.core.calls import Call as CoreCall
+from crdtkv.client.core.guarded import GuardedWrite
 from crdtkv.client.core.observations import Observations
 from crdtkv.client.core.reading import Read
 from crdtkv.client.core.sessions import SessionRead
 from crdtkv.client.core.writing import Mutation, Write
 from crdtkv.crdt.entry import Entry
-from crdtkv.errors import CrdtkvError
+from crdtkv.errors import CrdtkvError, GuardFailed
 from crdtkv.ids import identity_of, node_of
 from crdtkv.quorum.level import level_named
 from crdtkv.sim.actors.client_host import ClientHost
+from crdtkv.sim.actors.guarding import Guarding, guard_for
 from crdtkv.sim.actors.recorder import AnswerTimes, Recorder
 from crdtkv.sim.actors.scanner import Scanner
 from crdtkv.sim.plan.workload import Call
@@ -58,9 +59,10 @@ class SimClient:
         self._recorder = Recorder(name, world, times, self.observations)
         self.hosts = {datacenter: self._host(datacenter) for datacenter in world.plan.datacenters}
         self.scanner = Scanner(self._recorder, self.hosts, world)
+        self.guarding = Guarding(world)
         self._sessions = 1
         self._running: dict[CoreCall, _Running] = {}
-        self._contexts: dict[bytes, CausalContext] = {}
+        self._last_read: dict[bytes, Entry] = {}
 
     @property
     def history(self) -> list[Operation]:
@@ -118,6 +120,8 @@ class SimClient:
         view = call.view if isinstance(call, Read | SessionRead | Write) else None
         datacenter = view.name if view is not None else operation.datacenter
         outcome = "ok" if error is None else "info" if error.maybe_applied else "fail"
+        if isinstance(error, GuardFailed) and self.guarding.may_be_applied(operation):
+            outcome = "info"
         if isinstance(call, SessionRead) and call.is_repeated:
             self._world.count("session_reads_again")
         self._recorder.end(operation, outcome, datacenter, running.earliest[datacenter])
@@ -131,18 +135,23 @@ class SimClient:
         entry = Entry.from_bytes(result) if result is not None else None
         self._recorder.show(operation, entry)
         if entry is not None:
-            self._contexts[running.identity] = entry.context
+            self._last_read[running.identity] = entry
 
     def page(self, call: CoreCall, page: Any) -> None:
         """Ignore a page: pages of scans go to the scanner."""
 
     def _write(self, call: Call, timeout_s: float) -> Write:
         identity = identity_of("default", call.type, call.key)
-        seen = self._contexts.get(identity) if call.with_context else None
-        context: Any = seen.to_wire() if seen is not None else None
+        read = self._last_read.get(identity)
+        seen = read.context if call.with_context and read is not None else None
+        context: Any = guard_for(call.guard, read) if call.guard else None if seen is None else seen.to_wire()
         mutation = Mutation(call.kind, wire_arguments(call), context, call.ttl_ms or None)
-        write = Write(identity, mutation, level_named(call.level), timeout_s, self.observations)
-        self._note(write, identity, self._recorder.begin(call, call.key, seen))
+        kind = GuardedWrite if call.guard else Write
+        write = kind(identity, mutation, level_named(call.level), timeout_s, self.observations)
+        operation = self._recorder.begin(call, call.key, seen)
+        self._note(write, identity, operation)
+        if isinstance(write, GuardedWrite):
+            self.guarding.begun(write, operation, call.guard, read)
         return write
 
     def _read(self, call: Call, key: str, timeout_s: float) -> Read | SessionRead:

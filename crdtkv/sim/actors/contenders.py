@@ -2,7 +2,7 @@
 
 They act at the times of the plan's calls, in buckets of their own. One bucket is decided by the first data center. In
 the other, each data center has its own keys, and all share one whose entries only have to converge. On one more key,
-each conditional write follows a plain one, which it must see.
+each conditional write follows a plain or guarded one, which it must see.
 """
 
 import math
@@ -17,10 +17,12 @@ from crdtkv.checking.linearizable_swaps import Swap, why_swaps_not_linearizable
 from crdtkv.checking.violation import Violation
 from crdtkv.client.core.calls import Call as CoreCall
 from crdtkv.client.core.conditional import Condition, ConditionalWrite, Decided
+from crdtkv.client.core.guarded import GuardedWrite
 from crdtkv.client.core.observations import Observations
 from crdtkv.client.core.reading import Read
 from crdtkv.client.core.writing import Mutation, Write
 from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.guards import EXISTS, guard_of
 from crdtkv.errors import CrdtkvError
 from crdtkv.ids import identity_of, parse_identity, type_in
 from crdtkv.quorum.level import LINEARIZABLE, LOCAL_QUORUM
@@ -197,7 +199,9 @@ class Contenders:
         identity = identity_of(LOCAL_BUCKET, "register", "mixed")
         operation = self._operation(host, identity, PUT)
         self._operations.remove(operation)  # a plain write may be repeated after a loss
-        call = Write(identity, Mutation(PUT, [operation.argument.encode()]), LOCAL_QUORUM, 3.0, Observations())
+        guard = guard_of(EXISTS, None, True) if self._random.random() < 0.5 else None
+        mutation = Mutation(PUT, [operation.argument.encode()], guard)
+        call = (GuardedWrite if guard else Write)(identity, mutation, LOCAL_QUORUM, 3.0, Observations())
 
         def check(dot: Dot, entry: Entry | None) -> None:
             if entry is None or dot not in entry.context:
