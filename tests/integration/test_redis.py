@@ -8,6 +8,8 @@ import pytest
 import pytest_asyncio
 from redis import ResponseError
 from redis.asyncio import Redis
+from redis.asyncio.retry import Retry
+from redis.backoff import NoBackoff
 
 from crdtkv import Client, InvalidRequest
 from crdtkv.local.cluster import LocalCluster
@@ -17,18 +19,20 @@ from .redis_gateways import Wire, gateway
 from .waiting import PATIENCE_S, eventually
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
+#: By default redis-py sends a command again after five seconds, so on a slow machine it would be applied twice.
+OPTIONS = {"decode_responses": True, "socket_timeout": PATIENCE_S, "retry": Retry(NoBackoff(), 0)}
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="session")
 async def redis(cluster: LocalCluster) -> AsyncIterator[Redis]:
-    async with gateway(cluster) as port, Redis(port=port, decode_responses=True, protocol=2) as client:
+    async with gateway(cluster) as port, Redis(port=port, protocol=2, **OPTIONS) as client:
         yield client
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="session")
 async def beside(cluster: LocalCluster) -> AsyncIterator[Redis]:
     """A second gateway of the same data center."""
-    async with gateway(cluster) as port, Redis(port=port, decode_responses=True, protocol=3) as client:
+    async with gateway(cluster) as port, Redis(port=port, protocol=3, **OPTIONS) as client:
         yield client
 
 
