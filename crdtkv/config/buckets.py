@@ -10,8 +10,8 @@ from typing import Any
 from crdtkv.config.model import BucketConfig, ClusterConfig
 from crdtkv.errors import InvalidRequest
 from crdtkv.ids import DEFAULT_BUCKET
-from crdtkv.ring.catalog import Catalog, Definition, definition_in, options_of
-from crdtkv.ring.moves import first_holding
+from crdtkv.ring.catalog import PAUSED, Catalog, Definition, definition_in, options_of
+from crdtkv.ring.moves import first_holding, unfinished
 
 #: The catalog must fit a topology document, and a dropped name stays in it.
 BUCKETS_MAX = 256
@@ -54,11 +54,12 @@ def altered(
     """Return the definition of a bucket after valid changes of some options.
 
     Raises:
-        InvalidRequest: the result names an unknown data center, or contradicts itself.
+        InvalidRequest: the result names an unknown data center, contradicts itself, or lets two of them decide.
     """
     wanted = current.model_copy(update=changes)
     _check_datacenters(wanted, current, datacenters)
     before = definition_in(catalog, name) or _first(name, 0, current, 0, datacenters)
+    _check_handover(before, wanted.conditional_datacenter, datacenters)
     values, known = values_of(wanted), before.values
     changed = options_of({key: value for key, value in values.items() if value != known[key]}, before.version + 1)
     options = {option.name: option for option in (*before.options, *changed)}
@@ -87,6 +88,19 @@ def _first(name: str, generation: int, bucket: BucketConfig, version: int, datac
     holders = [one for one in sorted(datacenters) if bucket.placement.includes(one)]
     holdings = tuple(first_holding(one, bucket.placement) for one in holders)
     return Definition(name, generation, options_of(values_of(bucket), version), holdings)
+
+
+def _check_handover(before: Definition, decider: str | None, datacenters: Collection[str]) -> None:
+    """Let another data center decide only after a pause, in whose move all have stopped and given their entries."""
+    if decider in (before.decider, PAUSED):
+        return
+    if before.decider != PAUSED:
+        raise InvalidRequest(
+            "two data centers could decide conditional writes during this change: first run "
+            f"`crdtkv bucket alter {before.name} --conditional-datacenter {PAUSED}`"
+        )
+    if waiting := unfinished(before, datacenters):
+        raise InvalidRequest(f"conditional writes cannot resume until the pause is complete: {'; '.join(waiting)}")
 
 
 def _check_datacenters(wanted: BucketConfig, current: BucketConfig, datacenters: Collection[str]) -> None:

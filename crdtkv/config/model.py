@@ -12,6 +12,7 @@ from pydantic import AfterValidator, BeforeValidator, Field, model_validator
 from crdtkv.config.addresses import check_host, check_monitor_url, check_nats_url, comma_separated
 from crdtkv.config.section import Section
 from crdtkv.ids import DEFAULT_BUCKET
+from crdtkv.ring.catalog import PAUSED
 from crdtkv.ring.shards import Placement
 from crdtkv.ring.token import MAX_PARTITIONS
 from crdtkv.ring.topology import PeerDatacenter, PeerNode, RingNode, Topology
@@ -85,7 +86,8 @@ class BucketConfig(Section):
     elsewhere: Literal["forward", "refuse"] = "forward"
     """What a data center that does not store the bucket does with requests for it."""
     conditional_datacenter: ShortName | None = None
-    """The data center that decides conditional writes; the others forward them. If unset, each decides for itself."""
+    """The data center that decides conditional writes; the others forward them. If unset, each decides for itself.
+    `paused` refuses them."""
 
     @property
     def placement(self) -> Placement:
@@ -100,7 +102,7 @@ class BucketConfig(Section):
                 yield f"datacenters[{index}]: must be one of {', '.join(datacenters)}, got {holder!r}"
             elif holders.index(holder) != index:
                 yield f"datacenters[{index}]: must be unique, got {holder!r}"
-        if self.conditional_datacenter not in (None, *(holders or datacenters)):
+        if self.conditional_datacenter not in (None, PAUSED, *(holders or datacenters)):
             yield (
                 f"conditional_datacenter: must be one that stores the bucket ({', '.join(holders or datacenters)}), "
                 f"got {self.conditional_datacenter!r}"

@@ -6,6 +6,7 @@ A guard takes the place of the context of a request: `[probe, query, digest]`. T
 |----------|-------------------------------------------------------------|
 | exists   | whether the key has a value                                 |
 | state    | the whole value                                             |
+| expiry   | whether the key has a value, its end and its deadline       |
 | answer   | the result of the query (`queries`)                         |
 | presence | which items of the query's result are not None              |
 
@@ -28,6 +29,7 @@ from crdtkv.hashing import digest_of
 GUARDED_FROM: Final = 3
 EXISTS: Final = "exists"
 STATE: Final = "state"
+EXPIRY: Final = "expiry"
 ANSWER: Final = "answer"
 PRESENCE: Final = "presence"
 
@@ -38,7 +40,7 @@ def is_guard(context: list[Any] | None) -> bool:
 
 
 def guard_of(probe: str, query: Query | None, found: Any) -> list[Any]:
-    """Return the guard of a read: `found` is a boolean, a state or None, or the result of the query."""
+    """Return the guard of a read: `found` is a boolean, a state or None, `[end, deadline]`, or a query's result."""
     if probe == STATE:
         found = None if found is None or found.is_empty else found.to_wire()
     elif probe == PRESENCE:
@@ -58,8 +60,11 @@ def check_guard(guard: list[Any], entry: Entry, now: HybridTimestamp) -> None:
     """
     probe, wire, digest = guard
     if probe in (EXISTS, STATE) and wire is None:
-        state: CausalState = entry.at(now).state
+        state: CausalState = entry.state_at(now)
         actual = guard_of(probe, None, state if probe == STATE else not state.is_empty)
+    elif probe == EXPIRY and wire is None:
+        times: Any = answer(entry, Query((), "expiry", ()), now)
+        actual = guard_of(probe, None, None if entry.state_at(now).is_empty else times[1:])
     elif type(wire) is list and (probe == ANSWER or (probe == PRESENCE and wire[1:2] == ["scores"])):
         query = query_from_wire(entry.type_tag, wire)
         actual = guard_of(probe, query, answer(entry, query, now))

@@ -304,6 +304,7 @@ def assemble(  # noqa: PLR0915
             rights,
             elsewhere,
             cluster.ttls_ms,
+            proposer.postpone,
         ),
         conditional=conditional,
         conditional_requests=ConditionalRequests(kernel, placing, local, remote_forwarding, proposer),

@@ -31,6 +31,8 @@ SETTLING: Final = 0
 GIVING: Final = 1
 GIVEN: Final = 2
 OPTIONS: Final = ("conditional_datacenter", "consistency", "datacenters", "elsewhere", "replication_factor", "ttl_s")
+#: The `conditional_datacenter` of a bucket whose conditional writes no data center decides.
+PAUSED: Final = "paused"
 _FACTOR_MAX: Final = 9
 
 
@@ -77,7 +79,8 @@ class Holding:
 class Definition:
     """One name in the catalog; it has no options while it is dropped.
 
-    A bucket `is_moved` once it has had two placements. From then on it has shards of its own.
+    A bucket `is_moved` once it has had two placements, or two deciding data centers. From then on it has shards of its
+    own.
     """
 
     name: str
@@ -109,8 +112,16 @@ class Definition:
 
     @property
     def placed(self) -> str:
-        """The name of the last change of the bucket's data centers. A definition never returns to an earlier one."""
-        return "".join([f"{one.version} {one.text}" for one in self.options if one.name == "datacenters"])
+        """The name of the last change of the bucket's data centers, or of the deciding one; none recurs."""
+        decided = [one for one in self.options if one.name == "conditional_datacenter" and one.version]
+        stored = [one for one in self.options if one.name == "datacenters"]
+        return " ".join([f"{one.version} {one.text}" for one in [*stored, *decided]])
+
+    @property
+    def decider(self) -> str | None:
+        """The `conditional_datacenter`."""
+        decider: str | None = self.values.get("conditional_datacenter")
+        return decider
 
     def holding(self, datacenter: str) -> Holding:
         """Return the holding of a data center; one of which nothing is known holds nothing."""
@@ -147,7 +158,7 @@ class Definition:
             self.generation,
             tuple([options[name] for name in sorted(options)]),
             tuple([holdings[name] for name in sorted(holdings)]),
-            self.is_moved or other.is_moved or self.placement != other.placement,
+            self.is_moved or other.is_moved or (self.placement, self.decider) != (other.placement, other.decider),
         )
 
 

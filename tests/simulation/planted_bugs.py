@@ -15,6 +15,7 @@ from .planted_in_disk_waits import BUGS_OF_DISK_WAITS
 from .planted_in_geo_levels import BUGS_OF_GEO_LEVELS
 from .planted_in_geo_repair import BUGS_OF_GEO_REPAIR, CLASSES_OF_GEO_REPAIR
 from .planted_in_group_commit import BUGS_OF_GROUP_COMMIT
+from .planted_in_guards import BUGS_OF_GUARDS, CLASSES_OF_GUARDS
 from .planted_in_nodes import BUGS_OF_NODES, CLASSES_OF_NODES
 from .planted_in_placement import BUGS_OF_PLACEMENT, CLASSES_OF_PLACEMENT
 from .planted_in_power_losses import BUGS_OF_POWER_LOSSES, CLASSES_OF_POWER_LOSSES
@@ -49,6 +50,7 @@ BUGS: dict[Bug, int] = {
     **BUGS_OF_CLIENTS,
     **BUGS_OF_COLLECTION,
     **BUGS_OF_CONDITIONS,
+    **BUGS_OF_GUARDS,
     **BUGS_OF_APPLYING,
     **BUGS_OF_BULK,
     **BUGS_OF_DATACENTERS,
@@ -74,6 +76,7 @@ CLASSES_OF: dict[Bug, str] = {
     **CLASSES_OF_CLIENTS,
     **CLASSES_OF_COLLECTION,
     **CLASSES_OF_CONDITIONS,
+    **CLASSES_OF_GUARDS,
     **CLASSES_OF_DATACENTERS,
     **CLASSES_OF_PLACEMENT,
     **CLASSES_OF_THE_RING,

@@ -15,6 +15,7 @@ from crdtkv.config.buckets import dropped
 from crdtkv.config.loader import load
 from crdtkv.errors import InvalidRequest
 from crdtkv.operations.buckets import wait_for_change
+from crdtkv.ring.catalog import PAUSED
 
 _TIMEOUT_S = 10.0
 _WAIT_S = 3600.0
@@ -33,7 +34,9 @@ Elsewhere = Annotated[
 ]
 Decider = Annotated[
     str | None,
-    typer.Option("--conditional-datacenter", help="Data center that decides conditional writes, or * for each."),
+    typer.Option(
+        "--conditional-datacenter", help="Data center that decides conditional writes, * for each, or paused."
+    ),
 ]
 
 
@@ -110,7 +113,7 @@ def alter(
     """
     options = _options(consistency, ttl, datacenters, replication_factor, elsewhere, conditional_datacenter)
     bucket = with_client(config, dc, None, _TIMEOUT_S, lambda client: client.alter_bucket(name, **options))
-    if "datacenters" in options or "replication_factor" in options:
+    if options.keys() & {"datacenters", "replication_factor", "conditional_datacenter"}:
         _wait(config, name, wait)
         show(name, config, dc, json_output)
     else:
@@ -169,13 +172,14 @@ def _wait(config: Path, name: str, wait_s: float) -> None:
 
 
 def _cells(bucket: BucketDescription) -> dict[str, str]:
+    decider = bucket.conditional_datacenter
     return {
         "consistency": bucket.consistency,
         "ttl": f"{bucket.ttl_s:.15g} s" if bucket.ttl_s else "none",
         "data centers": ", ".join(bucket.datacenters or ["all"]),
         "replicas": str(bucket.replication_factor or "default"),
         "elsewhere": bucket.elsewhere,
-        "conditional writes": f"decided in {bucket.conditional_datacenter or 'each data center'}",
+        "conditional writes": decider if decider == PAUSED else f"decided in {decider or 'each data center'}",
         "version": str(bucket.version) if bucket.is_managed else "from the file",
         "served by": ", ".join(bucket.served_by),
     }

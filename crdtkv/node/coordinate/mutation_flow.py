@@ -10,7 +10,8 @@
 A write is refused in the phase that detects the error. Before `_make` nothing was written.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Final
 
 from crdtkv.causality.context import CausalContext, from_client
@@ -74,6 +75,7 @@ class MutationFlow:
         rights: Rights,
         elsewhere: Elsewhere,
         bucket_ttls_ms: dict[bytes, int],
+        postpone: Callable[[PlacedKey, Callable[[], None]], bool],
     ) -> None:
         self._cluster = kernel.cluster
         self._step = kernel.step
@@ -86,6 +88,7 @@ class MutationFlow:
         self._rights = rights
         self._elsewhere = elsewhere
         self._bucket_ttls_ms = bucket_ttls_ms
+        self._postpone = postpone
 
     def mutate(self, peer: Peer, request: MutateRequest) -> None:
         """Carry out an operation of a client."""
@@ -210,6 +213,8 @@ class MutationFlow:
                 self._offers.wait(mutation)
                 return
             if request.context is not None and mutation.seen is None:
+                if self._postpone(mutation.key, partial(self._resume, mutation)):  # behind a conditional write
+                    return
                 self._offers.check_guard(mutation, request.context)
             if mutation.attempt:
                 self._offer(mutation)

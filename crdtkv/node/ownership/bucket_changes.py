@@ -26,6 +26,7 @@ from crdtkv.node.replica.placements import placements_in
 from crdtkv.ring.catalog import (
     CATALOG_FROM,
     GIVEN,
+    PAUSED,
     SETTLING,
     Catalog,
     Definition,
@@ -36,6 +37,7 @@ from crdtkv.ring.catalog import (
 from crdtkv.ring.moves import have_settled, merged, targets_of, with_factors_changing
 from crdtkv.ring.token import bucket_in
 from crdtkv.ring.topology import Topology
+from crdtkv.storage import rows
 from crdtkv.storage.store import Store
 from crdtkv.wire.bucket_messages import BucketRequest
 
@@ -196,6 +198,9 @@ class BucketChanges(Scheduled):
         state = f"{definition.generation} {own.serial} {own.ring_version} {targets}"
         if own.round == SETTLING:
             self._begin(name, "round", state)
+            proposals = rows.proposal_row(name.encode())
+            if definition.decider == PAUSED and self._store.scan(proposals + b"\0", proposals + b"\1", 1):
+                return False  # an open proposal may still be decided
             return not self._has_earlier_calls(name, "round") and not self._hints.of_buckets(frozenset([name.encode()]))
         if not have_settled(definition, targets):
             return False

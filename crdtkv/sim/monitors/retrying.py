@@ -45,6 +45,10 @@ class Retrying(Monitor):
                 for record in records_in(value):
                     self._take(record)
 
+    def dots_of(self, operation_id: bytes) -> set[Dot]:
+        """Return the dots under which an operation was carried out."""
+        return self._dots.get(operation_id, set())
+
     def completed(self) -> None:
         """Record in the history which operations were carried out more than once; their outcome becomes unknown."""
         for operation_id, dots in self._dots.items():

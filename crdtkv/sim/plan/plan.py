@@ -13,6 +13,7 @@ from typing import Any
 
 from crdtkv.checking.history import WRITES
 from crdtkv.sim.plan.fault_classes import AT_LARGE, CLASSES, FaultClass
+from crdtkv.sim.plan.guards import with_guards
 from crdtkv.sim.plan.incidents import DATA_LOSSES, DATACENTER_ADDED, KINDS, RARE, Incident, draw_incidents
 from crdtkv.sim.plan.more_types import (
     NOT_DELETED,
@@ -121,6 +122,7 @@ class Plan:
             calls = [replace(call, level=focus.level(of_class, call.level)) for call in calls]
         plan = cls(seed, seconds, shape, weather, tuple(incidents), tuple(calls), fault_class)
         plan = _with_bursts(_with_geo_levels(_with_watchers(_with_more_types(plan))))
+        plan = replace(plan, calls=with_guards(Random(f"guards {seed}"), plan.calls))
         may_collect = shape.datacenters == 1 or _focus(plan).collects
         return _with_scans_and_moves(_collecting(plan) if may_collect else plan)
 
@@ -234,7 +236,7 @@ def _collecting(plan: Plan) -> Plan:
         weather=replace(plan.weather, delay_max_s=min(plan.weather.delay_max_s, 0.01)),
         incidents=tuple(sorted(incidents, key=lambda incident: incident.at_s)),
         calls=tuple(
-            replace(call, at_s=later(call.at_s), kind="delete", argument=None, ttl_ms=0)
+            replace(call, at_s=later(call.at_s), kind="delete", argument=None, ttl_ms=0, guard="")
             if call in deletes
             else replace(call, at_s=later(call.at_s))
             for call in plan.calls

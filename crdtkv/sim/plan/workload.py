@@ -23,7 +23,8 @@ class Call:
 
     `argument` is an amount, a value to write, or a tuple of all arguments; a write expires after `ttl_ms`, if that is
     not 0; `others` are more keys to read. A `scan` reads all keys of a type, by pages of
-    `argument` rows; after a `move` client number `argument` continues the session of this client.
+    `argument` rows; after a `move` client number `argument` continues the session of this client. A write with a
+    `guard` relies on that probe (`actors.guarding`).
     """
 
     at_s: float
@@ -37,6 +38,7 @@ class Call:
     with_context: bool
     others: tuple[str, ...] = ()
     ttl_ms: int = 0
+    guard: str = ""
 
     @classmethod
     def from_document(cls, document: dict[str, Any]) -> "Call":

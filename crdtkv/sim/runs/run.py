@@ -107,6 +107,8 @@ class Run:
         history.sort(key=lambda operation: operation.began)
         monitors.coverage.take_history(history, made)
         violations = [*judge(history, plan.lost_disks, made), *self.cluster.contenders.violations()]
+        for client in self.cluster.clients:
+            violations += client.guarding.violations(history, made, monitors.retrying.dots_of)
         if plan.has_good_clocks:
             violations += [
                 Violation("visibility", f"{op} at {op.timestamp} is not above what its client had seen, {op.observed}")
