@@ -57,6 +57,12 @@ def deadline_of(deadlines: Deadlines) -> HybridTimestamp | None:
     return None if latest == FOREVER else latest
 
 
+def is_outlived(deadlines: Deadlines) -> bool:
+    """Return whether a write has inherited an earlier deadline than the one that counts; it could count again."""
+    latest = _latest(deadlines)
+    return any(one.is_inherited and one.at < latest for one in deadlines.values())
+
+
 def covered_by(deadlines: Deadlines) -> CausalContext:
     """Return the writes that the deadline covers. One that inherited a later deadline may have been made after it."""
     covered, latest = EMPTY, _latest(deadlines)

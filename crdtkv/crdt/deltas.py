@@ -27,6 +27,7 @@ from crdtkv.crdt.deadlines import (
     covered_by,
     deadline_of,
     inherited,
+    is_outlived,
     joined_deadlines,
     set_ones,
 )
@@ -79,10 +80,10 @@ class Timed:
         return deadline is not None and deadline <= now
 
     def needs_cover(self, now: HybridTimestamp) -> bool:
-        """Return whether a deadline that has not passed lacks a concurrent write, or the key was emptied meanwhile."""
+        """Return whether a deadline that has not passed must be inherited anew, or the key was emptied meanwhile."""
         if self.is_past(now):
             return False
-        if not set_ones(self.deadlines):
+        if not set_ones(self.deadlines) or is_outlived(self.deadlines):
             return True
         if self.state.is_empty and self.visible(now).is_empty:  # a removal that has expired hides nothing
             return True

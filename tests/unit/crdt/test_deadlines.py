@@ -72,6 +72,17 @@ def test_a_write_does_not_undo_a_concurrent_change_of_the_expiry(type_tag):
         assert act(met, ("eu", 4), "cover", at=60).expires_at == expires_at
 
 
+@pytest.mark.parametrize("expires_at", [None, 10 * LATER])
+def test_a_write_that_has_met_a_renewal_does_not_fall_back_to_its_old_expiry(type_tag, expires_at):
+    shared, there = diverged(type_tag)
+    renewed = act(shared, ("eu", 3), "set_expiry", at=40, expires_at=expires_at)
+    met = everywhere(renewed, there)
+    assert met.needs_cover(60)
+    met = act(met, ("us", met.context.highest("us") + 1), "cover", at=60)
+    assert not met.needs_cover(60)
+    assert shown(everywhere(met, act(renewed, ("eu", 4), "delete", at=LATER)), LATER + 1) != []
+
+
 def test_writes_do_not_accumulate_deadlines(type_tag):
     entry = diverged(type_tag)[1]
     for _ in range(5):
