@@ -5,14 +5,14 @@
 - A remove of an `rwset` or a disable of a `dwflag` stays to win against concurrent writes. It may be pruned, with the
   writes that it hides, once those have all arrived. Pruning it earlier lets such a write win, but replicas converge.
 
-A deleted `lww` field is never pruned: versions merge by timestamp, so an older one would come back.
+A deleted `lww` field is never pruned: versions merge by timestamp, so an older one would come back. Nor is a slot that
+has only expired: one wrong clock would destroy its increments.
 """
 
 from collections.abc import Iterator
 from typing import Final
 
 from crdtkv.causality.dot import Dot
-from crdtkv.causality.hybrid_clock import HybridTimestamp
 from crdtkv.crdt.board import Board
 from crdtkv.crdt.causal import CausalState
 from crdtkv.crdt.counter import Counter
@@ -28,17 +28,14 @@ from crdtkv.ids import Actor
 TRACED: Final = frozenset((Board.type_tag, Map.type_tag, RemoveWinsSet.type_tag))
 
 
-def spent_slots(entry: Entry, actor: Actor, now: HybridTimestamp) -> list[Dot]:
-    """Return the dots of an actor's slots that are reset, or whose own time to live has passed by `now`."""
+def spent_slots(entry: Entry, actor: Actor) -> list[Dot]:
+    """Return the dots of an actor's slots that are reset."""
     found: list[Dot] = []
-    expiries = entry.own_expiries
     for state in _leaves(entry.state):
         for slots in _slots_in(state):
             slot = slots.get(actor)
-            if slot is not None:
-                dot = Dot(actor, slot.counter)
-                if slot.counter == slot.reset_counter or (dot in expiries and expiries[dot] <= now):
-                    found.append(dot)
+            if slot is not None and slot.counter == slot.reset_counter:
+                found.append(Dot(actor, slot.counter))
     return found
 
 

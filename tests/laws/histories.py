@@ -117,7 +117,7 @@ class History:
         replica = self.replicas[at]
         entry, dot = replica.entry, replica.next_dot()
         now = replica.clock.tick(self.now_ms + replica.skew_ms, above=entry.state.newest())
-        traces = spent_slots(entry, dot.actor, now) + [one for dots in lasting_removals(entry) for one in dots]
+        traces = spent_slots(entry, dot.actor) + [one for dots in lasting_removals(entry) for one in dots]
         clears = self.type_tag == "map" and 0 < (entry.expires_at or 0) <= now
         if clears or traces:
             name, seen = (CLEAR, None) if clears else (PRUNE, CausalContext(cloud=traces))

@@ -57,7 +57,7 @@ def removal_without_a_comparison() -> Any:
 
 def pruning_of_live_members() -> Any:
     """A node prunes all that it has written, removed or not."""
-    return replaced(pruning, "spent_slots", lambda entry, actor, _: [d for d in entry.state.dots() if d.actor == actor])
+    return replaced(pruning, "spent_slots", lambda entry, actor: [d for d in entry.state.dots() if d.actor == actor])
 
 
 #: Bug: within how many seeds it must be found.

@@ -153,7 +153,6 @@ class Replica:
         entries.put(key, merged, write.delta)
         if ttl_ms:
             entries.expiring.written(storage_key, merged, write.event.dot, ttl_ms)
-            entries.traced.written(storage_key, self.expiry_now)
         self.send_elsewhere(key)
         self.note_made(key, write, stored, operation, arguments, seen, ttl_ms)
         return write

@@ -1,7 +1,6 @@
 """`Pruning`: removes the traces of removed members and fields from large entries (`crdt.traces`).
 
-A node looks at an entry a while after it has changed, and prunes its own spent slots at once. Those that have only
-expired count as spent if the node has since coordinated a write: it trusts its clock no further than that write did.
+A node looks at an entry a while after it has changed, and prunes its own reset slots at once.
 
 Removals that win are pruned by the first home replica, after three steps in this order:
 
@@ -17,7 +16,6 @@ from typing import Final
 
 from crdtkv.causality.context import CausalContext
 from crdtkv.causality.dot import Dot
-from crdtkv.causality.hybrid_clock import HybridTimestamp
 from crdtkv.crdt.deltas import PRUNE
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.parts import Parts
@@ -114,7 +112,7 @@ class Pruning(Scheduled):
         for storage_key in due:
             if size_bytes >= BATCH_BYTES:
                 break
-            written_at = self._traced.pop(storage_key).written_at
+            self._traced.remove(storage_key)
             entry = self._replica.entries.get(storage_key) if self._upkeep.serves(storage_key) else None
             if entry is None:
                 self._waiting.pop(storage_key, None)
@@ -122,11 +120,11 @@ class Pruning(Scheduled):
                 self._traced.note(storage_key, self._step.now.monotonic_s)
             else:
                 size_bytes += entry.size
-                self._prune(storage_key, entry, min(written_at, self._replica.expiry_now))
+                self._prune(storage_key, entry)
 
-    def _prune(self, storage_key: bytes, entry: Entry, expired_by: HybridTimestamp) -> None:
+    def _prune(self, storage_key: bytes, entry: Entry) -> None:
         actor = self._replica.write_actor.name_for(storage_key, entry.context)
-        slots = spent_slots(entry, actor, expired_by)
+        slots = spent_slots(entry, actor)
         dots = self._settled_removals(storage_key, entry) + (slots if _is_worth_it(len(slots), entry) else [])
         if dots:
             self._step.stats.count("entries_pruned")

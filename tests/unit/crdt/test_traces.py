@@ -12,11 +12,11 @@ from .acting import act, everywhere
 
 SCORED = act(Entry.empty("board"), ("a", 1), "increment", b"m", 5)
 REMOVED = act(SCORED, ("b", 1), "remove", b"m")
-PRUNED = act(REMOVED, ("a", 2), PRUNE, seen=CausalContext(cloud=spent_slots(REMOVED, "a", 0)))
+PRUNED = act(REMOVED, ("a", 2), PRUNE, seen=CausalContext(cloud=spent_slots(REMOVED, "a")))
 
 
 def test_only_its_actor_prunes_a_slot_and_only_when_it_is_reset():
-    assert spent_slots(SCORED, "a", 0) == spent_slots(REMOVED, "b", 0) == []
+    assert spent_slots(SCORED, "a") == spent_slots(REMOVED, "b") == []
     assert PRUNED.state.is_blank
 
 
@@ -28,11 +28,6 @@ def test_an_old_copy_does_not_bring_a_pruned_slot_back():
 def test_an_old_reset_takes_nothing_from_an_increment_after_pruning():
     again = act(PRUNED, ("a", 3), "increment", b"m", 2)
     assert everywhere(again, act(SCORED, ("c", 1), "remove", b"m")).state.score_of(b"m") == 2
-
-
-def test_a_slot_is_spent_when_its_own_time_to_live_has_passed():
-    entry = act(Entry.empty("map"), ("a", 1), "update", ["counter", b"n"], "increment", 1, expires_at=10)
-    assert (spent_slots(entry, "a", 9), spent_slots(entry, "a", 10)) == ([], [("a", 1)])
 
 
 def test_a_removal_goes_with_the_adds_that_it_hides_unless_it_expires():

@@ -74,17 +74,15 @@ def test_a_collection_that_never_rests_levels_off_in_two_data_centers(kind):
     assert [len(members) for members in key.shown()] == 6 * [5]
 
 
-def test_expired_increments_go_after_a_later_write_but_not_by_a_jump_of_the_clock_alone():
+def test_a_wrong_clock_destroys_no_increment():
     cluster, key = nodes(), identity_of("default", "board", "k")
     cluster.mutate("increment", b"stays", 1, key=key)
     for name in NAMES:
         cluster.mutate("increment", name, 1, key=key, ttl_ms=60_000)
     cluster.wall_offset_ms = dict.fromkeys(cluster.names, 60_000)
-    cluster.run(12)
-    assert parts(cluster, key) == [13, 13, 13]
     cluster.mutate("increment", b"new", 1, key=key, ttl_ms=60_000)
     cluster.run(12)
-    assert parts(cluster, key) == [2, 2, 2]
+    assert parts(cluster, key) == [14, 14, 14]
 
 
 def test_a_removal_waits_for_the_add_of_a_replica_that_is_cut_off():
