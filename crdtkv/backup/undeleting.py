@@ -9,6 +9,8 @@ What happens to a key depends on what it holds now:
 | the backup's content | `unchanged` |
 | anything else | `kept`, or `overwritten` on request |
 
+The expiry of a whole key can be set only after its content is written, so an interrupted run may have left it out.
+
 A dry run makes the same decisions, and writes nothing.
 """
 
@@ -20,6 +22,7 @@ from crdtkv.backup.importing import WORKERS, Retries
 from crdtkv.backup.lifetimes import Expiry, earliest, is_same
 from crdtkv.backup.record_writer import write_record
 from crdtkv.backup.records import (
+    DEADLINE,
     Record,
     expiry_in,
     fields_in,
@@ -33,9 +36,11 @@ from crdtkv.backup.records import (
 from crdtkv.backup.tally import Tally
 from crdtkv.causality.hybrid_clock import from_wall_ms
 from crdtkv.client.client import Client
+from crdtkv.client.expiring import deadline_s_of, has_key_expiry
 from crdtkv.client.for_each import for_each
 from crdtkv.client.values import shown_key
 from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.number import MAX_WHOLE
 from crdtkv.errors import CrdtkvError
 from crdtkv.ids import Key, parse_identity
 
@@ -77,16 +82,21 @@ class Undelete:
         if saved.is_tombstone:
             return "expired"
         bucket, name = self._client.bucket(key.bucket), shown_key(key.key)
-        record = record_of(name, saved.state, saved.expiries)
-        present = await bucket.of_type(key.type_tag, name).entry()
+        record = with_deadline(record_of(name, saved.state, saved.expiries), stored)
+        handle = bucket.of_type(key.type_tag, name)
+        present = await handle.entry()
         outcome = "written"
         if present.exists and present.state is not None:
             now, then = _parts(record_of(name, present.state, present.expiries)), _parts(record)
+            deadline = expiry_in(record, DEADLINE) if has_key_expiry(handle) else None
+            lacks_deadline = deadline is not None and await deadline_s_of(handle, present) is None
+            if lacks_deadline:
+                now = {path: (content, earliest(expiry, deadline)) for path, (content, expiry) in now.items()}
             is_part = all(
-                path in then and content == then[path][0] and is_same(expiry, then[path][1])
+                path in then and _is_begun(content, then[path][0]) and is_same(expiry, then[path][1])
                 for path, (content, expiry) in now.items()
             )
-            if is_part and len(now) == len(then):
+            if is_part and not lacks_deadline and _contents(now) == _contents(then):
                 return "unchanged"
             if not is_part or any(dot in stored.context for dot in present.state.dots()):
                 outcome = "overwritten" if self._overwrites else "kept"
@@ -94,8 +104,17 @@ class Undelete:
             return "unchanged"  # one that was never written reads 0 too
         if outcome == "kept" or self._is_dry:
             return outcome
-        result = await write_record(bucket, with_deadline(record, stored), present=present)
+        result = await write_record(bucket, record, present=present)
         return outcome if result == "written" else result
+
+
+def _is_begun(content: object, wanted: object) -> bool:
+    """Return whether a part is as wanted, or after the first of the two writes of a very large score."""
+    return content == wanted or (type(wanted) is int and content == max(-MAX_WHOLE, min(wanted, MAX_WHOLE)))
+
+
+def _contents(parts: _Parts) -> dict[tuple[object, ...], object]:
+    return {path: content for path, (content, _) in parts.items()}
 
 
 def _parts(record: Record, path: tuple[object, ...] = (), limit: Expiry = None) -> _Parts:

@@ -1,5 +1,7 @@
 """`backup undelete`, and the other verbs at a directory destination."""
 
+import contextlib
+import itertools
 import time
 from functools import partial
 from pathlib import Path
@@ -7,7 +9,15 @@ from pathlib import Path
 import pytest
 
 import crdtkv
+from crdtkv.backup.tally import Tally
+from crdtkv.backup.undeleting import Undelete
+from crdtkv.client.expiring import deadline_s_of
+from crdtkv.client.value_ref import ValueRef
+from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.number import MAX_WHOLE
+from crdtkv.ids import identity_of, parse_identity
 from crdtkv.local.cluster import LocalCluster
+from crdtkv.quorum.level import LOCAL_QUORUM
 from tests.integration import program
 from tests.integration.test_cli_moving import content, fill
 
@@ -74,3 +84,59 @@ async def test_deleted_keys_come_back_with_their_types_and_expiries_and_others_s
         assert (await run("delete", "later", "--from", place)).code == 0
         assert [one["name"] for one in (await run("list", "--from", place, "--json")).json] == ["last"]
         assert (await run("verify", place)).code == 0
+
+
+class Killed(Exception):
+    pass
+
+
+@pytest.mark.interpreted
+async def test_a_second_run_completes_a_key_wherever_the_first_was_interrupted(tmp_path, monkeypatch) -> None:
+    change, writes_left = ValueRef.change, -1
+
+    def change_until_killed(*arguments, **named):
+        nonlocal writes_left
+        writes_left -= 1
+        if writes_left == -1:
+            raise Killed
+        return change(*arguments, **named)
+
+    async def undelete(identity: bytes, saved: Entry) -> str:
+        return await Undelete(kv, Tally(), is_dry=False)._undelete(parse_identity(identity), saved)
+
+    monkeypatch.setattr(ValueRef, "change", change_until_killed)
+    async with LocalCluster(alone(), tmp_path) as cluster, crdtkv.connect(cluster.config) as kv:
+        await kv.set("k").add("with the key")
+        await kv.set("k").add("earlier", ttl=3000)
+        await kv.set("all earlier").add("earlier", ttl=3000)
+        await kv.counter("k").increment(5)
+        await kv.flag("k").enable()
+        await kv.hll("k").add("a")
+        await kv.maxreg("k").set(3)
+        await kv.board("k").set("huge", MAX_WHOLE)
+        await kv.board("k").increment("huge", 5)
+        await kv.map("k").counter("visits").increment(2)
+        await kv.map("k").set("tags").add("a")
+        kinds = ("set", "counter", "flag", "hll", "maxreg", "board", "map")
+        for key in (("set", "all earlier"), *((kind, "k") for kind in kinds)):
+            handle, identity = kv.bucket("default").of_type(*key), identity_of("default", *key)
+            await handle.expire(9000)
+            before = await handle.entry()
+            saved = Entry.from_bytes(await handle._ref.scope.executor.entry(identity, LOCAL_QUORUM, None))
+            for writes in itertools.count(1):
+                await handle.delete()
+                writes_left = writes
+                with contextlib.suppress(Killed):
+                    await undelete(identity, saved)
+                was_killed, writes_left = writes_left < 0, -1
+                assert await undelete(identity, saved) == ("written" if was_killed else "unchanged"), (key, writes)
+                after = await handle.entry()
+                assert after.value == before.value
+                assert await deadline_s_of(handle, after) == pytest.approx(time.time() + 9000, abs=600)
+                if not was_killed:
+                    break
+            assert writes > 1
+
+        saved = Entry.from_bytes(await handle._ref.scope.executor.entry(identity, LOCAL_QUORUM, None))
+        await handle.persist()  # by a user, so it stays
+        assert await undelete(identity, saved) == "kept"
