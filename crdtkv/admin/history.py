@@ -7,6 +7,7 @@ a sample, so its lines have a gap.
 
 import json
 from collections import deque
+from collections.abc import Iterable
 from typing import Any
 
 from crdtkv.admin.findings import answering
@@ -55,16 +56,36 @@ class History:
             {"kind": kind, "level": level, **_rounded(load._asdict())}
             for (kind, level), load in by_operation(everything).items()
         ]
-        while self._samples and self._samples[-1][0] >= at_ms:
-            self._samples.pop()
-        self._samples.append((at_ms, json.dumps(sample, separators=(",", ":"))))
-        while self._samples[0][0] < at_ms - 1000 * KEPT_S:
-            self._samples.popleft()
+        self._keep(at_ms, json.dumps(sample, separators=(",", ":")))
+
+    @property
+    def samples(self) -> list[str]:
+        """The samples as JSON, the oldest first."""
+        return [sample for _, sample in self._samples]
+
+    def resume(self, samples: Iterable[str], now_ms: int) -> None:
+        """Begin with the `samples` of an earlier process; skip those that are damaged or not of the last hour."""
+        for sample in samples:
+            try:
+                found = json.loads(sample)
+            except (ValueError, RecursionError):
+                continue
+            match found:
+                case {"at_ms": int(at_ms), "cluster": dict(), "nodes": dict(), "links": dict()}:
+                    if now_ms - 1000 * KEPT_S <= at_ms <= now_ms:
+                        self._keep(at_ms, sample)
 
     def document(self, after_ms: int = 0) -> str:
         """Return the samples that are later than a time, the oldest first, as JSON."""
         samples = ",".join(sample for at_ms, sample in self._samples if at_ms > after_ms)
         return f'{{"step_s":{self.step_s},"operations":{json.dumps(self._operations)},"samples":[{samples}]}}'
+
+    def _keep(self, at_ms: int, sample: str) -> None:
+        while self._samples and self._samples[-1][0] >= at_ms:
+            self._samples.pop()
+        self._samples.append((at_ms, sample))
+        while self._samples[0][0] < at_ms - 1000 * KEPT_S:
+            self._samples.popleft()
 
 
 def _gauges(status: dict[str, Any]) -> dict[str, float | None]:

@@ -1,17 +1,19 @@
 """`Recorder`: surveys the cluster in the background, so that the dashboard has a past when it is opened.
 
 Every node records the whole cluster. So the past of a node that has just died can be seen on any other one, and nodes
-of older versions are recorded too. Nothing is stored: a node that restarts begins with an empty history.
+of older versions are recorded too. The samples survive a restart (`history_file`); the events do not.
 """
 
 import asyncio
 import logging
 import time
 from collections.abc import Awaitable, Callable
+from pathlib import Path
 from typing import Any
 
 from crdtkv.admin.event_log import EventLog, RecentEvents
 from crdtkv.admin.history import History
+from crdtkv.admin.history_file import HistoryFile
 from crdtkv.admin.snapshot import Snapshot
 from crdtkv.node.kernel.effects import OperatorEvent
 
@@ -52,13 +54,16 @@ class Recorder:
         self.events.observe(snapshot)
         return snapshot
 
-    async def run(self) -> None:
-        """Take samples until cancelled. A sample that fails leaves a gap in the charts, and never stops the node."""
+    async def run(self, directory: Path) -> None:
+        """Take samples until cancelled, and keep them in a directory. One that fails only leaves a gap."""
+        file = HistoryFile(directory)
+        self.history.resume(await asyncio.to_thread(file.read), _now_ms())
         await asyncio.sleep(FIRST_S)
         while True:
             began_s = time.monotonic()
             try:
                 self.history.add(await self.look())
+                await asyncio.to_thread(file.save, self.history.samples)
             except TimeoutError:
                 pass
             except Exception:

@@ -8,6 +8,7 @@ import pytest
 from crdtkv.admin import history as history_module
 from crdtkv.admin import recorder
 from crdtkv.admin.history import History
+from crdtkv.admin.history_file import FILE_NAME, HistoryFile
 from crdtkv.admin.rates import load_of, requests_between
 
 from .snapshots import snapshot, status, survey_document
@@ -81,7 +82,7 @@ def test_only_a_clock_outside_the_time_of_the_survey_has_an_offset():
     assert found.clock_offsets_ms == {"eu-1": 0, "eu-2": 0, "us-1": 3000, "us-2": -2000}
 
 
-async def test_recording_continues_after_surveys_that_fail(monkeypatch):
+async def test_recording_continues_after_surveys_that_fail(monkeypatch, tmp_path):
     monkeypatch.setattr(recorder, "FIRST_S", 0)
     one = recorder.Recorder(None)
     one.history.step_s = 0
@@ -95,7 +96,55 @@ async def test_recording_continues_after_surveys_that_fail(monkeypatch):
         return survey_document(eu_1=status(1))
 
     one.survey = survey
-    running = asyncio.create_task(one.run())
+    running = asyncio.create_task(one.run(tmp_path))
     await asyncio.wait_for(asked_last.wait(), 60)
     running.cancel()
     assert len(samples(one.history)) == 1
+
+
+async def test_a_restarted_recorder_continues_the_last_hour(monkeypatch, tmp_path):
+    monkeypatch.setattr(recorder, "FIRST_S", 0)
+    monkeypatch.setattr(history_module, "STEP_S", 0.001)
+
+    async def record(*times_s):
+        left, is_done = [*times_s], asyncio.Event()
+
+        async def survey(_):
+            if not left:
+                is_done.set()
+                await asyncio.Future()
+            now_ms = 1000 * left.pop(0)
+            monkeypatch.setattr(recorder, "_now_ms", lambda: now_ms)
+            return survey_document()
+
+        monkeypatch.setattr(recorder, "_now_ms", lambda: 1000 * times_s[0])
+        one = recorder.Recorder(survey)
+        running = asyncio.create_task(one.run(tmp_path))
+        await asyncio.wait_for(is_done.wait(), 60)
+        running.cancel()
+        return [sample["at_ms"] // 1000 for sample in samples(one.history)]
+
+    assert await record(10, 20, 30) == [10, 20, 30]
+    with (tmp_path / FILE_NAME).open("ab") as file:
+        file.write(b'\xff\n[]\n{"at_ms":35000}\n{"at_ms":40000,"clus')
+    assert await record(3615) == [20, 30, 3615]
+    assert await record(3620) == [20, 30, 3615, 3620]
+
+
+def test_the_file_stays_bounded(tmp_path):
+    file = HistoryFile(tmp_path)
+    for number in range(20):
+        kept = [str(one) for one in range(number, number + 3)]
+        file.save(kept)
+        assert file.read()[-3:] == kept
+        assert len(file.read()) <= 6
+
+
+def test_a_file_that_cannot_be_written_is_logged_once_and_caught_up(tmp_path, caplog):
+    file = HistoryFile(tmp_path / "missing")
+    file.save(["1"])
+    file.save(["1", "2"])
+    assert caplog.text.count("cannot be written") == 1
+    (tmp_path / "missing").mkdir()
+    file.save(["1", "2", "3"])
+    assert file.read() == ["1", "2", "3"]
