@@ -2,6 +2,9 @@
 
 The bucket is closed meanwhile (`replica.bucket_layout`), so no entry is added behind the purge, and a restart simply
 begins it again. Entries leave no tombstones: messages that could bring them back are refused (`replica.generations`).
+
+Without a complete key index it reads the keys of all entries. It must not wait for the index, whose backfill pauses on
+a full disk: the purge may be what frees the space.
 """
 
 from typing import Final
@@ -9,7 +12,7 @@ from typing import Final
 from crdtkv.hashing import digest_of
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.ownership.bucket_follower import BucketFollower
-from crdtkv.node.replica.key_index import identities_between, is_indexed
+from crdtkv.node.replica.key_index import is_indexed
 from crdtkv.node.replica.replica import Replica
 from crdtkv.ring.catalog import definition_in
 from crdtkv.ring.token import bucket_in, storage_key_of
@@ -33,9 +36,9 @@ class Purge(Scheduled):
         self._follower = follower
         self._layout = follower.layout
         self._next_at = 0.0
-        #: The bucket in progress, and the next identity; then the next row of the expiry queue.
+        #: The bucket in progress and its next row, of the key index or else of the entries; then of the expiry queue.
         self._name = ""
-        self._identity = b""
+        self._row = b""
         self._reminder = b""
 
     def next_timer(self) -> float | None:
@@ -50,8 +53,9 @@ class Purge(Scheduled):
         self._next_at = now_s + PAUSE_S
         if self._name not in unpurged:
             self._name = unpurged[0]
-            self._identity, self._reminder = self._name.encode() + b"\0", rows.EXPIRY_RANGE[0]
-        if not is_indexed(self._store) or self._replica.entries.is_stalled:
+            self._row = rows.KEY_INDEX + self._name.encode() + b"\0" if is_indexed(self._store) else rows.DATA_RANGE[0]
+            self._reminder = rows.EXPIRY_RANGE[0]
+        if self._replica.entries.is_stalled:
             self._next_at = now_s + RETRY_S
         elif self._delete_entries() and self._delete_reminders():
             definition = definition_in(self._cluster.ring.topology.buckets, self._name)
@@ -63,22 +67,26 @@ class Purge(Scheduled):
 
     def _delete_entries(self) -> bool:
         """Delete a page of entries; return whether none was left."""
-        stop, limit = self._name.encode() + b"\1", page_rows(self._store, PAGE_ROWS)
-        identities = identities_between(self._store, rows.KEY_INDEX, self._identity, stop, limit, False)
+        bucket, uses_index = self._name.encode(), self._row.startswith(rows.KEY_INDEX)
+        stop = rows.KEY_INDEX + bucket + b"\1" if uses_index else rows.DATA_RANGE[1]
+        found = self._store.scan_keys(self._row, stop, page_rows(self._store, PAGE_ROWS))
         size = 0
-        for identity in identities:
-            storage_key = storage_key_of(identity)
+        for row in found:
+            storage_key = storage_key_of(row[len(rows.KEY_INDEX) :]) if uses_index else rows.storage_key_in(row)
+            if bucket_in(storage_key) != bucket:
+                self._row = row + b"\0"
+                continue
             encoded = self._replica.entries.encoded(storage_key)
             if encoded is None:
                 self._replica.entries.index.remove(storage_key)
             elif not self._replica.release(storage_key, digest_of(storage_key, encoded)):
                 self._next_at += RETRY_S
                 break
-            self._identity = identity + b"\0"
+            self._row = row + b"\0"
             size += len(encoded or b"")
             if size >= 4 * SCAN_BYTES:
                 break
-        return not identities
+        return not found
 
     def _delete_reminders(self) -> bool:
         """Go through a page of the expiry queue; return whether it was the last."""

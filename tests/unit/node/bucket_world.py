@@ -1,11 +1,13 @@
 """Two data centers whose buckets a test changes; a node can be cut off from everything, the topology bucket too."""
 
 import json
+import math
 
 from crdtkv.crdt.entry import Entry
 from crdtkv.encoding import cbor
 from crdtkv.ids import identity_of, parse_identity
 from crdtkv.node.kernel.events import ConsumerIdle, PeerDown, PeerUp, Received, TopologyChanged
+from crdtkv.node.ownership.purge import Purge
 from crdtkv.ring.token import identity_in
 from crdtkv.storage import rows
 from crdtkv.storage.store import scan_all
@@ -18,6 +20,13 @@ from tests.unit.node.two_datacenters import NAMES, World
 EU, US = NAMES[:3], NAMES[3:]
 BUCKET = "orders"
 REPAIRING = {"interval_s": 1.0, "rebuild_s": 3600, "read_share": 0}
+
+
+def hold_up_purge(core):
+    """Make a purge wait, as a large bucket would; return a function that lets it go on."""
+    [purge] = [part for part in core.parts.scheduled if isinstance(part, Purge)]
+    purge._next_at = math.inf
+    return lambda: setattr(purge, "_next_at", 0.0)
 
 
 class BucketWorld(World):

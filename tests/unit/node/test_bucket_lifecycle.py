@@ -6,12 +6,11 @@ import pytest
 
 from crdtkv.ids import identity_of, identity_prefix
 from crdtkv.node.kernel.events import Received, TopologyChanged
-from crdtkv.storage import rows
 from crdtkv.storage.store import scan_all
 from crdtkv.wire.bucket_messages import BucketRequest
 from crdtkv.wire.client_messages import InspectRequest, MutateRequest, ScanRequest
 from crdtkv.wire.node_messages import ReadPartition, Refusal, WriteReplica
-from tests.unit.node.bucket_world import BUCKET, EU, US, BucketWorld
+from tests.unit.node.bucket_world import BUCKET, EU, US, BucketWorld, hold_up_purge
 from tests.unit.node.several_nodes import CLIENT
 from tests.unit.node.two_datacenters import NAMES
 
@@ -172,7 +171,7 @@ def test_a_node_shows_no_old_entry_while_it_deletes_them():
     world.put("old", level="LOCAL_ALL")
     world.isolate("eu-3")
     recreate(world)
-    world.cores["eu-3"].parts.replica.entries.index._store.delete(rows.INDEXED_UNTIL)  # holds up the purge
+    hold_up_purge(world.cores["eu-3"])
     world.rejoin("eu-3")
     world.settle(3)
     assert world.keys_on("eu-3") == ["old"]
