@@ -9,6 +9,10 @@ are told when they have changed, in the same step, so that what they store is in
 
 Invariant: the epoch only grows, and a node follows no document in which a disk counts although it is known not to count
 (`ring.agreement`). Such a document is left to the host, which corrects it in the bucket.
+
+Nor does it follow a drop of a bucket unless the document lists it among the nodes with old entries: its requests in
+flight would carry them into the new epoch (`replica.generations`). It is missing there if its disk is an older copy,
+because it has reported the purge before. Such a document is *postponed* until the node has listed itself again.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -18,6 +22,7 @@ from crdtkv.node.kernel.events import PeerNodes
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.ring.agreement import corrected, is_far_ahead
 from crdtkv.ring.hash_ring import HashRing
+from crdtkv.ring.purges import missed_purges
 from crdtkv.ring.topology import PeerDatacenter, Topology
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store
@@ -58,6 +63,11 @@ class RingFollower:
         if self._is_contradicted(topology, known):
             step.effects.refresh_topology = True
             step.stats.count("topologies_contradicted")
+            return
+        postponed, must_wait = self._cluster.postponed, bool(missed_purges(topology, known, self._cluster.node))
+        if postponed is None or topology.epoch >= postponed.epoch:
+            self._cluster.postponed = topology if must_wait else None
+        if must_wait:
             return
         learners, peers = self._cluster.ring.learners, self._cluster.peers
         self._cluster.ring = HashRing(topology)

@@ -34,6 +34,7 @@ from crdtkv.ring.catalog import (
     unknown_bucket,
 )
 from crdtkv.ring.moves import have_settled, merged, targets_of, with_factors_changing
+from crdtkv.ring.purges import with_purges_owed
 from crdtkv.ring.token import bucket_in
 from crdtkv.ring.topology import Topology
 from crdtkv.storage.store import Store
@@ -109,6 +110,14 @@ class BucketChanges(Scheduled):
                 self._announce()
         if now_s < self._next_at:
             return
+        postponed = self._cluster.postponed
+        if postponed is not None:
+            # It replaces any other proposal of this step, which is based on an outdated document.
+            self._next_at = now_s + PROPOSE_EVERY_S
+            self._step.effects.held_proposal = Proposal(
+                postponed, with_purges_owed(postponed, known, self._cluster.node)
+            )
+            return
         self._next_at = now_s + LOOK_EVERY_S
         if self._step.effects.held_proposal is not None:
             return
@@ -127,7 +136,8 @@ class BucketChanges(Scheduled):
     @property
     def _is_idle(self) -> bool:
         topology = self._cluster.ring.topology
-        return (not topology.buckets or self._idle_in == topology.epoch) and not self._exchange.news
+        is_done = not topology.buckets or self._idle_in == topology.epoch
+        return is_done and not self._exchange.news and self._cluster.postponed is None
 
     def _defined(self, request: BucketRequest) -> Definition:
         cluster, catalog = self._cluster, self._cluster.ring.topology.buckets

@@ -12,6 +12,7 @@ from crdtkv.node.kernel.cluster_view import ClusterView
 from crdtkv.node.replica.placements import keep_placements, note_placements
 from crdtkv.ring.catalog import NONE, Definition
 from crdtkv.ring.moves import layout_of
+from crdtkv.ring.purges import purge_mark
 from crdtkv.ring.shards import Layout
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store, scan_all
@@ -78,4 +79,4 @@ class BucketLayout:
         return self._emptied.get(definition.name, [0, 0]) < self._mark_of(definition)
 
     def _mark_of(self, definition: Definition) -> list[int]:
-        return [definition.generation, definition.holding(self._cluster.datacenter).emptied]
+        return purge_mark(definition, self._cluster.datacenter)

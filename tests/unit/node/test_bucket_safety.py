@@ -5,20 +5,23 @@ from dataclasses import replace
 
 import pytest
 
+from crdtkv.crdt.entry import Entry
 from crdtkv.errors import ProtocolError
 from crdtkv.ids import identity_of
-from crdtkv.node.kernel.events import Received
+from crdtkv.node.kernel.events import DiskSpace, Received, TopologyChanged
 from crdtkv.node.ownership import purge
 from crdtkv.ring.agreement import document_to_write
 from crdtkv.ring.catalog import Definition, catalog_from, fields_of_catalog
+from crdtkv.ring.token import storage_key_of
 from crdtkv.storage import rows
 from crdtkv.storage.store import scan_all
 from crdtkv.wire.bucket_messages import BucketRequest
-from crdtkv.wire.client_messages import DatacenterRequest
+from crdtkv.wire.client_messages import DatacenterRequest, ErrorReply, MutateReply, MutateRequest
 from crdtkv.wire.conditional_messages import RETRY_WITHIN_MS, Accept, Commit, ConditionalRequest, Inherit
-from tests.unit.node.bucket_world import BUCKET, EU, US, BucketWorld
+from crdtkv.wire.node_messages import HandOff
+from tests.unit.node.bucket_world import BUCKET, EU, US, BucketWorld, hold_up_purge
 from tests.unit.node.several_nodes import CLIENT, Ring
-from tests.unit.node.test_bucket_lifecycle import CONFIGURED, assert_only_new, recreate
+from tests.unit.node.test_bucket_lifecycle import CONFIGURED, assert_only_new, recreate, traces_on
 from tests.unit.node.two_datacenters import NAMES
 
 
@@ -122,13 +125,6 @@ def test_a_bucket_still_moves_away_from_a_data_center_that_is_being_removed():
     assert world.holders("k") == NAMES
 
 
-def hold_up_purge(store):
-    """Make a purge wait, as a large bucket would; return a function that lets it go on."""
-    until = store.get(rows.INDEXED_UNTIL)
-    store.delete(rows.INDEXED_UNTIL)
-    return lambda: store.put(rows.INDEXED_UNTIL, until)
-
-
 def test_a_disk_from_before_a_drop_counts_only_when_it_has_the_new_bucket():
     world = BucketWorld(buckets=CONFIGURED)
     world.put("old", level="LOCAL_ALL")
@@ -143,7 +139,7 @@ def test_a_disk_from_before_a_drop_counts_only_when_it_has_the_new_bucket():
     world.stores["eu-3"] = restored
     world.loses = lambda sender, receiver, _: {sender, receiver} == {"eu-1", "eu-2"}
     world.start("eu-3")
-    go_on = hold_up_purge(restored)
+    go_on = hold_up_purge(world.cores["eu-3"])
     world.settle(8)
     assert world.get("acknowledged", at="eu-2") is not None
     go_on()
@@ -156,7 +152,7 @@ def test_a_disk_from_before_a_drop_counts_only_when_it_has_the_new_bucket():
 def test_a_ring_change_waits_until_a_new_replica_can_store_the_new_bucket():
     ring, key = Ring(buckets=CONFIGURED), identity_of(BUCKET, "register", "k")
     gaining, leaving = ring.fallback, ring.homes[0]
-    go_on = hold_up_purge(ring.stores[gaining])
+    go_on = hold_up_purge(ring.cores[gaining])
     for action, options in (("drop", b"{}"), ("create", b'{"datacenters": ["eu"]}')):
         request = BucketRequest(1, action, BUCKET, options, leaving, ring.topology.epoch)
         ring.handle(leaving, Received(CLIENT, 0, [request]))
@@ -170,3 +166,113 @@ def test_a_ring_change_waits_until_a_new_replica_can_store_the_new_bucket():
         assert ring.now_s < 200
         ring.run(0.25)
     assert gaining in ring.holders(key)
+
+
+def restore_from_before_a_drop(world, begin=lambda world: None):
+    """Let eu-3 report its purge, then start it alone on a copy of its disk from before the drop."""
+    world.put("old", level="LOCAL_ALL")
+    begin(world)
+    disk, document = deepcopy(world.stores["eu-3"]), world.cores["eu-3"].topology
+    recreate(world)
+    world.complete()
+    world.crash("eu-3")
+    world.stores["eu-3"] = disk
+    return document
+
+
+def test_a_write_in_flight_on_a_disk_from_before_a_drop_stays_out_of_the_new_bucket():
+    world = BucketWorld(buckets=CONFIGURED)
+    document = restore_from_before_a_drop(world)
+    agreed, world._topologies["eu"] = world._topologies["eu"], document  # NATS does not answer at the start
+    world.start("eu-3")
+    world._topologies["eu"] = agreed
+    world.links.clear()
+    world.expect(99)
+    request = MutateRequest(99, identity_of(BUCKET, "register", "old"), "put", [b"\2"], None, 0, "LOCAL_QUORUM", 1000)
+    world.step("eu-3", Received(CLIENT, 0, [request]))
+    world.step("eu-3", TopologyChanged(agreed))
+    assert_only_new(world)
+    assert world.cores["eu-3"].topology == world.cores["eu-1"].topology
+
+
+def test_a_disk_from_before_a_drop_follows_although_its_first_proposal_is_lost():
+    world = BucketWorld(buckets=CONFIGURED)
+    document = restore_from_before_a_drop(world)
+    agreed, world._topologies["eu"] = world._topologies["eu"], document
+    world.unheard.add("eu-3")
+    world.start("eu-3")
+    world._topologies["eu"] = agreed
+    world.loses = lambda sender, receiver, _: "eu-3" in (sender, receiver)
+    world.step("eu-3", TopologyChanged(agreed))
+    world.settle(2)
+    assert world.cores["eu-3"].topology == document
+    world.unheard.clear()
+    world.settle(3)
+    assert world.cores["eu-3"].topology == world.cores["eu-1"].topology
+    assert "old" not in world.keys_on("eu-3")
+
+
+def test_hints_outbox_and_proposals_on_a_disk_from_before_a_drop_stay_out_of_the_new_bucket():
+    def leave_work(world):
+        world.isolate("eu-3")
+        assert world.put("hinted", at="eu-3", level="ONE")
+        world.rejoin("eu-3")
+        loses, world.loses = world.loses, lambda sender, receiver, message: isinstance(message, Accept | HandOff)
+        claim(world, "claimed")
+        world.loses = loses
+        for kept in (rows.HINT_RANGE, rows.OUTBOX_RANGE, rows.PROPOSAL_RANGE):
+            assert [*scan_all(world.stores["eu-3"], *kept)]
+
+    world = BucketWorld(buckets=CONFIGURED)
+    restore_from_before_a_drop(world, leave_work)
+    world.start("eu-3")
+    assert_only_new(world)
+
+
+@pytest.mark.parametrize("indexed_until", [None, rows.DATA_RANGE[0] + b"\x80"])
+def test_a_drop_frees_a_full_disk_whose_index_is_incomplete(indexed_until):
+    world = BucketWorld(buckets=CONFIGURED)
+    for number in range(4):
+        world.put(f"k{number}", level="LOCAL_ALL")
+        world.put(f"k{number}", level="LOCAL_ALL", bucket="default")
+    store = world.stores["eu-3"]
+    world.crash("eu-3")
+    if indexed_until is None:
+        for row in [row for row, _ in scan_all(store, b"j", b"l")]:
+            store.delete(row)
+        store.delete(rows.INDEXED_UNTIL)
+    else:
+        store.put(rows.INDEXED_UNTIL, indexed_until)
+    step, world.step = world.step, lambda name, *events: step(name, *[DiskSpace(False)] * (name == "eu-3"), *events)
+    world.start("eu-3")
+    world.change("drop")
+    world.complete(within_s=5)
+    assert store.get(rows.INDEXED_UNTIL) == indexed_until
+    assert traces_on(world, "eu-3") == []
+    assert len(world.keys_on("eu-3", "default")) == 4
+
+
+@pytest.mark.parametrize("retried_at", ["us-1", "us-2"])
+def test_a_retry_after_a_move_does_not_repeat_an_increment(retried_at):
+    world = BucketWorld(buckets={BUCKET: {"datacenters": ["us"]}})
+    identity = identity_of(BUCKET, "counter", "hits")
+    first = MutateRequest(0, identity, "increment", [1], None, 0, "LOCAL_QUORUM", 1000, None, bytes(range(16)))
+    assert isinstance(world.request("us-1", first), MutateReply)
+    world.change("alter", datacenters=["eu"])
+    world.complete()
+    assert isinstance(world.request(retried_at, first._replace(tried=["us-1"])), ErrorReply)
+    assert isinstance(world.request(retried_at, first._replace(operation_id=bytes(range(1, 17)))), MutateReply)
+    assert Entry.from_bytes(world.stores["eu-1"].get(rows.data_row(storage_key_of(identity)))).state.value == 2
+
+
+def test_a_ring_change_ends_when_the_bucket_it_still_waits_for_is_dropped():
+    world = BucketWorld(buckets=CONFIGURED)
+    world.unheard |= {"eu-2", "eu-3"}
+    world.change("alter", replication_factor=2)
+    while world.cores["eu-1"].topology.ready != ("eu-1",):
+        assert world.now_s < 130
+        world.settle(0.25)
+    world.change("drop")
+    world.unheard.clear()
+    world.settle(5)
+    assert not world.cores["eu-1"].topology.phase
