@@ -37,7 +37,10 @@ class Takeover(Scheduled):
     def is_due(self) -> bool:
         """Whether the change waits for this node."""
         cluster, topology = self._cluster, self._cluster.ring.topology
-        return bool(topology.phase) and cluster.node in cluster.movers and cluster.node not in topology.ready
+        if not topology.phase or cluster.node not in cluster.movers:
+            return False
+        # All can be ready without having ended the phase: the bucket that the others were to gain is gone.
+        return cluster.node not in topology.ready or cluster.movers.issubset(topology.ready)
 
     @property
     def waits_for(self) -> list[str]:
