@@ -29,6 +29,12 @@ def disagreements(answers: Answers) -> Iterator[str]:
             if any(bucket and bucket["is_managed"] for bucket in found.values())
             else "restart them with the same configuration, or define it with `crdtkv bucket alter`"
         )
+        if new := sorted({one for bucket in found.values() if bucket for one in bucket.get("refused_drops", ())}):
+            advice = (
+                f"{', '.join(new)} dropped it before joining the cluster, and the others refuse that drop. To keep the "
+                "bucket, restart the new data center's nodes and NATS server with empty directories; otherwise drop "
+                "the bucket in the others too"
+            )
         told = "; ".join(f"{text} on {', '.join(names)}" for text, names in groups.items())
         yield f"the nodes disagree about bucket {name!r} ({told}): {advice}"
 

@@ -73,6 +73,7 @@ class Bucket(_Checked):
     is_managed: bool = False
     options: BucketOptions | None = None
     pending: Texts = []
+    refused_drops: Texts = []
 
 
 class Member(_Checked):

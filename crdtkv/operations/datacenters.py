@@ -54,9 +54,8 @@ def add(config: ClusterConfig, name: str, wait_s: float, progress: Progress) -> 
             f"{name} was removed and its nodes hold stale data, so deleted keys would come back. Stop its nodes and "
             "NATS server, then restart them with empty directories"
         )
-    if changing.is_unknown():
-        check_brings_no_drop(changing.statuses, name)
     if not changing.is_known_everywhere():
+        check_brings_no_drop(changing.statuses, name)
         progress.step(f"adding {name} to {', '.join(changing.others)}")
         changing.fill()
         for other in changing.others:

@@ -2,7 +2,7 @@
 
 A node sends its catalog to one node of another data center after the other, with growing pauses, until it hears that
 the data center has all of it. After that it does so rarely, in case the data center has started afresh. A cluster
-without a catalog sends nothing.
+without a catalog sends nothing, except to ask a new data center for its own (`newcomers`).
 """
 
 import json
@@ -12,6 +12,7 @@ from typing import Final
 from crdtkv.errors import ProtocolError
 from crdtkv.node.geo_rpc.bus_link import BusLink
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
+from crdtkv.node.ownership.newcomers import Newcomers
 from crdtkv.ring.catalog import CATALOG_FROM, Catalog, Definition, catalog_from, fields_of_catalog, joined_catalogs
 from crdtkv.wire.bucket_messages import CatalogNews
 
@@ -23,10 +24,11 @@ AGREED_PAUSE_S: Final = 30.0
 class CatalogExchange(Scheduled):
     """The exchanges of one node. `news` is what it has heard, until its data center's catalog has that."""
 
-    def __init__(self, kernel: Kernel, bus: BusLink) -> None:
+    def __init__(self, kernel: Kernel, bus: BusLink, newcomers: Newcomers) -> None:
         self._cluster = kernel.cluster
         self._step = kernel.step
         self._bus = bus
+        self.newcomers = newcomers
         self.news: Catalog = ()
         self._own: Catalog = ()
         self._document = b"{}"
@@ -40,8 +42,9 @@ class CatalogExchange(Scheduled):
 
     def follow(self) -> None:
         """Tell the other data centers soon if the catalog, or they, have changed."""
-        own, peers = tuple([one.public() for one in self._cluster.ring.topology.buckets]), self._cluster.peers
-        if not own or (own == self._own and [*peers] == [*self._tell_at]):
+        own = tuple([one.public() for one in self._cluster.ring.topology.buckets])
+        peers = [*self._cluster.peers] if own else self.newcomers.unchecked
+        if own == self._own and peers == [*self._tell_at]:
             return
         self._own, self._document = own, json.dumps(fields_of_catalog(own)).encode()
         self._heard = {name: heard for name, heard in self._heard.items() if name in peers}
@@ -67,7 +70,11 @@ class CatalogExchange(Scheduled):
         except (ValueError, RecursionError):
             raise ProtocolError("a bucket catalog must be JSON") from None
         heard = tuple([one.public() for one in catalog_from(fields)])
-        self._heard[self._bus.datacenter_of(node)] = {one.name: one for one in heard}
+        datacenter = self._bus.datacenter_of(node)
+        self._heard[datacenter] = {one.name: one for one in heard}
+        heard = self.newcomers.accepted(datacenter, heard)
+        if not self._own:
+            self.follow()
         if joined_catalogs(self._own, heard) != self._own:
             self.news = joined_catalogs(self.news, heard)
         if not message.is_reply and self._bus.has_room(node):
@@ -85,9 +92,9 @@ class CatalogExchange(Scheduled):
         self._turn += 1
         for name in [name for name, at_s in self._tell_at.items() if at_s <= now_s]:
             nodes, pause_s = self._bus.nodes_of(name), self._pause_s[name]
-            if nodes:
+            if nodes and self._cluster.ring.topology.cluster_version >= CATALOG_FROM:
                 self._bus.send(nodes[self._turn % len(nodes)], CatalogNews(self._document, False))
-            is_agreed = all(self._has(name, definition) for definition in self._own)
+            is_agreed = name not in self.newcomers.unchecked and all(self._has(name, one) for one in self._own)
             self._tell_at[name] = now_s + (AGREED_PAUSE_S if is_agreed else pause_s)
             self._pause_s[name] = min(2 * pause_s, PAUSE_MAX_S)
         self._next_at = min(self._tell_at.values())
