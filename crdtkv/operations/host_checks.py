@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from crdtkv.admin.findings import Statuses, names_by
 from crdtkv.config.addresses import address, host_and_port, is_loopback
+from crdtkv.config.buckets import values_of
 from crdtkv.config.model import ClusterConfig, NodeConfig
 from crdtkv.errors import NoNodeReachable
 from crdtkv.operations.survey import connect_to
@@ -112,9 +113,15 @@ async def check_placement(config: ClusterConfig, statuses: Statuses) -> Report:
                 topology = client.topology
         except NoNodeReachable:
             continue
-        buckets = [one for one in config.all_buckets.values() if dc in (one.datacenters or [dc])]
-        problems += shared_hosts(topology, max((one.replication_factor or 0 for one in buckets), default=0))
+        problems += shared_hosts(topology, highest_bucket_factor(config, statuses, dc))
     return Report(problems, [])
+
+
+def highest_bucket_factor(config: ClusterConfig, statuses: Statuses, dc: str) -> int:
+    """Return the highest replication factor of a bucket in a data center; by the file only if no node reports any."""
+    described = [one for node in statuses[dc].values() if node for one in node.get("buckets", {}).values()]
+    buckets = [one["options"] for one in described if "options" in one] or map(values_of, config.all_buckets.values())
+    return max((one["replication_factor"] or 0 for one in buckets if dc in (one["datacenters"] or [dc])), default=0)
 
 
 def shared_hosts(topology: Topology, bucket_factor: int = 0) -> Iterator[str]:
