@@ -39,6 +39,7 @@ from crdtkv.client.client import Client
 from crdtkv.client.expiring import deadline_s_of, has_key_expiry
 from crdtkv.client.for_each import for_each
 from crdtkv.client.values import shown_key
+from crdtkv.crdt.causal import CausalState
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.number import MAX_WHOLE
 from crdtkv.errors import CrdtkvError
@@ -98,7 +99,7 @@ class Undelete:
             )
             if is_part and not lacks_deadline and _contents(now) == _contents(then):
                 return "unchanged"
-            if not is_part or any(dot in stored.context for dot in present.state.dots()):
+            if not is_part or _shows_any_of(present.state, stored):
                 outcome = "overwritten" if self._overwrites else "kept"
         elif key.type_tag == "bcounter" and not record["value"]:
             return "unchanged"  # one that was never written reads 0 too
@@ -106,6 +107,12 @@ class Undelete:
             return outcome
         result = await write_record(bucket, record, present=present)
         return outcome if result == "written" else result
+
+
+def _shows_any_of(state: CausalState, stored: Entry) -> bool:
+    """Return whether a write of the backup is visible in a state; counters also keep the dots of deleted ones."""
+    newer = state.without(frozenset(dot for dot in state.dots() if dot in stored.context))
+    return newer.is_empty or _parts(record_of("", newer)) != _parts(record_of("", state))
 
 
 def _is_begun(content: object, wanted: object) -> bool:

@@ -17,7 +17,6 @@ from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.number import MAX_WHOLE
 from crdtkv.ids import identity_of, parse_identity
 from crdtkv.local.cluster import LocalCluster
-from crdtkv.quorum.level import LOCAL_QUORUM
 from tests.integration import program
 from tests.integration.test_cli_moving import content, fill
 
@@ -101,6 +100,10 @@ async def test_a_second_run_completes_a_key_wherever_the_first_was_interrupted(t
             raise Killed
         return change(*arguments, **named)
 
+    async def stored(identity: bytes) -> Entry:
+        [(encoded,)] = (await kv.inspect(identity)).values()
+        return Entry.from_bytes(encoded)
+
     async def undelete(identity: bytes, saved: Entry) -> str:
         return await Undelete(kv, Tally(), is_dry=False)._undelete(parse_identity(identity), saved)
 
@@ -122,7 +125,7 @@ async def test_a_second_run_completes_a_key_wherever_the_first_was_interrupted(t
             handle, identity = kv.bucket("default").of_type(*key), identity_of("default", *key)
             await handle.expire(9000)
             before = await handle.entry()
-            saved = Entry.from_bytes(await handle._ref.scope.executor.entry(identity, LOCAL_QUORUM, None))
+            saved = await stored(identity)
             for writes in itertools.count(1):
                 await handle.delete()
                 writes_left = writes
@@ -131,12 +134,12 @@ async def test_a_second_run_completes_a_key_wherever_the_first_was_interrupted(t
                 was_killed, writes_left = writes_left < 0, -1
                 assert await undelete(identity, saved) == ("written" if was_killed else "unchanged"), (key, writes)
                 after = await handle.entry()
-                assert after.value == before.value
-                assert await deadline_s_of(handle, after) == pytest.approx(time.time() + 9000, abs=600)
+                assert after.value == before.value, (key, writes)
+                assert await deadline_s_of(handle, after) == pytest.approx(time.time() + 9000, abs=600), key
                 if not was_killed:
                     break
             assert writes > 1
 
-        saved = Entry.from_bytes(await handle._ref.scope.executor.entry(identity, LOCAL_QUORUM, None))
+        saved = await stored(identity)
         await handle.persist()  # by a user, so it stays
         assert await undelete(identity, saved) == "kept"
