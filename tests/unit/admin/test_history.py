@@ -104,7 +104,7 @@ async def test_recording_continues_after_surveys_that_fail(monkeypatch, tmp_path
 
 async def test_a_restarted_recorder_continues_the_last_hour(monkeypatch, tmp_path):
     monkeypatch.setattr(recorder, "FIRST_S", 0)
-    monkeypatch.setattr(history_module, "STEP_S", 0.001)
+    monkeypatch.setattr(History, "step_s", property(lambda _: 0, lambda *_: None), raising=False)
 
     async def record(*times_s):
         left, is_done = [*times_s], asyncio.Event()
