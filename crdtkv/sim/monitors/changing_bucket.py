@@ -1,0 +1,187 @@
+"""The bucket that changes (`plan.bucket_changes`), checked on the disks. Its keys are sets of unique members.
+
+- `generation`: a disk stores only members that were written in the generation for which it was last emptied.
+- `catalog`: in the end, all nodes have every definition that any of them had durably.
+- `placement`: in the end, the home replicas of a key by that definition hold equal entries, and no other disk does.
+
+The other monitors assume a placement that never changes, and entries that only a collection deletes, so
+`MonitorsWithChanges` hides this bucket's rows and writes from them.
+"""
+
+from collections.abc import Iterator
+
+import cbor2
+
+from crdtkv.causality.context import CausalContext
+from crdtkv.causality.dot import Dot
+from crdtkv.causality.hybrid_clock import HybridTimestamp
+from crdtkv.node.kernel.keys import PlacedKey
+from crdtkv.node.replica.write_observer import MadeOperation
+from crdtkv.ring.catalog import Definition, definition_in
+from crdtkv.ring.hash_ring import HashRing
+from crdtkv.ring.token import bucket_in, partition_in
+from crdtkv.ring.topology import Topology
+from crdtkv.sim.monitors.monitor import Monitor
+from crdtkv.sim.monitors.monitors import Monitors
+from crdtkv.sim.plan.bucket_changes import CHANGING_BUCKET
+from crdtkv.sim.world.shown import members_in, plain
+from crdtkv.sim.world.stored import violated
+from crdtkv.sim.world.view import NodeView, WorldView
+from crdtkv.storage import rows
+from crdtkv.storage.memory import Batch
+
+_BUCKET = CHANGING_BUCKET.encode()
+_EMPTIED = rows.EMPTIED_RANGE[0] + _BUCKET
+
+
+class ChangingBucket(Monitor):
+    """What the disks hold of the bucket."""
+
+    def __init__(self, world: WorldView) -> None:
+        super().__init__(world)
+        #: By member: the generations in which a node has written it; several if its client has retried.
+        self.generations: dict[str, set[int]] = {}
+        self._adopted: dict[Definition, None] = {}
+
+    def made(self, node: NodeView, key: PlacedKey, operation: MadeOperation) -> None:
+        """Note the generation of a write."""
+        assert node.core is not None
+        for member in plain(operation.arguments):
+            self.generations.setdefault(member, set()).add(_generation_in(node.core.topology))
+
+    def committing(self, node: NodeView, batch: Batch) -> None:
+        """Check the entries of a batch, and all entries of a disk that says it was emptied."""
+        mark = batch.get(_EMPTIED) or node.disk.visible(_EMPTIED)
+        generation = cbor2.loads(mark)[0] if mark else 0
+        for row, value in ({**_entries_on(node), **batch} if _EMPTIED in batch else batch).items():
+            if rows.is_data(row) and _is_of_bucket(row) and value is not None:
+                for member in members_in(value):
+                    if generation not in self.generations[member]:
+                        story = f"{member} of generation {self.generations[member]} in generation {generation}"
+                        violated("generation", f"{node.place.node} stores {story}")
+
+    def durable(self, node: NodeView, batch: Batch) -> None:
+        """Note the definition in a topology document."""
+        document = batch.get(rows.TOPOLOGY)
+        definition = _definition_in(Topology.from_json(document)) if document else None
+        if definition is not None:
+            self._adopted[definition] = None
+
+    @property
+    def definition(self) -> Definition | None:
+        """The generation and options that all nodes have in the end; None if the catalog never got any."""
+        return _definition_in(next(iter(self._topologies().values())))
+
+    @property
+    def exists(self) -> bool:
+        """Whether the bucket exists in the end."""
+        definition = self.definition
+        return self._world.plan.shape.is_bucket_configured if definition is None else not definition.is_dropped
+
+    def why_not_settled(self) -> str:
+        """Return how the definitions or the disks still differ from what they should be, "" if they do not."""
+        return next(self._unsettled(), "")
+
+    def check_catalog(self, drops: int) -> None:
+        """Check that no change was undone, and that there are no more generations than requests to drop."""
+        final = self.definition or Definition(CHANGING_BUCKET)
+        if final.generation > drops:
+            violated("catalog", f"generation {final.generation} after {drops} requests to drop the bucket")
+        for adopted in [] if self._world.plan.lost_disks else self._adopted:
+            joined = final.joined(adopted)
+            if (joined.generation, joined.options) != (final.generation, final.options):
+                violated("catalog", f"a node had {adopted}, but all end with {final}")
+
+    def _unsettled(self) -> Iterator[str]:
+        topologies, definition = self._topologies(), self.definition
+        for name, topology in topologies.items():
+            if _definition_in(topology) != definition:
+                yield f"{name} defines the bucket as {_definition_in(topology)}, others as {definition}"
+        for node in self._world.nodes.values():
+            assert node.core is not None
+            for line in node.core.status()["buckets"].get(CHANGING_BUCKET, {}).get("pending", ()):
+                yield f"{node.place.node} says: {line}"
+        held = {name: _entries_on(node) for name, node in self._world.nodes.items()}
+        options = definition.values if definition is not None else {}
+        for row in sorted({row for entries in held.values() for row in entries}):
+            homes: set[str] = set()
+            for topology in topologies.values() if self.exists else ():
+                if topology.datacenter in (options.get("datacenters") or [topology.datacenter]):
+                    partition = partition_in(rows.storage_key_in(row), topology.partitions)
+                    homes.update(HashRing(topology).replicas_of(partition, options.get("replication_factor") or 0))
+            copies = {name: entries[row] for name, entries in held.items() if row in entries}
+            if copies.keys() != homes:
+                yield f"{row!r} is on {sorted(copies)}, and belongs on {sorted(homes)}"
+            if len(set(copies.values())) > 1:
+                yield f"{row!r} differs: { ({name: members_in(value) for name, value in copies.items()}) }"
+
+    def _topologies(self) -> dict[str, Topology]:
+        return {name: node.core.topology for name, node in self._world.nodes.items() if node.core is not None}
+
+
+class MonitorsWithChanges(Monitors):
+    """The monitors of a run in which a bucket changes: its events go to `bucket`, all others to the usual ones."""
+
+    def __init__(self, world: WorldView, bucket: ChangingBucket) -> None:
+        super().__init__(world)
+        self._bucket = bucket
+
+    def committing(self, node: NodeView, batch: Batch) -> None:
+        """See `WorldObserver.committing`."""
+        self._bucket.committing(node, batch)
+        super().committing(node, _without_bucket(batch))
+
+    def durable(self, node: NodeView, batch: Batch) -> None:
+        """See `WorldObserver.durable`."""
+        self._bucket.durable(node, batch)
+        super().durable(node, _without_bucket(batch))
+
+    def made(self, node: NodeView, key: PlacedKey, operation: MadeOperation) -> None:
+        """See `WorldObserver.made`."""
+        if bucket_in(key.storage_key) == _BUCKET:
+            self._bucket.made(node, key, operation)
+        else:
+            super().made(node, key, operation)
+
+    def cleaning(self, node: NodeView, storage_key: bytes) -> None:
+        """See `WorldObserver.cleaning`."""
+        if bucket_in(storage_key) != _BUCKET:
+            super().cleaning(node, storage_key)
+
+    def superseding(self, node: NodeView, key: PlacedKey, before: HybridTimestamp) -> None:
+        """See `WorldObserver.superseding`."""
+        if bucket_in(key.storage_key) != _BUCKET:
+            super().superseding(node, key, before)
+
+    def superseded(
+        self, node: NodeView, key: PlacedKey, before: HybridTimestamp, dot: Dot, context: CausalContext
+    ) -> None:
+        """See `WorldObserver.superseded`."""
+        if bucket_in(key.storage_key) != _BUCKET:
+            super().superseded(node, key, before, dot, context)
+
+
+def _definition_in(topology: Topology) -> Definition | None:
+    found = definition_in(topology.buckets, CHANGING_BUCKET)
+    return found and Definition(found.name, found.generation, found.options)
+
+
+def _generation_in(topology: Topology) -> int:
+    found = _definition_in(topology)
+    return found.generation if found is not None else 0
+
+
+def _entries_on(node: NodeView) -> dict[bytes, bytes]:
+    found = [row for row, _ in node.disk.committed(*rows.DATA_RANGE) if _is_of_bucket(row)]
+    return {row: value for row in found if (value := node.disk.visible(row)) is not None}
+
+
+def _is_of_bucket(row: bytes) -> bool:
+    """Return whether a row is an entry or a hint of the bucket."""
+    if row.startswith(rows.HINT_RANGE[0]):
+        return bucket_in(rows.hint_in(row)[0]) == _BUCKET
+    return rows.is_data(row) and bucket_in(rows.storage_key_in(row)) == _BUCKET
+
+
+def _without_bucket(batch: Batch) -> Batch:
+    return {row: value for row, value in batch.items() if not _is_of_bucket(row)}
