@@ -48,6 +48,7 @@ from crdtkv.node.ownership.bucket_changes import BucketChanges
 from crdtkv.node.ownership.bucket_follower import BucketFollower
 from crdtkv.node.ownership.catalog_exchange import CatalogExchange
 from crdtkv.node.ownership.cleanup import Cleanup
+from crdtkv.node.ownership.newcomers import Newcomers
 from crdtkv.node.ownership.purge import Purge
 from crdtkv.node.ownership.ring_requests import RingRequests
 from crdtkv.node.ownership.takeover import Takeover
@@ -178,6 +179,7 @@ def assemble(  # noqa: PLR0915
     keys = KeyCheck(frozenset(cluster.buckets), cluster.shards)
     kernel = Kernel(cluster, Step(now, config.limits.slow_request_ms / 1000), CallTable(random.getrandbits(40)))
     peers = [*cluster.peers]
+    newcomers = Newcomers(cluster, store)
     marks = ComparisonMarks(store, peers)
     outbox = Outbox(store, marks, config.geo.outbox_max, now.monotonic_s, cluster.receivers)
     forest = MerkleForest(settings.topology.partitions)
@@ -254,7 +256,7 @@ def assemble(  # noqa: PLR0915
     proposer = Proposer(kernel, replica, local, keys, acceptor, random, calls_max)
     conditional = ConditionalService(kernel, acceptor, proposer, random)
     watching = Watching(kernel, replica, store, keys, random, gate)
-    catalog_exchange = CatalogExchange(kernel, bus)
+    catalog_exchange = CatalogExchange(kernel, bus, newcomers)
     followers = [summaries.follow, collection.follow, catalog_exchange.follow]
     buckets = BucketFollower(kernel, store, layout, keys, held, anti_entropy, marks, outbox, hints, followers)
     ring = RingFollower(

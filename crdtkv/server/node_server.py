@@ -162,7 +162,7 @@ class NodeServer:
         serving = self._spawn(http.serve(app))
         on_stop.push_async_callback(asyncio.wait, [serving])
         on_stop.callback(http.stop)
-        self._spawn(self._recorder.run())
+        self._spawn(self._recorder.run(self._data))
         log.info("%s serves on %s:%d, epoch %d", self._node, self._listen_on, self._node_config.port, topology.epoch)
 
     def _start_core(self, settings: NodeSettings, owner: identity.Owner) -> NodeWorld:

@@ -5,6 +5,7 @@ the search in `night` gives up.
 """
 
 from .planted_in_applying import BUGS_OF_APPLYING
+from .planted_in_buckets import BUGS_OF_BUCKETS, CLASSES_OF_BUCKETS
 from .planted_in_bulk import BUGS_OF_BULK, CLASSES_OF_BULK
 from .planted_in_clients import BUGS_OF_CLIENTS, CLASSES_OF_CLIENTS
 from .planted_in_collection import BUGS_OF_COLLECTION, CLASSES_OF_COLLECTION
@@ -52,6 +53,7 @@ BUGS: dict[Bug, int] = {
     **BUGS_OF_CONDITIONS,
     **BUGS_OF_GUARDS,
     **BUGS_OF_APPLYING,
+    **BUGS_OF_BUCKETS,
     **BUGS_OF_BULK,
     **BUGS_OF_DATACENTERS,
     **BUGS_OF_PLACEMENT,
@@ -72,6 +74,7 @@ BUGS: dict[Bug, int] = {
 #: The class of runs in which a bug is searched, because few others show it (`plan.fault_classes`).
 CLASSES_OF: dict[Bug, str] = {
     **CLASSES_OF_NODES,
+    **CLASSES_OF_BUCKETS,
     **CLASSES_OF_BULK,
     **CLASSES_OF_CLIENTS,
     **CLASSES_OF_COLLECTION,

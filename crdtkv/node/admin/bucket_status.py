@@ -39,6 +39,8 @@ def bucket_descriptions(parts: Parts) -> dict[str, dict[str, Any]]:
             "unaware": unaware,
             "is_open": name.encode() not in cluster.shards.void,
         }
+        if refused := parts.catalog_exchange.newcomers.refused_drops(name):
+            described[name]["refused_drops"] = refused
         if name in cluster.buckets:
             layout = cluster.layouts[name]
             holders = [one for one in layout.placement.datacenters or cluster.datacenters if one in cluster.datacenters]

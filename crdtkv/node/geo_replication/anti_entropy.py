@@ -139,6 +139,8 @@ class GeoAntiEntropy(Scheduled):
         """
         datacenter = self._bus.datacenter_of(sender)
         if isinstance(message, _OF_A_SHARD) and not self._cluster.shares(message.shard, datacenter):
+            if self._cluster.ring.topology.buckets:
+                return  # data centers follow a move at different times
             raise ProtocolError(f"shard {message.shard} is not replicated to {datacenter!r}")
         self._pairs[datacenter].turns.heard(sender)
         if isinstance(message, LeafReply) and self.filling.answered(sender, message):

@@ -12,6 +12,8 @@ used without a probe.
 A read is sent again if there is no answer. An operation is not, because it may have been carried out. When the client
 retries one, the next coordinator has to ask the nodes that may have done that (`MutateRequest.tried`). Those are the
 nodes that this one has sent it to; or any node there, if another node of this data center has forwarded it.
+If the bucket has just moved away, they include the nodes tried here. Those cannot be asked from there, so the outcome
+stays unknown.
 
 A conditional write goes to one data center only, even from one that holds the bucket (`forward_to`). It is given up
 when the node there falls silent, and its client retries it.
@@ -28,6 +30,7 @@ from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.requester import Requester
 from crdtkv.node.quorum_calls.forwarding import Forwardable, begin_by_at, to_clock_of
 from crdtkv.node.replica.operations import HandedOn, Operations
+from crdtkv.ring.shards import Layout
 from crdtkv.wire.client_messages import MutateRequest, WaitRequest
 from crdtkv.wire.conditional_messages import ConditionalRequest
 from crdtkv.wire.datacenter_messages import Probe, Probed
@@ -48,6 +51,8 @@ CLOCK_KNOWN_S = 60.0
 SILENT_S = 2.0
 #: The most bytes of forwarded requests in flight; further ones are refused.
 BYTES_IN_FLIGHT = 64 * 1024 * 1024
+#: How long after a move a retry may be that of an operation which was carried out here; clients retry half as long.
+MOVED_LATELY_S = 120.0
 
 _Request = Forwardable | WaitRequest | ConditionalRequest
 
@@ -77,6 +82,8 @@ class RemoteForwarding(Call):
         self._waiting: list[_RemoteForward] = []
         self._number = 0
         self.bytes_in_flight = 0
+        #: By moved bucket: its layout, and when a request was first forwarded under that.
+        self._layouts: dict[bytes, tuple[Layout, float]] = {}
 
     def forward(
         self,
@@ -123,8 +130,12 @@ class RemoteForwarding(Call):
             raise Unavailable(1, 0, holders)
         if self.bytes_in_flight >= BYTES_IN_FLIGHT:
             raise Overloaded("too many requests are waiting for other data centers: back off and retry")
-        if isinstance(request, MutateRequest) and request.tried is not None:
-            request = self._retried(request, holders)
+        if isinstance(request, MutateRequest):
+            has_moved = self._has_moved_lately(request.identity.partition(b"\0")[0])
+            if request.tried is not None:
+                retry = self._retried(request, holders)
+                here = request.tried if has_moved else []
+                request = retry if retry.tried is None else retry._replace(tried=[*retry.tried, *here])
         _RemoteForward(self._kernel, self, requester, request, holders, deadline_s).begin()
 
     def search(self, forward: "_RemoteForward") -> None:
@@ -208,6 +219,16 @@ class RemoteForwarding(Call):
             if self._bus.has_room(known.node):
                 return known.node
         return None
+
+    def _has_moved_lately(self, bucket: bytes) -> bool:
+        """Return whether this data center may have taken requests for a bucket within `MOVED_LATELY_S`."""
+        layout, now_s = self._cluster.layouts[bucket.decode()], self._step.now.monotonic_s
+        if not layout.label:
+            return False
+        known = self._layouts.get(bucket)
+        if known is None or known[0] != layout:
+            known = self._layouts[bucket] = layout, now_s
+        return now_s - known[1] < MOVED_LATELY_S
 
     def _retried(self, request: MutateRequest, holders: Sequence[str]) -> MutateRequest:
         """Return the retry of an operation as the next coordinator must get it."""

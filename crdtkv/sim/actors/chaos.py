@@ -322,6 +322,9 @@ class Chaos:
         """Begin to add a data center; the operator goes on until that is done, also when everything has healed."""
         self._operator.begin()
 
+    def _bucket_changed(self, incident: Incident) -> None:
+        self._operator.change_bucket(incident.target, incident.other)
+
     def _hot_keys(self, incident: Incident) -> None:
         """Let the nodes of a data center tell clients with each read that all keys are hot."""
         for_ms = int(incident.for_s * 1000)

@@ -7,8 +7,10 @@ data center as soon as that refuses the reads that it cannot answer yet.
 from collections.abc import Iterable
 
 from crdtkv.node.kernel.events import Received
+from crdtkv.sim.plan.bucket_changes import CHANGING_BUCKET
 from crdtkv.sim.world.host import SimNode
 from crdtkv.sim.world.sim_world import SimWorld
+from crdtkv.wire.bucket_messages import BucketRequest
 from crdtkv.wire.client_messages import DatacenterRequest, RingRequest
 
 ACCEPTS_EVERY_S = 10.0
@@ -94,6 +96,13 @@ class Operator:
             if node.core is not None and node.core.parts.enrollment.lost.shards:
                 node.put(Received(node.number_of(self.name), 0, [RingRequest(0, "accept-loss")]))
         self.accept_losses()
+
+    def change_bucket(self, name: str, change: str) -> None:
+        """Ask a node once for a change of `plan.bucket_changes`."""
+        node, (action, _, options) = self._world.nodes[name], change.partition(" ")
+        if node.core is not None:
+            request = BucketRequest(0, action, CHANGING_BUCKET, options.encode(), name, node.core.topology.epoch)
+            node.put(Received(node.number_of(self.name), 0, [request]))
 
     def abort(self, datacenter: str) -> None:
         """Take back the change of a ring that is under way."""

@@ -92,6 +92,8 @@ REQUIRED: Mapping[str, str] = {
     "geo_reads": "a read at a level of several data centers was answered elsewhere",
     "keys_hot": "clients read keys at all their home replicas, because many read them",
     "datacenters_added": "a data center was added to the others, and was given what they hold",
+    "bucket_purged_events": "a node deleted the entries of a bucket that was dropped or moved away",
+    "recreated_buckets_read": "a bucket that had the name of a dropped one ended with entries",
     "far_reads": "a read in one data center returned a write of another",
 }
 

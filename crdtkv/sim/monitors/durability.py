@@ -23,6 +23,7 @@ from crdtkv.ring.token import identity_in, storage_key_of
 from crdtkv.sim.monitors.collecting import Collecting
 from crdtkv.sim.monitors.home_replicas import HomeReplicas
 from crdtkv.sim.monitors.monitor import Monitor
+from crdtkv.sim.plan.bucket_changes import is_changing
 from crdtkv.sim.world.expanded import expanded
 from crdtkv.sim.world.stored import descends, has, parse, violated
 from crdtkv.sim.world.view import NodeView, WorldView
@@ -122,7 +123,8 @@ class DurabilityMonitor(Monitor):
         debt = self._debts[node.place.node] = {}
         for other in self._world.neighbors(node):
             for row, value in other.disk.durable_rows(*rows.DATA_RANGE):
-                if node.place.node in self._homes.of(node.place.datacenter, row):
+                is_home = node.place.node in self._homes.of(node.place.datacenter, row)
+                if is_home and not is_changing(identity_in(rows.storage_key_in(row))):
                     debt.setdefault(row, []).append(value)
 
     def sent(self, node: NodeView, peer: Peer, messages: list[Message]) -> None:
@@ -268,6 +270,8 @@ class DurabilityMonitor(Monitor):
         if asked is None or not asked[1]:
             return  # the answer of another node, which was checked when that node sent it
         identity, level = asked
+        if is_changing(identity):
+            return
         row = rows.data_row(storage_key_of(identity))
         replicas = self._homes.of(node.place.datacenter, row)
         if not replicas:

@@ -11,6 +11,7 @@ from crdtkv.ids import node_of
 from crdtkv.node.kernel.events import Peer
 from crdtkv.node.replica.operations import records_in
 from crdtkv.sim.monitors.monitor import Monitor
+from crdtkv.sim.plan.bucket_changes import CHANGING_BUCKET, drops_in
 from crdtkv.sim.world.expanded import expanded
 from crdtkv.sim.world.stored import violated
 from crdtkv.sim.world.view import NodeView, WorldView
@@ -75,6 +76,8 @@ class Retrying(Monitor):
         """
         if any(node_of(actor) not in self._world.nodes for actor, _ in dots):
             return False  # a conditional write
+        if operation.key.startswith(f"{CHANGING_BUCKET}/") and drops_in(self._world.plan.incidents):
+            return True  # a drop may have deleted the first
         datacenters = {self._world.nodes[node_of(actor)].place.datacenter for actor, _ in dots}
         is_harmless = operation.kind in REPEATABLE.get(operation.type, ())
         some_forward = self._world.plan.holders != self._world.plan.datacenters

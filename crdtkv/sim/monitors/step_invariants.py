@@ -28,6 +28,7 @@ from crdtkv.ring.token import identity_in, storage_key_of
 from crdtkv.sim.monitors.collecting import Collecting
 from crdtkv.sim.monitors.home_replicas import HomeReplicas
 from crdtkv.sim.monitors.monitor import Monitor
+from crdtkv.sim.plan.bucket_changes import is_changing
 from crdtkv.sim.world.stored import Stored, descends, has, parse, violated
 from crdtkv.sim.world.stream import UNFINISHED_MAX
 from crdtkv.sim.world.view import NodeView, WorldView
@@ -122,7 +123,7 @@ class StepInvariants(Monitor):
             return
         for identity, entry in entries:
             self._world.count("applied_entries_checked")
-            if self._collecting.is_gone(identity, parse(entry)):
+            if is_changing(identity) or self._collecting.is_gone(identity, parse(entry)):
                 continue  # a replica does not store a tombstone again that it has just collected
             if not self._homes.majority_has(
                 node.place.datacenter, rows.data_row(storage_key_of(identity)), parse(entry)

@@ -22,6 +22,7 @@ from crdtkv.node.replica.write_observer import MadeOperation
 from crdtkv.ring.token import storage_key_of
 from crdtkv.sim.monitors.home_replicas import HomeReplicas
 from crdtkv.sim.monitors.monitor import Monitor
+from crdtkv.sim.plan.bucket_changes import is_changing
 from crdtkv.sim.world.expanded import arrived, expanded
 from crdtkv.sim.world.stored import has, parse, violated
 from crdtkv.sim.world.view import NodeView, WorldView
@@ -71,7 +72,7 @@ class Superseding(Monitor):
     def sent(self, node: NodeView, peer: Peer, messages: list[Message]) -> None:
         """Check every message that supersedes."""
         for message in expanded(messages):
-            if isinstance(message, WriteReplica) and message.supersede_before:
+            if isinstance(message, WriteReplica) and message.supersede_before and not is_changing(message.identity):
                 why = self._why_not(node, peer, message)
                 if why:
                     violated(RULE, f"{node.place.node} has {peer} supersede {message.identity!r}: {why}")

@@ -58,8 +58,10 @@ DATACENTER_ADDED = "datacenter_added"
 REWEIGHED, RING_ABORTED = "reweighed", "ring_aborted"
 #: Nodes tell clients that all keys are hot, as they do of keys with many reads; only the class `ring` draws it.
 HOT_KEYS = "hot_keys"
+#: An operator creates, alters or drops a bucket; only the class `buckets` draws it (`bucket_changes`).
+BUCKET_CHANGED = "bucket_changed"
 #: The kinds that are not drawn at large, so that seeds keep their plans.
-RARE = (DATACENTER_ADDED, REWEIGHED, RING_ABORTED, HOT_KEYS)
+RARE = (DATACENTER_ADDED, REWEIGHED, RING_ABORTED, HOT_KEYS, BUCKET_CHANGED)
 
 DATA_LOSSES = frozenset(("wipe", "rollback", "restored_copy", "restored_snapshot", "unreadable_disk"))
 #: Not drawn together with a restored copy: only the topology bucket shows that a directory is a copy.

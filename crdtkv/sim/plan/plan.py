@@ -111,7 +111,7 @@ class Plan:
         seconds = random.choice((2.0, 4.0, 8.0))
         focus, of_class = CLASSES.get(fault_class), Random(f"{fault_class} {seed}")
         if focus is not None:
-            shape = focus.shaped(of_class, shape)
+            shape, seconds = focus.shaped(of_class, shape), seconds * focus.stretch
         names = DATACENTERS[: shape.datacenters]
         weather = _draw_weather(random)
         incidents = draw_incidents(random, names, shape.nodes, seconds)
@@ -123,7 +123,7 @@ class Plan:
         plan = cls(seed, seconds, shape, weather, tuple(incidents), tuple(calls), fault_class)
         plan = _with_bursts(_with_geo_levels(_with_watchers(_with_more_types(plan))))
         plan = replace(plan, calls=with_guards(Random(f"guards {seed}"), plan.calls))
-        may_collect = shape.datacenters == 1 or _focus(plan).collects
+        may_collect = (shape.datacenters == 1 and not shape.bucket_users) or _focus(plan).collects
         return _with_scans_and_moves(_collecting(plan) if may_collect else plan)
 
     def to_json(self) -> str:

@@ -40,6 +40,8 @@ class Shape:
     bucket_replicas: int = 0
     remove_after_s: float = 0.0
     contenders: int = 0
+    bucket_users: int = 0
+    is_bucket_configured: bool = False
 
     @property
     def replicas(self) -> int:

@@ -75,6 +75,7 @@ class Run:
         self.cluster.monitors.watch.check(self.cluster.watchers)
         self._until_nothing_is_cleared(self._read_everything)
         self.cluster.contenders.read_everything()
+        self.cluster.bucket_users.read_everything()
         # These reads repair replicas: they write a tombstone back to a replica that has just collected it.
         self._wait_for_quiet()
         self._check()
@@ -86,6 +87,7 @@ class Run:
         for (at_s, _, _), together in groupby(plan.calls, lambda call: (call.at_s, call.client, call.datacenter)):
             self._scheduler.after(at_s, partial(self._begin, list(together)))
         self.cluster.contenders.start()
+        self.cluster.bucket_users.start()
         for watcher in self.cluster.watchers:
             watcher.start(plan.seconds / 2)
         self._scheduler.run_until(began_s + plan.seconds)
@@ -109,6 +111,7 @@ class Run:
         violations = [*judge(history, plan.lost_disks, made), *self.cluster.contenders.violations()]
         for client in self.cluster.clients:
             violations += client.guarding.violations(history, made, monitors.retrying.dots_of)
+        violations += self.cluster.bucket_users.violations()
         if plan.has_good_clocks:
             violations += [
                 Violation("visibility", f"{op} at {op.timestamp} is not above what its client had seen, {op.observed}")
@@ -216,7 +219,7 @@ class Run:
                 return f"{dc} has several topologies: {known}"
             if self._world.nats.buckets[dc].read()[0] not in known:
                 return f"{dc} has another document in its topology bucket than its nodes"
-        return self._why_not_equal() or self._why_roots_differ()
+        return self.cluster.bucket_users.why_not_quiet() or self._why_not_equal() or self._why_roots_differ()
 
     def _read_everything(self) -> None:
         """Read every key at `LOCAL_ALL` in every data center, and scan all of them, by pages of two rows."""

@@ -1,6 +1,7 @@
 """The configuration of a simulated cluster, from the shape in its plan."""
 
 from crdtkv.config.model import ClusterConfig
+from crdtkv.sim.plan.bucket_changes import CHANGING_BUCKET
 from crdtkv.sim.plan.shape import Shape
 
 #: The buckets of conditional writes, with a deciding data center and without one (`actors.contenders`).
@@ -40,6 +41,7 @@ def config_of(shape: Shape, datacenters: tuple[str, ...]) -> ClusterConfig:
                     "replication_factor": shape.bucket_replicas or None,
                 },
                 **(contended if shape.contenders else {}),
+                **({CHANGING_BUCKET: {}} if shape.is_bucket_configured else {}),
             },
             "datacenters": {
                 dc: {

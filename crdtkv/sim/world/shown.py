@@ -9,6 +9,7 @@ from typing import Any
 from crdtkv.causality.context import CausalContext
 from crdtkv.checking.history import Context
 from crdtkv.crdt.causal import CausalState
+from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.hll import registers_of
 
 
@@ -22,6 +23,11 @@ def plain(something: Any) -> Any:
     if isinstance(something, bytes):
         return something.decode()
     return [plain(one) for one in something] if isinstance(something, (list, tuple)) else something
+
+
+def members_in(entry: bytes | None) -> list[str]:
+    """Return the members of a stored set, sorted."""
+    return [] if entry is None else sorted(plain(values_of(Entry.from_bytes(entry).state)))
 
 
 def plain_context(context: CausalContext) -> Context:
