@@ -225,6 +225,9 @@ class LimitsConfig(Section):
     """Entries up to this size (registers: 16 times it) are replicated whole. Of larger ones, only changes are sent."""
     slow_request_ms: int = Field(default=500, ge=1)
     """Requests that take longer are logged."""
+    watch_log_keys: int = Field(default=50_000, ge=1)
+    """Number of changed keys that a node remembers for watches. A watch that falls further behind reads all its keys
+    again."""
 
     @property
     def message_bytes(self) -> int:

@@ -192,6 +192,7 @@ def assemble(  # noqa: PLR0915
         summaries.tombstones,
         EntryLimits(config.limits),
         config.storage.sized.entry_cache_mib,
+        config.limits.watch_log_keys,
     )
     replica = Replica(kernel, store, entries, outbox, settings.incarnation, random, config.limits)
     gate = DiskGate(kernel, store, entries)

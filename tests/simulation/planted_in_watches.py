@@ -47,7 +47,7 @@ def merges_not_told() -> Any:
     merge = Replica.merge
 
     def wrong(self: Replica, *arguments: Any, **named: Any) -> bytes | None:
-        changes, self.entries.changes = self.entries.changes, ChangeLog()
+        changes, self.entries.changes = self.entries.changes, ChangeLog(1)
         try:
             return merge(self, *arguments, **named)
         finally:

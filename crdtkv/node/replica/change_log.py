@@ -1,7 +1,7 @@
 """`ChangeLog`: the keys that changed on this node lately, in the order of their last change.
 
 A later change of a key replaces the earlier one: a reader of the log then reads the store, which has the newest entry
-only. So a key that is written continuously takes the room of one. The log keeps `KEYS_MAX` keys; when one more changes,
+only. So a key that is written continuously takes the room of one. The log keeps `keys_max` keys; when one more changes,
 the key whose last change is oldest is dropped, and `floor` rises to its number. A reader whose position is below
 `floor` must rescan, because it may have missed a key.
 
@@ -13,7 +13,6 @@ from bisect import bisect_right
 from collections.abc import Iterator
 from operator import itemgetter
 
-KEYS_MAX = 50_000
 #: The log is compacted when replaced numbers outnumber the others by this many.
 SLACK = 1_000
 
@@ -23,7 +22,7 @@ _NUMBER = itemgetter(0)
 class ChangeLog:
     """The numbers of changes by storage key. `head` is the last number, `floor` the highest that was dropped."""
 
-    def __init__(self, keys_max: int = KEYS_MAX) -> None:
+    def __init__(self, keys_max: int) -> None:
         self.keys_max = keys_max
         self._latest: dict[bytes, int] = {}
         #: Ascending; a pair that is not in `_latest` was replaced. Pairs before `_first` are dropped.

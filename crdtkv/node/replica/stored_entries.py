@@ -47,6 +47,7 @@ class StoredEntries:
         tombstones: Tombstones,
         limits: EntryLimits,
         cache_mib: int,
+        watch_log_keys: int,
     ) -> None:
         self._cluster = kernel.cluster
         self._shards = kernel.cluster.shards
@@ -57,7 +58,7 @@ class StoredEntries:
         self.tombstones = tombstones
         self.commits = Commits(store)
         self._dirty = self.commits.dirty
-        self.changes = ChangeLog()
+        self.changes = ChangeLog(watch_log_keys)
         self.expiring = ExpiryQueue(store, kernel.step)
         self.traced = TracedKeys()
         self._shrunk_bytes = 0

@@ -25,6 +25,7 @@ def config_of(shape: Shape, datacenters: tuple[str, ...]) -> ClusterConfig:
             "limits": {
                 "calls_in_flight_max": shape.calls_in_flight_max,
                 "whole_entry_bytes": shape.whole_entry_bytes,
+                "watch_log_keys": shape.watch_log_max,
             },
             "gossip": {"interval_s": shape.gossip_interval_s},
             "membership": {"remove_after_s": shape.remove_after_s or None},

@@ -110,7 +110,6 @@ class SimWorld(Environment):
             return
         self.note(f"{node.place.node} starts")
         assert node.core is not None
-        node.core.parts.replica.entries.changes.keys_max = self.plan.shape.watch_log_max
         expiring = node.core.parts.replica.entries.expiring
         expiring.entry_bytes_min, expiring.margin_ms = 0, 1000  # values are small, and runs are short
         for other in self.neighbors(node):

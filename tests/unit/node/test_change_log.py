@@ -37,7 +37,7 @@ def test_the_key_that_has_not_changed_for_longest_is_forgotten_first_and_the_flo
 
 
 def test_before_anybody_watches_nothing_is_noted() -> None:
-    log = ChangeLog()
+    log = ChangeLog(10)
     log.note(b"a")
     assert (len(log), log.head, list(log.behind(0))) == (0, 0, [])
 

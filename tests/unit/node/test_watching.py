@@ -86,9 +86,7 @@ def node() -> OneNode:
 @pytest.fixture
 def small_log() -> OneNode:
     """A node that remembers the changes of three keys."""
-    node = OneNode()
-    node.core.parts.replica.entries.changes.keys_max = 3
-    return node
+    return OneNode(limits={"watch_log_keys": 3})
 
 
 # The initial state, and what follows.
