@@ -17,6 +17,8 @@ Sample = dict[str, float]
 #: By how much the last third of a run may exceed the middle one, by the first word of a figure's name. A figure that
 #: grows steadily from zero exceeds it by 67%. Memory starts high, so a leak is a small share of it.
 TOLERANCES = {"memory": 0.02, "disk": 0.15, "files": 0.1, "tombstones": 0.25, "entry": 0.05, "p99": 0.5}
+#: Garbage collection and the cache of stream blocks make this figure swing by a quarter every few minutes.
+NATS_MEMORY, NATS_MEMORY_TOLERANCE = "memory of a NATS server, MiB", 0.15
 #: An entry gains about this much when another node first writes it, which a late restart can cause. Nodes are few.
 ACTOR_BYTES = 32
 
@@ -28,7 +30,7 @@ async def sample_of(cluster: LocalCluster, steady: list[str], kv: Client) -> Sam
     sample = {
         "memory of a node, MiB": statistics.mean(map(_resident_mib, nodes)),
         "memory of the clients, MiB": _resident_mib(os.getpid()),
-        "memory of a NATS server, MiB": statistics.mean(map(_resident_mib, nats)),
+        NATS_MEMORY: statistics.mean(map(_resident_mib, nats)),
         "disk of a node, MiB": statistics.mean(_used_mib(cluster.directory / name / "db") for name in cluster.nodes),
         "disk of a NATS server, MiB": statistics.mean(_used_mib(cluster.directory / dc) for dc in cluster.nats),
         "files open in a node": statistics.mean(map(_open_files, nodes)),
@@ -54,7 +56,8 @@ class Verdict(NamedTuple):
     def levels_off(self) -> bool:
         """Whether the last third is within the tolerance of the one before."""
         kind = self.name.split()[0]
-        return self.thirds[2] <= self.thirds[1] * (1 + TOLERANCES[kind]) + (ACTOR_BYTES if kind == "entry" else 0)
+        tolerance = NATS_MEMORY_TOLERANCE if self.name == NATS_MEMORY else TOLERANCES[kind]
+        return self.thirds[2] <= self.thirds[1] * (1 + tolerance) + (ACTOR_BYTES if kind == "entry" else 0)
 
 
 def verdicts(samples: list[Sample]) -> list[Verdict]:

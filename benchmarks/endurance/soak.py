@@ -49,9 +49,10 @@ class SoakCluster(LocalCluster):
 
 
 def configuration() -> ClusterConfig:
-    """Return two data centers with small caches and streams."""
+    """Return two data centers with small caches, streams and logs of changes."""
     caches = {"entry_cache_mib": 1, "block_cache_mib": 2, "write_buffer_mib": 1}
     small = {"storage": caches, "geo": {"stream_max_mib": 4}, "collection": {"interval_s": 3}}
+    small["limits"] = {"watch_log_keys": 1000}
     # The journal of the Merkle trees grows to 256 rows per partition.
     layout = {"partitions": 16, "buckets": {SESSIONS: {"ttl_s": TTL_S}}}
     return ClusterConfig.model_validate(config_of(2, 3).model_dump(mode="json") | small | layout)
