@@ -15,7 +15,7 @@ from crdtkv.errors import CrdtkvError
 from crdtkv.ids import identity_of
 
 #: Long-lived keys of each kind, the members of each collection, and the live keys of kinds that keep replacing theirs.
-KEYS = 8
+KEYS = 4
 MEMBERS = 20
 LIVE = 200
 TTL_S = 60.0
