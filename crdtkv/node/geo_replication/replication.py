@@ -113,7 +113,7 @@ class GeoReplication(Scheduled):
         """Return when to publish after a failure, or after a key has rested; None if there is nothing to wait for."""
         if not self._bus_is_up or not self._outbox.queued or self._preread.is_waiting:
             return None
-        return self._not_before or (self._pacing.next_end() if len(self._in_flight) < BATCHES_IN_FLIGHT else None)
+        return self._not_before or (self._pacing.next_end() if self._may_publish() else None)
 
     def run_due(self) -> None:
         """Send queued rows, up to `BATCHES_IN_FLIGHT` batches; called at the end of every step."""

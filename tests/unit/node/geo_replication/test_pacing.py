@@ -1,9 +1,11 @@
 """Large entries rest between two transfers; small ones do not, and no waiting row is lost."""
 
 from crdtkv.node.geo_replication.pacing import BYTES_PER_S, FREE_BYTES, Pacing
+from crdtkv.node.kernel.events import BusUp
 from crdtkv.node.replica.comparison_marks import ComparisonMarks
 from crdtkv.node.replica.outbox import Outbox
 from crdtkv.storage.memory import MemoryStore
+from tests.unit.node.one_node import OneNode
 
 HOT, COLD = b"hot", b"cold"
 
@@ -27,3 +29,13 @@ def test_rows_of_keys_that_rest_stay_in_the_outbox_and_the_others_pass_them() ->
     assert outbox.queued == 1
     assert [key for _, key in outbox.next_batch(10, 2.0)] == [HOT]
     assert outbox.queued == 0
+
+
+def test_a_node_does_not_spin_when_a_rest_ends_while_a_batch_is_in_flight() -> None:
+    node = OneNode()
+    node.step(BusUp())
+    for _ in range(2):
+        node.put("hot", "v" * 2 * FREE_BYTES)
+    node.wait(0.5)
+    assert node.core.parts.outbox.queued
+    assert node.core.next_timer() > node.now_s
