@@ -34,6 +34,7 @@ from crdtkv.node.kernel.events import (
     Received,
     StreamMessage,
 )
+from crdtkv.node.repair.spans import span_in
 from crdtkv.node.replica.fence import begin_at_zero
 from crdtkv.ring.token import identity_in
 from crdtkv.ring.topology import Topology
@@ -43,7 +44,15 @@ from crdtkv.wire.client_messages import GetRequest, MutateRequest
 from crdtkv.wire.codec import decode_frame, encode_frame
 from crdtkv.wire.datacenter_messages import BusSender, GeoBatch
 from crdtkv.wire.messages import Message
-from crdtkv.wire.node_messages import DigestRead, DigestReply, GiveEntries, LeafReply, MembersPush, MembersReply
+from crdtkv.wire.node_messages import (
+    DigestRead,
+    DigestReply,
+    GiveEntries,
+    LeafReply,
+    MembersPush,
+    MembersReply,
+    SegmentsRequest,
+)
 
 FILES = sorted(Path(__file__).parent.glob("*.txt"))
 # Replicas compare notes and gossip every hour, so that nothing but what a scenario tells about is going on.
@@ -260,10 +269,10 @@ def _shown(message: Message) -> str:
             parts += [_entry(entry) for entry in value]
         elif name == "trees":
             parts += [f"shard {shard}" for shard, _ in value]
-        elif name == "digests":
+        elif name == "digests" and not isinstance(message, SegmentsRequest):
             parts += [f"{_key(storage_key)} …" for storage_key, _ in value]
         elif name == "wanted" and value:
-            parts.append("wants " + ", ".join(map(_key, value)))
+            parts.append("wants " + ", ".join("a span" if span_in(wish) else _key(wish) for wish in value))
         elif name == "shards":
             parts.append(f"{len(value)} shards")
         elif name in ("code", "fields"):
