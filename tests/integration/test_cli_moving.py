@@ -1,5 +1,6 @@
 """`crdtkv import` and `crdtkv export`: everything comes back exactly, and doing it twice changes nothing."""
 
+import asyncio
 import datetime as dt
 import json
 import os
@@ -335,7 +336,8 @@ async def test_what_was_imported_in_one_data_center_is_exported_in_the_other(
 
 
 async def test_an_export_under_load_holds_every_key_that_was_there_before(run: Run, tmp_path: Path, eu: Client) -> None:
-    await eu.put_many({f"steady:{number}": number for number in range(1_000)})
+    for first in range(0, 1_000, 50):  # a slow machine refuses some of a larger burst
+        await asyncio.gather(*[eu.put(f"steady:{number}", number) for number in range(first, first + 50)])
     async with Load(eu, workers=4):
         exported = await run("export", tmp_path / "file", "--prefix", "steady:")
     assert exported.code == 0
