@@ -22,7 +22,7 @@ from crdtkv.errors import CrdtkvError, UnknownBucket
 from crdtkv.ids import identity_of
 from crdtkv.quorum.level import LOCAL_QUORUM, level_named
 from crdtkv.ring.catalog import Definition
-from crdtkv.sim.actors.client_host import ClientHost
+from crdtkv.sim.actors.client_host import ClientHost, host_in_turn
 from crdtkv.sim.plan.bucket_changes import CHANGING_BUCKET, drops_in
 from crdtkv.sim.plan.incidents import BUCKET_CHANGED
 from crdtkv.sim.world.shown import members_in
@@ -76,7 +76,9 @@ class BucketUsers:
         self._world = world
         self._bucket = bucket
         self._random = Random(f"bucket users {world.plan.seed}")
-        self.hosts = [self._host(number) for number in range(world.plan.shape.bucket_users)]
+        self.hosts = [
+            host_in_turn(world, number, "user", "bucket user") for number in range(world.plan.shape.bucket_users)
+        ]
         self._running: dict[CoreCall, _Answered] = {}
         self._writes = 0
         self._added: list[_Added] = []
@@ -121,15 +123,6 @@ class BucketUsers:
 
     def page(self, call: CoreCall, page: Any) -> None:
         """See `CallUser`."""
-
-    def _host(self, number: int) -> ClientHost:
-        world, random = self._world, Random(f"bucket user {number} {self._world.plan.seed}")
-        names = world.plan.datacenters
-        home = names[number % len(names)]
-        host = ClientHost(f"user-{number}", world, random, [home, *(name for name in names if name != home)])
-        if random.random() < 0.3:
-            host.given = tuple(random.sample(sorted(world.nodes), len(world.nodes)))
-        return host
 
     def _use(self) -> None:
         act = self._add if self._random.random() < 0.65 else self._read

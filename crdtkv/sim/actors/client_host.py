@@ -214,3 +214,13 @@ def _check_rows(reply: ScanReply) -> None:
     identities = [row[0] for row in reply.rows]  # type: ignore[index]
     if len(set(identities)) != len(identities):
         violated("scan", f"a row comes twice in {identities}")
+
+
+def host_in_turn(world: SimWorld, number: int, name: str, seed: str) -> ClientHost:
+    """Return the host of one of several clients, which take the data centers in turn as their home."""
+    random, names = Random(f"{seed} {number} {world.plan.seed}"), world.plan.datacenters
+    home = names[number % len(names)]
+    host = ClientHost(f"{name}-{number}", world, random, [home, *(other for other in names if other != home)])
+    if random.random() < 0.3:
+        host.given = tuple(random.sample(sorted(world.nodes), len(world.nodes)))
+    return host

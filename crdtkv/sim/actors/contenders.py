@@ -26,7 +26,7 @@ from crdtkv.crdt.guards import EXISTS, guard_of
 from crdtkv.errors import CrdtkvError
 from crdtkv.ids import identity_of, parse_identity, type_in
 from crdtkv.quorum.level import LINEARIZABLE, LOCAL_QUORUM
-from crdtkv.sim.actors.client_host import ClientHost
+from crdtkv.sim.actors.client_host import ClientHost, host_in_turn
 from crdtkv.sim.world.cluster_config import DECIDED_BUCKET, LOCAL_BUCKET
 from crdtkv.sim.world.shown import plain, values_of
 from crdtkv.sim.world.sim_world import SimWorld
@@ -46,7 +46,7 @@ class Contenders:
         self._world = world
         plan = world.plan
         self._random = Random(f"contenders {plan.seed}")
-        self.hosts = [self._host(number) for number in range(plan.shape.contenders)]
+        self.hosts = [host_in_turn(world, number, "contender", "contender") for number in range(plan.shape.contenders)]
         self._running: dict[CoreCall, Callable[[Any, CrdtkvError | None], None]] = {}
         #: By identity: the calls, and the applied ones with their revisions.
         self._swaps: dict[bytes, list[Swap]] = {}
@@ -98,15 +98,6 @@ class Contenders:
 
     def page(self, call: CoreCall, page: Any) -> None:
         """See `CallUser`."""
-
-    def _host(self, number: int) -> ClientHost:
-        world, random = self._world, Random(f"contender {number} {self._world.plan.seed}")
-        names = world.plan.datacenters
-        home = names[number % len(names)]
-        host = ClientHost(f"contender-{number}", world, random, [home, *(name for name in names if name != home)])
-        if random.random() < 0.3:
-            host.given = tuple(random.sample(sorted(world.nodes), len(world.nodes)))
-        return host
 
     def _keys_of(self, host: ClientHost) -> list[bytes]:
         keys = [identity_of(DECIDED_BUCKET, "register", "lock"), identity_of(LOCAL_BUCKET, "lww", host.datacenter)]
