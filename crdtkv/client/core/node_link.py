@@ -8,11 +8,13 @@ here, and its silence does not make the node suspected (`silence`). The number o
 
 A node that is stopping sends `GoAway`. Then it gets no new requests, and the link is closed when it has answered all
 requests, including those that the client has given up, because other nodes may need their outcome. A late
-acknowledgment of a write that was given up still ends that write; a late refusal is reported (`on_late_refusal`).
+acknowledgment of a write that was given up still ends that write; a late refusal is reported (`on_late_refusal`). An
+answer that is `LOST_S` late is no longer expected, so that lost answers do not fill the window for good.
 """
 
 import math
 from collections.abc import Callable, Mapping
+from functools import partial
 from heapq import heappush
 from typing import Any, Protocol
 
@@ -32,6 +34,8 @@ from crdtkv.wire.messages import GoAway, Hello, Message, SpreadReads, Traced
 READS_A_MESSAGE = 4096
 #: The node answers at the deadline at the latest; the client waits this much longer for the answer.
 GRACE_S = 0.5
+#: A request that was given up counts as in flight for this much longer.
+LOST_S = 5.0
 
 
 class Asker(Protocol):
@@ -357,10 +361,22 @@ class NodeLink:
             self._leave_when_done()
 
     def _give_up(self, first: int, last: int) -> None:
+        owed = []
         for number in range(first, last + 1):
             asker = self._waiting.pop(number, None)
             if number == self._probe:
                 self._probe = 0
             if asker is not None:
                 self._owed[number] = asker
+                owed.append(number)
                 asker.failed(NoAnswer(number))
+        if owed:
+            self._timers.at(self._step.now + LOST_S, partial(self._forget, owed))
+
+    def _forget(self, numbers: list[int]) -> None:
+        for number in numbers:
+            self._owed.pop(number, None)
+            self._on_late_refusal.pop(number, None)
+        self._give_places()
+        if self._is_leaving:
+            self._leave_when_done()

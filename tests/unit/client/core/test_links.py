@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from crdtkv import LOCAL_QUORUM, ONE
 from crdtkv.client.core.effects import Break, Dial
-from crdtkv.client.core.node_link import READS_A_MESSAGE
+from crdtkv.client.core.node_link import LOST_S, READS_A_MESSAGE
 from crdtkv.client.core.reading import Read
 from crdtkv.client.core.silence import SUSPECT_S, SWEEP_S
 from crdtkv.wire.client_messages import EntriesReply, GetRequest, TopologyRequest
@@ -45,6 +45,18 @@ def test_reads_beyond_the_window_wait_and_are_sent_when_there_is_room() -> None:
     assert [len(message.identities) for message in sent] == [READS_A_MESSAGE, READS_A_MESSAGE, 1]
     stage.answer("eu-1", EntriesReply(sent[2].id, [None]))
     assert len(stage.take("eu-1", GetRequest).identities) == 1
+
+
+def test_answers_that_never_come_do_not_fill_the_window_for_good() -> None:
+    stage = Stage(topology(nodes=1))
+    stage.link("eu-1").window.limit = 2
+    stage.begin(read(0.1), read(0.1))
+    stage.take("eu-1", GetRequest)
+    stage.advance(1)
+    stage.begin(read(2 * LOST_S))
+    assert not stage.sent.get("eu-1")
+    stage.advance(LOST_S)
+    assert stage.sent["eu-1"][0].identities == [KEY]
 
 
 def test_a_silent_node_is_suspected_and_its_reads_go_elsewhere() -> None:
