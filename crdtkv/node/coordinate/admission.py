@@ -23,7 +23,7 @@ from typing import Any, Final
 from crdtkv.errors import Overloaded
 from crdtkv.node.kernel.events import Peer
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
-from crdtkv.node.replica.disk_gate import REQUEST_WAIT_S, DiskGate, Need, Work
+from crdtkv.node.replica.disk_gate import DISK_RETRY_MS, DISK_TEXT, REQUEST_WAIT_S, DiskGate, Need, Work
 from crdtkv.node.replica.keyed_messages import storage_keys_of
 from crdtkv.quorum.level import ONE
 from crdtkv.wire.client_messages import (
@@ -55,9 +55,6 @@ ALWAYS_UNITS: Final = 2 * BUDGET_MAX
 PASSED_OVER_MAX: Final = 1_000
 #: The most units that may wait, whatever the estimated delay.
 UNITS_MAX: Final = 100 * BUDGET_MAX
-#: The refusal of a request that the disk has no time for.
-DISK_TEXT: Final = "the node's disk is overloaded: back off and retry"
-DISK_RETRY_MS: Final = 100
 
 ADMITTED: Final = (GetRequest, QueryRequest, MutateRequest, ScanRequest, RangeRequest, WaitRequest, ConditionalRequest)
 _ONE: Final = ONE.to_wire()

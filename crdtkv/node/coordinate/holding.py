@@ -8,11 +8,11 @@ from functools import partial
 from typing import Any
 
 from crdtkv.errors import CrdtkvError, Overloaded
-from crdtkv.node.coordinate.admission import ADMITTED, DISK_RETRY_MS, DISK_TEXT
+from crdtkv.node.coordinate.admission import ADMITTED
 from crdtkv.node.kernel.effects import AckStream
 from crdtkv.node.kernel.events import BusMessage, Event, Peer, Received, StreamMessage
 from crdtkv.node.kernel.step import Step
-from crdtkv.node.replica.disk_gate import WAIT_S, DiskGate, Work
+from crdtkv.node.replica.disk_gate import DISK_RETRY_MS, DISK_TEXT, WAIT_S, DiskGate, Work
 from crdtkv.wire.client_messages import ErrorReply
 from crdtkv.wire.codec import decode_frame
 from crdtkv.wire.flat_rows import write_ids

@@ -9,13 +9,13 @@ from collections.abc import Callable, Collection
 from functools import partial
 from typing import ClassVar, Final, NamedTuple
 
-from crdtkv.errors import CrdtkvError, ReadTimeout, Unavailable
+from crdtkv.errors import CrdtkvError, Overloaded, ReadTimeout, Unavailable
 from crdtkv.node.kernel.calls import Call
 from crdtkv.node.kernel.cluster_view import ClusterView, Replicas
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.quorum_calls.replica_selector import ReplicaSelector
 from crdtkv.node.quorum_calls.scanning import Page, ScanThen, page_in
-from crdtkv.node.replica.disk_gate import DiskGate
+from crdtkv.node.replica.disk_gate import DISK_RETRY_MS, DISK_TEXT, DiskGate
 from crdtkv.node.replica.key_index import entries_of, identities_between, is_indexed
 from crdtkv.quorum.level import ConsistencyLevel
 from crdtkv.quorum.read_call import join
@@ -96,6 +96,7 @@ class RangeCall(Call):
         self._page = page
         self._then = then
         self._failed = failed
+        self._is_disk_overloaded = False
 
     def start(self, deadline_s: float) -> None:
         """Ask the first nodes; fail at once if too few replicas of any shard are alive."""
@@ -146,7 +147,8 @@ class RangeCall(Call):
         """Fail at the deadline."""
         self._calls.end(self._number)
         answered = [name for name, page in self._pages.items() if page is not None]
-        self._failed(ReadTimeout(self._fewest_among(answered), self._required))
+        timeout = ReadTimeout(self._fewest_among(answered), self._required)
+        self._failed(Overloaded(DISK_TEXT, DISK_RETRY_MS) if self._is_disk_overloaded else timeout)
 
     def _restarted(self) -> bool:
         """Start over if the ring has changed, because an answer does not say which shards it covers."""
@@ -191,6 +193,7 @@ class RangeCall(Call):
         if may_read and cluster.counts:
             self._take(cluster.node, read_range(cluster, self._store, self._page.keys, self._share))
         else:
+            self._is_disk_overloaded = not may_read
             self.lost(cluster.node)
 
     def _take(self, replica: str, page: Page) -> None:

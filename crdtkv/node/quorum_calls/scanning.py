@@ -8,11 +8,11 @@ from collections.abc import Callable
 from functools import partial
 from typing import ClassVar, NamedTuple
 
-from crdtkv.errors import CrdtkvError, ReadTimeout, Unavailable
+from crdtkv.errors import CrdtkvError, Overloaded, ReadTimeout, Unavailable
 from crdtkv.node.kernel.calls import Call
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.quorum_calls.replica_selector import ReplicaSelector
-from crdtkv.node.replica.disk_gate import DiskGate
+from crdtkv.node.replica.disk_gate import DISK_RETRY_MS, DISK_TEXT, DiskGate
 from crdtkv.node.replica.key_index import entries_of, matching
 from crdtkv.quorum.read_call import join
 from crdtkv.quorum.tally import Outcome, tally_of
@@ -125,6 +125,7 @@ class ScanCall(Call):
         self._selector = selector
         self._then = then
         self._failed = failed
+        self._is_disk_overloaded = False
         self._pages: list[Page] = []
         self._number = 0
 
@@ -170,7 +171,8 @@ class ScanCall(Call):
     def timer(self, purpose: str) -> None:
         """Fail at the deadline."""
         self._calls.end(self._number)
-        self._failed(ReadTimeout(self._tally.received, self._tally.required))
+        timeout = ReadTimeout(self._tally.received, self._tally.required)
+        self._failed(Overloaded(DISK_TEXT, DISK_RETRY_MS) if self._is_disk_overloaded else timeout)
 
     def _ask(self, replica: str) -> None:
         if replica != self._cluster.node:
@@ -187,6 +189,7 @@ class ScanCall(Call):
         if may_read and cluster.counts and epoch == cluster.epoch:
             self._take(cluster.node, read_page(self._store, cluster.ring.partitions, *self._page))
         else:
+            self._is_disk_overloaded = not may_read
             self.lost(cluster.node)
 
     def _take(self, replica: str, page: Page) -> None:

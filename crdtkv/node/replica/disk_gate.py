@@ -32,6 +32,9 @@ WAIT_S: Final = 5.0
 KEYS_A_STEP: Final = 256
 #: How often a stalled store is asked whether it has caught up.
 STALL_POLL_S: Final = 0.01
+#: The refusal of a request that the disk has no time for.
+DISK_TEXT: Final = "the node's disk is overloaded: back off and retry"
+DISK_RETRY_MS: Final = 100
 
 
 class Need:
@@ -104,6 +107,11 @@ class DiskGate(Scheduled):
     def is_active(self) -> bool:
         """Whether any work might have to wait now."""
         return self._gauge.is_slow or self._is_stalled or bool(self._writing)
+
+    @property
+    def is_reading(self) -> bool:
+        """Whether the host has yet to report a row that it was asked to read."""
+        return not all(slot.is_read for slot in self._ahead.slots.values())
 
     @property
     def page_rows(self) -> int:
@@ -179,11 +187,16 @@ class DiskGate(Scheduled):
         Raises:
             StorageError: the disk failed.
         """
-        need = self.need_of([request]) if self.is_active else None
+        self.run_or_hold(self.need_of([request]) if self.is_active else None, REQUEST_WAIT_S, resume, refuse)
+
+    def run_or_hold(
+        self, need: Need | None, wait_s: float, resume: Callable[[], None], refuse: Callable[[], None]
+    ) -> None:
+        """Do the node's own work now if it has no `need`, else hold it for at most `wait_s`."""
         if need is None:
             resume()
         else:
-            self.hold(need, Work(None, 0, self._step.now.monotonic_s + REQUEST_WAIT_S, resume, refuse))
+            self.hold(need, Work(None, 0, self._step.now.monotonic_s + wait_s, resume, refuse))
 
     def defers(self, wanted: list[bytes], resume: Callable[[], None], give_up: Callable[[], None]) -> bool:
         """Hold a background job and return True if any of its rows is cold. There is always room: jobs are few."""

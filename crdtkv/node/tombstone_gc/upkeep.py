@@ -16,7 +16,7 @@ from crdtkv.node.kernel.keys import KeyCheck
 from crdtkv.node.quorum_calls.applying import AppliedEntry
 from crdtkv.node.quorum_calls.quorum_calls import QuorumCalls
 from crdtkv.node.repair.spans import Bookmarks
-from crdtkv.node.replica.disk_gate import WAIT_S, DiskGate, Work
+from crdtkv.node.replica.disk_gate import WAIT_S, DiskGate
 from crdtkv.node.replica.replica import Replica
 from crdtkv.ring.token import bucket_in, identity_in
 
@@ -89,11 +89,7 @@ class Upkeep:
         """Call `work`, which may `make` operations, when these entries are read; not if that takes too long."""
         self._unfinished = 1
         need = self._gate.need_of_keys(storage_keys, True) if self._gate.is_active else None
-        if need is None:
-            self._run(work)
-        else:
-            until_s = self._step.now.monotonic_s + WAIT_S
-            self._gate.hold(need, Work(None, 0, until_s, partial(self._run, work), self._finished))
+        self._gate.run_or_hold(need, WAIT_S, partial(self._run, work), self._finished)
 
     def make(self, storage_key: bytes, operation: str, seen: CausalContext | None = None) -> None:
         """Make an operation; the other home replicas get its result at the end of the batch."""

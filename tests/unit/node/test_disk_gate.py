@@ -189,6 +189,12 @@ def test_a_page_comes_from_the_other_replicas_if_the_coordinators_disk_hangs(nod
 
 
 @pytest.mark.parametrize(("page", "asking"), PAGES)
+def test_a_page_that_needs_the_coordinators_hanging_disk_is_refused_as_overloaded(node, page, asking):
+    node.ask(page._replace(level="LOCAL_ALL"))
+    assert to(node.wait(disk_gate.REQUEST_WAIT_S), ErrorReply)[CLIENT].code == "overloaded"
+
+
+@pytest.mark.parametrize(("page", "asking"), PAGES)
 def test_the_coordinators_page_does_not_count_if_the_ring_changed_during_the_wait(node, page, asking):
     [(peer, asked)] = to(node.ask(page), asking).items()
     node.from_node(peer, PartitionRows(asked.id, [], None))
