@@ -155,6 +155,11 @@ class Effects:
         has_messages = bool(self.held or self.held_publishes or self.held_bus or self.held_acks)
         return has_messages or self.held_proposal is not None or bool(self.held_ended)
 
+    @property
+    def needs_release(self) -> bool:
+        """Whether the host has anything to do when the step's commit is durable."""
+        return bool(self.position) or self.holds_any
+
     def send(self, peer: Peer, message: Message) -> None:
         """Send a message when the step ends: no acknowledgement, and no answer, of what this node could still lose."""
         self.send_all(peer, [message], weight_of(message))

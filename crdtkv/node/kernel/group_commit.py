@@ -6,7 +6,8 @@ committed when it began, no later ones; those share the next sync.
 
 `GroupCommit` does not sync, wait or send: a host reports events to it and carries out the effects it returns. Both
 hosts use it, so the rule that the simulator checks is the rule that the server follows. It has no bound of its own: the
-amount of held effects is bounded by the requests that the core admits (`Admission`, `Effects.weights`).
+amount of held effects is bounded by the requests that the core admits (`Admission`, `Effects.weights`). A step
+that has nothing to release does not queue behind others, so serving reads while a sync hangs takes no memory.
 
 DeWitt et al., Implementation techniques for main memory database systems, 1984, call such steps a commit group.
 """
@@ -43,7 +44,8 @@ class GroupCommit:
             return []
         if effects.holds_any or not effects.defers_sync:
             self._committed = max(self._committed, effects.after_commit)
-        self._held.append(effects)
+        if not self._held or effects.needs_release:
+            self._held.append(effects)
         return self._released()
 
     def begin_sync(self) -> bool:

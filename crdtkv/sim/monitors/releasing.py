@@ -30,6 +30,8 @@ class Releasing(Monitor):
     def releasing(self, node: NodeView, effects: Effects) -> None:
         """Check that the effects are those of the oldest waiting step, and that its commit is durable."""
         name, waiting = node.place.node, self._waiting[node.place.node, node.process]
+        while waiting and waiting[0][0] is not effects and not waiting[0][0].needs_release:
+            waiting.popleft()
         if not waiting or waiting[0][0] is not effects:
             violated("order", f"{name} lets a step's effects go twice, or before those of an earlier step: {effects}")
         _, commits = waiting.popleft()

@@ -7,11 +7,14 @@ import pytest
 from crdtkv.node.kernel.effects import Effects
 from crdtkv.node.kernel.group_commit import GroupCommit
 from crdtkv.storage.memory import MemoryStore
+from crdtkv.wire.messages import GoAway
 
 
 def step(commit: int) -> Effects:
     """The effects of a step that may leave when this commit is durable; 0: when everything is."""
-    return Effects(after_commit=commit)
+    effects = Effects(after_commit=commit)
+    effects.send_when_durable(1, GoAway(0))
+    return effects
 
 
 def commits(released: list[Effects]) -> list[int]:
@@ -80,6 +83,18 @@ def test_a_step_does_not_overtake_an_earlier_one_that_waits() -> None:
     assert group.stepped(step(0)) == []
     group.begin_sync()
     assert commits(group.sync_ended(is_durable=True)) == [1, 0]
+
+
+def test_steps_without_held_effects_do_not_pile_up_behind_a_hanging_sync() -> None:
+    group, noting = GroupCommit(), Effects(after_commit=1)
+    noting.position = b"position"
+    first = step(1)
+    group.stepped(first)
+    group.begin_sync()
+    for effects in (Effects(after_commit=1), noting, Effects(after_commit=2)):
+        assert group.stepped(effects) == []
+    assert group.sync_ended(is_durable=True) == [first, noting]
+    assert group.begin_sync(), "the commit of a step that was not kept is synced all the same"
 
 
 def test_a_step_after_a_commit_that_is_durable_already_needs_no_sync() -> None:

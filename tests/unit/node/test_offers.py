@@ -374,7 +374,7 @@ def test_the_note_of_an_offer_shares_the_next_fsync(cluster):
     assert (group.stepped(noted), group.begin_sync()) == ([], False)
     idle = core.handle([], cluster._now(K))
     assert (group.stepped(idle), group.begin_sync()) == ([], True)
-    assert group.sync_ended(is_durable=True) == [noted, idle]
+    assert group.sync_ended(is_durable=True) == [noted]
 
 
 def test_a_restarted_node_sends_writes_elsewhere_until_its_links_let_it_settle(cluster):
