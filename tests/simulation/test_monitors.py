@@ -233,13 +233,16 @@ def test_a_superseding_write_may_be_resent_to_a_replica_of_any_earlier_ring():
 
 
 def test_an_idempotent_write_may_be_repeated_after_failing_over_and_back():
-    def apply_at(*names):
+    def apply_at(*names, attempted_in=("eu",)):
         stage = Stage(datacenters=2)
         stage.monitors.begun(OPERATION_ID, replace(put("x", 0, None), kind="add", type="hll"))
+        for datacenter in attempted_in:
+            stage.monitors.attempted(OPERATION_ID, datacenter)
         for name in names:
             write = WriteReplica(1, KEY, b"", 0, record=record(actor_name(name, 1), 1))
             stage.monitors.sent(stage.nodes[name], f"{name[:2]}-3", [write])
 
     apply_at("eu-1", "us-1", "eu-2")
+    apply_at("eu-1", "eu-2", attempted_in=("eu", "us"))
     with violates("retries"):
         apply_at("eu-1", "eu-2")

@@ -115,6 +115,11 @@ class Monitors(WorldObserver):
         for monitor in self._of_event["begun"]:
             monitor.begun(operation_id, operation)
 
+    def attempted(self, operation_id: bytes, datacenter: str) -> None:
+        """See `WorldObserver.attempted`."""
+        for monitor in self._of_event["attempted"]:
+            monitor.attempted(operation_id, datacenter)
+
     def made(self, node: NodeView, key: PlacedKey, operation: MadeOperation) -> None:
         """See `WorldObserver.made`."""
         for monitor in self._of_event["made"]:

@@ -28,10 +28,15 @@ class Retrying(Monitor):
         super().__init__(world)
         self._operations: dict[bytes, Operation] = {}
         self._dots: dict[bytes, set[Dot]] = {}
+        self._attempted_in: dict[bytes, set[str]] = {}
 
     def begun(self, operation_id: bytes, operation: Operation) -> None:
         """Note the operation of a client."""
         self._operations[operation_id] = operation
+
+    def attempted(self, operation_id: bytes, datacenter: str) -> None:
+        """Note where a client has tried an operation."""
+        self._attempted_in.setdefault(operation_id, set()).add(datacenter)
 
     def sent(self, node: NodeView, peer: Peer, messages: list[Message]) -> None:
         """Take the operation records in messages, except those of tentative writes, which may come to nothing."""
@@ -66,19 +71,21 @@ class Retrying(Monitor):
             violated("retries", f"no client has begun the operation {operation_id.hex()}, which is carried out")
         dots = self._dots.setdefault(operation_id, set())
         dots.add((actor, counter))
-        if len(dots) > 1 and not self._loses_data and not self._may_repeat(self._operations[operation_id], dots):
+        if len(dots) > 1 and not self._loses_data and not self._may_repeat(operation_id, dots):
             violated("retries", f"done more than once, as {sorted(dots)}: {self._operations[operation_id]}")
 
-    def _may_repeat(self, operation: Operation, dots: set[Dot]) -> bool:
+    def _may_repeat(self, operation_id: bytes, dots: set[Dot]) -> bool:
         """Tell whether an operation may be done again each time that its client goes to another data center, and back.
 
         So it may after it was forwarded to one.
         """
+        operation = self._operations[operation_id]
         if any(node_of(actor) not in self._world.nodes for actor, _ in dots):
             return False  # a conditional write
         if operation.key.startswith(f"{CHANGING_BUCKET}/") and drops_in(self._world.plan.incidents):
             return True  # a drop may have deleted the first
         datacenters = {self._world.nodes[node_of(actor)].place.datacenter for actor, _ in dots}
+        datacenters.update(self._attempted_in.get(operation_id, ()))
         is_harmless = operation.kind in REPEATABLE.get(operation.type, ())
         some_forward = self._world.plan.holders != self._world.plan.datacenters
         return is_harmless and (some_forward or len(datacenters) > 1)

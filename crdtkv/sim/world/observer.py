@@ -58,6 +58,9 @@ class WorldObserver:
     def begun(self, operation_id: bytes, operation: Operation) -> None:
         """Handle that a client begins a write."""
 
+    def attempted(self, operation_id: bytes, datacenter: str) -> None:
+        """Handle that a client sends an attempt of a write to a data center."""
+
     def made(self, node: NodeView, key: PlacedKey, operation: MadeOperation) -> None:
         """Handle that a node mints the dot of a client's operation; see `WriteObserver.made`."""
 
