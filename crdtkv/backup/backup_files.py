@@ -85,6 +85,12 @@ class NodeBackup:
         return HashRing(Topology.from_json(stored))
 
     @property
+    def cluster_version(self) -> int:
+        """The last cluster version that the node knew."""
+        stored = self._store.get(rows.TOPOLOGY)
+        return Topology.from_json(stored).cluster_version if stored is not None else 1
+
+    @property
     def placements(self) -> dict[str, Placement]:
         """The placements of all buckets."""
         return placements_in(self._store)

@@ -31,6 +31,8 @@ PAGES_AT_ONCE = 4
 KEYS_AT_ONCE = 64
 #: The timeout of one page or key; long enough for a node to restart.
 RESTORE_S = 60.0
+#: Backups up to this cluster version are restored at any version, as they were by the release that took them.
+_ALWAYS_RESTORED = 2
 #: Errors that concern one key. Any other error would fail the remaining keys too, and ends the restore.
 _OF_ONE_KEY = (InvalidKey, InvalidRequest, UnknownBucket, ValueTooLarge, ProtocolError)
 
@@ -46,6 +48,20 @@ class Restore:
         self._tally = tally
         self._bytes_per_s = mib_per_s * 1024 * 1024
         self._next_at = 0.0
+
+    def check_version(self, of_backup: int) -> None:
+        """Check that every node can merge the entries of a backup that was taken at a cluster version.
+
+        Raises:
+            InvalidRequest: a data center is at an earlier version, so its nodes may run an older release.
+        """
+        for datacenter, client in self._clients.items():
+            version = client._scope.executor.view.cluster_version
+            if of_backup > max(version, _ALWAYS_RESTORED):
+                raise InvalidRequest(
+                    f"the backup needs cluster version {of_backup}, but {datacenter} is at an earlier one: "
+                    "run `crdtkv upgrade` first"
+                )
 
     async def run(self, entries: Iterable[tuple[bytes, Entry]]) -> None:
         """Merge all entries."""

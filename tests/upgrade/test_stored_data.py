@@ -6,7 +6,7 @@ import pytest
 
 from crdtkv.version import CLUSTER_VERSION, VERSION
 
-from .mixed_cluster import NODES
+from .mixed_cluster import NODES, MixedCluster
 from .releases import COMMITS, CURRENT
 
 
@@ -47,3 +47,15 @@ async def test_data_and_clients_of_a_release_survive_an_offline_upgrade(cluster,
     await cluster.program(old, "every_type", "check,remote:upgraded", "check,resume:replicated")
     await cluster.cli(CURRENT, "import", "old.jsonl", "--bucket", "copy")
     assert keys_in(await cluster.cli(CURRENT, "export", "--bucket", "copy")) == exported
+
+
+async def test_a_backup_is_not_restored_into_a_cluster_at_an_earlier_version(cluster, releases, tmp_path):
+    (tmp_path / "source").mkdir()
+    async with MixedCluster(tmp_path / "source") as source:
+        await source.start(CURRENT, *NODES)
+        await source.cli(CURRENT, "put", "key", "value")
+        await source.cli(CURRENT, "backup", "create", "--dc", "eu", "--to", str(tmp_path / "backups"))
+    await cluster.start(releases["0.2.0"], *NODES)
+    refusal = await cluster.cli(CURRENT, "backup", "restore", str(tmp_path / "backups"), exit_code=2)
+    assert f"the backup needs cluster version {CLUSTER_VERSION}, but eu is at an earlier one" in refusal
+    assert keys_in(await cluster.cli(CURRENT, "export")) == []

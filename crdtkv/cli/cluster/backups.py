@@ -171,8 +171,14 @@ def restore(
         if time.time() - min(node.made_at_s for node in backup.nodes) > cluster.collection.gc_grace_s:
             complain("this backup is older than collection.gc_grace_s: keys that were deleted after it may come back")
         with progress_bar("restoring") as progress:
-            tally, placements, rate = Tally(progress), cluster.placements, cluster.repair.max_mib_per_s
-            _with_clients(cluster, None, lambda clients: Restore(clients, placements, tally, rate).resume(read, noted))
+            tally = Tally(progress)
+
+            async def merge(clients: dict[str, Client]) -> None:
+                work = Restore(clients, cluster.placements, tally, cluster.repair.max_mib_per_s)
+                work.check_version(max(node.cluster_version for node in backup.nodes))
+                await work.resume(read, noted)
+
+            _with_clients(cluster, None, merge)
     merged = sum(tally.counts[outcome] for outcome in ("written", "unchanged", "superseded"))
     report(json_output, time.monotonic() - began, tally.counts, restored=merged)
     if tally.counts["superseded"]:
