@@ -106,7 +106,7 @@ def test_every_effect_is_carried_out() -> None:
     not_carried_out = {"after_commit", "defers_sync", "weights"}
     effects = everything()
     names = {name for name in dir(effects) if name[0] != "_" and not callable(getattr(effects, name))}
-    assert len(names) == 21
+    assert len(names) == 22
     assert not [name for name in names - not_carried_out if not getattr(effects, name)]
     world = Recorded()
     carry_out(effects, world)
@@ -163,3 +163,12 @@ def test_nothing_is_sent_under_an_incarnation_that_could_not_be_kept() -> None:
     with pytest.raises(StorageError):
         carry_out(everything(), world)
     assert world.done == [(b"position", False), "a note", EVENT]
+
+
+def test_a_step_needs_a_release_exactly_if_that_does_something() -> None:
+    """`GroupCommit` does not keep the other steps."""
+    for name in Effects.__slots__:
+        effects, world = Effects(), Recorded()
+        setattr(effects, name, getattr(everything(), name))
+        release(effects, world)
+        assert effects.needs_release == bool(world.done), name
