@@ -134,7 +134,8 @@ class Offers(Scheduled):
     def check_guard(self, mutation: Mutation, guard: list[object]) -> None:
         """Check a guard against the entry that a write would be made on now. Raises the errors of `check_guard`."""
         key = mutation.key
-        pending = self._pending.get(key.storage_key)
+        # An ordinary write that has stopped waiting for a batch is made on the stored entry.
+        pending = self._pending.get(key.storage_key) if mutation.attempt else None
         entry = self._local.entry(key)[0] if pending is None else pending.offers[-1].result
         check_guard(guard, entry or Entry.empty(key.type_tag), self._replica.expiry_now)
 

@@ -6,6 +6,7 @@ from crdtkv.config.access import AccessConfig
 from crdtkv.crdt.guards import ANSWER, EXISTS, EXPIRY, PRESENCE, STATE, guard_of
 from crdtkv.crdt.queries import Query
 from crdtkv.ids import identity_of
+from crdtkv.node.coordinate.offers import SETTLE_WAIT_S
 from crdtkv.node.kernel.events import Received
 from crdtkv.security.gate import Gate
 from crdtkv.security.principal import Principal
@@ -88,3 +89,12 @@ def test_a_guard_of_the_expiry_ignores_increments_but_not_a_deadline_or_a_delete
     assert outcomes(cluster, COUNTER, lasts, *2 * [("increment", 1)]) == ["ok", "ok"]
     cluster.mutate("set_expiry", key=COUNTER, ttl_ms=60_000)
     assert outcomes(cluster, COUNTER, lasts, ("increment", 1)) == ["guard_failed"]
+
+
+def test_a_write_that_overtakes_a_stuck_tentative_one_is_guarded_by_the_stored_entry(cluster):
+    cluster.loses = lambda _, __, message: is_write(message)
+    assert outcomes(cluster, SET, None, ("add", b"other"), is_tentative=True) == []
+    cluster.loses = lambda *_: False
+    assert outcomes(cluster, SET, LACKS_M, *2 * [("add", b"m")]) == []
+    cluster.run(SETTLE_WAIT_S + 0.2)
+    assert sorted(getattr(answer, "code", "ok") for answer in cluster.answers) == ["guard_failed", "ok"]
