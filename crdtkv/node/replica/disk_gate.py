@@ -109,11 +109,6 @@ class DiskGate(Scheduled):
         return self._gauge.is_slow or self._is_stalled or bool(self._writing)
 
     @property
-    def is_reading(self) -> bool:
-        """Whether the host has yet to report a row that it was asked to read."""
-        return not all(slot.is_read for slot in self._ahead.slots.values())
-
-    @property
     def page_rows(self) -> int:
         """The number of entries that are likely to fill a page; 0 while the disk is fast, and no page has to wait."""
         return SCAN_BYTES // max(self._ahead.value_bytes, 1) + 1 if self._gauge.is_slow else 0

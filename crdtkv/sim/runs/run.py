@@ -292,7 +292,7 @@ def _why_busy(node: SimNode, collects: bool) -> str:
         (core.parts.cleanup.is_due, "has entries of which it is no home replica"),
         (core.parts.enrollment.next_timer() is not None, "has to enter itself into the topology document"),
         (core.parts.replica.entries.commits.has_dirty_keys, "waits for its disk"),
-        (core.parts.gate.is_reading, "waits for reads that began while its disk was slow"),
+        (node.gauge.has_slow_reads, "waits for reads that began while its disk was slow"),
         (not core.parts.anti_entropy.is_built, "has not built its Merkle trees"),
         (
             collects and len(core.parts.replica.entries.tombstones),

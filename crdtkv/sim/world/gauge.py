@@ -22,6 +22,12 @@ class SimGauge:
         self._random = Random(f"gauge {environment.plan.seed} {node}")
         self._is_stalled = False
         self._phase_ends_s = 0.0
+        self._slow_reads_end_s = 0.0
+
+    @property
+    def has_slow_reads(self) -> bool:
+        """Whether a read that a fault has slowed down is still in progress; it can outlast the fault."""
+        return self._environment.now < self._slow_reads_end_s
 
     @property
     def is_slow(self) -> bool:
@@ -47,4 +53,7 @@ class SimGauge:
 
     def delay_s(self) -> float:
         """Return how long half of a read takes."""
-        return self._random.uniform(0, self._environment.network.weather.fsync_max_s * self._disk.slowness)
+        delay_s = self._random.uniform(0, self._environment.network.weather.fsync_max_s * self._disk.slowness)
+        if self._disk.slowness > 1:
+            self._slow_reads_end_s = max(self._slow_reads_end_s, self._environment.now + delay_s)
+        return delay_s
