@@ -101,11 +101,15 @@ def everything() -> Effects:
     return effects
 
 
+def names_in(effects: Effects) -> set[str]:
+    return {name for name in dir(effects) if name[0] != "_" and not callable(getattr(effects, name))}
+
+
 def test_every_effect_is_carried_out() -> None:
     """A new field of `Effects` has to be carried out in `world`, and to be named here."""
     not_carried_out = {"after_commit", "defers_sync", "weights"}
     effects = everything()
-    names = {name for name in dir(effects) if name[0] != "_" and not callable(getattr(effects, name))}
+    names = names_in(effects)
     assert len(names) == 22
     assert not [name for name in names - not_carried_out if not getattr(effects, name)]
     world = Recorded()
@@ -167,7 +171,7 @@ def test_nothing_is_sent_under_an_incarnation_that_could_not_be_kept() -> None:
 
 def test_a_step_needs_a_release_exactly_if_that_does_something() -> None:
     """`GroupCommit` does not keep the other steps."""
-    for name in Effects.__slots__:
+    for name in names_in(everything()) - {"holds_any", "needs_release"}:
         effects, world = Effects(), Recorded()
         setattr(effects, name, getattr(everything(), name))
         release(effects, world)
