@@ -73,22 +73,27 @@ class NodeBackup:
         self._store.close()
 
     @property
+    def _topology(self) -> Topology | None:
+        stored = self._store.get(rows.TOPOLOGY)
+        return None if stored is None else Topology.from_json(stored)
+
+    @property
     def ring(self) -> HashRing:
         """The last ring that the node knew.
 
         Raises:
             StorageError: it knew none.
         """
-        stored = self._store.get(rows.TOPOLOGY)
-        if stored is None:
+        topology = self._topology
+        if topology is None:
             raise StorageError(f"{self.directory}: the node had no ring yet: make another backup")
-        return HashRing(Topology.from_json(stored))
+        return HashRing(topology)
 
     @property
     def cluster_version(self) -> int:
         """The last cluster version that the node knew."""
-        stored = self._store.get(rows.TOPOLOGY)
-        return Topology.from_json(stored).cluster_version if stored is not None else 1
+        topology = self._topology
+        return 1 if topology is None else topology.cluster_version
 
     @property
     def placements(self) -> dict[str, Placement]:
@@ -98,8 +103,8 @@ class NodeBackup:
     @property
     def generations(self) -> dict[str, int]:
         """How often the node knew each bucket of its catalog to have been dropped."""
-        stored = self._store.get(rows.TOPOLOGY)
-        return {one.name: one.generation for one in Topology.from_json(stored).buckets} if stored is not None else {}
+        topology = self._topology
+        return {} if topology is None else {one.name: one.generation for one in topology.buckets}
 
     def read(self, start: bytes, generations: Mapping[str, int]) -> list[Iterator[list[Row]]]:
         """Return the rows of the stored entries, and those of the hints: each in order, in pages that are not empty.

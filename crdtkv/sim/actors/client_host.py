@@ -21,7 +21,7 @@ from crdtkv.ring.topology import Topology
 from crdtkv.sim.world.host import SimNode
 from crdtkv.sim.world.sim_world import SimWorld
 from crdtkv.sim.world.stored import violated
-from crdtkv.wire.attempts import OPERATION_ID_BYTES
+from crdtkv.wire.attempts import operation_in
 from crdtkv.wire.client_messages import MutateRequest, ScanReply, TopologyReply
 from crdtkv.wire.codec import decode_frame, encode_frame
 from crdtkv.wire.messages import Hello, Message
@@ -184,7 +184,7 @@ class ClientHost:
         self._world.trace.sent(self.name, name, frame)
         for message in messages:
             if isinstance(message, MutateRequest) and message.operation_id:
-                self._world.observer.attempted(message.operation_id[:OPERATION_ID_BYTES], node.place.datacenter)
+                self._world.observer.attempted(operation_in(message.operation_id), node.place.datacenter)
         self._world.network.send(self.name, name, frame, node.receive, self.may_double)
 
     def _set_timer(self) -> None:
