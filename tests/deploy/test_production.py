@@ -132,19 +132,28 @@ async def test_a_revoked_node_certificate_is_shut_out_while_the_node_goes_on_wit
 
 
 async def test_doctor_names_two_hosts_that_cannot_reach_each_other(hosts):
+    def names_all_four_links(problems):  # each link times out on its own
+        named = [text.split(":")[0] for text in problems.get("nodes reach each other", ())]
+        return named == [f"{name} is running, but eu-1a, eu-1b cannot connect to it" for name in ("eu-3a", "eu-3b")]
+
     await hosts["kv1"].run(f"ip route add unreachable {hosts['kv3'].address}")
-    problems = await diagnosis(hosts, lambda problems: len(problems.get("nodes reach each other", ())) == 2)
-    assert problems["nodes reach each other"][0].startswith("eu-3a is running, but eu-1a, eu-1b cannot connect to it")
+    await diagnosis(hosts, names_all_four_links)
     await hosts["kv1"].run(f"ip route delete unreachable {hosts['kv3'].address}")
     await diagnosis(hosts, lambda problems: not problems)
 
 
 async def test_every_key_stays_available_without_a_host_and_doctor_names_what_is_missing(hosts):
+    def names_what_is_missing(problems):
+        nodes, servers = problems.get("all nodes answer", ()), problems.get("NATS is configured correctly", ())
+        return (
+            "NATS carries the writes" not in problems
+            and [text.split()[0] for text in nodes] == ["eu-3a", "eu-3b"]
+            and any(text.startswith("nats://kv3.example.com:4222: ") for text in servers)
+        )
+
     admin = hosts["admin"]
     assert await admin.run(f"{sys.executable} - LOCAL_ALL", WRITER) == "{1}\n"
     await hosts["kv3"].power_off()
     await hosts["kv3"].run("ip link set eth0 down")
     assert await admin.run(f"{sys.executable} - LOCAL_QUORUM", WRITER) == "{2}\n"
-    problems = await diagnosis(hosts, lambda problems: "NATS carries the writes" not in problems)
-    assert [text.split()[0] for text in problems["all nodes answer"]] == ["eu-3a", "eu-3b"]
-    assert any(text.startswith("nats://kv3.example.com:4222: ") for text in problems["NATS is configured correctly"])
+    await diagnosis(hosts, names_what_is_missing)
