@@ -3,7 +3,8 @@
 A data center is filled, then restarted with small caches and a library that delays every read of a file. Cold gets ask
 for random keys: first one at a time, then from many workers as fast as possible, then at `--times` the serial rate.
 Meanwhile another process gets a few cached keys, one at a time. Its latency beside the same rate of cached gets shows
-how much of the increase is due to sharing the CPU. Needs Linux and a C compiler.
+how much of the increase is due to sharing the CPU. Last, it runs while anti-entropy repairs a node that has missed some
+writes. Needs Linux and a C compiler.
 
 Run: python benchmarks cold_reads [--keys 40000] [--value-bytes 900] [--pread-us 1000] [--level ONE] [--seconds 4]
 """
@@ -22,11 +23,13 @@ from pathlib import Path
 import crdtkv
 from cluster.one_datacenter import config_of
 from crdtkv.client.for_each import for_each
-from crdtkv.config.model import ClusterConfig, StorageConfig
+from crdtkv.config.model import ClusterConfig, HandoffConfig, StorageConfig
 from crdtkv.local.cluster import LocalCluster
 
 HOT = 20
 WORKERS = 64
+#: The share of keys that a node misses before it is repaired.
+MISSED = 0.05
 #: A paced load starts its gets in ticks of this length.
 TICK_S = 0.002
 
@@ -91,10 +94,27 @@ async def report(config: ClusterConfig, arguments: argparse.Namespace) -> None:
                 print(f"  {p99:.2f} ms ({p99 / alone:.1f} x) beside {rate:,.0f} {name} gets/s", flush=True)
 
 
+async def report_repair(cluster: LocalCluster, arguments: argparse.Namespace) -> None:
+    """Print the latencies of cached gets while anti-entropy brings a node up to date."""
+    name = max(cluster.nodes)
+    await cluster.nodes[name].kill()
+    async with crdtkv.connect(cluster.config, timeout=60, consistency=arguments.level) as kv:
+        missed = random.sample(range(HOT, arguments.keys), int(MISSED * (arguments.keys - HOT)))
+        await for_each(missed, lambda key: kv.put(f"key:{key}", random.randbytes(arguments.value_bytes)), WORKERS)
+        await cluster.start_node(name)
+        await closed_loop(kv, range(HOT), 1, 1.0)
+        durations = await closed_loop(kv, range(HOT), 1, 3 * arguments.seconds)
+        nodes = [node for node in (await kv.status()).values() if node]
+    repaired = sum(node["counters"].get("merkle_repaired", 0) for node in nodes)
+    p99, slowest = 1000 * durations[int(0.99 * len(durations))], 1000 * durations[-1]
+    print(f"  {p99:.2f} ms, at most {slowest:,.0f} ms, beside the repair of {repaired:,} of {len(missed):,} keys")
+
+
 async def main(arguments: argparse.Namespace, directory: Path, library: Path) -> None:
     """Fill a cluster, restart it on the slow disk, and measure."""
     storage = StorageConfig(entry_cache_mib=2, block_cache_mib=16, write_buffer_mib=8)
-    config = config_of(1, arguments.nodes).model_copy(update={"storage": storage})
+    settings = {"storage": storage, "handoff": HandoffConfig(hints_max=1), "partitions": arguments.partitions}
+    config = config_of(1, arguments.nodes).model_copy(update=settings)
     async with LocalCluster(config, directory) as cluster:
         async with crdtkv.connect(config, timeout=60, consistency="LOCAL_ALL") as kv:
 
@@ -105,8 +125,9 @@ async def main(arguments: argparse.Namespace, directory: Path, library: Path) ->
         await asyncio.gather(*(node.kill() for node in cluster.nodes.values()))
         os.environ.update(LD_PRELOAD=str(library), PREAD_US=str(arguments.pread_us))
         await asyncio.gather(*map(cluster.start_node, cluster.nodes))
-        del os.environ["LD_PRELOAD"]
         await report(config, arguments)
+        if arguments.nodes >= 3:
+            await report_repair(cluster, arguments)
 
 
 if __name__ == "__main__":
@@ -116,6 +137,7 @@ if __name__ == "__main__":
     parser.add_argument("--pread-us", type=int, default=1000)
     parser.add_argument("--level", default="ONE")
     parser.add_argument("--nodes", type=int, default=3)
+    parser.add_argument("--partitions", type=int, default=16, help="few, for Merkle leaves as full as a large store's")
     parser.add_argument("--seconds", type=float, default=4.0)
     parser.add_argument("--times", type=float, default=8.0, help="the paced load, as a multiple of the serial rate")
     options = parser.parse_args()

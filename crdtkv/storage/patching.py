@@ -33,6 +33,8 @@ _HEAD_BYTES = len(MARK) + TAG_BYTES
 PATCHES_MAX = 256
 #: The most bytes of entries on disk that are kept in memory in pieces.
 KNOWN_BYTES = 64 * 1024 * 1024
+#: How much longer than a page of background work one may be that a client or a peer waits for.
+WAITED_FOR = 8
 _UNLIMITED = 1 << 62
 
 
@@ -252,4 +254,4 @@ def page_rows(store: Store, limit: int) -> int:
 
 def waited_for_rows(store: Store, limit: int) -> int:
     """As `page_rows`, for longer pages: a client or a peer waits for them, and each costs a round trip."""
-    return min(limit, 8 * page_rows(store, limit))
+    return min(limit, WAITED_FOR * page_rows(store, limit))

@@ -11,7 +11,7 @@ from typing import Any
 from crdtkv.errors import ProtocolError
 from crdtkv.merkle.forest import LEAVES
 from crdtkv.node.kernel.kernel import Kernel
-from crdtkv.node.repair.exchange import ListeningCall
+from crdtkv.node.repair.listening import ListeningCall
 from crdtkv.node.repair.tree_comparison import Digests, TreeComparison, in_messages
 from crdtkv.wire.bulk_messages import BULK_FROM, CheckHeld
 from crdtkv.wire.messages import Message

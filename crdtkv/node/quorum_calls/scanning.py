@@ -18,8 +18,9 @@ from crdtkv.quorum.read_call import join
 from crdtkv.quorum.tally import Outcome, tally_of
 from crdtkv.ring.token import TOKEN_BYTES, identity_in, storage_key_of, token_in
 from crdtkv.storage import rows
-from crdtkv.storage.patching import waited_for_rows
-from crdtkv.storage.store import SCAN_BYTES, Store, is_whole
+from crdtkv.storage.patching import WAITED_FOR, waited_for_rows
+from crdtkv.storage.short_pages import scan_page
+from crdtkv.storage.store import SCAN_BYTES, Store
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import PartitionRows, ReadPartition
 
@@ -79,8 +80,7 @@ def _filtered_page(
     if after:
         start = max(start, rows.data_row(after) + b"\0")
     scanned_max = max(limit, 2)  # one of them may be scanned again
-    found = store.scan(start, stop, scanned_max)
-    is_end = is_whole(found, scanned_max)
+    found, is_end = scan_page(store, start, stop, scanned_max, WAITED_FOR)
     # A token is a usable position only if it is past the first row, and one large entry can fill a whole scan.
     while not is_end and _ends_at_first_token_with_other_key(found, prefixes):
         more = store.scan(found[-1][0] + b"\0", stop, 1)

@@ -11,18 +11,17 @@ A `Channel` carries the messages, and says how entries of the other node are sto
 here (`anti_entropy`), between data centers at a majority of the home replicas (`geo_replication.anti_entropy`).
 """
 
-from abc import abstractmethod
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from heapq import heappop, heappush
-from typing import ClassVar, NamedTuple, Protocol
+from typing import NamedTuple, Protocol
 
 from crdtkv.errors import ProtocolError
 from crdtkv.hashing import DIGEST_BYTES
 from crdtkv.merkle.forest import LEAVES
 from crdtkv.merkle.segments import LEAF_WIDTH
-from crdtkv.node.kernel.calls import Call
 from crdtkv.node.kernel.kernel import Kernel
+from crdtkv.node.repair.listening import ListeningCall
 from crdtkv.node.repair.spans import FEW_LEAVES, Bookmark, Span, leaf_spans, span_in
 from crdtkv.node.repair.tree_comparison import Item, TreeComparison, in_messages
 from crdtkv.wire.messages import Message
@@ -43,8 +42,8 @@ LEAF_COST = 2
 PAGE_COST = 250
 #: One request for segments may be in flight for this many entries of the bounds. More would find spans in vain.
 ENTRIES_PER_DESCENT = 128
-#: An exchange, or a handover, fails when all other nodes have been silent for so long.
-SILENCE_S = 5.0
+#: On a slow disk, an exchange leaves the event loop to other work for this long after each page.
+PAGE_PAUSE_S = 0.02
 
 
 class Bounds(NamedTuple):
@@ -146,37 +145,6 @@ class Findings:
         return (self.differences > 0 or self.has_advanced) and len(self.compared) + len(self.unheld) < len(self.asked)
 
 
-class ListeningCall(Call):
-    """A call of many messages, whose end is not known; it fails when all other nodes have been silent for a while."""
-
-    is_background: ClassVar[bool] = True
-
-    def __init__(self, kernel: Kernel) -> None:
-        self._step = kernel.step
-        self._calls = kernel.calls
-        self._heard_at = kernel.step.now.monotonic_s
-        self.number = 0
-
-    def listen(self) -> None:
-        """Begin the call."""
-        self.number = self._calls.add(self)
-        self._set_timer()
-
-    def timer(self, purpose: str) -> None:
-        """Fail if no other node was heard for `SILENCE_S`."""
-        if self._step.now.monotonic_s - self._heard_at >= SILENCE_S:
-            self.fail()
-        else:
-            self._set_timer()
-
-    @abstractmethod
-    def fail(self) -> None:
-        """End the call without a result."""
-
-    def _set_timer(self) -> None:
-        self._calls.set_timer(self.number, self._heard_at + SILENCE_S, "silence")
-
-
 class ExchangeCall(ListeningCall):
     """One exchange in flight. `ended` is called once, with the result."""
 
@@ -211,6 +179,9 @@ class ExchangeCall(ListeningCall):
         self._stopped_at: dict[int, bytes] = {}
         self._uses_spans = False
         self._waiting = 0
+        #: `_entries_left` at the last pause for the disk, and whether that pause lasts.
+        self._entries_at_pause = self._entries_left
+        self._is_pausing = False
         self._has_ended = False
 
     def start(self, shards: list[int]) -> None:
@@ -239,6 +210,14 @@ class ExchangeCall(ListeningCall):
             case _:
                 return
         self._done()
+
+    def timer(self, purpose: str) -> None:
+        """Continue after a pause, or fail if the other node is silent."""
+        if purpose == "page":
+            self._is_pausing = False
+            self._done()
+        else:
+            super().timer(purpose)
 
     def lost(self, replica: str) -> None:
         """End the exchange if the other node is lost; no shard counts as compared then."""
@@ -295,7 +274,7 @@ class ExchangeCall(ListeningCall):
 
     def _ask(self) -> None:
         """Send requests for the first spans, within the bounds of the exchange."""
-        while self._spans and self._entries_left > 0 and self._bytes_left > 0:
+        while self._spans and self._entries_left > 0 and self._bytes_left > 0 and not self._is_pausing:
             if self._spans[0][3] and self._waiting > self._bounds.entries // ENTRIES_PER_DESCENT:
                 return
             _, after, end, width, shard = heappop(self._spans)
@@ -312,6 +291,13 @@ class ExchangeCall(ListeningCall):
             self._send(LeafRequest(self.number, shard, first, last, after, until or end, list(digests)))
             if until is not None:
                 self._queue(shard, Span(until, end))
+            if self._comparison.takes_long(self._entries_at_pause - self._entries_left):
+                self._pause()
+
+    def _pause(self) -> None:
+        self._is_pausing, self._entries_at_pause = True, self._entries_left
+        self._waiting += 1
+        self._calls.set_timer(self.number, self._step.now.monotonic_s + PAGE_PAUSE_S, "page")
 
     def _mend(self, reply: LeafReply) -> None:
         shard, items = reply.shard, [Item.from_wire(item) for item in reply.entries]
@@ -372,7 +358,7 @@ class ExchangeCall(ListeningCall):
         self._channel.send(self._findings.peer, message, is_durable)
 
     def _done(self) -> None:
-        """Note that one answer, or one commit, has come; continue, or end after the last."""
+        """Note that an answer, a commit or the end of a pause has come; continue, or end after the last."""
         self._waiting -= 1
         self._ask()
         if self._waiting <= 0:

@@ -15,8 +15,9 @@ from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.replica.stored_entries import StoredEntries
 from crdtkv.ring.shards import is_undeclared
 from crdtkv.storage import rows
-from crdtkv.storage.patching import page_rows, waited_for_rows
-from crdtkv.storage.store import Store, is_whole
+from crdtkv.storage.patching import WAITED_FOR, waited_for_rows
+from crdtkv.storage.short_pages import scan_page
+from crdtkv.storage.store import Store
 
 #: One step scans at most this many rows, and this many partitions; then a pause follows.
 BUILD_ROWS = 500
@@ -97,14 +98,14 @@ class TreeBuilder:
         for _ in range(BUILD_PARTITIONS):
             if not self._to_build or left < step_rows // 2:  # a short page would give a poor estimate
                 break
-            left -= len(self._build_some(self._to_build[0], left))
+            left -= len(self._build_some(self._to_build[0], left, WAITED_FOR))
             if self._to_build[0] not in self._cursors:
                 self._to_build.pop(0)
         return BUILD_PAUSE_S if self._to_build else self._config.rebuild_s
 
     def _scrub(self) -> float:
         partition = min([at for at in self._own if at > self._scrubbed] or self._own)
-        page = self._build_some(partition, page_rows(self._store, BUILD_ROWS))
+        page = self._build_some(partition, BUILD_ROWS, 1)
         if missing := self._entries.index.restore_missing([storage_key for storage_key, _ in page]):
             self._step.effects.notes.append(f"the key index lacked {missing} rows of partition {partition}: corrected")
         size = sum([max(len(entry), ROW_BYTES_MIN) for _, entry in page])
@@ -119,13 +120,14 @@ class TreeBuilder:
             self._store.put(rows.SCRUBBED, partition.to_bytes(8, "big"))
         return max(pause_s, BUILD_PAUSE_S if self._is_growing else self._config.rebuild_s)
 
-    def _build_some(self, partition: int, limit: int) -> list[tuple[bytes, bytes]]:
+    def _build_some(self, partition: int, limit: int, patience: int) -> list[tuple[bytes, bytes]]:
         """Scan the next piece of a partition; return the rows that were read."""
         start, stop = rows.partition_range(partition, self._shards.partitions)
         cursor = self._cursors.pop(partition, None)
-        found = self._store.scan(start if cursor is None else rows.data_row(cursor) + b"\0", stop, limit)
+        start = start if cursor is None else rows.data_row(cursor) + b"\0"
+        found, is_end = scan_page(self._store, start, stop, limit, patience)
         page = [(rows.storage_key_in(row), entry) for row, entry in found]
-        end = None if is_whole(found, limit) else page[-1][0]
+        end = None if is_end else page[-1][0]
         if cursor is None:
             self._read[partition] = 0.0
             self._begin(partition, self._depth_for(page, end))

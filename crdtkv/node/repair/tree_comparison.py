@@ -24,7 +24,8 @@ from crdtkv.node.replica.held_shards import HeldShards
 from crdtkv.node.replica.replica import Replica
 from crdtkv.ring.token import TOKEN_BYTES
 from crdtkv.storage import rows
-from crdtkv.storage.patching import PatchingStore, waited_for_rows
+from crdtkv.storage.patching import WAITED_FOR, PatchingStore, waited_for_rows
+from crdtkv.storage.short_pages import scan_page
 from crdtkv.storage.store import SCAN_BYTES, is_whole, scan_all
 from crdtkv.wire.key_range import INDEXED_FROM
 from crdtkv.wire.node_messages import ANY_LEAF, READS_SPANS, LeafReply, LeafRequest, RootsReply, RootsRequest
@@ -182,12 +183,13 @@ class TreeComparison:
         """
         theirs = _parsed_digests(request.digests)
         # Up to `end` this node may hold a few rows or bytes more than the other one, which has chosen it.
-        pages = 1 if request.end is None else 2
-        mine, until, _ = self._rows(request.shard, self._leaves_in(request), request.after, request.end, pages)
+        pages, can_continue = 1 if request.end is None else 2, request.first == ANY_LEAF
+        leaves, may_stop = self._leaves_in(request), can_continue or request.end is None
+        mine, until, _ = self._rows(request.shard, leaves, request.after, request.end, pages, may_stop)
         held: dict[bytes, bytes] = {}
         entries: list[object] = []
         size = 0
-        is_whole_reply, can_continue = True, request.first == ANY_LEAF
+        is_whole_reply = True
         for number, (storage_key, entry) in enumerate(mine):
             digest = held[storage_key] = digest_of(storage_key, entry)
             known = theirs.get(storage_key)
@@ -224,12 +226,16 @@ class TreeComparison:
 
         The second item is where the page ends (None: it is the last one), the third the number of bytes read.
         """
-        found, until, size = self._rows(shard, leaves, after, end, 1)
+        found, until, size = self._rows(shard, leaves, after, end, 1, may_stop=True)
         digests: Digests = [
             [storage_key, digest_of(storage_key, entry), *self._seen(storage_key, entry)]
             for storage_key, entry in found
         ]
         return digests, until, size
+
+    def takes_long(self, entries: int) -> bool:
+        """Return whether the disk is so slow that one step should scan no more than these."""
+        return waited_for_rows(self._store, entries + 1) <= entries
 
     def wished(self, wish: object) -> Item | None:
         """Return this node's entry of a wanted key, or the part that the other node lacks; None for no entry.
@@ -299,9 +305,12 @@ class TreeComparison:
         return [storage_key, entry.context.to_wire()]
 
     def _rows(
-        self, shard: int, leaves: range, after: bytes, end: bytes | None, pages: int
+        self, shard: int, leaves: range, after: bytes, end: bytes | None, pages: int, may_stop: bool
     ) -> tuple[list[tuple[bytes, bytes]], bytes | None, int]:
-        """Return the rows of a shard, where the scan stopped (None: at the end), and the number of bytes read."""
+        """Return the rows of a shard, where the scan stopped (None: at the end), and the number of bytes read.
+
+        If it `may_stop`, a slow disk shortens the page.
+        """
         shards = self._cluster.shards
         partition = shards.partition_of(shard)
         first, _ = leaf_range(partition, leaves[0], shards.partitions)
@@ -312,10 +321,12 @@ class TreeComparison:
         if end is not None:
             stop = min(stop, rows.data_row(end) + b"\0")
         limit, limit_bytes = pages * ROWS_A_REQUEST, pages * SCAN_BYTES
-        if pages == 1:  # this node chooses where the page ends
-            limit = waited_for_rows(self._store, limit)
-        found = self._store.scan(start, stop, limit, limit_bytes) if start < stop else []
-        until = None if is_whole(found, limit, limit_bytes) else rows.storage_key_in(found[-1][0])
+        if may_stop:
+            found, is_all = scan_page(self._store, start, stop, limit, pages * WAITED_FOR, limit_bytes)
+        else:
+            found = self._store.scan(start, stop, limit, limit_bytes) if start < stop else []
+            is_all = is_whole(found, limit, limit_bytes)
+        until = None if is_all else rows.storage_key_in(found[-1][0])
         if until is not None and not self.trees.covers(shard, until):
             # The other node may not be allowed to see this key: stop after its token instead.
             until = until[:TOKEN_BYTES] + b"\xff"

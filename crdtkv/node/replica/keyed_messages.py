@@ -29,6 +29,7 @@ from crdtkv.wire.node_messages import (
     HandOff,
     KeepHint,
     LeafReply,
+    LeafRequest,
     ReadPartition,
     ReadRange,
     ReadReplica,
@@ -85,6 +86,8 @@ KEYED: Final[dict[type, Keyed]] = {
     RightsRequest: Keyed(_one, writes=True),
     GiveEntries: Keyed(lambda message: _by_storage_key(message.entries), writes=True),
     FillPage: Keyed(lambda message: _by_storage_key(message.entries), writes=True),
+    # Its handler scans these entries, which is fast once the page cache has them.
+    LeafRequest: Keyed(lambda message: _by_storage_key(message.digests)),
     LeafReply: Keyed(lambda message: _by_storage_key(message.entries), writes=True),
     TombstonesRequest: Keyed(lambda message: _by_storage_key(message.tombstones)),
     DropTombstones: Keyed(lambda message: _by_storage_key(message.tombstones), writes=True),
