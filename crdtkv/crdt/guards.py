@@ -7,6 +7,9 @@ A guard takes the place of the context of a request: `[probe, query, digest]`. T
 | exists   | whether the key has a value                                 |
 | state    | the whole value                                             |
 | expiry   | whether the key has a value, its end and its deadline       |
+| history  | whether the key has a value, and its causal context         |
+| run      | where a counter's slots begin, which increments keep        |
+| raises   | whether a sketch, in place of the query, changes an `hll`   |
 | answer   | the result of the query (`queries`)                         |
 | presence | which items of the query's result are not None              |
 
@@ -19,7 +22,9 @@ from typing import Any, Final
 
 from crdtkv.causality.hybrid_clock import HybridTimestamp
 from crdtkv.crdt.causal import CausalState
+from crdtkv.crdt.counter import Counter
 from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.hll import HyperLogLog, checked_sketch
 from crdtkv.crdt.queries import Query, answer, query_from_wire
 from crdtkv.encoding import cbor
 from crdtkv.errors import GuardFailed, InvalidRequest
@@ -30,6 +35,9 @@ GUARDED_FROM: Final = 3
 EXISTS: Final = "exists"
 STATE: Final = "state"
 EXPIRY: Final = "expiry"
+HISTORY: Final = "history"
+RUN: Final = "run"
+RAISES: Final = "raises"
 ANSWER: Final = "answer"
 PRESENCE: Final = "presence"
 
@@ -40,15 +48,33 @@ def is_guard(context: list[Any] | None) -> bool:
 
 
 def guard_of(probe: str, query: Query | None, found: Any) -> list[Any]:
-    """Return the guard of a read: `found` is a boolean, a state or None, `[end, deadline]`, or a query's result."""
+    """Return the guard of a read.
+
+    `found` is a boolean, a state or None, `[end, deadline]`, a context, a counter, or a query's result.
+    """
     if probe == STATE:
         found = None if found is None or found.is_empty else found.to_wire()
+    elif probe == HISTORY:
+        found = None if found is None else found.to_wire()
+    elif probe == RUN:
+        found = [[actor, counter] for actor, counter in run_of(found)]
     elif probe == PRESENCE:
         found = [item is not None for item in found]
     elif query is not None and query.kind == "fields":
         # Without the context of the key, which a write of any other field changes.
         found = Entry.from_bytes(found).state.to_wire()
     return [probe, None if query is None else query.to_wire(), digest_of(b"", cbor.encode(found))]
+
+
+def sketch_guard(sketch: bytes, raises: bool) -> list[Any]:
+    """Return the guard that a sketch raises a register of a HyperLogLog, or that it does not."""
+    return [RAISES, sketch, digest_of(b"", cbor.encode(raises))]
+
+
+def run_of(counter: Counter) -> list[tuple[str, int]]:
+    """Return the actors whose increments count, each with the dot after which they do."""
+    slots = sorted(counter.slots.items())
+    return [(actor, slot.reset_counter) for actor, slot in slots if slot.counter != slot.reset_counter]
 
 
 def check_guard(guard: list[Any], entry: Entry, now: HybridTimestamp) -> None:
@@ -65,6 +91,14 @@ def check_guard(guard: list[Any], entry: Entry, now: HybridTimestamp) -> None:
     elif probe == EXPIRY and wire is None:
         times: Any = answer(entry, Query((), "expiry", ()), now)
         actual = guard_of(probe, None, None if entry.state_at(now).is_empty else times[1:])
+    elif probe == HISTORY and wire is None:
+        actual = guard_of(probe, None, None if entry.state_at(now).is_empty else entry.context)
+    elif probe == RUN and wire is None and entry.type_tag == Counter.type_tag:
+        actual = guard_of(probe, None, entry.state_at(now))
+    elif probe == RAISES and entry.type_tag == HyperLogLog.type_tag:
+        sketch, held = checked_sketch(wire), entry.state_at(now)
+        assert isinstance(held, HyperLogLog)
+        actual = sketch_guard(sketch, held.is_raised_by(sketch))
     elif type(wire) is list and (probe == ANSWER or (probe == PRESENCE and wire[1:2] == ["scores"])):
         query = query_from_wire(entry.type_tag, wire)
         actual = guard_of(probe, query, answer(entry, query, now))

@@ -61,6 +61,11 @@ class HyperLogLog(JoinedState[bytes]):
         """The estimated number of distinct elements."""
         return round(estimate(registers_of(self.joined))) if self.joined is not None else 0
 
+    def is_raised_by(self, sketch: bytes) -> bool:
+        """Return whether adding a sketch would raise a register."""
+        joined = self.joined
+        return joined is None or self._join(joined, sketch) != joined
+
     @classmethod
     def _value_of(cls, arguments: list[object]) -> bytes:
         """Return the sketch of `add element…`, or of `add [sketch]`, which an import sends."""

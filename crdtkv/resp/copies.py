@@ -13,6 +13,7 @@ from crdtkv.crdt.register import Register
 from crdtkv.errors import GuardFailed, InvalidRequest
 from crdtkv.resp.arguments import syntax_error
 from crdtkv.resp.expiry import expire, ttl_s_of
+from crdtkv.resp.handover import drop_hidden
 from crdtkv.resp.hashes import Step, change_fields
 from crdtkv.resp.keyspace import IS_ABSENT, TYPES, Guard, Keyspace, attempts
 from crdtkv.resp.replies import OK, Reply
@@ -41,7 +42,7 @@ class Copies:
             await self._write(source, destination, type_tag, state, guard)
             guard = None
             if type_tag == "register":
-                await keyspace.clear(source, ["counter"])
+                await drop_hidden(keyspace, source)
             try:
                 await keyspace.write(keyspace.ref(type_tag, source), "delete", [], guard_of(STATE, None, state))
             except GuardFailed:
@@ -67,7 +68,7 @@ class Copies:
         return 1
 
     async def _read(self, key: bytes) -> tuple[str, Any]:
-        for found in (await self._keyspace.states(key, [*TYPES])).items():
+        for found in (await self._keyspace.values(key, [*TYPES])).items():
             return found
         raise InvalidRequest("no such key")
 

@@ -6,7 +6,8 @@ from functools import partial
 from crdtkv.client.arguments import MAX_TTL_S
 from crdtkv.crdt.deadlines import SET_EXPIRY
 from crdtkv.crdt.guards import EXPIRY, guard_of
-from crdtkv.errors import InvalidRequest
+from crdtkv.errors import GuardFailed, InvalidRequest
+from crdtkv.resp.handover import drop_hidden, is_conditional
 from crdtkv.resp.keyspace import COLLECTIONS, IS_THERE, Guard, Keyspace, Seen
 from crdtkv.resp.numbers import integer
 from crdtkv.resp.replies import Reply
@@ -60,8 +61,10 @@ class Expiry:
         left_s = None if type_tag is None else await ttl_s_of(keyspace, key, type_tag)
         if left_s is not None:
             return round(_in_units(unit, left_s))
-        # A key that has just expired has no time to live either.
-        return -2 if type_tag is None or await keyspace.type_of(key) is None else -1
+        # A value that has just expired, or has been replaced by one of another type, has no time to live either.
+        if type_tag is not None and await keyspace.type_of(key) != type_tag:
+            raise GuardFailed("the value has ended since it was read")
+        return -2 if type_tag is None else -1
 
 
 async def expire(keyspace: Keyspace, key: bytes, types: list[str], ttl_s: float, guard: Guard = None) -> bool:
@@ -70,7 +73,11 @@ async def expire(keyspace: Keyspace, key: bytes, types: list[str], ttl_s: float,
     The guard is about the first type.
     """
     if types[:2] == ["register", "counter"]:
-        await keyspace.delete(key, ["counter"])
+        if ttl_s > 0 and is_conditional((await keyspace.states(key, ["register"])).get("register")):
+            # The writer of the string may have yet to take the counter. That expires first, so it never shows.
+            await keyspace.write(keyspace.ref("counter", key), SET_EXPIRY, [], None, ttl_s)
+        else:
+            await drop_hidden(keyspace, key)
         types = [types[0], *types[2:]]
     exists = ttl_s <= 0
     for type_tag in types:
@@ -89,8 +96,10 @@ async def persist(keyspace: Keyspace, key: bytes, types: list[str], guard: Guard
         (_, end_ms, deadline_ms), unchanged = await _expiry_of(keyspace, key, type_tag)
         # Members and fields keep their own times to live.
         if (deadline_ms if type_tag in COLLECTIONS else end_ms) is not None:
-            had_one |= bool(await keyspace.write(keyspace.ref(type_tag, key), SET_EXPIRY, [], guard or unchanged, 0))
-        guard = None
+            first_guard = guard or unchanged if type_tag == types[0] else None
+            had_one |= bool(await keyspace.write(keyspace.ref(type_tag, key), SET_EXPIRY, [], first_guard, 0))
+    if not had_one and types == ["counter"] and await keyspace.type_of(key) == "register":
+        raise GuardFailed("the key has become a string")
     return had_one
 
 

@@ -11,6 +11,7 @@ from crdtkv.crdt.entry import Entry
 from crdtkv.errors import GuardFailed, InvalidRequest, without_errors
 from crdtkv.ids import MAX_KEY_BYTES, key_bytes, parse_identity
 from crdtkv.resp.arguments import ScanOptions, scan_options, syntax_error
+from crdtkv.resp.handover import drop_hidden
 from crdtkv.resp.keyspace import IS_THERE, TYPES, Keyspace, attempts
 from crdtkv.resp.replies import OK, Reply, Status
 from crdtkv.resp.table import ALL_KEYS, NO_KEYS, Arguments, Table, reads, writes
@@ -107,7 +108,9 @@ async def _delete(keyspace: Keyspace, key: bytes, types: list[str]) -> bool:
     async for _ in attempts():
         if not types:
             break
-        await keyspace.delete(key, types[1:])
+        if types[:2] == ["register", "counter"]:
+            await drop_hidden(keyspace, key)
+        await keyspace.delete(key, [tag for tag in types[1:] if tag != "counter"])
         try:
             await keyspace.write(keyspace.ref(types[0], key), "delete", [], IS_THERE)
         except GuardFailed:

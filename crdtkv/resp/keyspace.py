@@ -30,6 +30,7 @@ from crdtkv.encoding import cbor
 from crdtkv.errors import CrdtkvError
 from crdtkv.quorum.level import LOCAL_QUORUM, ConsistencyLevel
 from crdtkv.resp.values import chunks
+from crdtkv.wire.client_messages import MutateReply
 
 #: The types of Redis by type here. Of a key with several, `TYPE` names the first.
 TYPES: Final = {
@@ -105,16 +106,25 @@ class Keyspace:
         found = await asyncio.gather(*[self.reading(type_tag, key) for type_tag in types])
         return {tag: state for tag, one in zip(types, found, strict=True) if (state := self.shown(one)) is not None}
 
+    async def values(self, key: bytes, types: Sequence[str]) -> dict[str, CausalState]:
+        """Like `states`, for types that include counters, but do not miss a key whose counter becomes a string.
+
+        Its string can be read before it is written, and its counter after it is deleted.
+        """
+        read = dict(zip(types, await asyncio.gather(*[self.reading(tag, key) for tag in types]), strict=True))
+        found = {tag: state for tag, one in read.items() if (state := self.shown(one)) is not None}
+        return found if found or read.get("counter") is None else await self.states(key, ["register"])
+
     async def check_absent(self, key: bytes, *known: str) -> None:
         """Raise `WrongType` if a key has a value of a type other than those `known` to have none."""
-        if await self.states(key, others(*known)):
+        if await self.values(key, others(*known)):
             raise WrongType
 
     async def types_of(self, key: bytes) -> list[str]:
         """Return the types of a key in the order of `TYPES`, without transferring a collection."""
         refs = [self.ref(tag, key) for tag in COLLECTIONS]
         found, *sizes = await asyncio.gather(
-            self.states(key, others(*COLLECTIONS)),
+            self.values(key, others(*COLLECTIONS)),
             *[ref.query("size", (), self.level(ref.type_tag), None) for ref in refs],
         )
         present = {*found, *(tag for tag, size in zip(COLLECTIONS, sizes, strict=True) if size)}
@@ -164,7 +174,14 @@ class Keyspace:
         guard: Guard = None,
         ttl_s: float | None = None,
     ) -> Any:
-        """Carry out an operation on a key, and return its number, if it has one.
+        """Carry out an operation as `change` does, and return its number, if it has one."""
+        reply = await self.change(ref, operation, arguments, guard, ttl_s)
+        return cbor.decode_value(reply.value) if reply.value is not None else None
+
+    async def change(
+        self, ref: ValueRef, operation: str, arguments: Sequence[object], guard: Guard, ttl_s: float | None = None
+    ) -> MutateReply:
+        """Carry out an operation on a key.
 
         Raises:
             GuardFailed: nothing was written. Below the cluster version that has guards, they are left out.
@@ -172,12 +189,11 @@ class Keyspace:
         executor = self._executor
         level = self.level(ref.type_tag) if operation in ("delete", SET_EXPIRY) else self._scope.level(None)
         if guard is None or not self.has_guards:
-            reply = await executor.mutate(ref.identity, operation, [*arguments], None, level, None, ttl_ms(ttl_s))
-        else:
-            mutation = Mutation(operation, [*arguments], guard, ttl_ms(ttl_s))
-            write = GuardedWrite(ref.identity, mutation, level, executor.timeout_s, executor.observations)
-            reply = await executor.host.run(write)
-        return cbor.decode_value(reply.value) if reply.value is not None else None
+            return await executor.mutate(ref.identity, operation, [*arguments], None, level, None, ttl_ms(ttl_s))
+        mutation = Mutation(operation, [*arguments], guard, ttl_ms(ttl_s))
+        write = GuardedWrite(ref.identity, mutation, level, executor.timeout_s, executor.observations)
+        reply: MutateReply = await executor.host.run(write)
+        return reply
 
     async def write_each(self, ref: ValueRef, operation: str, parts: Iterable[Sequence[object]], guard: Guard) -> None:
         """Carry out one operation for each list of arguments, in order; the guard applies to the first."""

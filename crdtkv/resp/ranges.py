@@ -3,7 +3,6 @@
 Nodes answer ranges of ranks and scores. For a range of names the gateway reads the whole set.
 """
 
-import contextlib
 import math
 from collections.abc import Callable
 from functools import partial
@@ -12,9 +11,9 @@ from typing import NamedTuple
 from crdtkv.client.board_queries import Section
 from crdtkv.crdt.number import MAX_WHOLE, Number
 from crdtkv.crdt.queries import BY_TEXT, BY_TEXT_REVERSED
-from crdtkv.errors import GuardFailed, InvalidRequest
+from crdtkv.errors import InvalidRequest
 from crdtkv.resp.arguments import count_of, drawn, random_options, scan_options, syntax_error
-from crdtkv.resp.keyspace import Guard, Keyspace
+from crdtkv.resp.keyspace import IS_THERE, Guard, Keyspace
 from crdtkv.resp.numbers import bound, integer
 from crdtkv.resp.replies import Pairs, Reply, Score, digits
 from crdtkv.resp.sorted_sets import remove_members
@@ -67,26 +66,19 @@ class Ranges:
         return listed(rows, WITHSCORES in flags)
 
     async def _zcount(self, arguments: Arguments) -> Reply:
-        return (await self._count(arguments[0], _selection(BYSCORE, BY_TEXT, *arguments[1:]).section))[0]
+        return await self._count(arguments[0], _selection(BYSCORE, BY_TEXT, *arguments[1:]).section)
 
     async def _zlexcount(self, arguments: Arguments) -> Reply:
         return len((await select(self._keyspace, arguments[0], _selection(BYLEX, BY_TEXT, *arguments[1:])))[0])
 
     async def _zremrange(self, by: bytes, arguments: Arguments) -> Reply:
-        """Let the coordinator choose the members, so that one whose score has just changed is judged by the new one.
-
-        Only the reply relies on the guard. Trimming a busy set matters more, so the last attempt has none.
-        """
-        key, section = arguments[0], _selection(by, BY_TEXT, *arguments[1:]).section
-        board = self._keyspace.ref("board", key)
-        for is_last in (False, False, True):
-            total, guard = await self._count(key, section)
-            count = len(range(total)[section.start : section.stop])
-            with contextlib.suppress(GuardFailed):
-                if count:
-                    await self._keyspace.write(board, "remove", [[*section[:4]]], None if is_last else guard)
-                break
-        return count
+        """Let the coordinator choose and count the members. The guard sends all such writes to the same one."""
+        keyspace, key, section = self._keyspace, arguments[0], _selection(by, BY_TEXT, *arguments[1:]).section
+        expected = len(range(await self._count(key, section))[section.start : section.stop])
+        if not expected:
+            return 0
+        count: int | None = await keyspace.write(keyspace.ref("board", key), "remove", [[*section[:4]]], IS_THERE)
+        return expected if count is None else count  # a retry that finds its first try does not know
 
     async def _zremrangebylex(self, arguments: Arguments) -> Reply:
         return len(await self._take(arguments[0], _selection(BYLEX, BY_TEXT, *arguments[1:])))
@@ -112,11 +104,11 @@ class Ranges:
         found = [(shown_member(member), digits(number)) for member, number in rows]
         return [b"0", [part for pair in found if matches(pair[0]) for part in pair]]
 
-    async def _count(self, key: bytes, section: Section) -> tuple[int, Guard]:
-        count, guard = await self._keyspace.query("board", key, "count", BY_TEXT, section.low, section.high)
+    async def _count(self, key: bytes, section: Section) -> int:
+        count: int = (await self._keyspace.query("board", key, "count", BY_TEXT, section.low, section.high)).found
         if not count:
             await self._keyspace.size("board", key)
-        return count, guard
+        return count
 
     async def _take(self, key: bytes, selection: Selection) -> Rows:
         rows, guard = await select(self._keyspace, key, selection)

@@ -1,11 +1,8 @@
 """HyperLogLogs. Redis keeps them in strings; here they are a type of their own, whose bytes cannot be read."""
 
-import contextlib
-
-from crdtkv.crdt.guards import STATE, guard_of
+from crdtkv.crdt.guards import sketch_guard
 from crdtkv.crdt.hll import REGISTERS, HyperLogLog, count_of_all, registers_of, sketch_of
-from crdtkv.errors import GuardFailed
-from crdtkv.resp.keyspace import Guard, Keyspace, attempts
+from crdtkv.resp.keyspace import Guard, Keyspace
 from crdtkv.resp.replies import OK, Reply
 from crdtkv.resp.table import ALL_KEYS, Arguments, Table, reads, writes
 from crdtkv.resp.values import chunks, stored
@@ -23,17 +20,11 @@ class Sketches:
         }
 
     async def _pfadd(self, arguments: Arguments) -> Reply:
-        """Only the reply relies on the guard. A busy sketch would fail each one, so only its first state has one."""
-        key, first = arguments[0], None
-        added: list[bytes | None] = [HyperLogLog._value_of([*map(stored, some)]) for some in chunks(arguments[1:])]
-        async for _ in attempts():
-            state = await self._keyspace.whole("hll", key)
-            is_new = state is None or _union([state.joined, *added]) != state.joined
-            guard = guard_of(STATE, None, state)
-            first = first or guard
-            with contextlib.suppress(GuardFailed):
-                await self._add(key, added, guard if is_new and guard == first else None)
-                break
+        key = arguments[0]
+        sketch = _union([HyperLogLog._value_of([*map(stored, some)]) for some in chunks(arguments[1:])])
+        state = await self._keyspace.whole("hll", key)
+        is_new = state is None or state.is_raised_by(sketch)
+        await self._add(key, sketch, sketch_guard(sketch, is_new))
         return int(is_new)
 
     async def _pfcount(self, arguments: Arguments) -> Reply:
@@ -41,14 +32,14 @@ class Sketches:
 
     async def _pfmerge(self, arguments: Arguments) -> Reply:
         if sketches := await self._read(arguments):
-            await self._add(arguments[0], [sketch.joined for sketch in sketches])
+            await self._add(arguments[0], _union([sketch.joined for sketch in sketches]))
         return OK
 
     async def _read(self, keys: Arguments) -> list[HyperLogLog]:
         return [sketch for key in keys if (sketch := await self._keyspace.whole("hll", key)) is not None]
 
-    async def _add(self, key: bytes, sketches: list[bytes | None], guard: Guard = None) -> None:
-        await self._keyspace.write(self._keyspace.ref("hll", key), "add", [[_union(sketches)]], guard)
+    async def _add(self, key: bytes, sketch: bytes, guard: Guard = None) -> None:
+        await self._keyspace.write(self._keyspace.ref("hll", key), "add", [[sketch]], guard)
 
 
 def _union(sketches: list[bytes | None]) -> bytes:

@@ -1,10 +1,8 @@
 """Strings: registers. A key that only `INCR` and its kin have written is a counter (`counters`), and reads the same.
 
-A register hides a counter of the same name. So whatever ends a register, or gives it an expiry, deletes that counter.
-`SET` without conditions is a plain write. All that depends on the old value is a conditional write.
-
-A string replaces a counter in two steps, so increments that are on their way can still reach the counter. The command
-therefore deletes it under a guard, and accounts for exactly the increments that it has deleted.
+A register hides a counter of the same name. So whatever ends a register, or gives it an expiry, ends that counter too.
+`SET` without conditions is a plain write. All that depends on the old value is a conditional write, and takes the key
+over from a counter as `handover` describes.
 """
 
 import asyncio
@@ -16,12 +14,14 @@ from typing import Any, NamedTuple
 
 from crdtkv.client.entry import ValueEntry
 from crdtkv.client.keys import MANY_IN_FLIGHT, each_key
+from crdtkv.crdt.deadlines import SET_EXPIRY
 from crdtkv.crdt.guards import STATE, guard_of
-from crdtkv.errors import CrdtkvError, Forbidden, GuardFailed, InvalidRequest, ValueTooLarge, without_errors
+from crdtkv.errors import Forbidden, GuardFailed, InvalidRequest, ValueTooLarge, without_errors
 from crdtkv.ids import MAX_VALUE_BYTES
 from crdtkv.quorum.level import ONE
 from crdtkv.resp.arguments import count_of, pairs, syntax_error
-from crdtkv.resp.expiry import UNITS, expire, persist, positive_ttl_s
+from crdtkv.resp.expiry import UNITS, expire, persist, positive_ttl_s, ttl_s_of
+from crdtkv.resp.handover import Count, arrived, claim, drop_hidden, is_conditional, take
 from crdtkv.resp.keyspace import IS_THERE, TYPES, Keyspace, WrongType, attempts, others
 from crdtkv.resp.numbers import fractional_sum, integer
 from crdtkv.resp.replies import OK, Reply
@@ -29,6 +29,7 @@ from crdtkv.resp.table import ALL_KEYS, Arguments, Table, reads, rewrites, write
 from crdtkv.resp.values import chunks, shown_value, stored, value_of
 
 _NOT_REGISTERS = others("register")
+_Change = Callable[[bytes | None], bytes | None]
 _NO_BYTES = "the bytes of a HyperLogLog cannot be read or changed: use PFCOUNT"
 
 
@@ -68,78 +69,99 @@ class Strings:
 
     async def rewrite(self, key: bytes, change: Callable[[bytes | None], bytes]) -> bytes | None:
         """Atomically replace a string by the result of `change`; return the old string. Raises `WrongType`."""
-        old, count = await self._swap(key, change, KEPT)
-        if count is not None:
-            await self._add(key, count - int(old or 0))
-        return old
-
-    async def absorb(self, key: bytes) -> bytes | None:
-        """Move the count of a counter that was created beside a string into it; return the sum, if there is one."""
-        return await self._add(key, await self._take_counter(key) or 0)
-
-    async def _add(self, key: bytes, amount: int) -> bytes | None:
-        add = partial(fractional_sum, amount=Fraction(amount))
-        with contextlib.suppress(InvalidRequest):  # a string that is no number has overwritten the increments
-            return add(await self.rewrite(key, add)) if amount else None
-        return None
-
-    async def _take_counter(self, key: bytes) -> int | None:
-        """Delete the counter of a key; return its last value, None if there was none."""
-        keyspace = self._keyspace
-        async for _ in attempts():
-            state = keyspace.shown(await keyspace.reading("counter", key))
-            if state is None:
-                break
-            with contextlib.suppress(GuardFailed):
-                await keyspace.write(keyspace.ref("counter", key), "delete", [], guard_of(STATE, None, state))
-                return int(state.value)
-        return None
+        return await self._swap(key, change, KEPT, counts=True)
 
     async def _swap(
-        self, key: bytes, change: Callable[[bytes | None], bytes | None], life: Lifetime, replaces: bool = False
-    ) -> tuple[bytes | None, int | None]:
-        """Replace a string unless `change` returns None; return it, and the last value of a counter that has ended.
+        self, key: bytes, change: _Change, life: Lifetime, replaces: bool = False, counts: bool = False
+    ) -> bytes | None:
+        """Replace a string unless `change` returns None; return it.
 
-        With `replaces`, a value of another type counts as an empty string; otherwise it raises `WrongType`.
+        With `replaces`, a value of another type counts as an empty string; otherwise it raises `WrongType`. With
+        `counts`, the new string is computed from the old one, so it must include all increments.
         """
+        keyspace = self._keyspace
         entry = await self._kv.entry(key)
         async for _ in attempts():
             found: dict[str, Any] = {"register": entry.state}
             if not entry.exists:
-                found = await self._keyspace.states(key, _NOT_REGISTERS)
+                found = await keyspace.values(key, _NOT_REGISTERS)
+                if "register" in found:
+                    entry = await self._kv.entry(key)
+                    continue
+            claimed = await claim(keyspace, key) if "counter" in found else None
+            if claimed is not None:
+                found["counter"] = claimed.counter
             old = b"" if replaces and found else _string_in(found)
             new = change(old)
             if new is None:
                 break
             ttl_s, keeps = _written_ttl_s(life.ttl_s), life.keeps and entry.exists
             if life.keeps and found and not entry.exists:
-                first = next(iter(found))
-                ttl_s = await self._kv.of_type(first, key).ttl(consistency=self._keyspace.level(first)) or 0
+                ttl_s = claimed.ttl_s if claimed else await ttl_s_of(keyspace, key, next(iter(found))) or 0
             result = await self._kv.put_if_unchanged(key, value_of(new), entry, ttl=ttl_s, keep_ttl=keeps)
-            if result.applied:
-                await self._arrived(key, result.entry)
-                await self._keyspace.delete(key, [tag for tag in found if tag not in ("register", "counter")])
-                count = None if entry.exists else await self._take_counter(key)
-                await self._finish(key, ["counter"] if life.ttl_s is not None and entry.exists else [], life.ttl_s)
-                return old, count
-            entry = _newer(entry, result.entry)
-        return old, None
+            if not result.applied:
+                entry = _newer(entry, result.entry)
+                continue
+            await arrived(keyspace, key, result.entry)
+            if not entry.exists and (count := await take(keyspace, key, result.entry, claimed)):
+                old = b"%d" % count.counter.value
+                if counts:
+                    await self._include(key, result.entry, change, claimed, count)
+                if life.keeps and count.entry.expires_at != (claimed.entry.expires_at if claimed else None):
+                    await self._hand_over_expiry(key, count)
+            await keyspace.delete(key, [tag for tag in found if tag not in ("register", "counter")])
+            hides = entry.exists and (life.ttl_s is not None or not is_conditional(entry.state))
+            await self._finish(key, ["counter"] if hides else [], life.ttl_s)
+            break
+        return old
+
+    async def _include(
+        self, key: bytes, written: ValueEntry[Any], change: _Change, claimed: Count | None, count: Count
+    ) -> None:
+        """Compute a string again from the last value of its counter, or add to it if it has changed meanwhile."""
+        missed = count.counter.value - (claimed.counter.value if claimed else 0)
+        if missed:
+            new = change(b"%d" % count.counter.value) or b""
+            result = await self._kv.put_if_unchanged(key, value_of(new), written, keep_ttl=True)
+            await (arrived(self._keyspace, key, result.entry) if result.applied else self._add(key, missed))
+
+    async def _add(self, key: bytes, amount: int) -> None:
+        """Add increments to a string, unless they have been overwritten: by `SET`, `DEL`, or text that is no number."""
+        if amount and is_conditional((await self._kv.entry(key)).state):
+            with contextlib.suppress(InvalidRequest, WrongType, GuardFailed):
+                add = partial(fractional_sum, amount=Fraction(amount))
+                await self._swap(key, lambda old: None if old is None else add(old), KEPT, counts=True)
+
+    async def _hand_over_expiry(self, key: bytes, count: Count) -> None:
+        """Give a string the expiry that its counter got while it was written."""
+        if is_conditional((await self._kv.entry(key)).state):
+            await self._keyspace.write(self._keyspace.ref("register", key), SET_EXPIRY, [], None, count.ttl_s)
+
+    async def _absorb(self, key: bytes, written: ValueEntry[Any]) -> None:
+        """Complete a write that found the key absent. Raises `GuardFailed` if it has given way to a counter."""
+        await arrived(self._keyspace, key, written)
+        if count := await take(self._keyspace, key, written, None):
+            await self._add(key, count.counter.value)
 
     async def _get(self, arguments: Arguments) -> bytes | None:
         keyspace, key = self._keyspace, arguments[0]
         state = keyspace.shown(await keyspace.reading("register", key))
         if state is not None:
             return shown_value(state)
-        return _string_in(await keyspace.states(key, _NOT_REGISTERS))
+        return _string_in(await keyspace.values(key, _NOT_REGISTERS))
 
     async def _mget(self, arguments: Arguments) -> Reply:
         keyspace, found = self._keyspace, dict[bytes, bytes]()
-        for type_tag in ("register", "counter", "hll"):
-            for keys in chunks([key for key in dict.fromkeys(arguments) if key not in found], MANY_IN_FLIGHT):
+        former_counters = set[bytes]()  # a string may have replaced them between the two reads
+        for number, type_tag in enumerate(("register", "counter", "hll", "register")):
+            wanted = [key for key in (former_counters if number == 3 else dict.fromkeys(arguments)) if key not in found]
+            for keys in chunks(wanted, MANY_IN_FLIGHT):
                 entries = await asyncio.gather(*[keyspace.reading(type_tag, key) for key in keys])
-                for key, state in zip(keys, map(keyspace.shown, entries), strict=True):
-                    if state is not None:
+                for key, encoded in zip(keys, entries, strict=True):
+                    if (state := keyspace.shown(encoded)) is not None:
                         found[key] = _string_in({type_tag: state}) or b""
+                    elif encoded is not None and type_tag == "counter":
+                        former_counters.add(key)
         return [found.get(key) for key in arguments]
 
     async def _strlen(self, arguments: Arguments) -> Reply:
@@ -166,11 +188,9 @@ class Strings:
             return old if b"GET" in flags else OK if old is None else None
         async with self._keyspace.turn(key):
             must_exist = b"XX" in flags
-            old, count = await self._swap(
+            old = await self._swap(
                 key, lambda old: None if must_exist and old is None else value, life, b"GET" not in flags
             )
-        if count is not None:
-            old = b"%d" % count
         return old if b"GET" in flags else None if must_exist and old is None else OK
 
     async def _setex(self, unit: bytes, arguments: Arguments) -> Reply:
@@ -197,21 +217,21 @@ class Strings:
                 return 0
         for key in sorted(values):
             result = await self._kv.put_if_absent(key, value_of(values[key]))
-            if not result.applied:
+            if result.applied:
+                with contextlib.suppress(GuardFailed):
+                    await self._absorb(key, result.entry)
+                    claimed[key] = result.entry
+            if key not in claimed:
                 for mine, entry in claimed.items():
                     await self._kv.delete_if_unchanged(mine, entry)
                 return 0
-            claimed[key] = result.entry
-        for key, entry in claimed.items():
-            await self._arrived(key, entry)
-            await self.absorb(key)
         return 1
 
     async def _getex(self, arguments: Arguments) -> Reply:
         key, (flags, duration) = arguments[0], _options(arguments[1:], (b"PERSIST",))
         if not flags and duration is None:
             return await self._get(arguments)
-        found = await self._keyspace.states(key, [*TYPES])
+        found = await self._keyspace.values(key, [*TYPES])
         value = _string_in(found)
         if value is None:
             return None
@@ -231,13 +251,15 @@ class Strings:
         async for _ in attempts():
             if entry.state is None or not entry.exists:
                 break
-            await keyspace.clear(key, ["counter"])
+            await drop_hidden(keyspace, key)
             result = await self._kv.delete_if_unchanged(key, entry)
             if result.applied:
-                await self._arrived(key, result.entry)
+                await arrived(keyspace, key, result.entry)
                 return shown_value(entry.state)
             entry = _newer(entry, result.entry)
-        found = await keyspace.states(key, _NOT_REGISTERS)
+        found = await keyspace.values(key, _NOT_REGISTERS)
+        if "register" in found:
+            raise GuardFailed("the key has become a string")
         if "counter" in found:
             await keyspace.write(keyspace.ref("counter", key), "delete", [], guard_of(STATE, None, found["counter"]))
         return _string_in(found)
@@ -286,21 +308,13 @@ class Strings:
         async for _ in attempts():
             result = await self._kv.put_if_absent(key, value_of(value), ttl=_written_ttl_s(ttl_s))
             if result.applied:
-                await self._arrived(key, result.entry)
-                await self.absorb(key)
+                await self._absorb(key, result.entry)
                 await self._finish(key, [], ttl_s)
                 return None
             here = await self._kv.entry(key)
             if here.exists or not here.context.seen.descends(result.entry.context.seen):
                 break  # otherwise the value was deleted here, which the deciding data center has yet to learn
         return _string_in({"register": result.entry.state})
-
-    async def _arrived(self, key: bytes, decided: ValueEntry[Any]) -> None:
-        """Wait a few seconds at most until a conditional write can be read here: another data center may decide it."""
-        with contextlib.suppress(CrdtkvError):  # the write has been applied in any case
-            async for _ in attempts():
-                if (await self._kv.entry(key)).context.seen.descends(decided.context.seen):
-                    break
 
     async def _finish(self, key: bytes, replaced: list[str], ttl_s: float | None) -> None:
         """Delete what a new string replaces, and the string itself if its expiry lies in the past."""

@@ -3,7 +3,8 @@
 import pytest
 
 from crdtkv.config.access import AccessConfig
-from crdtkv.crdt.guards import ANSWER, EXISTS, EXPIRY, PRESENCE, STATE, guard_of
+from crdtkv.crdt.guards import ANSWER, EXISTS, EXPIRY, HISTORY, PRESENCE, RAISES, RUN, STATE, guard_of, sketch_guard
+from crdtkv.crdt.hll import HyperLogLog
 from crdtkv.crdt.queries import Query
 from crdtkv.ids import identity_of
 from crdtkv.node.coordinate.offers import SETTLE_WAIT_S
@@ -15,7 +16,7 @@ from crdtkv.wire.client_messages import MutateRequest
 
 from .several_nodes import CLIENT, Cluster, config, is_write
 
-SET, BOARD, COUNTER = (identity_of("default", type_tag, "k") for type_tag in ("set", "board", "counter"))
+SET, BOARD, COUNTER, HLL = (identity_of("default", type_tag, "k") for type_tag in ("set", "board", "counter", "hll"))
 LACKS_M = guard_of(ANSWER, Query((), "has", (b"m",)), [False])
 
 
@@ -74,6 +75,35 @@ def test_a_guard_sees_changes_and_expiry(cluster):
 def test_a_malformed_guard_is_refused(cluster, guard):
     assert outcomes(cluster, SET, guard, ("add", b"m")) == ["invalid_request"]
     assert cluster.read(SET) is None
+
+
+@pytest.mark.parametrize(
+    ("identity", "guard"), [(SET, [RUN, None, b""]), (SET, [RAISES, b"\0\0\1", b""]), (HLL, [RAISES, None, b""])]
+)
+def test_a_guard_that_does_not_fit_its_key_is_refused(cluster, identity, guard):
+    assert outcomes(cluster, identity, guard, ("add", b"m")) == ["invalid_request"]
+
+
+def test_a_guard_of_a_run_ignores_increments_but_not_a_new_beginning(cluster):
+    cluster.mutate("increment", 1, at="eu-1", key=COUNTER)
+    same_run = guard_of(RUN, None, cluster.read(COUNTER).state)
+    assert outcomes(cluster, COUNTER, same_run, *2 * [("increment", 1)]) == ["ok", "ok"]
+    cluster.mutate("delete", key=COUNTER)
+    cluster.mutate("increment", 1, at="eu-1", key=COUNTER)
+    assert outcomes(cluster, COUNTER, same_run, ("increment", 1)) == ["guard_failed"]
+
+
+def test_a_guard_of_the_history_sees_a_change_of_the_expiry(cluster):
+    cluster.mutate("increment", 1, key=COUNTER)
+    unchanged = guard_of(HISTORY, None, cluster.read(COUNTER).context)
+    assert outcomes(cluster, COUNTER, unchanged, ("set_expiry",)) == ["ok"]
+    assert outcomes(cluster, COUNTER, unchanged, ("delete",)) == ["guard_failed"]
+
+
+def test_a_guard_of_a_sketch_ignores_other_elements(cluster):
+    is_new = sketch_guard(HyperLogLog._value_of([b"m"]), True)
+    cluster.mutate("add", b"other", key=HLL)
+    assert outcomes(cluster, HLL, is_new, *2 * [("add", b"m")]) == ["ok", "guard_failed"]
 
 
 def test_a_guard_takes_the_permission_to_read():

@@ -18,6 +18,7 @@ from crdtkv.resp.connection import Connection
 from crdtkv.resp.users import Users
 from crdtkv.wire.client_messages import ErrorReply, GetRequest, MutateRequest, QueryRequest
 from crdtkv.wire.conditional_messages import RETRY_WITHIN_MS, ConditionalRequest
+from tests.redis_pauses import Gate
 from tests.unit.node.several_nodes import CLIENT, Cluster, config
 
 _operations = count(1)
@@ -38,6 +39,7 @@ class Gateway:
         self.host, self.kv = self, Bucket(BucketScope(self, "default", None))
         #: A command that runs before the next write.
         self.before_write = None
+        self.gate = Gate()
         users = Users(None, "default", None)
         users.anonymous = Commands(SimpleNamespace(bucket=lambda _: self.kv), "default", users.figures, users.channels)
         self._connection, self._sent = Connection(users, self, 1), []
@@ -87,6 +89,7 @@ class Gateway:
         )
 
     async def _ask(self, request):
+        await self.gate.passed(request.identities[0] if isinstance(request, GetRequest) else request.identity)
         for _ in range(self._random.choice((0, 0, 1, 5, 30)) if self._random else 0):
             await asyncio.sleep(0)
         self.cluster.handle(self.cluster.homes[0], Received(CLIENT, 0, [request]))

@@ -3,7 +3,6 @@
 import pytest
 
 from crdtkv.crdt.dotted import MAX_ELEMENTS
-from crdtkv.resp import counters
 
 from .in_memory import Gateway
 
@@ -89,11 +88,10 @@ async def test_a_counter_under_a_string_does_not_come_back(command):
     assert await redis("GET k") == ["$-1"]
 
 
-async def test_a_counter_that_is_incremented_while_it_is_overwritten_does_not_come_back(monkeypatch):
-    monkeypatch.setattr(counters, "PAUSE_S", 0)
+async def test_a_counter_that_is_incremented_while_it_is_overwritten_does_not_come_back():
     redis = Gateway()
-    redis.before_write = "SET k text EX 1"
-    assert (await redis("INCR k"), await redis("GET k")) == ([":1"], ["text"])
+    redis.before_write = "SET k 7 EX 1"
+    assert (await redis("INCR k"), await redis("GET k")) == ([":8"], ["8"])
     redis.cluster.run(2)
     assert await redis("GET k") == ["$-1"]
 

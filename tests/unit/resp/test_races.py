@@ -5,7 +5,6 @@ from random import Random
 
 import pytest
 
-from crdtkv.resp import counters
 from tests.randomness import scaled
 
 from .in_memory import Gateway
@@ -13,9 +12,10 @@ from .in_memory import Gateway
 pytestmark = [pytest.mark.asyncio, pytest.mark.interpreted]
 
 
-@pytest.fixture(autouse=True)
-def _no_pauses(monkeypatch):
-    monkeypatch.setattr(counters, "PAUSE_S", 0)
+async def later(cluster, line, random):
+    for _ in range(random.choice((0, 0, 40, 120))):
+        await asyncio.sleep(0)
+    return await Gateway(cluster, random)(line)
 
 
 async def races(start, command):
@@ -26,7 +26,7 @@ async def races(start, command):
         if start:
             await redis(f"INCRBY {key} {start}")
         lines = [command.format(key), *3 * [f"INCR {key}"]]
-        [answer], *counts = await asyncio.gather(*(Gateway(redis.cluster, random)(line) for line in lines))
+        [answer], *counts = await asyncio.gather(*(later(redis.cluster, line, random) for line in lines))
         assert all(count[0].startswith(":") for count in counts), counts
         [value] = await redis(f"GET {key}")
         if await redis.kv.get(key) is not None:

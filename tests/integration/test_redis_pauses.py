@@ -1,0 +1,46 @@
+"""An `INCR` that creates its key beside the writer of a string, while their gateways pause, on real nodes."""
+
+import asyncio
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from crdtkv import Client
+from crdtkv.client.bucket import Bucket
+from crdtkv.client.request_executor import RequestExecutor
+from crdtkv.client.value_ref import BucketScope
+from crdtkv.resp.channels import Channels
+from crdtkv.resp.commands import Call, Commands, call_of
+from crdtkv.resp.introspection import Figures
+from crdtkv.resp.replies import encoded
+from tests.redis_pauses import Gate, paused_outcomes
+
+pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.interpreted]
+
+
+class Gateway:
+    """The commands of a gateway, and a host that lets their requests through a gate."""
+
+    def __init__(self, client: Client) -> None:
+        self.gate, self._host = Gate(), client.bucket("default")._scope.executor.host
+        self.core, self.cancel = self._host.core, self._host.cancel
+        self.kv: Bucket[Any] = Bucket(BucketScope(RequestExecutor(self, None, 30), "default", None))
+        self._table = Commands(SimpleNamespace(bucket=lambda _: self.kv), "default", Figures(), Channels()).table
+
+    async def __call__(self, line: str) -> list[str]:
+        call = call_of(self._table, line.encode().split())
+        assert isinstance(call, Call)
+        return encoded(await call.run()).decode().splitlines()[-1:]
+
+    def begin(self, call: Any) -> "asyncio.Future[Any]":
+        return asyncio.ensure_future(self.run(call))
+
+    async def run(self, call: Any) -> Any:
+        await self.gate.passed(call.identity)
+        return await self._host.run(call)
+
+
+async def test_the_increment_comes_first_or_last(eu: Client) -> None:
+    found = await paused_outcomes([Gateway(eu), Gateway(eu)], "", "INCR {}", "INCRBYFLOAT {} 100")
+    assert found.keys() == {(":1", "101", "101", ":-1", False), (":101", "100", "101", ":-1", False)}, found
