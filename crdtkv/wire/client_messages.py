@@ -249,7 +249,8 @@ class MutateReply(NamedTuple):
 
     `timestamp` is its hybrid timestamp; `actor` and `counter` are its dot. `value` is the number that an increment or
     decrement has produced, of a counter or of a member of a board, as the coordinator sees it, encoded as values are;
-    None for all other operations. `datacenters` are those in which the write is durable, if the level waits for others.
+    for the removal of a section of a board, the number of its members, unless a retry has found an earlier try; None
+    for all other operations. `datacenters` are those in which the write is durable, if the level waits for others.
     """
 
     id: int

@@ -16,6 +16,7 @@ from typing import Final
 
 from crdtkv.causality.context import CausalContext, from_client
 from crdtkv.causality.hybrid_clock import surely_before
+from crdtkv.crdt.board import Board
 from crdtkv.crdt.bounded_counter import BoundedCounter
 from crdtkv.crdt.causal import Event
 from crdtkv.crdt.deadlines import SET_EXPIRY
@@ -219,6 +220,7 @@ class MutationFlow:
             if mutation.attempt:
                 self._offer(mutation)
                 return
+            before = self._local.entry(mutation.key)[0] if request.operation == "remove" else None
             write = self._local.mutate(
                 mutation.key,
                 quorum.own,
@@ -235,7 +237,7 @@ class MutationFlow:
         except CrdtkvError as error:
             mutation.refuse(step, error)
             return
-        self._replicate(mutation, write.event, write.entry, write.part, write.made_on)
+        self._replicate(mutation, write.event, write.entry, write.part, write.made_on, before)
 
     def _offer(self, mutation: Mutation) -> None:
         """Make a tentative write, and send it to the other replicas."""
@@ -252,7 +254,7 @@ class MutationFlow:
             guarded(offer.record, request.operation_id, offer.builds_on),
             _supersedes_before(mutation, made.event),
             mutation.deadline_s,
-            self._outcome(mutation, offer.result),
+            self._outcome(mutation, offer.result, offer.base),
             None,
             True,
         )
@@ -293,10 +295,11 @@ class MutationFlow:
         entry: Entry,
         part: Part | None = None,
         made_on: bytes = b"",
+        before: Entry | None = None,
     ) -> None:
         requester, request, key = mutation.requester, mutation.request, mutation.key
         quorum, deadline_s = mutation.quorum, mutation.deadline_s
-        value = self._outcome(mutation, None)
+        value = self._outcome(mutation, None, before)
         both = None
         if quorum.level.spans_datacenters:
             both = SpanningWrite(
@@ -345,9 +348,17 @@ class MutationFlow:
         reply = MutateReply(requester.id, event.timestamp, actor, counter, value, datacenters)
         requester.reply(self._step, reply, is_durable=False)
 
-    def _outcome(self, mutation: Mutation, unstored: Entry | None) -> bytes | None:
+    def _outcome(self, mutation: Mutation, unstored: Entry | None, before: Entry | None) -> bytes | None:
         """Return the number that the operation has produced, as CBOR; None if the operation returns no number."""
         request = mutation.request
+        if request.operation == "remove" and before is not None and before.type_tag == Board.type_tag:
+            if type(request.arguments[0]) is not list:
+                return None
+            # A section: its client cannot know how many members it had.
+            old, new = self._local.state_now(mutation.key, before), self._local.state_now(mutation.key, unstored)
+            assert isinstance(old, Board)
+            assert isinstance(new, Board)
+            return cbor.encode_value(old.count - new.count)
         if not counts(request.operation, request.arguments):
             return None
         number = outcome_of(self._local.state_now(mutation.key, unstored), request.operation, request.arguments)
