@@ -24,13 +24,19 @@ class Event:
     """The dot and the timestamp of one operation; its coordinator assigns both.
 
     An operation on several elements takes the counters after that of its dot as well, one for each.
+    If it `keeps_losers`, it may write fields in a form that older nodes cannot read (`lww_field`).
     """
 
-    __slots__ = ("dot", "timestamp")
+    __slots__ = ("dot", "keeps_losers", "timestamp")
 
-    def __init__(self, dot: Dot, timestamp: HybridTimestamp) -> None:
+    def __init__(self, dot: Dot, timestamp: HybridTimestamp, keeps_losers: bool = False) -> None:
         self.dot = dot
         self.timestamp = timestamp
+        self.keeps_losers = keeps_losers
+
+    def under(self, counter: int) -> "Event":
+        """Return the event of the part of this operation that takes another counter."""
+        return Event(Dot(self.dot.actor, counter), self.timestamp, self.keeps_losers)
 
 
 class Delta:

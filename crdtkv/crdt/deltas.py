@@ -40,10 +40,12 @@ from crdtkv.errors import InvalidRequest
 REPLACED_WHOLE: Final = frozenset(("register", "lww"))
 #: Removes the dots of its context, which are `traces`.
 PRUNE: Final = "prune"
+#: Removes the expired values of the dots of its context. What is left of them are traces.
+VOID: Final = "void"
 #: Removes the values of a key that has expired altogether. Unlike a delete, it wins against no concurrent write.
 CLEAR: Final = "clear"
 #: The operations that only nodes make.
-OF_NODES: Final = frozenset((COVER, PRUNE, CLEAR))
+OF_NODES: Final = frozenset((COVER, PRUNE, VOID, CLEAR))
 #: The operations that no type knows.
 OF_ENTRIES: Final = OF_NODES | {SET_EXPIRY}
 
@@ -119,7 +121,7 @@ def delta_of(stored: Timed, operation: Operation) -> Timed:
     """Return the delta of an operation. Raises the errors of `Entry.delta`."""
     if operation.name in (SET_EXPIRY, COVER):
         return _renewal(stored, operation)
-    if operation.name == PRUNE:
+    if operation.name in (PRUNE, VOID):
         return _pruned(stored, operation)
     if operation.name == CLEAR:
         return _cleared(stored, operation)
@@ -171,8 +173,11 @@ def _renewal(stored: Timed, operation: Operation) -> Timed:
 def _pruned(stored: Timed, operation: Operation) -> Timed:
     """Return the whole entry without some dots. A part could remove an inherited deadline that has one of them."""
     if operation.seen is None:
-        raise InvalidRequest(f"{PRUNE} takes a context")
-    state = stored.state.merge(stored.context, type(stored.state)(), operation.seen)
+        raise InvalidRequest(f"{operation.name} takes a context")
+    if operation.name == VOID:
+        state = stored.state.without(frozenset(operation.seen.dots()))
+    else:
+        state = stored.state.merge(stored.context, type(stored.state)(), operation.seen)
     context = stored.context.with_dot(operation.event.dot)
     return Timed(state, context, expiries_of(state, stored.expiries), stored.deadlines)
 

@@ -33,6 +33,7 @@ from crdtkv.crdt.expiries import (
     expiries_of,
     with_deadline,
 )
+from crdtkv.crdt.map import Map
 from crdtkv.crdt.parts import Parts
 from crdtkv.crdt.registry import TYPES, type_named
 from crdtkv.crdt.unread import Unread, UnreadVersion
@@ -160,6 +161,12 @@ class Entry:
                 return 0 if self.state.is_empty else deadline_of(self.deadlines)
         return end_of(self.state, self.expiries)
 
+    @property
+    def has_newer_form(self) -> bool:
+        """Whether only nodes of cluster version 3 can read the entry."""
+        state = self.state
+        return bool(self.deadlines) or (isinstance(state, Map) and state.for_readers() is not state)
+
     def is_past_deadline(self, now: HybridTimestamp) -> bool:
         """Return whether the key has a deadline that has passed."""
         return bool(self.deadlines) and self._timed.is_past(now)
@@ -180,6 +187,8 @@ class Entry:
     def at(self, now: HybridTimestamp) -> "Entry":
         """Return what a reader sees at a hybrid time: the same context, without expired dots. Not to be merged."""
         state = self.state_at(now)
+        if isinstance(state, Map):
+            state = state.for_readers()
         if state is self.state and not self.deadlines:
             return self
         return Entry(state, self.context, expiries_of(state, self.expiries))

@@ -25,8 +25,10 @@ def check_head(encoded: bytes, type_tag: str) -> None:
 
 
 def may_expire(encoded: bytes) -> bool:
-    """Return false if an entry has no expiries, judged from its bytes; true if it has, or may have."""
+    """Return false if readers get an entry as it is, judged from its bytes: it has no expiries, and no `lww` fields."""
     if len(encoded) < _LONGEST_NUMBER or encoded[-1] != 0xF6 or encoded[1] == BUNDLE:
+        return True
+    if encoded.startswith(_MAP) and _LWW in encoded:
         return True
     # Such a byte may also be the last one of a timestamp.
     return encoded[-9] == 0x1B or encoded[-5] == 0x1A or encoded[-3] == 0x19 or encoded[-2] == 0x18
@@ -50,3 +52,6 @@ _LONGEST_NUMBER: Final = 9
 HEADS: Final = {
     type_tag: b"".join((cbor.array_head(6), cbor.encode(FORMAT), cbor.encode(type_tag))) for type_tag in TYPES
 }
+_MAP: Final = HEADS["map"]
+#: The encoded type of the fields that readers get in another form (`lww_field`).
+_LWW: Final = cbor.encode("lww")

@@ -4,6 +4,8 @@ The state is one version, the one with the highest (timestamp, dot). A delete is
 concurrent writes is lost, by design; it is the same one on all replicas. A write gets a timestamp above everything its
 coordinator holds, so with a slow clock a later write of the same data center still wins against the value it replaces.
 
+Inside a map, the value is an `LwwField`.
+
 A touch renews the time to live of the value that its coordinator holds. It keeps the timestamp of that value, so every
 later write or delete wins against it, also one that it has not seen: it brings nothing back. Of two touches of one
 value the later one wins. A touch that finds no value changes nothing, so it cannot undo a concurrent renewal.

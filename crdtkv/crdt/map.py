@@ -24,6 +24,7 @@ from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import HybridTimestamp
 from crdtkv.crdt.causal import CausalState, Delta, Event
 from crdtkv.crdt.dotted import MAX_ELEMENTS, superseding
+from crdtkv.crdt.lww_field import LwwField
 from crdtkv.crdt.parts import Parts
 from crdtkv.errors import InvalidRequest
 from crdtkv.ids import MAX_KEY_BYTES, Actor
@@ -141,13 +142,23 @@ class Map(Parts[Field, CausalState]):
             case "update", [list() as path, str() as inner, *rest]:
                 return self._update(path_of(path), inner, rest, event, seen)
             case "delete", []:
-                return self._deleted(context, event, seen)
+                return self._deleted(context, event, seen, [event.dot])
         raise InvalidRequest(f"a map operation must be update(path, operation, …) or delete(), not {operation!r}")
 
     def without(self, dots: frozenset[Dot]) -> Self:
         """Return the map without the values of these dots."""
         fields = {field: state.without(dots) for field, state in self.fields.items()}
         return type(self)({field: state for field, state in fields.items() if not state.is_blank})
+
+    def for_readers(self) -> "Map":
+        """Return the map with each `lww` field as its winner alone, in the plain form; itself if all are so."""
+        changed: dict[Field, CausalState] = {}
+        for field, state in self.fields.items():
+            if isinstance(state, LwwField) and state.versions:
+                changed[field] = LwwField(state.winner)
+            elif isinstance(state, Map) and (inner := state.for_readers()) is not state:
+                changed[field] = inner
+        return Map({**self.fields, **changed}) if changed else self
 
     def _part_to_wire(self, key: Field, part: CausalState) -> tuple[object, ...]:
         """Return `type, name, state`."""
@@ -192,15 +203,27 @@ class Map(Parts[Field, CausalState]):
             state = state._at(field)
         return state
 
-    def _deleted(self, context: CausalContext, event: Event, seen: CausalContext | None) -> Delta:
-        """Remove all fields, or the values that were read.
+    def _deleted(self, context: CausalContext, event: Event, seen: CausalContext | None, new: list[Dot]) -> Delta:
+        """Remove all fields, or the values that were read; append the dots that this takes to `new`.
 
-        A field whose type takes no context is removed only if it is unchanged since it was read.
+        A field whose type takes no context is removed only if it is unchanged since it was read. An `lww` field is not
+        deleted again, because that would keep its delete too recent to be pruned.
         """
         fields: dict[Field, CausalState] = {}
         removed: list[Dot] = []
+        earlier = len(new)
         for field, state in self.fields.items():
-            if seen is None or state.takes_context:
+            if isinstance(state, Map):
+                delta = state._deleted(context, event, seen, new)
+            elif isinstance(state, LwwField):
+                if state.is_deleted or state.winner is None or (seen is not None and state.winner.dot not in seen):
+                    continue
+                own = event
+                if state.takes_dot(event):
+                    own = event.under(new[-1].counter + 1)
+                    new.append(own.dot)
+                delta = state.apply(CausalContext(cloud=state.dots()), "delete", [], own, None)
+            elif seen is None or state.takes_context:
                 delta = state.apply(context, "delete", [], event, seen)
             elif all(dot in seen for dot in state.dots()):
                 delta = state.apply(context, "delete", [], event, None)
@@ -209,7 +232,7 @@ class Map(Parts[Field, CausalState]):
             removed += [dot for dot in state.dots() if dot in delta.context]
             if not delta.state.is_blank:
                 fields[field] = delta.state
-        return Delta(Map(fields), superseding(removed, seen, [event.dot]))
+        return Delta(Map(fields), superseding(removed, seen, [event.dot, *new[earlier:]]))
 
     def _update(
         self, path: list[Field], operation: str, arguments: list[object], event: Event, seen: CausalContext | None
@@ -243,7 +266,7 @@ class Map(Parts[Field, CausalState]):
         actor, counter = event.dot
         by_field: dict[Field, Delta] = {}
         for field, inner, rest in self._steps(arguments):
-            delta = self._update([field], inner, rest, Event(Dot(actor, counter), event.timestamp), None)
+            delta = self._update([field], inner, rest, event.under(counter), None)
             counter = max(counter, delta.context.highest(actor)) + 1
             other = by_field.get(field)
             if other is not None:

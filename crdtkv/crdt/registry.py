@@ -9,6 +9,7 @@ from crdtkv.crdt.flags import DisableWinsFlag, EnableWinsFlag
 from crdtkv.crdt.hll import HyperLogLog
 from crdtkv.crdt.joined import MaxRegister, MinRegister
 from crdtkv.crdt.lww import LastWriterWins
+from crdtkv.crdt.lww_field import LwwField
 from crdtkv.crdt.map import FIELD_TYPES, OF_SEVERAL_FIELDS, Map
 from crdtkv.crdt.register import Register
 from crdtkv.crdt.remove_wins_set import RemoveWinsSet
@@ -37,6 +38,7 @@ TYPES: dict[str, type[CausalState]] = {
 
 # A bounded counter cannot be removed, so it cannot be a field.
 FIELD_TYPES.update((tag, state_type) for tag, state_type in TYPES.items() if state_type is not BoundedCounter)
+FIELD_TYPES[LwwField.type_tag] = LwwField
 
 #: By type: the operations that change nothing more when they are applied twice, also in two data centers.
 REPEATABLE: dict[str, frozenset[str]] = {

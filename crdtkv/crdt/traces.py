@@ -4,24 +4,27 @@
   not, so only it prunes the slot. That needs no agreement with any other node.
 - A remove of an `rwset` or a disable of a `dwflag` stays to win against concurrent writes. It may be pruned, with the
   writes that it hides, once those have all arrived. Pruning it earlier lets such a write win, but replicas converge.
+- The same holds for an `lww` field without a value, unless it is in the plain form (`lww_field`).
 
-A deleted `lww` field is never pruned: versions merge by timestamp, so an older one would come back. Nor is a slot that
-has only expired: one wrong clock would destroy its increments.
+A slot or `lww` version that has only expired is no trace yet, because one wrong clock would destroy it. It becomes one
+when the node that wrote it, which can tell that its time to live has really passed, `void`s it.
 """
 
 from collections.abc import Iterator
 from typing import Final
 
 from crdtkv.causality.dot import Dot
+from crdtkv.causality.hybrid_clock import HybridTimestamp
 from crdtkv.crdt.board import Board
 from crdtkv.crdt.causal import CausalState
 from crdtkv.crdt.counter import Counter
 from crdtkv.crdt.dotted import Dotted
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.flags import DisableWinsFlag
+from crdtkv.crdt.lww_field import LwwField
 from crdtkv.crdt.map import Map
 from crdtkv.crdt.remove_wins_set import RemoveWinsSet
-from crdtkv.crdt.slots import Slots
+from crdtkv.crdt.slots import Slots, shown_dots
 from crdtkv.ids import Actor
 
 #: The types whose entries can grow by traces.
@@ -39,15 +42,31 @@ def spent_slots(entry: Entry, actor: Actor) -> list[Dot]:
     return found
 
 
-def lasting_removals(entry: Entry) -> list[list[Dot]]:
-    """Return, for each member or flag that a removal without a time to live hides, all of its dots."""
+def expiring_writes(entry: Entry, actor: Actor) -> dict[Dot, HybridTimestamp]:
+    """Return the expiries of an actor's slots and `lww` values, which stay in the entry when they have expired."""
     expiries = entry.own_expiries
-    return [
-        [*marks]
-        for state in _leaves(entry.state)
-        for marks in _marks_in(state)
-        if any(not mark and dot not in expiries for dot, mark in marks.items())
-    ]
+    dots: list[Dot] = []
+    for state in _leaves(entry.state):
+        for slots in _slots_in(state):
+            dots += shown_dots(slots, actor)
+        if isinstance(state, LwwField):
+            dots += [dot for dot in state.valued_dots() if dot.actor == actor]
+    return {dot: expiries[dot] for dot in dots if dot in expiries}
+
+
+def lasting_removals(entry: Entry) -> list[list[Dot]]:
+    """Return, for each member or field that a removal hides for good, all of its dots."""
+    expiries = entry.own_expiries
+    found: list[list[Dot]] = []
+    for state in _leaves(entry.state):
+        if isinstance(state, LwwField) and state.is_empty and state.plain is None:
+            found.append([*state.versions])
+        found += [
+            [*marks]
+            for marks in _marks_in(state)
+            if any(not mark and dot not in expiries for dot, mark in marks.items())
+        ]
+    return found
 
 
 def _leaves(state: CausalState) -> Iterator[CausalState]:

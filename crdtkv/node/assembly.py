@@ -78,6 +78,7 @@ from crdtkv.node.replica.stored_entries import StoredEntries
 from crdtkv.node.replica.summaries import Summaries
 from crdtkv.node.rights.rights import Rights
 from crdtkv.node.tombstone_gc.collection import Collection
+from crdtkv.node.tombstone_gc.expired_traces import ExpiredTraces
 from crdtkv.node.tombstone_gc.expired_values import ExpiredValues
 from crdtkv.node.tombstone_gc.lost_fence import LostFence
 from crdtkv.node.tombstone_gc.pruning import Pruning
@@ -345,6 +346,7 @@ def assemble(  # noqa: PLR0915
             HintDelivery(kernel, replica, hints, local, anti_entropy, keys, config.handoff, Preread(gate)),
             collection,
             ExpiredValues(kernel, replica, upkeep),
+            ExpiredTraces(kernel, replica, upkeep),
             Pruning(kernel, replica, upkeep, collection),
             LostFence(kernel, all_nodes, fence),
             membership,

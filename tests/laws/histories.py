@@ -16,11 +16,12 @@ from crdtkv.causality.hybrid_clock import HybridClock, HybridTimestamp, from_wal
 from crdtkv.checking.specification.operation import SUPERSEDE, Operation
 from crdtkv.crdt.causal import Event
 from crdtkv.crdt.deadlines import COVER, SET_EXPIRY
-from crdtkv.crdt.deltas import CLEAR, PRUNE
+from crdtkv.crdt.deltas import CLEAR, PRUNE, VOID
 from crdtkv.crdt.entry import Entry
-from crdtkv.crdt.traces import TRACED, lasting_removals, spent_slots
+from crdtkv.crdt.traces import TRACED, expiring_writes, lasting_removals, spent_slots
 from crdtkv.errors import InsufficientRights
 from crdtkv.ids import actor_name
+from crdtkv.sim.monitors.operation_log import field_deletes
 from tests.laws.specifications import TRIED, Call, Tried
 
 REPLICAS = 3
@@ -33,6 +34,7 @@ class Replica:
     def __init__(self, number: int, type_tag: str) -> None:
         self.number = number
         self.incarnation = 1
+        self.is_old = False
         self.clock = HybridClock()
         self.skew_ms = SKEW_MS[number]
         self.entry = Entry.empty(type_tag)
@@ -65,8 +67,9 @@ class Sent(NamedTuple):
 class History:
     """Three replicas, every operation that happened, and every entry that was ever stored or sent."""
 
-    def __init__(self, type_tag: str) -> None:
+    def __init__(self, type_tag: str, calls: tuple[Call, ...] = ()) -> None:
         self.type_tag = type_tag
+        self.calls = calls or TRIED[type_tag].calls
         self.now_ms = 1_000
         self.replicas = [Replica(number, type_tag) for number in range(REPLICAS)]
         self.operations: dict[tuple[str, int], Operation] = {}
@@ -96,14 +99,16 @@ class History:
         dot, before = replica.next_dot(), replica.entry.context
         timestamp = replica.clock.tick(self.now_ms + replica.skew_ms, above=replica.entry.state.newest())
         expires_at = timestamp + from_wall_ms(ttl_ms) if ttl_ms is not None else None
+        event = Event(dot, timestamp, not replica.is_old)
         try:
-            delta = replica.entry.delta(name, list(arguments), Event(dot, timestamp), seen, expires_at)
+            delta = replica.entry.delta(name, list(arguments), event, seen, expires_at)
         except InsufficientRights:
             self._told.append(f"n{at} has no rights for {name}{arguments}")
             return
         held = _dots(before)
         acted_on = held if seen is None else _dots(seen)
-        self._happened(delta, Operation(dot, timestamp, name, arguments, acted_on, held, expires_at))
+        operation = Operation(dot, timestamp, name, arguments, acted_on, held, expires_at, is_old=replica.is_old)
+        self._happened(delta, operation)
         self._sent(replica, delta, before)
         self.expiries.update(delta.own_expiries)
         self._told[-1] += "" if seen is None else f" having read {seen}"
@@ -113,14 +118,16 @@ class History:
             self._take_blind_write(self.replicas[to], timestamp if seen is None else 0)
 
     def free_space(self, at: int) -> None:
-        """Let a replica clear a map that has expired, or else prune all it can: removals too, however early."""
+        """Let a replica clear a map that has expired, or else void or prune all it can, however early."""
         replica = self.replicas[at]
         entry, dot = replica.entry, replica.next_dot()
         now = replica.clock.tick(self.now_ms + replica.skew_ms, above=entry.state.newest())
         traces = spent_slots(entry, dot.actor) + [one for dots in lasting_removals(entry) for one in dots]
         clears = self.type_tag == "map" and 0 < (entry.expires_at or 0) <= now
-        if clears or traces:
-            name, seen = (CLEAR, None) if clears else (PRUNE, CausalContext(cloud=traces))
+        expired = [one for one, expires_at in expiring_writes(entry, dot.actor).items() if expires_at <= now]
+        if clears or traces or expired:
+            name, traces = (PRUNE, traces) if traces else (VOID, expired)
+            name, seen = (CLEAR, None) if clears else (name, CausalContext(cloud=traces))
             delta, held = entry.delta(name, [], Event(dot, now), seen), _dots(entry.context)
             assert repr(delta.at(now).state) == repr(entry.at(now).state)
             self._happened(delta, Operation(dot, now, name, (), held if clears else frozenset(traces), held))
@@ -181,6 +188,8 @@ class History:
             first_dot, second_dot = new
             self.operations[first_dot] = operation._replace(arguments=(*operation.arguments[:-1], 0))
             self.operations[second_dot] = operation._replace(dot=second_dot)
+        elif "delete" in (operation.name, *operation.arguments[1:2]):
+            self.operations.update({one.dot: one for one in (operation, *field_deletes(operation, delta.state, bytes))})
         else:
             self._happened_in_parts(new, operation)
         arguments = ", ".join(map(repr, operation.arguments))
@@ -209,11 +218,13 @@ _STEP_BYTES = 4
 _MIN_STEPS, _MAX_STEPS = 12, 20
 
 
-def _lived(type_tag: str, program: bytes, is_timed: bool, everything_expires: bool) -> History:
-    history = History(type_tag)
+def _lived(type_tag: str, program: bytes, is_timed: bool, everything_expires: bool, calls: tuple[Call, ...]) -> History:
+    history = History(type_tag, calls)
     has_deadlines = is_timed and sum(program) % 3 > 0
     for start in range(0, len(program) - _STEP_BYTES + 1, _STEP_BYTES):
         act, at, other, choice = program[start : start + _STEP_BYTES]
+        for replica in history.replicas:  # some histories begin before an upgrade, which reaches replicas in turn
+            replica.is_old = sum(program) % 4 == 1 and start < 3 * _STEP_BYTES * (1 + replica.number)
         expires = everything_expires or (is_timed and choice % 3 > 0)
         if has_deadlines and type_tag != "bcounter" and act % 10 < 5 and other % 4 == 1:
             name = COVER if choice % 5 == 1 else SET_EXPIRY
@@ -232,7 +243,7 @@ def _live(history: History, ttl_ms: int | None, act: int, at: int, other: int, c
             history.read(at)
         case 1 | 2 | 3 | 4:
             tried = TRIED[history.type_tag]
-            call = tried.calls[choice % len(tried.calls)]
+            call = history.calls[choice % len(history.calls)]
             is_blind = act % 20 < 10 or not history.read_entries or not _takes_context(tried, call)
             read = None if is_blind else history.read_entries[choice % len(history.read_entries)]
             history.operate(at, call, read, other if act % 3 else None, ttl_ms)
@@ -252,10 +263,12 @@ def _takes_context(tried: Tried, call: Call) -> bool:
     return name in tried.takes_context
 
 
-def histories(type_tag: str, is_timed: bool = False, everything_expires: bool = False) -> st.SearchStrategy[History]:
-    """Return histories of a key of this type; some of what is written expires if it `is_timed`."""
+def histories(
+    type_tag: str, is_timed: bool = False, everything_expires: bool = False, calls: tuple[Call, ...] = ()
+) -> st.SearchStrategy[History]:
+    """Return histories of a type, of all or these `calls`; some of what is written expires if it `is_timed`."""
     programs = st.binary(min_size=_STEP_BYTES * _MIN_STEPS, max_size=_STEP_BYTES * _MAX_STEPS)
-    return programs.map(lambda program: _lived(type_tag, program, is_timed, everything_expires))
+    return programs.map(lambda program: _lived(type_tag, program, is_timed, everything_expires, calls))
 
 
 @st.composite

@@ -81,8 +81,9 @@ def before_anything_expires_all_is_seen_and_no_context_changes_with_time(history
     for entry in history.entries:
         for now in moments(entry):
             assert entry.at(now).context == entry.context
-        assert entry.at(0).state is entry.state
-        assert not entry.at(0).deadlines
+        assert entry.at(0).state is entry.state or entry.has_newer_form
+        assert _shown(entry.at(0)) == _shown(entry)
+        assert not entry.at(0).has_newer_form
         assert frozenset(entry.state.dots()).issuperset(entry.expiries)
 
 
@@ -109,7 +110,7 @@ def from_when_an_entry_is_over_nothing_is_seen_and_right_before_something_is(his
 @laws.add
 def the_bytes_of_an_entry_tell_that_it_may_expire(history: History, random: Random) -> None:
     for entry in history.entries:
-        assert may_expire(entry.to_bytes()) or not entry.expiries
+        assert may_expire(entry.to_bytes()) or not (entry.expiries or entry.has_newer_form)
 
 
 @every_type

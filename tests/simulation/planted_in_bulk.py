@@ -6,10 +6,13 @@ from crdtkv.crdt import queries
 from crdtkv.node.geo_replication.filling import Filling
 from crdtkv.node.geo_rpc.applying import Applier
 from crdtkv.node.geo_rpc.restoring import Restoring
+from crdtkv.node.replica import expiry_windows
 from crdtkv.node.replica.entry_pages import EntryPages
+from crdtkv.node.replica.expiry_windows import Window
+from crdtkv.node.replica.running_time import RunningTime
 from crdtkv.node.tombstone_gc import pruning
-from crdtkv.node.tombstone_gc.expired_values import ExpiredValues
 from crdtkv.node.tombstone_gc.upkeep import Upkeep
+from crdtkv.storage import rows
 
 from .planting import Bug, replaced
 
@@ -47,7 +50,7 @@ def query_that_counts_expired_members() -> Any:
 
 def removal_that_trusts_the_clock() -> Any:
     """An expired value is removed although the wall clock has jumped."""
-    return replaced(ExpiredValues, "_steady_ms", lambda self: 1 << 50)
+    return replaced(RunningTime, "now_ms", property(lambda self: max(0, self._step.now.wall_ms)))
 
 
 def removal_without_a_comparison() -> Any:
@@ -60,6 +63,17 @@ def pruning_of_live_members() -> Any:
     return replaced(pruning, "spent_slots", lambda entry, actor: [d for d in entry.state.dots() if d.actor == actor])
 
 
+def voiding_that_trusts_the_clock() -> Any:
+    """An expired increment is removed although the wall clock has jumped."""
+    return replaced(expiry_windows, "_parsed", lambda row, value: Window(*rows.window_in(row), 0, 0))
+
+
+def pruning_that_leaves_the_losers() -> Any:
+    """Of a removed member or field, only one of the concurrent writes is pruned."""
+    removals = pruning.lasting_removals
+    return replaced(pruning, "lasting_removals", lambda entry: [[max(dots)] for dots in removals(entry)])
+
+
 #: Bug: within how many seeds it must be found.
 BUGS_OF_BULK: dict[Bug, int] = {
     fill_that_overwrites: 300,
@@ -69,10 +83,14 @@ BUGS_OF_BULK: dict[Bug, int] = {
     removal_that_trusts_the_clock: 400,
     removal_without_a_comparison: 400,
     pruning_of_live_members: 150,
+    voiding_that_trusts_the_clock: 400,
+    pruning_that_leaves_the_losers: 400,
 }
 
 CLASSES_OF_BULK: dict[Bug, str] = {
     fill_that_overwrites: "added",
     removal_that_trusts_the_clock: "clocks",
     removal_without_a_comparison: "streams",
+    voiding_that_trusts_the_clock: "clocks",
+    pruning_that_leaves_the_losers: "collection",
 }

@@ -44,6 +44,24 @@ UNCOMPARED = script(
     datacenters=2,
     nodes=1,
 )
+JUMPED_IN_A_BOARD = script(
+    call(0.0, "increment", ("stays", 1), type="board"),
+    call(0.1, "increment", ("brief", 1), type="board", ttl_ms=5000),
+    Incident(0.5, "clock_jump", "eu-1", "", 4.0, 1.0),
+    nodes=1,
+    whole_entry_bytes=0,
+)
+#: The delete in us wins against a concurrent put.
+OVERRULED = script(
+    Incident(0.0, "bus_cut", "us", "eu", 0.5),
+    call(0.1, "update", (("lww", "f"), "put", "older"), type="map"),
+    call(0.2, "update", (("lww", "f"), "delete"), type="map", datacenter="us"),
+    call(15.0, "get", type="map"),
+    datacenters=2,
+    nodes=1,
+    whole_entry_bytes=0,
+    compare_interval_s=2.0,
+)
 
 
 @pytest.mark.parametrize(
@@ -55,6 +73,8 @@ UNCOMPARED = script(
         (bugs.fill_that_overwrites, FILLED, "convergence"),
         (bugs.removal_that_trusts_the_clock, JUMPED, "expiry"),
         (bugs.removal_without_a_comparison, UNCOMPARED, "expiry"),
+        (bugs.voiding_that_trusts_the_clock, JUMPED_IN_A_BOARD, "expiry"),
+        (bugs.pruning_that_leaves_the_losers, OVERRULED, "expiry"),
     ],
     ids=lambda value: getattr(value, "__name__", ""),
 )

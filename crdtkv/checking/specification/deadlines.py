@@ -11,7 +11,7 @@ heir held, unless that heir inherited a later one. If no deadline stands, the la
 from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
-from crdtkv.checking.specification.operation import COVER, PRUNE, SET_EXPIRY, SUPERSEDE, Dot, Dots, Operation
+from crdtkv.checking.specification.operation import COVER, PRUNE, SET_EXPIRY, SUPERSEDE, VOID, Dot, Dots, Operation
 
 
 class _Standing(NamedTuple):
@@ -92,7 +92,9 @@ class Deadlines:
     def _acts(self, one: Operation) -> bool:
         if one.name == COVER:
             return not self._is_past(one.held, one.moment)
-        return self._finds_value(one) if one.name in (SET_EXPIRY, "touch") else one.name not in (SUPERSEDE, PRUNE)
+        if one.name in (SET_EXPIRY, "touch"):
+            return self._finds_value(one)
+        return one.name not in (SUPERSEDE, PRUNE, VOID)
 
     def _finds_value(self, one: Operation) -> bool:
         if one.dot not in self._found:

@@ -40,8 +40,8 @@ def _is_reset(one: Operation, here: list[Operation], view: View, concerns: Conce
     if any(other.name != "increment" and one.dot in other.seen for other in here):
         return True
     increments = [other for other in here if other.name == "increment"]
-    # Pruning resets nothing but a slot that has expired.
-    prunes = [by for other in increments if other.dot[0] == one.dot[0] for by in view.prunes(other.dot)]
+    # Pruning and voiding reset nothing but a slot that has expired.
+    prunes = [by for other in increments if other.dot[0] == one.dot[0] for by in view.frees(other.dot)]
     clearing = [*increments, *view.restarts, *prunes]
     return any(one.dot in by.held and _has_found_expired(one, by, view.everything, concerns, name) for by in clearing)
 

@@ -9,8 +9,9 @@ Dots = frozenset[Dot]
 SUPERSEDE = "supersede"
 #: The operations on the expiry of a whole key (`deadlines`); the second is a replica's own.
 SET_EXPIRY, COVER = "set_expiry", "cover"
-#: A replica's own operations that free space: of the invisible dots in `seen`, and of a key that has expired.
-PRUNE, CLEAR = "prune", "clear"
+#: A replica's own operations that free space: of the invisible dots in `seen`, of the expired values in `seen`, and of
+#: a key that has expired.
+PRUNE, VOID, CLEAR = "prune", "void", "clear"
 
 
 class Operation(NamedTuple):
@@ -20,7 +21,7 @@ class Operation(NamedTuple):
     the latter in any case. The written value expires at `expires_at` (None: never), unless the operation carries on a
     value that lasts longer. Values that had expired at `made_at`, its coordinator's wall time as a timestamp (None: the
     timestamp of the operation), were invisible to it. An operation on several independent elements is recorded as one
-    for each.
+    for each. An operation that `is_old` was made before cluster version 3.
     """
 
     dot: Dot
@@ -31,6 +32,7 @@ class Operation(NamedTuple):
     held: Dots = frozenset()
     expires_at: int | None = None
     made_at: int | None = None
+    is_old: bool = False
 
     @property
     def moment(self) -> int:

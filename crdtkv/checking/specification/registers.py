@@ -37,6 +37,7 @@ class LastWriterWinsSpecification(Specification):
     """The write or delete with the highest (timestamp, dot), also if it has expired: then there is no value.
 
     The last of the touches that found it decides how long it lasts; a touch that found nothing has no effect.
+    A write that was pruned no longer competes, nor does any that it had replaced.
     """
 
     is_replaced_whole = True
@@ -54,6 +55,11 @@ class LastWriterWinsSpecification(Specification):
         last = _last(view)
         return frozenset() if last is None else frozenset(((_last_touch(view, last) or last).dot,))
 
+    def is_left_alone(self, view: View) -> bool:
+        """Return whether it is deleted already, and has no write from before cluster version 3."""
+        last = _last(view)
+        return last is None or (last.name == "delete" and not any(one.is_old for one in view.operations))
+
 
 def _is_removed(view: View, last: Operation) -> bool:
     """Return whether a node has removed the expired value, knowing its last touch."""
@@ -61,7 +67,9 @@ def _is_removed(view: View, last: Operation) -> bool:
 
 
 def _last(view: View) -> Operation | None:
-    return max(view.named("put", "delete"), key=lambda one: one.age, default=None)
+    writes = view.named("put", "delete")
+    gone = {dot for one in writes if view.prunes(one.dot) for dot in (one.dot, *one.seen)}
+    return max((one for one in writes if one.dot not in gone), key=lambda one: one.age, default=None)
 
 
 def _last_touch(view: View, last: Operation) -> Operation | None:

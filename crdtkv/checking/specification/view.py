@@ -8,7 +8,7 @@ from collections.abc import Callable, Hashable, Iterable, Mapping
 from typing import Any, NamedTuple, TypeVar
 
 from crdtkv.checking.specification.deadlines import Deadlines
-from crdtkv.checking.specification.operation import CLEAR, COVER, PRUNE, SET_EXPIRY, Dot, Dots, Operation
+from crdtkv.checking.specification.operation import CLEAR, COVER, PRUNE, SET_EXPIRY, VOID, Dot, Dots, Operation
 
 T = TypeVar("T")
 Field = tuple[str, Any]
@@ -18,7 +18,7 @@ class Everything:
     """All operations on one value by dot: a key, or a field of one.
 
     `clearing` are the operations that clear expired values, anywhere in the key. None means all operations on the
-    value. `deadlines` are those of the key, if it ever had one; `upkeep` are its prunes and clears.
+    value. `deadlines` are those of the key, if it ever had one; `upkeep` are its prunes, voids and clears.
     """
 
     def __init__(
@@ -64,6 +64,8 @@ class Everything:
         deletes = [one for one in self.operations.values() if one.name == "delete" and not one.seen.isdisjoint(found)]
         for delete in sorted(deletes, key=lambda one: one.age):
             before = View(self._of(found), delete.held, delete.moment)
+            if specification.is_left_alone(before):
+                continue
             if delete.seen.issuperset(dot for dot in specification.deleted_whole(before) if not before.prunes(dot)):
                 found = {**found, delete.dot: delete}
         return found
@@ -103,7 +105,11 @@ class View(NamedTuple):
 
     def prunes(self, dot: Dot) -> list[Operation]:
         """Return the operations seen that have pruned a dot."""
-        return [one for one in self.everything.upkeep if one.name == PRUNE and one.dot in self.dots and dot in one.seen]
+        return [one for one in self.frees(dot) if one.name == PRUNE]
+
+    def frees(self, dot: Dot) -> list[Operation]:
+        """Return the operations seen that have pruned or voided a dot."""
+        return [one for one in self.everything.upkeep if one.name != CLEAR and one.dot in self.dots and dot in one.seen]
 
     def own_expiry(self, one: Operation, expires_at: int | None) -> int | None:
         """Return the expiry that a write was given, None if the expiry of the key has replaced it."""
@@ -119,7 +125,7 @@ class View(NamedTuple):
 
     def is_over(self, one: Operation, expires_at: int | None, is_cleared_by_writes: bool = True) -> bool:
         """Return whether the value of an operation has expired, or was cleared because it had, or was pruned."""
-        if self.prunes(one.dot):
+        if self.frees(one.dot):
             return True
         clearing = self.everything.clearing if is_cleared_by_writes and expires_at is not None else ()
         return self.has_expired(one, expires_at) or any(
@@ -149,14 +155,18 @@ class Specification:
         """
         return frozenset()
 
+    def is_left_alone(self, view: View) -> bool:
+        """Return whether the delete of a map does nothing to this field, even to concurrent writes."""
+        return False
+
     def shown(self, operations: Mapping[Dot, Operation], dots: Dots | None = None, now: int = 0) -> list[Any]:
         """Return what a reader of a key sees that has seen these of its operations, or all of them."""
         return self.values(View(self.everything(operations), frozenset(operations) if dots is None else dots, now))
 
     def everything(self, operations: Mapping[Dot, Operation]) -> Everything:
         """Return the operations on a key of this type."""
-        on_value = {dot: one for dot, one in operations.items() if one.name not in (SET_EXPIRY, COVER, PRUNE)}
-        upkeep = [one for one in operations.values() if one.name in (PRUNE, CLEAR)]
+        on_value = {dot: one for dot, one in operations.items() if one.name not in (SET_EXPIRY, COVER, PRUNE, VOID)}
+        upkeep = [one for one in operations.values() if one.name in (PRUNE, VOID, CLEAR)]
 
         def shows(dots: Dots, now: int) -> bool:
             return bool(self.values(View(everything, dots, now)))

@@ -227,6 +227,8 @@ class Offers(Scheduled):
             if not self._cluster.serves(key.shard):
                 return False
             offer = pending.offers[pending.stored]
+            if offer.ttl_ms and replica.limits.is_large(offer.result):
+                replica.entries.windows.writing(key.storage_key, offer.base, offer.write, offer.ttl_ms)
             try:
                 if replica.entries.get(key.storage_key) is offer.base:
                     replica.entries.put(key, offer.result, offer.write.delta)

@@ -10,6 +10,7 @@ from crdtkv.causality.hybrid_clock import wall_ms_of
 from crdtkv.crdt.deltas import CLEAR
 from crdtkv.crdt.entry import Entry
 from crdtkv.node.kernel.step import Step
+from crdtkv.node.replica.running_time import RunningTime
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store
 
@@ -26,12 +27,12 @@ _NEVER_MS: Final = 1 << 60
 
 
 class Reminder(NamedTuple):
-    """A value of a key was written to expire at `expires_ms`, after `ttl_ms`; look at it at `due_ms`."""
+    """A value of a key was written to expire at `expires_ms`, or running time `ends_ms`; look at it at `due_ms`."""
 
     due_ms: int
     storage_key: bytes
     expires_ms: int
-    ttl_ms: int
+    ends_ms: int
 
 
 class ExpiryQueue:
@@ -40,10 +41,16 @@ class ExpiryQueue:
     def __init__(self, store: Store, step: Step) -> None:
         self._store = store
         self._step = step
+        self.running = RunningTime(store, step)
         self.entry_bytes_min = ENTRY_BYTES_MIN
         self.margin_ms = MARGIN_MS
         self.is_kept = False
         self.first_ms = 0
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether it is known that there is no reminder."""
+        return self.first_ms == _NEVER_MS
 
     def written(self, storage_key: bytes, entry: Entry, dot: Dot, ttl_ms: int) -> None:
         """Note the result of the write `dot` with a time to live, in the store's current batch."""
@@ -53,13 +60,18 @@ class ExpiryQueue:
         if entry.size >= self.entry_bytes_min or (entry.state.has_partial_deltas and dot not in entry.expiries):
             expires_ms = wall_ms_of(entry.expires_at or 0)
             if expires_ms:
-                self.add(
-                    Reminder(expires_ms, storage_key, expires_ms, max(ttl_ms, expires_ms - self._step.now.wall_ms))
-                )
+                ends_ms = self.running.now_ms + max(ttl_ms, expires_ms - self._step.now.wall_ms)
+                self.add(Reminder(expires_ms, storage_key, expires_ms, ends_ms))
+
+    def outlived(self, storage_key: bytes, entry: Entry) -> None:
+        """Note what is left of an expired entry whose last value was voided, and with it the time of its reminder."""
+        expires_ms = wall_ms_of(entry.expires_at or 0)
+        if expires_ms:
+            self.add(Reminder(self._step.now.wall_ms, storage_key, expires_ms, self.running.now_ms))
 
     def add(self, reminder: Reminder) -> None:
         """Write a reminder, in the store's current batch."""
-        value = reminder.expires_ms.to_bytes(8, "big") + reminder.ttl_ms.to_bytes(8, "big")
+        value = reminder.expires_ms.to_bytes(8, "big") + reminder.ends_ms.to_bytes(8, "big")
         self._store.put(rows.expiry_row(reminder.due_ms, reminder.storage_key), value)
         self.first_ms = min(self.first_ms, reminder.due_ms)
 
@@ -70,7 +82,7 @@ class ExpiryQueue:
     def due(self, until_ms: int, limit: int) -> list[Reminder]:
         """Return the first reminders that are due by a time."""
         # From `first_ms` on, so that the scan does not pass the deleted rows again.
-        found = self._store.scan(rows.expiry_row(self.first_ms, b""), rows.EXPIRY_RANGE[1], limit)
+        found = self._store.scan(rows.expiry_row(self.first_ms, b""), rows.window_row(0, b""), limit)
         reminders = [_parsed(row, value) for row, value in found]
         self.first_ms = reminders[0].due_ms if reminders else _NEVER_MS
         return [reminder for reminder in reminders if reminder.due_ms <= until_ms]

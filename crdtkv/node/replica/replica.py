@@ -19,6 +19,7 @@ from crdtkv.crdt.causal import Event
 from crdtkv.crdt.conflicts import CONFLICTING, conflict_in
 from crdtkv.crdt.deadlines import COVER
 from crdtkv.crdt.entry import Entry, check_head, may_expire
+from crdtkv.crdt.lww_field import DOTTED_FROM
 from crdtkv.crdt.plain_values import PlainValues
 from crdtkv.crdt.registry import CLEARED, EXCLUSIVE, TYPES
 from crdtkv.errors import InsufficientStorage, StaleReplica, Unavailable
@@ -150,6 +151,8 @@ class Replica:
         stored = before.entry or entries.get(storage_key) or Entry.empty(key.type_tag)
         actor = self._write_actor.unreserved_name_for(storage_key, stored.context, self._step.now.wall_ms)
         write, merged = self.made(actor, stored, operation, arguments, seen, observed, ttl_ms, before)
+        if ttl_ms and self.limits.is_large(merged):
+            entries.windows.writing(storage_key, stored, write, ttl_ms)
         entries.put(key, merged, write.delta)
         if ttl_ms:
             entries.expiring.written(storage_key, merged, write.event.dot, ttl_ms)
@@ -379,7 +382,8 @@ class Replica:
         # The timestamp right after a touch belongs to the removal of its expired value, which a renewal must beat.
         newest = stored.state.newest() + is_touch
         timestamp = self.clock.tick(wall_ms, above=observed if observed > newest else newest)
-        return Event(Dot(actor, stored.context.highest(actor) + 1), timestamp)
+        keeps_losers = stored.type_tag == "map" and self._cluster.ring.topology.cluster_version >= DOTTED_FROM
+        return Event(Dot(actor, stored.context.highest(actor) + 1), timestamp, keeps_losers)
 
     def renew_incarnation(self, reason: str) -> None:
         """Take a new incarnation, because this node has lost data."""

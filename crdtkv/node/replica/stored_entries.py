@@ -22,6 +22,7 @@ from crdtkv.node.replica.commits import Commits
 from crdtkv.node.replica.entry_cache import NOTHING, EntryCache, Held
 from crdtkv.node.replica.entry_limits import EntryLimits, disk_is_full
 from crdtkv.node.replica.expiry_queue import ExpiryQueue
+from crdtkv.node.replica.expiry_windows import ExpiryWindows
 from crdtkv.node.replica.key_index import KeyIndex
 from crdtkv.node.replica.recent_deltas import Change, RecentDeltas
 from crdtkv.node.replica.tombstones import Tombstones
@@ -60,6 +61,7 @@ class StoredEntries:
         self._dirty = self.commits.dirty
         self.changes = ChangeLog(watch_log_keys)
         self.expiring = ExpiryQueue(store, kernel.step)
+        self.windows = ExpiryWindows(store, kernel.step, self.expiring)
         self.traced = TracedKeys()
         self._shrunk_bytes = 0
         self.recent = RecentDeltas()

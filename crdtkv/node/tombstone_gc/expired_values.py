@@ -4,8 +4,7 @@ A node that wrote to the key removes the value by an operation (`upkeep`) that s
 
 Readers only hide a value that their wall clock calls expired; a removal is final. So it needs two proofs:
 
-- The time to live has really passed: this process has run for that long without a jump of its wall clock against its
-  monotonic clock. Either the write was made during that time, and its expiry is by the same clock, or it is even older.
+- The time to live has really passed: this node has run for that long since the write (`replica.running_time`).
 - Nobody has renewed the key in time: since it expired, anti-entropy has compared its shard with every other replica,
   in all data centers. A new expiry of a whole key carries no values, so it could not bring them back.
 """
@@ -21,8 +20,6 @@ from crdtkv.node.replica.replica import Replica
 from crdtkv.node.tombstone_gc.upkeep import BATCH, BATCH_BYTES, Upkeep
 from crdtkv.ring.token import identity_in
 
-#: A change of the difference between the two clocks by this share of the margin is a jump; two may go unnoticed.
-JUMP_SHARE: Final = 0.2
 #: The pause after a full batch, and after any other.
 BUSY_PAUSE_S: Final = 0.025
 PAUSE_S: Final = 1.0
@@ -38,11 +35,7 @@ class ExpiredValues(Scheduled):
         self._replica = replica
         self._queue = replica.entries.expiring
         self._upkeep = upkeep
-        now = kernel.step.now
-        #: Since when (monotonic) the wall clock has been this far ahead of the monotonic one.
-        self._steady_since_s = now.monotonic_s
-        self._offset_ms = now.wall_ms - 1000 * now.monotonic_s
-        self._next_at = now.monotonic_s
+        self._next_at = kernel.step.now.monotonic_s
         self._is_behind = False
         self._queue.is_kept = upkeep.is_supported
 
@@ -57,7 +50,8 @@ class ExpiredValues(Scheduled):
             return
         self._next_at, self._is_behind = now.monotonic_s + PAUSE_S, False
         self._queue.is_kept = self._upkeep.is_supported
-        self._steady_ms()
+        if self._queue.first_ms and not self._queue.is_empty:
+            self._queue.running.save(self._queue.margin_ms)
         until_ms = now.wall_ms - self._queue.margin_ms
         if self._queue.first_ms > until_ms or not self._upkeep.may_write:
             return
@@ -66,17 +60,9 @@ class ExpiredValues(Scheduled):
             self._next_at, self._is_behind = now.monotonic_s + BUSY_PAUSE_S, True
         self._upkeep.begin([one.storage_key for one in due], partial(self._remove, due))
 
-    def _steady_ms(self) -> int:
-        """Return for how long the wall clock has not jumped."""
-        now = self._step.now
-        offset_ms = now.wall_ms - 1000 * now.monotonic_s
-        if abs(offset_ms - self._offset_ms) > JUMP_SHARE * self._queue.margin_ms:
-            self._offset_ms, self._steady_since_s = offset_ms, now.monotonic_s
-        return int(1000 * (now.monotonic_s - self._steady_since_s))
-
     def _remove(self, due: list[Reminder]) -> None:
         """Remove the values that have certainly expired."""
-        now, steady_ms, margin_ms = self._step.now, self._steady_ms(), self._queue.margin_ms
+        now, running_ms, margin_ms = self._step.now, self._queue.running.now_ms, self._queue.margin_ms
         size_bytes = 0
         for reminder in due:
             if size_bytes >= BATCH_BYTES:
@@ -86,9 +72,9 @@ class ExpiredValues(Scheduled):
             self._queue.remove(reminder)
             if not self._is_stored(reminder):
                 continue
-            wait_ms = max(reminder.ttl_ms - steady_ms, reminder.expires_ms + margin_ms - now.wall_ms)
+            wait_ms = max(reminder.ends_ms - running_ms, reminder.expires_ms + margin_ms - now.wall_ms)
             # Half of the margin is for the clocks of other nodes, half for the comparisons.
-            ago_ms = min(steady_ms - reminder.ttl_ms, now.wall_ms - reminder.expires_ms - margin_ms // 2)
+            ago_ms = min(running_ms - reminder.ends_ms, now.wall_ms - reminder.expires_ms - margin_ms // 2)
             since_s = now.monotonic_s - ago_ms / 1000
             if wait_ms <= 0 and not self._upkeep.is_compared_since(reminder.storage_key, since_s):
                 wait_ms = min(max(ago_ms, margin_ms // 2), AGAIN_MAX_MS)

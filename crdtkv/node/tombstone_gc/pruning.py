@@ -2,7 +2,7 @@
 
 A node looks at an entry a while after it has changed, and prunes its own reset slots at once.
 
-Removals that win are pruned by the first home replica, after three steps in this order:
+Removals that win, and `lww` fields without a value, are pruned by the first home replica, after three steps:
 
 1. Anti-entropy has compared the shard with every other replica. All of them now make their writes after the removals.
 2. Every node, in all data centers, has answered that it keeps no hint for the key.

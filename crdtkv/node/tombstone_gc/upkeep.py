@@ -1,7 +1,7 @@
 """`Upkeep`: makes the operations by which a node frees space of its own accord, one batch at a time.
 
 Equal contexts must mean equal bytes, so no replica may drop anything silently. It makes an operation with a dot, which
-replicates like any other. `expired_values` and `pruning` decide which.
+replicates like any other. `expired_values`, `expired_traces` and `pruning` decide which.
 """
 
 from collections.abc import Callable

@@ -100,6 +100,7 @@ class Querier:
         operation.timestamp = result.newest
         answer = cbor.decode(result.result)
         answer = values_of(Entry.from_bytes(answer).state) if query.kind == "fields" else answer
+        answer = [sorted(types) for types in answer] if query.kind == "types" else answer
         self._answered.append((operation, query, plain(answer)))
         self._world.count("queries_answered")
 

@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Iterable, Mapping
 
 from crdtkv.checking.history import Dot, Operation, covers
+from crdtkv.checking.specification.operation import PRUNE
 from crdtkv.checking.specification.operation import Operation as Made
 from crdtkv.checking.verdict import AllMade
 from crdtkv.node.core import NodeCore
@@ -24,6 +25,7 @@ REQUIRED: Mapping[str, str] = {
     "queries_answered": "a node answered a query about a collection",
     "expired_values_dropped": "a node replaced an expired entry by a tombstone",
     "entries_pruned": "a node removed the traces of removed members or fields",
+    "entries_voided": "a node removed its expired increments or lww values from a board or map",
     "hints_kept": "a hint was stored for a replica that was down",
     "hints_delivered": "a hint was delivered, and dropped when its target had it durably",
     "hints_dropped": "a hint did not fit, and its target was marked as needing repair",
@@ -94,6 +96,7 @@ REQUIRED: Mapping[str, str] = {
     "datacenters_added": "a data center was added to the others, and was given what they hold",
     "bucket_purged_events": "a node deleted the entries of a bucket that was dropped or moved away",
     "recreated_buckets_read": "a bucket that had the name of a dropped one ended with entries",
+    "lww_fields_pruned": "a node pruned a deleted or expired lww field of a map",
     "far_reads": "a read in one data center returned a write of another",
 }
 
@@ -130,6 +133,7 @@ class Coverage(WorldObserver):
         operations = list(history)
         written_in = {(op.type, op.argument): op.datacenter for op in operations if op.kind in ("put", "add")}
         touches = [(op.type, op.key, op.dot) for op in operations if op.kind == "touch" and op.dot is not None]
+        self.counts["lww_fields_pruned"] += sum(map(_pruned_lww_writes, made.values()))
         for read in operations:
             values = read.values or []
             here = [(read.type, value) for value in values if isinstance(value, str)]
@@ -149,6 +153,11 @@ class Coverage(WorldObserver):
         """Return the required counters and their meaning, for people."""
         width = max(len(name) for name in REQUIRED)
         return "\n".join(f"{self.counts[name]:>12,}  {name:<{width}}  {meaning}" for name, meaning in REQUIRED.items())
+
+
+def _pruned_lww_writes(made: Mapping[Dot, Made]) -> int:
+    pruned = [made[dot] for one in made.values() if one.name == PRUNE for dot in one.seen if dot in made]
+    return sum(one.name == "update" and one.arguments[0][-2] == "lww" for one in pruned)
 
 
 def _is_after_an_expiry(read: Operation, made: Mapping[Dot, Made]) -> bool:

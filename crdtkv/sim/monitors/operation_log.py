@@ -11,10 +11,16 @@ A dot that a power loss has taken before any other node received it may be used 
 counts.
 """
 
+from collections.abc import Callable, Iterator
+from typing import Any
+
 from crdtkv.causality.context import CausalContext
 from crdtkv.causality.dot import Dot as NodeDot
 from crdtkv.causality.hybrid_clock import HybridTimestamp, from_wall_ms
 from crdtkv.checking.specification.operation import SUPERSEDE, Dot, Operation
+from crdtkv.crdt.causal import CausalState
+from crdtkv.crdt.lww_field import LwwField
+from crdtkv.crdt.map import Map
 from crdtkv.ids import parse_identity
 from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.replica.write_observer import MadeOperation
@@ -52,8 +58,15 @@ class OperationLog(Monitor):
             held,
             operation.now + from_wall_ms(operation.ttl_ms) if operation.ttl_ms else None,
             operation.now,
+            not operation.event.keeps_losers,
         )
         self._note(key, made)
+        if key.type_tag == "map" and "delete" in (made.name, *made.arguments[1:2]):
+            delta = operation.stored.delta(
+                made.name, operation.arguments, operation.event, operation.seen, now=operation.now
+            )
+            for part in field_deletes(made, delta.state, plain):
+                self._note(key, part)
         if "increment" in (made.name, *made.arguments[1:2]):
             # An increment that restarts a reset slot also takes the next dot, which adds nothing.
             delta = operation.stored.delta(made.name, operation.arguments, operation.event, now=operation.now)
@@ -74,3 +87,24 @@ class OperationLog(Monitor):
         gone = self._collecting.dots_gone(key.identity)
         operation = operation._replace(seen=operation.seen | gone, held=operation.held | gone)
         self._made.setdefault(key.identity, {})[operation.dot] = operation
+
+
+def field_deletes(delete: Operation, delta: CausalState, named: Callable[[bytes], Any]) -> Iterator[Operation]:
+    """Yield an operation for each `lww` field to which a delete has given a dot; `named` converts their names."""
+    for path, field in _lww_fields(delta, [], named):
+        for dot in field.versions:
+            if dot != delete.dot and dot not in delete.held:
+                seen = delete.seen | {delete.dot}
+                yield delete._replace(
+                    dot=(dot.actor, dot.counter), name="update", arguments=(path, "delete"), seen=seen
+                )
+
+
+def _lww_fields(
+    state: CausalState, path: list[Any], named: Callable[[bytes], Any]
+) -> Iterator[tuple[list[Any], LwwField]]:
+    if isinstance(state, LwwField):
+        yield path, state
+    elif isinstance(state, Map):
+        for (type_tag, name), inner in state.fields.items():
+            yield from _lww_fields(inner, [*path, type_tag, named(name)], named)

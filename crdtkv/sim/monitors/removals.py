@@ -4,13 +4,14 @@
 - If that node made the write that lasts longest, its time to live has passed in virtual time, whatever the clocks did.
 - The node has seen all that any home replica, in any data center, had on its disk when that time to live ended.
 
-And pruning changes nothing that readers see, and takes a removal only if every home replica has seen it.
+And pruning changes nothing that readers see, and takes a removal only if every home replica has seen it. A node
+voids a value only when its time to live has passed in virtual time.
 """
 
 from collections.abc import Iterator
 
 from crdtkv.causality.hybrid_clock import from_wall_ms
-from crdtkv.crdt.deltas import PRUNE
+from crdtkv.crdt.deltas import PRUNE, VOID
 from crdtkv.crdt.traces import lasting_removals
 from crdtkv.node.core import NodeCore
 from crdtkv.node.kernel.keys import PlacedKey
@@ -46,7 +47,7 @@ class Removals(Monitor):
         """Note a write with a time to live, or check a removal."""
         assert node.core is not None
         name, row = node.place.node, rows.data_row(key.storage_key)
-        if operation.operation == PRUNE:
+        if operation.operation in (PRUNE, VOID):
             self._check_pruning(name, row, operation)
         if operation.ttl_ms:
             expires_at = operation.now + from_wall_ms(operation.ttl_ms)
@@ -70,9 +71,12 @@ class Removals(Monitor):
         before, pruned = operation.stored, operation.seen
         assert pruned is not None
         stored = parse(before.to_bytes())
-        after = parse(before.delta(PRUNE, [], operation.event, pruned, now=operation.now).to_bytes())
+        after = parse(before.delta(operation.operation, [], operation.event, pruned, now=operation.now).to_bytes())
         if stored.live(operation.now) != after.live(operation.now):
             violated("expiry", f"{name} prunes {row!r}, and readers see {after.live(operation.now)} afterwards")
+        if operation.operation == VOID:
+            self._check_voiding(name, row, [before.own_expiries[dot] for dot in pruned.dots()])
+            return
         removals = [dot for dots in lasting_removals(before) for dot in dots if dot in pruned]
         if self._loses_data or self._world.plan.collects:
             return
@@ -81,6 +85,11 @@ class Removals(Monitor):
                 violated(
                     "expiry", f"{name} prunes removals of {row!r} without having seen a concurrent write at {other}"
                 )
+
+    def _check_voiding(self, name: str, row: bytes, expiries: list[int]) -> None:
+        end_s = max(self._ends_s[name, row, expires_at] for expires_at in expiries)
+        if self._world.now < end_s - 0.25:
+            violated("expiry", f"{name} voids a value of {row!r} {end_s - self._world.now:.3f} s before its time")
 
     def _has_seen_all(self, name: str, row: bytes, stored: Stored, until_s: float) -> None:
         for at_s, other, theirs in self._held_at_home(name, row):

@@ -94,6 +94,32 @@ def with_expiries(random: Random, calls: Calls) -> Calls:
     return tuple(map(changed, calls)) if share else calls
 
 
+def with_churn(random: Random, calls: Calls) -> Calls:
+    """Replace most calls by calls on one map whose fields leave traces, in a fifth of the runs."""
+    if random.random() >= 0.2:
+        return calls
+
+    def changed(call: Call, number: int) -> Call:
+        if call.level == "LINEARIZABLE" or random.random() >= 0.6:
+            return call
+        call = replace(call, type="map", key="churn", others=(), argument=None, with_context=False, ttl_ms=0)
+        if call.kind in ("get", "delete"):
+            return call
+        name = f"f{random.choice((0, number // 12))}"
+        operation = random.choice(
+            (
+                _field(("lww", name), _one_of(_put, _always("delete"))),
+                _field((*_INNER, "lww", name), _put),
+                _field(("counter", name), _amount("increment", 1, 5)),
+                _field(("board", name), _score("increment", 1, 2)),
+            )
+        )
+        kind, argument = operation(random, number)
+        return replace(call, kind=kind, argument=argument, ttl_ms=random.choice((0, *_TTLS_MS)))
+
+    return tuple(changed(call, number) for number, call in enumerate(calls))
+
+
 def with_touches(random: Random, calls: Calls) -> Calls:
     """Replace some writes of last-writer-wins values by touches, in half of the runs."""
     share = random.choice((0.0, 0.0, 0.2, 0.5))

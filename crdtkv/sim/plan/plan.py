@@ -17,6 +17,7 @@ from crdtkv.sim.plan.guards import with_guards
 from crdtkv.sim.plan.incidents import DATA_LOSSES, DATACENTER_ADDED, KINDS, RARE, Incident, draw_incidents
 from crdtkv.sim.plan.more_types import (
     NOT_DELETED,
+    with_churn,
     with_expiries,
     with_key_expiries,
     with_sets,
@@ -255,7 +256,10 @@ def _with_more_types(plan: Plan) -> Plan:
     if shape is plan.shape:
         shape = replace(shape, whole_entry_bytes=random.choice((0, 1024)))
     calls = with_touches(Random(f"touches {plan.seed}"), with_expiries(random, calls))
-    calls = with_key_expiries(Random(f"key expiries {plan.seed}"), calls)
+    churning = with_churn(Random(f"churn {plan.seed}"), calls)
+    if churning is not calls:  # only large entries are pruned, and removals wait for comparisons
+        shape = replace(shape, whole_entry_bytes=0, compare_interval_s=COMPARES_S)
+    calls = with_key_expiries(Random(f"key expiries {plan.seed}"), churning)
     return replace(plan, shape=shape, calls=calls)
 
 

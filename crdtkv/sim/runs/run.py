@@ -145,7 +145,7 @@ class Run:
     def _cleared(self) -> int:
         """The number of keys that collectors have deleted, or nodes have removed because they had expired."""
         cores = [node.core for node in self._world.nodes.values()]
-        names = ("tombstones_cleared", "expired_values_dropped", "entries_pruned")
+        names = ("tombstones_cleared", "expired_values_dropped", "entries_pruned", "entries_voided")
         return sum(core.stats.counters.get(name, 0) for core in cores if core is not None for name in names)
 
     @property

@@ -34,16 +34,23 @@ def _marked_live(state: State, over: Over) -> list[Dot]:
     return [] if 0 in left.values() else list(left)
 
 
+def _lww_versions(state: State) -> list[State]:
+    """Read a plain version, or `[plain, [actor, counter, timestamp, value, …]]`; return all in the plain form."""
+    plain, dotted = state if len(state) == 2 else (state, [])
+    versions = [[at, actor, counter, None if value == 0 else value] for actor, counter, at, value in _rows(dotted, 4)]
+    return [plain, *versions] if plain else versions
+
+
 def _lww_claims(state: State) -> Claims:
-    if state:
-        timestamp, actor, counter, value, *touched = state
+    for timestamp, actor, counter, value, *touched in _lww_versions(state):
         yield (actor, counter), (timestamp, *touched)
         if value is not None:  # the first write after a key's expiry removes the values of its fields
             yield ((actor, counter), "value"), value
 
 
 def _lww_live(state: State, over: Over) -> list[Dot]:
-    return [(state[1], state[2])] if state and state[3] is not None and (state[1], state[2]) not in over else []
+    last = max(_lww_versions(state), key=lambda version: version[:3], default=[])
+    return [(last[1], last[2])] if last and last[3] is not None and (last[1], last[2]) not in over else []
 
 
 def _slot_claims(state: State) -> Claims:

@@ -17,7 +17,7 @@ from .test_missed_renewals import FarKey, cut_off
 #: Long enough for a prune, with the steps that removals wait for.
 PRUNED_S = 40
 NAMES = [b"%0100d" % number for number in range(12)]
-RWSET = identity_of("default", "rwset", "k")
+RWSET, MAP = identity_of("default", "rwset", "k"), identity_of("default", "map", "k")
 
 
 def field(type_tag, write, removal):
@@ -33,6 +33,7 @@ KINDS = {
     "board": ("board", lambda name: ("increment", name, 1), lambda name: ("remove", name)),
     "rwset": ("rwset", lambda name: ("add", name), lambda name: ("remove", name)),
     "counter fields": field("counter", ("increment", 1), ("delete",)),
+    "lww fields": field("lww", ("put", b"v"), ("delete",)),
     "dwflag fields": field("dwflag", ("enable",), ("disable",)),
     "rwset fields": field("rwset", ("add", b"m"), ("remove", b"m")),
 }
@@ -61,7 +62,7 @@ def test_removed_members_leave_nothing_behind(kind):
     assert values_of(cluster.read(key).state) == before
 
 
-@pytest.mark.parametrize("kind", ["board", "rwset"])
+@pytest.mark.parametrize("kind", ["board", "rwset", "lww fields"])
 def test_a_collection_that_never_rests_levels_off_in_two_data_centers(kind):
     type_tag, write, removal = KINDS[kind]
     key = FarKey(type_tag, repair={"interval_s": 1}, geo={"compare_interval_s": 1})
@@ -128,6 +129,41 @@ def test_a_removal_waits_for_the_add_of_another_data_center():
     assert key.shown() == 6 * [[b"stays"]]
 
 
+def test_a_deleted_lww_field_waits_for_the_older_put_of_another_data_center():
+    key = FarKey("map", repair={"interval_s": 1}, geo={"compare_interval_s": 1})
+    key.do("eu-1", "update", ["lww", b"stays"], "put", b"v")
+    key.world.is_cut = True
+    key.do("us-1", "update", ["lww", NAMES[0]], "put", b"older")
+    for name in NAMES:
+        key.do("eu-1", "update", ["lww", name], "delete")
+    key.pass_time(PRUNED_S)
+    assert not key.world.counted("entries_pruned")
+    key.world.is_cut = False
+    key.pass_time(PRUNED_S)
+    for core in key.world.cores.values():
+        assert [*core.parts.replica.entries.get(storage_key_of(key.identity)).state.parts] == [("lww", b"stays")]
+
+
+def test_a_map_of_lww_fields_that_is_emptied_again_and_again_levels_off():
+    cluster, sizes = nodes(), []
+    for turn in range(60):
+        cluster.mutate("update", ["lww", b"%0300d" % turn], "put", b"v", key=MAP)
+        cluster.mutate("delete", key=MAP)
+        cluster.run(2)
+        sizes += parts(cluster, MAP)
+    assert max(sizes) < 30
+
+
+@pytest.mark.parametrize("level", ["ONE", "LOCAL_QUORUM"])
+def test_readers_get_lww_fields_in_the_form_of_earlier_releases(level):
+    cluster = nodes()
+    put = cluster.mutate("update", ["map", b"in", "lww", b"f"], "put", b"v", key=MAP)
+    assert Entry.from_bytes(cluster.stored("eu-1", MAP)).has_newer_form
+    (dot,) = Entry.from_bytes(cluster.stored("eu-1", MAP)).state.dots()
+    plain = ["map", b"in", ["lww", b"f", [put.timestamp, *dot, b"v"]]]
+    assert cluster.read(MAP, level=level).state.to_wire() == plain
+
+
 def test_nothing_is_pruned_before_cluster_version_3():
     cluster, key = nodes(), identity_of("default", "board", "k")
     cluster.topology = replace(cluster.topology, cluster_version=2)
@@ -137,9 +173,12 @@ def test_nothing_is_pruned_before_cluster_version_3():
     cluster.run(3)
     for name in NAMES:
         cluster.mutate("increment", name, 1, key=key)
+        cluster.mutate("update", ["lww", name], "put", b"v", key=MAP, ttl_ms=1000)
     cluster.mutate("delete", key=key)
-    cluster.run(12)
+    cluster.run(25)
     assert parts(cluster, key) == 3 * [len(NAMES)]
+    assert not cluster.counted("entries_voided")
+    assert not Entry.from_bytes(cluster.stored("eu-1", MAP)).has_newer_form
 
 
 def test_clients_cannot_make_the_operations_of_nodes():

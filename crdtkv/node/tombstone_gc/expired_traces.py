@@ -1,0 +1,89 @@
+"""`ExpiredTraces`: turns the expired slots and `lww` versions of this node into traces, which `pruning` removes.
+
+That is final, so the time to live must have really passed (`replica.expiry_windows`), and by the wall clock a margin
+ago, so that no reader sees a difference. No other node is asked: only its own actor can renew a slot, and nothing
+renews a version of a field.
+"""
+
+from functools import partial
+
+from crdtkv.causality.context import CausalContext
+from crdtkv.crdt.deltas import VOID
+from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.traces import expiring_writes
+from crdtkv.node.kernel.kernel import Kernel, Scheduled
+from crdtkv.node.replica.expiry_windows import Window
+from crdtkv.node.replica.replica import Replica
+from crdtkv.node.tombstone_gc.expired_values import BUSY_PAUSE_S, PAUSE_S
+from crdtkv.node.tombstone_gc.upkeep import BATCH, BATCH_BYTES, Upkeep
+
+
+class ExpiredTraces(Scheduled):
+    """Works off the expiry windows of one node, one batch at a time."""
+
+    def __init__(self, kernel: Kernel, replica: Replica, upkeep: Upkeep) -> None:
+        self._step = kernel.step
+        self._replica = replica
+        self._queue = replica.entries.expiring
+        self._windows = replica.entries.windows
+        self._upkeep = upkeep
+        self._began_s = kernel.step.now.monotonic_s - PAUSE_S
+        self._is_held = False
+
+    def next_timer(self) -> float | None:
+        """Return when a backlog is continued; anything else can wait for any step."""
+        return self._began_s + BUSY_PAUSE_S if self._is_behind and not self._upkeep.is_busy else None
+
+    @property
+    def _is_behind(self) -> bool:
+        return self._windows.is_in_pass and not self._is_held
+
+    def run_due(self) -> None:
+        """Begin the next batch, if one is due."""
+        now, queue = self._step.now, self._queue
+        if self._upkeep.is_busy or now.monotonic_s < self._began_s + (BUSY_PAUSE_S if self._is_behind else PAUSE_S):
+            return
+        self._began_s, until_ms = now.monotonic_s, now.wall_ms - queue.margin_ms
+        self._is_held = self._windows.first_ms > until_ms or not self._upkeep.may_write
+        if not self._is_held:
+            running_ms = queue.running.now_ms
+            over = [window for window in self._windows.due(until_ms, BATCH) if window.ends_ms <= running_ms]
+            if over:
+                self._upkeep.begin([window.storage_key for window in over], partial(self._void_all, over))
+        if self._windows.first_ms and not self._windows.is_empty:
+            queue.running.save(queue.margin_ms)
+
+    def _void_all(self, over: list[Window]) -> None:
+        by_key: dict[bytes, list[Window]] = {}
+        for window in over:
+            # The batch may have waited for the disk, while the clock was set back.
+            if window.until_ms <= self._step.now.wall_ms and self._windows.is_current(window):
+                by_key.setdefault(window.storage_key, []).append(window)
+        size_bytes = 0
+        for storage_key, windows in by_key.items():
+            if size_bytes >= BATCH_BYTES:
+                self._windows.again_from(windows[0])
+                break
+            if storage_key in self._replica.write_actor.reserved:  # an operation now would give the key a new actor
+                continue
+            entry = self._replica.entries.get(storage_key) if self._upkeep.serves(storage_key) else None
+            if entry is not None:
+                size_bytes += entry.size
+                self._void(storage_key, entry, windows)
+            for window in windows:
+                self._windows.remove(window)
+
+    def _void(self, storage_key: bytes, entry: Entry, windows: list[Window]) -> None:
+        actor = self._replica.write_actor.name_for(storage_key, entry.context)
+        dots = [
+            dot
+            for dot, expires_at in expiring_writes(entry, actor).items()
+            if any(self._windows.covers(window, dot, expires_at) for window in windows)
+        ]
+        if not dots:
+            return
+        self._step.stats.count("entries_voided")
+        self._upkeep.make(storage_key, VOID, CausalContext(cloud=dots))
+        after = self._replica.entries.get(storage_key)
+        if after is not None and after.expires_at != entry.expires_at:
+            self._queue.outlived(storage_key, after)

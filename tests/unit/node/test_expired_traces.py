@@ -1,0 +1,129 @@
+"""Expired increments and `lww` fields leave a live collection, and never before their time has really passed."""
+
+import pytest
+
+from crdtkv.crdt.entry import Entry
+from crdtkv.ids import identity_of
+from crdtkv.node.tombstone_gc.upkeep import BATCH
+from crdtkv.storage import rows
+
+from .test_pruning import KINDS, MAP, nodes, parts
+
+BOARD = identity_of("default", "board", "k")
+#: A name that makes an entry large.
+LONG = b"s" * 1000
+#: Long enough for the window, the margin and the prune.
+GONE_S = 35
+#: The type of a key, and a write that leaves a trace when it expires.
+EXPIRING = {
+    "board": KINDS["board"][:2],
+    "counter fields": KINDS["counter fields"][:2],
+    "nested counters": ("map", lambda name: ("update", ["map", name, "counter", b"n"], "increment", 1)),
+    "lww fields": ("map", lambda name: ("update", ["lww", name], "put", b"v")),
+}
+
+
+@pytest.mark.parametrize("kind", EXPIRING)
+def test_a_collection_whose_members_expire_levels_off(kind):
+    cluster, (type_tag, write) = nodes(), EXPIRING[kind]
+    key, sizes = identity_of("default", type_tag, "k"), []
+    for turn in range(60):
+        cluster.mutate(*write(b"%0300d" % turn), key=key, at=cluster.names[turn % 3], ttl_ms=5000)
+        assert cluster.read(key).state.count == min(turn + 1, 3)
+        cluster.run(2)
+        sizes += parts(cluster, key)
+    assert max(sizes) < 30
+
+
+def scored(cluster, *ttls_s):
+    """Make a large board that lasts, and increment one member with each of these times to live."""
+    cluster.mutate("increment", LONG, 1, key=BOARD)
+    for ttl_s in ttls_s:
+        cluster.mutate("increment", b"m", 1, key=BOARD, ttl_ms=1000 * ttl_s)
+
+
+def stored_score(cluster):
+    """Return the score of the member on all replicas, whatever their clocks say."""
+    (entry,) = {cluster.stored(name, BOARD) for name in cluster.homes}
+    return Entry.from_bytes(entry).state.score_of(b"m")
+
+
+def jump(cluster, seconds):
+    cluster.wall_offset_ms = dict.fromkeys(cluster.names, 1000 * seconds)
+
+
+def restart(cluster):
+    for name in cluster.names:
+        cluster.stop(name)
+        cluster.start(name)
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_clocks_that_jump_ahead_destroy_no_increment(restarts):
+    cluster = nodes()
+    scored(cluster, 60)
+    jump(cluster, 3600)
+    if restarts:
+        restart(cluster)
+    cluster.run(58)
+    assert stored_score(cluster) == 1
+    cluster.run(GONE_S)
+    assert parts(cluster, BOARD) == [1, 1, 1]
+    assert not cluster.stores[cluster.homes[0]].scan(*rows.EXPIRY_RANGE, 1)
+
+
+@pytest.mark.parametrize(("member", "ttl_s", "score"), [(b"other", 10, 1), (b"m", 1, 2), (b"m", 25, 2)])
+def test_a_short_write_after_a_jump_does_not_end_a_long_one(member, ttl_s, score):
+    cluster = nodes()
+    scored(cluster, 100)
+    jump(cluster, 90)
+    cluster.mutate("increment", member, 1, key=BOARD, ttl_ms=1000 * ttl_s)
+    cluster.run(98)
+    assert stored_score(cluster) == score
+
+
+def test_an_increment_that_was_carried_on_stays():
+    cluster = nodes()
+    scored(cluster, 1, 1000)
+    cluster.run(GONE_S)
+    assert stored_score(cluster) == 2
+
+
+def test_an_increment_that_readers_see_after_the_clock_was_set_back_stays():
+    cluster = nodes()
+    scored(cluster, 1)
+    jump(cluster, -3600)
+    cluster.run(GONE_S)
+    assert stored_score(cluster) == 1
+
+
+def test_a_node_that_restarts_within_every_time_to_live_still_prunes():
+    cluster = nodes()
+    scored(cluster, 60)
+    for _ in range(4):
+        cluster.run(25)
+        restart(cluster)
+    assert stored_score(cluster) is None
+
+
+def test_windows_that_wait_do_not_hold_up_others():
+    cluster = nodes()
+    for number in range(BATCH + 1):
+        cluster.mutate("increment", LONG, 1, key=identity_of("default", "board", str(number)), ttl_ms=3_000_000)
+    jump(cluster, 3600)
+    scored(cluster, 1)
+    cluster.run(GONE_S)
+    assert stored_score(cluster) is None
+    assert cluster.counted("entries_voided") == 1
+
+
+def test_a_map_whose_last_value_is_voided_first_is_still_removed():
+    cluster = nodes()
+    cluster.mutate("update", ["register", b"r"], "put", LONG, key=MAP, ttl_ms=1000)
+    cluster.mutate("update", ["counter", b"c"], "increment", 1, key=MAP, ttl_ms=2000)
+    cluster.loses = lambda sender, receiver, _: cluster.homes[2] in (sender, receiver)
+    cluster.run(GONE_S)
+    assert (cluster.counted("entries_voided"), cluster.counted("expired_values_dropped")) == (1, 0)
+    cluster.loses = lambda *_: False
+    cluster.run(2 * GONE_S)
+    assert LONG not in cluster.stored("eu-1", MAP)
