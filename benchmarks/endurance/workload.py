@@ -91,6 +91,21 @@ async def scores(kv: Client, step: int) -> None:
     await board.remove(_member(turn - MEMBERS))
 
 
+async def trending(kv: Client, step: int) -> None:
+    await kv.board(f"trending:{step % KEYS}").increment(_member(step), 1, ttl=TTL_S)
+
+
+async def quota(kv: Client, step: int) -> None:
+    await kv.map(f"quota:{step % KEYS}").counter(_member(step)).increment(ttl=TTL_S)
+
+
+async def devices(kv: Client, step: int) -> None:
+    fields, turn = kv.map(f"devices:{step % KEYS}"), step // KEYS
+    await fields.lww(_member(turn)).put(step, ttl=TTL_S if turn % 2 else 0)
+    if turn % 2 == 0:
+        await fields.lww(_member(turn - MEMBERS)).delete()
+
+
 async def switch(kv: Client, step: int) -> None:
     key, turn = f"switch:{step % KEYS}", step // KEYS
     flag = kv.flag(key) if turn % 2 else kv.dwflag(key)
@@ -113,6 +128,7 @@ async def read(kv: Client, step: int) -> None:
 MIX: list[Callable[[Client, int], Awaitable[None]]] = [
     *(session, job, read, rate_limit, page, profile, visits, session, job, read, stock),
     *(cart, online, read, blocked, document, session, job, read, scores, switch, statistics, read),
+    *(trending, quota, devices),
 ]
 #: The entries whose size is measured, by type.
 MEASURED = {
@@ -122,7 +138,8 @@ MEASURED = {
         *(("bcounter", "bcounter", "stock"), ("set", "set", "cart"), ("expiring set", "set", "online")),
         *(("rwset", "rwset", "blocked"), ("map", "map", "document"), ("board", "board", "scores")),
         *(("flag", "flag", "switch"), ("dwflag", "dwflag", "switch"), ("maxreg", "maxreg", "statistics")),
-        ("hll", "hll", "statistics"),
+        *(("hll", "hll", "statistics"), ("expiring board", "board", "trending")),
+        *(("map of expiring counters", "map", "quota"), ("map of lww fields", "map", "devices")),
     )
 }
 
