@@ -18,6 +18,7 @@ from crdtkv.ring.token import partition_in, storage_key_of
 from crdtkv.sim.monitors.collecting import Collecting
 from crdtkv.sim.monitors.monitor import Monitor
 from crdtkv.sim.world.expanded import rows_in
+from crdtkv.sim.world.states import as_read
 from crdtkv.sim.world.stored import InvariantViolated, descends, parse, violated
 from crdtkv.sim.world.view import NodeView, WatcherView, WorldView
 from crdtkv.storage import rows
@@ -111,4 +112,5 @@ class WatchMonitor(Monitor):
             last, now = parse(received), from_wall_ms(self._world.nodes[node].wall_ms - TOLD_WITHIN_MS)
             # Expired parts are left out of what is sent, and their end is a change.
             return last.seen == parse(stored).seen and last.live(now) == last.live(0)
-        return received == stored
+        last, held = parse(received), parse(stored)
+        return (last.seen, last.state, last.expiries) == (held.seen, as_read(held.type_tag, held.state), ())

@@ -49,8 +49,15 @@ def _lww_claims(state: State) -> Claims:
 
 
 def _lww_live(state: State, over: Over) -> list[Dot]:
-    last = max(_lww_versions(state), key=lambda version: version[:3], default=[])
+    last = as_read("lww", state)
     return [(last[1], last[2])] if last and last[3] is not None and (last[1], last[2]) not in over else []
+
+
+def as_read(type_tag: str, state: State) -> State:
+    """Return a state as readers get it if nothing expires: with only the winner of each `lww` field."""
+    if type_tag == "map":
+        return [part for tag, name, inner in _rows(state, 3) for part in (tag, name, as_read(tag, inner))]
+    return max(_lww_versions(state), key=lambda version: version[:3], default=[]) if type_tag == "lww" else state
 
 
 def _slot_claims(state: State) -> Claims:

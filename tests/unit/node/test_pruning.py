@@ -8,10 +8,12 @@ from crdtkv.config.model import CollectionConfig
 from crdtkv.crdt.deltas import OF_NODES
 from crdtkv.crdt.entry import Entry
 from crdtkv.ids import identity_of
+from crdtkv.node.kernel.events import Received
 from crdtkv.ring.token import storage_key_of
 from crdtkv.sim.world.shown import values_of
+from crdtkv.wire.bulk_messages import RestoreEntries
 
-from .several_nodes import Cluster, config
+from .several_nodes import CLIENT, Cluster, config
 from .test_missed_renewals import FarKey, cut_off
 
 #: Long enough for a prune, with the steps that removals wait for.
@@ -164,13 +166,25 @@ def test_readers_get_lww_fields_in_the_form_of_earlier_releases(level):
     assert cluster.read(MAP, level=level).state.to_wire() == plain
 
 
-def test_nothing_is_pruned_before_cluster_version_3():
-    cluster, key = nodes(), identity_of("default", "board", "k")
+def at_version_2():
+    cluster = nodes()
     cluster.topology = replace(cluster.topology, cluster_version=2)
     for name in cluster.names:
         cluster.stop(name)
         cluster.start(name)
     cluster.run(3)
+    return cluster
+
+
+def test_lww_fields_in_the_newer_form_are_not_restored_before_cluster_version_3():
+    saved, cluster = nodes(), at_version_2()
+    saved.mutate("update", ["lww", b"f"], "put", b"v", key=MAP)
+    cluster.handle("eu-2", Received(CLIENT, 0, [RestoreEntries(7, [MAP, saved.stored("eu-1", MAP)], 1000)]))
+    assert cluster.holders(MAP) == []
+
+
+def test_nothing_is_pruned_before_cluster_version_3():
+    cluster, key = at_version_2(), identity_of("default", "board", "k")
     for name in NAMES:
         cluster.mutate("increment", name, 1, key=key)
         cluster.mutate("update", ["lww", name], "put", b"v", key=MAP, ttl_ms=1000)
