@@ -16,10 +16,11 @@ m <name>                 metadata of the node (identity, starts, those noted in 
                          a power loss, outbox numbering, fence, last topology, incarnations of other nodes, other data
                          centers, those to compare with, targets that need repair, the shards of which it may have
                          entries, commit positions, progress of the key index, basis of the trees, tombstone count,
-                         open offers, fenced attempts, bytes dropped since the last full compaction)
+                         open offers, fenced attempts, bytes dropped since the last full compaction, running time)
 p <minute 4> <number 8>  the operation records of one step, each its dot and timestamp, or the nodes it was forwarded
                          to; only minutes in which the node ran count (earlier versions: one row per operation id)
-z <time 8> <storage key>   when to look at a value that this node wrote with a time to live (`expiry_queue`)
+z <time 8> <storage key>   when to look at a value that this node wrote with a time to live (`expiry_queue`);
+                         with the highest bit of the time set, the end of one of the `expiry_windows`
 u <bucket>               the drop or move up to which this disk was emptied of a bucket (`bucket_layout`)
 x <number 8>             a dead letter: a message that could not be decoded
 """
@@ -63,6 +64,7 @@ SUMMARY_BASIS: Final = _META + b"summary-basis"
 TOMBSTONE_COUNT: Final = _META + b"tombstone-count"
 SCRUBBED: Final = _META + b"scrubbed"
 DROPPED_BYTES: Final = _META + b"dropped-bytes"
+RUNNING_TIME: Final = _META + b"running-time"
 HELD_SHARDS: Final = _META + b"held-shards"
 COPIED_UNTIL: Final = _META + b"copied-until"
 FILLED_UNTIL: Final = _META + b"filled-until"
@@ -76,6 +78,7 @@ DATA_RANGE: Final = (_DATA, b"e")
 PATCH_RANGE: Final = (_PATCH, b"f")
 DEAD_LETTER_RANGE: Final = (_DEAD_LETTER, b"y")
 EXPIRY_RANGE: Final = (b"z", b"{")
+_WINDOW: Final = 1 << 63
 EMPTIED_RANGE: Final = (b"u", b"v")
 HINT_RANGE: Final = (_HINT, b"i")
 NAMES_RANGE: Final = (_NAMES, b"o")
@@ -224,6 +227,17 @@ def expiry_row(due_ms: int, storage_key: bytes) -> bytes:
 def expiry_in(row: bytes) -> tuple[int, bytes]:
     """Return the time and the storage key of an `expiry_row`."""
     return int.from_bytes(row[1:9], "big"), row[9:]
+
+
+def window_row(until_ms: int, storage_key: bytes) -> bytes:
+    """Return the row of an expiry window; these follow all rows of the expiry queue."""
+    return expiry_row(_WINDOW + until_ms, storage_key)
+
+
+def window_in(row: bytes) -> tuple[int, bytes]:
+    """Return the time and the storage key of a `window_row`."""
+    time, storage_key = expiry_in(row)
+    return time - _WINDOW, storage_key
 
 
 def names_row(storage_key: bytes) -> bytes:

@@ -69,8 +69,9 @@ class Applier:
             InvalidRequest: some nodes of this cluster may be unable to read it.
         """
         needed = NEEDS_CLUSTER_VERSION[SET_EXPIRY]
-        if self._cluster.ring.topology.cluster_version < needed and entry.deadlines:
-            raise InvalidRequest(f"a key with an expiry needs cluster version {needed}: run `crdtkv upgrade` first")
+        if self._cluster.ring.topology.cluster_version < needed and entry.has_newer_form:
+            what = "a key with an expiry" if entry.deadlines else "a map with these lww fields"
+            raise InvalidRequest(f"{what} needs cluster version {needed}: run `crdtkv upgrade` first")
 
     def apply(
         self,
