@@ -43,8 +43,6 @@ MAX_ACK_PENDING = 256
 STEP_BYTES = 16 * 1024
 #: What a message counts as in addition to its bytes.
 MESSAGE_BYTES = 1024
-#: How many bytes of messages may wait for that; more are lost, and their senders ask again.
-WAITING_BYTES = 32 * 1024 * 1024
 #: JetStream's error code for a consumer whose `max_ack_pending` exceeds a limit.
 _ACK_PENDING_LIMIT = 10121
 
@@ -129,7 +127,9 @@ class HomeBus:
 
     async def _use(self, session: Session) -> None:
         await self._serving.wait()
-        await session.subscribe(self._names.geo_of(self._node), cb=self._heard, pending_bytes_limit=WAITING_BYTES)
+        # Further messages are lost, and their senders ask again.
+        waiting_bytes = self._config.storage.budget.bus_bytes + self._config.limits.message_bytes
+        await session.subscribe(self._names.geo_of(self._node), cb=self._heard, pending_bytes_limit=waiting_bytes)
         audit: asyncio.Task[None] | None = None
         try:
             while True:

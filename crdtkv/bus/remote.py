@@ -63,6 +63,8 @@ class RemoteBus:
         self._handles = handles
         self._unfinished: dict[int, Msg] = {}
         self._unfinished_bytes = 0
+        origins = max(1, len(config.datacenters) - 1)
+        self._unfinished_bytes_max = min(UNFINISHED_BYTES, config.storage.budget.bus_bytes // origins)
         self._message_bytes = config.limits.message_bytes
         self._pulling: Pulling | None = None
         self._tasks: set[asyncio.Task[None]] = set()
@@ -111,7 +113,7 @@ class RemoteBus:
         self._put(StreamMessage(self._remote, handle, message.data, subjects.sender_of(message.subject)))
 
     def _has_room(self) -> bool:
-        return len(self._unfinished) < UNFINISHED_MAX and self._unfinished_bytes < UNFINISHED_BYTES
+        return len(self._unfinished) < UNFINISHED_MAX and self._unfinished_bytes < self._unfinished_bytes_max
 
     async def _look(self, js: JetStreamContext) -> None:
         """Tell the core whether that data center knows this one, or says that it was removed from the cluster."""

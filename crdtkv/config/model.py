@@ -10,6 +10,7 @@ from typing import Annotated, Literal
 from pydantic import AfterValidator, BeforeValidator, Field, model_validator
 
 from crdtkv.config.addresses import check_host, check_monitor_url, check_nats_url, comma_separated
+from crdtkv.config.memory import MemoryBudget, budget_of, ninth_mib
 from crdtkv.config.section import Section
 from crdtkv.ids import DEFAULT_BUCKET
 from crdtkv.ring.catalog import PAUSED
@@ -114,7 +115,7 @@ class StorageConfig(Section):
 
     memory_mib: int | None = Field(default=None, ge=256)
     """Resident memory of a node, including the interpreter and RocksDB's indexes and filters. If set, it overrides the
-    next three settings, whose defaults need about 400."""
+    next three settings and sizes all buffers and queues. If unset, a node needs about 400, and more under overload."""
     entry_cache_mib: int = Field(default=32, ge=0)
     """Size of the cache of decoded entries."""
     block_cache_mib: int = Field(default=64, ge=1)
@@ -130,10 +131,15 @@ class StorageConfig(Section):
         """These settings with `memory_mib` divided among the caches and three memtables, less a reserve."""
         if self.memory_mib is None:
             return self
-        ninth = (self.memory_mib - 160) // 9  # a busy node takes about 160 MiB without them
+        ninth = ninth_mib(self.memory_mib)
         memtable = min(ninth, 128)  # a start replays the log of the last memtable
         sizes = {"entry_cache_mib": ninth, "block_cache_mib": 6 * ninth - 3 * memtable, "write_buffer_mib": memtable}
         return self.model_copy(update=sizes)
+
+    @property
+    def budget(self) -> MemoryBudget:
+        """The limits of buffers and queues."""
+        return budget_of(self.memory_mib)
 
 
 class GeoConfig(Section):

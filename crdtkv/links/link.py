@@ -6,8 +6,8 @@ Clients may be for ten, and send fewer: a node may have thousands of them.
 
 No queue is unbounded. Before the handshake a frame has at most 4 KiB. While a client does not read its answers, its
 requests are not read either (they wait in its own socket). Large messages for which a link has no room are dropped, and
-their requesters get an error (`crdtkv.wire.outgoing`). All links with clients together hold at most their `Room`. A
-link on which no byte leaves for ten seconds is closed.
+their requesters get an error (`crdtkv.wire.outgoing`). Links share a `Room`, which one message may exceed. A link on
+which no byte leaves for ten seconds is closed.
 
 Invariant: after `lost` was called nothing more is delivered from this link. A message that cannot be sent affects no
 other one.
@@ -29,6 +29,7 @@ from crdtkv.wire.codec import Frame, decode_frame, frame_version
 from crdtkv.wire.frames import HANDSHAKE_FRAME_BYTES, MAX_FRAME_BYTES, FrameSplitter
 from crdtkv.wire.messages import BUS_VERSION, WIRE_VERSION, Beat, Hello, Message, ReadsVersion
 from crdtkv.wire.outgoing import Outgoing, packed
+from crdtkv.wire.sizes import weight_of
 from crdtkv.wire.versions import LEGACY_CLIENT, VersionMismatch
 
 HEARTBEAT_S = 0.5
@@ -43,13 +44,12 @@ STALLED_S = 10.0
 #: How long a refused link stays open, so that the other side can read the reason.
 FAREWELL_S = 1.0
 CLOCK_WINDOW_S = 30.0
-#: The most unsent bytes of one link; acknowledgments may double that.
-MAX_UNSENT_BYTES = 64 * 1024 * 1024
-MAX_UNSENT_TO_CLIENT_BYTES = 32 * 1024 * 1024
+#: How far messages that cannot be refused, such as acknowledgments, may exceed the room of a link, at least.
+EXCESS_BYTES = 2 * MAX_FRAME_BYTES
 HIGH_WATER_BYTES = 4 * 1024 * 1024
 #: The transport of TLS passes whole pieces on, and stops when the one below has more than 64 KiB.
 TLS_PIECE_BYTES = 64 * 1024
-#: An incomplete frame up to this size is kept even if the room is full.
+#: An incomplete frame up to this size is kept, and a link without a backlog sends this much, even if the room is full.
 MODEST_BYTES = 64 * 1024
 
 
@@ -122,6 +122,9 @@ class Link(asyncio.Protocol):
         self.principal: Principal | None = None
         self.is_open = False
         self.number = 0
+        #: The size of the frame that was received last.
+        self.frame_bytes = 0
+        self._is_paused = self._is_backlogged = False
         #: A lower bound of how far the other side's monotonic clock is ahead of this one's.
         self.clock_ahead_s = 0.0
         self._ahead_before = self._ahead_lately = -math.inf
@@ -130,7 +133,7 @@ class Link(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Send the handshake, and start the timer of heartbeats."""
         self._transport = cast(asyncio.Transport, transport)
-        self._transport.set_write_buffer_limits(high=HIGH_WATER_BYTES)
+        self._transport.set_write_buffer_limits(high=min(HIGH_WATER_BYTES, self._shared_room.link_bytes // 2))
         self.is_open = True
         if self._opened is not None:
             self._opened(self)
@@ -158,6 +161,7 @@ class Link(asyncio.Protocol):
         self._heard_at = time.monotonic()
         try:
             for payload in self._splitter.feed(data):
+                self.frame_bytes = len(payload)
                 frame = decode_frame(payload)
                 if self.hello is None:
                     frame = self._greeting(frame, frame_version(payload))
@@ -172,6 +176,7 @@ class Link(asyncio.Protocol):
                     return
             if self._splitter.buffered_bytes or self._held_bytes:
                 self._note_held()
+                self._check_incomplete()
         except VersionMismatch as mismatch:
             self._refuse_version(mismatch)
         except ProtocolError as error:
@@ -197,7 +202,7 @@ class Link(asyncio.Protocol):
         """
         if self._transport is None or not self.is_open:
             return
-        outgoing = packed(self._epoch(), messages, self._room_bytes(), self._version)
+        outgoing = self._packed(messages)
         for frame in outgoing.frames:
             self._written_bytes += len(frame)
             self._write(frame)
@@ -206,8 +211,34 @@ class Link(asyncio.Protocol):
             self._note_held()
         if outgoing.returned or outgoing.unsendable or outgoing.held_back:
             self._user.unsent(self, outgoing)
-        if unsent_bytes > 2 * MAX_UNSENT_BYTES:
+        if unsent_bytes > self._shared_room.link_bytes + max(self._shared_room.link_bytes, EXCESS_BYTES):
             self.close("the peer is reading too slowly")
+
+    def _packed(self, messages: list[Message]) -> Outgoing:
+        """Pack messages into the room of this link. Without a backlog, one may be larger than that."""
+        if self._held_bytes:
+            self._note_held()
+        room, unsent_bytes = self._shared_room, self._unsent_bytes()
+        room_bytes = min(room.link_bytes - unsent_bytes, room.left_bytes)
+        if not unsent_bytes:
+            room_bytes = max(room_bytes, MODEST_BYTES)
+        outgoing = packed(self._epoch(), messages, room_bytes, self._version)
+        # Peers are few, and must not depend on each other.
+        if outgoing.held_back and not unsent_bytes and (room.left_bytes > 0 or not self._is_with_client):
+            largest = max([weight_of(message) for message in messages])
+            if 2 * largest > room_bytes:
+                return packed(self._epoch(), messages, room_bytes + largest, self._version)
+        return outgoing
+
+    def join(self, room: Room) -> None:
+        """Use another room from now on."""
+        self._hold(0)
+        self._shared_room = room
+
+    def pause(self, is_paused: bool) -> None:
+        """Stop reading, or go on."""
+        self._is_paused = is_paused
+        self._regulate_reading()
 
     def _write(self, frame: bytes) -> None:
         """Write a frame, with TLS in pieces: what TLS has passed on is not counted as unsent, but never is much."""
@@ -223,17 +254,27 @@ class Link(asyncio.Protocol):
         """Close at once; `reason` is for the log."""
         self._reason = reason
         self.is_open = False
+        self._hold(0)
         if self._transport is not None and not self._transport.is_closing():
             self._transport.abort()
 
     def pause_writing(self) -> None:
         """Stop reading requests from a client that does not read its answers."""
-        if self._is_with_client and self._transport is not None:
-            self._transport.pause_reading()
+        self._is_backlogged = self._is_with_client
+        self._regulate_reading()
 
     def resume_writing(self) -> None:
         """Read requests again."""
-        if self._transport is not None and not self._transport.is_closing():
+        self._is_backlogged = False
+        self._note_held()
+        self._regulate_reading()
+
+    def _regulate_reading(self) -> None:
+        if self._transport is None or self._transport.is_closing():
+            return
+        if self._is_paused or self._is_backlogged:
+            self._transport.pause_reading()
+        elif not self._transport.is_reading():
             self._transport.resume_reading()
             self._heard_at = time.monotonic()
 
@@ -252,19 +293,14 @@ class Link(asyncio.Protocol):
         assert self._transport is not None
         return self._transport.get_write_buffer_size()
 
-    def _room_bytes(self) -> int:
-        assert self._transport is not None
-        unsent_bytes = self._unsent_bytes()
-        if not self._is_with_client:
-            return MAX_UNSENT_BYTES - unsent_bytes
-        return min(MAX_UNSENT_TO_CLIENT_BYTES - unsent_bytes, self._shared_room.left_bytes)
-
     def _note_held(self) -> None:
-        """Count the bytes that this link holds; if the room is full, close a client with a large incomplete frame."""
-        if self._transport is None or not self._is_with_client:
-            return
-        self._hold(self._unsent_bytes() + self._splitter.buffered_bytes)
-        if self._shared_room.left_bytes < 0 and self._splitter.buffered_bytes > MODEST_BYTES:
+        """Count the bytes that this link holds."""
+        self._hold(self._unsent_bytes() + (self._splitter.buffered_bytes if self._is_with_client else 0))
+
+    def _check_incomplete(self) -> None:
+        """Close a client with a large incomplete frame if the room is exceeded by more than the largest frame."""
+        is_large = self._is_with_client and self._splitter.buffered_bytes > MODEST_BYTES
+        if is_large and self._shared_room.left_bytes < -MAX_FRAME_BYTES:
             self.close("too many large requests at once")
 
     def _hold(self, held_bytes: int) -> None:

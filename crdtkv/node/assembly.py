@@ -170,18 +170,20 @@ def assemble(  # noqa: PLR0915
     config, name, datacenter = settings.config, settings.node, settings.datacenter
     here = config.find_node(name)
     assert here is not None
+    budget = config.storage.budget
     store = PatchingStore(host_store, config.limits.whole_entry_bytes, gauge)
-    calls_max = config.limits.calls_in_flight_max
+    calls_max = min(config.limits.calls_in_flight_max, budget.calls)
 
     configured = [config.description_of(peer, datacenter) for peer in config.peers_of(datacenter)]
     cluster = ClusterView(name, datacenter, HashRing(settings.topology), configured)
     layout = BucketLayout(cluster, store, config)
     keys = KeyCheck(frozenset(cluster.buckets), cluster.shards)
-    kernel = Kernel(cluster, Step(now, config.limits.slow_request_ms / 1000), CallTable(random.getrandbits(40)))
+    step = Step(now, config.limits.slow_request_ms / 1000, budget)
+    kernel = Kernel(cluster, step, CallTable(random.getrandbits(40), budget.lingering_bytes))
     peers = [*cluster.peers]
     newcomers = Newcomers(cluster, store)
     marks = ComparisonMarks(store, peers)
-    outbox = Outbox(store, marks, config.geo.outbox_max, now.monotonic_s, cluster.receivers)
+    outbox = Outbox(store, marks, config.geo.outbox_max, now.monotonic_s, cluster.receivers, budget.outbox_bytes)
     forest = MerkleForest(settings.topology.partitions)
     summaries = Summaries(cluster, store, forest, settings.incarnation)
     entries = StoredEntries(
@@ -192,7 +194,7 @@ def assemble(  # noqa: PLR0915
         summaries.tombstones,
         EntryLimits(config.limits),
         config.storage.sized.entry_cache_mib,
-        config.limits.watch_log_keys,
+        min(config.limits.watch_log_keys, budget.watch_log_keys),
     )
     replica = Replica(kernel, store, entries, outbox, settings.incarnation, random, config.limits)
     gate = DiskGate(kernel, store, entries)
@@ -201,7 +203,8 @@ def assemble(  # noqa: PLR0915
     comparison = TreeComparison(kernel, replica, store, keys, forest, held)
     follow_declarations(cluster, store, cluster.buckets, marks, held)
     anti_entropy = AntiEntropy(kernel, replica, store, comparison, config.repair)
-    hints = Hints(store, config.handoff.hints_max, config.handoff.hints_max_mib * 1024 * 1024, now.monotonic_s)
+    hints_max = min(config.handoff.hints_max, budget.hints)
+    hints = Hints(store, hints_max, config.handoff.hints_max_mib * 1024 * 1024, now.monotonic_s)
     local = LocalCopy(kernel, replica, hints, random)
     attempt_fences = AttemptFences(kernel, store)
     open_offers = OpenOffers(kernel, store, keys, replica.write_actor, attempt_fences)
@@ -252,7 +255,7 @@ def assemble(  # noqa: PLR0915
     cleanup = Cleanup(kernel, replica, comparison, held, rights, outbox, hints)
     elsewhere = Elsewhere(kernel, bus)
     remote_forwarding = RemoteForwarding(kernel, bus, operations)
-    placing = Placing(kernel, keys, selector, operations, remote_forwarding, calls_max)
+    placing = Placing(kernel, keys, selector, operations, remote_forwarding, entries, calls_max)
     acceptor = Acceptor(kernel, store, replica, keys, operations, attempt_fences)
     proposer = Proposer(kernel, replica, local, keys, acceptor, random, calls_max)
     conditional = ConditionalService(kernel, acceptor, proposer, random)

@@ -175,6 +175,11 @@ class NodeCore:
         """Whether `Durable` should cause a step; otherwise it need only precede the next event."""
         return self.parts.offers.awaits_commit or self.parts.conditional.proposer.awaits_commit
 
+    @property
+    def held_bytes(self) -> int:
+        """The size of the large requests that wait or are in progress; a host may stop reading more."""
+        return self.admission.held_bytes + self.parts.gate.waiting_bytes
+
     def handle(self, events: Sequence[Event], now: Now) -> Effects:
         """Handle events, commit once, and return the effects.
 
@@ -215,6 +220,8 @@ class NodeCore:
         parts.continuity.run_due()
         last_commit = parts.replica.entries.commits.commit()
         effects.after_commit = last_commit if parts.replica.entries.commits.has_undurable else 0
+        if effects.after_commit and effects.held_client_bytes:
+            parts.kernel.step.holdings.await_commit(effects.after_commit, effects.held_client_bytes)
         return effects
 
     def next_timer(self) -> float | None:
@@ -238,6 +245,7 @@ class NodeCore:
         match event:
             case Durable(commit, took_s):
                 self.parts.replica.entries.commits.durable(commit)
+                self.parts.kernel.step.holdings.durable(commit)
                 self.parts.kernel.step.times.synced(self.parts.kernel.step.now.monotonic_s, took_s)
             case Fetched():
                 self.parts.gate.fetched(event)

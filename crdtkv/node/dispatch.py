@@ -223,7 +223,7 @@ class Dispatch:
             self._step.stats.count("junk_messages")
         elif kind in self._unserved:
             self._refuse_node(node, request, "quarantined", [])
-        elif kind in _READS and not self._step.effects.has_room_for(node):
+        elif kind in _READS and not self._step.has_room_for(node):
             self._refuse_node(node, request, CONGESTED, [])
         elif epoch != self._cluster.epoch and kind not in _SHOWING:
             self._step.stats.count("epoch_refusals")

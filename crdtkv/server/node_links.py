@@ -13,7 +13,7 @@ from crdtkv.config.model import ClusterConfig
 from crdtkv.errors import ConfigError, ProtocolError
 from crdtkv.links.dialer import Dialer
 from crdtkv.links.link import Link
-from crdtkv.links.room import Room
+from crdtkv.links.room import MAX_UNSENT_TO_CLIENT_BYTES, Room
 from crdtkv.logs.log_text import one_line
 from crdtkv.node.core import NodeCore
 from crdtkv.node.kernel.events import ClientGone, Event, Peer, PeerClock, PeerDown, PeerUp, Received
@@ -21,6 +21,7 @@ from crdtkv.ring.topology import Topology
 from crdtkv.security.certificates import Certificates
 from crdtkv.server.client_access import ClientAccess
 from crdtkv.server.client_links import ClientLinks
+from crdtkv.server.intake import Intake
 from crdtkv.server.link_log import LinkLog
 from crdtkv.server.open_files import places_for_clients
 from crdtkv.server.tls_accepting import TlsAccepting
@@ -36,9 +37,10 @@ log = logging.getLogger("crdtkv.node")
 
 
 class NodeLinks:
-    """The `LinkUser` of a node. `core` must be set before `serve`."""
+    """The `LinkUser` of a node. `core` and `hurry`, which makes a step at once, must be set before `serve`."""
 
     core: NodeCore
+    hurry: Callable[[], None]
 
     def __init__(
         self,
@@ -64,7 +66,13 @@ class NodeLinks:
         self._links_changed = asyncio.Event()
         self._hello = Hello(config.cluster, datacenter, "node", node)
         self._links: dict[str, Link] = {}
-        self._room = Room()
+        budget = config.storage.budget
+        self._room = Room(budget.client_link_bytes, MAX_UNSENT_TO_CLIENT_BYTES)
+        self._peer_room = Room(budget.peer_link_bytes)
+        #: The bytes of the frames that the core has not seen yet, and how many of them cause a step at once.
+        self._inbox_bytes = 0
+        self._inbox_bytes_max = budget.request_bytes // 4
+        self._intake = Intake(budget.request_bytes, lambda: self._inbox_bytes + self.core.held_bytes)
         self._link_log = LinkLog()
         self._dialers: dict[str, Dialer] = {}
         self._server: asyncio.Server | None = None
@@ -150,6 +158,11 @@ class NodeLinks:
                 messages = self.access.replies(link, messages)
             link.send(messages)
 
+    def stepped(self) -> None:
+        """Note that the core has handled all frames so far."""
+        self._inbox_bytes = 0
+        self._intake.look()
+
     # The methods of `LinkUser`:
 
     def greeted(self, link: Link, hello: Hello) -> None:
@@ -178,6 +191,7 @@ class NodeLinks:
             is_ours = dialer is not None and dialer.link is link
             if is_ours != (hello.name > self._node):
                 raise ProtocolError(f"node {hello.name!r} is not expected on this link")
+            link.join(self._peer_room)
             earlier = self._links.get(hello.name)
             self._links[hello.name] = link
             if earlier is not None:
@@ -197,6 +211,11 @@ class NodeLinks:
         if self.access is not None and link.number:
             messages = self.access.passed(link, messages, self.core.stats)
         self._put(Received(link.number or link.hello.name, frame.epoch, messages))
+        self._inbox_bytes += link.frame_bytes
+        if self._inbox_bytes >= self._inbox_bytes_max:
+            self.hurry()
+        if link.number:
+            self._intake.received(link)
 
     def unsent(self, link: Link, outgoing: Outgoing) -> None:
         """Log messages that could not be sent, and pass their errors to the core."""

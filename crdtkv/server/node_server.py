@@ -172,7 +172,8 @@ class NodeServer:
         on_stop.push_async_callback(backups.close)
         self.core = self._links.core = NodeCore(settings, store, SystemRandom(), clock(), store)
         self.core.host_status = self._host_status
-        reads = ReadThreads(partial(read_warming_patches, store.read_many), self._fetched)
+        read = partial(read_warming_patches, store.read_many)
+        reads = ReadThreads(read, self._fetched, self._config.storage.budget.reading_bytes)
         on_stop.callback(reads.stop)
         world = NodeWorld(
             self.core,
@@ -188,7 +189,8 @@ class NodeServer:
             self._spawn,
             self._leave,
         )
-        self._stepper: Stepper = Stepper(self.core, store, world, self._fail)
+        self._stepper: Stepper = Stepper(self.core, store, world, self._fail, self._links.stepped)
+        self._links.hurry = self._stepper.hurry
         on_stop.push_async_callback(self._record_last_position)
         on_stop.push_async_callback(self._stepper.stop)
         return world

@@ -30,13 +30,21 @@ def clock(last_step_s: float = 0.0) -> Now:
 class Stepper:
     """Feeds one core."""
 
-    def __init__(self, core: NodeCore, store: Store, world: World, failed: Callable[[CrdtkvError], None]) -> None:
+    def __init__(
+        self,
+        core: NodeCore,
+        store: Store,
+        world: World,
+        failed: Callable[[CrdtkvError], None],
+        stepped: Callable[[], None] | None = None,
+    ) -> None:
         self._core = core
         self._world = world
         self._failed = failed
+        self._stepped = stepped
         self._loop = asyncio.get_running_loop()
         self._inbox: list[Event] = []
-        self._is_scheduled = False
+        self._scheduled: asyncio.Handle | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = 0.0
         self._group = GroupCommit()
@@ -49,9 +57,14 @@ class Stepper:
     def put(self, event: Event) -> None:
         """Add an event for the core; from the loop's thread only."""
         self._inbox.append(event)
-        if not self._is_scheduled and not self._is_stopped:
-            self._is_scheduled = True
-            self._loop.call_soon(self._step)
+        if self._scheduled is None and not self._is_stopped:
+            self._scheduled = self._loop.call_soon(self._step)
+
+    def hurry(self) -> None:
+        """Make the scheduled step now, before the inbox grows any more; never from within a step."""
+        if self._scheduled is not None:
+            self._scheduled.cancel()
+            self._step()
 
     def fetched(self, result: Fetched | Exception) -> None:
         """Add the result of a background read. An error stops the node, as it does in a step."""
@@ -71,7 +84,7 @@ class Stepper:
         self._disk.stop()
 
     def _step(self) -> None:
-        self._is_scheduled = False
+        self._scheduled = None
         if self._is_stopped:
             return
         events, self._inbox = self._inbox, []
@@ -87,10 +100,13 @@ class Stepper:
             log.exception("a step failed")
             self._fail(CrdtkvError(f"unexpected {type(error).__name__}: this is a bug in crdtkv; start the node again"))
             return
+        effects.at_once = {}  # the effects may be kept until an fsync
         for ready in self._group.stepped(effects):
             release(ready, self._world)
         self._sync()
         self._arm()
+        if self._stepped is not None:
+            self._stepped()
 
     def _sync(self) -> None:
         if not self._group.begin_sync():
@@ -126,8 +142,7 @@ class Stepper:
 
     def _wake(self) -> None:
         self._timer = None
-        if not self._is_scheduled:
-            self._is_scheduled = True
+        if self._scheduled is None:
             self._step()
 
     def _fail(self, error: CrdtkvError) -> None:

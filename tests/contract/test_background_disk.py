@@ -67,6 +67,24 @@ async def test_threads_report_every_row(store):
     assert await read_in_threads(store, [*stored, b"none"]) == stored | {b"none": None}
 
 
+@pytest.mark.parametrize(("size", "at_once"), [(500_000, range(1, 5)), (100, range(100, 2001))])
+async def test_large_rows_are_read_a_few_at_a_time_and_small_ones_many(size, at_once):
+    wanted, value, found, begun = [b"%d" % number for number in range(2000)], bytes(size), [], []
+    results = asyncio.Queue()
+
+    def ended(result):
+        begun.append(threads._rows_begun)
+        results.put_nowait(result)
+
+    threads = ReadThreads(lambda rows: [value] * len(rows), ended, bytes_max=2_000_000)
+    threads.begin(wanted)
+    while len(found) < len(wanted):
+        found += (await results.get()).rows
+    threads.stop()
+    assert max(begun) in at_once
+    assert sorted(found) == sorted(wanted)
+
+
 async def test_a_background_read_reports_damage_instead_of_an_absent_row(tmp_path):
     stored, store = values(10, 600), RocksStore(tmp_path)
     write(store, stored.items())

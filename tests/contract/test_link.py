@@ -18,7 +18,7 @@ from crdtkv.links.room import Room
 from crdtkv.local.ports import free_ports
 from crdtkv.version import VERSION
 from crdtkv.wire.client_messages import EntriesReply, ErrorReply, MutateReply
-from crdtkv.wire.codec import MAX_ITEMS, Frame, decode_frame, encode_frame
+from crdtkv.wire.codec import MAX_ITEMS, MAX_MESSAGE_BYTES, Frame, decode_frame, encode_frame
 from crdtkv.wire.frames import HEARTBEAT, MAX_FRAME_BYTES, TARGET_FRAME_BYTES, framed
 from crdtkv.wire.messages import BUS_VERSION, WIRE_VERSION, Beat, Hello, Message, ReadsVersion
 from crdtkv.wire.node_messages import ReplicaEntry, WriteReplica
@@ -537,13 +537,11 @@ async def test_a_side_that_takes_nothing_for_a_while_is_given_up(
     assert listener.owner.reasons == ["the peer is reading too slowly"]
 
 
-async def test_a_node_that_does_not_read_is_asked_for_nothing_large_beyond_the_bound(
-    monkeypatch: pytest.MonkeyPatch, listener: Listener, raw: Raw
-) -> None:
-    monkeypatch.setattr(link_module, "MAX_UNSENT_BYTES", 8 * 1024 * 1024)
+async def test_a_node_that_does_not_read_gets_nothing_large_beyond_the_bound(listener: Listener, raw: Raw) -> None:
     raw.greet(NODE)
     await listener.owner.until(lambda owner: bool(owner.links))
     link = listener.owner.links[0]
+    link.join(Room(16 * 1024 * 1024))
     for number in range(60):
         link.send([WriteReplica(number, b"i", b"x" * 1_000_000, 0)])
     refused = [message.id for outgoing in listener.owner.outgoing for message in outgoing.returned]  # type: ignore[union-attr]
@@ -552,13 +550,14 @@ async def test_a_node_that_does_not_read_is_asked_for_nothing_large_beyond_the_b
     assert link.is_open
 
 
-async def test_what_must_be_told_is_told_up_to_twice_the_bound(
+async def test_what_must_be_told_is_told_some_way_beyond_the_bound(
     monkeypatch: pytest.MonkeyPatch, listener: Listener, raw: Raw
 ) -> None:
-    monkeypatch.setattr(link_module, "MAX_UNSENT_BYTES", 1024 * 1024)
+    monkeypatch.setattr(link_module, "EXCESS_BYTES", 1024 * 1024)
     raw.greet(NODE)
     await listener.owner.until(lambda owner: bool(owner.links))
     link = listener.owner.links[0]
+    link.join(Room(2 * 1024 * 1024))
     while link.is_open:
         link.send([MutateReply(number, 1, "x" * 40, 1) for number in range(10_000)])
     await listener.owner.until(lambda owner: bool(owner.reasons))
@@ -601,10 +600,10 @@ async def test_clients_share_one_room_and_get_it_back_when_one_has_gone(listener
         raw.greet()
     await listener.owner.until(lambda owner: len(owner.links) == 2)
     one, other = listener.owner.links
-    # The kernel takes the first megabytes, as many as it likes.
-    while room.left_bytes > 0 and not listener.owner.outgoing:
-        one.send([EntriesReply(0, [b"x" * 1_000_000])])
-    listener.owner.outgoing.clear()
+    one.send([EntriesReply(0, [bytes(12_000_000)])])
+    assert room.left_bytes < 0
+    other.send([EntriesReply(0, [b"modest" * 10_000])])
+    assert listener.owner.outgoing == []
     other.send([EntriesReply(0, [b"y" * 2_999_999])])
     assert [outgoing.held_back for outgoing in listener.owner.outgoing] == [1]
     one.close("gone")
@@ -618,13 +617,47 @@ async def test_clients_share_one_room_and_get_it_back_when_one_has_gone(listener
 
 async def test_a_large_request_that_does_not_end_gives_way_when_the_room_is_full(listener: Listener) -> None:
     listener.room = Room(1_000_000)
-    raw = Raw(*await asyncio.open_connection("127.0.0.1", listener.port))
-    raw.greet()
-    raw.write((8_000_000).to_bytes(4, "big") + bytes(2_000_000))
+    raws = [Raw(*await asyncio.open_connection("127.0.0.1", listener.port)) for _ in range(2)]
+    for raw in raws:
+        raw.greet()
+        raw.write(MAX_FRAME_BYTES.to_bytes(4, "big") + bytes(10_000_000))
     await listener.owner.until(lambda owner: bool(owner.reasons))
     assert listener.owner.reasons == ["too many large requests at once"]
+    for raw in raws:
+        raw.writer.transport.abort()
+    await listener.owner.until(lambda owner: len(owner.reasons) == 2)
     assert listener.room.left_bytes == 1_000_000
-    raw.close()
+
+
+@pytest.mark.parametrize("hello", [CLIENT, NODE], ids=["client", "node"])
+async def test_the_largest_message_passes_both_ways_through_a_small_room(listener: Listener, hello: Hello) -> None:
+    listener.room, owner = Room(1_000_000), Owner()
+    link = await dialed(listener, owner, hello)
+    largest = ReplicaEntry(1, bytes(MAX_MESSAGE_BYTES - 100))
+    link.send([largest])
+    listener.owner.links[0].send([largest, largest._replace(id=2)])
+    await listener.owner.until(lambda owner: bool(owner.messages))
+    await owner.until(lambda owner: len(owner.messages) == 2)
+    assert listener.owner.messages == [largest]
+    assert owner.messages[0] == largest
+    assert owner.messages[1][:2] == (2, "congested")
+    link.close("done")
+
+
+async def test_a_stalled_node_leaves_room_for_the_others(listener: Listener) -> None:
+    listener.room = Room(8_000_000)
+    raws = [Raw(*await asyncio.open_connection("127.0.0.1", listener.port)) for _ in range(2)]
+    for raw in raws:
+        raw.greet(NODE)
+    await listener.owner.until(lambda owner: len(owner.links) == 2)
+    stalled, other = listener.owner.links
+    while not listener.owner.outgoing:
+        stalled.send(replies(1, 100_000))
+    assert 3_800_000 < listener.room.held_bytes <= 4_000_000
+    other.send(replies(30, 100_000))
+    assert len(listener.owner.outgoing) == 1
+    for raw in raws:
+        raw.close()
 
 
 @pytest.mark.parametrize("is_first", [True, False], ids=["instead of it", "behind another one"])

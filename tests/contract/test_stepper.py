@@ -208,6 +208,18 @@ async def node() -> AsyncIterator[Node]:
         await node.stepper.stop()
 
 
+async def test_a_hurried_step_replaces_the_scheduled_one(node: Node) -> None:
+    steps = node.steps
+    node.stepper.put(Received(CLIENT, 0, [get_request(1, 100)]))
+    scheduled = node.stepper._scheduled
+    node.stepper.hurry()
+    node.stepper.hurry()
+    assert node.steps == steps + 1
+    assert node.left == [1]
+    assert scheduled is not None
+    assert scheduled.cancelled()
+
+
 async def test_a_write_is_answered_only_after_a_sync_that_began_after_its_commit(node: Node) -> None:
     """The second is committed while the first one's sync is under way: that sync need not have covered it."""
     await node.put(1)

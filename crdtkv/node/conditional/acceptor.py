@@ -37,8 +37,6 @@ from crdtkv.storage.store import Store, scan_all
 from crdtkv.wire.conditional_messages import Accept, Acknowledged, Commit, Inherit, Preempted, Prepare, Promise
 from crdtkv.wire.flat_rows import rows_of
 
-#: The most bytes of open proposals; further ones are refused.
-OPEN_BYTES_MAX: Final = 128 * 1024 * 1024
 ATTEMPT_BYTES: Final = ID_BYTES + 4
 #: The promise under this number holds for all partitions, and for no owner.
 _EVERYWHERE: Final = (1 << 32) - 1
@@ -132,7 +130,8 @@ class Acceptor:
         offered = [(self._served(row[0]), proposal_from(row[1])) for row in rows_of(request.proposals, _PROPOSAL_TYPES)]
         if not self._replica.entries.has_disk_space:
             raise disk_is_full()
-        if self._open_bytes >= OPEN_BYTES_MAX and any(key.storage_key not in self.open for key, _ in offered):
+        is_full = self._open_bytes >= self._step.budget.proposal_bytes
+        if is_full and any(key.storage_key not in self.open for key, _ in offered):
             raise Overloaded("too many conditional writes are undecided: back off and retry")
         for key, proposal in offered:
             ballot, promised = _checked(ballot_of(proposal.rank)), self._promise_for(key)[0]

@@ -7,7 +7,7 @@ measured duration of steps, because the cost of a request depends on the size of
 
 A request is refused on arrival if the requests before it will take longer than `QUEUE_MAX_S`, estimated from the last
 steps. An early refusal is cheap, and the client can still act on it. In a queue of a second, all answers would come too
-late to be useful.
+late to be useful. A large request is also refused while requests hold all the memory that is meant for them.
 
 A request that would wait for the disk begins later (`DiskGate`); the cached keys of a read do not wait for cold ones.
 
@@ -22,6 +22,7 @@ from typing import Any, Final
 
 from crdtkv.errors import Overloaded
 from crdtkv.node.kernel.events import Peer
+from crdtkv.node.kernel.holdings import FULL_TEXT, LARGE_BYTES
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.replica.disk_gate import DISK_RETRY_MS, DISK_TEXT, REQUEST_WAIT_S, DiskGate, Need, Work
 from crdtkv.node.replica.keyed_messages import storage_keys_of
@@ -55,6 +56,7 @@ ALWAYS_UNITS: Final = 2 * BUDGET_MAX
 PASSED_OVER_MAX: Final = 1_000
 #: The most units that may wait, whatever the estimated delay.
 UNITS_MAX: Final = 100 * BUDGET_MAX
+FULL_RETRY_MS: Final = 50
 
 ADMITTED: Final = (GetRequest, QueryRequest, MutateRequest, ScanRequest, RangeRequest, WaitRequest, ConditionalRequest)
 _ONE: Final = ONE.to_wire()
@@ -67,8 +69,10 @@ class Admission(Scheduled):
         self._gate = gate
         self._step = kernel.step
         self._begin = begin
-        self._waiting: deque[tuple[Peer, Any, int, float]] = deque()
+        #: Peer, request, units, time of arrival, and the bytes of a large request.
+        self._waiting: deque[tuple[Peer, Any, int, float, int]] = deque()
         self._units = 0
+        self._bytes = 0
         self._budget = BUDGET_MAX
         #: Units per second that were begun lately while requests waited, None if none ever waited.
         self._rate: float | None = None
@@ -84,6 +88,11 @@ class Admission(Scheduled):
         """The estimated wait of a request that arrives now, from the last steps."""
         return self._units / self._rate if self._rate else 0.0
 
+    @property
+    def held_bytes(self) -> int:
+        """The size of the large requests that wait or are in progress."""
+        return self._bytes + self._step.holdings.request_bytes
+
     def arrived(self, peer: Peer, request: Message) -> None:
         """Queue a request, or refuse it."""
         units = _units_of(request)
@@ -91,8 +100,15 @@ class Admission(Scheduled):
             retry_after_ms = max(50, round(self.delay_s * 1000))
             self._refuse(peer, request, "the node is overloaded: back off and retry", retry_after_ms)
             return
+        size = weight_of(request)
+        if size < LARGE_BYTES:
+            size = 0
+        elif self.held_bytes >= self._step.budget.request_bytes:
+            self._refuse(peer, request, FULL_TEXT, FULL_RETRY_MS)
+            return
         self._units += units
-        self._waiting.append((peer, request, units, self._step.now.monotonic_s))
+        self._bytes += size
+        self._waiting.append((peer, request, units, self._step.now.monotonic_s, size))
 
     def forget(self, peer: Peer) -> None:
         """Drop the waiting requests of a client that has disconnected."""
@@ -100,19 +116,21 @@ class Admission(Scheduled):
         if len(kept) != len(self._waiting):
             self._waiting = deque(kept)
             self._units = sum(item[2] for item in kept)
+            self._bytes = sum(item[4] for item in kept)
 
     def run_due(self) -> None:
         """Begin requests up to the budget; called once per step, after the messages of other nodes."""
         self._learn()
         left = self._budget
-        passed_over: list[tuple[Peer, Any, int, float]] = []
+        passed_over: list[tuple[Peer, Any, int, float, int]] = []
         while self._waiting and left > 0 and len(passed_over) < PASSED_OVER_MAX:
             item = self._waiting.popleft()
-            peer, request, units, arrived_s = item
-            if not self._step.effects.has_room_for(peer):
-                passed_over.append(item)  # this client has reached its limit of answers in this step
+            peer, request, units, arrived_s, size = item
+            if not self._step.has_room_for(peer):
+                passed_over.append(item)  # this step has enough answers for this client, or for all
                 continue
             self._units -= units
+            self._bytes -= size
             left -= units
             if not self._gate.is_active:
                 self._start(peer, request, arrived_s)

@@ -81,8 +81,9 @@ class Coordinator:
         run_id = first_id
         run_bytes = factor = required = 0
         may_answer_alone = not level.spans_datacenters and not self._cluster.refuses_reads
-        has_room = step.effects.has_room_for(peer)
+        has_room = step.has_room_for(peer)
         for number, identity in enumerate(identities, first_id):
+            requester: Requester | None = None
             try:
                 key = self._placing.keys.from_client(identity)
                 if not has_room:
@@ -99,7 +100,7 @@ class Coordinator:
                         if run_bytes >= RUN_BYTES:
                             self._answer_run(peer, request, run_id, run, level.name)
                             run, run_id, run_bytes = [], number + 1, 0
-                            has_room = step.effects.has_room_for(peer)
+                            has_room = step.has_room_for(peer)
                         continue
                     requester = requester_of(step, peer, number, "get", level.name, key.identity)
                     requester.reply(step, EntriesReply(number, [entry]), is_durable=False)
@@ -107,10 +108,12 @@ class Coordinator:
                     requester = requester_of(step, peer, number, "get", level.name, key.identity)
                     self._get_with_others(requester, key, level, required, timeout_ms)
             except CrdtkvError as error:
+                if requester is not None:
+                    requester.release(step)
                 requester_of(step, peer, number, "get", level.name, b"").refuse(step, error)
             self._answer_run(peer, request, run_id, run, level.name)
             run, run_id, run_bytes = [], number + 1, 0
-            has_room = step.effects.has_room_for(peer)
+            has_room = step.has_room_for(peer)
         self._answer_run(peer, request, run_id, run, level.name)
 
     def query(self, peer: Peer, request: QueryRequest) -> None:
@@ -150,11 +153,11 @@ class Coordinator:
             if placing.forward(requester, request, shard, level, required):
                 return
             placing.check_filled(required)
-            placing.check_load()
+            placing.check_room_for_page()
         except CrdtkvError as error:
             requester.refuse(step, error)
             return
-        self._quorum_calls.scan(
+        size = self._quorum_calls.scan(
             PageRequest(request.partition, prefixes, request.after, min(max(request.limit, 1), MAX_PAGE_ROWS)),
             shard,
             required,
@@ -167,6 +170,7 @@ class Coordinator:
             ),
             failed=lambda error: requester.refuse(step, error),
         )
+        requester.hold(step, size)
 
     def read_range(self, peer: Peer, request: RangeRequest) -> None:
         """Answer with one page of a key range."""
@@ -187,17 +191,18 @@ class Coordinator:
             if placing.forward_elsewhere(requester, request, prefixes[0], placements[0]):
                 return
             placing.check_filled(level.read_quorum(self._cluster.factor(placements[0])))
-            placing.check_load()
+            placing.check_room_for_page()
         except CrdtkvError as error:
             requester.refuse(step, error)
             return
         keys = KeyRange(prefixes, request.start, request.stop, request.reverse)
-        self._quorum_calls.read_range(
+        size = self._quorum_calls.read_range(
             RangePage(keys, min(max(request.limit, 1), MAX_PAGE_ROWS), placements[0], level),
             deadline_of(requester, request.timeout_ms),
             then=reply,
             failed=lambda error: requester.refuse(step, error),
         )
+        requester.hold(step, size)
 
     def _get_with_others(
         self,
@@ -221,6 +226,7 @@ class Coordinator:
                 return
         self._placing.check_filled(required)
         self._placing.check_load()
+        self._placing.hold_entry(requester, key)
         read = ClientRead(requester, key, level.is_sloppy, required, deadline_of(requester, timeout_ms), query)
         if level.spans_datacenters:
             self._get_everywhere(read, level)
@@ -280,6 +286,7 @@ class Coordinator:
             dot = Dot(request.actor, request.counter)
             others = self._elsewhere.check_names(key, request.datacenters)
             self._placing.check_load()
+            self._placing.hold_entry(requester, key)
         except CrdtkvError as error:
             failed(error)
             return
@@ -303,6 +310,7 @@ class Coordinator:
                 self._show_run(whole[position - len(run)], run)
                 run, run_bytes = [], 0
             entry = None if result.entry is None else self._replica.as_of_now(result.entry.to_bytes())
+            result.read.requester.release(self._step)
             run.append(entry)
             run_bytes += len(entry or b"")
         if run:

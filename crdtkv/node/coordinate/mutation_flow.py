@@ -55,6 +55,7 @@ from crdtkv.version import NEEDS_CLUSTER_VERSION, SEVERAL_AT_ONCE
 from crdtkv.wire.attempts import attempt_in, guarded, operation_in
 from crdtkv.wire.client_messages import MutateReply, MutateRequest
 from crdtkv.wire.messages import Message
+from crdtkv.wire.sizes import weight_of
 
 MAX_TTL_MS: Final = 100 * 365 * 86_400 * 1000
 #: The share of its timeout that a decrement may wait for rights; the rest is for the write.
@@ -94,7 +95,9 @@ class MutationFlow:
         """Carry out an operation of a client."""
         kind = request.operation if request.operation in OPERATIONS else UNKNOWN
         level = self._placing.label(request.level)
-        self.begin(requester_of(self._step, peer, request.id, kind, level, request.identity), request)
+        requester = requester_of(self._step, peer, request.id, kind, level, request.identity)
+        requester.hold(self._step, weight_of(request))
+        self.begin(requester, request)
 
     def begin(self, requester: Requester, request: MutateRequest) -> None:
         """Check and place an operation, then continue with it unless it was forwarded."""
@@ -139,6 +142,7 @@ class MutationFlow:
         read_first = self._read_first(key, request, seen, quorum)
         if read_first:
             placing.check_filled(read_first)
+        placing.hold_entry(requester, key)
         return Mutation(
             requester,
             request,

@@ -10,6 +10,7 @@ from crdtkv.crdt.register import Register
 from crdtkv.errors import CrdtkvError, InvalidRequest, Overloaded, Unavailable
 from crdtkv.node.geo_rpc.remote_forwarding import RemoteForwarding
 from crdtkv.node.kernel.calls import MAX_TIMEOUT_MS
+from crdtkv.node.kernel.holdings import FULL_TEXT, LARGE_BYTES
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import KeyCheck, PlacedKey
 from crdtkv.node.kernel.requester import Requester
@@ -17,6 +18,7 @@ from crdtkv.node.kernel.write_quorum import WriteQuorum
 from crdtkv.node.quorum_calls.forwarding import Forwardable, ForwardCall
 from crdtkv.node.quorum_calls.replica_selector import ReplicaSelector
 from crdtkv.node.replica.operations import Operations
+from crdtkv.node.replica.stored_entries import StoredEntries
 from crdtkv.quorum.level import ConsistencyLevel, level_named
 from crdtkv.wire.client_messages import MutateRequest, ScanRequest, WaitRequest
 from crdtkv.wire.conditional_messages import ConditionalRequest
@@ -35,11 +37,14 @@ class Placing:
         selector: ReplicaSelector,
         operations: Operations,
         remote: RemoteForwarding,
+        entries: StoredEntries,
         calls_max: int,
     ) -> None:
         self._kernel = kernel
         self._cluster = kernel.cluster
+        self._step = kernel.step
         self._calls = kernel.calls
+        self._entries = entries
         self.keys = keys
         self._selector = selector
         self._operations = operations
@@ -75,6 +80,31 @@ class Placing:
         """
         if len(self._calls) >= self._calls_max:
             raise Overloaded("the node has too many requests in flight: back off and retry")
+
+    def hold_entry(self, requester: Requester, key: PlacedKey) -> None:
+        """Count this node's entry of a key as held by a request, if it is large.
+
+        Raises:
+            Overloaded: other requests hold too much, and none of them holds this entry.
+        """
+        entry = self._entries.get(key.storage_key) if self._cluster.serves(key.shard) else None
+        if entry is None or entry.size < LARGE_BYTES:
+            return
+        step, holdings = self._step, self._step.holdings
+        is_full = holdings.request_bytes - holdings.size_of(requester) >= step.budget.request_bytes
+        if is_full and not holdings.size_of(key.storage_key):
+            raise Overloaded(FULL_TEXT)
+        requester.hold(step, entry.size, key.storage_key)
+
+    def check_room_for_page(self) -> None:
+        """Check that this node may begin to read a page.
+
+        Raises:
+            Overloaded: it has too many requests in flight, or they or their answers hold too much.
+        """
+        self.check_load()
+        if self._step.awaits_sync or self._step.holdings.request_bytes >= self._step.budget.request_bytes:
+            raise Overloaded(FULL_TEXT)
 
     def check_filled(self, required: int) -> None:
         """Check that a read here can see what was written: not while this data center is filled or removed.

@@ -21,8 +21,6 @@ from crdtkv.wire.messages import Message
 ATTEMPT_S = 1.0
 #: How often a call checks, during its first attempt, whether the nodes it waits for have become suspected.
 CHECK_S = 0.1
-#: The most bytes of entries that calls of a node carry; further requests are refused.
-BYTES_IN_FLIGHT = 64 * 1024 * 1024
 
 #: Called with the data centers that have answered and those that have not.
 Ended = Callable[[list[str], list[str]], None]
@@ -239,7 +237,7 @@ class Elsewhere:
         return self._kernel.cluster.holders(key.shard)
 
     def _check_room(self) -> None:
-        if self._bytes_in_flight >= BYTES_IN_FLIGHT:
+        if self._bytes_in_flight >= self._kernel.step.budget.remote_bytes:
             raise Overloaded("too many entries are waiting for other data centers: back off and retry")
 
     def _write(

@@ -49,8 +49,6 @@ ALIVE_S = 1.0
 CLOCK_KNOWN_S = 60.0
 #: After how long without any answer of its node a conditional write is given up.
 SILENT_S = 2.0
-#: The most bytes of forwarded requests in flight; further ones are refused.
-BYTES_IN_FLIGHT = 64 * 1024 * 1024
 #: How long after a move a retry may be that of an operation which was carried out here; clients retry half as long.
 MOVED_LATELY_S = 120.0
 
@@ -128,7 +126,7 @@ class RemoteForwarding(Call):
     def _begin(self, requester: Requester, request: _Request, holders: Sequence[str], deadline_s: float) -> None:
         if not holders or not self._bus.is_up:
             raise Unavailable(1, 0, holders)
-        if self.bytes_in_flight >= BYTES_IN_FLIGHT:
+        if self.bytes_in_flight >= self._step.budget.remote_bytes:
             raise Overloaded("too many requests are waiting for other data centers: back off and retry")
         if isinstance(request, MutateRequest):
             has_moved = self._has_moved_lately(request.identity.partition(b"\0")[0])

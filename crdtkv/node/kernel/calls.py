@@ -17,6 +17,9 @@ TICK_S = 0.001
 #: The longest timeout of a request.
 MAX_TIMEOUT_MS = 10 * 60 * 1000
 
+#: The memory of a write in flight beyond its entry. At this size, lingering writes are at most half the calls allowed.
+WRITE_BYTES = 2048
+
 #: The code of a replica that lacks the tentative write on which another one builds.
 OUT_OF_ORDER = "out_of_order"
 #: Transient refusals: a node is about to follow a ring epoch or to enroll, a link is congested, or a write has
@@ -75,13 +78,17 @@ class CallTable:
     Numbers begin after `first`, a random number, so that a late answer from before a restart does not match a new call.
     """
 
-    def __init__(self, first: int = 0) -> None:
+    def __init__(self, first: int = 0, lingering_bytes_max: int = 1 << 62) -> None:
         self._calls: dict[int, Call] = {}
         self._last = first
         #: The requests in flight that share a call with another one: each beyond the first of its call.
         self.batched = 0
         #: The calls that count replicas, and began under another topology document than the present one.
         self._outdated: list[int] = []
+        #: The sizes of the calls that have answered their clients and wait for further replicas, the oldest first.
+        self._lingering: dict[int, int] = {}
+        self._lingering_bytes = 0
+        self._lingering_bytes_max = lingering_bytes_max
         self._ticks: list[int] = []
         self._timers: dict[int, list[tuple[int, str]]] = {}
         #: The last tick that was fired. No timer is set at or before it, so `fire` always comes to an end.
@@ -140,11 +147,17 @@ class CallTable:
     def end(self, number: int) -> None:
         """Remove a call."""
         self._calls.pop(number, None)
+        self._lingering_bytes -= self._lingering.pop(number, 0)
 
     def end_all(self, numbers: Iterable[int]) -> None:
         """Remove the call of several requests."""
         for number in numbers:
-            self._calls.pop(number, None)
+            self.end(number)
+
+    def linger(self, number: int, size: int) -> None:
+        """Note that no client waits for a call any more. If such calls hold too much, the oldest time out early."""
+        self._lingering_bytes += size - self._lingering.get(number, 0)
+        self._lingering[number] = size
 
     def replace(self, number: int, call: Call) -> None:
         """Continue a request with another call."""
@@ -191,6 +204,12 @@ class CallTable:
 
     def fire(self, now_s: float) -> None:
         """Call `timer` of the calls whose time has come."""
+        while self._lingering_bytes > self._lingering_bytes_max and len(self._lingering) > 1:
+            oldest = next(iter(self._lingering))
+            lingering = self.alone(oldest)
+            if lingering is not None:
+                lingering.timer("deadline")
+            self.end(oldest)
         while self._ticks and self._ticks[0] * TICK_S <= now_s:
             self._fired = heapq.heappop(self._ticks)
             for number, purpose in self._timers.pop(self._fired):

@@ -100,6 +100,7 @@ class Effects:
         "after_commit",
         "at_once",
         "backups",
+        "client_bytes",
         "defers_sync",
         "ended",
         "events",
@@ -107,10 +108,12 @@ class Effects:
         "held",
         "held_acks",
         "held_bus",
+        "held_client_bytes",
         "held_ended",
         "held_proposal",
         "held_publishes",
         "new_incarnation",
+        "node_bytes",
         "notes",
         "position",
         "refresh_topology",
@@ -148,6 +151,10 @@ class Effects:
         self.events: list[OperatorEvent] = []
         #: Approximate bytes sent per peer. They bound what one frame of small requests can produce in a step.
         self.weights: dict[Peer, int] = {}
+        #: Approximate bytes of the messages to all nodes, to all clients, and of the latter that are held.
+        self.node_bytes = 0
+        self.client_bytes = 0
+        self.held_client_bytes = 0
 
     @property
     def holds_any(self) -> bool:
@@ -166,7 +173,7 @@ class Effects:
 
     def send_all(self, peer: Peer, messages: Sequence[Message], weight: int) -> None:
         """Send messages of this weight together (bytes) when the step ends, as `send` does."""
-        self.charge(peer, weight)
+        self._count(peer, weight)
         queue = self.at_once.get(peer)
         if queue is None:
             self.at_once[peer] = [*messages]
@@ -179,12 +186,21 @@ class Effects:
 
     def send_all_when_durable(self, peer: Peer, messages: Sequence[Message], weight: int) -> None:
         """Send messages of this weight together (bytes) when everything this node has written so far is durable."""
-        self.charge(peer, weight)
+        self._count(peer, weight)
+        if isinstance(peer, int):
+            self.held_client_bytes += weight
         queue = self.held.get(peer)
         if queue is None:
             self.held[peer] = [*messages]
         else:
             queue.extend(messages)
+
+    def _count(self, peer: Peer, weight: int) -> None:
+        self.weights[peer] = self.weights.get(peer, 0) + weight
+        if isinstance(peer, int):
+            self.client_bytes += weight
+        else:
+            self.node_bytes += weight
 
     def charge(self, peer: Peer, weight: int) -> None:
         """Add bytes of work or answers to the weight of a peer."""

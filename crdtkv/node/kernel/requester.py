@@ -7,6 +7,7 @@ from typing import Final
 from crdtkv.errors import CrdtkvError, StorageError
 from crdtkv.node.kernel.effects import EndedRequest, Wait
 from crdtkv.node.kernel.events import Peer
+from crdtkv.node.kernel.holdings import LARGE_BYTES
 from crdtkv.node.kernel.step import Step
 from crdtkv.wire.client_messages import ErrorReply
 from crdtkv.wire.messages import Message
@@ -23,7 +24,7 @@ class Requester:
     has waited for.
     """
 
-    __slots__ = ("id", "identity", "kind", "level", "peer", "started_s", "waits")
+    __slots__ = ("held", "id", "identity", "kind", "level", "peer", "started_s", "waits")
 
     def __init__(
         self, peer: Peer, number: int, kind: str, level: str, started_s: float, identity: bytes, waits: list[Wait]
@@ -35,6 +36,22 @@ class Requester:
         self.started_s = started_s
         self.identity = identity
         self.waits = waits
+        #: Its tokens in `Step.holdings`; None once it has ended.
+        self.held: tuple[object, ...] | None = ()
+
+    def hold(self, step: Step, size: int, shared: bytes | None = None) -> None:
+        """Count memory until the request ends: its own, or that of the entry under the storage key `shared`."""
+        if size >= LARGE_BYTES and self.held is not None:
+            token = self if shared is None else shared
+            step.holdings.hold(token, size)
+            self.held += (token,)
+
+    def release(self, step: Step) -> None:
+        """Stop counting its memory."""
+        if self.held:
+            for token in self.held:
+                step.holdings.release(token)
+        self.held = None
 
     def reply(self, step: Step, message: Message, is_durable: bool) -> None:
         """Answer; `is_durable` says that no data in the answer can be lost any more."""
@@ -65,6 +82,7 @@ class Requester:
 
     def ended(self, step: Step, outcome: str, is_durable: bool = True, times: int = 1) -> None:
         """Count the request, or `times` requests that end with it; describe it if it is slow or traced."""
+        self.release(step)
         step.stats.request(self.kind, self.level, outcome, step.now.monotonic_s - self.started_s, times)
         if self.is_described(step):
             self.describe(step, outcome, is_durable)
@@ -100,6 +118,9 @@ def reply_all(step: Step, answers: Sequence[tuple[Requester, Message]], is_durab
             for requester, _ in run:
                 requester.ended(step, "ok", is_durable)
         else:
+            for requester, _ in run:
+                if requester.held:
+                    requester.release(step)
             first.ended(step, "ok", is_durable, times=len(run))
 
 

@@ -3,8 +3,10 @@
 import math
 from typing import Any
 
+from crdtkv.config.memory import UNBUDGETED, MemoryBudget
 from crdtkv.node.kernel.effects import Effects, OperatorEvent
 from crdtkv.node.kernel.events import Now, Peer
+from crdtkv.node.kernel.holdings import Holdings
 from crdtkv.node.kernel.request_times import RequestTimes
 from crdtkv.node.kernel.stats import Stats
 from crdtkv.wire.messages import Message
@@ -16,8 +18,10 @@ EVENTS_A_SECOND = 100
 class Step:
     """One object for all steps of a core: `begin` replaces the time and the effects."""
 
-    def __init__(self, now: Now, slow_s: float = math.inf) -> None:
+    def __init__(self, now: Now, slow_s: float = math.inf, budget: MemoryBudget = UNBUDGETED) -> None:
         self.now = now
+        self.budget = budget
+        self.holdings = Holdings()
         self.effects = Effects()
         #: The monotonic arrival time of the client's request that the core begins now.
         self.arrived_s = now.monotonic_s
@@ -32,6 +36,19 @@ class Step:
         self.now = now
         self.effects = Effects()
         return self.effects
+
+    def has_room_for(self, peer: Peer) -> bool:
+        """Return whether this step may read more for a peer: its own limit, and that of all clients or all nodes."""
+        if not self.effects.has_room_for(peer):
+            return False
+        if isinstance(peer, int):
+            return self.effects.client_bytes < self.budget.answer_bytes
+        return self.effects.node_bytes < self.budget.peer_link_bytes
+
+    @property
+    def awaits_sync(self) -> bool:
+        """Whether so many answers wait for an fsync that no more pages may be read for clients."""
+        return self.holdings.unsynced_bytes >= self.budget.answer_bytes
 
     def report(self, kind: str, **fields: Any) -> None:
         """Report an event to operators, unless there were too many in this second."""

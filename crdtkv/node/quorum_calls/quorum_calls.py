@@ -113,12 +113,14 @@ class QuorumCalls(Scheduled):
 
     def scan(
         self, page: PageRequest, shard: int, required: int, deadline_s: float, then: ScanThen, failed: Failed
-    ) -> None:
-        """Read one page of a shard from `required` replicas."""
+    ) -> int:
+        """Read one page of a shard from `required` replicas; return the bytes that the call holds meanwhile."""
         call = ScanCall(self._kernel, self._store, self._gate, self._selector, then, failed)
         call.start(page, shard, required, deadline_s)
+        return call.size or self._gate.page_bytes(page.limit)
 
-    def read_range(self, page: RangePage, deadline_s: float, then: ScanThen, failed: Failed) -> None:
-        """Read one page of a key range from a quorum of every shard."""
+    def read_range(self, page: RangePage, deadline_s: float, then: ScanThen, failed: Failed) -> int:
+        """Read one page of a key range from a quorum of every shard; return the bytes that the call holds meanwhile."""
         call = RangeCall(self._kernel, self._store, self._gate, self._selector, self._replica_sets, page, then, failed)
         call.start(deadline_s)
+        return call.size or self._gate.page_bytes(page.limit)

@@ -14,7 +14,7 @@ from crdtkv.node.kernel.calls import Call
 from crdtkv.node.kernel.cluster_view import ClusterView, Replicas
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.quorum_calls.replica_selector import ReplicaSelector
-from crdtkv.node.quorum_calls.scanning import Page, ScanThen, page_in
+from crdtkv.node.quorum_calls.scanning import CONGESTED_TEXT, Page, ScanThen, page_bytes, page_in
 from crdtkv.node.replica.disk_gate import DISK_RETRY_MS, DISK_TEXT, DiskGate
 from crdtkv.node.replica.key_index import entries_of, identities_between, is_indexed
 from crdtkv.quorum.level import ConsistencyLevel
@@ -26,6 +26,7 @@ from crdtkv.storage.store import SCAN_BYTES, Store
 from crdtkv.wire.key_range import KeyRange, prefix_end
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import PartitionRows, ReadRange
+from crdtkv.wire.outgoing import CONGESTED
 
 #: The end of a page that could not be read because an index is incomplete.
 UNINDEXED: Final = b""
@@ -96,7 +97,10 @@ class RangeCall(Call):
         self._page = page
         self._then = then
         self._failed = failed
-        self._is_disk_overloaded = False
+        #: The error at the end, if a replica was too busy.
+        self._overload: Overloaded | None = None
+        #: The size of the pages that it holds.
+        self.size = 0
 
     def start(self, deadline_s: float) -> None:
         """Ask the first nodes; fail at once if too few replicas of any shard are alive."""
@@ -143,12 +147,18 @@ class RangeCall(Call):
         else:
             self.timer("deadline")
 
+    def refused(self, replica: str, code: str) -> None:
+        """Treat a replica that refuses as lost; if it was congested, the client should retry."""
+        if code == CONGESTED:
+            self._overload = Overloaded(CONGESTED_TEXT)
+        self.lost(replica)
+
     def timer(self, purpose: str) -> None:
         """Fail at the deadline."""
         self._calls.end(self._number)
         answered = [name for name, page in self._pages.items() if page is not None]
         timeout = ReadTimeout(self._fewest_among(answered), self._required)
-        self._failed(Overloaded(DISK_TEXT, DISK_RETRY_MS) if self._is_disk_overloaded else timeout)
+        self._failed(self._overload or timeout)
 
     def _restarted(self) -> bool:
         """Start over if the ring has changed, because an answer does not say which shards it covers."""
@@ -193,10 +203,11 @@ class RangeCall(Call):
         if may_read and cluster.counts:
             self._take(cluster.node, read_range(cluster, self._store, self._page.keys, self._share))
         else:
-            self._is_disk_overloaded = not may_read
+            self._overload = None if may_read else Overloaded(DISK_TEXT, DISK_RETRY_MS)
             self.lost(cluster.node)
 
     def _take(self, replica: str, page: Page) -> None:
+        self.size += page_bytes(page)
         if page[1] == UNINDEXED:
             self._lacks_index = True
             self.lost(replica)

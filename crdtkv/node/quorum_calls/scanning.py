@@ -22,7 +22,9 @@ from crdtkv.storage.patching import waited_for_rows
 from crdtkv.storage.store import SCAN_BYTES, Store, is_whole
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import PartitionRows, ReadPartition
+from crdtkv.wire.outgoing import CONGESTED
 
+CONGESTED_TEXT = "a replica is congested: back off and retry"
 MAX_PAGE_ROWS = 1_000
 #: A page reads at most this many index rows for each row of its limit, which counts as at least `_SMALL_PAGE_ROWS`.
 INDEX_ROWS_PER_ROW = 32
@@ -125,7 +127,10 @@ class ScanCall(Call):
         self._selector = selector
         self._then = then
         self._failed = failed
-        self._is_disk_overloaded = False
+        #: The error at the end, if a replica was too busy.
+        self._overload: Overloaded | None = None
+        #: The size of the pages that it holds.
+        self.size = 0
         self._pages: list[Page] = []
         self._number = 0
 
@@ -168,11 +173,17 @@ class ScanCall(Call):
         elif self._tally.outcome is Outcome.IMPOSSIBLE:
             self.timer("deadline")
 
+    def refused(self, replica: str, code: str) -> None:
+        """Treat a replica that refuses as lost; if it was congested, the client should retry."""
+        if code == CONGESTED:
+            self._overload = Overloaded(CONGESTED_TEXT)
+        self.lost(replica)
+
     def timer(self, purpose: str) -> None:
         """Fail at the deadline."""
         self._calls.end(self._number)
         timeout = ReadTimeout(self._tally.received, self._tally.required)
-        self._failed(Overloaded(DISK_TEXT, DISK_RETRY_MS) if self._is_disk_overloaded else timeout)
+        self._failed(self._overload or timeout)
 
     def _ask(self, replica: str) -> None:
         if replica != self._cluster.node:
@@ -189,10 +200,11 @@ class ScanCall(Call):
         if may_read and cluster.counts and epoch == cluster.epoch:
             self._take(cluster.node, read_page(self._store, cluster.ring.partitions, *self._page))
         else:
-            self._is_disk_overloaded = not may_read
+            self._overload = None if may_read else Overloaded(DISK_TEXT, DISK_RETRY_MS)
             self.lost(cluster.node)
 
     def _take(self, replica: str, page: Page) -> None:
+        self.size += page_bytes(page)
         self._pages.append(page)
         self._tally.ok(replica)
         if self._tally.outcome is Outcome.REACHED:
@@ -213,6 +225,11 @@ def _merged(pages: list[Page]) -> tuple[list[tuple[bytes, bytes | None]], bytes 
         for storage_key, entries in sorted(versions.items())
     ]
     return merged, end
+
+
+def page_bytes(page: Page) -> int:
+    """Return the size of the keys and entries of a page."""
+    return sum([len(storage_key) + len(entry) for storage_key, entry in page[0]])
 
 
 def page_in(message: PartitionRows) -> Page:

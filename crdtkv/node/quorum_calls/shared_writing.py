@@ -21,7 +21,7 @@ from collections.abc import Collection, Sequence
 from typing import ClassVar
 
 from crdtkv.node.handoff.local_copy import LocalCopy
-from crdtkv.node.kernel.calls import Call
+from crdtkv.node.kernel.calls import WRITE_BYTES, Call
 from crdtkv.node.kernel.effects import Wait
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.write_quorum import WriteQuorum
@@ -203,6 +203,8 @@ class SharedPutCall(Call):
             self._writer.stored(self._writes)
         if self._is_settled and not (self._waiting and self._is_awaited):
             self._calls.end_all(self._numbers)
+        elif self._is_settled:
+            self._calls.linger(self._numbers[0], self.size + WRITE_BYTES * len(self._numbers))
 
     def _describe(self) -> None:
         """Add the answers of replicas so far to what each client has waited for."""

@@ -6,8 +6,8 @@ after the first answer of another replica. A home replica that is absent, or los
 
 The call of a blind write stays in the table until all replicas have answered or the deadline has passed, even after
 `then` was called: a replica that superseded older versions on its own reports that in its answer. So does the call of a
-partial delta, which may be refused. Any other call ends when `then` or `failed` is called, so that a silent replica
-does not make calls accumulate.
+partial delta, which may be refused; the deadline comes early if too many linger (`CallTable.linger`). Any other call
+ends when `then` or `failed` is called, so that a silent replica does not make calls accumulate.
 
 Only the changed part of a large entry is sent. A replica that has not seen the basis of the part refuses it, and gets
 the join of the recent changes; if it has not seen the basis of that either, it gets the whole entry.
@@ -18,7 +18,7 @@ from collections.abc import Collection, Sequence
 from crdtkv.crdt.entry import Entry
 from crdtkv.errors import InsufficientStorage, ProtocolError
 from crdtkv.node.handoff.local_copy import LocalCopy
-from crdtkv.node.kernel.calls import BEHIND
+from crdtkv.node.kernel.calls import BEHIND, WRITE_BYTES
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.write_quorum import WriteQuorum
 from crdtkv.node.quorum_calls.client_write import ClientWrite, Writer
@@ -124,6 +124,17 @@ class PutCall(StoreCall):
         self._is_offered = is_offered
         self._started_s = started_s
         self._calls.set_timer(number, self._write.deadline_s, "deadline")
+        self._linger()
+
+    def progress(self) -> None:
+        """See `StoreCall.progress`."""
+        super().progress()
+        self._linger()
+
+    def _linger(self) -> None:
+        if self._is_settled and self._calls.get(self._number) is self:
+            sent = [len(message.entry) for message in self._messages.values()]
+            self._calls.linger(self._number, WRITE_BYTES + (max(sent) if sent else self._write.entry.size))
 
     def answered(self, replica: str, message: Message) -> None:
         """Count the answer of a replica; merge the entry of one that superseded older versions."""

@@ -29,8 +29,6 @@ SCRUB_YIELD_MAX_S = 0.5
 ROW_BYTES_MIN = 1024
 #: For the size of segments, a larger entry counts once for each of this many bytes.
 ENTRY_BYTES = 4096
-#: The most segments in the declared shards of a node: 64 MiB. Beyond that, segments hold more entries.
-SEGMENTS_MAX = 1 << 23
 #: A shorter first page, as on a slow disk, says too little about the size of its partition.
 SAMPLE_ROWS_MIN = 64
 
@@ -49,7 +47,8 @@ class TreeBuilder:
         self._entries = entries
         #: The shards that should have a tree, by partition in ascending order.
         self._own: dict[int, list[int]] = {}
-        self._segments_max = SEGMENTS_MAX
+        #: The most segments in a declared shard. Beyond that, segments hold more entries.
+        self._segments_max = kernel.step.budget.segments
         self._to_build: list[int] = []
         self._cursors: dict[int, bytes] = {}
         scrubbed = store.get(rows.SCRUBBED)
@@ -75,7 +74,7 @@ class TreeBuilder:
             if shard not in wanted.get(self._shards.partition_of(shard), ()):
                 self._forest.forget(shard)
         self._own = wanted
-        self._segments_max = SEGMENTS_MAX // max(len(own), 1)
+        self._segments_max = self._step.budget.segments // max(len(own), 1)
         self._to_build = [at for at, shards in wanted.items() if not all(map(self._forest.is_built, shards))]
         self._cursors = {}
         if self._to_build:

@@ -21,9 +21,8 @@ from crdtkv.storage.read_ahead import Slot
 from crdtkv.storage.store import SCAN_BYTES
 from crdtkv.wire.messages import Message
 
-#: The bounds on what waits: messages, their bytes, and rows that are being read or kept.
+#: The bounds on what waits: messages, and rows that are being read or kept. `MemoryBudget` bounds their bytes.
 WAITING_MAX: Final = 4_096
-WAITING_BYTES_MAX: Final = 64 * 1024 * 1024
 ROWS_MAX: Final = 16_384
 #: The longest wait of a client's request, and of other work, which comes in larger batches.
 REQUEST_WAIT_S: Final = 1.0
@@ -90,7 +89,7 @@ class DiskGate(Scheduled):
         self._gauge = store.gauge
         entries.index.defers = self._defers_check
         self._waiting: list[_Waiter] = []
-        self._bytes = 0
+        self.waiting_bytes = 0
         #: The number of waiting writes of each storage key.
         self._writing: dict[bytes, int] = {}
         self._is_stalled = False
@@ -112,6 +111,10 @@ class DiskGate(Scheduled):
     def page_rows(self) -> int:
         """The number of entries that are likely to fill a page; 0 while the disk is fast, and no page has to wait."""
         return SCAN_BYTES // max(self._ahead.value_bytes, 1) + 1 if self._gauge.is_slow else 0
+
+    def page_bytes(self, limit: int) -> int:
+        """Return the likely size of a page of at most `limit` rows that waits for the disk; 0 if none has to."""
+        return min(limit, self.page_rows) * self._ahead.value_bytes
 
     def begin_step(self) -> None:
         """Find out whether writes must wait in this step."""
@@ -171,7 +174,8 @@ class DiskGate(Scheduled):
 
     def hold(self, need: Need, work: Work) -> None:
         """Begin to read the cold rows and let the work wait; refuse it at once if there is no room."""
-        if len(self._waiting) >= WAITING_MAX or self._bytes >= WAITING_BYTES_MAX or len(self._ahead.slots) >= ROWS_MAX:
+        is_full = self.waiting_bytes >= self._step.budget.disk_wait_bytes
+        if is_full or len(self._waiting) >= WAITING_MAX or len(self._ahead.slots) >= ROWS_MAX:
             self._refuse(work)
         else:
             self._add(need, work)
@@ -205,7 +209,7 @@ class DiskGate(Scheduled):
         self._expires_at = min(self._expires_at, work.until_s) if self._waiting else work.until_s
         waiter = _Waiter(need, work, slots)
         self._waiting.append(waiter)
-        self._bytes += work.size
+        self.waiting_bytes += work.size
         if slots:
             self._step.stats.count("disk_read_waits")
             self._has_news = self._has_news or waiter.has_rows()
@@ -291,7 +295,7 @@ class DiskGate(Scheduled):
         work.refuse()
 
     def _leave(self, waiter: _Waiter) -> None:
-        self._bytes -= waiter.work.size
+        self.waiting_bytes -= waiter.work.size
         for slot in waiter.slots:
             self._ahead.release(slot)
         if waiter.need.writes:

@@ -10,9 +10,9 @@ replaces the row by one with a new number. Hence a confirmation of `outbox_seq` 
 
 Numbers are never reused, also not after a crash: they are reserved in blocks, durably, before they are used.
 
-Bound: at `rows_max` rows the outbox gives up on the data center that has confirmed least: it marks that one for a
-comparison (`comparison_marks`), durably, and drops what only that one has not confirmed, the oldest rows first. So the
-rows of other data centers stay, and the newest ones of all.
+Bound: at `rows_max` rows, or `bytes_max` of memory, the outbox gives up on the data center that has confirmed least: it
+marks that one for a comparison (`comparison_marks`), durably, and drops what only that one has not confirmed, the
+oldest rows first. So the rows of other data centers stay, and the newest ones of all.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -27,6 +27,8 @@ _NUMBERS_BLOCK = 1 << 20
 _LOOKED_AT = 4
 #: The most rows of a full outbox that are given up at a time.
 _GIVEN_UP_MAX = 10_000
+#: The memory of a row beyond its key.
+ROW_BYTES = 600
 
 
 class OutboxRow:
@@ -51,6 +53,7 @@ class Outbox:
         rows_max: int,
         now: float,
         holders: Callable[[bytes], Sequence[str]] | None = None,
+        bytes_max: int = 1 << 62,
     ) -> None:
         """Load the stored rows; `marks` knows the other data centers, `holders` returns those that hold a storage key.
 
@@ -61,6 +64,8 @@ class Outbox:
         self._marks = marks
         self._peers = marks.peers
         self._rows_max = rows_max
+        self._bytes_max = bytes_max
+        self._bytes = 0
         self._unconfirmed = dict.fromkeys(self._peers, 0)
         self._rows: dict[int, OutboxRow] = {}
         self._newest: dict[bytes, int] = {}
@@ -122,7 +127,7 @@ class Outbox:
             if row.sent_at is None and earlier in self._queued and len(row.waiting_for) == len(holders):
                 return  # never sent: the row will carry this write, too
             self._forget(earlier)
-        while len(self._rows) >= self._rows_max:
+        while len(self._rows) >= self._rows_max or self._bytes >= self._bytes_max:
             self._give_up()
         outbox_seq = self._take_number()
         self._store.put(rows.outbox_row(outbox_seq), storage_key)
@@ -224,6 +229,7 @@ class Outbox:
         row = self._rows[outbox_seq] = OutboxRow(storage_key, now, set(self._holders(storage_key)))
         for datacenter in row.waiting_for:
             self._unconfirmed[datacenter] += 1
+        self._bytes += ROW_BYTES + len(storage_key)
         self._newest[storage_key] = outbox_seq
         self._queued[outbox_seq] = None
         return row
@@ -233,7 +239,7 @@ class Outbox:
         last = max(self._peers, key=lambda datacenter: self._unconfirmed[datacenter])
         self._marks.set(last, GIVE)
         too_many = len(self._rows) - self._rows_max + 1
-        limit = max(too_many, min(self._rows_max // 10, _GIVEN_UP_MAX))
+        limit = max(1, too_many, min(min(len(self._rows), self._rows_max) // 10, _GIVEN_UP_MAX))
         oldest: list[tuple[int, OutboxRow]] = []
         for outbox_seq, row in self._rows.items():
             if last in row.waiting_for:
@@ -252,6 +258,7 @@ class Outbox:
 
     def _forget(self, outbox_seq: int) -> None:
         row = self._rows.pop(outbox_seq)
+        self._bytes -= ROW_BYTES + len(row.storage_key)
         for datacenter in row.waiting_for:
             self._unconfirmed[datacenter] -= 1
         self._queued.pop(outbox_seq, None)

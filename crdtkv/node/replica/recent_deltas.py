@@ -25,6 +25,8 @@ CHANGES_MAX = 64
 #: A larger change, and all before it, are not kept: the entry is sent whole.
 CHANGE_BYTES_MAX = 16 * 1024
 BYTES_MAX = 128 * 1024
+#: The memory of a change beyond its bytes.
+OVERHEAD_BYTES = 1_000
 
 
 class Change(NamedTuple):
@@ -41,7 +43,9 @@ class Change(NamedTuple):
 class RecentDeltas:
     """The last changes of large entries by storage key."""
 
-    def __init__(self) -> None:
+    def __init__(self, total_bytes_max: int = 1 << 62) -> None:
+        self._total_bytes_max = total_bytes_max
+        self._total_bytes = 0
         self._changes: OrderedDict[bytes, deque[Change]] = OrderedDict()
         self._bytes: dict[bytes, int] = {}
 
@@ -50,17 +54,24 @@ class RecentDeltas:
         if delta.size > CHANGE_BYTES_MAX or not delta.state.has_partial_deltas:
             self.forget(storage_key)
             return
+        self._total_bytes -= self._memory_of(storage_key)
         changes = self._changes.pop(storage_key, None) or deque()
         self._changes[storage_key] = changes  # the key that was changed last stays longest
         changes.append(Change(basis, delta))
         self._bytes[storage_key] = self._bytes.get(storage_key, 0) + delta.size
         while len(changes) > CHANGES_MAX or self._bytes[storage_key] > BYTES_MAX:
             self._bytes[storage_key] -= changes.popleft().delta.size
-        if len(self._changes) > KEYS_MAX:
+        self._total_bytes += self._memory_of(storage_key)
+        while len(self._changes) > KEYS_MAX or self._total_bytes > self._total_bytes_max:
             self.forget(next(iter(self._changes)))
+
+    def _memory_of(self, storage_key: bytes) -> int:
+        changes = self._changes.get(storage_key)
+        return self._bytes[storage_key] + OVERHEAD_BYTES * len(changes) if changes else 0
 
     def forget(self, storage_key: bytes) -> None:
         """Drop the changes of a key, because it was changed in another way."""
+        self._total_bytes -= self._memory_of(storage_key)
         self._changes.pop(storage_key, None)
         self._bytes.pop(storage_key, None)
 
@@ -68,6 +79,7 @@ class RecentDeltas:
         """Drop all changes."""
         self._changes = OrderedDict()
         self._bytes = {}
+        self._total_bytes = 0
 
     def behind(self, storage_key: bytes, seen: CausalContext) -> Entry | None:
         """Return the join of the changes that a replica lacks that has seen `seen`; None if that is not known."""

@@ -62,7 +62,7 @@ class StoredEntries:
         self.expiring = ExpiryQueue(store, kernel.step)
         self.traced = TracedKeys()
         self._shrunk_bytes = 0
-        self.recent = RecentDeltas()
+        self.recent = RecentDeltas(kernel.step.budget.recent_bytes)
         self._cache = EntryCache(cache_mib * 1024 * 1024)
         self._forest = forest
         forest.read = lambda storage_key: self.read(storage_key)[0]

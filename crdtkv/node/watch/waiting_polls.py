@@ -16,8 +16,6 @@ from crdtkv.node.kernel.events import Peer
 
 MAX_WAITING = 10_000
 MAX_WAITING_OF_ONE = 512
-#: The total size of the prefixes of all polls, which dominates their memory.
-MAX_PREFIX_BYTES = 64 * 1024 * 1024
 #: Deadlines of answered polls are removed when they outnumber the waiting polls by this many.
 _SWEEP_FROM = 1_024
 
@@ -38,9 +36,10 @@ class Poll(NamedTuple):
 
 
 class WaitingPolls:
-    """The waiting polls by number, indexed by prefix."""
+    """The waiting polls by number, indexed by prefix. The size of their prefixes dominates their memory."""
 
-    def __init__(self) -> None:
+    def __init__(self, prefix_bytes_max: int) -> None:
+        self._prefix_bytes_max = prefix_bytes_max
         self._polls: dict[int, Poll] = {}
         self._by_prefix: dict[bytes, dict[int, Poll]] = {}
         self._lengths: dict[int, int] = {}
@@ -61,7 +60,7 @@ class WaitingPolls:
         return (
             len(self._polls) < MAX_WAITING
             and len(self._of_peer.get(poll.peer, ())) < MAX_WAITING_OF_ONE
-            and self._prefix_bytes + _prefix_bytes(poll) <= MAX_PREFIX_BYTES
+            and self._prefix_bytes < self._prefix_bytes_max
         )
 
     def add(self, poll: Poll) -> None:

@@ -19,6 +19,7 @@ from random import Random
 from crdtkv.crdt.entry import Entry, may_expire
 from crdtkv.errors import CrdtkvError, InvalidRequest, Overloaded, Unavailable
 from crdtkv.node.kernel.events import Peer
+from crdtkv.node.kernel.holdings import FULL_TEXT
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.kernel.keys import KeyCheck
 from crdtkv.node.quorum_calls.scanning import MAX_PAGE_ROWS, read_page
@@ -55,7 +56,7 @@ class Watching(Scheduled):
         self._store = store
         self._keys = keys
         self._random = random
-        self._waiting = WaitingPolls()
+        self._waiting = WaitingPolls(kernel.step.budget.watch_prefix_bytes)
         self._expiries = ExpirySchedule()
         #: All waiting polls have received everything up to this change.
         self._looked_at = 0
@@ -197,7 +198,12 @@ class Watching(Scheduled):
         return bool(poll.mask >> partition_in(storage_key, self._cluster.ring.partitions) & 1)
 
     def _tell(self, poll: Poll, cursor: Cursor) -> bool:
-        """Answer with the next page; return False if there is none."""
+        """Answer with the next page, or refuse if there is no room for one; return False if there is none."""
+        step = self._step
+        # Polls are handled before the requests of a step, so they must leave room for those.
+        if step.awaits_sync or step.effects.held_client_bytes >= step.budget.answer_bytes // 2:
+            self._refuse(poll.peer, poll.id, Overloaded(FULL_TEXT))
+            return True
         if cursor.partition is None and cursor.since < self._changes.floor:
             cursor = self._beginning()
         if cursor.partition is None:

@@ -114,7 +114,7 @@ class SlowNode(OneNode):
     @property
     def is_idle(self):
         gate = self.core.parts.gate
-        return not (len(gate) or gate._ahead.slots or gate._writing or gate._bytes)
+        return not (len(gate) or gate._ahead.slots or gate._writing or gate.waiting_bytes)
 
 
 def put(number, key, value):
@@ -295,7 +295,7 @@ def test_only_so_many_messages_wait_and_a_step_resumes_only_some(node):
 
 
 def test_only_so_many_bytes_wait(node):
-    large = write(bytes(disk_gate.WAITING_BYTES_MAX // 16))
+    large = write(bytes(node.core.parts.kernel.step.budget.disk_wait_bytes // 16))
     assert [message.code for message in node.from_node(PEER, *[large] * 17)[PEER]] == ["overloaded"]
 
 

@@ -5,10 +5,10 @@ from itertools import count, islice
 
 import pytest
 
+from crdtkv.config.memory import UNBUDGETED
 from crdtkv.merkle.forest import LEAVES, leaf_of
 from crdtkv.node.geo_replication.anti_entropy import RETRY_S
 from crdtkv.node.kernel.events import Durable
-from crdtkv.node.repair.tree_builder import SEGMENTS_MAX
 from crdtkv.node.replica.comparison_marks import GIVE
 from crdtkv.ring.token import storage_key_of
 from crdtkv.storage import rows
@@ -130,7 +130,7 @@ def test_a_tree_grows_and_shrinks_with_its_partition_within_the_memory_bound():
     cluster.fill(numbered(b"k", 1500))
     cluster.run(3)
     assert LEAVES << forest.tree(0).segments.depth == 2048
-    assert LEAVES << resize(cluster.cores["eu-1"], 1e-9) == SEGMENTS_MAX
+    assert LEAVES << resize(cluster.cores["eu-1"], 1e-9) == UNBUDGETED.segments
     assert resize(cluster.cores["eu-1"], 32) == 0
     cluster.handle("eu-1", Durable(0))
     assert len(cluster.stores["eu-1"].scan_keys(*rows.TREE_RANGE, 100)) == 2, "no page is left"

@@ -1,13 +1,14 @@
 """Requests at levels that count other data centers: what they wait for, and what they say when it does not come."""
 
+from dataclasses import replace
 from typing import Any
 
 import pytest
 
+from crdtkv.config.memory import UNBUDGETED
 from crdtkv.crdt.entry import Entry
 from crdtkv.encoding import cbor
 from crdtkv.ids import identity_of
-from crdtkv.node.geo_rpc import remote_calls
 from crdtkv.node.geo_rpc.remote_calls import ATTEMPT_S
 from crdtkv.node.kernel.events import BusDown, BusMessage, BusUp, Received
 from crdtkv.quorum.level import level_named
@@ -225,9 +226,10 @@ def test_pauses_between_attempts_double() -> None:
     assert sent == 5  # after 0, 1, 3, 7 and 15 s
 
 
-def test_what_waits_for_other_data_centers_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(remote_calls, "BYTES_IN_FLIGHT", 1_000)
+def test_what_waits_for_other_data_centers_is_bounded() -> None:
     world = World()
+    for core in world.cores.values():
+        core.parts.kernel.step.budget = replace(UNBUDGETED, remote_bytes=1_000)
     world.is_cut = True
     outcomes = [put(world, "EACH_QUORUM") for _ in range(30)]
     for _ in range(10):

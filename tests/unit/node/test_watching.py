@@ -292,8 +292,8 @@ def test_one_client_holds_its_share_of_polls_and_no_more(node: OneNode, monkeypa
     assert len(node.core.parts.watching) == 3
 
 
-def test_polls_that_name_much_are_bounded_by_what_they_name(node: OneNode, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(waiting_polls, "MAX_PREFIX_BYTES", 2 * len(REGISTERS))
+def test_polls_that_name_much_are_bounded_by_what_they_name(node: OneNode) -> None:
+    node.core.parts.watching._waiting = waiting_polls.WaitingPolls(2 * len(REGISTERS))
     watcher = Watcher(node)
     watcher.catch_up()
     assert watcher.ask(wait_ms=1000) == []

@@ -107,10 +107,10 @@ def names_in(effects: Effects) -> set[str]:
 
 def test_every_effect_is_carried_out() -> None:
     """A new field of `Effects` has to be carried out in `world`, and to be named here."""
-    not_carried_out = {"after_commit", "defers_sync", "weights"}
+    not_carried_out = {"after_commit", "defers_sync", "weights", "client_bytes", "held_client_bytes", "node_bytes"}
     effects = everything()
     names = names_in(effects)
-    assert len(names) == 22
+    assert len(names) == 25
     assert not [name for name in names - not_carried_out if not getattr(effects, name)]
     world = Recorded()
     carry_out(effects, world)

@@ -1,0 +1,88 @@
+"""`MemoryBudget`: divides `storage.memory_mib` among the caches, buffers and queues of a node.
+
+A limit is checked before something is added, so each may be exceeded by one item. Thus the largest legal message gets
+through at any budget.
+"""
+
+from dataclasses import dataclass
+from typing import Final
+
+MIB: Final = 1024 * 1024
+#: What a busy node takes without caches and memtables, and the part of that which is for buffers and queues.
+BASE_MIB: Final = 160
+BASE_BUFFERS_MIB: Final = 64
+
+#: For each limit: its share of the memory for buffers and queues, the memory that one of its units takes in bytes, and
+#: its ceiling, which also applies without a budget.
+SHARES: Final = {
+    "request_bytes": (16, 2, 256 * MIB),  # a value is held both encoded and decoded
+    "calls": (6, 2048, 1 << 62),
+    "lingering_bytes": (6, 2, 128 * MIB),
+    "answer_bytes": (6, 2, 128 * MIB),  # of one step, and of those that wait for an fsync
+    "client_link_bytes": (8, 1, 256 * MIB),
+    "peer_link_bytes": (12, 1, 1024 * MIB),
+    "disk_wait_bytes": (8, 1, 64 * MIB),
+    "reading_bytes": (6, 2, 256 * MIB),  # RocksDB has a copy
+    "read_ahead_bytes": (2, 1, 64 * MIB),
+    "patched_bytes": (4, 1, 64 * MIB),
+    "recent_bytes": (4, 1, 64 * MIB),
+    "remote_bytes": (4, 2, 64 * MIB),  # of remote quorums, and of forwarded requests
+    "bus_bytes": (4, 2, 32 * MIB),  # of direct messages, and of streams
+    "proposal_bytes": (4, 1, 128 * MIB),
+    "outbox_bytes": (12, 1, 1 << 62),
+    "hints": (3, 256, 1 << 62),
+    "watch_log_keys": (2, 256, 1 << 62),
+    "watch_prefix_bytes": (1, 1, 64 * MIB),
+    "segments": (6, 8, 1 << 23),
+}
+
+
+@dataclass(frozen=True, slots=True)
+class MemoryBudget:
+    """The limits of one node. Where a setting limits the same thing, the lower value applies."""
+
+    #: Requests that are queued or in progress, with the entries and pages that they hold.
+    request_bytes: int
+    calls: int
+    #: Writes that are answered, and still wait for their slowest replicas.
+    lingering_bytes: int
+    #: Answers to all clients.
+    answer_bytes: int
+    #: Unsent data and incomplete frames of all clients; unsent data for all peers.
+    client_link_bytes: int
+    peer_link_bytes: int
+    #: Messages that wait for the disk, the rows that are being read for them, and those that were.
+    disk_wait_bytes: int
+    reading_bytes: int
+    read_ahead_bytes: int
+    #: The stored form of large entries, against which patches are made, and their recent changes.
+    patched_bytes: int
+    recent_bytes: int
+    #: What waits for other data centers, and what has arrived from them.
+    remote_bytes: int
+    bus_bytes: int
+    #: Conditional writes that are accepted and undecided.
+    proposal_bytes: int
+    outbox_bytes: int
+    hints: int
+    watch_log_keys: int
+    watch_prefix_bytes: int
+    #: Segments of Merkle trees.
+    segments: int
+
+
+def ninth_mib(memory_mib: int) -> int:
+    """Return the unit in which a budget is divided: seven go to caches and memtables, one to buffers and queues."""
+    return (memory_mib - BASE_MIB) // 9
+
+
+def budget_of(memory_mib: int | None) -> MemoryBudget:
+    """Return the limits for a node of this size; without one, the ceilings."""
+    if memory_mib is None:
+        return MemoryBudget(**{name: ceiling for name, (_, _, ceiling) in SHARES.items()})
+    total = (BASE_BUFFERS_MIB + ninth_mib(memory_mib)) * MIB
+    one = total // sum(share for share, _, _ in SHARES.values())
+    return MemoryBudget(**{name: min(share * one // unit, ceiling) for name, (share, unit, ceiling) in SHARES.items()})
+
+
+UNBUDGETED: Final = budget_of(None)
