@@ -32,7 +32,7 @@ SHARES: Final = {
     "outbox_bytes": (12, 1, 1 << 62),
     "hints": (3, 256, 1 << 62),
     "watch_log_keys": (2, 256, 1 << 62),
-    "watch_prefix_bytes": (1, 1, 64 * MIB),
+    "watch_prefix_bytes": (2, 2, 64 * MIB),  # of polls that wait for a change, and for a later step
     "segments": (6, 8, 1 << 23),
 }
 

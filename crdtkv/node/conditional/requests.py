@@ -28,7 +28,6 @@ from crdtkv.quorum.level import LINEARIZABLE, majority
 from crdtkv.wire.client_messages import ErrorReply
 from crdtkv.wire.conditional_messages import CONDITIONAL_FROM, DELETE, GET, PUT, ConditionalRequest
 from crdtkv.wire.messages import Message
-from crdtkv.wire.sizes import weight_of
 
 #: A forwarded request is given up when its proposer has answered none for this long.
 SILENT_S: Final = 1.25
@@ -61,7 +60,8 @@ class ConditionalRequests:
         """Propose, forward or refuse a request."""
         kind = _KINDS.get(request.operation, UNKNOWN)
         requester = requester_of(self._step, peer, request.id, kind, LINEARIZABLE.name, request.identity)
-        requester.hold(self._step, weight_of(request))
+        if self._step.arrived_bytes:
+            requester.hold(self._step, self._step.arrived_bytes)
         try:
             key = self._placing.keys.from_client(request.identity)
             self._check(key, request)

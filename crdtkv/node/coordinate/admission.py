@@ -57,6 +57,7 @@ PASSED_OVER_MAX: Final = 1_000
 #: The most units that may wait, whatever the estimated delay.
 UNITS_MAX: Final = 100 * BUDGET_MAX
 FULL_RETRY_MS: Final = 50
+SHORT_KEY_BYTES: Final = 128
 
 ADMITTED: Final = (GetRequest, QueryRequest, MutateRequest, ScanRequest, RangeRequest, WaitRequest, ConditionalRequest)
 _ONE: Final = ONE.to_wire()
@@ -100,7 +101,7 @@ class Admission(Scheduled):
             retry_after_ms = max(50, round(self.delay_s * 1000))
             self._refuse(peer, request, "the node is overloaded: back off and retry", retry_after_ms)
             return
-        size = weight_of(request)
+        size = _bytes_of(request)
         if size < LARGE_BYTES:
             size = 0
         elif self.held_bytes >= self._step.budget.request_bytes:
@@ -133,7 +134,7 @@ class Admission(Scheduled):
             self._bytes -= size
             left -= units
             if not self._gate.is_active:
-                self._start(peer, request, arrived_s)
+                self._start(peer, request, arrived_s, size)
             elif isinstance(request, GetRequest):
                 self._start_reads(peer, request, arrived_s)
             else:
@@ -145,18 +146,20 @@ class Admission(Scheduled):
         """Return the time of the next step for waiting requests: now; None if none wait."""
         return self._step.now.monotonic_s if self._waiting else None
 
-    def _start(self, peer: Peer, request: Any, arrived_s: float) -> None:
+    def _start(self, peer: Peer, request: Any, arrived_s: float, size: int) -> None:
         self._step.arrived_s = arrived_s
+        self._step.arrived_bytes = size
         self._begin[type(request)](peer, request)
 
     def _start_or_hold(self, peer: Peer, request: Any, arrived_s: float, need: Need | None) -> None:
+        size = weight_of(request)
         if need is None:
-            self._start(peer, request, arrived_s)
+            self._start(peer, request, arrived_s, size)
             return
         until_s = self._step.now.monotonic_s + REQUEST_WAIT_S
-        resume = partial(self._start, peer, request, arrived_s)
+        resume = partial(self._start, peer, request, arrived_s, size)
         refuse = partial(self._refuse, peer, request, DISK_TEXT, DISK_RETRY_MS)
-        self._gate.hold(need, Work(peer, weight_of(request), until_s, resume, refuse))
+        self._gate.hold(need, Work(peer, size, until_s, resume, refuse))
 
     def _start_reads(self, peer: Peer, request: GetRequest, arrived_s: float) -> None:
         """Divide reads into runs of keys that must wait and of keys that need not."""
@@ -197,6 +200,17 @@ class Admission(Scheduled):
         for number in range(request.id, request.id + count):
             step.effects.send(peer, ErrorReply.of(number, error))
             step.times.traces.pop((peer, number), None)
+
+
+def _bytes_of(request: Message) -> int:
+    """Return the size of a request. Reads of many short keys are not a large request: their units bound them."""
+    if not isinstance(request, GetRequest):
+        return weight_of(request)
+    identities: list[Any] = request.identities
+    try:
+        return sum(map(len, identities)) - SHORT_KEY_BYTES * len(identities)
+    except TypeError:  # a key is malformed
+        return weight_of(request)
 
 
 def _units_of(request: Message) -> int:

@@ -310,7 +310,8 @@ class Coordinator:
                 self._show_run(whole[position - len(run)], run)
                 run, run_bytes = [], 0
             entry = None if result.entry is None else self._replica.as_of_now(result.entry.to_bytes())
-            result.read.requester.release(self._step)
+            if result.read.requester.held:
+                result.read.requester.release(self._step)
             run.append(entry)
             run_bytes += len(entry or b"")
         if run:

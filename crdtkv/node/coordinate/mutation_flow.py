@@ -55,7 +55,6 @@ from crdtkv.version import NEEDS_CLUSTER_VERSION, SEVERAL_AT_ONCE
 from crdtkv.wire.attempts import attempt_in, guarded, operation_in
 from crdtkv.wire.client_messages import MutateReply, MutateRequest
 from crdtkv.wire.messages import Message
-from crdtkv.wire.sizes import weight_of
 
 MAX_TTL_MS: Final = 100 * 365 * 86_400 * 1000
 #: The share of its timeout that a decrement may wait for rights; the rest is for the write.
@@ -96,7 +95,8 @@ class MutationFlow:
         kind = request.operation if request.operation in OPERATIONS else UNKNOWN
         level = self._placing.label(request.level)
         requester = requester_of(self._step, peer, request.id, kind, level, request.identity)
-        requester.hold(self._step, weight_of(request))
+        if self._step.arrived_bytes:
+            requester.hold(self._step, self._step.arrived_bytes)
         self.begin(requester, request)
 
     def begin(self, requester: Requester, request: MutateRequest) -> None:

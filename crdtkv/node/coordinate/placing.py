@@ -87,14 +87,14 @@ class Placing:
         Raises:
             Overloaded: other requests hold too much, and none of them holds this entry.
         """
-        entry = self._entries.get(key.storage_key) if self._cluster.serves(key.shard) else None
-        if entry is None or entry.size < LARGE_BYTES:
+        size = self._entries.size_of(key.storage_key) if self._cluster.serves(key.shard) else 0
+        if size < LARGE_BYTES:
             return
         step, holdings = self._step, self._step.holdings
         is_full = holdings.request_bytes - holdings.size_of(requester) >= step.budget.request_bytes
         if is_full and not holdings.size_of(key.storage_key):
             raise Overloaded(FULL_TEXT)
-        requester.hold(step, entry.size, key.storage_key)
+        requester.hold(step, size, key.storage_key)
 
     def check_room_for_page(self) -> None:
         """Check that this node may begin to read a page.

@@ -147,12 +147,15 @@ class CallTable:
     def end(self, number: int) -> None:
         """Remove a call."""
         self._calls.pop(number, None)
-        self._lingering_bytes -= self._lingering.pop(number, 0)
+        if number in self._lingering:
+            self._lingering_bytes -= self._lingering.pop(number)
 
     def end_all(self, numbers: Iterable[int]) -> None:
         """Remove the call of several requests."""
         for number in numbers:
-            self.end(number)
+            self._calls.pop(number, None)
+            if number in self._lingering:
+                self._lingering_bytes -= self._lingering.pop(number)
 
     def linger(self, number: int, size: int) -> None:
         """Note that no client waits for a call any more. If such calls hold too much, the oldest time out early."""

@@ -173,7 +173,11 @@ class Effects:
 
     def send_all(self, peer: Peer, messages: Sequence[Message], weight: int) -> None:
         """Send messages of this weight together (bytes) when the step ends, as `send` does."""
-        self._count(peer, weight)
+        self.weights[peer] = self.weights.get(peer, 0) + weight
+        if isinstance(peer, int):
+            self.client_bytes += weight
+        else:
+            self.node_bytes += weight
         queue = self.at_once.get(peer)
         if queue is None:
             self.at_once[peer] = [*messages]
@@ -186,21 +190,17 @@ class Effects:
 
     def send_all_when_durable(self, peer: Peer, messages: Sequence[Message], weight: int) -> None:
         """Send messages of this weight together (bytes) when everything this node has written so far is durable."""
-        self._count(peer, weight)
+        self.weights[peer] = self.weights.get(peer, 0) + weight
         if isinstance(peer, int):
+            self.client_bytes += weight
             self.held_client_bytes += weight
+        else:
+            self.node_bytes += weight
         queue = self.held.get(peer)
         if queue is None:
             self.held[peer] = [*messages]
         else:
             queue.extend(messages)
-
-    def _count(self, peer: Peer, weight: int) -> None:
-        self.weights[peer] = self.weights.get(peer, 0) + weight
-        if isinstance(peer, int):
-            self.client_bytes += weight
-        else:
-            self.node_bytes += weight
 
     def charge(self, peer: Peer, weight: int) -> None:
         """Add bytes of work or answers to the weight of a peer."""

@@ -4,7 +4,7 @@ import math
 from typing import Any
 
 from crdtkv.config.memory import UNBUDGETED, MemoryBudget
-from crdtkv.node.kernel.effects import Effects, OperatorEvent
+from crdtkv.node.kernel.effects import CLIENT_BYTES_A_STEP, NODE_BYTES_A_STEP, Effects, OperatorEvent
 from crdtkv.node.kernel.events import Now, Peer
 from crdtkv.node.kernel.holdings import Holdings
 from crdtkv.node.kernel.request_times import RequestTimes
@@ -25,6 +25,8 @@ class Step:
         self.effects = Effects()
         #: The monotonic arrival time of the client's request that the core begins now.
         self.arrived_s = now.monotonic_s
+        #: Its size; may be 0 if it is not large.
+        self.arrived_bytes = 0
         #: The counters over all steps.
         self.stats = Stats()
         self.times = RequestTimes(slow_s)
@@ -39,11 +41,11 @@ class Step:
 
     def has_room_for(self, peer: Peer) -> bool:
         """Return whether this step may read more for a peer: its own limit, and that of all clients or all nodes."""
-        if not self.effects.has_room_for(peer):
-            return False
+        effects = self.effects
+        weight = effects.weights.get(peer, 0)
         if isinstance(peer, int):
-            return self.effects.client_bytes < self.budget.answer_bytes
-        return self.effects.node_bytes < self.budget.peer_link_bytes
+            return weight < CLIENT_BYTES_A_STEP and effects.client_bytes < self.budget.answer_bytes
+        return weight < NODE_BYTES_A_STEP and effects.node_bytes < self.budget.peer_link_bytes
 
     @property
     def awaits_sync(self) -> bool:

@@ -91,6 +91,10 @@ class StoredEntries:
             self._examine(storage_key, held, held.entry)
         return held
 
+    def size_of(self, storage_key: bytes) -> int:
+        """Return the size of the entry of a key, 0 if there is none."""
+        return (self._cache.get(storage_key) or self._load(storage_key)).size
+
     def get(self, storage_key: bytes) -> Entry | None:
         """Return the entry of a key, None if there is none."""
         held = self._cache.get(storage_key) or self._load(storage_key)

@@ -11,6 +11,7 @@ it holds, once they are durable here. When it does not count any more, it refuse
 replica.
 """
 
+from collections import deque
 from collections.abc import Sequence
 from functools import partial
 from itertools import islice
@@ -35,6 +36,7 @@ from crdtkv.ring.token import identity_in, partition_in
 from crdtkv.storage.rows import data_row
 from crdtkv.storage.store import SCAN_BYTES, Store
 from crdtkv.wire.client_messages import ErrorReply, WatchReply, WatchRequest
+from crdtkv.wire.sizes import SMALL, weight_of, weight_of_item
 
 MAX_WAIT_MS = 60_000
 #: The most pages of the store, or changes, that one poll reads, so that a watcher of few keys does not block the node.
@@ -57,6 +59,10 @@ class Watching(Scheduled):
         self._keys = keys
         self._random = random
         self._waiting = WaitingPolls(kernel.step.budget.watch_prefix_bytes)
+        #: The size of this step's pages; and the requests that came too late for it, with their sizes.
+        self._told_bytes = 0
+        self._deferred: deque[tuple[Peer, WatchRequest, int]] = deque()
+        self._deferred_bytes = 0
         self._expiries = ExpirySchedule()
         #: All waiting polls have received everything up to this change.
         self._looked_at = 0
@@ -72,7 +78,19 @@ class Watching(Scheduled):
 
     def poll(self, peer: Peer, request: WatchRequest) -> None:
         """Answer with the next page after the client's cursor; if there is none, let the poll wait."""
-        self._poll(peer, request, may_wait_for_disk=True)
+        if not self._deferred and self._has_room:
+            self._poll(peer, request, may_wait_for_disk=True)
+        elif self._deferred_bytes < self._step.budget.watch_prefix_bytes:
+            size = SMALL + weight_of_item([*request])
+            self._deferred.append((peer, request, size))
+            self._deferred_bytes += size
+        else:
+            self._refuse(peer, request.id, Overloaded(FULL_TEXT))
+
+    @property
+    def _has_room(self) -> bool:
+        """Whether this step may read another page. Polls are handled before requests, and leave half to those."""
+        return self._told_bytes < self._step.budget.answer_bytes // 2
 
     def _poll(self, peer: Peer, request: WatchRequest, may_wait_for_disk: bool) -> None:
         try:
@@ -102,9 +120,14 @@ class Watching(Scheduled):
     def client_gone(self, client: int) -> None:
         """Drop the polls of a client whose link is closed."""
         self._waiting.drop_all_of(client)
+        if self._deferred:
+            self._deferred = deque([item for item in self._deferred if item[0] != client])
+            self._deferred_bytes = sum([item[2] for item in self._deferred])
 
     def next_timer(self) -> float | None:
         """Return when the next poll reaches its deadline, or something expires; None if no poll waits."""
+        if self._deferred:
+            return self._step.now.monotonic_s
         deadline_s = self._waiting.next_timer()
         expiry_ms = self._expiries.next_ms
         if deadline_s is None or expiry_ms is None:
@@ -124,6 +147,11 @@ class Watching(Scheduled):
                 self._tell(self._waiting.take(number), self._live(told))
         for number in self._waiting.overdue(self._step.now.monotonic_s):
             self._answer(self._waiting.take(number), [], self._live(head))
+        while self._deferred and self._has_room:
+            peer, request, size = self._deferred.popleft()
+            self._deferred_bytes -= size
+            self._poll(peer, request, may_wait_for_disk=True)
+        self._told_bytes = 0
 
     def _note_expired(self) -> None:
         """Enter the keys of which something has expired into the log of changes."""
@@ -199,9 +227,7 @@ class Watching(Scheduled):
 
     def _tell(self, poll: Poll, cursor: Cursor) -> bool:
         """Answer with the next page, or refuse if there is no room for one; return False if there is none."""
-        step = self._step
-        # Polls are handled before the requests of a step, so they must leave room for those.
-        if step.awaits_sync or step.effects.held_client_bytes >= step.budget.answer_bytes // 2:
+        if self._step.awaits_sync or not self._has_room:
             self._refuse(poll.peer, poll.id, Overloaded(FULL_TEXT))
             return True
         if cursor.partition is None and cursor.since < self._changes.floor:
@@ -303,7 +329,9 @@ class Watching(Scheduled):
         """Answer when everything this node holds is durable: rows may have been written in this very step."""
         position = cursor.since if cursor.partition is None else None
         reply = WatchReply(poll.id, rows, cursor.to_bytes(), position, self._changes.head)
-        self._step.effects.send_when_durable(poll.peer, reply)
+        weight = weight_of(reply)
+        self._told_bytes += weight
+        self._step.effects.send_all_when_durable(poll.peer, [reply], weight)
         self._step.stats.count("watch_changes_sent", len(rows))
 
     def _refuse(self, peer: Peer, number: int, error: CrdtkvError) -> None:

@@ -84,6 +84,7 @@ def test_a_burst_of_large_writes_is_refused_beyond_the_limit_and_small_ones_are_
     assert (taken - 1) * LARGE < BUDGET.request_bytes < (taken + 1) * LARGE
     assert to(sent, MutateReply)[CLIENT].id == 99
     assert refused(node.ask(put(100, "another"))) == 1
+    assert refused(node.get(*["absent"] * 500, level="ONE")) == 0
     assert count(acknowledge(node, sent, "eu-2", "eu-3"), MutateReply) == taken
     assert node.core.held_bytes == 0
 
@@ -152,12 +153,15 @@ def test_pages_are_refused_while_too_many_wait_for_an_fsync(filled: OneNode) -> 
     assert count(filled.ask(page(99, "ONE")), ScanReply) == 1
 
 
-def test_watches_leave_room_for_reads(filled: OneNode) -> None:
+def test_watches_leave_room_for_reads_and_are_answered_in_later_steps(filled: OneNode) -> None:
     poll = WatchRequest(1, PREFIXES, to_bits((1 << 64) - 1, 64), b"", 100, 1000)
     polls = [Received(client, 1, [poll]) for client in range(2, 32)]
     sent = filled.step(*polls, Received(CLIENT, 1, [GetRequest(1, [identity(KEYS[0])], "ONE", 5000)]))
-    assert 0 < count(sent, WatchReply) == 30 - refused(sent) <= BUDGET.answer_bytes // (4 * LARGE) + 1
+    assert 0 < count(sent, WatchReply) <= BUDGET.answer_bytes // (4 * LARGE) + 1
     assert count(sent, EntriesReply) == 1
+    assert filled.core.next_timer() == filled.now_s
+    later = [filled.step(ClientGone(31)) for _ in range(30)]
+    assert [client for one in (sent, *later) for client in to(one, WatchReply)] == [*range(2, 31)]
 
 
 @pytest.mark.parametrize(("size", "writes"), [(LARGE, 40), (10, BUDGET.calls + 1)], ids=["alone", "shared"])
