@@ -171,7 +171,9 @@ def assemble(  # noqa: PLR0915
     here = config.find_node(name)
     assert here is not None
     budget = config.storage.budget
-    store = PatchingStore(host_store, config.limits.whole_entry_bytes, gauge)
+    store = PatchingStore(
+        host_store, config.limits.whole_entry_bytes, gauge, budget.patched_bytes, budget.read_ahead_bytes
+    )
     calls_max = min(config.limits.calls_in_flight_max, budget.calls)
 
     configured = [config.description_of(peer, datacenter) for peer in config.peers_of(datacenter)]

@@ -22,7 +22,7 @@ from crdtkv.errors import DamagedStore
 from crdtkv.hashing import digest_of
 from crdtkv.storage import patch_format, rows
 from crdtkv.storage.gauge import Gauge, NeverBlocks
-from crdtkv.storage.read_ahead import ReadAhead
+from crdtkv.storage.read_ahead import KEPT_BYTES, ReadAhead
 from crdtkv.storage.store import SCAN_BYTES, Row, Store, is_whole
 
 #: The first byte of a base row; an entry is a CBOR array and never begins with it.
@@ -71,13 +71,21 @@ class PatchingStore:
     All writes of a node pass through it, so it also keeps the rows that were read `ahead` current.
     """
 
-    def __init__(self, store: Store, large_bytes: int, gauge: Gauge | None = None) -> None:
+    def __init__(
+        self,
+        store: Store,
+        large_bytes: int,
+        gauge: Gauge | None = None,
+        known_bytes_max: int = KNOWN_BYTES,
+        ahead_bytes_max: int = KEPT_BYTES,
+    ) -> None:
         self.gauge: Gauge = gauge or NeverBlocks()
         self._store = store
         self._large_bytes = large_bytes
         self._known: OrderedDict[bytes, _OnDisk] = OrderedDict()
         self._known_bytes = 0
-        self.ahead = ReadAhead()
+        self._known_bytes_max = known_bytes_max
+        self.ahead = ReadAhead(ahead_bytes_max)
         #: The size of all entries that were deleted since the start.
         self.deleted_bytes = 0
 
@@ -95,7 +103,7 @@ class PatchingStore:
             known = self._write_base(storage_key, b"".join(pieces), pieces)
         self._known[storage_key] = known
         self._known_bytes += size
-        while self._known_bytes > KNOWN_BYTES:
+        while self._known_bytes > self._known_bytes_max and len(self._known) > 1:
             self._forget(next(iter(self._known)))
 
     def put_plain(self, storage_key: bytes, entry: bytes, was_large: bool) -> None:

@@ -27,7 +27,8 @@ class Slot:
 class ReadAhead:
     """The slots of one store, by row."""
 
-    def __init__(self) -> None:
+    def __init__(self, kept_bytes_max: int = KEPT_BYTES) -> None:
+        self._kept_bytes_max = kept_bytes_max
         self.slots: dict[bytes, Slot] = {}
         #: A moving average of the size of the values that were read.
         self.value_bytes = 1024
@@ -58,7 +59,7 @@ class ReadAhead:
                 self.value_bytes = (7 * self.value_bytes + size) // 8
             if not slot.users:
                 del self.slots[row]
-            elif self._kept_bytes + size > KEPT_BYTES:
+            elif self._kept_bytes + size > self._kept_bytes_max:
                 slot.is_stale = True
             else:
                 slot.value = value
