@@ -60,10 +60,13 @@ class ConditionalRequests:
         """Propose, forward or refuse a request."""
         kind = _KINDS.get(request.operation, UNKNOWN)
         requester = requester_of(self._step, peer, request.id, kind, LINEARIZABLE.name, request.identity)
+        if self._step.arrived_bytes:
+            requester.hold(self._step, self._step.arrived_bytes)
         try:
             key = self._placing.keys.from_client(request.identity)
             self._check(key, request)
             self._placing.check_load()
+            self._placing.hold_entry(requester, key)
             self._place(requester, request, key)
         except CrdtkvError as error:
             requester.refuse(self._step, error)

@@ -95,7 +95,10 @@ class MutationFlow:
         """Carry out an operation of a client."""
         kind = request.operation if request.operation in OPERATIONS else UNKNOWN
         level = self._placing.label(request.level)
-        self.begin(requester_of(self._step, peer, request.id, kind, level, request.identity), request)
+        requester = requester_of(self._step, peer, request.id, kind, level, request.identity)
+        if self._step.arrived_bytes:
+            requester.hold(self._step, self._step.arrived_bytes)
+        self.begin(requester, request)
 
     def begin(self, requester: Requester, request: MutateRequest) -> None:
         """Check and place an operation, then continue with it unless it was forwarded."""
@@ -140,6 +143,7 @@ class MutationFlow:
         read_first = self._read_first(key, request, seen, quorum)
         if read_first:
             placing.check_filled(read_first)
+        placing.hold_entry(requester, key)
         return Mutation(
             requester,
             request,

@@ -64,7 +64,7 @@ class StoredEntries:
         self.windows = ExpiryWindows(store, kernel.step, self.expiring)
         self.traced = TracedKeys()
         self._shrunk_bytes = 0
-        self.recent = RecentDeltas()
+        self.recent = RecentDeltas(kernel.step.budget.recent_bytes)
         self._cache = EntryCache(cache_mib * 1024 * 1024)
         self._forest = forest
         forest.read = lambda storage_key: self.read(storage_key)[0]
@@ -92,6 +92,10 @@ class StoredEntries:
             assert held.entry is not None
             self._examine(storage_key, held, held.entry)
         return held
+
+    def size_of(self, storage_key: bytes) -> int:
+        """Return the size of the entry of a key, 0 if there is none."""
+        return (self._cache.get(storage_key) or self._load(storage_key)).size
 
     def get(self, storage_key: bytes) -> Entry | None:
         """Return the entry of a key, None if there is none."""
