@@ -13,9 +13,10 @@ from crdtkv.errors import CrdtkvError, Overloaded, ReadTimeout, Unavailable
 from crdtkv.node.kernel.calls import Call
 from crdtkv.node.kernel.cluster_view import ClusterView, Replicas
 from crdtkv.node.kernel.kernel import Kernel
+from crdtkv.node.quorum_calls.busy import overload_of
 from crdtkv.node.quorum_calls.replica_selector import ReplicaSelector
-from crdtkv.node.quorum_calls.scanning import CONGESTED_TEXT, Page, ScanThen, page_bytes, page_in
-from crdtkv.node.replica.disk_gate import DISK_RETRY_MS, DISK_TEXT, DiskGate
+from crdtkv.node.quorum_calls.scanning import Page, ScanThen, page_bytes, page_in
+from crdtkv.node.replica.disk_gate import DiskGate
 from crdtkv.node.replica.key_index import entries_of, identities_between, is_indexed
 from crdtkv.quorum.level import ConsistencyLevel
 from crdtkv.quorum.read_call import join
@@ -26,7 +27,6 @@ from crdtkv.storage.store import SCAN_BYTES, Store
 from crdtkv.wire.key_range import KeyRange, prefix_end
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import PartitionRows, ReadRange
-from crdtkv.wire.outgoing import CONGESTED
 
 #: The end of a page that could not be read because an index is incomplete.
 UNINDEXED: Final = b""
@@ -148,9 +148,8 @@ class RangeCall(Call):
             self.timer("deadline")
 
     def refused(self, replica: str, code: str) -> None:
-        """Treat a replica that refuses as lost; if it was congested, the client should retry."""
-        if code == CONGESTED:
-            self._overload = Overloaded(CONGESTED_TEXT)
+        """Treat a replica that refuses as lost; if it was too busy, the client should retry."""
+        self._overload = overload_of(code) or self._overload
         self.lost(replica)
 
     def timer(self, purpose: str) -> None:
@@ -203,8 +202,7 @@ class RangeCall(Call):
         if may_read and cluster.counts:
             self._take(cluster.node, read_range(cluster, self._store, self._page.keys, self._share))
         else:
-            self._overload = None if may_read else Overloaded(DISK_TEXT, DISK_RETRY_MS)
-            self.lost(cluster.node)
+            self.refused(cluster.node, "" if may_read else Overloaded.code)
 
     def _take(self, replica: str, page: Page) -> None:
         self.size += page_bytes(page)

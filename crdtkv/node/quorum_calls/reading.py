@@ -12,13 +12,14 @@ includes all of it.
 from collections.abc import Callable, Collection, Sequence
 
 from crdtkv.crdt.entry import Entry
-from crdtkv.errors import CrdtkvError, ReadTimeout, Unavailable
+from crdtkv.errors import CrdtkvError, Overloaded, ReadTimeout, Unavailable
 from crdtkv.node.handoff.local_copy import LocalCopy
 from crdtkv.node.kernel.calls import AGAIN_S, TRANSIENT_REFUSALS
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.kernel.responsible import Responsible
 from crdtkv.node.quorum_calls.asking import AskingCall
+from crdtkv.node.quorum_calls.busy import overload_of
 from crdtkv.node.quorum_calls.hedging import Hedging
 from crdtkv.node.quorum_calls.large_reading import LargeRead, LargeRepairCall
 from crdtkv.node.quorum_calls.read_repair import RepairCall
@@ -59,6 +60,8 @@ class GetCall(AskingCall[ReadCall]):
         self._merged: bytes | None = None
         self._repair: RepairCall | None = None
         self._again: list[str] = []
+        #: The error at the end, if a replica was too busy.
+        self._overload: Overloaded | None = None
         self._own: Entry | None = None
         self._large: LargeRead | None = None
         self._merged_large: Entry | None = None
@@ -114,6 +117,7 @@ class GetCall(AskingCall[ReadCall]):
     def refused(self, replica: str, code: str) -> None:
         """Ask again after a transient refusal; treat another refusal as a loss."""
         if code not in TRANSIENT_REFUSALS:
+            self._overload = overload_of(code) or self._overload
             self.lost(replica)
         elif replica in self._asked_at:
             if not self._again:
@@ -158,7 +162,7 @@ class GetCall(AskingCall[ReadCall]):
         self.wait_no_more()
         self._end()
         received = self._repair.received if self._repair is not None else self._read.received
-        self._failed(ReadTimeout(received, self._read.required))
+        self._failed(self._overload or ReadTimeout(received, self._read.required))
 
     def _entry_in(self, message: ReplicaEntry) -> bytes | None:
         """Return the entry of an answer; a part stays a part if this node still holds what it is relative to."""

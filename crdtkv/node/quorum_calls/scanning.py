@@ -11,8 +11,9 @@ from typing import ClassVar, NamedTuple
 from crdtkv.errors import CrdtkvError, Overloaded, ReadTimeout, Unavailable
 from crdtkv.node.kernel.calls import Call
 from crdtkv.node.kernel.kernel import Kernel
+from crdtkv.node.quorum_calls.busy import overload_of
 from crdtkv.node.quorum_calls.replica_selector import ReplicaSelector
-from crdtkv.node.replica.disk_gate import DISK_RETRY_MS, DISK_TEXT, DiskGate
+from crdtkv.node.replica.disk_gate import DiskGate
 from crdtkv.node.replica.key_index import entries_of, matching
 from crdtkv.quorum.read_call import join
 from crdtkv.quorum.tally import Outcome, tally_of
@@ -23,9 +24,7 @@ from crdtkv.storage.short_pages import scan_page
 from crdtkv.storage.store import SCAN_BYTES, Store
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import PartitionRows, ReadPartition
-from crdtkv.wire.outgoing import CONGESTED
 
-CONGESTED_TEXT = "a replica is congested: back off and retry"
 MAX_PAGE_ROWS = 1_000
 #: A page reads at most this many index rows for each row of its limit, which counts as at least `_SMALL_PAGE_ROWS`.
 INDEX_ROWS_PER_ROW = 32
@@ -174,9 +173,8 @@ class ScanCall(Call):
             self.timer("deadline")
 
     def refused(self, replica: str, code: str) -> None:
-        """Treat a replica that refuses as lost; if it was congested, the client should retry."""
-        if code == CONGESTED:
-            self._overload = Overloaded(CONGESTED_TEXT)
+        """Treat a replica that refuses as lost; if it was too busy, the client should retry."""
+        self._overload = overload_of(code) or self._overload
         self.lost(replica)
 
     def timer(self, purpose: str) -> None:
@@ -200,8 +198,7 @@ class ScanCall(Call):
         if may_read and cluster.counts and epoch == cluster.epoch:
             self._take(cluster.node, read_page(self._store, cluster.ring.partitions, *self._page))
         else:
-            self._overload = None if may_read else Overloaded(DISK_TEXT, DISK_RETRY_MS)
-            self.lost(cluster.node)
+            self.refused(cluster.node, "" if may_read else Overloaded.code)
 
     def _take(self, replica: str, page: Page) -> None:
         self.size += page_bytes(page)

@@ -20,6 +20,7 @@ from crdtkv.wire.client_messages import (
     MutateRequest,
     RangeRequest,
     ScanReply,
+    ScanRequest,
     WatchReply,
     WatchRequest,
 )
@@ -122,9 +123,18 @@ def test_pages_in_flight_are_bounded(filled: OneNode) -> None:
     assert count(sent, ReadRange) == 30 - refused(sent) == BUDGET.request_bytes // (2 * LARGE) + 1
 
 
-def test_a_page_that_congested_replicas_refuse_is_to_be_retried(filled: OneNode) -> None:
-    asked = to(filled.ask(page(1, "LOCAL_ALL")), ReadRange)
-    assert refused(filled.from_node("eu-2", Refusal(asked["eu-2"].id, CONGESTED, []))) == 1
+@pytest.mark.parametrize("code", [CONGESTED, "overloaded"])
+@pytest.mark.parametrize("read", [page(1, "LOCAL_ALL"), ScanRequest(1, 0, PREFIXES, b"", 100, "LOCAL_ALL", 5000)])
+def test_a_page_that_busy_replicas_refuse_is_to_be_retried(node: OneNode, read: Message, code: str) -> None:
+    (asked,) = node.ask(read)["eu-2"]
+    assert refused(node.from_node("eu-2", Refusal(asked.id, code, []))) == 1
+
+
+def test_a_get_that_the_disk_of_a_replica_refuses_is_to_be_retried(node: OneNode) -> None:
+    sent = node.ask(GetRequest(1, [identity("k")], "LOCAL_ALL", 5000))
+    while "eu-2" in sent:  # first a digest, then the entry
+        sent = node.from_node("eu-2", Refusal(sent["eu-2"][0].id, "overloaded", []))
+    assert refused(sent) == 1
 
 
 def test_all_clients_share_the_answers_of_a_step_and_the_others_wait(filled: OneNode) -> None:
