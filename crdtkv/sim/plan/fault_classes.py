@@ -231,6 +231,14 @@ CLASSES: dict[str, FaultClass] = {
         scans=(0, 1),
         stretch=1.5,
     ),
+    "memory": FaultClass(
+        "buffers and queues that are full, among bursts of calls, slow disks and replicas that lag",
+        weight=1,
+        kinds=_kinds("kill", "pause", "slow_disk", "slow_link", "cut", "bus_cut", "ring_change"),
+        shaped=settings.tiny_buffers,
+        is_watched=True,
+        bursts=0.5,
+    ),
 }
 #: The name for all classes in turn, with runs at large among them.
 EACH = "each"

@@ -14,6 +14,7 @@ class Shape:
 
     Only the first `holders` data centers hold the bucket of all keys (0: all), with `bucket_replicas` replicas in each
     (0: `replication_factor`). After `remove_after_s` the share of a node that is down is taken over (0: never).
+    `buffer_bytes` is the size of each buffer and queue that a memory budget limits (0: there is no budget).
     """
 
     datacenters: int = 2
@@ -42,6 +43,7 @@ class Shape:
     contenders: int = 0
     bucket_users: int = 0
     is_bucket_configured: bool = False
+    buffer_bytes: int = 0
 
     @property
     def replicas(self) -> int:

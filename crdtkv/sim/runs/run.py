@@ -279,7 +279,7 @@ def _why_busy(node: SimNode, collects: bool) -> str:
     if core is None:
         return "does not run"
     hints, outbox, state = core.parts.hints, core.parts.outbox, core.parts.enrollment.state
-    has_rows = node.disk.committed(*rows.OUTBOX_RANGE)
+    has_rows, holdings = node.disk.committed(*rows.OUTBOX_RANGE), core.parts.kernel.step.holdings
     calls = len(core.parts.kernel.calls) - core.parts.collection.in_flight - core.parts.geo_anti_entropy.in_flight
     busy = (
         (len(outbox) or has_rows, f"has {len(outbox)} outbox rows"),
@@ -301,5 +301,6 @@ def _why_busy(node: SimNode, collects: bool) -> str:
         # Collection rounds continue while there are tombstones; some of those wait for a clock that is years behind.
         # Exchanges with other data centers never end for long; whether these are equal is compared below.
         (calls, f"has {calls} calls in flight"),
+        (holdings.request_bytes or holdings.unsynced_bytes, "has not released the memory of its requests"),
     )
     return next((why for is_so, why in busy if is_so), "")

@@ -96,6 +96,7 @@ def _simpler(shape: Shape) -> Iterator[Shape]:
         "whole_entry_bytes",
         "watch_log_max",
         "segment_entries",
+        "buffer_bytes",
     ):
         if getattr(shape, name) != getattr(plain, name):
             yield replace(shape, **{name: getattr(plain, name)})

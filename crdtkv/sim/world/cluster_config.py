@@ -1,11 +1,24 @@
 """The configuration of a simulated cluster, from the shape in its plan."""
 
-from crdtkv.config.model import ClusterConfig
+from dataclasses import replace
+
+from crdtkv.config.memory import SHARES, UNBUDGETED, MemoryBudget
+from crdtkv.config.model import ClusterConfig, StorageConfig
 from crdtkv.sim.plan.bucket_changes import CHANGING_BUCKET
 from crdtkv.sim.plan.shape import Shape
 
 #: The buckets of conditional writes, with a deciding data center and without one (`actors.contenders`).
 DECIDED_BUCKET, LOCAL_BUCKET = "decided", "local"
+
+
+class _TinyBuffers(StorageConfig):
+    """Far smaller limits than `memory_mib` allows, so that the few, small values of a run reach them."""
+
+    buffer_bytes: int
+
+    @property
+    def budget(self) -> MemoryBudget:
+        return replace(UNBUDGETED, **{name: self.buffer_bytes for name in SHARES if name.endswith("_bytes")})
 
 
 def config_of(shape: Shape, datacenters: tuple[str, ...]) -> ClusterConfig:
@@ -59,8 +72,10 @@ def config_of(shape: Shape, datacenters: tuple[str, ...]) -> ClusterConfig:
     )
     # Smaller than a valid configuration allows, so that the outbox is full often, and a grace ends within a run.
     collection = {"gc_grace_s": shape.gc_grace_s, "interval_s": 60.0 if shape.gc_grace_s > 60 else 0.5}
+    tiny = _TinyBuffers(entry_cache_mib=shape.entry_cache_mib, buffer_bytes=shape.buffer_bytes)
     return config.model_copy(
         update={
+            "storage": tiny if shape.buffer_bytes else config.storage,
             "geo": config.geo.model_copy(update={"outbox_max": shape.outbox_max}),
             "collection": config.collection.model_copy(update=collection),
         }
