@@ -164,8 +164,15 @@ class Entry:
     @property
     def has_newer_form(self) -> bool:
         """Whether only nodes of cluster version 3 can read the entry."""
+        return bool(self.deadlines) or self.in_plain_form() is not self
+
+    def in_plain_form(self) -> "Entry":
+        """Return the entry with its `lww` fields as readers get them, expired or not. Not to be merged."""
         state = self.state
-        return bool(self.deadlines) or (isinstance(state, Map) and state.for_readers() is not state)
+        plain = state.for_readers() if isinstance(state, Map) else state
+        if plain is state:
+            return self
+        return Entry(plain, self.context, expiries_of(plain, self.own_expiries), deadlines=self.deadlines)
 
     def is_past_deadline(self, now: HybridTimestamp) -> bool:
         """Return whether the key has a deadline that has passed."""

@@ -86,7 +86,7 @@ def check_guard(guard: list[Any], entry: Entry, now: HybridTimestamp) -> None:
     """
     probe, wire, digest = guard
     if probe in (EXISTS, STATE) and wire is None:
-        state: CausalState = entry.state_at(now)
+        state: CausalState = entry.at(now).state if probe == STATE else entry.state_at(now)
         actual = guard_of(probe, None, state if probe == STATE else not state.is_empty)
     elif probe == EXPIRY and wire is None:
         times: Any = answer(entry, Query((), "expiry", ()), now)

@@ -42,6 +42,11 @@ def spent_slots(entry: Entry, actor: Actor) -> list[Dot]:
     return found
 
 
+def expiring_actors(entry: Entry) -> set[Actor]:
+    """Return the actors that have `expiring_writes`."""
+    return {actor for actor in {dot.actor for dot in entry.own_expiries} if expiring_writes(entry, actor)}
+
+
 def expiring_writes(entry: Entry, actor: Actor) -> dict[Dot, HybridTimestamp]:
     """Return the expiries of an actor's slots and `lww` values, which stay in the entry when they have expired."""
     expiries = entry.own_expiries

@@ -172,7 +172,8 @@ class UpgradeRequest(NamedTuple):
 class InspectRequest(NamedTuple):
     """Request the receiver's own entry of a key, as a home replica or from its hints. Answered by `EntriesReply`.
 
-    The entry is the stored bytes, expired or not; no other node is asked, and nothing is repaired.
+    The entry is as stored, expired or not, except that `lww` fields have the plain form. No other node is asked,
+    and nothing is repaired.
     """
 
     id: int

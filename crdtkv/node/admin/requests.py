@@ -12,6 +12,7 @@ from crdtkv.node.assembly import Parts
 from crdtkv.node.kernel.events import (
     Peer,
 )
+from crdtkv.node.quorum_calls.replica_service import inspected
 from crdtkv.node.replica.comparison_marks import GIVE
 from crdtkv.wire.bucket_messages import BucketRequest
 from crdtkv.wire.client_messages import (
@@ -88,7 +89,7 @@ class OperatorRequests:
         except CrdtkvError as error:
             step.effects.send(peer, ErrorReply.of(request.id, error))
         else:
-            self._surveys.of_key(key, self._parts.local.read(key)[0], show)
+            self._surveys.of_key(key, inspected(key, self._parts.local.read(key)[0]), show)
 
     def _repair(self, peer: Peer, request: RepairRequest) -> None:
         if request.datacenter is None:

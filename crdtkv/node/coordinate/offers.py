@@ -227,7 +227,7 @@ class Offers(Scheduled):
             if not self._cluster.serves(key.shard):
                 return False
             offer = pending.offers[pending.stored]
-            if offer.ttl_ms and replica.limits.is_large(offer.result):
+            if offer.ttl_ms:
                 replica.entries.windows.writing(key.storage_key, offer.base, offer.write, offer.ttl_ms)
             try:
                 if replica.entries.get(key.storage_key) is offer.base:

@@ -117,7 +117,7 @@ class ReplicaService:
             self._step.effects.send(peer, ErrorReply.of(request.id, error))
             return
         entry, is_durable = self._local.read(key)
-        self._step.answer(peer, EntriesReply(request.id, [entry]), is_durable)
+        self._step.answer(peer, EntriesReply(request.id, [inspected(key, entry)]), is_durable)
 
     def write_replica(self, node: str, request: WriteReplica) -> None:
         """Merge an entry, or refuse a delta whose basis this node has not seen."""
@@ -244,3 +244,10 @@ class ReplicaService:
         if self._written:
             self._step.effects.send_when_durable(node, ReplicaWritten(self._written))
             self._written = []
+
+
+def inspected(key: PlacedKey, stored: bytes | None) -> bytes | None:
+    """Return an entry for `InspectRequest`: clients of earlier releases cannot read the stored form of `lww` fields."""
+    if stored is None or key.type_tag != "map":
+        return stored
+    return Entry.from_bytes(stored).in_plain_form().to_bytes()

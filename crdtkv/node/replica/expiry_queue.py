@@ -74,6 +74,7 @@ class ExpiryQueue:
         value = reminder.expires_ms.to_bytes(8, "big") + reminder.ends_ms.to_bytes(8, "big")
         self._store.put(rows.expiry_row(reminder.due_ms, reminder.storage_key), value)
         self.first_ms = min(self.first_ms, reminder.due_ms)
+        self.running.save(self.margin_ms)
 
     def remove(self, reminder: Reminder) -> None:
         """Delete a reminder, in the store's current batch."""

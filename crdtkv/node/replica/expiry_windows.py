@@ -54,7 +54,7 @@ class ExpiryWindows:
         return self._next_row is not None
 
     def writing(self, storage_key: bytes, before: Entry | None, write: Write, ttl_ms: int) -> None:
-        """Note a write with a time to live to a large entry. This reads the store, so it precedes `put`."""
+        """Note a write with a time to live. This reads the store, so it precedes `put`."""
         if not self._queue.is_kept or write.delta.type_tag not in TRACED:
             return
         delta, first = write.delta, write.event.dot
@@ -78,6 +78,7 @@ class ExpiryWindows:
             value = ends_ms.to_bytes(8, "big") + counter.to_bytes(8, "big")
             self._store.put(rows.window_row(until_ms, storage_key), value)
             self.first_ms = min(self.first_ms, until_ms)
+        self._queue.running.save(self._queue.margin_ms)
 
     def covers(self, window: Window, dot: Dot, expires_at: HybridTimestamp) -> bool:
         """Return whether a window speaks for a write of this node."""

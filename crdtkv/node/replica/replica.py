@@ -151,7 +151,7 @@ class Replica:
         stored = before.entry or entries.get(storage_key) or Entry.empty(key.type_tag)
         actor = self._write_actor.unreserved_name_for(storage_key, stored.context, self._step.now.wall_ms)
         write, merged = self.made(actor, stored, operation, arguments, seen, observed, ttl_ms, before)
-        if ttl_ms and self.limits.is_large(merged):
+        if ttl_ms:
             entries.windows.writing(storage_key, stored, write, ttl_ms)
         entries.put(key, merged, write.delta)
         if ttl_ms:

@@ -7,12 +7,15 @@ Readers only hide a value that their wall clock calls expired; a removal is fina
 - The time to live has really passed: this node has run for that long since the write (`replica.running_time`).
 - Nobody has renewed the key in time: since it expired, anti-entropy has compared its shard with every other replica,
   in all data centers. A new expiry of a whole key carries no values, so it could not bring them back.
+
+The first proof covers only this node's writes. So it waits until other nodes have voided their increments and fields.
 """
 
 from functools import partial
 from typing import Final
 
 from crdtkv.causality.hybrid_clock import wall_ms_of
+from crdtkv.crdt.traces import TRACED, expiring_actors
 from crdtkv.ids import type_in
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.replica.expiry_queue import REMOVALS, Reminder
@@ -76,7 +79,7 @@ class ExpiredValues(Scheduled):
             # Half of the margin is for the clocks of other nodes, half for the comparisons.
             ago_ms = min(running_ms - reminder.ends_ms, now.wall_ms - reminder.expires_ms - margin_ms // 2)
             since_s = now.monotonic_s - ago_ms / 1000
-            if wait_ms <= 0 and not self._upkeep.is_compared_since(reminder.storage_key, since_s):
+            if wait_ms <= 0 and not self._is_settled(reminder.storage_key, since_s):
                 wait_ms = min(max(ago_ms, margin_ms // 2), AGAIN_MAX_MS)
             if reminder.storage_key in self._replica.write_actor.reserved:
                 wait_ms = max(wait_ms, margin_ms)  # a removal now would give the key a new actor
@@ -85,6 +88,15 @@ class ExpiredValues(Scheduled):
                 continue
             self._step.stats.count("expired_values_dropped")
             self._upkeep.make(reminder.storage_key, REMOVALS[type_in(identity_in(reminder.storage_key))])
+
+    def _is_settled(self, storage_key: bytes, since_s: float) -> bool:
+        """Return whether no other node can have a renewal, or an increment or field whose time has not passed."""
+        entry = self._replica.entries.get(storage_key)
+        if entry is None or not self._upkeep.is_compared_since(storage_key, since_s):
+            return False
+        if entry.type_tag not in TRACED:
+            return True
+        return expiring_actors(entry) <= {self._replica.write_actor.name_for(storage_key, entry.context)}
 
     def _is_stored(self, reminder: Reminder) -> bool:
         """Return whether the entry of a reminder still expires then and is worth removing, and this node serves it."""

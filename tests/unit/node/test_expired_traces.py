@@ -3,10 +3,14 @@
 import pytest
 
 from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.guards import STATE, check_guard, guard_of
 from crdtkv.ids import identity_of
+from crdtkv.node.kernel.events import Received
 from crdtkv.node.tombstone_gc.upkeep import BATCH
 from crdtkv.storage import rows
+from crdtkv.wire.client_messages import InspectRequest
 
+from .several_nodes import CLIENT
 from .test_pruning import KINDS, MAP, nodes, parts
 
 BOARD = identity_of("default", "board", "k")
@@ -127,3 +131,55 @@ def test_a_map_whose_last_value_is_voided_first_is_still_removed():
     cluster.loses = lambda *_: False
     cluster.run(2 * GONE_S)
     assert LONG not in cluster.stored("eu-1", MAP)
+
+
+@pytest.mark.parametrize("had_lasting_member", [False, True])
+def test_one_wrong_clock_does_not_remove_a_board_with_the_increment_of_another_node(had_lasting_member):
+    cluster = nodes()
+    wrong, right = cluster.homes[:2]
+    cluster.mutate("increment", b"lasts", 1, key=BOARD, at=right, ttl_ms=0 if had_lasting_member else 1000)
+    cluster.mutate("increment", LONG, 7, key=BOARD, at=right, ttl_ms=1_800_000)
+    cluster.wall_offset_ms[wrong] = 3_600_000
+    cluster.mutate("increment", b"short", 1, key=BOARD, at=wrong, ttl_ms=1000)
+    if had_lasting_member:
+        cluster.mutate("remove", b"lasts", key=BOARD, at=right)
+    cluster.run(90)
+    assert cluster.read(BOARD, at=right).state.score_of(LONG) == 7
+
+
+def test_a_map_that_several_nodes_wrote_is_removed_when_it_has_expired():
+    cluster = nodes()
+    for ttl_s, name in enumerate(cluster.homes, 1):
+        cluster.mutate("update", ["counter", b"c"], "increment", 1, key=MAP, at=name, ttl_ms=1000 * ttl_s)
+        cluster.mutate("update", ["register", name.encode()], "put", LONG, key=MAP, at=name, ttl_ms=1000 * ttl_s)
+    cluster.run(2 * GONE_S)
+    assert LONG not in cluster.stored("eu-1", MAP)
+
+
+def test_a_short_write_after_a_jump_does_not_end_an_increment_of_a_board_that_was_small():
+    cluster = nodes()
+    cluster.mutate("increment", b"m", 7, key=BOARD, ttl_ms=1_000_000)
+    jump(cluster, 990)
+    scored(cluster, 1)
+    cluster.run(60)
+    assert stored_score(cluster) == 8
+
+
+def test_a_restart_right_after_the_first_expiring_write_does_not_lose_the_running_time():
+    cluster = nodes()
+    cluster.run(200)
+    scored(cluster, 5)
+    restart(cluster)
+    cluster.run(GONE_S + 10)
+    assert stored_score(cluster) is None
+
+
+def test_inspect_and_guards_get_lww_fields_in_the_form_of_earlier_releases():
+    cluster = nodes()
+    cluster.mutate("update", ["lww", b"f"], "put", b"v", key=MAP)
+    stored = Entry.from_bytes(cluster.stored("eu-1", MAP))
+    cluster.handle("eu-1", Received(CLIENT, 0, [InspectRequest(1, MAP)]))
+    shown = Entry.from_bytes(cluster.answers.pop().entries[0])
+    assert (stored.has_newer_form, shown.has_newer_form, shown.context) == (True, False, stored.context)
+    assert shown.to_bytes() == cluster.read(MAP).to_bytes()
+    check_guard(guard_of(STATE, None, shown.state), stored, 0)
