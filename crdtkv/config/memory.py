@@ -28,7 +28,7 @@ SHARES: Final = {
     "recent_bytes": (4, 1, 64 * MIB),
     "remote_bytes": (4, 2, 64 * MIB),  # of remote quorums, and of forwarded requests
     "bus_bytes": (4, 2, 32 * MIB),  # of direct messages, and of streams
-    "proposal_bytes": (4, 1, 128 * MIB),
+    "proposal_bytes": (4, 1, 64 * MIB),
     "outbox_bytes": (12, 1, 1 << 62),
     "hints": (3, 256, 1 << 62),
     "watch_log_keys": (2, 256, 1 << 62),
@@ -61,7 +61,7 @@ class MemoryBudget:
     #: What waits for other data centers, and what has arrived from them.
     remote_bytes: int
     bus_bytes: int
-    #: Conditional writes that are accepted and undecided.
+    #: Conditional writes that wait here, or are accepted and undecided; beyond it this node proposes no new ones.
     proposal_bytes: int
     outbox_bytes: int
     hints: int

@@ -151,7 +151,7 @@ class GeoConfig(Section):
     """Maximum size of the JetStream stream. A node applies this value to the existing stream when it starts."""
     outbox_max: int = Field(default=1_000_000, ge=100)
     """Maximum number of unconfirmed writes a node queues. Above it, the node drops the oldest rows for the data center
-    that is furthest behind, and runs a full comparison with it later."""
+    that is furthest behind, and runs a full comparison with it later. `storage.memory_mib` may lower this limit."""
     republish_after_s: float = Field(default=5.0, gt=0)
     """Time after which a write that has left the stream without being confirmed is published again."""
     compare_interval_s: float = Field(default=10.0, gt=0)
@@ -180,7 +180,7 @@ class HandoffConfig(Section):
     """Hints: writes held for nodes that are down. A ring change can multiply existing hints beyond these limits."""
 
     hints_max: int = Field(default=100_000, ge=1)
-    """Maximum number of hints that a node accepts."""
+    """Maximum number of hints that a node accepts. `storage.memory_mib` may lower this limit."""
     hints_max_mib: int = Field(default=1024, ge=1)
     """Maximum total size of the hints that a node accepts."""
     max_mib_per_s: float = Field(default=8.0, gt=0)

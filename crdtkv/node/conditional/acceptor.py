@@ -38,6 +38,8 @@ from crdtkv.wire.conditional_messages import Accept, Acknowledged, Commit, Inher
 from crdtkv.wire.flat_rows import rows_of
 
 ATTEMPT_BYTES: Final = ID_BYTES + 4
+#: The most bytes of open proposals. Proposers stop far below: acceptors that are all full could decide nothing.
+OPEN_BYTES_MAX: Final = 256 * 1024 * 1024
 #: The promise under this number holds for all partitions, and for no owner.
 _EVERYWHERE: Final = (1 << 32) - 1
 _NO_PROMISE: Final = (0, 0)
@@ -89,11 +91,11 @@ class Acceptor:
         self._promised_in = 0
         self._epoch = -1
         self.open: dict[bytes, OpenProposal] = {}
-        self._open_bytes = 0
+        self.open_bytes = 0
         for row, value in scan_all(store, *rows.PROPOSAL_RANGE):
             key = keys.from_peer(rows.proposed_in(row))
             self.open[key.storage_key] = OpenProposal(key, proposal_from(value), kernel.step.now.monotonic_s)
-            self._open_bytes += len(value)
+            self.open_bytes += len(value)
 
     def prepare(self, request: Prepare) -> tuple[Promise | Preempted, bool]:
         """Promise a ballot and fence earlier attempts; return the answer, and whether all that it shows is durable.
@@ -130,8 +132,7 @@ class Acceptor:
         offered = [(self._served(row[0]), proposal_from(row[1])) for row in rows_of(request.proposals, _PROPOSAL_TYPES)]
         if not self._replica.entries.has_disk_space:
             raise disk_is_full()
-        is_full = self._open_bytes >= self._step.budget.proposal_bytes
-        if is_full and any(key.storage_key not in self.open for key, _ in offered):
+        if self.open_bytes >= OPEN_BYTES_MAX and any(key.storage_key not in self.open for key, _ in offered):
             raise Overloaded("too many conditional writes are undecided: back off and retry")
         for key, proposal in offered:
             ballot, promised = _checked(ballot_of(proposal.rank)), self._promise_for(key)[0]
@@ -265,7 +266,7 @@ class Acceptor:
         if before is not None:
             self._close(before, proposal.base, proposal.effects)
         self.open[key.storage_key] = OpenProposal(key, proposal, self._step.now.monotonic_s)
-        self._open_bytes += len(proposal.encoded)
+        self.open_bytes += len(proposal.encoded)
         self._store.put(rows.proposal_row(key.identity), proposal.encoded)
 
     def _close(self, held: OpenProposal, position: int, carried: Sequence[Effect]) -> None:
@@ -278,7 +279,7 @@ class Acceptor:
                 elif is_decided is None:
                     self._fences.doubt(effect.operation_id)
         del self.open[held.key.storage_key]
-        self._open_bytes -= len(held.proposal.encoded)
+        self.open_bytes -= len(held.proposal.encoded)
         self._store.delete(rows.proposal_row(held.key.identity))
 
     def _note(self, effect: Effect) -> None:

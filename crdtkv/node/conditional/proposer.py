@@ -34,8 +34,6 @@ from crdtkv.wire.conditional_messages import ConditionalReply
 from crdtkv.wire.messages import Message
 
 KEYS_A_ROUND: Final = 128
-#: The most bytes of values that wait; further requests are refused.
-WAITING_BYTES_MAX: Final = 64 * 1024 * 1024
 #: The longest pause after one failed round; it doubles with each further one, up to `PAUSE_MAX_S`.
 PAUSE_S: Final = 0.01
 PAUSE_MAX_S: Final = 0.25
@@ -86,8 +84,8 @@ class Proposer(RoundOwner):
         return bool(self._syncing)
 
     def add(self, key: PlacedKey, claim: Claim) -> None:
-        """Queue a request, or refuse it if too many wait."""
-        if not self._room or self._waiting_bytes >= WAITING_BYTES_MAX:
+        """Queue a request, or refuse it if too many wait or are undecided."""
+        if not self._room or self._waiting_bytes + self._acceptor.open_bytes >= self._step.budget.proposal_bytes:
             claim.requester.refuse(
                 self._step, Overloaded("too many conditional writes are waiting: back off and retry")
             )

@@ -80,6 +80,7 @@ class StoreCall(Call):
         if code not in TRANSIENT_REFUSALS:
             self.lost(replica)
         elif replica in self._waiting:
+            self._may_be_answered = True
             if not self._again:
                 self._calls.set_timer(self._number, self._step.now.monotonic_s + AGAIN_S, "again")
             self._again.append(replica)

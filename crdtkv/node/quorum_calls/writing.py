@@ -6,8 +6,9 @@ after the first answer of another replica. A home replica that is absent, or los
 
 The call of a blind write stays in the table until all replicas have answered or the deadline has passed, even after
 `then` was called: a replica that superseded older versions on its own reports that in its answer. So does the call of a
-partial delta, which may be refused; the deadline comes early if too many linger (`CallTable.linger`). Any other call
-ends when `then` or `failed` is called, so that a silent replica does not make calls accumulate.
+partial delta, which may be refused, and one that a replica has refused for now; the deadline comes early if too many
+linger (`CallTable.linger`). Any other call ends when `then` or `failed` is called, so that a silent replica does not
+make calls accumulate.
 
 Only the changed part of a large entry is sent. A replica that has not seen the basis of the part refuses it, and gets
 the join of the recent changes; if it has not seen the basis of that either, it gets the whole entry.

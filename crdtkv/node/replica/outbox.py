@@ -127,8 +127,11 @@ class Outbox:
             if row.sent_at is None and earlier in self._queued and len(row.waiting_for) == len(holders):
                 return  # never sent: the row will carry this write, too
             self._forget(earlier)
-        while len(self._rows) >= self._rows_max or self._bytes >= self._bytes_max:
+        while len(self._rows) >= self._rows_max:
             self._give_up()
+        for _ in self._peers:  # not `while`: after a restart with a lower budget, that could take seconds
+            if self._bytes >= self._bytes_max:
+                self._give_up()
         outbox_seq = self._take_number()
         self._store.put(rows.outbox_row(outbox_seq), storage_key)
         self._add(outbox_seq, storage_key, now)

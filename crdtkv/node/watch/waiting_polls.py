@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from crdtkv.node.kernel.events import Peer
+from crdtkv.wire.client_messages import WatchRequest
 
 MAX_WAITING = 10_000
 MAX_WAITING_OF_ONE = 512
@@ -32,6 +33,7 @@ class Poll(NamedTuple):
     mask: int
     limit: int
     deadline_s: float
+    request: WatchRequest
     placements: tuple[int, ...] = (0,)
 
 

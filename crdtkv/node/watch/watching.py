@@ -81,11 +81,14 @@ class Watching(Scheduled):
         if not self._deferred and self._has_room:
             self._poll(peer, request, may_wait_for_disk=True)
         elif self._deferred_bytes < self._step.budget.watch_prefix_bytes:
-            size = SMALL + weight_of_item([*request])
-            self._deferred.append((peer, request, size))
-            self._deferred_bytes += size
+            self._defer(peer, request)
         else:
             self._refuse(peer, request.id, Overloaded(FULL_TEXT))
+
+    def _defer(self, peer: Peer, request: WatchRequest) -> None:
+        size = SMALL + weight_of_item([*request])
+        self._deferred.append((peer, request, size))
+        self._deferred_bytes += size
 
     @property
     def _has_room(self) -> bool:
@@ -144,7 +147,11 @@ class Watching(Scheduled):
         if head != told:
             self._looked_at = head
             for number in self._concerned_behind(told):
-                self._tell(self._waiting.take(number), self._live(told))
+                poll, cursor = self._waiting.take(number), self._live(told)
+                if self._has_room:
+                    self._tell(poll, cursor)
+                else:
+                    self._defer(poll.peer, poll.request._replace(cursor=cursor.to_bytes(), wait_ms=0))
         for number in self._waiting.overdue(self._step.now.monotonic_s):
             self._answer(self._waiting.take(number), [], self._live(head))
         while self._deferred and self._has_room:
@@ -181,7 +188,7 @@ class Watching(Scheduled):
             raise Unavailable(1, 0)
         limit = min(max(request.limit, 1), MAX_PAGE_ROWS)
         wait_s = min(request.wait_ms, MAX_WAIT_MS) / 1000
-        return Poll(peer, request.id, prefixes, mask, limit, self._step.now.monotonic_s + wait_s, placements)
+        return Poll(peer, request.id, prefixes, mask, limit, self._step.now.monotonic_s + wait_s, request, placements)
 
     def _cursor(self, encoded: bytes) -> Cursor:
         """Return the cursor of a client; the beginning, if it belongs to another log.

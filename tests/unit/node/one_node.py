@@ -84,10 +84,10 @@ class OneNode:
         self.now_s += seconds
         return self.step()
 
-    def sync(self) -> None:
+    def sync(self) -> dict[Peer, list[Message]]:
         """Make everything durable."""
         self.store.sync()
-        self.step(Durable(self._commit))
+        return self.step(Durable(self._commit))
 
     def from_node(self, node: str, *messages: Message) -> dict[Peer, list[Message]]:
         return self.step(Received(node, 1, list(messages)))

@@ -9,9 +9,12 @@ from crdtkv.config.model import StorageConfig
 from crdtkv.crdt.causal import Event
 from crdtkv.crdt.entry import Entry
 from crdtkv.node.kernel.events import ClientGone, Received
-from crdtkv.node.replica.outbox import ROW_BYTES
+from crdtkv.node.replica.comparison_marks import ComparisonMarks
+from crdtkv.node.replica.outbox import ROW_BYTES, Outbox
 from crdtkv.node.replica.recent_deltas import OVERHEAD_BYTES
 from crdtkv.ring.partition_set import to_bits
+from crdtkv.ring.token import storage_key_of
+from crdtkv.storage.memory import MemoryStore
 from crdtkv.wire.client_messages import (
     EntriesReply,
     ErrorReply,
@@ -24,10 +27,12 @@ from crdtkv.wire.client_messages import (
     WatchReply,
     WatchRequest,
 )
+from crdtkv.wire.conditional_messages import Accept
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import ReadRange, ReadReplica, Refusal, ReplicaEntry, ReplicaWritten, WriteReplica
 from crdtkv.wire.outgoing import CONGESTED
 from tests.unit.node.one_node import CLIENT, OneNode, identity, to
+from tests.unit.node.test_conditional_writes import Paxos
 
 BUDGET = StorageConfig(memory_mib=256).budget
 LARGE = 256 * 1024
@@ -205,3 +210,56 @@ def test_a_backlog_beyond_its_share_becomes_a_comparison(node: OneNode) -> None:
         outbox.record(b"\0\0\0\0\0\0\0\0" + identity(f"{number:0975}"), node.now_s)
     assert 0.8 * fitting < len(outbox) <= fitting + 1
     assert node.core.parts.marks.kind("us")
+
+
+def test_a_congested_replica_gets_a_write_with_a_context_after_it_was_answered(node):
+    acknowledge(node, node.ask(put(1, "k")), "eu-2", "eu-3")
+    node.sync()
+    seen = Entry.from_bytes(to(node.get("k", level="ONE"), EntriesReply)[CLIENT].entries[0]).context
+    node.ask(put(2, "k")._replace(context=seen.to_wire()))
+    number = node.core.parts.kernel.calls.last_number
+    node.from_node("eu-3", Refusal(number, CONGESTED, []))
+    assert count(node.from_node("eu-2", ReplicaWritten([number])), MutateReply) == 1
+    assert len(node.wait(0.1)["eu-3"]) == 1
+
+
+def test_a_large_change_reaches_all_waiting_polls_over_several_steps():
+    node, partitions, cursor = OneNode(nodes=1, replicas=1, storage={"memory_mib": 256}), to_bits(2**64 - 1, 64), b""
+    for _ in range(5):
+        cursor = to(node.ask(WatchRequest(1, PREFIXES, partitions, cursor, 100, 0)), WatchReply)[CLIENT].cursor
+    node.sync()
+    poll = WatchRequest(1, PREFIXES, partitions, cursor, 100, 30_000)
+    node.step(*[Received(client, 1, [poll]) for client in range(2, 22)])
+    steps = [node.ask(put(5, KEYS[0], level="ONE"))]
+    for _ in range(10):
+        steps += [node.sync(), node.step()]
+    replies = [one for sent in steps for messages in sent.values() for one in messages if isinstance(one, WatchReply)]
+    assert [len(reply.rows) for reply in replies] == [1] * 20
+    assert count(steps[0], WatchReply) < 20
+
+
+def test_replicas_that_are_full_of_their_own_proposals_still_decide_them():
+    paxos = Paxos(storage={"memory_mib": 256}, partitions=64)
+    ring, keys = paxos.cores["eu-1"].parts.kernel.cluster.ring, [identity(f"k{number}") for number in range(200)]
+    paxos.loses = lambda _, __, message: type(message) is Accept
+    for name in paxos.names:
+        for key in [key for key in keys if ring.preference_list(storage_key_of(key))[0] == name][:12]:
+            paxos.send(paxos.request("put", bytes(500_000), identity=key), at=name)
+    held = [core.parts.conditional.acceptor.open_bytes for core in paxos.cores.values()]
+    assert 0 < min(held) <= max(held) < BUDGET.proposal_bytes + 510_000
+    paxos.loses = lambda *_: False
+    paxos.run(30)
+    assert [core.parts.conditional.acceptor.open_bytes for core in paxos.cores.values()] == [0, 0, 0]
+
+
+def test_an_outbox_far_above_a_new_budget_shrinks_over_many_writes():
+    store = MemoryStore()
+    outbox = Outbox(store, ComparisonMarks(store, ["us"]), 1_000_000, 0.0, None)
+    for number in range(2000):
+        outbox.record(b"%040d" % number, 0.0)
+    outbox = Outbox(store, ComparisonMarks(store, ["us"]), 1_000_000, 0.0, None, 64_000)
+    sizes = []
+    for number in range(100):
+        outbox.record(b"new %036d" % number, 0.0)
+        sizes.append(len(outbox))
+    assert (sizes[0] > 1500, sizes[-1] <= 101) == (True, True)
