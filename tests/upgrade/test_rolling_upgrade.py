@@ -85,3 +85,15 @@ async def test_no_request_fails_during_an_upgrade_and_a_rollback(cluster, releas
     for load in (one, two):
         await load.assert_applied_exactly_once()
     assert not any(node["counters"].get("junk_messages") for node in (await cluster.statuses()).values())
+
+
+async def test_an_old_client_and_cli_read_lww_fields_that_were_written_before_and_after_the_upgrade(cluster, releases):
+    old = releases[PREVIOUS]
+    await cluster.start(old, *NODES)
+    await cluster.program(old, "lww_fields", "before")
+    for name in NODES:
+        await cluster.start(CURRENT, name)
+    await cluster.cli(CURRENT, "upgrade")
+    await cluster.program(old, "lww_fields", "after", "before")
+    await cluster.converged()
+    assert "after" in await cluster.cli(old, "inspect", "lww fields", "--type", "map")
