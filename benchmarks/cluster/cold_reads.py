@@ -106,8 +106,9 @@ async def report_repair(cluster: LocalCluster, arguments: argparse.Namespace) ->
         durations = await closed_loop(kv, range(HOT), 1, 3 * arguments.seconds)
         nodes = [node for node in (await kv.status()).values() if node]
     repaired = sum(node["counters"].get("merkle_repaired", 0) for node in nodes)
-    p99, slowest = 1000 * durations[int(0.99 * len(durations))], 1000 * durations[-1]
-    print(f"  {p99:.2f} ms, at most {slowest:,.0f} ms, beside the repair of {repaired:,} of {len(missed):,} keys")
+    print(
+        f"slowest cached get: {1000 * durations[-1]:,.0f} ms beside the repair of {repaired:,} of {len(missed):,} keys"
+    )
 
 
 async def main(arguments: argparse.Namespace, directory: Path, library: Path) -> None:

@@ -43,7 +43,7 @@ PAGE_COST = 250
 #: One request for segments may be in flight for this many entries of the bounds. More would find spans in vain.
 ENTRIES_PER_DESCENT = 128
 #: On a slow disk, an exchange leaves the event loop to other work for this long after each page.
-PAGE_PAUSE_S = 0.02
+PAGE_PAUSE_S = 0.01
 
 
 class Bounds(NamedTuple):

@@ -24,7 +24,7 @@ from crdtkv.node.replica.held_shards import HeldShards
 from crdtkv.node.replica.replica import Replica
 from crdtkv.ring.token import TOKEN_BYTES
 from crdtkv.storage import rows
-from crdtkv.storage.patching import WAITED_FOR, PatchingStore, waited_for_rows
+from crdtkv.storage.patching import PatchingStore, page_rows
 from crdtkv.storage.short_pages import scan_page
 from crdtkv.storage.store import SCAN_BYTES, is_whole, scan_all
 from crdtkv.wire.key_range import INDEXED_FROM
@@ -33,6 +33,8 @@ from crdtkv.wire.node_messages import ANY_LEAF, READS_SPANS, LeafReply, LeafRequ
 #: The bounds of one request and its answer: rows, bytes of entries.
 ROWS_A_REQUEST = 1_000
 REPLY_BYTES = 256 * 1024
+#: The length of a page on a slow disk, in pages of the scrub. A quorum read waits for one at each of its hops.
+PATIENCE = 3
 
 #: `[storage key, digest]`, of large entries also the context.
 Digests = list[list[object]]
@@ -235,7 +237,7 @@ class TreeComparison:
 
     def takes_long(self, entries: int) -> bool:
         """Return whether the disk is so slow that one step should scan no more than these."""
-        return waited_for_rows(self._store, entries + 1) <= entries
+        return PATIENCE * page_rows(self._store, entries + 1) <= entries
 
     def wished(self, wish: object) -> Item | None:
         """Return this node's entry of a wanted key, or the part that the other node lacks; None for no entry.
@@ -322,7 +324,7 @@ class TreeComparison:
             stop = min(stop, rows.data_row(end) + b"\0")
         limit, limit_bytes = pages * ROWS_A_REQUEST, pages * SCAN_BYTES
         if may_stop:
-            found, is_all = scan_page(self._store, start, stop, limit, pages * WAITED_FOR, limit_bytes)
+            found, is_all = scan_page(self._store, start, stop, limit, pages * PATIENCE, limit_bytes)
         else:
             found = self._store.scan(start, stop, limit, limit_bytes) if start < stop else []
             is_all = is_whole(found, limit, limit_bytes)

@@ -195,7 +195,7 @@ def test_on_a_slow_disk_comparisons_and_rebuilds_read_short_pages():
     cluster.fill(numbered(b"k", 1500))
     cluster.parts.gate._gauge.page_rows = lambda limit: 2
     digests, until, _ = cluster.parts.anti_entropy._comparison.digests(0, range(LEAVES), b"")
-    assert (len(digests), until) == (16, digests[-1][0])
+    assert (len(digests), until) == (6, digests[-1][0])
     builder = cluster.parts.anti_entropy._builder
     builder._to_build = [0]
     cluster.reads.clear()

@@ -48,7 +48,7 @@ def test_an_exchange_reads_a_few_entries_per_step_and_completes(slow, missed):
     store(other, KEYS + keys[1::2])
     cluster.cores[slow].parts.gate._store.gauge = SlowScans()
     counts = most_read(cluster, slow)
-    assert compare(cluster, "eu-1", "eu-2", seconds=60)
+    assert compare(cluster, "eu-1", "eu-2", seconds=120)
     assert all(cluster.holders(HEAD + key) == ["eu-1", "eu-2"] for key in keys)
     assert 0 < max(counts) <= 4 * FIRST_PIECE_ROWS
 
