@@ -113,7 +113,7 @@ class Deadlines:
     def _leaves_value(self, one: Operation) -> bool:
         if one.dot not in self._keeps:
             # An operation on several elements is recorded as one for each.
-            parts = [dot for dot, part in self._operations.items() if (dot[0], part.timestamp) == _call_of(one)]
+            parts = [dot for dot, part in self._operations.items() if _call_of(part) == _call_of(one)]
             after = one.held.union(parts)
             # The deadline has not passed, so whether it stands makes no difference to the value.
             self._keeps.update(dict.fromkeys(parts, True))
@@ -122,5 +122,6 @@ class Deadlines:
         return self._keeps[one.dot]
 
 
-def _call_of(one: Operation) -> tuple[str, int]:
-    return one.dot[0], one.timestamp
+def _call_of(one: Operation) -> tuple[str, int, int]:
+    """Identify a call. Those of a client that has observed a clock far ahead can all get the same timestamp."""
+    return one.dot[0], one.timestamp, one.moment
