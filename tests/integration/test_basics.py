@@ -15,7 +15,7 @@ from crdtkv import ANY, LOCAL_ALL, LOCAL_QUORUM, ONE, Client, ConsistencyLevel, 
 from crdtkv.local.cluster import LocalCluster
 
 from .conftest import addresses
-from .waiting import eventually
+from .waiting import eventually, put_all
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 
@@ -384,7 +384,7 @@ async def test_types_and_buckets_do_not_share_keys(eu: Client) -> None:
 
 
 async def test_a_scan_goes_on_where_an_earlier_one_ended(eu: Client) -> None:
-    await eu.put_many({f"pages:{number}": number for number in range(300)})
+    await put_all(eu, {f"pages:{number}": number for number in range(300)})
     await eu.delete("pages:7")
     everything = [key async for key, _ in eu.scan("pages:")]
     assert len(everything) == 299
@@ -397,7 +397,7 @@ async def test_a_scan_goes_on_where_an_earlier_one_ended(eu: Client) -> None:
 
 
 async def test_a_scan_may_begin_behind_a_key_that_is_not_there(eu: Client) -> None:
-    await eu.put_many({f"behind:{number}": number for number in range(30)})
+    await put_all(eu, {f"behind:{number}": number for number in range(30)})
     everything = [key async for key, _ in eu.scan("behind:")]
     await eu.delete(everything[9])
     assert [key async for key, _ in eu.scan("behind:", after=everything[9], limit=5)] == everything[10:15]
@@ -427,8 +427,8 @@ async def test_of_many_keys_the_wrong_ones_bring_their_error_and_the_others_are_
 
 async def test_a_scan_meets_every_key_of_its_prefix_once_and_no_other(eu: Client) -> None:
     bucket = eu.bucket("packages")
-    await bucket.put_many({f"in:{number}": number for number in range(700)})
-    await bucket.put_many({f"out:{number}": number for number in range(50)})
+    await put_all(bucket, {f"in:{number}": number for number in range(700)})
+    await put_all(bucket, {f"out:{number}": number for number in range(50)})
     await bucket.lww().put("in:lww", 1)
     await bucket.counter("in:counter").increment()
     await bucket.delete("in:13")
@@ -441,7 +441,7 @@ async def test_a_scan_meets_every_key_of_its_prefix_once_and_no_other(eu: Client
 
 async def test_the_keys_of_a_prefix_are_deleted_and_no_others(eu: Client) -> None:
     bucket = eu.bucket("packages")
-    await bucket.put_many({f"doomed:{number}": number for number in range(600)})
+    await put_all(bucket, {f"doomed:{number}": number for number in range(600)})
     await bucket.put("doomee", "stays")
     await bucket.counter("doomed:counter").increment()
     assert await bucket.keys_of("register").delete_prefix("doomed:") == 600

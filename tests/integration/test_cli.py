@@ -14,7 +14,7 @@ from tests import without_extras
 from . import program
 from .conftest import FIRST_EPOCH
 from .program import Outcome
-from .waiting import nothing_lags
+from .waiting import nothing_lags, put_all
 
 pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.usefixtures("mended_in_the_end")]
 
@@ -83,7 +83,7 @@ async def test_get_finds_a_key_of_any_type_and_asks_if_there_are_two(run: Run, e
 
 
 async def test_the_keys_of_a_prefix_are_counted_before_they_are_deleted(run: Run, eu: Client) -> None:
-    await eu.put_many({f"gone:{number}": number for number in range(3)})
+    await put_all(eu, {f"gone:{number}": number for number in range(3)})
     await eu.set("gone:s").add("x")
     await eu.bcounter("gone:b").increment()
     await eu.put("gonf", "stays")
@@ -147,7 +147,7 @@ async def test_buckets_types_levels_and_data_centers_are_chosen_by_options(run: 
 
 
 async def test_a_scan_lists_keys_and_values(run: Run, eu: Client) -> None:
-    await eu.put_many({f"scan:{number}": number for number in range(20)})
+    await put_all(eu, {f"scan:{number}": number for number in range(20)})
     await eu.put(b"scan:\xff", 20)
     table = await run("scan", "scan:")
     assert table.code == 0
@@ -202,7 +202,7 @@ async def test_the_ring_shows_where_a_key_lives(run: Run, eu: Client) -> None:
 
 
 async def test_the_lag_is_shown_and_waited_for(run: Run, eu: Client, us: Client) -> None:
-    await eu.put_many({f"lag:{number}": number for number in range(200)})
+    await put_all(eu, {f"lag:{number}": number for number in range(200)})
     lag = await run("lag", "--wait", "30", "--json")
     assert lag.code == 0
     assert [(row["from"], row["to"], row["rows"]) for row in lag.json] == [("eu", "us", 0), ("us", "eu", 0)]

@@ -22,7 +22,7 @@ from crdtkv.local.cluster import LocalCluster
 from . import program
 from .load import Load
 from .program import Outcome
-from .waiting import nothing_lags
+from .waiting import nothing_lags, put_all
 
 pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.usefixtures("mended_in_the_end")]
 
@@ -217,7 +217,7 @@ async def test_importing_an_export_over_itself_writes_nothing(run: Run, tmp_path
 
 
 async def test_two_exports_of_the_same_content_are_the_same(run: Run, tmp_path: Path, eu: Client) -> None:
-    await eu.put_many({f"same:{number}": number for number in range(300)})
+    await put_all(eu, {f"same:{number}": number for number in range(300)})
     assert (await run("export", tmp_path / "one", "--prefix", "same:")).code == 0
     assert (await run("export", tmp_path / "two", "--prefix", "same:")).code == 0
     assert (tmp_path / "one").read_bytes() == (tmp_path / "two").read_bytes()

@@ -26,7 +26,7 @@ from crdtkv.wire.node_messages import ReadPartition, ReadReplica, RightsRequest,
 
 from .conftest import FIRST_EPOCH
 from .metrics import figure, node_named, page, samples
-from .waiting import eventually, nothing_lags
+from .waiting import eventually, nothing_lags, put_all
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 NEEDS_OWN_CLUSTER = True
@@ -399,7 +399,7 @@ async def test_a_forged_confirmation_of_an_earlier_incarnation_confirms_nothing(
     cluster: LocalCluster, eu: Client, us: Client
 ) -> None:
     cluster.cut("eu", "us")
-    await eu.put_many({f"forged:{number}": number for number in range(50)})
+    await put_all(eu, {f"forged:{number}": number for number in range(50)})
     waiting = [node["outbox_rows"] for node in (await eu.status()).values() if node]
     nc = await nats.connect(cluster.config.datacenters["eu"].nats.url)
     for node in ("eu-1", "eu-2", "eu-3"):

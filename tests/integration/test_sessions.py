@@ -7,7 +7,7 @@ import pytest
 from crdtkv import ONE, Client, InvalidRequest, Session, StaleReplica
 from crdtkv.local.cluster import LocalCluster
 
-from .waiting import nothing_lags
+from .waiting import nothing_lags, put_all
 
 pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.usefixtures("mended_in_the_end")]
 
@@ -81,7 +81,7 @@ async def test_other_buckets_and_many_keys_are_in_the_session(eu: Client, us: Cl
     session = eu.session()
     other = session.bucket("carts")
     await other.put("session:a", 1)
-    await session.put_many({f"session:many:{number}": number for number in range(20)})
+    await put_all(session, {f"session:many:{number}": number for number in range(20)})
     there = us.session(session.token)
     assert await there.bucket("carts").get("session:a", timeout=30) == 1
     assert await there.get_many([f"session:many:{number}" for number in range(20)], timeout=30) == {

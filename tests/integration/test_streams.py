@@ -20,7 +20,7 @@ from crdtkv.local.cluster import LocalCluster
 
 from . import program
 from .conftest import FIRST_EPOCH
-from .waiting import eventually, nothing_lags
+from .waiting import eventually, nothing_lags, put_all
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 
@@ -104,7 +104,7 @@ async def test_the_stream_has_one_durable_consumer_for_each_other_data_center(nc
 
 
 async def test_the_consumer_has_nothing_pending_once_nothing_lags(nc: NatsClient, eu: Client, us: Client) -> None:
-    await eu.put_many({f"pending:{number}": number for number in range(100)})
+    await put_all(eu, {f"pending:{number}": number for number in range(100)})
     await nothing_lags(eu, us)
 
     async def waiting() -> tuple[int | None, int | None]:
@@ -160,7 +160,7 @@ async def test_a_key_with_line_breaks_or_foreign_letters_cannot_break_the_header
 
 
 async def test_many_writes_share_messages(log: Heard, eu: Client, us: Client) -> None:
-    await eu.put_many({f"batched:{number}": number for number in range(600)})
+    await put_all(eu, {f"batched:{number}": number for number in range(600)})
     await nothing_lags(eu, us)
     counts = [int((log.queue.get_nowait().headers or {})["Crdtkv-Count"]) for _ in range(log.queue.qsize())]
     assert sum(counts) >= 600

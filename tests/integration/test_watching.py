@@ -16,7 +16,7 @@ from crdtkv.local.cluster import LocalCluster
 from .conftest import addresses
 from .load import Load
 from .metrics import figure
-from .waiting import PATIENCE_S, eventually, nothing_lags
+from .waiting import PATIENCE_S, eventually, nothing_lags, put_all
 
 pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.usefixtures("mended_in_the_end")]
 
@@ -63,7 +63,7 @@ def registers(values: dict[str, Any]) -> Mirror:
 
 async def test_a_watch_tells_what_is_there_then_a_mark_then_what_changes(eu: Client) -> None:
     values = {f"w1:{number}": number for number in range(200)}
-    await eu.put_many(values, consistency=LOCAL_ALL)
+    await put_all(eu, values, consistency=LOCAL_ALL)
     await eu.put("other", 1, consistency=LOCAL_ALL)
     async with eu.watch("w1:") as watch:
         mirror: Mirror = {}
@@ -131,7 +131,7 @@ async def test_writes_of_another_data_center_are_told_also_those_made_during_a_c
         await until(watch, mirror, lambda seen: seen == registers({"w5:far": "from us"}))
         cluster.cut("eu", "us")
         during = {f"w5:cut:{number}": number for number in range(50)}
-        await us.put_many(during)
+        await put_all(us, during)
         await us.delete("w5:far")
         await eu.put("w5:near", 1)
         await until(watch, mirror, lambda seen: ("register", "w5:near") in seen)
@@ -142,7 +142,7 @@ async def test_writes_of_another_data_center_are_told_also_those_made_during_a_c
 
 async def test_another_client_goes_on_from_a_token(cluster: LocalCluster, eu: Client) -> None:
     values = {f"w6:{number}": number for number in range(300)}
-    await eu.put_many(values, consistency=LOCAL_ALL)
+    await put_all(eu, values, consistency=LOCAL_ALL)
     mirror: Mirror = {}
     async with eu.watch("w6:") as watch:
         await initial(watch, mirror)
@@ -163,7 +163,7 @@ async def test_another_client_goes_on_from_a_token(cluster: LocalCluster, eu: Cl
 
 
 async def test_a_token_begins_with_the_whole_state_in_another_data_center(eu: Client, us: Client) -> None:
-    await eu.put_many({f"w19:{number}": number for number in range(30)}, consistency=LOCAL_ALL)
+    await put_all(eu, {f"w19:{number}": number for number in range(30)}, consistency=LOCAL_ALL)
     mirror: Mirror = {}
     async with eu.watch("w19:") as watch:
         await initial(watch, mirror)
@@ -181,7 +181,7 @@ async def test_a_token_taken_in_the_middle_of_the_initial_state_skips_nothing(
 ) -> None:
     monkeypatch.setattr(subscription, "PAGE_ROWS", 10)
     values = {f"w7:{number}": number for number in range(200)}
-    await eu.put_many(values, consistency=LOCAL_ALL)
+    await put_all(eu, values, consistency=LOCAL_ALL)
     mirror: Mirror = {}
     token = None
     rounds = 0
@@ -203,13 +203,13 @@ async def test_the_mark_comes_when_everything_that_was_missed_is_told(
 ) -> None:
     monkeypatch.setattr(subscription, "PAGE_ROWS", 10)
     values = {f"w16:{number}": number for number in range(150)}
-    await eu.put_many(values, consistency=LOCAL_ALL)
+    await put_all(eu, values, consistency=LOCAL_ALL)
     mirror: Mirror = {}
     async with eu.watch("w16:") as watch:
         await initial(watch, mirror)
         token = watch.token
     later = {key: f"missed {value}" for key, value in values.items()}
-    await eu.put_many(later, consistency=LOCAL_ALL)
+    await put_all(eu, later, consistency=LOCAL_ALL)
     async with eu.watch("w16:", token=token) as watch:
         assert await initial(watch, mirror) == 150
         assert mirror == registers(later)
@@ -276,12 +276,12 @@ async def test_a_slow_reader_holds_a_few_pages_and_is_told_the_newest_in_the_end
 ) -> None:
     monkeypatch.setattr(subscription, "PAGE_ROWS", 20)
     keys = [f"w11:{number}" for number in range(600)]
-    await eu.put_many(dict.fromkeys(keys, 0), consistency=LOCAL_ALL)
+    await put_all(eu, dict.fromkeys(keys, 0), consistency=LOCAL_ALL)
     async with eu.watch("w11:") as watch:
         mirror: Mirror = {}
         await take(watch, mirror)
         for number in range(1, 6):
-            await eu.put_many(dict.fromkeys(keys, number), consistency=LOCAL_ALL)
+            await put_all(eu, dict.fromkeys(keys, number), consistency=LOCAL_ALL)
         counted = 0
         while mirror != registers(dict.fromkeys(keys, 5)):
             await take(watch, mirror)
@@ -291,7 +291,7 @@ async def test_a_slow_reader_holds_a_few_pages_and_is_told_the_newest_in_the_end
 
 
 async def test_a_session_does_not_take_what_a_watch_tells_for_read(eu: Client) -> None:
-    await eu.put_many({f"w20:{number}": number for number in range(30)}, consistency=LOCAL_ALL)
+    await put_all(eu, {f"w20:{number}": number for number in range(30)}, consistency=LOCAL_ALL)
     session = eu.session()
     async with session.watch("w20:") as watch:
         mirror: Mirror = {}
@@ -357,7 +357,7 @@ async def test_the_nodes_count_watches(eu: Client) -> None:
 
 
 async def test_metrics_tell_of_watches(cluster: LocalCluster, eu: Client) -> None:
-    await eu.put_many({f"w17:{number}": number for number in range(20)}, consistency=LOCAL_ALL)
+    await put_all(eu, {f"w17:{number}": number for number in range(20)}, consistency=LOCAL_ALL)
     names = ("crdtkv_watch_changes_sent_total", "crdtkv_watch_scans_begun_total", "crdtkv_watches_waiting")
     before = [await figure(cluster, "eu", name) for name in names]
     async with eu.watch("w17:") as watch:

@@ -5,7 +5,8 @@ import time
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
-from crdtkv import Client
+from crdtkv import Client, Overloaded
+from crdtkv.errors import without_errors
 
 PATIENCE_S = 60.0
 POLL_S = 0.05
@@ -24,6 +25,19 @@ async def eventually(
             return outcome
         assert time.monotonic() < deadline, f"not so after {within_s:g} s, last seen: {outcome!r}"
         await asyncio.sleep(POLL_S)
+
+
+async def put_all(kv, values: dict, **options) -> None:
+    """Write keys, and raise any error. Those that a busy node refuses were not written, so they are sent again."""
+    left = dict(values)
+
+    async def refused() -> dict:
+        results = await kv.put_many(left, **options)
+        for key in without_errors({key: one for key, one in results.items() if not isinstance(one, Overloaded)}):
+            del left[key]
+        return left
+
+    await eventually(refused, lambda keys: not keys)
 
 
 async def sees_only(client: Client, node: str, peers: list[str]) -> None:

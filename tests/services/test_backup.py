@@ -34,7 +34,7 @@ from tests.integration import program
 from tests.integration.conftest import DATACENTERS
 from tests.integration.program import Outcome
 from tests.integration.test_cli_moving import content, fill
-from tests.integration.waiting import eventually
+from tests.integration.waiting import eventually, put_all
 from tests.unit.node.bulk_data import plain
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
@@ -108,7 +108,7 @@ async def test_keys_are_counted_alike_in_pages_and_alone(
 async def test_newer_values_and_deletions_stay_and_an_export_brings_the_old_ones_back(
     cluster: LocalCluster, eu: Client, run: Run
 ) -> None:
-    await eu.put_many({"old:changed": 1, "old:deleted": 2, "old:same": 3})
+    await put_all(eu, {"old:changed": 1, "old:deleted": 2, "old:same": 3})
     await eu.put("old:expired", 4, ttl=0.001)
     assert (await run("create", "old")).code == 0
     await eu.put("old:changed", "new")
@@ -202,7 +202,7 @@ async def test_a_bucket_that_is_elsewhere_is_missed(tmp_path: Path) -> None:
     carts = config.buckets["carts"].model_copy(update={"datacenters": ["eu"], "replication_factor": 1})
     placed = on_free_ports(config.model_copy(update={"buckets": {**config.buckets, "carts": carts}}))
     async with LocalCluster(placed, tmp_path / "placed") as cluster, crdtkv.connect(placed, datacenter="eu") as kv:
-        await kv.bucket("carts").put_many({f"cart:{number}": number for number in range(30)})
+        await put_all(kv.bucket("carts"), {f"cart:{number}": number for number in range(30)})
         run = partial(program.run, "backup", cwd=cluster.directory)
         assert (await run("create", "all")).code == 0
         us = await run("verify", *(f"us-{number}" for number in (1, 2, 3)))

@@ -13,7 +13,7 @@ from crdtkv.local.cluster import LocalCluster
 from crdtkv.local.ports import on_free_ports
 from tests.integration.conftest import DATACENTERS, addresses
 from tests.integration.program import run
-from tests.integration.waiting import eventually
+from tests.integration.waiting import eventually, put_all
 
 KEYS = [f"k{number}" for number in range(200)]
 
@@ -45,7 +45,7 @@ async def test_the_life_of_a_bucket(tmp_path):
         created = await cli("bucket", "create", "orders", "--ttl", "3600", "--datacenters", "eu", "--json")
         assert (created.json["version"], created.json["served_by"]) == (1, ["eu"])
         assert "already exists" in (await cli("bucket", "create", "orders")).complaint
-        await eu.bucket("orders").put_many(dict.fromkeys(KEYS, 1))
+        await put_all(eu.bucket("orders"), dict.fromkeys(KEYS, 1))
         assert (await eu.bucket("orders").entry("k0")).expires_at_s is not None
 
         # An idle client of the other data center follows.

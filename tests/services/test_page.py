@@ -29,7 +29,7 @@ from tests.integration.browser import Tab, opened_tab
 from tests.integration.conftest import DATACENTERS, addresses
 from tests.integration.load import Load
 from tests.integration.program import Outcome, run
-from tests.integration.waiting import eventually, nothing_lags
+from tests.integration.waiting import eventually, nothing_lags, put_all
 from tests.unit.admin.snapshots import snapshot, status, survey_document
 
 pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.usefixtures("mended_in_the_end")]
@@ -149,7 +149,7 @@ async def test_an_incident_is_shown_and_stays_in_the_events(cluster: LocalCluste
 async def test_keys_are_found_by_prefix_and_shown_as_text(
     cluster: LocalCluster, eu: Client, us: Client, tab: Tab
 ) -> None:
-    await eu.put_many({f"page:{number:02}": number for number in range(60)})
+    await put_all(eu, {f"page:{number:02}": number for number in range(60)})
     await eu.map(f"page:{MARKUP}").register(MARKUP).put(MARKUP)
     before = await eu.entry("shown")
     for value in ("one", 2**63 + 1):
@@ -186,7 +186,7 @@ async def test_a_viewer_signs_in_and_sees_the_keys_of_its_grants(tab: Tab, tmp_p
 
     async with LocalCluster(config, tmp_path, datacenters=["eu"]) as secure:
         async with crdtkv.connect(*addresses(config, "eu"), certificates=certificates, user=USER, failover=False) as kv:
-            await kv.put_many({"user:1": "mine", "order:1": "private"})
+            await put_all(kv, {"user:1": "mine", "order:1": "private"})
         await tab.open(address(secure, "eu-1") + "#/buckets/default")
         assert "user:1" not in await tab.shows("Monitoring only", "Keys and values require the token")
         await sign_in("wrong")
@@ -233,7 +233,7 @@ async def test_the_doctor_names_what_is_well_and_what_is_not(cluster: LocalClust
 
 
 async def test_statistics_of_a_sample_and_of_everything(cluster: LocalCluster, eu: Client) -> None:
-    await eu.put_many({f"counted:{number}": number for number in range(300)}, consistency=crdtkv.LOCAL_ALL)
+    await put_all(eu, {f"counted:{number}": number for number in range(300)}, consistency=crdtkv.LOCAL_ALL)
     await eu.bucket("carts").set("large").add(*range(2000), consistency=crdtkv.LOCAL_ALL)
     await eu.bucket("carts").set("gone").add(1, consistency=crdtkv.LOCAL_ALL)
     await eu.bucket("carts").set("gone").delete(consistency=crdtkv.LOCAL_ALL)

@@ -12,6 +12,7 @@ from crdtkv.backup.pages import Page
 from crdtkv.cli.app import app
 from crdtkv.local.cluster import LocalCluster
 from tests.integration.program import Outcome, run, start
+from tests.integration.waiting import put_all
 from tests.services.test_backup import alone
 
 pytestmark = pytest.mark.asyncio
@@ -21,7 +22,7 @@ async def test_an_interrupted_restore_sends_only_the_rest(tmp_path: Path, monkey
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
     values = {f"k{number}": number for number in range(200)}
     async with LocalCluster(alone(), tmp_path / "first") as first, crdtkv.connect(first.config) as kv:
-        await kv.put_many(values)
+        await put_all(kv, values)
         (copy,) = (await run("backup", "create", "resumed", "--json", cwd=first.directory)).json
     restore_page, sent = restoring.Restore._restore_page, []
 
