@@ -25,8 +25,9 @@ from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.kernel.requester import Requester, requester_of
 from crdtkv.node.quorum_calls.digest_reading import ClientRead, Shown
+from crdtkv.node.quorum_calls.paging import UNINDEXED
 from crdtkv.node.quorum_calls.quorum_calls import QuorumCalls
-from crdtkv.node.quorum_calls.ranging import UNINDEXED, RangePage
+from crdtkv.node.quorum_calls.ranging import RangePage
 from crdtkv.node.quorum_calls.scanning import MAX_PAGE_ROWS, PageRequest
 from crdtkv.node.replica.replica import Replica
 from crdtkv.quorum.level import ConsistencyLevel
@@ -190,14 +191,16 @@ class Coordinator:
                 return
             if placing.forward_elsewhere(requester, request, prefixes[0], placements[0]):
                 return
-            placing.check_filled(level.read_quorum(self._cluster.factor(placements[0])))
+            required = level.read_quorum(self._cluster.factor(placements[0]))
+            placing.check_filled(required)
             placing.check_room_for_page()
         except CrdtkvError as error:
             requester.refuse(step, error)
             return
         keys = KeyRange(prefixes, request.start, request.stop, request.reverse)
         size = self._quorum_calls.read_range(
-            RangePage(keys, min(max(request.limit, 1), MAX_PAGE_ROWS), placements[0], level),
+            RangePage(keys, min(max(request.limit, 1), MAX_PAGE_ROWS), placements[0]),
+            required,
             deadline_of(requester, request.timeout_ms),
             then=reply,
             failed=lambda error: requester.refuse(step, error),

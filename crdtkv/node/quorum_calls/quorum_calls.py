@@ -14,10 +14,11 @@ from crdtkv.node.quorum_calls.applying import AppliedEntry, ApplyCall
 from crdtkv.node.quorum_calls.client_write import ClientWrite, Writer
 from crdtkv.node.quorum_calls.digest_reading import DigestReads
 from crdtkv.node.quorum_calls.hedging import Hedging
+from crdtkv.node.quorum_calls.paging import ScanThen, Sources
 from crdtkv.node.quorum_calls.ranging import RangeCall, RangePage, ReplicaSets
 from crdtkv.node.quorum_calls.reading import Failed, GetCall, Then, ThenEntry
 from crdtkv.node.quorum_calls.replica_selector import ReplicaSelector
-from crdtkv.node.quorum_calls.scanning import PageRequest, ScanCall, ScanThen
+from crdtkv.node.quorum_calls.scanning import PageRequest, ScanCall
 from crdtkv.node.quorum_calls.shared_writing import MESSAGE_BYTES, SharedWrites
 from crdtkv.node.quorum_calls.writing import PutCall
 from crdtkv.node.replica.disk_gate import DiskGate
@@ -42,7 +43,7 @@ class QuorumCalls(Scheduled):
         self._kernel = kernel
         self._replica = replica
         self._local = local
-        self._store = store
+        self._sources = Sources(store, gate, selector, self.read)
         self._gate = gate
         self._selector = selector
         self._replica_sets = ReplicaSets(kernel.cluster)
@@ -115,12 +116,12 @@ class QuorumCalls(Scheduled):
         self, page: PageRequest, shard: int, required: int, deadline_s: float, then: ScanThen, failed: Failed
     ) -> int:
         """Read one page of a shard from `required` replicas; return the bytes that the call holds meanwhile."""
-        call = ScanCall(self._kernel, self._store, self._gate, self._selector, then, failed)
+        call = ScanCall(self._kernel, self._sources, then, failed)
         call.start(page, shard, required, deadline_s)
         return call.size or self._gate.page_bytes(page.limit)
 
-    def read_range(self, page: RangePage, deadline_s: float, then: ScanThen, failed: Failed) -> int:
+    def read_range(self, page: RangePage, required: int, deadline_s: float, then: ScanThen, failed: Failed) -> int:
         """Read one page of a key range from a quorum of every shard; return the bytes that the call holds meanwhile."""
-        call = RangeCall(self._kernel, self._store, self._gate, self._selector, self._replica_sets, page, then, failed)
-        call.start(deadline_s)
+        call = RangeCall(self._kernel, self._sources, then, failed)
+        call.start(page, self._replica_sets, required, deadline_s)
         return call.size or self._gate.page_bytes(page.limit)

@@ -1,35 +1,20 @@
-"""`RangeCall`: one page of a key range, merged from enough nodes to form a quorum of every shard.
+"""`RangeCall`: one page of a key range, in key order (`paging`).
 
 Neighboring keys are in different partitions, so a range involves all shards of a bucket. Each chosen node is asked
-once, and answers from its key index for all shards that it serves. As in a scan, a page is complete only up to the end
-of the shortest answer, and includes tombstones.
+once, and answers from its key index for all shards that it serves.
 """
 
-from collections.abc import Callable, Collection
-from functools import partial
-from typing import ClassVar, Final, NamedTuple
+from typing import NamedTuple
 
-from crdtkv.errors import CrdtkvError, Overloaded, ReadTimeout, Unavailable
-from crdtkv.node.kernel.calls import Call
 from crdtkv.node.kernel.cluster_view import ClusterView, Replicas
-from crdtkv.node.kernel.kernel import Kernel
-from crdtkv.node.quorum_calls.busy import overload_of
-from crdtkv.node.quorum_calls.replica_selector import ReplicaSelector
-from crdtkv.node.quorum_calls.scanning import Page, ScanThen, page_bytes, page_in
-from crdtkv.node.replica.disk_gate import DiskGate
+from crdtkv.node.quorum_calls.paging import UNINDEXED, Page, PageCall, Rows
 from crdtkv.node.replica.key_index import entries_of, identities_between, is_indexed
-from crdtkv.quorum.level import ConsistencyLevel
 from crdtkv.quorum.read_call import join
-from crdtkv.quorum.tally import Outcome, tally_of
 from crdtkv.ring.token import identity_in, storage_key_of
 from crdtkv.storage import rows
 from crdtkv.storage.store import SCAN_BYTES, Store
 from crdtkv.wire.key_range import KeyRange, prefix_end
-from crdtkv.wire.messages import Message
-from crdtkv.wire.node_messages import PartitionRows, ReadRange
-
-#: The end of a page that could not be read because an index is incomplete.
-UNINDEXED: Final = b""
+from crdtkv.wire.node_messages import ReadRange
 
 
 class RangePage(NamedTuple):
@@ -38,7 +23,6 @@ class RangePage(NamedTuple):
     keys: KeyRange
     limit: int
     first_shard: int
-    level: ConsistencyLevel
 
 
 def read_range(cluster: ClusterView, store: Store, keys: KeyRange, limit: int) -> Page:
@@ -71,156 +55,42 @@ class ReplicaSets:
         return known[1]
 
 
-class RangeCall(Call):
-    """One page in flight."""
+class RangeCall(PageCall):
+    """One page of a range in flight."""
 
-    counts_replicas: ClassVar[bool] = True
-
-    def __init__(
-        self,
-        kernel: Kernel,
-        store: Store,
-        gate: DiskGate,
-        selector: ReplicaSelector,
-        sets: ReplicaSets,
-        page: RangePage,
-        then: ScanThen,
-        failed: Callable[[CrdtkvError], None],
-    ) -> None:
-        self._cluster = kernel.cluster
-        self._step = kernel.step
-        self._calls = kernel.calls
-        self._store = store
-        self._gate = gate
-        self._selector = selector
-        self._sets = sets
+    def start(self, page: RangePage, sets: ReplicaSets, required: int, deadline_s: float) -> None:
+        """Read the page from `required` replicas of every shard."""
         self._page = page
-        self._then = then
-        self._failed = failed
-        #: The error at the end, if a replica was too busy.
-        self._overload: Overloaded | None = None
-        #: The size of the pages that it holds.
-        self.size = 0
-
-    def start(self, deadline_s: float) -> None:
-        """Ask the first nodes; fail at once if too few replicas of any shard are alive."""
-        cluster = self._cluster
-        self._deadline_s = deadline_s
-        self._epoch = cluster.epoch
-        self._homes = self._sets.of(self._page.first_shard)
-        factor = cluster.factor(self._page.first_shard)
-        try:
-            self._required = self._page.level.read_quorum(factor)
-        except CrdtkvError as error:
-            self._failed(error)
-            return
-        #: The nodes that have not failed, in the order of preference.
-        self._usable = self._selector.ordered(sorted({cluster.node, *cluster.alive} - cluster.uncounted), factor)
-        #: The page of each node that was asked; None until it has answered.
-        self._pages: dict[str, Page | None] = {}
-        self._lacks_index = False
+        self._sets = sets
         # In a large ring each node holds a small share of the page. Twice that share leaves room for chance.
-        self._share = min(self._page.limit, 2 * self._page.limit * factor // len(cluster.ring.topology.nodes) + 8)
-        if not self._is_possible():
-            self._failed(Unavailable(self._required, self._fewest_among(self._usable)))
-            return
-        self._number = self._calls.add(self)
-        self._calls.set_timer(self._number, deadline_s, "deadline")
-        self._ask()
+        factor, nodes = self._cluster.factor(page.first_shard), len(self._cluster.ring.topology.nodes)
+        self._share = min(page.limit, 2 * page.limit * factor // nodes + 8)
+        self.begin(page.keys.prefixes[0], required, deadline_s)
 
-    def answered(self, replica: str, message: Message) -> None:
-        """Add the page of a node."""
-        if isinstance(message, PartitionRows) and replica in self._pages and not self._restarted():
-            self._take(replica, page_in(message))
+    def replica_sets(self) -> list[Replicas]:
+        """Return the replicas of all shards of the bucket."""
+        return self._sets.of(self._page.first_shard)
 
-    def lost(self, replica: str) -> None:
-        """Ask other nodes for the shards of a lost one; fail if too few are left."""
-        if self._restarted() or replica not in self._usable or self._pages.get(replica) is not None:
-            return
-        self._usable = [name for name in self._usable if name != replica]
-        self._pages.pop(replica, None)
-        if self._is_possible():
-            self._ask()
-        elif self._lacks_index:
-            self._calls.end(self._number)
-            self._then([], UNINDEXED)
-        else:
-            self.timer("deadline")
-
-    def refused(self, replica: str, code: str) -> None:
-        """Treat a replica that refuses as lost; if it was too busy, the client should retry."""
-        self._overload = overload_of(code) or self._overload
-        self.lost(replica)
-
-    def timer(self, purpose: str) -> None:
-        """Fail at the deadline."""
-        self._calls.end(self._number)
-        answered = [name for name, page in self._pages.items() if page is not None]
-        timeout = ReadTimeout(self._fewest_among(answered), self._required)
-        self._failed(self._overload or timeout)
-
-    def _restarted(self) -> bool:
-        """Start over if the ring has changed, because an answer does not say which shards it covers."""
-        if self._epoch == self._cluster.epoch:
-            return False
-        self._calls.end(self._number)
-        self.start(self._deadline_s)
-        return True
-
-    def _is_quorum(self, homes: Replicas, nodes: Collection[str]) -> bool:
-        among = [name for name in homes.counted if name in nodes]
-        return tally_of(among, self._required, homes.joint(self._required)).outcome is not Outcome.IMPOSSIBLE
-
-    def _is_possible(self) -> bool:
-        return all(self._is_quorum(homes, self._usable) for homes in self._homes)
-
-    def _fewest_among(self, nodes: list[str]) -> int:
-        return min([len(set(homes.counted).intersection(nodes)) for homes in self._homes])
-
-    def _ask(self) -> None:
-        """Ask more nodes, until those asked form a quorum of every shard."""
-        me, keys = self._cluster.node, self._page.keys
-        request = ReadRange(self._number, [*keys.prefixes], keys.start, keys.stop, keys.reverse, self._share)
-        was_asked = me in self._pages
-        for homes in self._homes:
-            for name in self._usable:
-                if name in homes.counted and name not in self._pages and not self._is_quorum(homes, self._pages):
-                    self._pages[name] = None
-                    if name != me:
-                        self._step.effects.send(name, request)
-        if was_asked or me not in self._pages:
-            self._finish_if_complete()
-        else:
-            own = partial(self._answer_own, self._number)
-            self._gate.serve_own(request, partial(own, True), partial(own, False))
-
-    def _answer_own(self, number: int, may_read: bool) -> None:
-        """Add this node's page, unless the call has ended or started over while it waited for the disk."""
+    def candidates(self) -> list[str]:
+        """Return the nodes that are alive and count."""
         cluster = self._cluster
-        if self._calls.get(number) is not self or self._restarted():
-            return
-        if may_read and cluster.counts:
-            self._take(cluster.node, read_range(cluster, self._store, self._page.keys, self._share))
-        else:
-            self.refused(cluster.node, "" if may_read else Overloaded.code)
+        return self._sources.selector.ordered(sorted({cluster.node, *cluster.alive} - cluster.uncounted), self._factor)
 
-    def _take(self, replica: str, page: Page) -> None:
-        self.size += page_bytes(page)
-        if page[1] == UNINDEXED:
-            self._lacks_index = True
-            self.lost(replica)
-        else:
-            self._pages[replica] = page
-            self._finish_if_complete()
+    def request(self, number: int) -> ReadRange:
+        """Return the request for the rows of a node."""
+        keys = self._page.keys
+        return ReadRange(number, [*keys.prefixes], keys.start, keys.stop, keys.reverse, self._share)
 
-    def _finish_if_complete(self) -> None:
-        pages = [page for page in self._pages.values() if page is not None]
-        if len(pages) == len(self._pages):
-            self._calls.end(self._number)
-            self._then(*_merged(pages, self._page.keys, self._page.limit))
+    def read_own(self) -> Page:
+        """Return the rows of this node."""
+        return read_range(self._cluster, self._sources.store, self._page.keys, self._share)
+
+    def merged(self, pages: list[Page]) -> tuple[Rows, bytes | None]:
+        """Merge in the order of the range."""
+        return _merged(pages, self._page.keys, self._page.limit)
 
 
-def _merged(pages: list[Page], keys: KeyRange, limit: int) -> tuple[list[tuple[bytes, bytes | None]], bytes | None]:
+def _merged(pages: list[Page], keys: KeyRange, limit: int) -> tuple[Rows, bytes | None]:
     first, end = pages[0]
     if len(first) <= limit and all(page == pages[0] for page in pages[1:]):  # replicas of the same shards that agree
         return [(identity_in(storage_key), entry) for storage_key, entry in first], end
@@ -230,7 +100,7 @@ def _merged(pages: list[Page], keys: KeyRange, limit: int) -> tuple[list[tuple[b
     for page, _ in pages:
         for storage_key, entry in page:
             versions.setdefault(identity_in(storage_key), []).append(entry)
-    merged: list[tuple[bytes, bytes | None]] = []
+    merged: Rows = []
     size = 0
     for identity in sorted(filter(covered.includes, versions), reverse=keys.reverse):
         joined = join([*dict.fromkeys(versions[identity])])

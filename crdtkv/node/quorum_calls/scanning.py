@@ -1,38 +1,22 @@
-"""`ScanCall`: one page of one partition, merged from as many replicas as the level requires.
+"""`ScanCall`: one page of one partition, in ring order (`paging`)."""
 
-Every replica sends its next rows after the cursor. A page is complete only up to the end of the shortest answer, so
-rows beyond that are left for the next page. A page includes tombstones: the client drops them.
-"""
+from typing import NamedTuple
 
-from collections.abc import Callable
-from functools import partial
-from typing import ClassVar, NamedTuple
-
-from crdtkv.errors import CrdtkvError, Overloaded, ReadTimeout, Unavailable
-from crdtkv.node.kernel.calls import Call
-from crdtkv.node.kernel.kernel import Kernel
-from crdtkv.node.quorum_calls.busy import overload_of
-from crdtkv.node.quorum_calls.replica_selector import ReplicaSelector
-from crdtkv.node.replica.disk_gate import DiskGate
+from crdtkv.node.kernel.cluster_view import Replicas
+from crdtkv.node.quorum_calls.paging import Page, PageCall, Rows
 from crdtkv.node.replica.key_index import entries_of, matching
 from crdtkv.quorum.read_call import join
-from crdtkv.quorum.tally import Outcome, tally_of
 from crdtkv.ring.token import TOKEN_BYTES, identity_in, storage_key_of, token_in
 from crdtkv.storage import rows
 from crdtkv.storage.patching import WAITED_FOR, waited_for_rows
 from crdtkv.storage.short_pages import scan_page
 from crdtkv.storage.store import SCAN_BYTES, Store
-from crdtkv.wire.messages import Message
-from crdtkv.wire.node_messages import PartitionRows, ReadPartition
+from crdtkv.wire.node_messages import ReadPartition
 
 MAX_PAGE_ROWS = 1_000
 #: A page reads at most this many index rows for each row of its limit, which counts as at least `_SMALL_PAGE_ROWS`.
 INDEX_ROWS_PER_ROW = 32
 _SMALL_PAGE_ROWS = 64
-
-Page = tuple[list[tuple[bytes, bytes]], bytes | None]
-#: Called with `[(identity, entry)…]` and the next cursor, None after the last page.
-ScanThen = Callable[[list[tuple[bytes, bytes | None]], bytes | None], None]
 
 
 class PageRequest(NamedTuple):
@@ -104,112 +88,38 @@ def _ends_at_first_token_with_other_key(found: list[tuple[bytes, bytes]], prefix
     return token_in(first) == token_in(last) and not identity_in(last).startswith(prefixes)
 
 
-class ScanCall(Call):
-    """One page in flight."""
-
-    counts_replicas: ClassVar[bool] = True
-
-    def __init__(
-        self,
-        kernel: Kernel,
-        store: Store,
-        gate: DiskGate,
-        selector: ReplicaSelector,
-        then: ScanThen,
-        failed: Callable[[CrdtkvError], None],
-    ) -> None:
-        self._cluster = kernel.cluster
-        self._step = kernel.step
-        self._calls = kernel.calls
-        self._store = store
-        self._gate = gate
-        self._selector = selector
-        self._then = then
-        self._failed = failed
-        #: The error at the end, if a replica was too busy.
-        self._overload: Overloaded | None = None
-        #: The size of the pages that it holds.
-        self.size = 0
-        self._pages: list[Page] = []
-        self._number = 0
+class ScanCall(PageCall):
+    """One page of a partition in flight."""
 
     def start(self, page: PageRequest, shard: int, required: int, deadline_s: float) -> None:
-        """Ask the first `required` of the replicas that are alive and count; if there are too few, fail at once."""
-        cluster = self._cluster
-        counted = cluster.counted(shard, is_sloppy=False)
-        joint = cluster.joint(shard, required)
-        if len(counted) < required or (joint is not None and not joint.is_possible(counted)):
-            self._failed(Unavailable(required, len(counted)))
-            return
-        alive = self._selector.ordered(counted, required)
-        at_first = required if joint is None else len(alive)
-        self._tally = tally_of(alive[:at_first], required, joint)
-        self._spares = alive[at_first:]
-        self._number = self._calls.add(self)
-        self._calls.set_timer(self._number, deadline_s, "deadline")
+        """Read the page from `required` replicas of its shard."""
         self._page = page
-        self._request = ReadPartition(self._number, page.partition, [*page.prefixes], page.after, page.limit)
-        for name in alive[:at_first]:
-            self._ask(name)
+        self._shard = shard
+        self.begin(page.prefixes[0], required, deadline_s)
 
-    def answered(self, replica: str, message: Message) -> None:
-        """Add the page of a replica."""
-        if not isinstance(message, PartitionRows) or not self._tally.is_open(replica):
-            return
-        self._take(replica, page_in(message))
+    def replica_sets(self) -> list[Replicas]:
+        """Return the replicas of the shard."""
+        return [self._cluster.homes(self._shard)]
 
-    def lost(self, replica: str) -> None:
-        """Ask a spare replica instead of a lost one; fail if none is left."""
-        if replica in self._spares:
-            self._spares.remove(replica)
-        if not self._tally.is_open(replica):
-            return
-        self._tally.fail(replica)
-        if self._spares:
-            spare = self._spares.pop(0)
-            self._tally.replace(spare)
-            self._ask(spare)
-        elif self._tally.outcome is Outcome.IMPOSSIBLE:
-            self.timer("deadline")
+    def candidates(self) -> list[str]:
+        """Return the replicas that are alive and count."""
+        return self._sources.selector.ordered(self._cluster.counted(self._shard, is_sloppy=False), self._required)
 
-    def refused(self, replica: str, code: str) -> None:
-        """Treat a replica that refuses as lost; if it was too busy, the client should retry."""
-        self._overload = overload_of(code) or self._overload
-        self.lost(replica)
+    def request(self, number: int) -> ReadPartition:
+        """Return the request for the rows of a replica."""
+        page = self._page
+        return ReadPartition(number, page.partition, [*page.prefixes], page.after, page.limit)
 
-    def timer(self, purpose: str) -> None:
-        """Fail at the deadline."""
-        self._calls.end(self._number)
-        timeout = ReadTimeout(self._tally.received, self._tally.required)
-        self._failed(self._overload or timeout)
+    def read_own(self) -> Page:
+        """Return the rows of this node."""
+        return read_page(self._sources.store, self._cluster.ring.partitions, *self._page)
 
-    def _ask(self, replica: str) -> None:
-        if replica != self._cluster.node:
-            self._step.effects.send(replica, self._request)
-        else:
-            own = partial(self._answer_own, self._cluster.epoch)
-            self._gate.serve_own(self._request, partial(own, True), partial(own, False))
-
-    def _answer_own(self, epoch: int, may_read: bool) -> None:
-        """Add this node's page. After a wait for the disk it refuses what any other replica would refuse."""
-        cluster = self._cluster
-        if self._calls.get(self._number) is not self:
-            return
-        if may_read and cluster.counts and epoch == cluster.epoch:
-            self._take(cluster.node, read_page(self._store, cluster.ring.partitions, *self._page))
-        else:
-            self.refused(cluster.node, "" if may_read else Overloaded.code)
-
-    def _take(self, replica: str, page: Page) -> None:
-        self.size += page_bytes(page)
-        self._pages.append(page)
-        self._tally.ok(replica)
-        if self._tally.outcome is Outcome.REACHED:
-            self._calls.end(self._number)
-            self._then(*_merged(self._pages))
+    def merged(self, pages: list[Page]) -> tuple[Rows, bytes | None]:
+        """Merge in the order of storage keys."""
+        return _merged(pages)
 
 
-def _merged(pages: list[Page]) -> tuple[list[tuple[bytes, bytes | None]], bytes | None]:
+def _merged(pages: list[Page]) -> tuple[Rows, bytes | None]:
     ends = [end for _, end in pages if end is not None]
     end = min(ends) if ends else None
     versions: dict[bytes, list[bytes]] = {}
@@ -222,20 +132,3 @@ def _merged(pages: list[Page]) -> tuple[list[tuple[bytes, bytes | None]], bytes 
         for storage_key, entries in sorted(versions.items())
     ]
     return merged, end
-
-
-def page_bytes(page: Page) -> int:
-    """Return the size of the keys and entries of a page."""
-    return sum([len(storage_key) + len(entry) for storage_key, entry in page[0]])
-
-
-def page_in(message: PartitionRows) -> Page:
-    """Return the page in a replica's answer, without malformed rows."""
-    return [(row[0], row[1]) for row in message.rows if _is_row(row)], message.end  # type: ignore[index]
-
-
-def _is_row(row: object) -> bool:
-    match row:
-        case [bytes(), bytes()]:
-            return True
-    return False

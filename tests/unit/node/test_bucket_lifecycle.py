@@ -178,9 +178,10 @@ def test_a_node_shows_no_old_entry_while_it_deletes_them():
     assert world.get("old", at="eu-3", level="ONE") == "overloaded"
     assert world.get("old", level="LOCAL_ALL") is None
     assert world.request("eu-3", InspectRequest(0, identity_of(BUCKET, "register", "old"))).entries == [None]
-    scanned = world.request("eu-1", ScanRequest(0, 0, [identity_prefix(BUCKET, "register")], b"", 9, "LOCAL_ALL", 999))
+    prefix = identity_prefix(BUCKET, "register") + b"o"
+    scanned = world.request("eu-1", ScanRequest(0, 0, [prefix], b"", 9, "LOCAL_ALL", 999))
     assert any(isinstance(message, ReadPartition) and to == "eu-3" for _, to, message in world.sent)
-    assert [identity for identity, _ in scanned.rows] == [identity_of(BUCKET, "register", "new")]
+    assert scanned.rows == []
     assert world.holders("old") == ["eu-3"]
 
 

@@ -174,7 +174,7 @@ PAGES = [
 def test_another_replica_reads_its_page_while_the_coordinator_reads_its_own(node, page, asking):
     [(peer, asked)] = to(node.ask(page), asking).items()
     assert node.wanted == [row_of(COLD)]
-    assert not node.from_node(peer, PartitionRows(asked.id, [], None))
+    assert not node.from_node(peer, PartitionRows(asked.id, [[storage_key_of(COLD), node.entry]], None))
     assert to(node.step(node.read()), ScanReply)[CLIENT].rows == [[COLD, node.entry]]
     assert node.is_idle
 
