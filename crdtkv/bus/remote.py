@@ -129,7 +129,7 @@ class RemoteBus:
 
     async def _follow_nodes(self, js: JetStreamContext, client: Session) -> None:
         """Tell the core which nodes that data center has, until the connection is closed."""
-        told: tuple[PeerNode, ...] = ()
+        told: PeerNodes | None = None
         while not client.is_closed:
             try:
                 entry = await (await js.key_value(self._names.topology_bucket)).get(subjects.TOPOLOGY_KEY)
@@ -138,9 +138,10 @@ class RemoteBus:
                 log.debug("looking at the nodes of %s: %s", self._remote, error or type(error).__name__)
             else:
                 nodes = tuple([PeerNode(node.name, node.host, node.port) for node in topology.nodes if node.weight])
-                if nodes != told and (topology.cluster, topology.datacenter) == self._expected:
-                    told = nodes
-                    self._put(PeerNodes(self._remote, nodes))
+                found = PeerNodes(self._remote, nodes, topology.cluster_version)
+                if nodes and found != told and (topology.cluster, topology.datacenter) == self._expected:
+                    told = found
+                    self._put(found)
             await asyncio.sleep(NODES_EVERY_S)
 
     def owns(self, handle: int) -> bool:

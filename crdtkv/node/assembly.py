@@ -215,6 +215,8 @@ def assemble(  # noqa: PLR0915
     offers = Offers(kernel, replica, local, operations, open_offers, calls_max)
     fence = Fence(store, bool(peers))
     bus = BusLink(kernel, fence)
+    catalog_exchange = CatalogExchange(kernel, bus, newcomers)
+    has_catalog = catalog_exchange.catch_up_with
     continuity = Continuity(kernel, replica, store, settings.run, config.collection.gc_grace_s)
     enrollment = Enrollment(
         kernel,
@@ -226,7 +228,7 @@ def assemble(  # noqa: PLR0915
         Disk(settings.is_checked, settings.is_replacement),
         (here[1].host, here[1].port),
         continuity,
-        LostShards(kernel, bus, (settings.run or 0) >> 1),
+        LostShards(kernel, bus, has_catalog, (settings.run or 0) >> 1),
     )
     load = LoadMeter(kernel)
     membership = Membership(
@@ -248,7 +250,7 @@ def assemble(  # noqa: PLR0915
         kernel, replica, outbox, fence, store, keys, applier, config.geo.batch_max, entry_bytes_max, Preread(gate)
     )
     geo_anti_entropy = GeoAntiEntropy(
-        kernel, replica, store, comparison, applier, anti_entropy, marks, bus, config.geo, entry_bytes_max
+        kernel, replica, store, comparison, applier, anti_entropy, marks, bus, config.geo, entry_bytes_max, has_catalog
     )
     stability = Stability(kernel, replica, hints, outbox, fence, config.collection.gc_grace_s)
     all_nodes = AllNodes(kernel, bus)
@@ -263,7 +265,6 @@ def assemble(  # noqa: PLR0915
     proposer = Proposer(kernel, replica, local, keys, acceptor, random, calls_max)
     conditional = ConditionalService(kernel, acceptor, proposer, random)
     watching = Watching(kernel, replica, store, keys, random, gate)
-    catalog_exchange = CatalogExchange(kernel, bus, newcomers)
     followers = [summaries.follow, collection.follow, catalog_exchange.follow]
     buckets = BucketFollower(kernel, store, layout, keys, held, anti_entropy, marks, outbox, hints, followers)
     ring = RingFollower(

@@ -76,6 +76,7 @@ class BusDispatch:
                 self._parts.bus.reached(datacenter, is_reached)
             case PeerNodes():
                 self._parts.ring.learn_peer(event)
+                self._parts.catalog_exchange.version_seen(event.datacenter, event.cluster_version)
             case StandingElsewhere():
                 self._parts.datacenter_changes.stands(event)
 

@@ -3,8 +3,10 @@
 If every replica of a shard has lost data, the learners agree with each other and would report acknowledged keys as
 absent. So they stay learners, and requests fail, until a node of another data center shows that it holds the shard, or
 an operator accepts the loss. A remote node shows that by answering a `RootsRequest`, which only members do.
+Its bucket catalog comes first, because that says which shards there are.
 """
 
+from collections.abc import Callable
 from typing import Final
 
 from crdtkv.hashing import DIGEST_BYTES
@@ -17,9 +19,13 @@ ASK_EVERY_S: Final = 1.0
 
 
 class LostShards:
-    """The shards of one node that no intact replica is known to hold; `request_id` must differ at every start."""
+    """The shards of one node that no intact replica is known to hold; `request_id` must differ at every start.
 
-    def __init__(self, kernel: Kernel, bus: BusLink, request_id: int) -> None:
+    `has_catalog_of` is `CatalogExchange.catch_up_with`.
+    """
+
+    def __init__(self, kernel: Kernel, bus: BusLink, has_catalog_of: Callable[[str], bool], request_id: int) -> None:
+        self._has_catalog_of = has_catalog_of
         self._cluster = kernel.cluster
         self._step = kernel.step
         self._bus = bus
@@ -67,8 +73,9 @@ class LostShards:
             )
         request = RootsRequest(self._request_id, [*shards], bytes(DIGEST_BYTES * len(shards)))
         for datacenter in sorted({name for shard in shards for name in self._cluster.holders(shard)}):
-            for node in self._bus.nodes_of(datacenter):
-                self._bus.send(node, request)
+            if self._has_catalog_of(datacenter):
+                for node in self._bus.nodes_of(datacenter):
+                    self._bus.send(node, request)
 
     def answered(self, reply: RootsReply) -> bool:
         """Note the shards that a remote member holds; return False if the reply is for another request."""

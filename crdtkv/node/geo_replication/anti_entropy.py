@@ -10,7 +10,8 @@ A *session* compares everything, as fast as `compare_max_mib_per_s` allows. It i
 (`comparison_marks`): the stream will not carry entries that the other data center lacks, or this one lacks entries.
 After a restart it begins again, because the mark is durable; what is equal already costs a few bytes. The shards
 whose first replica is this node come first, so that the nodes of a data center do not repair the same differences at
-the same time. If this data center may lack entries, it copies pages first (`filling`).
+the same time. If this data center may lack entries, it waits for the other one's bucket catalog, and then copies
+pages first (`filling`).
 
 A node that does not count yet takes no part: its own data center has to fill it first.
 """
@@ -56,7 +57,7 @@ _OF_A_SHARD = (LeafRequest, LeafReply, SegmentsRequest, ReadShard)
 
 
 class GeoAntiEntropy(Scheduled):
-    """The exchanges of one node with other data centers."""
+    """The exchanges of one node with other data centers; `has_catalog_of` is `CatalogExchange.catch_up_with`."""
 
     def __init__(
         self,
@@ -70,7 +71,9 @@ class GeoAntiEntropy(Scheduled):
         bus: BusLink,
         config: GeoConfig,
         entry_bytes_max: int,
+        has_catalog_of: Callable[[str], bool],
     ) -> None:
+        self.has_catalog_of = has_catalog_of
         self._kernel = kernel
         self._cluster = kernel.cluster
         self._step = kernel.step
@@ -246,6 +249,7 @@ class _Pair:
         self._next_at = self._step.now.monotonic_s + geo.config.compare_interval_s
         self._call: ExchangeCall | None = None
         self._session: Session | None = None
+        self._awaits_catalog = False
         self.turns = Turns(self._cluster, nodes)
         #: By node and shard: when the last exchange began in which it was compared.
         self._compared_at: dict[str, dict[int, float]] = {node: {} for node in self.nodes}
@@ -282,13 +286,17 @@ class _Pair:
 
     @property
     def due_at(self) -> float | None:
-        """The time of the next exchange; None while one is in flight."""
-        if self._call is not None:
+        """The time of the next exchange; None while one is in flight, or the catalog is awaited."""
+        if self._call is not None or self._awaits_catalog:
             return None
         return self._step.now.monotonic_s if self._needs_session else self._next_at
 
     def run_due(self) -> None:
         """Begin an exchange, if it is time."""
+        is_filling = self._geo.marks.kind(self._datacenter) == EXCHANGE
+        self._awaits_catalog = is_filling and not self._geo.has_catalog_of(self._datacenter)
+        if self._awaits_catalog:
+            return
         if self._call is not None:
             if not self._is_outdated:
                 return

@@ -131,10 +131,11 @@ class DatacenterReached(NamedTuple):
 
 
 class PeerNodes(NamedTuple):
-    """The nodes of another data center, by its topology document."""
+    """The nodes and the cluster version of another data center, by its topology document."""
 
     datacenter: str
     nodes: tuple[PeerNode, ...]
+    cluster_version: int
 
 
 class StandingElsewhere(NamedTuple):

@@ -2,7 +2,8 @@
 
 A node sends its catalog to one node of another data center after the other, with growing pauses, until it hears that
 the data center has all of it. After that it does so rarely, in case the data center has started afresh. A cluster
-without a catalog sends nothing, except to ask a new data center for its own (`newcomers`).
+without a catalog sends nothing, except to ask another data center for its own: a new one (`newcomers`), or one that is
+to fill this one. A data center that has lost its disks has lost its catalog, too, and would fetch the wrong shards.
 """
 
 import json
@@ -32,6 +33,9 @@ class CatalogExchange(Scheduled):
         self.news: Catalog = ()
         self._own: Catalog = ()
         self._document = b"{}"
+        #: The data centers whose catalog is needed here, and those whose cluster version has none.
+        self._needed: set[str] = set()
+        self._too_old: set[str] = set()
         #: By data center: its catalog as last heard, when to tell it next, and the pause after that.
         self._heard: dict[str, dict[str, Definition]] = {}
         self._tell_at: dict[str, float] = {}
@@ -43,7 +47,8 @@ class CatalogExchange(Scheduled):
     def follow(self) -> None:
         """Tell the other data centers soon if the catalog, or they, have changed."""
         own = tuple([one.public() for one in self._cluster.ring.topology.buckets])
-        peers = [*self._cluster.peers] if own else self.newcomers.unchecked
+        asked = self._needed.union(self.newcomers.unchecked)
+        peers = [name for name in self._cluster.peers if own or name in asked]
         if own == self._own and peers == [*self._tell_at]:
             return
         self._own, self._document = own, json.dumps(fields_of_catalog(own)).encode()
@@ -51,6 +56,24 @@ class CatalogExchange(Scheduled):
         self._tell_at = dict.fromkeys(peers, 0.0)
         self._pause_s = dict.fromkeys(peers, PAUSE_MIN_S)
         self._next_at = self._step.now.monotonic_s if peers else None
+
+    def catch_up_with(self, datacenter: str) -> bool:
+        """Return whether this node has the shards of all buckets that a data center has told of; ask it if need be."""
+        cluster = self._cluster
+        if cluster.ring.topology.cluster_version < CATALOG_FROM or datacenter in self._too_old:
+            return True
+        if datacenter not in self._needed:
+            self._needed.add(datacenter)
+            self.follow()
+        is_purging = any(name.encode() in cluster.shards.void for name in cluster.buckets)
+        return datacenter in self._heard and not self.news and not is_purging
+
+    def version_seen(self, datacenter: str, cluster_version: int) -> None:
+        """Note the cluster version of another data center: below `CATALOG_FROM` it does not answer."""
+        if cluster_version < CATALOG_FROM:
+            self._too_old.add(datacenter)
+        else:
+            self._too_old.discard(datacenter)
 
     def unaware(self, definition: Definition) -> list[str]:
         """Return the data centers that are not known to have the options of a definition, or its drop."""
@@ -94,7 +117,8 @@ class CatalogExchange(Scheduled):
             nodes, pause_s = self._bus.nodes_of(name), self._pause_s[name]
             if nodes and self._cluster.ring.topology.cluster_version >= CATALOG_FROM:
                 self._bus.send(nodes[self._turn % len(nodes)], CatalogNews(self._document, False))
-            is_agreed = name not in self.newcomers.unchecked and all(self._has(name, one) for one in self._own)
+            is_heard = name in self._heard and name not in self.newcomers.unchecked
+            is_agreed = is_heard and all(self._has(name, one) for one in self._own)
             self._tell_at[name] = now_s + (AGREED_PAUSE_S if is_agreed else pause_s)
             self._pause_s[name] = min(2 * pause_s, PAUSE_MAX_S)
         self._next_at = min(self._tell_at.values())

@@ -319,10 +319,13 @@ def test_clients_learn_the_data_centers_and_no_address_of_a_nats_server(world: W
 def test_only_a_comparison_that_began_after_the_last_request_fills_a_data_center() -> None:
     """What was written at EACH_QUORUM by nodes that did not know it yet may have come after an earlier comparison."""
     world = World(geo=OFTEN)
+    world.cores["us-1"].parts.catalog_exchange.catch_up_with("eu")
+    world.settle(1)
     world.is_cut = True
     (pair,) = world.cores["us-1"].parts.geo_anti_entropy._pairs.values()
     change(world, "us-1", "fill", "us")
     first = pair._session
+    assert first is not None
     world.settle(1)
     assert pair._session is first
     change(world, "us-1", "fill", "us")
