@@ -13,7 +13,7 @@ from crdtkv.client.codecs import BYTES, CBOR, JSON, TEXT, Codec, model
 from crdtkv.client.conditional import ConditionalResult
 from crdtkv.client.connecting import connect
 from crdtkv.client.entry import ReadContext, ValueEntry
-from crdtkv.client.lock import Lock, LockLost, LockTimeout
+from crdtkv.client.lock import Lock
 from crdtkv.client.session import Session
 from crdtkv.client.values import Undecodable
 from crdtkv.client.watching import Watch
@@ -27,6 +27,8 @@ from crdtkv.errors import (
     InsufficientStorage,
     InvalidKey,
     InvalidRequest,
+    LockLost,
+    LockTimeout,
     NoNodeReachable,
     Overloaded,
     ProtocolError,

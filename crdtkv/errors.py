@@ -261,6 +261,18 @@ class NoNodeReachable(CrdtkvError):
     code = "no_node_reachable"
 
 
+class LockTimeout(CrdtkvError):
+    """A `with` block was not entered, because the lock was not free within `wait` seconds."""
+
+    code = "lock_timeout"
+
+
+class LockLost(CrdtkvError):
+    """The lease ended before its `with` block did, so another client may have held the lock meanwhile."""
+
+    code = "lock_lost"
+
+
 class ClosedError(CrdtkvError):
     """The client or link was closed; nothing was written."""
 

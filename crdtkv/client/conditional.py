@@ -1,23 +1,18 @@
 """`ConditionalValue`: the conditional writes of one register or lww; `ConditionalResult`: their outcome."""
 
-import secrets
-import time
 from collections.abc import Callable
-from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Generic
 
 from crdtkv.client.arguments import checked_timeout, ttl_ms
 from crdtkv.client.codecs import Codec, V, encoded
 from crdtkv.client.core.conditional import Condition, ConditionalWrite, Decided
+from crdtkv.client.core.modifying import Modify
 from crdtkv.client.entry import ValueEntry
 from crdtkv.client.value_ref import Ttl, ValueRef
-from crdtkv.errors import CrdtkvError, InvalidRequest, Overloaded
+from crdtkv.errors import InvalidRequest
 from crdtkv.ids import parse_identity
-from crdtkv.wire.conditional_messages import DELETE, GET, PUT, TURN_MAX_MS, writes_in
-
-#: How long other callers of `modify` wait for this one's write at first; it doubles each time that was too short.
-FIRST_TURN_MS = 100
+from crdtkv.wire.conditional_messages import DELETE, PUT, writes_in
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,11 +57,11 @@ class ConditionalValue(Generic[V]):
     ) -> ConditionalResult[V]:
         """Write a value if the key holds the expected writes."""
         condition = Condition(PUT, encoded(self._codec, value), expected, ttl_ms(ttl), _checked_flag(keep_ttl))
-        return await self._run(condition, self._timeout_s(timeout))
+        return await self._write(condition, timeout)
 
     async def delete(self, expected: list[object], timeout: float | None) -> ConditionalResult[V]:
         """Delete the key if it holds the expected writes."""
-        return await self._run(Condition(DELETE, None, expected), self._timeout_s(timeout))
+        return await self._write(Condition(DELETE, None, expected), timeout)
 
     async def modify(
         self, function: Callable[[Any], V], default: Any, ttl: Ttl, keep_ttl: bool, timeout: float | None
@@ -74,38 +69,35 @@ class ConditionalValue(Generic[V]):
         """Read in turn with other callers, then write until a condition holds."""
         if not callable(function):
             raise InvalidRequest(f"function must be callable, not {function!r:.40}")
-        lifetime_ms, keeps_ttl = ttl_ms(ttl), _checked_flag(keep_ttl)
-        left_s = self._timeout_s(timeout)
-        deadline = time.monotonic() + left_s
-        read = Condition(GET, None, [], turn=secrets.token_bytes(8), turn_ms=FIRST_TURN_MS)
-        entry, turn_ms = (await self._run(read, left_s)).entry, FIRST_TURN_MS
-        while True:
-            try:
+        observations = self._executor.observations
+        call = Modify(self._identity, ttl_ms(ttl), _checked_flag(keep_ttl), self._timeout_s(timeout), observations)
+        try:
+            decided = await self._run(call)
+            while not decided.revision:
+                entry = self._entry_in(decided)
                 value = function(entry.value if entry.exists else default)
-                data = encoded(self._codec, value)
-            except Exception:
-                with suppress(CrdtkvError):  # the turn also ends by itself
-                    await self._run(read._replace(turn_ms=0), turn_ms / 1000)
-                raise
-            left_s = deadline - time.monotonic()
-            if left_s <= 0:
-                raise Overloaded("modify ran out of time before it could write: it was not applied")
-            turn_ms = min(2 * turn_ms, TURN_MAX_MS)
-            write = Condition(PUT, data, writes_in(entry.state), lifetime_ms, keeps_ttl, read.turn, turn_ms)
-            result = await self._run(write, left_s)
-            if result.applied:
-                return value
-            entry = result.entry
+                call = call.then(decided, encoded(self._codec, value))
+                decided = await self._run(call)
+        except BaseException:
+            self._executor.host.cancel_soon(call)
+            raise
+        return value
 
     def _timeout_s(self, timeout: float | None) -> float:
         return self._executor.timeout_s if timeout is None else checked_timeout(timeout)
 
-    async def _run(self, condition: Condition, timeout_s: float) -> ConditionalResult[V]:
-        call = ConditionalWrite(self._identity, condition, timeout_s, self._executor.observations)
+    async def _write(self, condition: Condition, timeout: float | None) -> ConditionalResult[V]:
+        call = ConditionalWrite(self._identity, condition, self._timeout_s(timeout), self._executor.observations)
+        decided = await self._run(call)
+        return ConditionalResult(decided.revision > 0, self._entry_in(decided), decided.revision)
+
+    async def _run(self, call: ConditionalWrite) -> Decided:
         decided: Decided = await self._executor.host.run(call)
+        return decided
+
+    def _entry_in(self, decided: Decided) -> ValueEntry[V]:
         state = None if decided.entry is None else decided.entry.state
-        entry = ValueEntry(self._identity, decided.entry, state, self._codec)
-        return ConditionalResult(decided.revision > 0, entry, decided.revision)
+        return ValueEntry(self._identity, decided.entry, state, self._codec)
 
 
 def _checked_flag(keep_ttl: object) -> bool:

@@ -9,6 +9,7 @@ import logging
 import math
 import time
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from random import SystemRandom
 from typing import Any
 
@@ -94,6 +95,11 @@ class ClientHost:
         if self._begun:
             self._begin_all()
         self.step([Canceled(call)])
+
+    def cancel_soon(self, call: Call) -> None:
+        """Cancel a call in the next iteration of the event loop; any thread and any finalizer may call this."""
+        with suppress(RuntimeError):  # the loop is closed
+            self._loop.call_soon_threadsafe(self.cancel, call)
 
     async def close(self) -> None:
         """Close all links and end all calls. Raises the errors of `check_loop`."""

@@ -17,6 +17,7 @@ from opentelemetry.trace import (  # type: ignore[import-not-found,unused-ignore
 
 from crdtkv.client.core.calls import Call
 from crdtkv.client.core.conditional import ConditionalWrite
+from crdtkv.client.core.leasing import LeaseCall
 from crdtkv.client.core.reading import Read
 from crdtkv.client.core.sessions import SessionRead
 from crdtkv.client.core.writing import Write
@@ -36,7 +37,7 @@ class Tracing:
         match call:
             case Read() | SessionRead():
                 operation, identity = "get", call.identity
-            case Write() | ConditionalWrite():
+            case Write() | ConditionalWrite() | LeaseCall():
                 operation, identity = call.operation, call.identity
             case _:
                 return  # a scan has hundreds of requests

@@ -199,6 +199,7 @@ class NodeCore:
             elif type(event) is ClientGone:
                 parts.watching.client_gone(event.client)
                 self.admission.forget(event.client)
+                parts.conditional_requests.client_gone(event.client)
                 gate.forget(event.client)
                 parts.kernel.step.times.forget(event.client)
             else:

@@ -16,10 +16,12 @@ from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator
 from typing import Any, TypeVar
 
 from crdtkv.client.arguments import checked_timeout
+from crdtkv.client.block_exit import block_exit, holder_of
 from crdtkv.client.bucket import Bucket
 from crdtkv.client.client import Client
 from crdtkv.client.connecting import Connecting
 from crdtkv.client.container import Container
+from crdtkv.client.core.leasing import Acquire
 from crdtkv.client.expiring import Expiring
 from crdtkv.client.keys import Keys
 from crdtkv.client.lock import Lock
@@ -189,8 +191,8 @@ class _InThisThread:
         target, thread = self._bucket._plain()._conditional(key), self._bucket._thread
         run = target._run
 
-        async def run_and_wait(condition: Any, timeout_s: float) -> Any:
-            return thread.run(run(condition, timeout_s), timeout_s)
+        async def run_and_wait(call: Any) -> Any:
+            return thread.run(run(call), call.timeout_s)
 
         target._run = run_and_wait
         return target
@@ -210,8 +212,31 @@ def _in_this_thread(method: Callable[..., Coroutine[Any, Any, Any]]) -> Callable
     return call
 
 
+def _acquire(mirror: Mirror, holder: Callable[[], object] | None) -> bool:
+    """Take a lock. An interrupt may come after the event loop has finished, so this thread cancels the call."""
+    lock: Lock = mirror._plain()
+    call = Acquire(lock._lease, holder)
+    try:
+        return mirror._thread.run(lock._run(call), math.inf)
+    except BaseException:
+        lock._host.cancel_soon(call)
+        raise
+
+
+def _release(mirror: Mirror, method: Callable[..., Coroutine[Any, Any, T]], *args: Any) -> T:
+    """Call a method that frees a lock. An interrupt may come before the event loop has begun it."""
+    lock: Lock = mirror._plain()
+    acquisition = lock._lease.acquisition
+    try:
+        return mirror._thread.run(method(lock, *args), math.inf)
+    except BaseException:
+        if acquisition is not None and acquisition.result:
+            lock._host.cancel_soon(acquisition)
+        raise
+
+
 def _enter(self: Mirror) -> Mirror:
-    self._thread.run(self._plain().__aenter__(), math.inf)
+    _acquire(self, holder_of(self))
     return self
 
 
@@ -226,11 +251,11 @@ def _next(self: Mirror) -> Any:
 _OVERRIDES: dict[type, dict[str, Any]] = {
     Bucket: {"update": _in_this_thread(Bucket.update), "modify": _in_this_thread(Bucket.modify)},
     Lock: {
-        "acquire": functools.wraps(Lock.acquire)(lambda self: self._thread.run(self._plain().acquire(), math.inf)),
+        "acquire": functools.wraps(Lock.acquire)(lambda self: _acquire(self, None)),
         "renew": functools.wraps(Lock.renew)(lambda self: self._thread.run(self._plain().renew(), math.inf)),
-        "release": functools.wraps(Lock.release)(lambda self: self._thread.run(self._plain().release(), math.inf)),
+        "release": functools.wraps(Lock.release)(lambda self: _release(self, Lock.release)),
         "__enter__": _enter,
-        "__exit__": lambda self, *raised: self._thread.run(self._plain().__aexit__(*raised), math.inf),
+        "__exit__": block_exit(lambda self, *raised: _release(self, Lock.__aexit__, *raised)),
     },
     Client: {
         "close": functools.wraps(Client.close)(lambda self: self._thread.close()),

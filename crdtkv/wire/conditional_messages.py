@@ -14,7 +14,9 @@ CONDITIONAL_FROM: Final = 3
 RETRY_WITHIN_MS: Final = 60_000
 #: The longest turn (`node.conditional.line`).
 TURN_MAX_MS: Final = 1_000
-GET, PUT, DELETE = "get", "put", "delete"
+#: The cluster version from which nodes know `WITHDRAW`.
+WITHDRAW_FROM: Final = 4
+GET, PUT, DELETE, WITHDRAW = "get", "put", "delete", "withdraw"
 
 
 class ConditionalRequest(NamedTuple):
@@ -26,6 +28,9 @@ class ConditionalRequest(NamedTuple):
     `attempt` counts from 1, and grows after each attempt of unknown outcome. `begin_by_ms` is `RETRY_WITHIN_MS` after
     the first such attempt, by the receiver's monotonic clock. A request with `turn_ms` waits for its turn at the key;
     if it writes nothing, the next request with the same `turn` has precedence for that long.
+
+    `withdraw` says that nobody waits for the request with this `operation_id` and `attempt` any more: that one leaves
+    its queue, and its `turn` ends. It may still be applied. The reply has no entry.
     """
 
     id: int
@@ -114,6 +119,11 @@ class Preempted(NamedTuple):
 
     id: int
     ballot: int
+
+
+def withdrawal_of(request: ConditionalRequest, number: int) -> ConditionalRequest:
+    """Return the request with the id `number` that withdraws another one; nodes route both alike."""
+    return request._replace(id=number, operation=WITHDRAW, value=None, expected=[], turn_ms=0)
 
 
 def writes_in(state: CausalState | None) -> list[object]:

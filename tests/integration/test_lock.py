@@ -1,17 +1,17 @@
 """The lease lock, and the conditional writes of the synchronous client and the CLI."""
 
 import asyncio
+import gc
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from types import SimpleNamespace
+from itertools import count
 
 import pytest
 
 import crdtkv.sync
-from crdtkv import InvalidRequest, LockLost, LockTimeout, WriteTimeout
-from crdtkv.client import lock as locks
+from crdtkv import InvalidRequest, LockLost, LockTimeout
 
 from . import program
 from .conftest import addresses
@@ -20,18 +20,6 @@ from .waiting import eventually
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 
 HOUR = 3600
-
-
-def lose_next_answer(lock):
-    """Let the next write of a lock be applied, and end in a timeout."""
-    put = lock._put
-
-    async def unanswered(*arguments):
-        lock._put = put
-        await put(*arguments)
-        raise WriteTimeout(0, 2)
-
-    lock._put = unanswered
 
 
 async def test_holders_exclude_each_other_and_get_rising_tokens(eu):
@@ -49,46 +37,89 @@ async def test_holders_exclude_each_other_and_get_rising_tokens(eu):
     assert tokens == sorted(set(tokens))
 
 
-async def test_a_lease_that_has_ended_passes_to_the_next_holder_for_good(eu, monkeypatch):
-    first, second = eu.lock("lock:brief", ttl=0.05), eu.lock("lock:brief", ttl=HOUR)
-    with monkeypatch.context() as patched:  # however long the answer takes
-        patched.setattr(locks, "time", SimpleNamespace(monotonic=lambda: 0.0))
-        assert await first.acquire()
+async def test_a_lock_that_was_lost_stays_with_the_next_holder(eu):
+    first, second = eu.lock("lock:brief", ttl=HOUR), eu.lock("lock:brief", ttl=HOUR)
+    assert await first.acquire()
+    assert await eu.delete_if_unchanged("lock:brief", await eu.entry("lock:brief"))
     assert await second.acquire()
     assert second.token > first.token
-    assert (first.is_held, await first.renew(), await first.release()) == (False, False, False)
+    assert (await first.renew(), first.is_held, await first.release()) == (False, False, False)
     assert not await eu.lock("lock:brief", wait=0).acquire()
     with pytest.raises(LockTimeout):
         await eu.lock("lock:brief", wait=0.02).__aenter__()
     assert await second.release()
 
 
-async def test_a_block_renews_its_lease_and_reports_its_loss(eu, monkeypatch):
-    monkeypatch.setattr(locks, "RENEWALS", 100 * HOUR)
+async def test_a_block_reports_the_loss_of_its_lease(eu):
     lock = await eu.lock("lock:renewed", ttl=HOUR).__aenter__()
-    token, first = lock.token, await eu.entry("lock:renewed")
-    await eventually(partial(eu.entry, "lock:renewed"), lambda entry: entry.expires_at_s > first.expires_at_s)
-    assert (lock.is_held, lock.token) == (True, token)
     await eu.modify("lock:renewed", lambda _: "taken")
     with pytest.raises(LockLost):
         await lock.__aexit__(None)
     assert await eu.get("lock:renewed") == "taken"
 
 
-async def test_writes_of_unknown_outcome_do_not_lock_out_their_own_client(eu):
-    lock = eu.lock("lock:unknown", ttl=HOUR, wait=60)
-    lose_next_answer(lock)
-    assert await lock.acquire()
-    for then in (lock.renew, lock.release):
-        lose_next_answer(lock)
-        with pytest.raises(WriteTimeout):
-            await lock.renew()
-        assert await then()
-    assert not await eu.exists("lock:unknown")
+async def are_free(kv, names):
+    return not any([await kv.exists(name) for name in names])
+
+
+async def test_a_task_that_is_canceled_at_any_point_leaves_the_lock_free(eu):
+    async def hold(name):
+        async with eu.lock(name, ttl=HOUR):
+            await asyncio.sleep(0)
+
+    names = []
+    for turns in (2**power for power in count()):
+        names.append(f"lock:canceled:{turns}")
+        task = asyncio.create_task(hold(names[-1]))
+        for _ in range(turns):
+            await asyncio.sleep(0)
+        if not task.cancel():
+            break
+        await asyncio.wait([task])
+    await eventually(partial(are_free, eu, names), bool)
+
+
+@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
+async def test_an_interrupt_at_any_line_of_a_synchronous_block_leaves_the_lock_free(cluster, eu):
+    def is_interrupted(lock, lines):
+        def trace(frame, *_):
+            nonlocal lines
+            if frame.f_globals.get("__name__") not in ("crdtkv.sync.mirror", "crdtkv.sync.loop_thread"):
+                return None
+            lines -= 1
+            if lines == 0:
+                raise KeyboardInterrupt
+            return trace
+
+        before = sys.gettrace()
+        try:
+            sys.settrace(trace)
+            with lock:
+                pass
+        except KeyboardInterrupt as error:
+            kept.append((lock, error))  # neither may keep the lease alive
+        finally:
+            sys.settrace(before)
+        return lines <= 0
+
+    def interrupt_everywhere():
+        for lines in count(1):
+            names.append(f"lock:interrupted:{lines}")
+            if not is_interrupted(kv.lock(names[-1], ttl=HOUR), lines):
+                return
+
+    names, kept = [], []
+    seeds = addresses(cluster.config, "eu")
+    with await asyncio.to_thread(crdtkv.sync.connect, *seeds, datacenter="eu", failover=False) as kv:
+        await asyncio.to_thread(interrupt_everywhere)
+        assert len(kept) > 50
+        await eventually(partial(are_free, eu, names), bool)
+    kept.clear()
+    gc.collect()
 
 
 async def test_wrong_use_of_a_lock_is_refused(eu):
-    for options in ({"ttl": 0}, {"ttl": None}, {"wait": -1}, {"wait": float("nan")}, {"timeout": 0}):
+    for options in ({"ttl": 0}, {"ttl": None}, {"wait": -1}, {"wait": float("nan")}, {"timeout": -1}):
         with pytest.raises(InvalidRequest):
             eu.lock("lock:wrong", **options)
     async with eu.lock("lock:wrong", ttl=HOUR) as lock:

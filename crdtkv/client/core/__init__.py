@@ -1,7 +1,8 @@
 """The decisions of a client, without I/O: the node of each request, retries, and detection of silent nodes.
 
 - `client_core`: `ClientCore` takes calls, frames and `events`, and returns `effects`.
-- `reading`, `writing`, `scanning`, `sessions`, `subscription`, `connecting`, `asking`: one file per kind of call.
+- `reading`, `writing`, `scanning`, `sessions`, `subscription`, `connecting`, `asking`, `conditional`, `modifying`,
+  `leasing`: one file per kind of call.
 - `calls`, `retries`, `retry_budget`, `failures`: the end of calls, and retries of failed requests.
 - `observations`: the timestamps and contexts that a caller has seen. `routing`, `datacenter`: the node of a request.
 - `node_link`, `window`, `silence`: the requests in flight to one node. `step`, `timers`, `parts`: shared by all.

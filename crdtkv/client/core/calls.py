@@ -92,6 +92,13 @@ class RoutedCall(Call):
         parts.budget.requests += 1
         self.attempt()
 
+    def cancel(self) -> None:
+        """End the call without a result, and give up its place at a window."""
+        if not self.is_over and self.view is not None:
+            for link in self.parts.routing.links.values():
+                link.window.leave(self)
+        self.is_over = True
+
     def attempt(self) -> None:
         """Choose a node and send the request there."""
         if self.is_over:

@@ -5,7 +5,7 @@ A host passes the calls that callers have begun (`begin`), the frames of nodes (
 `timers.next_at` at the latest.
 
 The host constructs the calls: `Read`, `SessionRead`, `Write`, `PartitionScan`, `Subscription`, `AskEach`,
-`Connect`.
+`Connect`, `ConditionalWrite`, `Modify`, and those of a `Lease`.
 """
 
 from collections.abc import Iterable, Sequence
@@ -52,6 +52,8 @@ class ClientCore:
         self._step.effects = effects = Effects()
         self.routing.count_in_flight(len(calls))
         for call in calls:
+            if call.is_over:
+                continue  # another thread has canceled it
             if call.waits_for_links:
                 self._waiting_for_links = [other for other in self._waiting_for_links if not other.is_over]
                 self._waiting_for_links.append(call)

@@ -2,11 +2,13 @@
 
 All attempts have one operation id, by which the replicas recognize a write that they have decided. They all go to the
 client's home data center: another one would decide for itself, and could choose a second winner.
+
+An attempt that is given up, or whose caller has gone, is withdrawn, so that no other request waits behind it.
 """
 
 from typing import Any, ClassVar, NamedTuple
 
-from crdtkv.client.core.calls import RoutedCall
+from crdtkv.client.core.calls import Owner, RoutedCall
 from crdtkv.client.core.datacenter import DatacenterView
 from crdtkv.client.core.failures import LinkLost, NoAnswer, Unsettled
 from crdtkv.client.core.node_link import GRACE_S, NodeLink
@@ -20,8 +22,10 @@ from crdtkv.wire.conditional_messages import (
     CONDITIONAL_FROM,
     GET,
     RETRY_WITHIN_MS,
+    WITHDRAW_FROM,
     ConditionalReply,
     ConditionalRequest,
+    withdrawal_of,
 )
 
 #: How much longer than the one before each attempt waits for a silent node.
@@ -47,16 +51,42 @@ class Decided(NamedTuple):
     entry: Entry | None
 
 
+class _Place:
+    """A request that was sent to a node."""
+
+    __slots__ = ("_link", "_request", "_view")
+
+    def __init__(self, link: NodeLink, request: ConditionalRequest, view: DatacenterView) -> None:
+        self._link = link
+        self._request = request
+        self._view = view
+
+    def withdraw(self) -> None:
+        """Tell the node that nobody waits for the request. Older nodes can only end a turn, by a read without one."""
+        request = withdrawal_of(self._request, self._link.next_id())
+        if self._view.cluster_version >= WITHDRAW_FROM:
+            self._link.tell(request)
+        elif request.turn:
+            self._link.tell(request._replace(operation=GET, operation_id=request.operation_id[::-1], attempt=1))
+
+
 class ConditionalWrite(RoutedCall):
     """One conditional operation with its retries; the result is `Decided`."""
 
-    __slots__ = ("_attempt", "_began_at", "_condition", "_link", "_observations", "_timeout", "operation_id")
+    __slots__ = ("_attempt", "_began_at", "_condition", "_link", "_observations", "_place", "_timeout", "operation_id")
 
     prefers_first_replica: ClassVar[bool] = True
     _link: NodeLink
 
-    def __init__(self, identity: bytes, condition: Condition, timeout_s: float, observations: Observations) -> None:
-        super().__init__(identity, LINEARIZABLE, timeout_s)
+    def __init__(
+        self,
+        identity: bytes,
+        condition: Condition,
+        timeout_s: float,
+        observations: Observations,
+        owner: Owner | None = None,
+    ) -> None:
+        super().__init__(identity, LINEARIZABLE, timeout_s, owner)
         self._condition = condition
         self._observations = observations
         self.operation_id = b""
@@ -64,6 +94,8 @@ class ConditionalWrite(RoutedCall):
         self._began_at = 0.0
         #: The error of an operation that stays unknown, None if no attempt may have been applied.
         self._timeout: CrdtkvError | None = None
+        #: The request that may wait at a node, or has the turn there.
+        self._place: _Place | None = None
 
     @property
     def operation(self) -> str:
@@ -75,6 +107,11 @@ class ConditionalWrite(RoutedCall):
         """The data center of the first attempt."""
         return self.view
 
+    @property
+    def may_be_applied(self) -> bool:
+        """Whether an attempt is in flight or of unknown outcome; for a call that has not ended."""
+        return self._place is not None or self._timeout is not None
+
     def begin(self, parts: ClientParts) -> None:
         """Draw the operation id and send; in a session, only if the session has room for the key."""
         self.parts = parts
@@ -85,6 +122,11 @@ class ConditionalWrite(RoutedCall):
             self.end(error=error)
             return
         super().begin(parts)
+
+    def cancel(self) -> None:
+        """End the call, and give up its place or its turn."""
+        super().cancel()
+        self._withdraw()
 
     def send(self, link: NodeLink) -> None:
         """Send an attempt, or wait until the window of the link has room."""
@@ -141,12 +183,21 @@ class ConditionalWrite(RoutedCall):
             condition.turn_ms,
         )
         link.ask(request, self, left_s + GRACE_S, PATIENCE_S * self._attempt)
+        assert self.view is not None
+        self._place = _Place(link, request, self.view)
+
+    def _withdraw(self) -> None:
+        place, self._place = self._place, None
+        if place is not None:
+            place.withdraw()
 
     def answered(self, reply: Any) -> None:
         """End with the decision."""
         if self.is_over:
             return
         assert isinstance(reply, ConditionalReply)
+        if reply.revision or not self._condition.turn:
+            self._place = None
         try:
             entry = None if reply.entry is None else Entry.from_bytes(reply.entry)
             if entry is not None:
@@ -160,21 +211,29 @@ class ConditionalWrite(RoutedCall):
 
     def failed(self, error: CrdtkvError) -> None:
         """Handle the failure of an attempt; if it may have been applied, note that the outcome is unknown."""
+        if isinstance(error, NoAnswer):
+            self._withdraw()
+        self._place = None
         if error is self._timeout:
             self.end(error=error)
             return
         if isinstance(error, (NoAnswer, WriteTimeout)) or (isinstance(error, LinkLost) and error.was_sent):
-            assert self.view is not None
             self._attempt += 1
-            required = majority(self.view.factor_of(self.identity))
-            if self._condition.operation == GET:
-                self._timeout = ReadTimeout(0, required)
-            else:
-                self._timeout = error if isinstance(error, WriteTimeout) else WriteTimeout(0, required)
+            self._timeout = self._unknown(error)
             error = Unsettled(retry_at=0.0)
         elif self._timeout is not None and isinstance(error, Unavailable):
             error = Unsettled(retry_at=0.0)  # the nodes that know the outcome may be back before the deadline
         super().failed(error)
+
+    def interruption(self) -> CrdtkvError:
+        """Return the error for a caller that cannot wait any longer."""
+        return self._unknown(self._timeout) if self.may_be_applied else self.no_answer()
+
+    def _unknown(self, error: CrdtkvError | None) -> CrdtkvError:
+        required = majority(self.parts.routing.views[0].factor_of(self.identity))
+        if self._condition.operation == GET:
+            return ReadTimeout(0, required)
+        return error if isinstance(error, WriteTimeout) else WriteTimeout(0, required)
 
     def no_answer(self) -> CrdtkvError:
         """Return `NoNodeReachable`: no node has accepted the request."""

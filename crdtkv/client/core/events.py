@@ -11,7 +11,10 @@ if TYPE_CHECKING:
 
 
 class Canceled(NamedTuple):
-    """The caller has stopped waiting for a call: it is not retried, and its end is not reported."""
+    """The caller of a call has gone: the call leaves its queue, is not retried, and its end is not reported.
+
+    A call that has ended gives up what it has won for its caller: a turn or a lease.
+    """
 
     call: "Call"
 

@@ -184,6 +184,11 @@ class NodeLink:
         self._polls[request[0]] = asker  # type: ignore[index]
         self._step.effects.sends.setdefault(self.number, []).append(request)
 
+    def tell(self, request: Message) -> None:
+        """Send a request whose answer is of no interest, past the window; nothing is sent if the link is down."""
+        if self._is_up:
+            self._step.effects.sends.setdefault(self.number, []).append(request)
+
     def forget_poll(self, number: int) -> None:
         """Give up a poll; its answer will be ignored."""
         self._polls.pop(number, None)

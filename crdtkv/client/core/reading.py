@@ -32,6 +32,15 @@ class Read(RoutedCall):
         else:
             self.send_late(link, self)
 
+    def cancel(self) -> None:
+        """End the read; an unsent shared request gives up its place with its last reader."""
+        was_waiting = not self.is_over and self.view is not None
+        super().cancel()
+        shared = self.parts.routing.hot_reads.unsent.get(self._kind()) if was_waiting else None
+        if shared is not None and shared.is_over:
+            shared.link.window.leave(shared)
+            shared.close()
+
     @property
     def question(self) -> object:
         """What the read asks of the key; None for the whole entry."""
@@ -62,10 +71,12 @@ class Read(RoutedCall):
         left_s = self.deadline_s - self.parts.step.now
         link.read(reader, self.level.to_wire(), max(1, int(left_s * 10) * 100))
 
+    def _kind(self) -> tuple[bytes, str, float, object]:
+        return self.identity, self.level.to_wire(), self.timeout_s, self.question
+
     def _share(self, link: NodeLink) -> None:
         """Join a read of the same key, level, timeout and question that is not sent yet, or begin one."""
-        routing = self.parts.routing
-        kind = self.identity, self.level.to_wire(), self.timeout_s, self.question
+        routing, kind = self.parts.routing, self._kind()
         shared = routing.hot_reads.unsent.get(kind)
         if shared is not None:
             shared.readers.append(self)
@@ -92,12 +103,12 @@ class SharedRead:
     @property
     def is_over(self) -> bool:
         """Whether no caller waits any more."""
-        return all(reader.is_over for reader in self.readers)
+        return all(reader.is_over for reader in reversed(self.readers))
 
     def placed(self) -> None:
         """Send the request at the end of this step; until then further reads may join."""
         first = self.readers[0]
-        first.parts.step.at_end.append(self._close)
+        first.parts.step.at_end.append(self.close)
         try:
             first.send_late(self.link, self)
         except CrdtkvError as error:
@@ -110,10 +121,11 @@ class SharedRead:
 
     def failed(self, error: CrdtkvError) -> None:
         """Let each read continue alone."""
-        self._close()
+        self.close()
         for reader in self.readers:
             reader.failed(copy(error))
 
-    def _close(self) -> None:
+    def close(self) -> None:
+        """Let no further read join."""
         if self._unsent.get(self._kind) is self:
             del self._unsent[self._kind]

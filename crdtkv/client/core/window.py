@@ -12,7 +12,7 @@ Source: Brakmo and Peterson, "TCP Vegas" (1995): a window that follows delay, be
 
 from collections import OrderedDict
 from collections.abc import Callable
-from typing import Protocol
+from typing import Any, Protocol
 
 from crdtkv.client.core.timers import Timer, Timers
 from crdtkv.errors import CrdtkvError, Overloaded
@@ -47,15 +47,14 @@ class Waiter(Protocol):
 class Window:
     """The window of one link. The link sets `used`, the number of requests in flight."""
 
-    __slots__ = ("_cut_at", "_tickets", "_timers", "limit", "round_trip_s", "used", "waiting")
+    __slots__ = ("_cut_at", "_timers", "limit", "round_trip_s", "used", "waiting")
 
     def __init__(self, timers: Timers) -> None:
         self._timers = timers
         #: The number of requests in flight.
         self.used = 0
-        #: Waiting requests by ticket, in the order of arrival, until their deadline.
-        self.waiting: OrderedDict[int, tuple[Waiter, Timer]] = OrderedDict()
-        self._tickets = 0
+        #: Waiting requests in the order of arrival, with the timers of their deadlines.
+        self.waiting: OrderedDict[Waiter, Timer] = OrderedDict()
         self._cut_at = 0.0
         self.limit = FIRST
         #: The moving average of the round trip in seconds, 0 before the first sample.
@@ -74,15 +73,17 @@ class Window:
         if len(self.waiting) >= QUEUE_MAX:
             waiter.failed(Overloaded(f"{QUEUE_MAX} requests are already queued for this node: reduce concurrency"))
             return
-        self._tickets += 1
-        ticket = self._tickets
-        self.waiting[ticket] = waiter, self._timers.at(until_s, lambda: self._too_late(ticket))
+        self.waiting[waiter] = self._timers.at(until_s, lambda: self._too_late(waiter))
         self.give()
+
+    def leave(self, waiter: Any) -> None:
+        """Remove a request whose caller has gone, if it waits here."""
+        self._timers.cancel(self.waiting.pop(waiter, None))
 
     def give(self) -> None:
         """Send waiting requests while the window has room."""
         while self.waiting and self.used < int(self.limit):
-            _, (waiter, timer) = self.waiting.popitem(last=False)
+            waiter, timer = self.waiting.popitem(last=False)
             self._timers.cancel(timer)
             if not waiter.is_over:
                 waiter.placed()
@@ -90,7 +91,7 @@ class Window:
     def fail(self, error: Callable[[], CrdtkvError]) -> None:
         """Fail all waiting requests, so that they are retried at other nodes."""
         waiting, self.waiting = self.waiting, OrderedDict()
-        for waiter, timer in waiting.values():
+        for waiter, timer in waiting.items():
             self._timers.cancel(timer)
             waiter.failed(error())
 
@@ -108,6 +109,6 @@ class Window:
             self._cut_at = now_s + TARGET_S
             self.limit = max(SMALLEST, self.limit * 0.7)
 
-    def _too_late(self, ticket: int) -> None:
-        waiter, _ = self.waiting.pop(ticket)
+    def _too_late(self, waiter: Waiter) -> None:
+        del self.waiting[waiter]
         waiter.failed(Overloaded("the request timed out in the client's queue and was not sent"))

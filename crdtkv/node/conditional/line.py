@@ -3,9 +3,11 @@
 One round at a time takes all requests that have arrived. Read-modify-write loops would then waste all attempts but one,
 and the fastest client would always win. So they take *turns*: a round admits one of them, in the order of arrival, and
 if that one only reads, the others wait until it has written or its time is up. Turns affect progress, never safety.
+
+A turn that nobody uses costs all others its whole time, so a request whose caller has gone gets none.
 """
 
-from collections import deque
+from collections import OrderedDict
 from collections.abc import Callable
 from typing import Final
 
@@ -18,7 +20,7 @@ CLAIMS_A_ROUND: Final = 64
 
 
 class Claim:
-    """A checked request; `deadline_s` is monotonic, and a `ttl_ms` of 0 means never.
+    """A checked request; `deadline_s` is monotonic, and a `ttl_ms` of 0 means never. A withdrawn one has expired.
 
     `was_proposed` says that a proposal with its write has left this node.
     """
@@ -53,25 +55,39 @@ class Line:
         self.postponed: list[Callable[[], None]] = []
         self.failures = 0
         self.paused_until_s = 0.0
-        self._ready: deque[Claim] = deque()
-        self._waiting_for_turn: deque[Claim] = deque()
+        self._ready: OrderedDict[Claim, None] = OrderedDict()
+        self._waiting_for_turn: OrderedDict[Claim, None] = OrderedDict()
         self._turn = b""
         self.turn_ends_s = 0.0
 
     def add(self, claim: Claim) -> None:
         """Queue a request."""
-        self._queue_of(claim).append(claim)
+        self._queue_of(claim)[claim] = None
+
+    def remove(self, claim: Claim) -> bool:
+        """Remove a request; return False if it is not queued here, as during its round."""
+        queue = self._ready if claim in self._ready else self._waiting_for_turn
+        if claim not in queue:
+            return False
+        del queue[claim]
+        return True
+
+    def end_turn(self, turn: bytes) -> None:
+        """End the turn if it has this name."""
+        if turn == self._turn:
+            self._turn, self.turn_ends_s = b"", 0.0
 
     def put_back(self, claims: list[Claim]) -> None:
         """Queue requests that were taken and not answered, in their old places."""
         for claim in reversed(claims):
-            self._queue_of(claim).appendleft(claim)
+            self.add(claim)
+            self._queue_of(claim).move_to_end(claim, last=False)
 
     def take(self, now_s: float) -> list[Claim]:
         """Remove the requests of the next round."""
-        taken = [self._ready.popleft() for _ in range(min(len(self._ready), CLAIMS_A_ROUND))]
+        taken = [self._ready.popitem(last=False)[0] for _ in range(min(len(self._ready), CLAIMS_A_ROUND))]
         if self._waiting_for_turn and (now_s >= self.turn_ends_s or any(self._ends_turn(one) for one in taken)):
-            taken.append(self._waiting_for_turn.popleft())
+            taken.append(self._waiting_for_turn.popitem(last=False)[0])
         return taken
 
     def take_all(self) -> list[Claim]:
@@ -85,14 +101,14 @@ class Line:
         """End or begin a turn, as the answer to a request requires."""
         request = claim.request
         if self._ends_turn(claim):
-            self._turn, self.turn_ends_s = b"", 0.0
-        elif request.turn_ms and not is_applied:
+            self.end_turn(request.turn)
+        elif request.turn_ms and not is_applied and now_s < claim.deadline_s:
             self._turn, self.turn_ends_s = request.turn, now_s + min(request.turn_ms, TURN_MAX_MS) / 1000
 
     def _ends_turn(self, claim: Claim) -> bool:
         request = claim.request
         return bool(self._turn) and request.turn == self._turn and (request.operation != GET or not request.turn_ms)
 
-    def _queue_of(self, claim: Claim) -> "deque[Claim]":
+    def _queue_of(self, claim: Claim) -> "OrderedDict[Claim, None]":
         request = claim.request
         return self._waiting_for_turn if request.turn_ms and request.turn != self._turn else self._ready

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from random import Random
 from typing import Final
 
-from crdtkv.errors import CrdtkvError, Overloaded, Unavailable, WriteTimeout
+from crdtkv.errors import ClosedError, CrdtkvError, Overloaded, Unavailable, WriteTimeout
 from crdtkv.node.conditional.acceptor import Acceptor
 from crdtkv.node.conditional.deciders import pause_of
 from crdtkv.node.conditional.deciding import Term
@@ -30,7 +30,7 @@ from crdtkv.node.replica.replica import Replica
 from crdtkv.quorum.level import majority
 from crdtkv.quorum.tally import Outcome
 from crdtkv.wire.client_messages import ErrorReply
-from crdtkv.wire.conditional_messages import ConditionalReply
+from crdtkv.wire.conditional_messages import ConditionalReply, ConditionalRequest
 from crdtkv.wire.messages import Message
 
 KEYS_A_ROUND: Final = 128
@@ -73,6 +73,8 @@ class Proposer(RoundOwner):
         #: By storage key: all lines, and those that may be able to begin a round.
         self._lines: dict[bytes, Line] = {}
         self._due: dict[bytes, Line] = {}
+        #: The requests that are not answered yet, by operation id and attempt.
+        self._claims: dict[tuple[bytes, int], Claim] = {}
         #: A heap of the times at which to look at lines again.
         self._alarms: list[tuple[float, bytes]] = []
         #: This node's own answers, each with the commit that it waits for and the number of its call.
@@ -92,7 +94,18 @@ class Proposer(RoundOwner):
             return
         self._room -= 1
         self._waiting_bytes += len(claim.request.value or b"")
+        self._claims[claim.request.operation_id, claim.request.attempt] = claim
         self._line_of(key).add(claim)
+
+    def withdraw(self, key: PlacedKey, withdrawal: ConditionalRequest) -> None:
+        """Take a request out of its line, and end its turn. One that is in a round gets no turn and no other round."""
+        line = self._line_of(key)
+        line.end_turn(withdrawal.turn)
+        claim = self._claims.get((withdrawal.operation_id, withdrawal.attempt))
+        if claim is not None:
+            claim.deadline_s = 0.0
+            if line.remove(claim):
+                self.refuse(claim, ClosedError("the request was withdrawn"))
 
     def postpone(self, key: PlacedKey, resume: Callable[[], None]) -> bool:
         """Call `resume` when the round of a key has ended; return False if there is none.
@@ -252,5 +265,6 @@ class Proposer(RoundOwner):
         return term
 
     def _ended(self, claim: Claim) -> None:
+        self._claims.pop((claim.request.operation_id, claim.request.attempt), None)
         self._room += 1
         self._waiting_bytes -= len(claim.request.value or b"")

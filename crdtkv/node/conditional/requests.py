@@ -4,6 +4,7 @@ That is the first live replica of the key, in the data center that decides the b
 the preference only avoids duels. A retry is proposed where it arrives, because the preferred node may be what failed.
 """
 
+from collections import deque
 from collections.abc import Callable
 from functools import partial
 from typing import Final
@@ -26,13 +27,25 @@ from crdtkv.node.quorum_calls.forwarding import begin_by_at
 from crdtkv.node.replica.operations import ID_BYTES
 from crdtkv.quorum.level import LINEARIZABLE, majority
 from crdtkv.wire.client_messages import ErrorReply
-from crdtkv.wire.conditional_messages import CONDITIONAL_FROM, DELETE, GET, PUT, ConditionalRequest
+from crdtkv.wire.conditional_messages import (
+    CONDITIONAL_FROM,
+    DELETE,
+    GET,
+    PUT,
+    WITHDRAW,
+    WITHDRAW_FROM,
+    ConditionalReply,
+    ConditionalRequest,
+    withdrawal_of,
+)
 from crdtkv.wire.messages import Message
 
 #: A forwarded request is given up when its proposer has answered none for this long.
 SILENT_S: Final = 1.25
 _CANNOT_PROPOSE: Final = (Unavailable.code, InsufficientStorage.code)
-_KINDS: Final = {GET: "get", PUT: "put_if", DELETE: "delete_if"}
+_KINDS: Final = {GET: "get", PUT: "put_if", DELETE: "delete_if", WITHDRAW: "withdraw"}
+#: Of a client that disconnects, at most so many requests are withdrawn: the last ones.
+OPEN_MAX: Final = 4096
 
 
 class ConditionalRequests:
@@ -55,6 +68,8 @@ class ConditionalRequests:
         self._proposer = proposer
         #: By node: when it last answered a forwarded request, monotonic.
         self._heard_s: dict[str, float] = {}
+        #: By client: its requests from the oldest one that may be unanswered, and their withdrawals.
+        self._open: dict[Peer, deque[tuple[Requester, ConditionalRequest]]] = {}
 
     def begin(self, peer: Peer, request: ConditionalRequest) -> None:
         """Propose, forward or refuse a request."""
@@ -70,6 +85,21 @@ class ConditionalRequests:
             self._place(requester, request, key)
         except CrdtkvError as error:
             requester.refuse(self._step, error)
+            return
+        if not isinstance(peer, str) and request.operation != WITHDRAW:
+            requests = self._open.setdefault(peer, deque(maxlen=OPEN_MAX))
+            while requests and requests[0][0].held is None:
+                requests.popleft()
+            requests.append((requester, withdrawal_of(request, request.id)))
+
+    def client_gone(self, client: Peer) -> None:
+        """Withdraw the unanswered requests of a client that has disconnected."""
+        requests = self._open.pop(client, None)
+        if requests is not None and self._cluster.ring.topology.cluster_version >= WITHDRAW_FROM:
+            self._step.arrived_s, self._step.arrived_bytes = self._step.now.monotonic_s, 0
+            for requester, withdrawal in requests:
+                if requester.held is not None:
+                    self.begin(client, withdrawal)
 
     def _check(self, key: PlacedKey, request: ConditionalRequest) -> None:
         version = self._cluster.ring.topology.cluster_version
@@ -121,6 +151,9 @@ class ConditionalRequests:
         required = majority(self._cluster.factor(key.shard))
         if not proposers:
             claim.requester.refuse(self._step, Unavailable(required, 0))
+        elif proposers[0] == self._cluster.node and claim.request.operation == WITHDRAW:
+            self._proposer.withdraw(key, claim.request)
+            claim.requester.reply(self._step, ConditionalReply(claim.request.id, 0, None), is_durable=True)
         elif proposers[0] == self._cluster.node:
             self._proposer.add(key, claim)
         else:

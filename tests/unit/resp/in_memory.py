@@ -59,6 +59,9 @@ class Gateway:
     def begin(self, read):
         return asyncio.ensure_future(self.entry(read.identity, read.level, None))
 
+    def cancel_soon(self, call):
+        pass
+
     async def run(self, write):
         if not isinstance(write, ConditionalWrite):
             operation, arguments, guard, ttl_ms = write._mutation

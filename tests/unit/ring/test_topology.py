@@ -19,6 +19,7 @@ from crdtkv.ring.topology import (
     RingNode,
     Topology,
 )
+from crdtkv.version import CLUSTER_VERSION
 
 NODES = st.builds(
     RingNode,
@@ -105,7 +106,7 @@ def test_the_first_cluster_version_is_not_written_because_earlier_packages_refus
 
 
 def test_the_document_of_a_newer_cluster_says_what_to_install_whatever_else_it_has() -> None:
-    with pytest.raises(NewerCluster, match="is at version 99, but this release supports only up to 3: install"):
+    with pytest.raises(NewerCluster, match=f"is at version 99, but .* supports only up to {CLUSTER_VERSION}: install"):
         Topology.from_json(changed(cluster_version=99, nodes="another form"))
 
 

@@ -26,7 +26,7 @@ MODULES = (
     "client",
     "connecting",
 )
-NOT_MIRRORED = {"Connecting", "LockLost", "LockTimeout"}
+NOT_MIRRORED = {"Connecting"}
 SYNCHRONOUS = {
     "AsyncIterator": "Iterator",
     "__aenter__": "__enter__",
@@ -54,7 +54,7 @@ class _Synchronous(ast.NodeTransformer):
     def visit_FunctionDef(self, node: ast.FunctionDef) -> ast.FunctionDef:
         node.name = SYNCHRONOUS.get(node.name, node.name)
         node.body = [ast.Expr(ast.Constant(...))]
-        node.decorator_list = [self.visit(one) for one in node.decorator_list]
+        node.decorator_list = [self.visit(one) for one in node.decorator_list if ast.unparse(one) != "block_exit"]
         given = [*node.args.args, *node.args.kwonlyargs, node.args.vararg, node.args.kwarg]
         for argument in given:
             if argument is not None and argument.annotation is not None:

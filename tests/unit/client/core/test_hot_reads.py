@@ -100,6 +100,20 @@ def test_reads_that_wait_for_room_share_a_request() -> None:
     assert [stage.ended[call] for call in calls] == [b"entry"] * 30
 
 
+def test_no_read_joins_a_request_that_all_its_readers_have_left() -> None:
+    stage = Stage()
+    stage.answer("eu-1", SpreadReads(KEY, 20_000))
+    windows = [stage.link(node).window for node in ("eu-1", "eu-2", "eu-3")]
+    for window in windows:
+        window.limit = 0
+    stage.begin(gone := Read(KEY, ONE, 5.0))
+    stage.cancel(gone)
+    for window in windows:
+        window.limit = 512
+        window.give()
+    assert reads(stage, KEY, 1).total() == 1
+
+
 def test_each_read_of_a_broken_request_continues_alone() -> None:
     stage = Stage()
     stage.answer("eu-1", SpreadReads(KEY, 20_000))
