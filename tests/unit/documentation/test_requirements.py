@@ -10,7 +10,7 @@ from packaging.utils import canonicalize_name
 
 ROOT = Path(__file__).parents[3]
 #: The extras that `make lock` resolves into each file.
-EXTRAS = {"node": ("server", "fast", "tls"), "test": ("fast", "test"), "dev": ("dev",)}
+EXTRAS = {"node": ("server", "fast", "tls", "s3"), "test": ("fast", "test"), "dev": ("dev",)}
 
 
 def locked(name: str) -> dict[str, set[str]]:
