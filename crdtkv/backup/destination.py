@@ -1,14 +1,15 @@
 """`Destination`: a place for named objects, and `Directory`, the one in a file system.
 
 An object is complete or absent, and whatever was written or deleted shows in the next listing. The repository relies
-on both, and on nothing else: it needs no locks, renames or conditional writes.
+on both, and on `put_new` to give a name to one backup only. It needs no locks or renames.
 """
 
 import contextlib
+import io
 import os
 import shutil
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import IO, NamedTuple, Protocol
 
@@ -20,10 +21,11 @@ PARTIAL = ".crdtkv-partial"
 
 
 class Stored(NamedTuple):
-    """The size of an object, and when it was written, by the clock of the destination."""
+    """The size of an object, when it was written by the clock of the destination, and whether it is offline."""
 
     size: int
     written_at_s: float
+    is_archived: bool = False
 
 
 class Destination(Protocol):
@@ -38,15 +40,22 @@ class Destination(Protocol):
     def put(self, key: str, content: IO[bytes]) -> None:
         """Store a whole file durably. After an error, the object is the old one or the new one."""
 
+    def put_new(self, key: str, content: bytes) -> None:
+        """Store an object durably unless the key has one. Read it to learn which of the two happened."""
+
     def chunks(self, key: str) -> Iterator[bytes]:
         """Yield the content of an object; raises `MissingObject` if there is none."""
 
-    def delete(self, key: str) -> None:
-        """Delete an object, if it exists."""
+    def delete(self, key: str) -> bool:
+        """Delete an object, if it exists; return whether the destination keeps it as an old version."""
 
 
 class MissingObject(StorageError):
     """A destination has no object with this key."""
+
+
+class UnreadableObject(StorageError):
+    """One object is damaged or archived; the destination itself works."""
 
 
 class Directory:
@@ -68,6 +77,13 @@ class Directory:
 
     def put(self, key: str, content: IO[bytes]) -> None:
         """Write a file beside its place, then rename it."""
+        self._write(key, content, os.replace)
+
+    def put_new(self, key: str, content: bytes) -> None:
+        """Write a file beside its place, then link it there."""
+        self._write(key, io.BytesIO(content), _link)
+
+    def _write(self, key: str, content: IO[bytes], place: Callable[[str, Path], None]) -> None:
         path = self.root / key
         with self._explained(key):
             if not path.parent.is_dir():
@@ -80,7 +96,7 @@ class Directory:
                     shutil.copyfileobj(content, file)
                     file.flush()
                     os.fsync(descriptor)
-                os.replace(partial, path)
+                place(partial, path)
             finally:
                 Path(partial).unlink(missing_ok=True)
             sync_directory(path.parent)
@@ -94,11 +110,12 @@ class Directory:
             except FileNotFoundError:
                 raise MissingObject(f"{self.root / key} is missing") from None
 
-    def delete(self, key: str) -> None:
+    def delete(self, key: str) -> bool:
         """Delete a file durably: a manifest must not return after its files are gone."""
         with self._explained(key), contextlib.suppress(FileNotFoundError):
             (self.root / key).unlink()
             sync_directory((self.root / key).parent)
+        return False
 
     @contextlib.contextmanager
     def _explained(self, key: str) -> Iterator[None]:
@@ -106,3 +123,11 @@ class Directory:
             yield
         except OSError as error:
             raise StorageError(f"{self.root / key}: {error.strerror or error}") from None
+
+
+def _link(partial: str, path: Path) -> None:
+    try:
+        os.link(partial, path)
+    except OSError:
+        if not path.exists():  # the file system has no hard links
+            os.replace(partial, path)
