@@ -16,20 +16,26 @@ from operator import itemgetter
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from crdtkv.backup.bucket_plan import SavedBucket
 from crdtkv.backup.completeness import Witness, partitions_missing_writes
+from crdtkv.backup.repository import LATEST
 from crdtkv.causality.hybrid_clock import from_wall_ms
+from crdtkv.config.buckets import in_force_over
+from crdtkv.config.model import BucketConfig
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.plain_values import PlainValues
 from crdtkv.errors import ConfigError, StorageError
-from crdtkv.ids import identity_prefix, parse_identity
+from crdtkv.ids import DEFAULT_BUCKET, identity_prefix, parse_identity
 from crdtkv.node.handoff.hints import entry_in
 from crdtkv.node.replica.bucket_layout import emptied_in
 from crdtkv.node.replica.placements import placements_in
+from crdtkv.ring.catalog import Catalog, joined_catalogs
 from crdtkv.ring.hash_ring import HashRing
 from crdtkv.ring.shards import EVERYWHERE, Placement
 from crdtkv.ring.token import bucket_in, identity_in
 from crdtkv.ring.topology import Topology
 from crdtkv.server.backups import ABOUT, STORE
+from crdtkv.server.open_files import files_for_each
 from crdtkv.storage import rows
 from crdtkv.storage.patching import PatchingStore
 from crdtkv.storage.rocks import RocksStore
@@ -59,13 +65,13 @@ class NodeBackup:
         #: How many entries were read.
         self.entries = 0
 
-    def open(self) -> None:
-        """Open the copy of the store.
+    def open(self, open_files: int) -> None:
+        """Open the copy of the store, with a limit on the files that it keeps open.
 
         Raises:
             StorageError: it is damaged, or cannot be read.
         """
-        self._store = RocksStore(self.directory / STORE, is_read_only=True)
+        self._store = RocksStore(self.directory / STORE, is_read_only=True, open_files=open_files)
         self._entries = PatchingStore(self._store, _UNPATCHED)
 
     def close(self) -> None:
@@ -101,10 +107,10 @@ class NodeBackup:
         return placements_in(self._store)
 
     @property
-    def generations(self) -> dict[str, int]:
-        """How often the node knew each bucket of its catalog to have been dropped."""
+    def catalog(self) -> Catalog:
+        """The last bucket catalog that the node knew."""
         topology = self._topology
-        return {} if topology is None else {one.name: one.generation for one in topology.buckets}
+        return () if topology is None else topology.buckets
 
     def read(self, start: bytes, generations: Mapping[str, int]) -> list[Iterator[list[Row]]]:
         """Return the rows of the stored entries, and those of the hints: each in order, in pages that are not empty.
@@ -141,6 +147,48 @@ class Backup(NamedTuple):
 
     nodes: list[NodeBackup]
 
+    @property
+    def catalog(self) -> Catalog:
+        """The bucket catalog, with all that any node knew."""
+        return reduce(joined_catalogs, [node.catalog for node in self.nodes])
+
+    @property
+    def placements(self) -> dict[str, Placement]:
+        """Where the buckets were stored."""
+        return {bucket: placement for node in self.nodes for bucket, placement in node.placements.items()}
+
+    @property
+    def buckets(self) -> dict[str, SavedBucket]:
+        """The buckets of the cluster, sorted by name.
+
+        The stores have the catalog, and the placements of all buckets. The other options of a bucket of the
+        configuration file are only in a manifest, since release 0.4.0.
+        """
+        placed = {DEFAULT_BUCKET: BucketConfig()} | {
+            name: BucketConfig(datacenters=[*datacenters] or None, replication_factor=factor or None)
+            for name, (datacenters, factor) in self.placements.items()
+        }
+        described = {name: BucketConfig(**options) for name, options in self.nodes[0].about.get("buckets", {}).items()}
+        catalog = self.catalog
+        managed = {definition.name for definition in catalog}
+        return {
+            name: SavedBucket(options, name in managed, name in managed or name in described)
+            for name, options in sorted(in_force_over(placed | described, catalog).items())
+        }
+
+    @property
+    def omitted_buckets(self) -> list[str]:
+        """The buckets that only other data centers than those of the copies stored."""
+        present = {node.datacenter for node in self.nodes}
+        return [
+            name for name, placement in sorted(self.placements.items()) if not any(map(placement.includes, present))
+        ]
+
+    @property
+    def disks(self) -> set[str]:
+        """The incarnations of all nodes in the data centers of the copies."""
+        return {member.incarnation for node in self.nodes for member in node.ring.topology.nodes} - {""}
+
     def read(
         self, buckets: Collection[str] = (), prefix: bytes = b"", start: bytes = b""
     ) -> Iterator[tuple[bytes, Entry]]:
@@ -152,7 +200,7 @@ class Backup(NamedTuple):
         beginnings = tuple(f"{bucket}\0".encode() for bucket in buckets)
         plain = PlainValues(lambda encoded, _: Entry.from_bytes(encoded))
         kind, type_tag = b"", ""  # bucket and type of the last key
-        generations = dict(sorted([item for node in self.nodes for item in node.generations.items()]))  # the highest
+        generations = {definition.name: definition.generation for definition in self.catalog}
         sources = [pages for node in self.nodes for pages in node.read(start, generations)]
         for storage_key, versions in _by_key(sources):
             identity = identity_in(storage_key)
@@ -180,11 +228,16 @@ class Backup(NamedTuple):
         Raises:
             ConfigError: a bucket is not in the backup, copies are missing, or no key has the prefix.
         """
-        known = {bucket for node in self.nodes for bucket in node.placements}
+        known = self.placements
         for bucket in buckets:
             if bucket not in known and next(self.read([bucket]), None) is None:
                 raise ConfigError(f"the backup has no bucket {bucket!r}: it has {', '.join(sorted(known)) or 'others'}")
         if not may_be_incomplete and (missing := max(self.missing_writes(buckets).values())):
+            if omitted := [name for name in self.omitted_buckets if name in buckets or not buckets]:
+                raise ConfigError(
+                    f"the backup is incomplete: bucket {', '.join(omitted)} was stored only in other data centers; "
+                    "select the other buckets with --bucket, or pass --allow-incomplete"
+                )
             raise ConfigError(
                 f"the backup is incomplete: the copies of {', '.join(node.node for node in self.nodes)} may lack "
                 f"writes in {missing} partitions; add the copies of the other nodes, or pass --allow-incomplete"
@@ -198,7 +251,7 @@ class Backup(NamedTuple):
     def missing_writes(self, buckets: Collection[str] = ()) -> dict[str, int]:
         """Return what may be missing: by placement of buckets, the partitions of which too few replicas are here."""
         copies = [Witness(node.node, node.datacenter, node.ring) for node in self.nodes]
-        known = {bucket: placement for node in self.nodes for bucket, placement in node.placements.items()}
+        known = self.placements
         placements = {known.get(bucket, EVERYWHERE) for bucket in buckets} or {EVERYWHERE, *known.values()}
         return {str(placement): partitions_missing_writes(copies, placement) for placement in sorted(placements)}
 
@@ -209,7 +262,7 @@ class Backup(NamedTuple):
 
 
 def backup_in(places: Iterable[Path], name: str | None = None) -> Backup:
-    """Open the backup in these directories, and below them; with `name`, only the one of that name.
+    """Open the backup in these directories, and below them; with `name`, only the one of that name, or `LATEST`.
 
     Raises:
         ConfigError: a directory holds none, they differ in name or cluster, or a node occurs twice.
@@ -223,7 +276,10 @@ def backup_in(places: Iterable[Path], name: str | None = None) -> Backup:
             if name in (None, directory.parent.name):
                 raise
         else:
-            nodes += [node] * (name in (None, node.name))
+            nodes.append(node)
+    if name == LATEST and nodes and all(node.name != name for node in nodes):
+        name = max(nodes, key=lambda node: node.made_at_s).name
+    nodes = [node for node in nodes if name in (None, node.name)]
     if not nodes:
         raise ConfigError(f"these directories contain no backup named {name!r}")
     for kind in ("cluster", "name"):
@@ -236,7 +292,7 @@ def backup_in(places: Iterable[Path], name: str | None = None) -> Backup:
         if first is not node:
             raise ConfigError(f"the copy of {node.node} is given twice: {first.directory} and {node.directory}")
     for node in nodes:
-        node.open()
+        node.open(files_for_each(len(nodes)))
     return Backup(nodes)
 
 

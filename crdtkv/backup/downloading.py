@@ -58,6 +58,7 @@ def laid_out(
                 for file in node.files:
                     (copies / node.node / STORE / file.name).symlink_to(local.root.absolute() / FILES / file.sha256)
                 about = {"name": manifest.name, "cluster": manifest.cluster, **node.model_dump(exclude={"files"})}
+                about["buckets"] = {name: bucket.options.model_dump() for name, bucket in manifest.buckets.items()}
                 (copies / node.node / ABOUT).write_text(json.dumps(about), encoding="utf-8")
         except OSError as error:
             raise StorageError(f"{error.filename or local.root}: {error.strerror}") from None

@@ -1,7 +1,11 @@
-"""`Manifest`: one backup of a cluster: its nodes, their ring epochs, and the checksums of their files.
+"""`Manifest`: one backup of a cluster: its buckets, its nodes, and the checksums of their files.
 
 A manifest decides which files retention may delete and which paths a download writes. So it carries a checksum of its
 own, and every name in it is validated.
+
+Format 2 has `buckets`, `dropped_buckets` and each node's `incarnation`. Release 0.3.0 refuses it, so its retention,
+which knows no buckets, cannot delete the last copy of one. Before cluster version 4 that release must still be able to
+restore, so the same fields are written as format 1, where it ignores them.
 """
 
 import hashlib
@@ -10,10 +14,12 @@ from typing import Annotated, Any, Literal
 
 from pydantic import BaseModel, ConfigDict, Field
 
-from crdtkv.config.model import Name
-from crdtkv.errors import StorageError
+from crdtkv.backup.destination import UnreadableObject
+from crdtkv.config.model import BucketConfig, Name
 
 SHA256 = r"[0-9a-f]{64}"
+#: The cluster version from which manifests have format 2.
+FORMAT_2_FROM = 4
 
 
 class _Part(BaseModel):
@@ -37,18 +43,34 @@ class NodeCopy(_Part):
     version: str
     made_at_s: float
     files: list[File]
+    incarnation: str = ""
+
+
+class BucketCopy(_Part):
+    """A bucket of the cluster. It `is_included` unless only other data centers stored it."""
+
+    options: BucketConfig
+    is_included: bool
 
 
 class Manifest(_Part):
     """A backup of `datacenters`. It `is_complete` if it has every write that a quorum in them had acknowledged."""
 
-    format: Literal[1] = 1
+    format: Literal[1, 2] = 1
     name: Name
     cluster: Name
     datacenters: list[Name]
     is_complete: bool
     missing_nodes: list[Name]
     nodes: Annotated[list[NodeCopy], Field(min_length=1)]
+    #: Empty if release 0.3.0 wrote the manifest.
+    buckets: dict[Name, BucketCopy] = {}
+    dropped_buckets: list[Name] = []
+
+    @property
+    def omitted_buckets(self) -> list[str]:
+        """The buckets that none of `datacenters` stored."""
+        return sorted(name for name, bucket in self.buckets.items() if not bucket.is_included)
 
     @property
     def made_at_s(self) -> float:
@@ -70,7 +92,7 @@ class Manifest(_Part):
         """Read the stored form; `source` names it in errors.
 
         Raises:
-            StorageError: it is damaged, or of a later format.
+            UnreadableObject: it is damaged, or of a later format.
         """
         try:
             fields = json.loads(stored)
@@ -78,7 +100,7 @@ class Manifest(_Part):
                 return cls.model_validate(fields)
         except (ValueError, RecursionError):
             pass
-        raise StorageError(f"{source}: the manifest is damaged, or was written by a later version of crdtkv")
+        raise UnreadableObject(f"{source}: the manifest is damaged, or was written by a later version of crdtkv")
 
 
 def _checksum(fields: dict[str, Any]) -> str:

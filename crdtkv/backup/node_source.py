@@ -59,7 +59,9 @@ class NodeSource:
         while "files" not in about:
             about = json.loads(await self._answer("stage", run))
         topology = Topology.from_json(about["topology"].encode())
-        self.copy = NodeCopy.model_validate({**about, "epoch": topology.epoch})
+        disk = topology.node(self.node)
+        known = {"epoch": topology.epoch, "incarnation": disk.incarnation if disk else ""}
+        self.copy = NodeCopy.model_validate(about | known)
         self.witness = Witness(self.node, self.copy.datacenter, HashRing(topology))
         self.cluster = about["cluster"]
         self.placements = [Placement(tuple(names), replicas) for names, replicas in about["placements"]]
@@ -102,6 +104,15 @@ class NodeSource:
             if time.monotonic() >= deadline_s:
                 raise NodeFailed("no answer")
             await asyncio.sleep(0.2)
+
+
+def silent_source(node: str) -> NodeSource:
+    """Return a node of a data center that cannot be reached."""
+
+    async def ask(_action: str, _name: str) -> None:
+        return None
+
+    return NodeSource(node, ask, 0, 0)
 
 
 def sources_of(client: Client, wait_s: float, mib_per_s: float) -> list[NodeSource]:

@@ -10,13 +10,14 @@
 A backup writes its reservation, waits until there is no mark, and only then looks which files exist. A sweep writes
 its mark, and only then reads the reservations. So either the sweep sees the reservation, or the backup sees what the
 sweep left. A backup writes its manifest before it deletes its reservation, and a sweep reads them in the opposite
-order, so it sees at least one of the two.
+order, so it sees at least one of the two. It lists the files before all that, so a long listing holds up nobody.
 
 Marks and reservations of killed commands lapse. Their age is measured by the destination's clock alone.
 """
 
 import contextlib
 import io
+import itertools
 import re
 import secrets
 import time
@@ -24,7 +25,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from crdtkv.backup.destination import PARTIAL, Destination, Directory, MissingObject
+from crdtkv.backup.destination import PARTIAL, Destination, Directory, MissingObject, Stored, UnreadableObject
 from crdtkv.backup.manifest import SHA256, Manifest
 from crdtkv.errors import ConfigError, InvalidRequest, StorageError
 from crdtkv.ids import check_name, is_name
@@ -33,18 +34,25 @@ from crdtkv.runtime.extras import require
 FILES, MANIFESTS, UNFINISHED, SWEEPING = "files", "manifests", "unfinished", "sweeping"
 #: A mark lapses after `LEASE_S`. A sweep renews it after `RENEW_S`, and gives up if it could not within `TRUSTED_S`;
 #: the rest of the lease is for a delete that is still under way.
-LEASE_S, TRUSTED_S, RENEW_S = 300.0, 100.0, 20.0
+LEASE_S, TRUSTED_S, RENEW_S = 300.0, 140.0, 20.0
 #: A reservation lapses after this long; a running backup renews it.
 RESERVED_S = 86_400.0
+#: Stands for the newest backup, unless one has this name.
+LATEST = "latest"
 
 _S3_URL = re.compile(r"s3://([A-Za-z0-9][A-Za-z0-9._-]{1,254})((?:/[^?#@\x00-\x1f]*)?)")
 
 
+#: Takes the reason why a manifest is left out. Without it, an unreadable manifest is an error.
+Skip = Callable[[str], None]
+
+
 class Swept(NamedTuple):
-    """What a sweep deleted."""
+    """What a sweep deleted: what that freed, and the bytes that the destination keeps as old versions."""
 
     files: int
     size: int
+    versioned_size: int = 0
 
 
 class Repository:
@@ -58,31 +66,53 @@ class Repository:
         """Return the names of the finished backups."""
         return self._documents(MANIFESTS)
 
-    def manifest(self, name: str | None) -> Manifest:
-        """Return a finished backup; without a name, the only one.
+    def existing(self, name: str | None) -> str:
+        """Return the name of a finished backup; without a name, that of the only one.
 
         Raises:
             ConfigError: there is no such backup, or there are several.
         """
-        return self._read(MANIFESTS, self._chosen(name))
+        names, place = self.names(), self.destination.shown
+        if name is None and len(names) == 1:
+            return names[0]
+        if name is not None and check_name("backup", name) in names:
+            return name
+        if not names:
+            raise ConfigError(f"{place}: contains no finished backup")
+        problem = (
+            "has several backups: pass --name NAME or --name latest"
+            if name is None
+            else f"has no finished backup {name!r}"
+        )
+        raise ConfigError(f"{place} {problem}; see `crdtkv backup list --from {place}`")
 
-    def finished(self) -> list[Manifest]:
+    def manifest(self, name: str | None, skip: Skip | None = None) -> Manifest:
+        """Return a finished backup; without a name, the only one. `LATEST` prefers a complete backup.
+
+        Raises:
+            ConfigError: there is no such backup, or there are several.
+        """
+        if name == LATEST and name not in self.names() and (found := self.finished(skip)):
+            if len(clusters := sorted({one.cluster for one in found})) > 1:
+                raise ConfigError(f"{self.destination.shown} has backups of {', '.join(clusters)}: pass a full name")
+            return max(found, key=lambda one: (one.is_complete, one.made_at_s))
+        return self._read(MANIFESTS, self.existing(name))
+
+    def finished(self, skip: Skip | None = None) -> list[Manifest]:
         """Return the finished backups, the oldest first."""
-        return sorted(self._all(MANIFESTS), key=lambda one: one.made_at_s)
+        return sorted(self._all(MANIFESTS, skip), key=lambda one: one.made_at_s)
 
-    def unfinished(self) -> list[Manifest]:
+    def unfinished(self, skip: Skip | None = None) -> list[Manifest]:
         """Return the backups that are running, or were interrupted."""
-        return sorted(self._all(UNFINISHED), key=lambda one: one.made_at_s)
+        return sorted(self._all(UNFINISHED, skip), key=lambda one: one.made_at_s)
 
     def require_unused(self, name: str) -> None:
         """Raise `InvalidRequest` if a finished backup has this name."""
         if name in self.names():
-            raise InvalidRequest(
-                f"{self.destination.shown} already has a backup {name!r}: choose another name, or delete it first"
-            )
+            raise self._taken(name)
 
     def reserve(self, run: str, draft: Manifest) -> set[str] | None:
-        """Reserve the files of a backup; return the checksums of those that are not stored yet.
+        """Reserve the files of a backup; return the checksums of those that are not stored, or not readable.
 
         Returns None while a sweep is under way: call it again.
         """
@@ -91,51 +121,56 @@ class Repository:
         marks = self.destination.listing(SWEEPING)
         if any(is_name(name) and now_s - mark.written_at_s < LEASE_S for name, mark in marks.items()):
             return None
-        stored = self.destination.listing(FILES)
-        return {file for file, size in draft.sizes.items() if file not in stored or stored[file].size != size}
+        stored = {file: one.size for file, one in self.destination.listing(FILES).items() if not one.is_archived}
+        return {file for file, size in draft.sizes.items() if stored.get(file) != size}
 
-    def publish(self, run: str, manifest: Manifest) -> None:
-        """Finish a backup of which `reserve` has just found every file.
+    def publish(self, run: str, manifest: Manifest, may_rename: bool = False) -> Manifest:
+        """Finish a backup of which `reserve` has just found every file; if it `may_rename`, as `NAME-2` if need be.
 
         Raises:
             InvalidRequest: another backup has taken the name.
         """
-        self.require_unused(manifest.name)
-        self._put(f"{MANIFESTS}/{manifest.name}.json", manifest.to_json())
+        name, numbers = manifest.name, itertools.count(2)
+        while not self._claim(manifest):
+            if not may_rename:
+                raise self._taken(name)
+            manifest = manifest.model_copy(update={"name": f"{name}-{next(numbers)}"})
         self.destination.delete(f"{UNFINISHED}/{run}.json")
-        for other in self._documents(UNFINISHED):
-            with contextlib.suppress(StorageError):  # it lapses in any case
-                earlier = self._read(UNFINISHED, other)
-                if earlier.name == manifest.name and earlier.made_at_s <= manifest.made_at_s:
-                    self.destination.delete(f"{UNFINISHED}/{other}.json")
+        if not may_rename:  # earlier runs under this name cannot finish any more
+            for other in self._documents(UNFINISHED):
+                with contextlib.suppress(StorageError):  # it lapses in any case
+                    earlier = self._read(UNFINISHED, other)
+                    if earlier.name == name and earlier.made_at_s <= manifest.made_at_s:
+                        self.destination.delete(f"{UNFINISHED}/{other}.json")
+        return manifest
 
     def forget(self, name: str) -> None:
-        """Delete a manifest, even a damaged one; `sweep` deletes the files.
-
-        Raises:
-            ConfigError: there is no such backup.
-        """
-        self.destination.delete(f"{MANIFESTS}/{self._chosen(name)}.json")
+        """Delete a manifest if it still exists, even a damaged one; `sweep` deletes the files."""
+        self.destination.delete(f"{MANIFESTS}/{check_name('backup', name)}.json")
 
     def sweep(self) -> Swept:
         """Delete the files that no finished or reserved backup needs; none if a manifest cannot be read."""
+        listed = {folder: self.destination.listing(folder) for folder in (FILES, MANIFESTS)}
         mark = secrets.token_hex(8)
         marked_at_s = self._clock()
         self._put(f"{SWEEPING}/{mark}", b"")
         try:
             now_s = self._written_at_s(SWEEPING, mark)
-            self._delete_lapsed(now_s)
+            listed |= {folder: self.destination.listing(folder) for folder in (UNFINISHED, SWEEPING)}
+            for key in _lapsed(listed, now_s):
+                self.destination.delete(key)
+                marked_at_s = self._renewed(mark, marked_at_s)
             needed: set[str] = set()
             for folder in (UNFINISHED, MANIFESTS):  # in this order
                 for manifest in self._all(folder):
                     needed.update(manifest.sizes)
                     marked_at_s = self._renewed(mark, marked_at_s)
-            stored = self.destination.listing(FILES)
-            unneeded = [file for file in sorted(stored) if re.fullmatch(SHA256, file) and file not in needed]
-            for file in unneeded:
-                marked_at_s = self._renewed(mark, marked_at_s)
-                self.destination.delete(f"{FILES}/{file}")
-            return Swept(len(unneeded), sum(stored[file].size for file in unneeded))
+            freed, versioned = list[int](), list[int]()
+            for file, stored in sorted(listed[FILES].items()):
+                if re.fullmatch(SHA256, file) and file not in needed:
+                    marked_at_s = self._renewed(mark, marked_at_s)
+                    (versioned if self.destination.delete(f"{FILES}/{file}") else freed).append(stored.size)
+            return Swept(len(freed), sum(freed), sum(versioned))
         finally:
             with contextlib.suppress(StorageError):  # it lapses
                 self.destination.delete(f"{SWEEPING}/{mark}")
@@ -150,32 +185,36 @@ class Repository:
             raise StorageError(f"{self.destination.shown}: deleting files stalled and was stopped: run `backup prune`")
         return began_s if is_due else marked_at_s
 
-    def _delete_lapsed(self, now_s: float) -> None:
-        for folder in (UNFINISHED, SWEEPING, FILES, MANIFESTS):
-            for name, stored in self.destination.listing(folder).items():
-                is_temporary = folder in (UNFINISHED, SWEEPING) and re.fullmatch(r"[0-9a-f]{16}(\.json)?", name)
-                if (is_temporary or name.endswith(PARTIAL)) and now_s - stored.written_at_s > RESERVED_S:
-                    self.destination.delete(f"{folder}/{name}")
+    def _claim(self, manifest: Manifest) -> bool:
+        """Store a manifest unless its name is taken; return whether the name is now its own."""
+        if manifest.name in self.names():  # not every server has conditional writes
+            return False
+        key, content = f"{MANIFESTS}/{manifest.name}.json", manifest.to_json()
+        self.destination.put_new(key, content)
+        try:
+            return b"".join(self.destination.chunks(key)) == content
+        except MissingObject:  # another command's retention has deleted it
+            return False
 
-    def _chosen(self, name: str | None) -> str:
-        names, place = self.names(), self.destination.shown
-        if name is None and len(names) == 1:
-            return names[0]
-        if name is not None and check_name("backup", name) in names:
-            return name
-        if not names:
-            raise ConfigError(f"{place}: contains no finished backup")
-        problem = "has several backups: pass --name" if name is None else f"has no finished backup {name!r}"
-        raise ConfigError(f"{place} {problem}; see `crdtkv backup list --from {place}`")
+    def _taken(self, name: str) -> InvalidRequest:
+        return InvalidRequest(
+            f"{self.destination.shown} already has a backup {name!r}: choose another name, or delete it first"
+        )
 
     def _documents(self, folder: str) -> list[str]:
         names = [name.removesuffix(".json") for name in self.destination.listing(folder) if name.endswith(".json")]
         return sorted(filter(is_name, names))
 
-    def _all(self, folder: str) -> Iterator[Manifest]:
+    def _all(self, folder: str, skip: Skip | None = None) -> Iterator[Manifest]:
         for name in self._documents(folder):
-            with contextlib.suppress(MissingObject):  # finished or deleted meanwhile
+            try:
                 yield self._read(folder, name)
+            except MissingObject:  # finished or deleted meanwhile
+                continue
+            except UnreadableObject as error:
+                if skip is None:
+                    raise
+                skip(str(error))
 
     def _read(self, folder: str, name: str) -> Manifest:
         key = f"{folder}/{name}.json"
@@ -190,6 +229,15 @@ class Repository:
         if stored is None:
             raise StorageError(f"{self.destination.shown}: {folder}/{name} was written, but is not listed")
         return stored.written_at_s
+
+
+def _lapsed(listed: dict[str, dict[str, Stored]], now_s: float) -> Iterator[str]:
+    """Yield the keys of what killed commands have left in the listed folders."""
+    for folder, objects in listed.items():
+        for name, stored in objects.items():
+            is_temporary = folder in (UNFINISHED, SWEEPING) and re.fullmatch(r"[0-9a-f]{16}(\.json)?", name)
+            if (is_temporary or name.endswith(PARTIAL)) and now_s - stored.written_at_s > RESERVED_S:
+                yield f"{folder}/{name}"
 
 
 def is_repository(place: str) -> bool:

@@ -2,7 +2,8 @@
 
 Entries travel in pages, and the node that stores a page reports what each merge did. Those that it leaves out are sent
 alone, as are bounded counters, and all entries before cluster version 3; each of these keys is read first for the
-report. A merge never replaces a newer write or deletion, so an interrupted restore may continue at any earlier key.
+report. A merge never replaces a write or deletion that has seen the entry, and keys with others are left out
+(`later_writes`). So an interrupted restore may continue at any earlier key.
 """
 
 import asyncio
@@ -10,6 +11,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 
+from crdtkv.backup.later_writes import begun_again
 from crdtkv.backup.pages import Page, pages_of
 from crdtkv.backup.restore_progress import RestoreProgress
 from crdtkv.backup.tally import Tally
@@ -37,31 +39,40 @@ _ALWAYS_RESTORED = 2
 _OF_ONE_KEY = (InvalidKey, InvalidRequest, UnknownBucket, ValueTooLarge, ProtocolError)
 
 
+def check_version(clients: Mapping[str, Client], of_backup: int) -> None:
+    """Check that every node can merge the entries of a backup that was taken at a cluster version.
+
+    Raises:
+        InvalidRequest: a data center is at an earlier version, so its nodes may run an older release.
+    """
+    for datacenter, client in clients.items():
+        if of_backup > max(client._scope.executor.view.cluster_version, _ALWAYS_RESTORED):
+            raise InvalidRequest(
+                f"the backup needs cluster version {of_backup}, but {datacenter} is at an earlier one: "
+                "run `crdtkv upgrade` first"
+            )
+
+
 class Restore:
-    """One restore at up to `mib_per_s`; `clients` are by data center, `placements` by bucket."""
+    """One restore at up to `mib_per_s`; `clients` are by data center, `placements` by bucket.
+
+    If it `merges_all`, it also merges keys that have begun again since the backup.
+    """
 
     def __init__(
-        self, clients: Mapping[str, Client], placements: Mapping[str, Placement], tally: Tally, mib_per_s: float
+        self,
+        clients: Mapping[str, Client],
+        placements: Mapping[str, Placement],
+        tally: Tally,
+        mib_per_s: float,
+        merges_all: bool = False,
     ) -> None:
+        self._merges_all = merges_all
         self._clients = clients
         self._placements = placements
         self._tally = tally
         self._bytes_per_s = mib_per_s * 1024 * 1024
         self._next_at = 0.0
-
-    def check_version(self, of_backup: int) -> None:
-        """Check that every node can merge the entries of a backup that was taken at a cluster version.
-
-        Raises:
-            InvalidRequest: a data center is at an earlier version, so its nodes may run an older release.
-        """
-        for datacenter, client in self._clients.items():
-            version = client._scope.executor.view.cluster_version
-            if of_backup > max(version, _ALWAYS_RESTORED):
-                raise InvalidRequest(
-                    f"the backup needs cluster version {of_backup}, but {datacenter} is at an earlier one: "
-                    "run `crdtkv upgrade` first"
-                )
 
     async def run(self, entries: Iterable[tuple[bytes, Entry]]) -> None:
         """Merge all entries."""
@@ -101,11 +112,28 @@ class Restore:
         await asyncio.sleep(begins_at - now_s)
         alone = [found for found in page.entries if found[1].type_tag == BoundedCounter.type_tag]
         together = [found for found in page.entries if found[1].type_tag != BoundedCounter.type_tag]
+        if newer := await self._begun_again(together):
+            self._tally.count(SUPERSEDED, len(newer))
+            together = [found for found in together if found[0] not in newer]
         outcomes = await self._outcomes(together) if together else []
         for outcome, count in Counter(filter(None, outcomes)).items():
             self._tally.count(outcome, count)
         alone += [found for found, outcome in zip(together, outcomes, strict=True) if not outcome]
         await for_each(alone, self._restore_alone, min(KEYS_AT_ONCE, len(alone)))
+
+    async def _begun_again(self, entries: list[tuple[bytes, Entry]]) -> set[bytes]:
+        """Return the keys of one partition that must be left as they are, because of any data center."""
+        by_bucket: dict[bytes, dict[bytes, Entry]] = {}
+        for identity, entry in [] if self._merges_all else entries:
+            by_bucket.setdefault(identity[: identity.find(b"\0")], {})[identity] = entry
+        newer: set[bytes] = set()
+        for saved in by_bucket.values():
+            try:
+                clients = self._holders(next(iter(saved)))
+            except UnknownBucket:  # each key reports it
+                continue
+            newer = newer.union(*await asyncio.gather(*(begun_again(client, saved, RESTORE_S) for client in clients)))
+        return newer
 
     async def _outcomes(self, entries: list[tuple[bytes, Entry]]) -> list[str]:
         """Merge entries of one shard everywhere; return the outcome of each, "" if it must be sent alone."""
@@ -130,7 +158,8 @@ class Restore:
     async def _restore(self, identity: bytes, entry: Entry) -> str:
         key, clients = parse_identity(identity), self._holders(identity)
         if isinstance(entry.state, BoundedCounter):
-            return await _restore_bounded(clients[0].bucket(key.bucket).bcounter(key.key), entry.state.value)
+            counters = [client.bucket(key.bucket).bcounter(key.key) for client in clients]
+            return await _restore_bounded(counters, entry.state.value)
         outcomes = await asyncio.gather(*(_outcome_in(client, identity, _visible(entry)) for client in clients))
         await asyncio.gather(*(client.restore(identity, entry.to_bytes(), timeout=RESTORE_S) for client in clients))
         return _overall(outcomes)
@@ -140,8 +169,11 @@ class Restore:
         bucket = parse_identity(identity).bucket
         placement = self._placements.get(bucket)
         if placement is None:
-            raise UnknownBucket(f"bucket {bucket!r} is in the backup, but not in this cluster's configuration")
-        return [client for datacenter, client in self._clients.items() if placement.includes(datacenter)]
+            raise UnknownBucket(f"bucket {bucket!r} is in the backup, but not in this cluster")
+        holders = [client for datacenter, client in self._clients.items() if placement.includes(datacenter)]
+        if not holders:
+            raise UnknownBucket(f"bucket {bucket!r} is stored only in {placement}, which is unavailable")
+        return holders
 
 
 def _visible(entry: Entry) -> Entry:
@@ -164,12 +196,11 @@ async def _outcome_in(client: Client, identity: bytes, entry: Entry) -> str:
     return WRITTEN if found.state is None else merge_outcome(Entry(found.state, found.context.seen), entry)
 
 
-async def _restore_bounded(counter: BoundedCounterHandle, value: int) -> str:
+async def _restore_bounded(counters: list[BoundedCounterHandle], value: int) -> str:
     """Restore only the value: the rights in the backup may belong to nodes that no longer exist."""
-    present = await counter.entry(consistency="LOCAL_QUORUM", timeout=RESTORE_S)
-    if (present.value or 0) == value:
-        return UNCHANGED
-    if present.context.seen:
-        return SUPERSEDED
-    await counter.increment(value, consistency="LOCAL_QUORUM", timeout=RESTORE_S)
+    present = await asyncio.gather(*(one.entry(consistency="LOCAL_QUORUM", timeout=RESTORE_S) for one in counters))
+    written = [entry.value or 0 for entry in present if entry.context.seen]
+    if written or not value:
+        return UNCHANGED if all(one == value for one in written) else SUPERSEDED
+    await counters[0].increment(value, consistency="LOCAL_QUORUM", timeout=RESTORE_S)
     return WRITTEN

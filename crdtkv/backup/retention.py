@@ -1,10 +1,10 @@
 """`Retention`: which backups to keep.
 
 Backups of different clusters, or of different data centers, do not replace each other, and an incomplete backup
-replaces none.
+replaces none. Whatever its age, a backup stays while it is the last copy of something: of a bucket that has moved to
+other data centers, or of a data center that was down for the later backups, or has lost all its disks since.
 """
 
-from collections import Counter
 from collections.abc import Iterable
 from typing import NamedTuple
 
@@ -17,14 +17,44 @@ class Retention(NamedTuple):
     newest: int = 1
     days: float = 0.0
 
-    def expired(self, manifests: Iterable[Manifest], now_s: float) -> list[str]:
-        """Return the names of the other backups, the newest first."""
-        newer: Counter[tuple[str, ...]] = Counter()
-        found = []
+    def expired(self, manifests: Iterable[Manifest], now_s: float) -> tuple[list[str], dict[str, str]]:
+        """Return the other backups, the newest first: those to delete, and the last copies with what they preserve."""
+        series: dict[tuple[str, ...], list[Manifest]] = {}
+        expired, last_copies = [], {}
         for one in sorted(manifests, key=lambda one: (one.made_at_s, one.name), reverse=True):
-            series = (one.cluster, *sorted(one.datacenters))
+            newer = series.setdefault((one.cluster, *sorted(one.datacenters)), [])
             is_young = self.days > 0 and now_s - one.made_at_s < self.days * 86_400
-            if newer[series] >= max(1, self.newest) and not is_young:
-                found.append(one.name)
-            newer[series] += one.is_complete
-        return found
+            if len(newer) >= max(1, self.newest) and not is_young:
+                if what := _only_in(one, newer):
+                    last_copies[one.name] = what
+                else:
+                    expired.append(one.name)
+            if one.is_complete:
+                newer.append(one)
+        return expired, last_copies
+
+
+def _only_in(old: Manifest, newer: list[Manifest]) -> str:
+    """Describe what a backup has that no newer one replaces; "" if there is nothing."""
+    heirs = [one for one in newer if _continues(one, old)]
+    if not heirs:
+        return "a data center of which no later backup has a disk"
+    if not old.buckets:
+        omitted = set.intersection(*(set(one.omitted_buckets) for one in heirs))
+        return f"bucket {', '.join(sorted(omitted))}, possibly" if omitted else ""
+    left = _included(old)
+    for one in heirs:
+        if one.buckets:
+            left -= {*_included(one), *one.dropped_buckets}
+    return f"bucket {', '.join(sorted(left))}" if left else ""
+
+
+def _included(manifest: Manifest) -> set[str]:
+    return {name for name, bucket in manifest.buckets.items() if bucket.is_included}
+
+
+def _continues(new: Manifest, old: Manifest) -> bool:
+    """Return whether two backups have a disk in common in each data center of the older one, as far as it tells."""
+    disks = {(node.datacenter, disk) for node in new.nodes for disk in (node.incarnation, "")}
+    shared = {node.datacenter for node in old.nodes if (node.datacenter, node.incarnation) in disks}
+    return shared == {node.datacenter for node in old.nodes}

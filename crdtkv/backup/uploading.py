@@ -10,15 +10,19 @@ import asyncio
 import secrets
 import tempfile
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from functools import reduce
 from typing import NamedTuple
 
 from crdtkv.backup.completeness import partitions_missing_writes
-from crdtkv.backup.manifest import File, Manifest
+from crdtkv.backup.manifest import FORMAT_2_FROM, BucketCopy, File, Manifest
 from crdtkv.backup.node_source import NodeFailed, NodeSource
 from crdtkv.backup.repository import FILES, Repository
 from crdtkv.client.for_each import for_each
+from crdtkv.config.buckets import in_force_over
+from crdtkv.config.model import BucketConfig
 from crdtkv.errors import NoNodeReachable, StorageError
+from crdtkv.ring.catalog import SERVING, Definition, definition_in, joined_catalogs
 from crdtkv.ring.shards import EVERYWHERE
 
 #: The most files in transit, each in a temporary file: in all, and from one node.
@@ -37,7 +41,10 @@ class Uploaded(NamedTuple):
 
 
 class Upload:
-    """One run. `progress` is called with the bytes that have been read and those to read; `note` with a message."""
+    """One run. `buckets` are those of the cluster, for the ones that the nodes' catalogs do not define.
+
+    `progress` is called with the bytes that have been read and those to read; `note` with a message.
+    """
 
     def __init__(
         self,
@@ -45,6 +52,7 @@ class Upload:
         name: str,
         datacenters: Sequence[str],
         sources: Sequence[NodeSource],
+        buckets: Mapping[str, BucketConfig],
         progress: Callable[[int, int], None] = lambda _done, _total: None,
         note: Callable[[str], None] = lambda _: None,
     ) -> None:
@@ -52,6 +60,7 @@ class Upload:
         self._name = name
         self._datacenters = sorted(datacenters)
         self._sources = sources
+        self._buckets = buckets
         self._progress = progress
         self._note = note
         self._run = secrets.token_hex(8)
@@ -62,15 +71,16 @@ class Upload:
         self._read_bytes = self._total_bytes = 0
         self._reserved_at_s = 0.0
 
-    async def run(self, may_be_incomplete: bool = False, is_full: bool = False) -> Uploaded:
+    async def run(self, may_be_incomplete: bool = False, is_full: bool = False, may_rename: bool = False) -> Uploaded:
         """Make the backup; if it `is_full`, store every file again. After a failure, stored files stay for a day.
 
         Raises:
-            InvalidRequest: the name is taken.
+            InvalidRequest: the name is taken, unless the backup `may_rename` itself.
             NoNodeReachable: the nodes that answered do not make a complete backup.
             StorageError: the destination failed.
         """
-        await asyncio.to_thread(self._repository.require_unused, self._name)
+        if not may_rename:
+            await asyncio.to_thread(self._repository.require_unused, self._name)
         try:
             await self._on_each_node(lambda source: source.stage(self._run))
             self._draft = draft = self._manifest(may_be_incomplete)
@@ -83,7 +93,7 @@ class Upload:
         manifest = self._manifest(may_be_incomplete)
         if await self._reserve(manifest):
             raise StorageError(f"{self._repository.destination.shown}: files vanished during the backup: run it again")
-        await asyncio.to_thread(self._repository.publish, self._run, manifest)
+        manifest = await asyncio.to_thread(self._repository.publish, self._run, manifest, may_rename)
         if manifest.is_complete:
             await asyncio.gather(*(source.tell("succeeded", f"{manifest.made_at_s:.3f}") for source in self._sources))
         return Uploaded(manifest, len(self._stored), sum(self._stored.values()), self._failures)
@@ -121,14 +131,28 @@ class Upload:
                 f"the backup would lack acknowledged writes ({causes or 'the ring is changing, or nodes are learners'})"
                 f": run the command again later{', or pass --allow-incomplete' if working else ''}"
             )
+        topologies = [witness.ring.topology for witness in witnesses]
+        catalog = reduce(joined_catalogs, [topology.buckets for topology in topologies])
         return Manifest(
+            format=2 if min(topology.cluster_version for topology in topologies) >= FORMAT_2_FROM else 1,
             name=self._name,
             cluster=working[0].cluster,
             datacenters=self._datacenters,
             is_complete=is_complete,
             missing_nodes=sorted(self._failures),
             nodes=[source.copy for source in working],
+            buckets={
+                name: BucketCopy(options=bucket, is_included=self._includes(bucket, definition_in(catalog, name)))
+                for name, bucket in sorted(in_force_over(self._buckets, catalog).items())
+            },
+            dropped_buckets=[definition.name for definition in catalog if definition.is_dropped],
         )
+
+    def _includes(self, bucket: BucketConfig, definition: Definition | None) -> bool:
+        """Return whether one of the data centers has all of a bucket; during a move, only those that serve it do."""
+        if definition is None or not definition.is_moved:
+            return any(map(bucket.placement.includes, self._datacenters))
+        return any(definition.holding(source.copy.datacenter).role == SERVING for source in self._working)
 
     async def _reserve(self, manifest: Manifest) -> set[str]:
         self._reserved_at_s, pause_s = time.monotonic(), 0.0

@@ -20,7 +20,12 @@ NAMES_MAX = 1024
 
 def in_force(config: ClusterConfig, catalog: Catalog) -> dict[str, BucketConfig]:
     """Return the buckets that exist, by name."""
-    buckets = config.all_buckets
+    return in_force_over(config.all_buckets, catalog)
+
+
+def in_force_over(configured: Mapping[str, BucketConfig], catalog: Catalog) -> dict[str, BucketConfig]:
+    """Return the buckets that exist, given those of a configuration."""
+    buckets = dict(configured)
     for definition in catalog:
         if definition.is_dropped:
             buckets.pop(definition.name, None)

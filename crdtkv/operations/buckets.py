@@ -6,6 +6,8 @@ from collections.abc import Callable, Collection
 
 from crdtkv.admin.findings import Statuses, answering
 from crdtkv.client.bucket_description import BucketDescription
+from crdtkv.client.client import Client
+from crdtkv.config.buckets import values_of
 from crdtkv.config.model import BucketConfig, ClusterConfig
 from crdtkv.errors import InvalidRequest, NoNodeReachable
 from crdtkv.operations.survey import LOOK_EVERY_S, ask_everybody, connect_to
@@ -28,6 +30,20 @@ def with_live_buckets(config: ClusterConfig, datacenter: str | None = None) -> C
             options["datacenters"] = one.served_by
         buckets[one.name] = BucketConfig.model_construct(**options)
     return config.model_copy(update={"buckets": buckets})
+
+
+async def live_buckets(client: Client, config: ClusterConfig) -> dict[str, BucketDescription]:
+    """Return the buckets of a client's data center; in an earlier release, those of the configuration."""
+    try:
+        described = await client.describe_buckets()
+    except InvalidRequest:
+        described = [
+            BucketDescription(
+                name, **values_of(one), is_managed=False, version=0, generation=0, served_by=[], pending=[]
+            )
+            for name, one in config.all_buckets.items()
+        ]
+    return {one.name: one for one in described}
 
 
 def check_stored_elsewhere(config: ClusterConfig, leaving: Collection[str]) -> None:

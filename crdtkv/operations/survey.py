@@ -1,11 +1,13 @@
 """Connections to single data centers, and the status of all nodes."""
 
 import asyncio
+import contextlib
 import time
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from typing import Any, TypeVar
 
 from crdtkv.admin.findings import Statuses
+from crdtkv.client.client import Client
 from crdtkv.client.connecting import Connecting, connect
 from crdtkv.config.model import ClusterConfig
 from crdtkv.config.selection import only
@@ -28,6 +30,34 @@ def connect_to(config: ClusterConfig, datacenter: str | None, **options: Any) ->
     narrowed = only(config, datacenter)
     (name,) = narrowed.datacenters
     return connect(narrowed, datacenter=name, failover=False, **options)
+
+
+@contextlib.asynccontextmanager
+async def connected(
+    config: ClusterConfig, datacenters: Iterable[str], wait_s: float = 0.0
+) -> AsyncIterator[dict[str, Client]]:
+    """Yield a client for each of these data centers that answers within about `wait_s`.
+
+    Raises:
+        NoNodeReachable: none does.
+    """
+    until_s, failures = time.monotonic() + wait_s, []
+    async with contextlib.AsyncExitStack() as links:
+
+        async def reach(name: str) -> Client | None:
+            while True:
+                try:
+                    return await links.enter_async_context(connect_to(config, name))
+                except NoNodeReachable as error:
+                    if time.monotonic() >= until_s:
+                        failures.append(error)
+                        return None
+                await asyncio.sleep(LOOK_EVERY_S)
+
+        clients = {name: client for name, client in (await in_each(datacenters, reach)).items() if client is not None}
+        if not clients:
+            raise failures[0]
+        yield clients
 
 
 async def in_each(datacenters: Iterable[str], ask: Callable[[str], Awaitable[T]]) -> dict[str, T]:

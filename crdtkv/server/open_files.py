@@ -54,6 +54,13 @@ def files_for_store(connections_max: int, nodes: int) -> int:
     return min(OPEN_FILES_MIN + left * 3 // 4, OPEN_FILES_MAX)  # the rest is for backups
 
 
+def files_for_each(stores: int) -> int:
+    """Raise the limit of open files as far as possible; return how many each store of a backup may keep open."""
+    allowed = _raise_limit()
+    # Half stays for connections, and for the files that iterators hold beyond the store's own limit.
+    return OPEN_FILES_MIN if allowed is None else min(allowed // (2 * stores), OPEN_FILES_MIN)
+
+
 def _needed_without_clients(nodes: int) -> int:
     return OPEN_FILES_MIN + OTHER_FILES + HALF_OPEN_MAX + HTTP_CONNECTIONS_MAX + 2 * nodes + _SPARE
 

@@ -50,14 +50,7 @@ class SeaweedFs:
         }
         command = ["weed", f"-logdir={directory}", "server", *(f"-{name}={value}" for name, value in options.items())]
         self.process = Child("seaweedfs", command, directory / "log")
-        self.environment = {
-            "AWS_ENDPOINT_URL": self.endpoint,
-            "AWS_ACCESS_KEY_ID": ACCESS_KEY,
-            "AWS_SECRET_ACCESS_KEY": SECRET_KEY,
-            "AWS_DEFAULT_REGION": "us-east-1",
-            "AWS_EC2_METADATA_DISABLED": "true",
-            **dict.fromkeys(("AWS_CONFIG_FILE", "AWS_SHARED_CREDENTIALS_FILE", "BOTO_CONFIG"), os.devnull),
-        }
+        self.environment = environment_for(self.endpoint)
 
     async def start(self) -> None:
         """Start the server, and wait until its bucket can be written and read."""
@@ -86,6 +79,18 @@ class SeaweedFs:
         except (BotoCoreError, ClientError) as error:
             return str(error)
         return ""
+
+
+def environment_for(endpoint: str) -> dict[str, str]:
+    """Return the settings that lead the SDK to a test's server, and keep it from looking for credentials."""
+    return {
+        "AWS_ENDPOINT_URL": endpoint,
+        "AWS_ACCESS_KEY_ID": ACCESS_KEY,
+        "AWS_SECRET_ACCESS_KEY": SECRET_KEY,
+        "AWS_DEFAULT_REGION": "us-east-1",
+        "AWS_EC2_METADATA_DISABLED": "true",
+        **dict.fromkeys(("AWS_CONFIG_FILE", "AWS_SHARED_CREDENTIALS_FILE", "BOTO_CONFIG"), os.devnull),
+    }
 
 
 def foreign_settings() -> list[str]:

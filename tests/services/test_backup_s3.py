@@ -137,14 +137,12 @@ async def kill_a_node(cluster: LocalCluster, repository: Repository) -> None:
 
 
 async def kill_the_server(cluster: LocalCluster, repository: Repository, server: SeaweedFs) -> None:
-    running = await begin_slowly(cluster, 0.2, "three")
+    running = await begin_slowly(cluster, 0.5, "three")
     await server.process.kill()
-    outcome = await ended(running)
-    assert outcome.code == 2
-    assert f"{PLACE}: " in outcome.complaint
     await server.start()
-    assert repository.names() == ["two"]
-    await succeeded("create", "three", "--to", PLACE, cwd=cluster.directory)
+    outcome = await ended(running)
+    assert outcome.code == 0, outcome.err
+    assert repository.names() == ["three", "two"]
 
 
 async def test_backups_outlive_kills_and_restore_a_cluster_that_is_gone(server: SeaweedFs, tmp_path: Path) -> None:
@@ -197,6 +195,13 @@ def _check_the_cache(repository: Repository, cache: Path) -> None:
         assert (cache / "files" / torn).stat().st_size == manifest.sizes[torn]
     with pytest.raises(StorageError, match="is missing"), laid_out(repository.destination, manifest):
         pass
+
+
+async def test_the_server_keeps_the_first_object_of_a_key() -> None:
+    destination = repository_at(f"s3://{BUCKET}/conditional").destination
+    for content_of_put in (b"first", b"second"):
+        destination.put_new("manifests/one", content_of_put)
+    assert b"".join(destination.chunks("manifests/one")) == b"first"
 
 
 async def test_errors_name_the_cause_and_no_credentials(server: SeaweedFs, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -10,7 +10,7 @@ import typer
 from rich.console import Console
 from rich.progress import BarColumn, DownloadColumn, Progress, TextColumn, TimeRemainingColumn, TransferSpeedColumn
 
-from crdtkv.backup.repository import is_repository, repository_at
+from crdtkv.backup.repository import LATEST, is_repository, repository_at
 from crdtkv.cli.output import complain
 from crdtkv.errors import ConfigError
 from crdtkv.runtime.extras import require
@@ -28,9 +28,14 @@ Places = Annotated[
         help="A destination of `create --to`, or directories that contain the nodes' copies (searched recursively).",
     ),
 ]
-OfName = Annotated[str | None, typer.Option("--name", help="Backup to read, if there are several.")]
+OfName = Annotated[
+    str | None, typer.Option("--name", help="Backup to read, if there are several; `latest` for the newest.")
+]
 AllowIncomplete = Annotated[
     bool, typer.Option("--allow-incomplete", help="Proceed even if the copies may lack acknowledged writes.")
+]
+AllowRelocation = Annotated[
+    bool, typer.Option("--allow-relocation", help="Write a bucket even to data centers that did not store it.")
 ]
 Cache = Annotated[
     Path | None, typer.Option(help="Keep downloaded files in this directory, and reuse them. Default: a temporary one.")
@@ -47,15 +52,19 @@ def opened(
     from crdtkv.backup.downloading import laid_out
 
     with contextlib.ExitStack() as stack:
-        directories = [Path(place) for place in places]
+        directories, chosen = [Path(place) for place in places], name
         if any(map(is_repository, places)):
             if len(places) > 1:
                 raise ConfigError("a destination of `backup create --to` must be the only place")
             repository = repository_at(places[0])
-            manifest, skip = repository.manifest(name), complain if skips_damage else None
+            manifest, skip = repository.manifest(name, complain), complain if skips_damage else None
+            chosen = manifest.name
             with transfer_progress("reading") as progress:
                 directories = [stack.enter_context(laid_out(repository.destination, manifest, cache, progress, skip))]
-        yield stack.enter_context(contextlib.closing(backup_in(directories, name)))
+        backup = stack.enter_context(contextlib.closing(backup_in(directories, chosen)))
+        if name == LATEST:
+            complain(f"the latest backup is {backup.nodes[0].name}")
+        yield backup
 
 
 @contextlib.contextmanager

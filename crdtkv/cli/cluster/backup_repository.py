@@ -13,7 +13,7 @@ from crdtkv.backup.uploading import Uploaded
 from crdtkv.cli.cluster.backup_places import mib
 from crdtkv.cli.options import Json
 from crdtkv.cli.output import EXIT_NO, as_json, complain, say, table
-from crdtkv.errors import InvalidRequest
+from crdtkv.errors import InvalidRequest, StorageError
 
 Keep = Annotated[
     int | None, typer.Option(min=1, metavar="N", help="Keep the newest N complete backups, and delete older ones.")
@@ -35,7 +35,7 @@ def prune(
     A backup stays if either option keeps it. Without options, all backups stay. Safe while backups are running.
     """
     repository, retention = repository_at(destination), retention_of(keep, keep_days)
-    expired = retention.expired(repository.finished(), time.time()) if retention else []
+    expired = _expired(repository, retention) if retention else []
     if dry_run:
         found: dict[str, Any] = {"would_delete": expired}
         text = f"would delete {', '.join(expired) or 'no backup'}"
@@ -58,7 +58,10 @@ def remove(repository: Repository, names: list[str]) -> tuple[dict[str, Any], st
         repository.forget(name)
     swept = repository.sweep()
     text = f"deleted {', '.join(names) or 'no backup'}; freed {mib(swept.size)} in {swept.files:,} files"
-    return {"deleted": names, "freed_bytes": swept.size, "freed_files": swept.files}, text
+    if swept.versioned_size:
+        text += f"; the bucket keeps {mib(swept.versioned_size)} as old versions until a lifecycle rule expires them"
+    found = {"freed_bytes": swept.size, "freed_files": swept.files, "versioned_bytes": swept.versioned_size}
+    return {"deleted": names, **found}, text
 
 
 def conclude(repository: Repository, made: Uploaded, retention: Retention | None, json_output: bool) -> None:
@@ -67,6 +70,8 @@ def conclude(repository: Repository, made: Uploaded, retention: Retention | None
     found = {**_summary(manifest), "uploaded_bytes": made.size, "uploaded_files": made.files}
     for node, why in sorted(made.failures.items()):
         complain(f"{node} is not in the backup: {why}")
+    if omitted := manifest.omitted_buckets:
+        complain(f"bucket {', '.join(omitted)} is not in the backup: back up a data center that stores it")
     if not json_output:
         say(
             f"stored backup {manifest.name} of {len(manifest.nodes)} nodes in {repository.destination.shown}: "
@@ -74,7 +79,7 @@ def conclude(repository: Repository, made: Uploaded, retention: Retention | None
         )
     if retention is not None and manifest.is_complete:
         # An older backup may be dated later, by a wrong clock.
-        expired = [name for name in retention.expired(repository.finished(), time.time()) if name != manifest.name]
+        expired = [name for name in _expired(repository, retention) if name != manifest.name]
         removed, text = remove(repository, expired)
         found |= removed
         if not json_output:
@@ -87,19 +92,19 @@ def conclude(repository: Repository, made: Uploaded, retention: Retention | None
 
 
 def show_all(repository: Repository, json_output: bool) -> None:
-    """List the backups at a destination."""
-    found = [_summary(one) for one in repository.finished()]
-    found += [{**_summary(one), "state": "unfinished"} for one in repository.unfinished()]
+    """List the backups at a destination; then exit with code 2 if a manifest is unreadable."""
+    problems: list[str] = []
+    found = [_summary(one) for one in repository.finished(problems.append)]
+    found += [{**_summary(one), "state": "unfinished"} for one in repository.unfinished(problems.append)]
     if json_output:
         as_json(found)
     elif found:
-        rows = [
-            [one["name"], utc(one["made_at_s"]), one["state"], ",".join(one["epochs"]), len(one["nodes"]), one["bytes"]]
-            for one in found
-        ]
-        table("", ("backup", "made (UTC)", "state", "datacenters", "nodes", "bytes"), rows)
-    else:
+        columns = ("backup", "made (UTC)", "state", "datacenters", "nodes", "bytes", "buckets")
+        table("", columns, [_row(one) for one in found])
+    elif not problems:
         say("no backups")
+    if problems:
+        raise StorageError("\n".join(problems))
 
 
 def refuse_without_destination(**options: object) -> None:
@@ -116,15 +121,30 @@ def utc(seconds: float | None) -> str:
     return dt.datetime.fromtimestamp(seconds, dt.UTC).strftime("%Y-%m-%d %H:%M:%S")
 
 
+def _expired(repository: Repository, retention: Retention) -> list[str]:
+    expired, last_copies = retention.expired(repository.finished(), time.time())
+    for name, what in last_copies.items():
+        complain(f"keeping {name} until you delete it: it is the last copy of {what}")
+    return expired
+
+
+def _row(one: dict[str, Any]) -> list[Any]:
+    facts = [one["state"], ",".join(one["epochs"]), len(one["nodes"]), one["bytes"]]
+    buckets = [name for name in one["buckets"] if name not in one["omitted_buckets"]]
+    return [one["name"], utc(one["made_at_s"]), *facts, ",".join(buckets) or "not recorded"]
+
+
 def _summary(manifest: Manifest) -> dict[str, Any]:
     oldest_first = sorted(manifest.nodes, key=lambda node: (node.datacenter, node.epoch))
     return {
         "name": manifest.name,
         "cluster": manifest.cluster,
         "made_at_s": manifest.made_at_s,
-        "state": "complete" if manifest.is_complete else "incomplete",
+        "state": "incomplete" if not manifest.is_complete else "partial" if manifest.omitted_buckets else "complete",
         "epochs": {node.datacenter: node.epoch for node in oldest_first},
         "nodes": [node.node for node in manifest.nodes],
         "missing_nodes": manifest.missing_nodes,
         "bytes": sum(manifest.sizes.values()),
+        "buckets": {name: bucket.options.model_dump() for name, bucket in manifest.buckets.items()},
+        "omitted_buckets": manifest.omitted_buckets,
     }

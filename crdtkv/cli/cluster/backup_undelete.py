@@ -7,16 +7,20 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from crdtkv.backup.bucket_plan import check_confined
 from crdtkv.backup.tally import Tally
 from crdtkv.backup.undeleting import Undelete
-from crdtkv.cli.cluster.backup_places import AllowIncomplete, Cache, OfName, Places, opened
+from crdtkv.cli.cluster.backup_places import AllowIncomplete, AllowRelocation, Cache, OfName, Places, opened
 from crdtkv.cli.cluster.backup_repository import utc
 from crdtkv.cli.data.progress import exit_on_failures, progress_bar, report
 from crdtkv.cli.options import CONFIG, ConfigFile, Datacenter, Json
 from crdtkv.cli.output import as_json, complain, shown, table
 from crdtkv.cli.session import with_client
+from crdtkv.client.bucket_description import BucketDescription
 from crdtkv.client.client import Client
+from crdtkv.config.loader import load
 from crdtkv.errors import InvalidRequest, UnknownBucket
+from crdtkv.operations.buckets import live_buckets
 
 if TYPE_CHECKING:
     from crdtkv.backup.backup_files import Backup
@@ -44,15 +48,19 @@ def undelete(
     json_output: Json = False,
     allow_incomplete: AllowIncomplete = False,
     cache: Cache = None,
+    allow_relocation: AllowRelocation = False,
 ) -> None:
     """Bring deleted keys back from a backup.
 
     Shows what would be written, then asks for confirmation. Run it again to resume.
     """
+    cluster = load(config)
 
-    async def require_bucket(client: Client) -> None:
-        if bucket not in client.buckets:
+    async def described(client: Client) -> BucketDescription:
+        live = await live_buckets(client, cluster)
+        if bucket not in live:
             raise UnknownBucket(f"the cluster has no bucket {bucket!r}: create it first")
+        return live[bucket]
 
     def run(backup: "Backup", is_dry: bool) -> tuple[Undelete, Tally]:
         entries = backup.select([bucket], os.fsencode(prefix), allow_incomplete)
@@ -66,8 +74,10 @@ def undelete(
 
         return with_client(config, dc, "LOCAL_QUORUM", _TIMEOUT_S, act)
 
-    with_client(config, dc, None, _TIMEOUT_S, require_bucket)  # before a long download
+    target = with_client(config, dc, None, _TIMEOUT_S, described)  # before a long download
     with opened(places, name, cache, allow_incomplete) as backup:
+        if not allow_relocation and (saved := backup.buckets.get(bucket)):
+            check_confined(bucket, saved, target, cluster.datacenters)
         plan, tally = run(backup, is_dry=True)
         count = tally.counts["written"] + tally.counts.get("overwritten", 0)
         if not json_output:

@@ -9,7 +9,6 @@ import contextlib
 import os
 import time
 from collections.abc import Awaitable, Callable
-from functools import partial
 from pathlib import Path
 from typing import Annotated, TypeVar
 
@@ -17,25 +16,25 @@ import typer
 
 from crdtkv.backup.catalog import Catalog, Listing
 from crdtkv.backup.exporting import export_entries
-from crdtkv.backup.node_source import sources_of
+from crdtkv.backup.node_source import silent_source, sources_of
 from crdtkv.backup.repository import repository_at
-from crdtkv.backup.restore_progress import RestoreProgress, state_directory
-from crdtkv.backup.restoring import Restore
-from crdtkv.backup.tally import Tally
 from crdtkv.backup.uploading import Upload, Uploaded
 from crdtkv.cli.cluster import backup_repository as stored
 from crdtkv.cli.cluster.backup_places import AllowIncomplete, Cache, OfName, Places, opened, transfer_progress
+from crdtkv.cli.cluster.backup_restore import restore
 from crdtkv.cli.cluster.backup_undelete import undelete
-from crdtkv.cli.data.progress import exit_on_failures, progress_bar, report
+from crdtkv.cli.data.progress import report
 from crdtkv.cli.options import CONFIG, ConfigFile, Datacenter, Json
 from crdtkv.cli.output import EXIT_CLUSTER, EXIT_NO, as_json, complain, say, table
 from crdtkv.cli.session import connect_to
 from crdtkv.client.client import Client
 from crdtkv.config.loader import load
-from crdtkv.config.model import ClusterConfig
+from crdtkv.config.model import BucketConfig, ClusterConfig
+from crdtkv.config.selection import only
 from crdtkv.errors import InvalidRequest
 from crdtkv.ids import DEFAULT_BUCKET, check_name
-from crdtkv.operations.buckets import with_live_buckets
+from crdtkv.operations.buckets import live_buckets
+from crdtkv.operations.survey import connected
 
 T = TypeVar("T")
 _COLUMNS = ("backup", "made (UTC)", "datacenter", "node", "bytes", "directory")
@@ -83,15 +82,21 @@ def create(
     chosen = check_name("backup", name or time.strftime("%Y-%m-%dT%H%M%S", time.gmtime()))
     if to is not None:
         cluster, repository = load(config), repository_at(to, may_be_new=True)
+        datacenters = [*(only(cluster, dc) if dc else cluster).datacenters]
 
-        async def upload(clients: dict[str, Client]) -> Uploaded:
-            rate = cluster.repair.max_mib_per_s
-            sources = [source for client in clients.values() for source in sources_of(client, wait, rate)]
-            with transfer_progress("uploading") as progress:
-                work = Upload(repository, chosen, list(clients), sources, progress, complain)
-                return await work.run(allow_incomplete, full)
+        async def upload() -> Uploaded:
+            async with connected(cluster, datacenters, wait) as clients:
+                live = await live_buckets(next(iter(clients.values())), cluster)
+                buckets = {bucket: BucketConfig(**one.options) for bucket, one in live.items()}
+                rate = cluster.repair.max_mib_per_s
+                sources = [source for client in clients.values() for source in sources_of(client, wait, rate)]
+                down = [cluster.datacenters[one] for one in datacenters if one not in clients]
+                sources += [silent_source(node.name) for one in down for node in one.nodes]
+                with transfer_progress("uploading") as progress:
+                    work = Upload(repository, chosen, datacenters, sources, buckets, progress, complain)
+                    return await work.run(allow_incomplete, full, may_rename=not name)
 
-        made = _with_clients(cluster, dc, upload)
+        made = asyncio.run(upload())
         stored.conclude(repository, made, stored.retention_of(keep, keep_days), json_output)
         return
     stored.refuse_without_destination(keep=keep, keep_days=keep_days, full=full, allow_incomplete=allow_incomplete)
@@ -113,7 +118,8 @@ def delete(name: Name, config: ConfigFile = CONFIG, dc: Datacenter = None, sourc
     """Delete a backup from a destination, or from the nodes' disks."""
     check_name("backup", name)
     if source is not None:
-        say(stored.remove(repository_at(source), [name])[1])
+        repository = repository_at(source)
+        say(stored.remove(repository, [repository.existing(name)])[1])
         return
     _require_all_answers(_with_clients(load(config), dc, lambda clients: Catalog(clients.values()).delete(name)))
     say("deleted")
@@ -127,13 +133,18 @@ def verify(places: Places, name: OfName = None, json_output: Json = False) -> No
     with opened(places, name) as backup:
         kinds = backup.live_keys()
         missing = backup.missing_writes()
+        buckets, omitted = backup.buckets, backup.omitted_buckets
     nodes = [[node.name, node.datacenter, node.node, node.entries, node.about.get("version")] for node in backup.nodes]
     if json_output:
         keys = [{"bucket": bucket, "type": type_tag, "keys": count} for (bucket, type_tag), count in kinds.items()]
         named = [dict(zip(("backup", "datacenter", "node", "entries", "version"), row, strict=True)) for row in nodes]
-        as_json({"nodes": named, "keys": keys, "partitions_missing_writes": missing})
+        described = {"buckets": {name: one.known for name, one in buckets.items()}, "omitted_buckets": omitted}
+        as_json({"nodes": named, "keys": keys, "partitions_missing_writes": missing, **described})
     else:
         table("", ("backup", "datacenter", "node", "entries", "version"), nodes)
+        say("")
+        options = [[name, "no" if name in omitted else "yes", str(one)] for name, one in buckets.items()]
+        table("", ("bucket", "included", "options"), options)
         say("")
         table("", ("bucket", "type", "keys"), [[*kind, count] for kind, count in sorted(kinds.items())])
         for placement, count in missing.items():
@@ -144,46 +155,6 @@ def verify(places: Places, name: OfName = None, json_output: Json = False) -> No
             )
     if any(missing.values()):
         raise typer.Exit(EXIT_NO)
-
-
-def restore(
-    places: Places,
-    name: OfName = None,
-    bucket: Annotated[list[str] | None, typer.Option("--bucket", "-b", help="Only this bucket; repeatable.")] = None,
-    prefix: Annotated[str, typer.Option(help="Only keys with this prefix.")] = "",
-    restart: Annotated[bool, typer.Option("--restart", help="Send all keys, even after an interruption.")] = False,
-    config: ConfigFile = CONFIG,
-    json_output: Json = False,
-    allow_incomplete: AllowIncomplete = False,
-    cache: Cache = None,
-) -> None:
-    """Merge a backup into a running cluster of any size. Run it again to resume.
-
-    Keys that were changed or deleted after the backup are left as they are and counted as superseded. To get their old
-    values back, use `backup undelete`.
-    """
-    cluster, began = with_live_buckets(load(config)), time.monotonic()
-    with opened(places, name, cache, allow_incomplete) as backup:
-        backup.select(bucket or (), os.fsencode(prefix), allow_incomplete)
-        read = partial(backup.read, bucket or (), os.fsencode(prefix))
-        what = [sorted((one.cluster, one.node, one.made_at_s) for one in backup.nodes), sorted(bucket or ()), prefix]
-        noted = RestoreProgress(state_directory(), what, complain, resumes=not restart)
-        if time.time() - min(node.made_at_s for node in backup.nodes) > cluster.collection.gc_grace_s:
-            complain("this backup is older than collection.gc_grace_s: keys that were deleted after it may come back")
-        with progress_bar("restoring") as progress:
-            tally = Tally(progress)
-
-            async def merge(clients: dict[str, Client]) -> None:
-                work = Restore(clients, cluster.placements, tally, cluster.repair.max_mib_per_s)
-                work.check_version(max(node.cluster_version for node in backup.nodes))
-                await work.resume(read, noted)
-
-            _with_clients(cluster, None, merge)
-    merged = sum(tally.counts[outcome] for outcome in ("written", "unchanged", "superseded"))
-    report(json_output, time.monotonic() - began, tally.counts, restored=merged)
-    if tally.counts["superseded"]:
-        complain("superseded keys have a newer write or deletion: to roll them back, use `backup undelete`")
-    exit_on_failures(tally)
 
 
 def export(

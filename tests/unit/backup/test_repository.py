@@ -1,8 +1,10 @@
 """Retention and running backups, in every order of their steps, and what a repository refuses."""
 
+import contextlib
 import hashlib
 import io
 import itertools
+import json
 import os
 import time
 from collections.abc import Callable, Iterator
@@ -11,10 +13,12 @@ from typing import IO
 
 import pytest
 
-from crdtkv.backup.destination import PARTIAL, MissingObject, Stored
-from crdtkv.backup.manifest import File, Manifest, NodeCopy
+from crdtkv.backup.destination import PARTIAL, Directory, MissingObject, Stored
+from crdtkv.backup.manifest import BucketCopy, File, Manifest, NodeCopy
 from crdtkv.backup.repository import LEASE_S, RESERVED_S, TRUSTED_S, Repository, is_repository, repository_at
 from crdtkv.backup.retention import Retention
+from crdtkv.cli.cluster.backup_repository import remove, show_all
+from crdtkv.config.model import BucketConfig
 from crdtkv.errors import ConfigError, InvalidRequest, StorageError
 
 RUN = "0123456789abcdef"
@@ -40,15 +44,20 @@ class Memory:
         self.before()
         self.objects[key] = content.read(), self.now_s
 
+    def put_new(self, key: str, content: bytes) -> None:
+        self.before()
+        self.objects.setdefault(key, (content, self.now_s))
+
     def chunks(self, key: str) -> Iterator[bytes]:
         self.before()
         if key not in self.objects:
             raise MissingObject(key)
         yield self.objects[key][0]
 
-    def delete(self, key: str) -> None:
+    def delete(self, key: str) -> bool:
         self.before()
         self.objects.pop(key, None)
+        return False
 
     @property
     def files(self) -> set[bytes]:
@@ -67,9 +76,11 @@ class Memory:
         return happened
 
 
-def manifest_of(name: str, *contents: bytes, at_s: float = 0, **fields: object) -> Manifest:
+def manifest_of(name: str, *contents: bytes, at_s: float = 0, disk: str = "", **fields: object) -> Manifest:
     files = [File(name=one.decode(), bytes=len(one), sha256=hashlib.sha256(one).hexdigest()) for one in contents]
-    node = NodeCopy(node="eu-1", datacenter="eu", epoch=1, version="0.3.0", made_at_s=at_s, files=files)
+    node = NodeCopy(
+        node="eu-1", datacenter="eu", epoch=1, version="0.3.0", made_at_s=at_s, files=files, incarnation=disk
+    )
     usual = {"cluster": "main", "datacenters": ["eu"], "is_complete": True, "missing_nodes": []}
     return Manifest.model_validate({**usual, "name": name, "nodes": [node], **fields})
 
@@ -124,20 +135,89 @@ def test_a_backup_at_any_moment_of_a_sweep_keeps_its_files(steps_before: int) ->
 
 def test_a_sweep_that_outsleeps_its_mark_deletes_nothing() -> None:
     memory, repository = with_unneeded_files()
-    listing, listed = memory.listing, []
+    chunks = memory.chunks
 
-    def slowly(folder: str) -> dict[str, Stored]:
-        found = listing(folder)
-        listed.append(folder)
-        if folder == "files" and listed.count(folder) == 2:  # it has decided what is needed
-            memory.now_s += LEASE_S
-            list(steps_of(repository, "new", b"reused"))
-        return found
+    def slowly(key: str) -> Iterator[bytes]:
+        memory.chunks = chunks
+        memory.now_s += LEASE_S  # it has read the reservations, and listed the manifests
+        list(steps_of(repository, "new", b"reused"))
+        return chunks(key)
 
-    memory.listing = slowly
+    memory.chunks = slowly
     with pytest.raises(StorageError, match="stalled"):
         repository.sweep()
     assert b"reused" in memory.files
+
+
+def test_a_sweep_outlasts_a_long_listing_of_the_files() -> None:
+    memory, repository = with_unneeded_files()
+    listing = memory.listing
+
+    def slowly(folder: str) -> dict[str, Stored]:
+        memory.now_s += LEASE_S * (folder == "files")
+        return listing(folder)
+
+    memory.listing = slowly
+    assert repository.sweep().files == 2
+
+
+@pytest.mark.parametrize("may_rename", [False, True])
+def test_of_two_backups_with_one_name_each_is_stored_or_refused(may_rename: bool) -> None:
+    for number in itertools.count():
+        memory, stored = Memory(), {}
+        repository = Repository(memory)
+
+        def publish(datacenter: str, repository: Repository = repository, stored: dict = stored) -> None:
+            with contextlib.suppress(InvalidRequest):
+                manifest = manifest_of("one", datacenters=[datacenter])
+                stored[datacenter] = repository.publish(RUN, manifest, may_rename).name
+
+        happened = memory.at_request(number, lambda publish=publish: publish("us"))
+        publish("eu")
+        if not happened:
+            break
+        assert {one.datacenters[0]: one.name for one in repository.finished()} == stored
+        assert sorted(stored.values()) == (["one", "one-2"] if may_rename else ["one"])
+    assert number > 3
+
+
+def test_a_directory_keeps_the_first_object_of_a_key(tmp_path: Path) -> None:
+    for content in (b"first", b"second"):
+        Directory(tmp_path).put_new("manifests/one", content)
+    assert {file.name: file.read_bytes() for file in tmp_path.glob("manifests/*")} == {"one": b"first"}
+
+
+def test_a_prune_at_any_moment_of_another_fails_neither() -> None:
+    for number in itertools.count():
+        memory, repository = with_unneeded_files()
+        list(steps_of(repository, "later", b"later"))
+        happened = memory.at_request(number, lambda repository=repository: remove(repository, ["kept"]))
+        remove(repository, ["kept"])
+        if not happened:
+            break
+        assert (repository.names(), memory.files) == (["later"], {b"later"})
+    assert number > 5
+
+
+def test_a_damaged_manifest_hides_no_other(capsys: pytest.CaptureFixture[str]) -> None:
+    memory, repository = with_unneeded_files()
+    memory.objects["manifests/broken.json"] = b"", 0
+    with pytest.raises(StorageError, match=r"broken\.json: the manifest is damaged"):
+        show_all(repository, json_output=True)
+    assert [one["name"] for one in json.loads(capsys.readouterr().out)] == ["kept"]
+    assert repository.manifest("latest", lambda _: None).name == "kept"
+
+
+def test_the_latest_backup_is_the_newest_complete_one_unless_one_has_that_name() -> None:
+    repository = Repository(Memory())
+    for manifest in (manifest_of("z", at_s=1), manifest_of("m", at_s=2), manifest_of("a", at_s=3, is_complete=False)):
+        repository.publish(RUN, manifest)
+    assert repository.manifest("latest").name == "m"
+    repository.publish(RUN, manifest_of("foreign", cluster="other"))
+    with pytest.raises(ConfigError, match="has backups of main, other"):
+        repository.manifest("latest")
+    repository.publish(RUN, manifest_of("latest"))
+    assert repository.manifest("latest").name == "latest"
 
 
 def test_a_long_sweep_renews_its_mark() -> None:
@@ -208,7 +288,7 @@ def test_a_sweep_of_a_directory_removes_old_partial_files_and_no_foreign_ones(tm
         if "new" not in name:
             os.utime(tmp_path / "files" / name, (0, time.time() - 2 * RESERVED_S))
     repository.forget("one")
-    assert repository.sweep() == (1, 4)
+    assert repository.sweep() == (1, 4, 0)
     assert sorted(os.listdir(tmp_path / "files")) == [f"new{PARTIAL}", "notes.txt"]
 
 
@@ -218,10 +298,40 @@ def test_only_complete_backups_of_the_same_data_replace_older_ones() -> None:
         manifest_of("other", at_s=0, cluster="other"),
         *(manifest_of(f"day{day}", at_s=day * DAY_S, is_complete=day != 4) for day in (1, 2, 3, 4)),
     ]
-    assert Retention(newest=2).expired(backups, 5 * DAY_S) == ["day1"]
-    assert Retention(newest=1).expired(backups, 0) == ["day2", "day1"]
-    assert Retention(days=3.5).expired(backups, 5 * DAY_S) == ["day1"]
-    assert Retention(days=1).expired(backups, 100 * DAY_S) == ["day2", "day1"]
+    assert Retention(newest=2).expired(backups, 5 * DAY_S) == (["day1"], {})
+    assert Retention(newest=1).expired(backups, 0) == (["day2", "day1"], {})
+    assert Retention(days=3.5).expired(backups, 5 * DAY_S) == (["day1"], {})
+    assert Retention(days=1).expired(backups, 100 * DAY_S) == (["day2", "day1"], {})
+
+
+def with_buckets(**included: bool) -> dict[str, object]:
+    return {"buckets": {name: BucketCopy(options=BucketConfig(), is_included=one) for name, one in included.items()}}
+
+
+BOTH, MOVED = with_buckets(default=True, orders=True), with_buckets(default=True, orders=False)
+IN_US = NodeCopy(node="us-1", datacenter="us", epoch=1, version="0.4.0", made_at_s=0, files=[])
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "preserved"),
+    [
+        pytest.param(BOTH, BOTH, "", id="nothing changed"),
+        pytest.param(MOVED, MOVED, "", id="always elsewhere"),
+        pytest.param(BOTH, MOVED, "bucket orders", id="moved"),
+        pytest.param(BOTH, with_buckets(default=True), "bucket orders", id="unknown"),
+        pytest.param(BOTH, {**with_buckets(default=True), "dropped_buckets": ["orders"]}, "", id="dropped"),
+        pytest.param({}, BOTH, "", id="of 0.3.0"),
+        pytest.param({}, MOVED, "bucket orders, possibly", id="of 0.3.0, then moved"),
+        pytest.param({**BOTH, "disk": "a"}, {**BOTH, "disk": "a"}, "", id="same disk"),
+        pytest.param({**BOTH, "disk": "a"}, {**BOTH, "disk": "b"}, "a data center", id="rebuilt and still empty"),
+        pytest.param({**BOTH, "nodes": [IN_US]}, BOTH, "a data center", id="data center down"),
+    ],
+)
+def test_retention_keeps_the_last_copy_and_no_earlier_one(before: dict, after: dict, preserved: str) -> None:
+    backups = [manifest_of(f"day{day}", at_s=day, **(before if day < 3 else after)) for day in (1, 2, 3, 4)]
+    expired, last_copies = Retention(newest=1).expired(backups, 0)
+    assert expired == (["day3", "day1"] if preserved else ["day3", "day2", "day1"])
+    assert last_copies.get("day2", "").startswith(preserved)
 
 
 @pytest.mark.parametrize(

@@ -1,8 +1,10 @@
 """Uploads from the real stores of three nodes into a directory, without processes or links."""
 
+import asyncio
 import json
 import os
 import shutil
+import subprocess
 import time
 from collections.abc import Iterator
 from contextlib import closing
@@ -19,7 +21,13 @@ from crdtkv.backup.repository import repository_at
 from crdtkv.backup.uploading import Upload, Uploaded
 from crdtkv.config.access import AccessConfig
 from crdtkv.config.loader import load
+from crdtkv.config.model import BucketConfig
+from crdtkv.encoding import cbor
 from crdtkv.errors import InvalidRequest, NoNodeReachable, StorageError
+from crdtkv.ids import identity_of
+from crdtkv.local.processes import crdtkv_command
+from crdtkv.ring.catalog import Definition
+from crdtkv.ring.token import storage_key_of
 from crdtkv.security.gate import Gate
 from crdtkv.security.principal import CLIENT, OPERATOR, Principal
 from crdtkv.server import backup_uploads
@@ -29,10 +37,12 @@ from crdtkv.storage import rows
 from crdtkv.storage.identity import Owner
 from crdtkv.storage.rocks import RocksStore
 from crdtkv.wire.client_messages import BackupRequest, ErrorReply, StatusReply
+from tests.unit.node.bulk_data import written
 
 _FIRST = load(Path(__file__).parents[3] / "datacenters.yaml").first_topology("eu")
 TOPOLOGY = replace(_FIRST, nodes=tuple(replace(node, incarnation="1" * 16) for node in _FIRST.nodes))
 ROW = b"~row"
+BUCKETS = {"default": BucketConfig(ttl_s=60), "orders": BucketConfig(datacenters=["us"])}
 
 
 class Node:
@@ -69,7 +79,7 @@ class Cluster:
 
     async def upload(self, name: str, **options: bool) -> Uploaded:
         sources = [NodeSource(node.data.name, node.ask, 0, 1000) for node in self.nodes]
-        return await Upload(self.repository, name, ["eu"], sources).run(**options)
+        return await Upload(self.repository, name, ["eu"], sources, BUCKETS).run(**options)
 
     def values(self, name: str, **options: Any) -> dict[str, bytes]:
         found = {}
@@ -135,6 +145,46 @@ async def test_a_backup_needs_enough_replicas_and_resumes(cluster: Cluster, monk
     assert cluster.nodes[2].backups.last_success_s == made.manifest.made_at_s
     with pytest.raises(InvalidRequest, match="already has a backup"):
         await cluster.upload("one")
+
+
+@pytest.mark.parametrize(("cluster_version", "format_version"), [(3, 1), (4, 2)])
+async def test_a_manifest_has_the_buckets_and_disks(
+    cluster: Cluster, cluster_version: int, format_version: int
+) -> None:
+    topology = replace(TOPOLOGY, cluster_version=cluster_version, buckets=(Definition("gone", generation=1),))
+    for node in cluster.nodes:
+        node.store.put(rows.TOPOLOGY, topology.to_json())
+        node.store.commit()
+    await cluster.upload("one")
+    manifest = cluster.repository.manifest("one")
+    assert (manifest.format, manifest.omitted_buckets, manifest.dropped_buckets) == (
+        format_version,
+        ["orders"],
+        ["gone"],
+    )
+    assert {name: bucket.options for name, bucket in manifest.buckets.items()} == BUCKETS
+    assert {node.incarnation for node in manifest.nodes} == {"1" * 16}
+
+
+async def test_many_files_are_read_under_a_low_limit_of_open_files(cluster: Cluster) -> None:
+    for node in cluster.nodes:
+        node.store._db.set_options({"blob_file_size": "1024"})
+        for number in range(150):
+            identity = identity_of("default", "register", str(number))
+            entry = written("register", "put", cbor.encode(os.urandom(5000)))
+            node.store.put(rows.data_row(storage_key_of(identity)), entry.to_bytes())
+        node.store.commit()
+    assert (await cluster.upload("one")).files > 3 * 150
+    limited = [
+        "sh",
+        "-c",
+        'ulimit -n 400 && exec "$@"',
+        "sh",
+        *crdtkv_command("backup", "verify", cluster.root, "--json"),
+    ]
+    verified = await asyncio.to_thread(subprocess.run, limited, capture_output=True, text=True, check=False)
+    assert verified.returncode == 0, verified.stderr
+    assert json.loads(verified.stdout)["keys"] == [{"bucket": "default", "type": "register", "keys": 150}]
 
 
 async def test_a_damaged_file_is_found_and_a_full_backup_replaces_it(cluster: Cluster) -> None:

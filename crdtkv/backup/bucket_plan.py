@@ -1,0 +1,111 @@
+"""What a restore does to the buckets of a cluster before it writes their keys. Pure.
+
+| the bucket in the cluster | action |
+|---|---|
+| does not exist | created as in the backup |
+| was dropped | none, unless the operator names it: a restore undoes no deletion |
+| is in a new cluster, and nobody has chosen its options there | altered to those of the backup |
+| exists otherwise | none; refused if it would put the data into a data center that did not store it |
+
+Nobody has chosen the options of a `default` bucket that the file does not list, nor those of a file's entry that the
+old cluster had overridden.
+"""
+
+from collections.abc import Collection, Mapping
+from typing import Any, NamedTuple
+
+from crdtkv.client.bucket_description import BucketDescription
+from crdtkv.config.buckets import values_of
+from crdtkv.config.model import BucketConfig, ClusterConfig
+from crdtkv.errors import InvalidRequest
+
+
+class SavedBucket(NamedTuple):
+    """A bucket of a backup. It `is_managed` if the catalog defined it; unless it `is_known`, only its placement is."""
+
+    options: BucketConfig
+    is_managed: bool
+    is_known: bool
+
+    @property
+    def known(self) -> dict[str, Any]:
+        """The options that the backup has recorded."""
+        values = values_of(self.options)
+        return values if self.is_known else {name: values[name] for name in ("datacenters", "replication_factor")}
+
+    def __str__(self) -> str:
+        usual = values_of(BucketConfig())
+        unusual = _shown({name: value for name, value in self.known.items() if value != usual[name]})
+        return (unusual or "defaults") if self.is_known else f"{unusual or 'default placement'}; others not recorded"
+
+
+class BucketPlan(NamedTuple):
+    """The options of the buckets to create and to alter, and what the operator should know about the others."""
+
+    create: dict[str, dict[str, Any]]
+    alter: dict[str, dict[str, Any]]
+    notes: list[str]
+
+
+def plan_buckets(
+    saved: Mapping[str, SavedBucket],
+    live: Mapping[str, BucketDescription],
+    config: ClusterConfig,
+    stay_dropped: Collection[str],
+    is_new_cluster: bool,
+    may_relocate: bool,
+) -> BucketPlan:
+    """Decide about each saved bucket.
+
+    Raises:
+        InvalidRequest: one does not fit the cluster's data centers, or its data would reach an excluded one.
+    """
+    plan = BucketPlan({}, {}, [])
+    for name, bucket in saved.items():
+        now = live.get(name)
+        if now is None and name in stay_dropped:
+            plan.notes.append(f"bucket {name} has been dropped: to create it again, pass --bucket {name}")
+        elif now is None:
+            plan.create[name] = _fitted(name, bucket, config.datacenters, may_relocate)
+        elif differences := {option: value for option, value in bucket.known.items() if value != now.options[option]}:
+            if is_new_cluster and not now.is_managed and (bucket.is_managed or name not in config.buckets):
+                plan.alter[name] = _fitted(name, bucket, config.datacenters, may_relocate)
+                continue
+            plan.notes.append(f"bucket {name} keeps its options; the backup has {_shown(differences)}")
+        if now is not None and not may_relocate:
+            check_confined(name, bucket, now, config.datacenters)
+    return plan
+
+
+def check_confined(name: str, saved: SavedBucket, now: BucketDescription, datacenters: Collection[str]) -> None:
+    """Check that a bucket is stored in no data center that it excluded when it was backed up.
+
+    Raises:
+        InvalidRequest: it is, or is moving to one.
+    """
+    before = saved.options.placement
+    if others := sorted(one for one in {*(now.datacenters or datacenters), *now.served_by} if not before.includes(one)):
+        raise InvalidRequest(
+            f"bucket {name!r} was confined to {', '.join(before.datacenters)}, but this cluster stores it in "
+            f"{', '.join(others)}: move it with `crdtkv bucket alter`, or pass --allow-relocation"
+        )
+
+
+def _fitted(name: str, saved: SavedBucket, datacenters: Collection[str], may_relocate: bool) -> dict[str, Any]:
+    """Return the options of a bucket without the data centers that the cluster lacks."""
+    options, named = saved.options, saved.options.datacenters
+    present = [one for one in named or () if one in datacenters]
+    if present or may_relocate:
+        options = options.model_copy(update={"datacenters": present or None})
+    for mistake in options.mistakes(sorted(datacenters)):
+        raise InvalidRequest(
+            f"bucket {name!r} does not fit this cluster ({mistake}): define it first with `crdtkv bucket`"
+            + (", and pass --allow-relocation" if named and not present and not may_relocate else "")
+        )
+    return values_of(options)
+
+
+def _shown(options: Mapping[str, Any]) -> str:
+    return " ".join(
+        f"{name}={','.join(value) if isinstance(value, list) else value}" for name, value in options.items()
+    )

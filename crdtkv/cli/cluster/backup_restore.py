@@ -1,0 +1,167 @@
+"""`backup restore`: brings back the buckets of a backup, then merges its keys into them."""
+
+import asyncio
+import os
+import time
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+
+from crdtkv.admin.findings import Statuses, answering
+from crdtkv.backup.bucket_plan import BucketPlan, plan_buckets
+from crdtkv.backup.restore_progress import RestoreProgress, state_directory
+from crdtkv.backup.restoring import Restore, check_version
+from crdtkv.backup.tally import Tally
+from crdtkv.cli.cluster.backup_places import AllowRelocation, Cache, OfName, Places, opened
+from crdtkv.cli.data.progress import exit_on_failures, progress_bar, report
+from crdtkv.cli.options import CONFIG, ConfigFile, Json
+from crdtkv.cli.output import complain
+from crdtkv.client.client import Client
+from crdtkv.config.loader import load
+from crdtkv.config.model import BucketConfig, ClusterConfig
+from crdtkv.errors import NoNodeReachable
+from crdtkv.operations.buckets import live_buckets, with_live_buckets
+from crdtkv.operations.survey import FOLLOWED_WITHIN_S, LOOK_EVERY_S, connected, in_each
+from crdtkv.ring.catalog import CATALOG_FROM, PAUSED
+
+if TYPE_CHECKING:
+    from crdtkv.backup.backup_files import Backup
+
+
+def restore(
+    places: Places,
+    name: OfName = None,
+    bucket: Annotated[list[str] | None, typer.Option("--bucket", "-b", help="Only this bucket; repeatable.")] = None,
+    prefix: Annotated[str, typer.Option(help="Only keys with this prefix.")] = "",
+    restart: Annotated[bool, typer.Option("--restart", help="Send all keys, even after an interruption.")] = False,
+    config: ConfigFile = CONFIG,
+    json_output: Json = False,
+    allow_incomplete: Annotated[
+        bool, typer.Option("--allow-incomplete", help="Proceed even if copies are missing or a data center is down.")
+    ] = False,
+    cache: Cache = None,
+    allow_relocation: AllowRelocation = False,
+    merge: Annotated[
+        bool, typer.Option("--merge", help="Also merge keys that were written anew; deleted values may return.")
+    ] = False,
+) -> None:
+    """Restore the buckets and keys of a backup into a running cluster of any size. Run it again to resume.
+
+    Keys that were changed or deleted after the backup are left as they are and counted as superseded. To get their old
+    values back, use `backup undelete`.
+    """
+    cluster, selected, began = load(config), bucket or [], time.monotonic()
+    datacenters = asyncio.run(_available(cluster, allow_incomplete))  # before a long download
+    with opened(places, name, cache, allow_incomplete) as backup:
+        backup.select(selected, os.fsencode(prefix), allow_incomplete)
+        _run(cluster, datacenters, partial(_restore_buckets, cluster, backup, selected, allow_relocation))
+        placements = with_live_buckets(cluster, datacenters[0]).placements
+        copies = sorted((one.cluster, one.node, one.made_at_s) for one in backup.nodes)
+        noted = RestoreProgress(state_directory(), [copies, sorted(selected), prefix, merge], complain, not restart)
+        if time.time() - min(node.made_at_s for node in backup.nodes) > cluster.collection.gc_grace_s:
+            complain("this backup is older than collection.gc_grace_s: keys that were deleted after it may come back")
+        with progress_bar("restoring") as progress:
+            tally = Tally(progress)
+
+            async def restore_keys(clients: dict[str, Client]) -> None:
+                work = Restore(clients, placements, tally, cluster.repair.max_mib_per_s, merge)
+                await work.resume(partial(backup.read, selected, os.fsencode(prefix)), noted)
+
+            _run(cluster, datacenters, restore_keys)
+    merged = sum(tally.counts[outcome] for outcome in ("written", "unchanged", "superseded"))
+    report(json_output, time.monotonic() - began, tally.counts, restored=merged)
+    if tally.counts["superseded"]:
+        complain("superseded keys have a newer write or deletion: to roll them back, use `backup undelete`")
+    exit_on_failures(tally)
+
+
+async def _available(cluster: ClusterConfig, may_be_incomplete: bool) -> list[str]:
+    """Return the data centers that can take a restore: all, unless it `may_be_incomplete`.
+
+    Raises:
+        NoNodeReachable: one cannot.
+    """
+    async with connected(cluster, cluster.datacenters) as clients:
+        statuses = await _statuses(clients)
+    problems = {name: f"no node of {name} answers" for name in cluster.datacenters if name not in statuses}
+    for name, nodes in statuses.items():
+        if any(node and node.get("lost_shards") for node in nodes.values()):
+            problems[name] = f"{name} has shards with no intact replica: first run `crdtkv accept-loss --dc {name}`"
+    available = [name for name in cluster.datacenters if name not in problems]
+    if problems and not (available and may_be_incomplete):
+        advice = ["to restore into the other data centers, pass --allow-incomplete"] if available else []
+        raise NoNodeReachable("; ".join([*problems.values(), *advice]))
+    for problem in problems.values():
+        complain(f"{problem}; restoring without it")
+    return available
+
+
+async def _restore_buckets(
+    cluster: ClusterConfig, backup: "Backup", selected: list[str], may_relocate: bool, clients: dict[str, Client]
+) -> None:
+    """Give the cluster the selected buckets (all) of a backup; change nothing if one of them is refused."""
+    check_version(clients, max(node.cluster_version for node in backup.nodes))
+    saved = {name: bucket for name, bucket in backup.buckets.items() if name in selected or not selected}
+    live = await live_buckets(next(iter(clients.values())), cluster)
+    nodes = [node for _, _, node in answering(await _statuses(clients))]
+    dropped = {name for node in nodes for name, drops in node.get("bucket_generations", {}).items() if drops}
+    disks = {node.incarnation for client in clients.values() for node in client.topology.nodes}
+    has_catalog = all(client._scope.executor.view.cluster_version >= CATALOG_FROM for client in clients.values())
+    if not has_catalog:  # the keys of the others fail
+        saved = {name: bucket for name, bucket in saved.items() if name in live}
+    is_new = has_catalog and not disks & backup.disks
+    plan = plan_buckets(saved, live, cluster, dropped - {*selected}, is_new, may_relocate)
+    for note in plan.notes:
+        complain(note)
+    await _carry_out(plan, clients)
+    for name, options in (plan.create | plan.alter).items():
+        complain(f"restored bucket {name}: {saved[name]._replace(options=BucketConfig(**options))}")
+
+
+async def _carry_out(plan: BucketPlan, clients: dict[str, Client]) -> None:
+    client = next(iter(clients.values()))
+    for name, options in plan.create.items():
+        await client.create_bucket(name, **options)
+        await _followed(clients, name, options, has_moved=False)
+    for name, options in plan.alter.items():
+        steps = [options]
+        if (await client.describe_bucket(name)).conditional_datacenter != options["conditional_datacenter"]:
+            steps.insert(0, options | {"conditional_datacenter": PAUSED})
+        for step in steps:
+            await client.alter_bucket(name, **step)
+            await _followed(clients, name, step, has_moved=True)
+
+
+async def _followed(clients: dict[str, Client], name: str, options: dict[str, Any], has_moved: bool) -> None:
+    """Wait until every data center has a bucket with these options, and until its move is complete.
+
+    Raises:
+        NoNodeReachable: that takes too long.
+    """
+    until_s = time.monotonic() + FOLLOWED_WITHIN_S
+    for client in clients.values():
+        while not any(
+            one.name == name and one.options == options and not (has_moved and one.pending)
+            for one in await client.describe_buckets()
+        ):
+            if time.monotonic() >= until_s:
+                raise NoNodeReachable(f"bucket {name!r} is not ready: see `crdtkv bucket show {name}`, then retry")
+            await asyncio.sleep(LOOK_EVERY_S)
+
+
+async def _statuses(clients: dict[str, Client]) -> Statuses:
+    return await in_each(clients, lambda name: clients[name].status())
+
+
+def _run(cluster: ClusterConfig, datacenters: list[str], act: Callable[[dict[str, Client]], Awaitable[None]]) -> None:
+    """Run `act` with a new client of each data center, which knows the present buckets."""
+
+    async def run() -> None:
+        async with connected(cluster, datacenters) as clients:
+            if lost := [name for name in datacenters if name not in clients]:
+                raise NoNodeReachable(f"no node of {', '.join(lost)} answers")
+            await act(clients)
+
+    asyncio.run(run())

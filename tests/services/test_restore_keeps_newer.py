@@ -1,0 +1,113 @@
+"""A restore into a cluster that has changed since the backup, or of which a part is down or lost."""
+
+import shutil
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+import crdtkv
+from crdtkv import Bucket
+from crdtkv.local.cluster import LocalCluster
+from tests.integration import program
+from tests.integration.waiting import eventually, put_all
+
+from .test_total_loss import two_datacenters
+
+pytestmark = pytest.mark.asyncio
+#: More keys in a partition than one page of a scan has.
+OLD = {f"k{number}": "old" for number in range(300)}
+
+
+async def write_old(bucket: Bucket) -> None:
+    await put_all(bucket, OLD)
+    await bucket.set("roles").add("admin")
+    await bucket.counter("visits").increment(100)
+    await bucket.map("profile").register("mail").put("old")
+
+
+async def write_new(bucket: Bucket) -> None:
+    await put_all(bucket, {f"other{number}": 1 for number in range(1500)})
+    for number in range(0, 300, 3):
+        await bucket.delete(f"k{number}")
+    await bucket.put("k1", "new")
+    await bucket.put("k2", "new", ttl=0.001)
+    await bucket.set("roles").remove("admin")
+    await bucket.counter("visits").delete()
+    await bucket.map("profile").delete()
+
+
+async def check(bucket: Bucket) -> None:
+    expected = {key: None if number % 3 == 0 else "old" for number, key in enumerate(OLD)}
+    assert await bucket.get_many(OLD) == expected | {"k1": "new", "k2": None}
+    assert (await bucket.entry("k1")).siblings == ["new"]
+    assert not [
+        one
+        for one in (bucket.set("roles"), bucket.counter("visits"), bucket.map("profile"))
+        if (await one.entry()).exists
+    ]
+
+
+async def test_later_writes_win_in_a_recreated_bucket_and_in_a_new_cluster(tmp_path: Path) -> None:
+    place = tmp_path / "backups"
+    async with LocalCluster(two_datacenters(1), tmp_path / "old") as old, crdtkv.connect(old.config) as kv:
+        run = partial(program.run, "backup", cwd=old.directory)
+        await kv.create_bucket("logins", datacenters=["eu"])
+        await write_old(kv.bucket("logins"))
+        await write_old(kv)
+        assert (await run("create", "--to", place)).code == 0
+        await kv.drop_bucket("logins")
+        assert "bucket logins has been dropped" in (await run("restore", place)).err
+        await kv.create_bucket("logins")
+        for verb in ("restore", "undelete"):
+            assert "confined to eu" in (await run(verb, place, "--bucket", "logins")).complaint
+        await write_new(kv.bucket("logins"))
+        restored = await run("restore", place, "--bucket", "logins", "--allow-relocation", "--json")
+        assert (restored.json["written"], restored.json["superseded"]) == (198, 105)
+        await check(kv.bucket("logins"))
+
+    async with LocalCluster(two_datacenters(1), tmp_path / "new") as new:
+        run = partial(program.run, "backup", "restore", place, "--bucket", "default", cwd=new.directory)
+        async with crdtkv.connect(new.config, datacenter="us") as us:
+            await write_new(us)
+            assert (await run()).code == 0
+            await check(us)
+            assert (await run("--merge", "--prefix", "k1")).code == 0
+            assert (await us.entry("k1")).siblings == ["new", "old"]
+
+
+async def test_backups_and_restores_go_on_while_a_data_center_is_down(tmp_path: Path) -> None:
+    place = tmp_path / "backups"
+    async with LocalCluster(two_datacenters(1), tmp_path / "cluster") as cluster:
+        run = partial(program.run, "backup", cwd=cluster.directory)
+        async with crdtkv.connect(cluster.config, datacenter="eu") as kv:
+            await kv.create_bucket("logins")
+            await kv.create_bucket("orders", datacenters=["us"])
+            await kv.bucket("logins").put("ada", 1)
+            await cluster.nodes["us-1"].kill()
+            assert (await run("create", "--to", place, "--wait", "0")).code == 3
+            made = await run("create", "--to", place, "--wait", "0", "--allow-incomplete", "--json")
+            assert (made.code, made.json["state"], made.json["missing_nodes"]) == (1, "incomplete", ["us-1"])
+            await kv.drop_bucket("logins")
+            assert "no node of us answers" in (await run("restore", place, "--bucket", "logins")).complaint
+            assert (await run("restore", place, "--bucket", "logins", "--allow-incomplete")).code == 0
+            assert await kv.bucket("logins").get("ada") == 1
+
+
+async def test_a_restore_names_accept_loss_if_shards_wait_for_it(tmp_path: Path) -> None:
+    config = two_datacenters(2)
+    config = config.model_copy(update={"datacenters": {"eu": config.datacenters["eu"]}})
+    async with LocalCluster(config, tmp_path / "cluster") as cluster, crdtkv.connect(config) as kv:
+        run = partial(program.run, cwd=cluster.directory)
+        await kv.put("key", "old")
+        assert (await run("backup", "create", "--to", tmp_path / "backups")).code == 0
+        for name, node in cluster.nodes.items():
+            await node.kill()
+            shutil.rmtree(cluster.directory / name)
+        for name in list(cluster.nodes):
+            await cluster.start_node(name, ready=False)
+        await eventually(kv.status, lambda nodes: all(one and one.get("lost_shards") for one in nodes.values()))
+        assert "crdtkv accept-loss --dc eu" in (await run("backup", "restore", tmp_path / "backups")).complaint
+        assert (await run("accept-loss", "--yes")).code == 0
+        assert (await run("backup", "restore", tmp_path / "backups")).code == 0
+        assert await kv.get("key") == "old"

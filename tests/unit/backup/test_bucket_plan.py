@@ -1,0 +1,73 @@
+"""What a restore does to buckets: data reaches no data center that it was kept from, and no later change is undone."""
+
+from pathlib import Path
+
+import pytest
+
+from crdtkv.backup.bucket_plan import SavedBucket, plan_buckets
+from crdtkv.client.bucket_description import BucketDescription
+from crdtkv.config.buckets import values_of
+from crdtkv.config.loader import load
+from crdtkv.config.model import BucketConfig
+from crdtkv.errors import InvalidRequest
+
+CONFIG = load(Path(__file__).parents[3] / "datacenters.yaml").model_copy(update={"buckets": {"filed": BucketConfig()}})
+IN_EU = BucketConfig(datacenters=["eu"], ttl_s=60, elsewhere="refuse")
+
+
+def live(is_managed=True, served_by=(), **options):
+    values = values_of(BucketConfig(**options))
+    return BucketDescription(
+        "", **values, is_managed=is_managed, version=1, generation=0, served_by=[*served_by], pending=[]
+    )
+
+
+def plan(saved, now=None, name="one", was_managed=True, dropped=(), is_new=True, may_relocate=False):
+    buckets = {name: SavedBucket(saved, was_managed, is_known=True)}
+    return plan_buckets(buckets, {name: now} if now else {}, CONFIG, dropped, is_new, may_relocate)
+
+
+def test_a_missing_bucket_is_created_unless_it_was_dropped():
+    assert plan(IN_EU) == ({"one": values_of(IN_EU)}, {}, [])
+    assert plan(IN_EU, dropped={"one"}) == (
+        {},
+        {},
+        ["bucket one has been dropped: to create it again, pass --bucket one"],
+    )
+
+
+@pytest.mark.parametrize("now", [live(), live(datacenters=["us"]), live(datacenters=["eu"], served_by=["eu", "us"])])
+def test_a_bucket_that_reaches_an_excluded_data_center_needs_consent(now):
+    with pytest.raises(InvalidRequest, match="confined to eu, but this cluster stores it in us"):
+        plan(IN_EU, now)
+    assert plan(IN_EU, now, may_relocate=True)[:2] == ({}, {})
+
+
+def test_a_bucket_that_exists_keeps_its_options():
+    assert plan(BucketConfig(ttl_s=5), live(datacenters=["eu"])) == (
+        {}, {}, ["bucket one keeps its options; the backup has ttl_s=5.0 datacenters=None"],
+    )  # fmt: skip
+
+
+def test_data_centers_that_the_cluster_lacks_are_left_out_and_never_replaced_unasked():
+    assert plan(BucketConfig(datacenters=["ap", "eu"])).create["one"]["datacenters"] == ["eu"]
+    with pytest.raises(InvalidRequest, match=r"got 'ap'.*--allow-relocation"):
+        plan(BucketConfig(datacenters=["ap"]))
+    assert plan(BucketConfig(datacenters=["ap"]), may_relocate=True).create["one"]["datacenters"] is None
+    with pytest.raises(InvalidRequest, match="conditional_datacenter"):
+        plan(BucketConfig(conditional_datacenter="ap"), may_relocate=True)
+
+
+@pytest.mark.parametrize(
+    ("name", "was_managed", "is_new", "is_altered"),
+    [
+        ("default", False, True, True),
+        ("filed", True, True, True),
+        ("filed", False, True, False),
+        ("default", False, False, False),
+    ],
+)
+def test_only_options_that_nobody_chose_for_a_new_cluster_are_altered(name, was_managed, is_new, is_altered):
+    saved = BucketConfig(ttl_s=5)
+    altered = plan(saved, live(is_managed=False), name, was_managed, is_new=is_new).alter
+    assert altered == ({name: values_of(saved)} if is_altered else {})
