@@ -82,7 +82,7 @@ backup delete before-release
 backup prune s3://backups/crdtkv --keep-days 30 --dry-run
 backup undelete s3://backups/crdtkv --name nightly --bucket carts --prefix user:
 backup verify copies/
-backup restore copies/ --bucket carts
+backup restore s3://backups/crdtkv --name latest
 backup export copies/ --bucket carts --prefix user:
 """
 

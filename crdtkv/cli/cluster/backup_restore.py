@@ -47,7 +47,7 @@ def restore(
         bool, typer.Option("--merge", help="Also merge keys that were written anew; deleted values may return.")
     ] = False,
 ) -> None:
-    """Restore the buckets and keys of a backup into a running cluster of any size. Run it again to resume.
+    """Restore buckets and keys into a running cluster. Run it again to resume.
 
     Keys that were changed or deleted after the backup are left as they are and counted as superseded. To get their old
     values back, use `backup undelete`.
