@@ -87,7 +87,7 @@ class ReadCall(ReadQuorum):
     def answer(self, replica: str, entry: bytes | None) -> None:
         """Count a replica's answer."""
         if self.count(replica):
-            self._answers[replica] = entry
+            self._answers[replica] = entry or None
 
     def result(self) -> tuple[bytes | None, list[str]]:
         """Return the merged entry, and the replicas that hold another one; call once the outcome is reached."""
