@@ -3,9 +3,13 @@
 Dots are counted per key, so there is no shorter summary than a causal context for every key. It grows with the keys, up
 to a bound.
 
+The dots of a dropped bucket never come back, so contexts belong to one generation of their bucket. A token has it in a
+row without a type and with an empty context, which earlier releases skip.
+
 Source: Terry et al., "Session Guarantees for Weakly Consistent Replicated Data" (1994).
 """
 
+import re
 from typing import Any, Self
 
 from crdtkv.causality.context import EMPTY, CausalContext
@@ -18,6 +22,7 @@ MAX_KEYS = 10_000
 #: Requests in flight may exceed `MAX_KEYS`, so a token may hold more keys.
 MAX_KEYS_IN_TOKEN = 2 * MAX_KEYS
 _FORMAT = 1
+_GENERATION = re.compile(rb"([^\0]+)\0\0(\d{1,18})")
 
 
 class Seen:
@@ -25,10 +30,23 @@ class Seen:
 
     def __init__(self) -> None:
         self.contexts: dict[bytes, CausalContext] = {}
+        #: By bucket: the generation of its contexts, if that is known.
+        self.generations: dict[bytes, int] = {}
         self.newest: HybridTimestamp = 0
 
     def __len__(self) -> int:
         return len(self.contexts)
+
+    def enter(self, identity: bytes, generation: int | None) -> bool:
+        """Note a generation of the bucket of a key, and forget earlier ones; return False if a later one was seen."""
+        if generation is None:
+            return True
+        bucket = _bucket_of(identity)
+        known = self.generations.setdefault(bucket, generation)
+        if generation > known:
+            self.generations[bucket] = generation
+            self.contexts = {key: context for key, context in self.contexts.items() if _bucket_of(key) != bucket}
+        return generation >= known
 
     def is_in(self, identity: bytes, context: CausalContext) -> bool:
         """Return whether a context of a key includes all operations of the key that were seen."""
@@ -66,13 +84,16 @@ class Seen:
         """
         if len(self.contexts.keys() | other.contexts.keys()) > MAX_KEYS:
             raise InvalidRequest(f"a session can track at most {MAX_KEYS:,} keys: the merged session would exceed that")
+        dropped = [bucket for bucket, generation in other.generations.items() if not self.enter(bucket, generation)]
         for identity, context in other.contexts.items():
-            self.read(identity, context)
+            if _bucket_of(identity) not in dropped:
+                self.read(identity, context)
         self.observe(other.newest)
 
     def to_token(self) -> str:
         """Return everything as a string without spaces."""
-        wire = [_FORMAT, self.newest, [[key, context.to_wire()] for key, context in self.contexts.items()]]
+        rows = {b"%s\0\0%d" % named: EMPTY for named in self.generations.items()} | self.contexts
+        wire = [_FORMAT, self.newest, [[key, context.to_wire()] for key, context in rows.items()]]
         return cbor.encode_text(wire)
 
     @classmethod
@@ -97,9 +118,15 @@ class Seen:
                 seen.newest = newest
                 for row in rows:
                     match row:
+                        case [bytes() as identity, _] if named := _GENERATION.fullmatch(identity):
+                            seen.generations[named[1]] = int(named[2])
                         case [bytes() as identity, context]:
                             seen.read(identity, CausalContext.from_wire(context))
                         case _:
                             raise InvalidRequest("invalid session token")
                 return seen
         raise InvalidRequest("invalid session token")
+
+
+def _bucket_of(identity: bytes) -> bytes:
+    return identity.partition(b"\0")[0]

@@ -2,11 +2,12 @@
 
 A watch has a cursor at every replica that it polls. The token has the replicas, the partitions of each, and the
 cursors, which only their nodes can interpret. It has a digest of the watched prefixes, because a watch of other
-prefixes would skip keys.
+prefixes would skip keys. It ends with the generation of the bucket, if that is known.
 """
 
 from collections.abc import Iterable, Sequence
 from hashlib import blake2b
+from typing import Any
 
 from crdtkv.client.core.subscription import Part
 from crdtkv.encoding import cbor
@@ -19,10 +20,11 @@ _DIGEST_BYTES = 8
 MAX_CURSOR_BYTES = 4096
 
 
-def to_token(prefixes: Sequence[bytes], partitions: int, parts: Iterable[Part]) -> str:
+def to_token(prefixes: Sequence[bytes], partitions: int, parts: Iterable[Part], generation: int | None = None) -> str:
     """Return the token of a watch of these prefixes; `partitions` is the number of partitions of the ring."""
     rows = [[part.node, to_bits(part.mask, partitions), part.cursor] for part in parts]
-    return cbor.encode_text([VERSION, _digest(prefixes), partitions, rows])
+    fields = [VERSION, _digest(prefixes), partitions, rows]
+    return cbor.encode_text(fields if generation is None else [*fields, generation])
 
 
 def parts_in(token: str, prefixes: Sequence[bytes], partitions: int) -> list[Part]:
@@ -36,11 +38,19 @@ def parts_in(token: str, prefixes: Sequence[bytes], partitions: int) -> list[Par
     except ProtocolError:
         fields = None
     match fields:
-        case [int() as version, bytes() as digest, int() as counted, list() as rows] if _are(version, counted):
+        case [int() as version, bytes() as digest, int() as counted, list() as rows, *more] if _are(
+            version, counted, more
+        ):
             if digest != _digest(prefixes) or counted != partitions:
                 raise InvalidRequest("the token belongs to another watch: bucket, type and prefix must be the same")
             return _parts(rows, partitions)
     raise InvalidRequest(f"invalid watch token: it must be the token of an earlier watch, got {token!r:.40}")
+
+
+def generation_in(token: str) -> int | None:
+    """Return the generation in a token that `parts_in` accepts, None if it has none."""
+    fields: Any = cbor.decode_text(token)
+    return fields[4] if len(fields) > 4 else None
 
 
 def _parts(rows: list[object], partitions: int) -> list[Part]:
@@ -59,8 +69,9 @@ def _parts(rows: list[object], partitions: int) -> list[Part]:
     return parts
 
 
-def _are(version: int, counted: int) -> bool:
-    return version == VERSION and type(version) is int and type(counted) is int
+def _are(version: int, counted: int, more: list[object]) -> bool:
+    numbers = [version, counted, *more]
+    return version == VERSION and len(more) <= 1 and all(type(one) is int and 0 <= one < 2**63 for one in numbers)
 
 
 def _digest(prefixes: Sequence[bytes]) -> bytes:

@@ -16,7 +16,7 @@ from crdtkv.client.codecs import Codec, V
 from crdtkv.client.core.events import PageDelivered, PageTaken
 from crdtkv.client.core.subscription import Subscription, WatchPage
 from crdtkv.client.request_executor import RequestExecutor
-from crdtkv.client.watch_token import parts_in, to_token
+from crdtkv.client.watch_token import generation_in, parts_in, to_token
 from crdtkv.crdt.entry import Entry
 from crdtkv.errors import CrdtkvError
 
@@ -36,7 +36,8 @@ class Watch(Generic[V]):
         self._codecs = codecs
         view = executor.view
         parts = parts_in(token, prefixes, view.ring.partitions) if token is not None else []
-        self._subscription = Subscription(view, prefixes, parts)
+        generation = generation_in(token) if token is not None else None
+        self._subscription = Subscription(view, prefixes, parts, generation=generation)
         self._pages: asyncio.Queue[WatchPage | CrdtkvError | None] = asyncio.Queue()
         self._end: asyncio.Future[Any] | None = None
         self._is_closed = False
@@ -51,7 +52,8 @@ class Watch(Generic[V]):
         A watch with the token may return some of the earlier changes again. Store a token after its changes have been
         processed.
         """
-        return to_token(self._prefixes, self._subscription.partitions, self._subscription.delivered_parts)
+        subscription = self._subscription
+        return to_token(self._prefixes, subscription.partitions, subscription.delivered_parts, subscription.generation)
 
     def __aiter__(self) -> "Watch[V]":
         return self
@@ -61,7 +63,7 @@ class Watch(Generic[V]):
 
         Raises:
             ClosedError: the client was closed.
-            UnknownBucket: the bucket is not declared.
+            UnknownBucket: the bucket does not exist, or was dropped since the watch or its token began.
             InvalidRequest: this is not the client's event loop, or the nodes refuse the watch.
         """
         self._executor.host.check_loop()

@@ -265,7 +265,7 @@ def assemble(  # noqa: PLR0915
     proposer = Proposer(kernel, replica, local, keys, acceptor, random, calls_max)
     conditional = ConditionalService(kernel, acceptor, proposer, random)
     watching = Watching(kernel, replica, store, keys, random, gate)
-    followers = [summaries.follow, collection.follow, catalog_exchange.follow]
+    followers = [summaries.follow, collection.follow, catalog_exchange.follow, watching.follow]
     buckets = BucketFollower(kernel, store, layout, keys, held, anti_entropy, marks, outbox, hints, followers)
     ring = RingFollower(
         kernel, store, buckets.follow, (marks.follow, outbox.follow, fence.follow, geo_anti_entropy.follow)

@@ -170,6 +170,11 @@ def unknown_bucket(name: str) -> UnknownBucket:
     return UnknownBucket(f"unknown bucket {name!r}: create it with `crdtkv bucket create {name}`")
 
 
+def watched_bucket_dropped(name: str) -> UnknownBucket:
+    """Return the error that ends a watch of a dropped bucket, also if the name is in use again."""
+    return UnknownBucket(f"bucket {name!r} was dropped: discard its keys, then watch again without a token")
+
+
 def options_of(values: dict[str, Any], version: int) -> tuple[Option, ...]:
     """Return options with these values, sorted."""
     return tuple([Option(name, version, json.dumps(values[name])) for name in sorted(values)])

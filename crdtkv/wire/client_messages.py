@@ -1,14 +1,20 @@
 """The messages between clients and nodes.
 
 A client sends them to any node; a node that is no replica forwards the same messages.
+
+From `GENERATIONS_FROM`, a request may name the `generation` of its bucket (`ring.catalog`). A node that has another one
+refuses it, however long it has been queued or forwarded. None names none, and is left out on the wire.
 """
 
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.queries import Query, answer
 from crdtkv.encoding import cbor
 from crdtkv.errors import CrdtkvError
+
+#: The cluster version from which requests may name a generation.
+GENERATIONS_FROM: Final = 4
 
 
 class GetRequest(NamedTuple):
@@ -22,6 +28,7 @@ class GetRequest(NamedTuple):
     identities: list[object]
     level: str
     timeout_ms: int
+    generation: int | None = None
 
 
 class QueryRequest(NamedTuple):
@@ -32,6 +39,7 @@ class QueryRequest(NamedTuple):
     query: list[object]
     level: str
     timeout_ms: int
+    generation: int | None = None
 
 
 class MutateRequest(NamedTuple):
@@ -60,6 +68,7 @@ class MutateRequest(NamedTuple):
     operation_id: bytes = b""
     tried: list[object] | None = None
     begin_by_ms: int = 0
+    generation: int | None = None
 
 
 class ScanRequest(NamedTuple):
@@ -75,6 +84,7 @@ class ScanRequest(NamedTuple):
     limit: int
     level: str
     timeout_ms: int
+    generation: int | None = None
 
 
 class RangeRequest(NamedTuple):
@@ -94,6 +104,7 @@ class RangeRequest(NamedTuple):
     keys_only: bool
     level: str
     timeout_ms: int
+    generation: int | None = None
 
 
 class TopologyRequest(NamedTuple):
@@ -219,6 +230,7 @@ class WatchRequest(NamedTuple):
     cursor: bytes
     limit: int
     wait_ms: int
+    generation: int | None = None
 
 
 class EntriesReply(NamedTuple):

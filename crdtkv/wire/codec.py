@@ -48,10 +48,16 @@ class Frame(NamedTuple):
 def encode_frame(epoch: int, messages: list[Message], version: int = WIRE_VERSION) -> bytes:
     """Encode messages for a link whose other side reads this wire version."""
     if version == BUS_VERSION:
-        return cbor.encode([BUS_VERSION, epoch, [(NUMBERS[type(message)], *message) for message in messages]])
+        return cbor.encode([BUS_VERSION, epoch, [(NUMBERS[type(one)], *_fields_of(one)) for one in messages]])
     if version == LEGACY_CLIENT:
         return cbor.encode([BUS_VERSION, epoch, [[NUMBERS[type(one)], *legacy_fields(one)] for one in messages]])
-    return messagepack.encode((WIRE_VERSION, epoch, [NUMBERS[type(message)] for message in messages], messages))
+    numbers = [NUMBERS[type(message)] for message in messages]
+    return messagepack.encode((WIRE_VERSION, epoch, numbers, [_fields_of(message) for message in messages]))
+
+
+def _fields_of(message: Any) -> Any:
+    """Leave out a generation that is not named: older nodes reject the field."""
+    return message[:-1] if type(message) in _WITH_GENERATION and message and message[-1] is None else message
 
 
 def encode_for_bus(*messages: Message) -> bytes:
@@ -186,6 +192,10 @@ class _Spec:
         self.defaults: list[object] = [*message_class._field_defaults.values()]
 
 
+def _ends_with_generation(message_class: Any) -> bool:
+    return bool(message_class._fields[-1] == "generation")
+
+
 def _plain_types(hint: Any) -> tuple[type, ...]:
     members = getattr(hint, "__args__", ()) if getattr(hint, "__origin__", None) is not list else ()
     return tuple(getattr(member, "__origin__", member) for member in members or (hint,))
@@ -229,5 +239,6 @@ def _is_plain(items: list[Any], depth: int) -> bool:
     return True
 
 
+_WITH_GENERATION: Final = frozenset([kind for kind in NUMBERS if _ends_with_generation(kind)])
 _SPECS: Final = {number: _Spec(message_class) for message_class, number in NUMBERS.items()}
 _SPEC_OF: Final = {message_class: _SPECS[number] for message_class, number in NUMBERS.items()}

@@ -22,8 +22,8 @@ GET, PUT, DELETE, WITHDRAW = "get", "put", "delete", "withdraw"
 class ConditionalRequest(NamedTuple):
     """`put` or `delete` a register or lww if it holds exactly the `expected` writes (`writes_in`), or only `get` it.
 
-    Answered by `ConditionalReply`. `observed` and `ttl_ms` are as in `MutateRequest`; with `keeps_ttl`, a value that
-    replaces another one expires when that would have.
+    Answered by `ConditionalReply`. `observed`, `ttl_ms` and `generation` are as in `MutateRequest`; with `keeps_ttl`,
+    a value that replaces another one expires when that would have.
 
     `attempt` counts from 1, and grows after each attempt of unknown outcome. `begin_by_ms` is `RETRY_WITHIN_MS` after
     the first such attempt, by the receiver's monotonic clock. A request with `turn_ms` waits for its turn at the key;
@@ -47,6 +47,7 @@ class ConditionalRequest(NamedTuple):
     begin_by_ms: int
     turn: bytes = b""
     turn_ms: int = 0
+    generation: int | None = None
 
 
 class ConditionalReply(NamedTuple):

@@ -235,8 +235,8 @@ def _divided(message: Any) -> list[Message]:
     match message:
         case EntriesReply(number, items):
             return [EntriesReply(number + first, part) for first, part in _halves(items)]
-        case GetRequest(number, items, level, timeout_ms):
-            return [GetRequest(number + first, part, level, timeout_ms) for first, part in _halves(items)]
+        case GetRequest(number, items, level, timeout_ms, generation):
+            return [GetRequest(number + first, part, level, timeout_ms, generation) for first, part in _halves(items)]
         case WriteReplicas():
             return [*split_writes(message)]
         case ReplicaWritten(items) | MembersPush(items) | MembersReply(items):

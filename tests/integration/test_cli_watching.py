@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 import pytest_asyncio
 
-from crdtkv import LOCAL_ALL, Client
+from crdtkv import LOCAL_ALL, Client, UnknownBucket
 from crdtkv.cli.data.watching import MARK
 from crdtkv.local.cluster import LocalCluster
 
@@ -117,3 +117,16 @@ async def test_what_cannot_be_watched_is_told_in_a_line(cluster: LocalCluster) -
     assert "unknown bucket 'nobody'" in outcomes["bucket"].complaint
     assert "unknown type 'nothing'" in outcomes["type"].complaint
     assert "invalid watch token" in outcomes["token"].complaint
+
+
+async def test_a_drop_ends_a_watch_and_its_token(watch: Watch, eu: Client) -> None:
+    await eu.create_bucket("cw-dropped")
+    process = await watch("--bucket", "cw-dropped", "--json")
+    token = json.loads(await line(process))["token"]
+    await eu.drop_bucket("cw-dropped")
+    await eu.create_bucket("cw-dropped")
+    async with asyncio.timeout(PATIENCE_S):
+        assert await process.wait() == 2
+        with pytest.raises(UnknownBucket, match="was dropped"):
+            await anext(eu.bucket("cw-dropped").watch(token=token))
+    await eu.drop_bucket("cw-dropped")

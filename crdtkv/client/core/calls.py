@@ -65,7 +65,7 @@ class Call:
 class RoutedCall(Call):
     """One request that is routed by the partition of `identity`."""
 
-    __slots__ = ("_coordinators", "_retries", "deadline_s", "identity", "level", "timeout_s", "view")
+    __slots__ = ("_coordinators", "_retries", "deadline_s", "generation", "identity", "level", "timeout_s", "view")
 
     #: Whether the request goes to the first home replica of its key, whichever nodes the client prefers.
     prefers_first_replica: ClassVar[bool] = False
@@ -83,6 +83,8 @@ class RoutedCall(Call):
         self.timeout_s = timeout_s
         #: The data center of the last attempt.
         self.view: DatacenterView | None = None
+        #: The generation of the bucket that the last attempt named, if any.
+        self.generation: int | None = None
         self._retries: Retries | None = None
 
     def begin(self, parts: ClientParts) -> None:
@@ -122,6 +124,20 @@ class RoutedCall(Call):
     def pinned(self) -> DatacenterView | None:
         """The only data center that may carry out the request; None if there are others."""
         return None
+
+    def name_generation(self, unknown: CrdtkvError | None = None) -> int | None:
+        """Return the generation for the next attempt; it stays the same once an attempt has had an `unknown` outcome.
+
+        Raises:
+            CrdtkvError: `unknown`, because that generation was dropped.
+        """
+        view = self.view
+        assert view is not None
+        if unknown is None:
+            self.generation = view.generation_of(self.identity)
+        elif view.has_dropped(self.identity, self.generation):
+            raise unknown
+        return self.generation
 
     def send(self, link: NodeLink) -> None:
         """Send the request, or wait until the window of the link has room.

@@ -181,6 +181,7 @@ class ConditionalWrite(RoutedCall):
             max(1, link.clock_ms(begin_by)),
             condition.turn,
             condition.turn_ms,
+            self.name_generation(None if condition.operation == GET else self._timeout),
         )
         link.ask(request, self, left_s + GRACE_S, PATIENCE_S * self._attempt)
         assert self.view is not None
@@ -202,7 +203,7 @@ class ConditionalWrite(RoutedCall):
             entry = None if reply.entry is None else Entry.from_bytes(reply.entry)
             if entry is not None:
                 self._observations.observe(entry.state.newest())
-                self._observations.read(self.identity, entry.context)
+                self._observations.read(self.identity, entry.context, self.generation)
         except CrdtkvError as error:
             error.maybe_applied = reply.revision > 0
             self.end(error=error)

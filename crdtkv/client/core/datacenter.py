@@ -5,22 +5,24 @@ example behind published ports of containers, it keeps the addresses passed to `
 to the nodes behind these.
 """
 
+import json
 import math
 from collections.abc import Iterator, Sequence
 
 from crdtkv.client.core.node_link import NodeLink
 from crdtkv.crdt.registry import EXCLUSIVE
-from crdtkv.ids import parse_identity
+from crdtkv.ids import DEFAULT_BUCKET, parse_identity
 from crdtkv.quorum.level import ConsistencyLevel
 from crdtkv.ring.hash_ring import HashRing
 from crdtkv.ring.shards import EVERYWHERE, Placement
 from crdtkv.ring.topology import Topology
 from crdtkv.version import TENTATIVE_FROM
-from crdtkv.wire.client_messages import TopologyReply
+from crdtkv.wire.client_messages import GENERATIONS_FROM, TopologyReply
 
 #: How long all nodes of a data center must be silent before requests go elsewhere.
 SILENT_S = 2.0
 _KINDS_MAX = 10_000
+_OF_DEFAULT = DEFAULT_BUCKET.encode() + b"\0"
 
 
 class DatacenterView:
@@ -57,6 +59,7 @@ class DatacenterView:
         #: The cluster version; 0 if the node is too old to send it.
         self.cluster_version = _version_in(reply, "cluster_version")
         self._ring_version = _version_in(reply, "ring_version")
+        self._generations = _generations_in(reply) if self.cluster_version >= GENERATIONS_FROM else None
         #: By the beginning of an identity and a level: whether such writes can be tentative.
         self._tentative: dict[tuple[bytes, str], bool] = {}
 
@@ -73,6 +76,16 @@ class DatacenterView:
             if len(self._tentative) < _KINDS_MAX:
                 self._tentative[kind, level_text] = can
         return self._ring_version if can else None
+
+    def generation_of(self, prefix: bytes) -> int | None:
+        """Return the generation for requests to name; None if nodes cannot check it, or the bucket has only one."""
+        if self._generations is None or prefix.startswith(_OF_DEFAULT):
+            return None
+        return self._generations.get(prefix.partition(b"\0")[0], 0)
+
+    def has_dropped(self, prefix: bytes, generation: int | None) -> bool:
+        """Return whether a generation of a bucket is known to be dropped."""
+        return generation is not None and generation < (self.generation_of(prefix) or 0)
 
     def factor_of(self, prefix: bytes) -> int:
         """Return how many replicas a key with this prefix has in each data center that holds it."""
@@ -157,6 +170,14 @@ def _version_in(reply: TopologyReply, name: str) -> int:
             case [str() as named, int() as version] if named == name:
                 return version
     return 0
+
+
+def _generations_in(reply: TopologyReply) -> dict[bytes, int] | None:
+    for item in reply.elsewhere or []:
+        match item:
+            case ["buckets", bytes() as document]:
+                return {name.encode(): one["generation"] for name, one in json.loads(document).items()}
+    return None
 
 
 def _placement_in(row: object) -> Placement:

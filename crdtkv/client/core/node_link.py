@@ -99,8 +99,8 @@ class NodeLink:
         #: The requests that were given up, and that the node has not answered yet.
         self._owed: dict[int, Asker] = {}
         self._on_late_refusal: dict[int, Callable[[], None]] = {}
-        #: The reads of this step by (level, timeout in ms): identities and readers.
-        self._reads: dict[tuple[str, int], tuple[list[object], list[Reader]]] = {}
+        #: The reads of this step by (level, timeout in ms, generation): identities and readers.
+        self._reads: dict[tuple[str, int, int | None], tuple[list[object], list[Reader]]] = {}
         self._silence = Silence()
         self.window = Window(timers)
         #: The id of the request whose round trip is measured (0: none), and the time at which it was sent.
@@ -152,8 +152,8 @@ class NodeLink:
         if asker in self._traces:
             sends.append(Traced(number, self._traces[asker]))
 
-    def read(self, reader: Reader, level: str, timeout_ms: int) -> None:
-        """Read one key, in one message with the other reads of this step at the same level and timeout.
+    def read(self, reader: Reader, level: str, timeout_ms: int, generation: int | None = None) -> None:
+        """Read one key, in one message with the other reads of this step at the same level, timeout and generation.
 
         Raises:
             LinkLost: the link is not open; nothing was sent.
@@ -162,9 +162,9 @@ class NodeLink:
             raise LinkLost(was_sent=False)
         if not self._reads:
             self._step.at_end.append(self._send_reads)
-        group = self._reads.get((level, timeout_ms))
+        group = self._reads.get((level, timeout_ms, generation))
         if group is None:
-            self._reads[level, timeout_ms] = [reader.identity], [reader]
+            self._reads[level, timeout_ms, generation] = [reader.identity], [reader]
         else:
             identities, readers = group
             identities.append(reader.identity)
@@ -309,13 +309,13 @@ class NodeLink:
         """Send the collected reads, one message per level and timeout."""
         reads, self._reads = self._reads, {}
         sends = self._step.effects.sends.setdefault(self.number, [])
-        for (level, timeout_ms), (identities, readers) in reads.items():
+        for (level, timeout_ms, generation), (identities, readers) in reads.items():
             first = self._last_id + 1
             self._last_id += len(readers)
             for number, reader in enumerate(readers, first):
                 self._waiting[number] = reader
             self._expect(first, self._last_id, timeout_ms / 1000 + GRACE_S, 0.0)
-            sends.append(GetRequest(first, identities, level, timeout_ms))
+            sends.append(GetRequest(first, identities, level, timeout_ms, generation))
             if self._traces:
                 traced = ((number, self._traces.get(reader)) for number, reader in enumerate(readers, first))
                 sends += (Traced(number, parent) for number, parent in traced if parent)

@@ -1,7 +1,7 @@
 """`Observations`: the timestamps and contexts that the calls of one caller have seen.
 
 `newest` is the highest timestamp seen: later writes of the caller get higher ones. In a session, `seen` has the causal
-context of every key that was read or written (`causality.seen`).
+context of every key that was read or written (`causality.seen`). A `generation` is that which the request named.
 """
 
 from crdtkv.causality.context import CausalContext
@@ -26,19 +26,19 @@ class Observations:
         if self.seen is not None:
             self.seen.observe(timestamp)
 
-    def written(self, identity: bytes, reply: MutateReply) -> None:
+    def written(self, identity: bytes, reply: MutateReply, generation: int | None = None) -> None:
         """Note an acknowledged write: its timestamp, and in a session its dot."""
         self.newest = max(self.newest, reply.timestamp)
-        if self.seen is not None:
+        if self.seen is not None and self.seen.enter(identity, generation):
             self.seen.written(identity, Dot(reply.actor, reply.counter), reply.timestamp)
 
-    def is_shown(self, identity: bytes, context: CausalContext) -> bool:
+    def is_shown(self, identity: bytes, context: CausalContext, generation: int | None = None) -> bool:
         """Return whether an entry with this context has everything that the session has seen of the key."""
-        return self.seen is None or self.seen.is_in(identity, context)
+        return self.seen is None or (self.seen.enter(identity, generation) and self.seen.is_in(identity, context))
 
-    def read(self, identity: bytes, context: CausalContext) -> None:
+    def read(self, identity: bytes, context: CausalContext, generation: int | None = None) -> None:
         """Note, in a session, the context of an entry that was read."""
-        if self.seen is not None:
+        if self.seen is not None and self.seen.enter(identity, generation):
             self.seen.read(identity, context)
 
     def check_room(self, identity: bytes) -> None:

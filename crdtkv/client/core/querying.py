@@ -44,7 +44,7 @@ class QueryRead(Read):
             return
         left_s = self.deadline_s - self.parts.step.now
         level, timeout_ms = self.level.to_wire(), max(1, int(left_s * 1000))
-        request = QueryRequest(link.next_id(), self.identity, self._query.to_wire(), level, timeout_ms)
+        request = QueryRequest(link.next_id(), self.identity, self._query.to_wire(), level, timeout_ms, self.generation)
         link.ask(request, reader, left_s + GRACE_S, patience_s=0.0)
 
     def answered(self, entry: Any) -> None:

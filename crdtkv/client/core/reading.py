@@ -13,7 +13,7 @@ from crdtkv.errors import CrdtkvError, ReadTimeout
 
 
 class Read(RoutedCall):
-    """A read of one key without the guarantees of a session."""
+    """A read of one key without the guarantees of a session. It names a generation if it is begun with one."""
 
     __slots__ = ("_link",)
 
@@ -21,6 +21,8 @@ class Read(RoutedCall):
 
     def send(self, link: NodeLink) -> None:
         """Add the read to the batch of this step, or wait until the window of the link has room."""
+        if self.generation is not None:
+            self.name_generation()
         hot_reads = self.parts.routing.hot_reads
         if hot_reads.until_s and self._retries is None and hot_reads.includes(self.identity, self.parts.step.now):
             self._share(link)
@@ -48,7 +50,7 @@ class Read(RoutedCall):
 
     def send_first(self, link: NodeLink) -> None:
         """Send the first attempt, with the full timeout."""
-        link.read(self, self.level.to_wire(), int(self.timeout_s * 1000) or 1)
+        link.read(self, self.level.to_wire(), int(self.timeout_s * 1000) or 1, self.generation)
 
     def placed(self) -> None:
         """Send the read: the window of the link has room."""
@@ -69,10 +71,10 @@ class Read(RoutedCall):
         """Send a request with the time that is left for this read; `reader` gets the answer."""
         # Rounded, so that reads with nearly equal deadlines are sent in one message.
         left_s = self.deadline_s - self.parts.step.now
-        link.read(reader, self.level.to_wire(), max(1, int(left_s * 10) * 100))
+        link.read(reader, self.level.to_wire(), max(1, int(left_s * 10) * 100), self.generation)
 
     def _kind(self) -> tuple[bytes, str, float, object]:
-        return self.identity, self.level.to_wire(), self.timeout_s, self.question
+        return self.identity, self.level.to_wire(), self.timeout_s, (self.question, self.generation)
 
     def _share(self, link: NodeLink) -> None:
         """Join a read of the same key, level, timeout and question that is not sent yet, or begin one."""

@@ -352,7 +352,11 @@ class _TopologyRefresh:
 
     def answered(self, reply: Any) -> None:
         self._view.is_refreshing = False
-        if isinstance(reply, TopologyReply) and (self._is_needed or reply.buckets != self._view.told.buckets):
+        told = self._view.told
+        # A data center that was rebuilt counts its epochs anew, so its frames cause no request.
+        if isinstance(reply, TopologyReply) and (
+            self._is_needed or (reply.buckets, reply.document) != (told.buckets, told.document)
+        ):
             self._routing.relearn(self._view, reply)
 
     def failed(self, _: CrdtkvError) -> None:

@@ -47,6 +47,7 @@ class PagedScan(Call):
     _found: dict[bytes, bytes | None]
     _missing: list[bytes]
     _view: DatacenterView
+    _generation: int | None
 
     def __init__(
         self,
@@ -91,12 +92,12 @@ class PagedScan(Call):
                 return
             self._reply = result
             assert part.view is not None
-            self._view = part.view
+            self._view, self._generation = part.view, part.generation
             self._found = dict(result.rows)
             self._missing = [
                 identity
                 for identity in self._known_in_page(result.next_after)
-                if not self._observations.is_shown(identity, context_of(self._found.get(identity)))
+                if not self._observations.is_shown(identity, context_of(self._found.get(identity)), part.generation)
             ]
         elif isinstance(part, SessionRead):
             # Another data center may have answered, which lacks what the page has.
@@ -134,7 +135,7 @@ class PagedScan(Call):
                 for identity, entry in self._found.items():
                     if entry is not None:
                         self._observations.check_room(identity)
-                        self._observations.read(identity, context_of(entry))
+                        self._observations.read(identity, context_of(entry), self._generation)
             except InvalidRequest as error:
                 self.end(error=error)
                 return
@@ -259,7 +260,10 @@ class _PageCall(RoutedCall):
     def send(self, link: NodeLink) -> None:
         """Request the page; the window of the link does not apply."""
         left_s = self.deadline_s - self.parts.step.now
-        fresh = self._request._replace(id=link.next_id(), timeout_ms=max(1, int(left_s * 1000)))
+        assert self.view is not None
+        self.generation = self.view.generation_of(self._prefix)
+        timeout_ms = max(1, int(left_s * 1000))
+        fresh = self._request._replace(id=link.next_id(), timeout_ms=timeout_ms, generation=self.generation)
         link.ask(fresh, self, left_s + GRACE_S, patience_s=0.0)
 
     def answered(self, reply: Any) -> None:

@@ -3,6 +3,8 @@
 If an answer lacks a part of that, the read is repeated at `LOCAL_QUORUM`, or at the level of the read if that asks as
 many replicas; then with growing pauses, until the data center has received the part or the deadline passes. So the
 guarantees of a session hold at every level, at every node, in every data center and, by the token, in every process.
+
+Each read names the generation of its bucket, so that the session forgets the keys of a dropped one (`causality.seen`).
 """
 
 from typing import Any
@@ -77,8 +79,8 @@ class SessionRead(Call):
                 self.end(error=error)
             return
         context = parsed(CausalContext.from_wire, result.context) if type(result) is QueryReply else context_of(result)
-        if self._observations.is_shown(self.identity, context):
-            self._observations.read(self.identity, context)
+        if self._observations.is_shown(self.identity, context, self._reading.generation):
+            self._observations.read(self.identity, context, self._reading.generation)
             self.end(result)
         elif self.is_repeated:
             pause_s = self._pause_s * self.parts.random.uniform(0.5, 1.0)
@@ -121,6 +123,7 @@ class SessionRead(Call):
             self._reading = Read(self.identity, level, timeout_s, self)
         else:
             self._reading = QueryRead(self.identity, self._query, level, timeout_s, self)
+        self._reading.generation = 0  # each attempt names that of its data center
         traces = self.parts.routing.traces
         if self in traces:
             traces[self._reading] = traces[self]

@@ -8,6 +8,9 @@ subscription retries without end, and requests the topology again. After `ELSEWH
 with all partitions, if that has a replica of each; it stays there until that one cannot serve it, because every move
 returns all keys again. If its data center does not hold one of the watched buckets, it moves at once.
 
+The first page ties a watch to one generation of its bucket, which all polls name from then on. When that is dropped,
+the watch ends with `UnknownBucket`: no node can say any more which keys it had.
+
 Pages that were fetched but not read are bounded: a group polls again after its page was taken (`PageTaken`). The token
 has the cursors behind the pages that were read completely (`PageDelivered`).
 """
@@ -22,6 +25,7 @@ from crdtkv.client.core.node_link import NodeLink
 from crdtkv.client.core.parts import ClientParts
 from crdtkv.client.core.timers import Timer
 from crdtkv.errors import CrdtkvError, InvalidRequest, Overloaded, Unavailable
+from crdtkv.ring.catalog import watched_bucket_dropped
 from crdtkv.ring.partition_set import each_in, mask_of, to_bits
 from crdtkv.wire.client_messages import WatchReply, WatchRequest
 
@@ -74,6 +78,7 @@ class Group:
         self._goal: int | None = None
         self._link: NodeLink | None = None
         self._poll = 0
+        self._generation: int | None = None
         self._timer: Timer | None = None
 
     def poll(self) -> None:
@@ -87,8 +92,9 @@ class Group:
         wait_s = paging.wait_s if self._will_be_current else 0.0
         self._link, self._poll = link, link.next_id()
         bits = to_bits(self.mask, subscription.partitions)
+        self._generation = subscription.named_generation
         request = WatchRequest(
-            self._poll, [*subscription.prefixes], bits, self._cursor, paging.rows, int(wait_s * 1000)
+            self._poll, [*subscription.prefixes], bits, self._cursor, paging.rows, int(wait_s * 1000), self._generation
         )
         try:
             link.poll(request, self)
@@ -101,6 +107,9 @@ class Group:
         """Handle a page."""
         assert isinstance(reply, WatchReply)
         self._end_poll()
+        if not self.subscription.enter(self._generation):
+            self.subscription.lost(self)
+            return
         # A restarted node numbers its changes from the beginning, so it might never reach an earlier goal.
         self._goal = reply.head if self._goal is None else min(self._goal, reply.head)
         is_at_goal = reply.position is not None and reply.position >= self._goal
@@ -144,14 +153,24 @@ class WatchPage(NamedTuple):
 
 
 class Subscription(Call):
-    """One watch of the keys with `prefixes` in all partitions. Partitions in `parts` continue from their cursors."""
+    """One watch of the keys with `prefixes` in all partitions. Partitions in `parts` continue from their cursors.
+
+    `generation` is that of the keys that were returned, None if there were none or it is unknown.
+    """
 
     waits_for_links = True
 
     def __init__(
-        self, view: DatacenterView, prefixes: Sequence[bytes], parts: Sequence[Part], paging: Paging | None = None
+        self,
+        view: DatacenterView,
+        prefixes: Sequence[bytes],
+        parts: Sequence[Part],
+        paging: Paging | None = None,
+        generation: int | None = None,
     ) -> None:
         super().__init__()
+        self.generation = generation
+        self._has_pages = False
         self.view = view
         self.partitions = view.ring.partitions
         self.prefixes = prefixes
@@ -186,6 +205,19 @@ class Subscription(Call):
         """The delivered cursors, for a token. Partitions without a part begin with their initial state."""
         followed = [Part(group.node, group.mask, group.delivered) for group in self._groups if group.delivered]
         return followed + self._to_begin
+
+    @property
+    def named_generation(self) -> int | None:
+        """The generation for a poll to name; None if the nodes cannot check it."""
+        current = self.view.generation_of(self.prefixes[0])
+        return current if current is None or self.generation is None else self.generation
+
+    def enter(self, generation: int | None) -> bool:
+        """Note the generation of a page; return False if another page had another one."""
+        self._has_pages = True
+        if self.generation is None:
+            self.generation = generation
+        return generation is None or generation == self.generation
 
     def begin(self, parts: ClientParts) -> None:
         """Begin to poll; first wait, up to `LINKS_S`, for links to the nodes of a token: others resend all keys."""
@@ -258,6 +290,9 @@ class Subscription(Call):
         self.parts.timers.cancel(self._retry)
         if self.is_over or self._to_begin:
             return
+        if any(view.has_dropped(self.prefixes[0], self.generation) for view in self.parts.routing.views):
+            self.end(error=watched_bucket_dropped(self.prefixes[0].partition(b"\0")[0].decode()))
+            return
         for node, mask in self._chosen().items():
             others = [group for group in self._groups if group.node == node]
             if len(others) >= GROUPS_MAX:
@@ -274,15 +309,17 @@ class Subscription(Call):
             self._stuck_since = now
         if self._leaves(is_stuck=now - self._stuck_since >= ELSEWHERE_S):
             return
-        self._refresh_ring()
+        self._refresh_rings()
         self._retry = self.parts.timers.at(now + RETRY_S, self._place)
 
     def _leaves(self, is_stuck: bool) -> bool:
         """Leave this data center if it must be; return whether the watch has moved to another one, or has ended."""
-        is_held = self.view.factor_here(self.prefixes) > 0
+        is_held = self._factor_in(self.view) > 0
         if (is_stuck or not is_held) and self._move():
             return True
-        if is_stuck and not is_held:
+        # A watch that is running waits for the data center to which its bucket has moved.
+        may_wait = self._has_pages and any(self._factor_in(view) for view in self.parts.routing.views)
+        if is_stuck and not is_held and not may_wait:
             here = self.view.name
             text = f"data center {here} does not store this bucket, and no data center that does is reachable"
             self.end(error=InvalidRequest(text))
@@ -308,17 +345,29 @@ class Subscription(Call):
         usable = {name for name, link in view.linked.items() if link.is_responsive and name not in view.ring.learners}
         if view.ring.partitions != self.partitions:
             return False
-        factor = view.factor_here(self.prefixes)
+        factor = self._factor_in(view)
         return bool(factor) and all(
             not usable.isdisjoint(view.ring.replicas_of(partition, factor)) for partition in range(self.partitions)
         )
 
-    def _refresh_ring(self) -> None:
-        """Request the topology, at most every `REFRESH_S`: a client that only polls sees no frame of a newer epoch."""
-        now, linked = self.parts.step.now, [*self.view.linked.values()]
-        if linked and now >= self._refresh_at:
-            self._refresh_at = now + REFRESH_S
-            self.parts.routing.refresh(self.view, self.parts.random.choice(linked))
+    def _factor_in(self, view: DatacenterView) -> int:
+        """Return how many replicas the keys have in a data center; 0 also if it has yet to learn their generation."""
+        known = view.generation_of(self.prefixes[0])
+        is_behind = known is not None and known < (self.generation or 0)
+        return 0 if is_behind else view.factor_here(self.prefixes)
+
+    def _refresh_rings(self) -> None:
+        """Request the topologies, at most every `REFRESH_S`: a client that only polls sees no frame of a newer epoch.
+
+        Those of other data centers are needed only if this one does not hold the bucket.
+        """
+        now, routing = self.parts.step.now, self.parts.routing
+        if now < self._refresh_at:
+            return
+        for view in [self.view] if self._factor_in(self.view) else routing.views:
+            if linked := [*view.linked.values()]:
+                self._refresh_at = now + REFRESH_S
+                routing.refresh(view, self.parts.random.choice(linked))
 
     def _chosen(self) -> dict[str, int]:
         """Return the partitions (a bit mask) to assign to each node: linked, not avoided, not a learner."""
@@ -329,7 +378,7 @@ class Subscription(Call):
             if name not in ring.learners and self._avoided.get(name, 0.0) <= now
         }
         chosen: dict[str, list[int]] = {}
-        factor = self.view.factor_here(self.prefixes)
+        factor = self._factor_in(self.view)
         for partition in each_in(self._unplaced) if factor else ():
             replicas = [name for name in ring.replicas_of(partition, factor) if name in linked]
             if replicas:

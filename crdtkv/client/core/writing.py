@@ -14,6 +14,8 @@ A retry stays in the data center of the nodes that were tried, because others do
 its nodes is reachable, the outcome stays unknown. Only an operation that changes nothing when it is applied twice
 (`registry.REPEATABLE`) is repeated in another data center then.
 
+A retry also stays in the generation of its bucket: what a drop has deleted must not return in a new bucket.
+
 A write whose outcome is unknown at its deadline ends with `WriteTimeout`. A node may still refuse an attempt that the
 client has given up; when all such attempts are refused, the client knows that none of them was applied.
 """
@@ -170,6 +172,7 @@ class Write(RoutedCall):
             self.operation_id if ring_version is None else attempt_id(self.operation_id, self._attempts, ring_version),
             [*self._tried] or None if self.view is self._tried_in else None,
             max(1, link.clock_ms(now + BEGIN_WITHIN_S)) if self._may_begin else _ONLY_SEARCHED,
+            self.name_generation(self._timeout),
         )
         self._sent_at = now
         # Each retry fences the one before, so on slow disks none would end unless they get more and more time.
@@ -191,7 +194,7 @@ class Write(RoutedCall):
         if self.is_over:
             return
         assert isinstance(reply, MutateReply)
-        self._observations.written(self.identity, reply)
+        self._observations.written(self.identity, reply, self.generation)
         self.end(reply)
 
     def failed(self, error: CrdtkvError) -> None:

@@ -246,13 +246,18 @@ class Proposer(RoundOwner):
         return None if self._replica.entries.has_disk_space else disk_is_full()
 
     def _take(self, line: Line, now_s: float) -> list[Claim]:
-        """Return the requests of a line's next round, and refuse those whose time is up."""
+        """Return the requests of a line's next round; refuse those whose time is up, or whose bucket was dropped."""
         while taken := line.take(now_s):
+            valid: list[Claim] = []
             for claim in taken:
                 if claim.deadline_s <= now_s:
                     self.refuse(claim, Overloaded("the conditional write expired before it was proposed: retry"))
-            if in_time := [claim for claim in taken if claim.deadline_s > now_s]:
-                return in_time
+                elif error := self._cluster.generation_error(line.key.identity, claim.request.generation):
+                    self.refuse(claim, error)
+                else:
+                    valid.append(claim)
+            if valid:
+                return valid
         return []
 
     def _current_term(self) -> Term:

@@ -79,6 +79,7 @@ class ConditionalRequests:
             requester.hold(self._step, self._step.arrived_bytes)
         try:
             key = self._placing.keys.from_client(request.identity)
+            self._cluster.check_generation(key.identity, request.generation)
             self._check(key, request)
             self._placing.check_load()
             self._placing.hold_entry(requester, key)

@@ -163,13 +163,13 @@ class Admission(Scheduled):
 
     def _start_reads(self, peer: Peer, request: GetRequest, arrived_s: float) -> None:
         """Divide reads into runs of keys that must wait and of keys that need not."""
-        number, identities, level, timeout_ms = request
+        number, identities = request.id, request.identities
         first = 0
         run: Need | None = None
         for position, identity in enumerate(identities):
             need = self._gate.need_of_keys(storage_keys_of([identity]), False)
             if position and (need is None) != (run is None):
-                part = GetRequest(number + first, identities[first:position], level, timeout_ms)
+                part = request._replace(id=number + first, identities=identities[first:position])
                 self._start_or_hold(peer, part, arrived_s, run)
                 first, run = position, None
             if run is None:
@@ -177,7 +177,7 @@ class Admission(Scheduled):
             elif need is not None:
                 run.keys += need.keys
                 run.cold += need.cold
-        self._start_or_hold(peer, GetRequest(number + first, identities[first:], level, timeout_ms), arrived_s, run)
+        self._start_or_hold(peer, request._replace(id=number + first, identities=identities[first:]), arrived_s, run)
 
     def _learn(self) -> None:
         """Update rate and budget from the previous step; the rate only if requests were waiting since then."""

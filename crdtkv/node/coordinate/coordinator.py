@@ -71,7 +71,7 @@ class Coordinator:
     def get(self, peer: Peer, request: GetRequest) -> None:
         """Answer reads; consecutive reads that this replica can answer alone are answered at once, in one message."""
         step = self._step
-        first_id, identities, level_text, timeout_ms = request
+        first_id, identities, level_text, timeout_ms, generation = request
         try:
             level = self._placing.level(level_text)
         except CrdtkvError as error:
@@ -87,6 +87,7 @@ class Coordinator:
             requester: Requester | None = None
             try:
                 key = self._placing.keys.from_client(identity)
+                self._cluster.check_generation(key.identity, generation)
                 if not has_room:
                     raise Overloaded("too much data was requested at once: read the pending responses, then retry")
                 if self._cluster.factor(key.shard) != factor:
@@ -124,6 +125,7 @@ class Coordinator:
         try:
             level = self._placing.level(request.level)
             key = self._placing.keys.from_client(request.identity)
+            cluster.check_generation(key.identity, request.generation)
             query = query_from_wire(key.type_tag, request.query)
             factor = cluster.factor(key.shard)
             required = level.read_quorum(factor) if factor else 0
@@ -144,6 +146,7 @@ class Coordinator:
         try:
             level = placing.level(request.level)
             prefixes, placements = placing.keys.check_prefixes(request.prefixes)
+            self._cluster.check_generation(prefixes[0], request.generation)
             shard = placements[0] + request.partition
             if request.partition >= ring.partitions:
                 raise InvalidRequest(f"the partition must be less than {ring.partitions}, not {request.partition}")
@@ -185,6 +188,7 @@ class Coordinator:
         try:
             level = placing.level(request.level)
             prefixes, placements = placing.keys.check_prefixes(request.prefixes)
+            self._cluster.check_generation(prefixes[0], request.generation)
             _check_scan(level, placements)
             if self._cluster.ring.topology.cluster_version < INDEXED_FROM:
                 reply([], UNINDEXED)

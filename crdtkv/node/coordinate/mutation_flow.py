@@ -119,6 +119,7 @@ class MutationFlow:
         """Return the checked operation, None if it was forwarded."""
         placing = self._placing
         key = placing.keys.from_client(request.identity)
+        self._cluster.check_generation(key.identity, request.generation)
         seen = from_client(request.context) if request.context is not None and not is_guard(request.context) else None
         quorum = self._cluster.write_quorums.get((key.shard, request.level))
         level = placing.level(request.level) if quorum is None else quorum.level

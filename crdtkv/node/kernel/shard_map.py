@@ -11,6 +11,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from crdtkv.config.model import BucketConfig
+from crdtkv.errors import CrdtkvError, StaleReplica, Unavailable
 from crdtkv.hashing import digest_of
 from crdtkv.node.kernel.events import PeerNodes
 from crdtkv.quorum.tally import Joint
@@ -135,6 +136,26 @@ class ShardMap:
         self.fingerprint = digest_of(b"", "\n".join(placed).encode()) if placed else b""
         self._holders = {}
         self._forget_replicas()
+
+    def generation_error(self, identity: bytes, generation: int | None) -> CrdtkvError | None:
+        """Return the refusal of a request that names another generation of its bucket than this node has, else None."""
+        if generation is None:
+            return None
+        own = self.generations.get(identity.partition(b"\0")[0], 0)
+        if generation < own:
+            return StaleReplica("the bucket was dropped and created again since the request was made: retry")
+        return Unavailable(1, 0) if generation > own else None
+
+    def check_generation(self, identity: bytes, generation: int | None) -> None:
+        """Check the generation that a request names.
+
+        Raises:
+            StaleReplica: it was dropped. The client retries when it has learned that.
+            Unavailable: this node has yet to learn of it.
+        """
+        error = self.generation_error(identity, generation)
+        if error is not None:
+            raise error
 
     def _held_placements(self) -> dict[int, Placement]:
         placements = {first: layout.placement for first, layout in sorted(self.shards.layouts.items())}

@@ -52,6 +52,11 @@ class ChangeLog:
             self._order = [pair for pair in self._order[self._first :] if self._is_latest(pair)]
             self._first = 0
 
+    def skip(self) -> int:
+        """Return a new number that belongs to no key: it tells earlier positions from later ones."""
+        self.head += 1
+        return self.head
+
     def drop_all(self) -> None:
         """Forget all changes, so that every reader must rescan."""
         self.head += 1

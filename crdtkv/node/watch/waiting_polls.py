@@ -22,10 +22,7 @@ _SWEEP_FROM = 1_024
 
 
 class Poll(NamedTuple):
-    """One request of a watcher: about keys with these prefixes in these partitions (a mask).
-
-    `placements` are the first shards of the placements of the watched buckets.
-    """
+    """One request of a watcher: about keys with these prefixes in these partitions (a mask)."""
 
     peer: Peer
     id: int
@@ -34,7 +31,6 @@ class Poll(NamedTuple):
     limit: int
     deadline_s: float
     request: WatchRequest
-    placements: tuple[int, ...] = (0,)
 
 
 class WaitingPolls:

@@ -8,7 +8,10 @@ change up to which everything was sent, and keys that the log has dropped are re
 
 A node answers for the partitions of which it is a home replica that counts, like a read at `ONE`: it sends the entries
 it holds, once they are durable here. When it does not count any more, it refuses polls, and the client uses another
-replica.
+replica. So it does when a bucket has moved away.
+
+A drop leaves no tombstones to send, so it ends a watch: the node refuses the polls that wait, and the cursors from
+before. A client that resumes at another replica, or after a restart, finds out by the generation that its polls name.
 """
 
 from collections import deque
@@ -31,6 +34,7 @@ from crdtkv.node.replica.replica import Replica
 from crdtkv.node.watch.expiry_schedule import ExpirySchedule
 from crdtkv.node.watch.waiting_polls import Poll, WaitingPolls
 from crdtkv.node.watch.watch_cursor import Cursor
+from crdtkv.ring.catalog import watched_bucket_dropped
 from crdtkv.ring.partition_set import first_in, from_bits, mask_of
 from crdtkv.ring.token import identity_in, partition_in
 from crdtkv.storage.rows import data_row
@@ -71,6 +75,9 @@ class Watching(Scheduled):
         self._of_epoch = 0
         #: What decided, at the last `run_due`, which polls are served.
         self._served_before: tuple[int, bool] | None = None
+        self._generations = self._cluster.generations
+        #: By bucket that this process has seen dropped: the change from which cursors are valid.
+        self._dropped_at: dict[bytes, int] = {}
 
     def __len__(self) -> int:
         """Return the number of waiting polls."""
@@ -84,6 +91,16 @@ class Watching(Scheduled):
             self._defer(peer, request)
         else:
             self._refuse(peer, request.id, Overloaded(FULL_TEXT))
+
+    def follow(self) -> None:
+        """End the watches of the buckets that were dropped since the last call."""
+        before, self._generations = self._generations, self._cluster.generations
+        for bucket in [name for name, generation in self._generations.items() if generation != before.get(name)]:
+            self._dropped_at[bucket] = self._changes.skip()
+            for number in self._waiting:
+                if bucket in _buckets_of(self._waiting.get(number)):
+                    poll = self._waiting.take(number)
+                    self._refuse(poll.peer, poll.id, watched_bucket_dropped(bucket.decode()))
 
     def _defer(self, peer: Peer, request: WatchRequest) -> None:
         size = SMALL + weight_of_item([*request])
@@ -99,6 +116,9 @@ class Watching(Scheduled):
         try:
             poll = self._checked(peer, request)
             cursor = self._cursor(request.cursor)
+            for bucket in _buckets_of(poll) if self._dropped_at else ():
+                if cursor.since < self._dropped_at.get(bucket, 0):
+                    raise watched_bucket_dropped(bucket.decode())
         except CrdtkvError as error:
             self._refuse(peer, request.id, error)
             return
@@ -178,17 +198,19 @@ class Watching(Scheduled):
         """
         prefixes, placements = self._keys.check_prefixes(request.prefixes)
         for first in placements:
-            if not self._cluster.takes_requests(first):
+            layout = self._cluster.shards.layout_of(first)
+            has_moved = layout is not None and bool(layout.label)
+            if not has_moved and not self._cluster.takes_requests(first):
                 where = ", ".join(self._cluster.holders(first))
                 raise InvalidRequest(
                     f"data center {self._cluster.datacenter} does not store this bucket: watch {where}"
                 )
         mask = from_bits(request.partitions, self._cluster.ring.partitions)
-        if mask & ~self._served(placements):
+        if mask & ~self._served(placements) or self._cluster.generation_error(prefixes[0], request.generation):
             raise Unavailable(1, 0)
         limit = min(max(request.limit, 1), MAX_PAGE_ROWS)
         wait_s = min(request.wait_ms, MAX_WAIT_MS) / 1000
-        return Poll(peer, request.id, prefixes, mask, limit, self._step.now.monotonic_s + wait_s, request, placements)
+        return Poll(peer, request.id, prefixes, mask, limit, self._step.now.monotonic_s + wait_s, request)
 
     def _cursor(self, encoded: bytes) -> Cursor:
         """Return the cursor of a client; the beginning, if it belongs to another log.
@@ -318,7 +340,7 @@ class Watching(Scheduled):
             if first not in self._homes:
                 partitions = range(cluster.ring.partitions)
                 self._homes[first] = mask_of(one for one in partitions if cluster.serves(first + one))
-            served &= self._homes[first]
+            served &= self._homes[first] if cluster.takes_requests(first) else 0
         return served
 
     def _refuse_what_is_not_served(self) -> None:
@@ -328,7 +350,7 @@ class Watching(Scheduled):
             self._served_before = now
             for number in self._waiting:
                 waiting = self._waiting.get(number)
-                if waiting.mask & ~self._served(waiting.placements):
+                if waiting.mask & ~self._served([cluster.shards.first_of(one) for one in _buckets_of(waiting)]):
                     poll = self._waiting.take(number)
                     self._refuse(poll.peer, poll.id, Unavailable(1, 0))
 
@@ -343,6 +365,10 @@ class Watching(Scheduled):
 
     def _refuse(self, peer: Peer, number: int, error: CrdtkvError) -> None:
         self._step.effects.send(peer, ErrorReply.of(number, error))
+
+
+def _buckets_of(poll: Poll) -> list[bytes]:
+    return [prefix.partition(b"\0")[0] for prefix in poll.prefixes]
 
 
 def _is_full(poll: Poll, rows: list[object], size_bytes: int) -> bool:

@@ -106,3 +106,26 @@ def test_a_malformed_token_is_refused(wire: object) -> None:
 
     with pytest.raises(InvalidRequest):
         Seen.from_token(base64.urlsafe_b64encode(cbor.encode(wire)).decode())
+
+
+def seen_in(generation, key):
+    seen = Seen()
+    seen.enter(key, generation)
+    seen.written(key, Dot("eu-1.00000000000000aa", 1), 0)
+    return seen
+
+
+OLD, NEW, OTHER = b"b\0register\0old", b"b\0register\0new", b"c\0register\0k"
+
+
+def test_a_later_generation_replaces_the_keys_of_its_bucket_whichever_session_takes_the_other():
+    for one, other in [(seen_in(0, OLD), seen_in(1, NEW)), (seen_in(1, NEW), seen_in(0, OLD))]:
+        one.take(seen_in(0, OTHER))
+        one.take(Seen.from_token(other.to_token()))
+        assert (sorted(one.contexts), one.generations) == ([NEW, OTHER], {b"b": 1, b"c": 0})
+
+
+def test_a_token_without_generations_keeps_its_keys_in_the_first_generation_that_it_meets():
+    seen = Seen.from_token(seen_in(None, OLD).to_token())
+    assert seen.enter(OLD, 3)
+    assert [*seen.contexts] == [OLD]

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from crdtkv.client.core.subscription import Part
-from crdtkv.client.watch_token import parts_in, to_token
+from crdtkv.client.watch_token import generation_in, parts_in, to_token
 from crdtkv.encoding import cbor
 from crdtkv.errors import InvalidRequest
 
@@ -67,3 +67,16 @@ def test_malformed_rows_are_refused(rows: list[object]) -> None:
     if rows:
         with pytest.raises(InvalidRequest):
             parts_in(packed(1, digest, 4, rows), PREFIXES, 4)
+
+
+@pytest.mark.parametrize("generation", [None, 0, 7])
+def test_a_token_has_the_generation_of_its_bucket_if_that_is_known(generation: int | None) -> None:
+    token = to_token(PREFIXES, 4, PARTS, generation)
+    assert (parts_in(token, PREFIXES, 4), generation_in(token)) == (PARTS, generation)
+
+
+@pytest.mark.parametrize("more", [[-1], [True], ["1"], [1, 1]], ids=repr)
+def test_a_token_with_a_malformed_generation_is_refused(more: list[object]) -> None:
+    fields = cbor.decode_text(to_token(PREFIXES, 4, PARTS))
+    with pytest.raises(InvalidRequest, match="invalid watch token"):
+        parts_in(packed(*fields, *more), PREFIXES, 4)

@@ -1,0 +1,210 @@
+"""Watches, sessions and writes in flight when their bucket is dropped and created again, or moves."""
+
+import pytest
+
+from crdtkv import LOCAL_QUORUM, ONE, InvalidRequest, StaleReplica, UnknownBucket, WriteTimeout
+from crdtkv.causality.seen import Seen
+from crdtkv.client.core.conditional import Condition, ConditionalWrite
+from crdtkv.client.core.events import Canceled
+from crdtkv.client.core.observations import Observations
+from crdtkv.client.core.scanning import PartitionScan
+from crdtkv.client.core.sessions import SessionRead
+from crdtkv.client.core.subscription import Subscription
+from crdtkv.client.core.writing import Mutation, Write
+from crdtkv.ids import identity_of, identity_prefix, parse_identity
+from crdtkv.node.kernel.events import Received
+from crdtkv.wire.client_messages import MutateRequest, TopologyReply, WatchRequest
+from crdtkv.wire.conditional_messages import ConditionalRequest
+from tests.unit.node.bucket_world import BUCKET, EU
+from tests.unit.node.client_world import ClientWorld
+from tests.unit.node.several_nodes import CLIENT
+
+PREFIX = identity_prefix(BUCKET, "register")
+KEY = identity_of(BUCKET, "register", "k")
+
+
+@pytest.fixture
+def world():
+    world = ClientWorld(buckets={BUCKET: {}})
+    assert world.put("old")
+    world.connect()
+    return world
+
+
+def recreate(world):
+    """Drop and create the bucket in so little time that no request in flight has given up."""
+    assert world.change("drop") is None
+    assert world.change("create") is None
+    for _ in range(8):
+        world.wait(0.03)
+        world.flow()
+    assert not world.described("eu-1")["pending"]
+
+
+def watch(world, parts=(), generation=None):
+    return world.begin(Subscription(world.client.routing.views[0], [PREFIX], parts, generation=generation))
+
+
+def keys(world, call):
+    return {parse_identity(identity).key.decode() for identity, _ in world.rows.get(call, [])}
+
+
+def put(observations=None, level=LOCAL_QUORUM):
+    return Write(KEY, Mutation("put", [b"\1"]), level, 5.0, observations or Observations())
+
+
+def claim(observations=None):
+    return ConditionalWrite(KEY, Condition("put", b"\1", []), 5.0, observations or Observations())
+
+
+def restart(world, names):
+    for name in names:
+        world.crash(name)
+        world.start(name)
+    world.settle(3)
+
+
+def test_a_running_watch_ends_at_a_drop(world):
+    running = watch(world)
+    assert keys(world, running) == {"old"}
+    recreate(world)
+    assert isinstance(running.error, UnknownBucket)
+
+
+@pytest.mark.parametrize("is_restarted", [False, True])
+def test_a_watch_that_resumes_after_a_drop_ends(world, is_restarted):
+    first = watch(world)
+    world.tell(Canceled(first))
+    recreate(world)
+    assert world.put("new")
+    restart(world, EU if is_restarted else [])
+    resumed = watch(world, first.delivered_parts, first.generation)
+    world.settle(2)
+    assert isinstance(resumed.error, UnknownBucket)
+    assert keys(world, resumed) == set()
+
+
+def test_a_cursor_from_before_a_drop_is_refused_to_a_client_that_names_no_generation(world):
+    poll = WatchRequest(0, [PREFIX], b"\1", b"", 10, 0)
+    cursor = world.request("eu-1", poll).cursor
+    recreate(world)
+    assert world.request("eu-1", poll._replace(cursor=cursor)).code == "unknown_bucket"
+    fresh = world.request("eu-1", poll).cursor
+    assert world.request("eu-1", poll._replace(cursor=fresh)).rows == []
+
+
+def test_a_new_watch_of_a_client_that_missed_the_drop_follows_the_new_bucket(world):
+    recreate(world)
+    assert world.put("new")
+    fresh = watch(world)
+    world.settle(2)
+    assert (fresh.error, fresh.generation, keys(world, fresh)) == (None, 1, {"new"})
+
+
+def test_a_watch_follows_a_move_there_and_back():
+    world = ClientWorld(buckets={BUCKET: {"datacenters": ["eu"]}})
+    world.connect()
+    running = watch(world)
+    for datacenter in ("us", "eu"):
+        world.change("alter", datacenters=[datacenter])
+        world.complete()
+        assert world.put(datacenter, at=f"{datacenter}-1")
+        world.settle(3)
+        assert (running.error, running.view.name) == (None, datacenter)
+        assert datacenter in keys(world, running)
+
+
+def test_a_watch_that_cannot_follow_a_move_ends():
+    world = ClientWorld(buckets={BUCKET: {"datacenters": ["eu"]}})
+    world.connect(["eu"])
+    running = watch(world)
+    world.change("alter", datacenters=["us"])
+    world.complete()
+    world.settle(4)
+    assert isinstance(running.error, InvalidRequest)
+
+
+def read(session):
+    return SessionRead(KEY, ONE, 2.0, session)
+
+
+def scan(session):
+    return PartitionScan(0, (PREFIX,), 10, ONE, 2.0, session)
+
+
+@pytest.mark.parametrize("is_resumed", [False, True])
+@pytest.mark.parametrize("reading", [read, scan])
+@pytest.mark.parametrize("writing", [put, claim])
+def test_a_session_reads_again_after_a_drop(world, writing, reading, is_resumed):
+    session = Observations(Seen())
+    world.call(writing(session))
+    assert KEY in session.seen.contexts
+    recreate(world)
+    if is_resumed:
+        session = Observations(Seen.from_token(session.seen.to_token()))
+        world.connect()
+    assert world.call(reading(session)) is None
+    assert not session.seen.contexts
+
+
+@pytest.mark.parametrize("first", [put, read, scan])
+def test_a_session_keeps_what_it_sees_of_the_new_bucket_before_its_client_has_heard_of_it(world, first):
+    recreate(world)
+    assert world.put("k", level="LOCAL_ALL")
+    session = Observations(Seen())
+    world.call(first(session))
+    assert session.seen.generations == {BUCKET.encode(): 1}
+    assert KEY in session.seen.contexts
+
+
+def test_a_session_does_not_return_to_a_dropped_generation(world):
+    world.settle(1)
+    world.is_cut = True
+    recreate(world)
+    session = Observations(Seen())
+    assert world.call(read(session)) is None
+    world.connect(["us"])
+    assert isinstance(world.call(SessionRead(identity_of(BUCKET, "register", "old"), ONE, 1.0, session)), StaleReplica)
+
+
+@pytest.mark.parametrize("knows", [True, False], ids=["the client learns of the drop", "only the nodes know"])
+@pytest.mark.parametrize("writing", [put, lambda: put(level=ONE), claim], ids=["tentative", "at ONE", "conditional"])
+def test_a_write_of_unknown_outcome_is_not_repeated_in_the_new_bucket(world, writing, knows):
+    world.holds = lambda message: isinstance(message, (MutateRequest, ConditionalRequest))
+    write = world.begin(writing())
+    recreate(world)
+    world.holds = lambda message: isinstance(message, TopologyReply) and not knows
+    assert isinstance(world.finish(write), WriteTimeout)
+    assert world.holders("k") == []
+
+
+@pytest.mark.parametrize("writing", [put, lambda: put(level=ONE), claim], ids=["tentative", "at ONE", "conditional"])
+def test_a_write_that_its_caller_has_given_up_does_not_arrive_in_the_new_bucket(world, writing):
+    world.holds = lambda message: isinstance(message, (MutateRequest, ConditionalRequest))
+    world.tell(Canceled(world.begin(writing())))
+    del world.held_back[1:]
+    recreate(world)
+    world.release()
+    world.settle(2)
+    assert world.holders("k") == []
+
+
+@pytest.mark.parametrize("writing", [put, claim])
+def test_a_new_write_of_a_client_that_missed_the_drop_goes_to_the_new_bucket(world, writing):
+    recreate(world)
+    assert not isinstance(world.call(writing()), Exception)
+    assert world.get("k") is not None
+
+
+def test_a_conditional_write_that_waits_for_its_turn_ends_with_its_bucket(world):
+    def request(number, operation, value, turn):
+        fields = (operation, value, [], 0, 5000, None, False, bytes([number]) * 16, 1, 2**40, turn, 1000, 0)
+        return ConditionalRequest(number, KEY, *fields)
+
+    world.request("eu-1", request(1, "get", None, b"first"))
+    waiting = world.expect(99)
+    world.step("eu-1", Received(CLIENT, 0, [request(99, "put", b"\1", b"second")]))
+    recreate(world)
+    world.settle(3)
+    assert waiting.answer is not None
+    assert world.holders("k") == []
