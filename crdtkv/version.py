@@ -25,5 +25,5 @@ BUILD = "interpreted" if hashing.__file__.endswith((".py", ".pyc")) else "compil
 
 
 def shown_version() -> str:
-    """Return both, such as `0.3.0 (interpreted)`."""
+    """Return both, such as `0.4.0 (interpreted)`."""
     return f"{VERSION} ({BUILD})"

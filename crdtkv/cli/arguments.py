@@ -8,6 +8,7 @@ from typing import Any
 
 import typer
 
+from crdtkv.client.arguments import ACCEPTED_TIMEOUT_S, MAX_TIMEOUT_S, checked_timeout
 from crdtkv.crdt.number import Number, is_number
 from crdtkv.crdt.registry import type_named
 from crdtkv.encoding import strict_json
@@ -37,6 +38,13 @@ def seconds(least: float, most: int, is_least_taken: bool = True) -> Callable[[t
         return value if value is None else checked_seconds(option.opts[0], value, least, most, is_least_taken)
 
     return check
+
+
+def request_timeout(value: float) -> float:
+    """Check `--timeout`; more than a day is deprecated, as in the client."""
+    if MAX_TIMEOUT_S < value <= ACCEPTED_TIMEOUT_S:
+        return checked_timeout(value)
+    return checked_seconds("--timeout", value, 0, int(MAX_TIMEOUT_S), is_least_taken=False)
 
 
 def checked_seconds(option: str, value: float, least: float, most: int, is_least_taken: bool = True) -> float:

@@ -5,7 +5,7 @@ from typing import Annotated
 
 import typer
 
-from crdtkv.cli.arguments import either, key_of, seconds
+from crdtkv.cli.arguments import either, key_of, request_timeout, seconds
 from crdtkv.crdt.registry import TYPES
 from crdtkv.quorum.level import LEVEL_NAMES
 
@@ -23,9 +23,7 @@ LevelText = Annotated[
     str | None,
     typer.Option("--level", "-l", help=f"{', '.join(LEVEL_NAMES)}, or R,W as numbers. Default: the bucket's level."),
 ]
-Timeout = Annotated[
-    float, typer.Option(help="Request timeout in seconds.", callback=seconds(0, DAY_S, is_least_taken=False))
-]
+Timeout = Annotated[float, typer.Option(help="Request timeout in seconds.", callback=request_timeout)]
 Wait = Annotated[float, typer.Option(help="Maximum time to wait, in seconds.", callback=seconds(0, YEAR_S))]
 Json = Annotated[bool, typer.Option("--json", help="Print JSON.")]
 TypeName = Annotated[str, typer.Option("--type", "-t", help=f"{either(tuple(TYPES))}.")]

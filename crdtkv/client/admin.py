@@ -99,7 +99,7 @@ class Admin:
         self._check_partition(partition)
         level = self._executor.level(consistency, bucket)
         prefixes = tuple(identity_prefix(bucket, type_tag) + prefix_bytes(prefix) for type_tag in TYPES)
-        timeout_s = PAGE_TIMEOUT_S if timeout is None else checked_timeout(timeout)
+        timeout_s = checked_timeout(timeout, PAGE_TIMEOUT_S)
         return await self._executor.scan(partition, prefixes, PAGE_ROWS, level, timeout_s)
 
     async def backups(self, action: str, name: str, timeout: float) -> Documents:
@@ -126,5 +126,6 @@ class Admin:
     async def _answers(self, request: Callable[[int], Message], timeout: float) -> dict[str, Any]:
         """Send a request to every linked node; return the answers by node name."""
         self._executor.host.check_loop()
-        answers: dict[str, Any] = await self._executor.host.run(AskEach(request, checked_timeout(timeout)))
+        timeout_s = checked_timeout(timeout, self._executor.timeout_s)
+        answers: dict[str, Any] = await self._executor.host.run(AskEach(request, timeout_s))
         return answers

@@ -4,9 +4,13 @@ Many calls share one link and one frame, so a wrong argument must fail in its ow
 values in `cbor`; `wire.codec.check_outgoing` checks each complete request again.
 """
 
+import inspect
 import math
+import warnings
 from collections.abc import Sequence
 from datetime import timedelta
+from decimal import Decimal
+from fractions import Fraction
 from typing import Any
 
 from crdtkv.client.codecs import Codec
@@ -17,22 +21,43 @@ from crdtkv.ids import MAX_KEY_BYTES
 
 #: The longest timeout of a call: one day. (A node ends each request after ten minutes.)
 MAX_TIMEOUT_S = 86_400.0
+#: The longest timeout that 0.1.0 could send.
+ACCEPTED_TIMEOUT_S = 2**64 // 1000
 MAX_TTL_S = 100 * 365 * 86_400
 #: The most bytes of all elements of one call, even if an entry may have more.
 MAX_ELEMENTS_BYTES = 8 * 1024 * 1024
 
 
-def checked_timeout(timeout: Any) -> float:
-    """Return a timeout in seconds.
+def checked_timeout(timeout: Any, default_s: float | None = None) -> float:
+    """Return a timeout in seconds; `default_s`, if there is one, for None.
+
+    As in 0.1.0, but with a `DeprecationWarning`, 0 also means `default_s`, and more than a day is accepted.
 
     Raises:
-        InvalidRequest: it is not a number above 0, or is more than a day; there is no infinite timeout.
+        InvalidRequest: it is not a number above 0; there is no infinite timeout.
     """
-    if _is_number(timeout) and 0 < timeout <= MAX_TIMEOUT_S:
-        return float(timeout)
+    if timeout is None and default_s is not None:
+        return default_s
+    if _is_number(timeout):
+        if 0 < timeout <= MAX_TIMEOUT_S:
+            return float(timeout)
+        if timeout == 0 and default_s is not None:
+            deprecated("timeout=0 is deprecated: omit it to get the default")
+            return default_s
+        if MAX_TIMEOUT_S < timeout <= ACCEPTED_TIMEOUT_S:
+            deprecated("a timeout above one day is deprecated, and counts as one day")
+            return MAX_TIMEOUT_S
     raise InvalidRequest(
         f"timeout must be greater than 0 and at most {MAX_TIMEOUT_S:,.0f} seconds (one day), not {timeout!r:.40}"
     )
+
+
+def deprecated(message: str) -> None:
+    """Warn of a deprecated argument at the caller outside this package, because Python filters warnings by module."""
+    level, frame = 1, inspect.currentframe()
+    while frame is not None and frame.f_globals.get("__name__", "").startswith("crdtkv."):
+        level, frame = level + 1, frame.f_back
+    warnings.warn(message, DeprecationWarning, stacklevel=level)
 
 
 def ttl_ms(ttl: Any) -> int | None:
@@ -66,6 +91,9 @@ def prefix_bytes(prefix: Any) -> bytes:
         except UnicodeEncodeError as error:
             raise InvalidRequest(f"a prefix must be valid Unicode to be encoded as UTF-8: {error.reason}") from None
     elif isinstance(prefix, bytes):
+        encoded = bytes(prefix)
+    elif isinstance(prefix, bytearray):
+        deprecated("a bytearray as a prefix is deprecated: pass bytes")
         encoded = bytes(prefix)
     else:
         raise InvalidRequest(f"a prefix must be str or bytes, not {type(prefix).__name__}")
@@ -113,6 +141,9 @@ def checked_bound(number: Any) -> Any:
     Raises:
         InvalidRequest: it is not a number.
     """
+    if isinstance(number, (Decimal, Fraction)):
+        deprecated(f"a {type(number).__name__} as a score bound is deprecated: pass an int or a float")
+        number = float(number)
     if not _is_number(number) or math.isnan(number):
         raise InvalidRequest(f"a score bound must be a number, not {number!r:.40}")
     return number

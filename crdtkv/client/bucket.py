@@ -348,8 +348,7 @@ class Bucket(Keys[V], Container):
     def _check_common(self, consistency: Level, timeout: float | None) -> None:
         self._scope.executor.host.check_loop()
         self._scope.level(consistency)
-        if timeout is not None:
-            checked_timeout(timeout)
+        checked_timeout(timeout, self._scope.executor.timeout_s)
 
     def _at(self, type_tag: str, name: str | bytes) -> ValueRef:
         return self._scope.ref(type_tag, name)

@@ -84,7 +84,7 @@ class ConditionalValue(Generic[V]):
         return value
 
     def _timeout_s(self, timeout: float | None) -> float:
-        return self._executor.timeout_s if timeout is None else checked_timeout(timeout)
+        return checked_timeout(timeout, self._executor.timeout_s)
 
     async def _write(self, condition: Condition, timeout: float | None) -> ConditionalResult[V]:
         call = ConditionalWrite(self._identity, condition, self._timeout_s(timeout), self._executor.observations)

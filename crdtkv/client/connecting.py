@@ -6,7 +6,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, NoReturn
 
-from crdtkv.client.arguments import checked_timeout
+from crdtkv.client.arguments import checked_timeout, deprecated
 from crdtkv.client.client import Client
 from crdtkv.client.core.connecting import Connect
 from crdtkv.client.core.failover import Failover
@@ -44,6 +44,9 @@ class Connecting:
         """
         if datacenter is not None and not isinstance(datacenter, str):
             raise InvalidRequest(f"datacenter must be a string, not {datacenter!r:.80}")
+        if datacenter == "":
+            deprecated('datacenter="" is deprecated: pass None')
+            datacenter = None
         self._cluster, self._addresses, said = resolved(targets, datacenter)
         self._datacenter = datacenter if datacenter is not None else said.get("datacenter")
         self._failover = Failover(self._datacenter, _others(failover, said.get("failover")))

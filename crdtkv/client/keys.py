@@ -55,7 +55,7 @@ class Keys(Generic[V]):
             behind = self._scope.ref(self._types[0], after).identity
         extent = scanning.Extent(self._prefixes(prefix), behind, checked_limit(limit))
         level = self._scope.level(consistency)
-        timeout_s = scanning.PAGE_TIMEOUT_S if timeout is None else checked_timeout(timeout)
+        timeout_s = checked_timeout(timeout, scanning.PAGE_TIMEOUT_S)
         return scanning.scan(self._scope.executor, extent, level, timeout_s, self._codec)
 
     def range(
@@ -177,7 +177,7 @@ class Keys(Generic[V]):
         return keys.after(bound(after, b""))
 
     def _range_read(self, keys: KeyRange, limit: int | None, consistency: Level, timeout: float | None) -> RangeRead:
-        timeout_s = scanning.PAGE_TIMEOUT_S if timeout is None else checked_timeout(timeout)
+        timeout_s = checked_timeout(timeout, scanning.PAGE_TIMEOUT_S)
         return RangeRead(self._scope.executor, keys, checked_limit(limit), self._scope.level(consistency), timeout_s)
 
     def _prefixes(self, prefix: str | bytes) -> tuple[bytes, ...]:

@@ -32,7 +32,7 @@ class Lock:
         if wait is not None and (type(wait) not in (int, float) or not wait >= 0):
             raise InvalidRequest(f"wait must be None or at least 0 seconds, not {wait!r:.40}")
         executor = ref.scope.executor
-        timeout_s = executor.timeout_s if timeout is None else checked_timeout(timeout)
+        timeout_s = checked_timeout(timeout, executor.timeout_s)
         self._host = executor.host
         self._lease = Lease(
             ref.identity, lease_ms, math.inf if wait is None else wait, timeout_s, executor.observations

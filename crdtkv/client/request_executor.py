@@ -69,7 +69,7 @@ class RequestExecutor:
             StaleReplica: this data center did not receive in time what the session has seen.
             InvalidRequest: the timeout is invalid, or the session remembers too many keys.
         """
-        timeout_s = self.timeout_s if timeout is None else checked_timeout(timeout)
+        timeout_s = self.timeout_s if timeout is None else checked_timeout(timeout, self.timeout_s)
         call: Read | SessionRead
         if self.observations.seen is None:
             call = Read(identity, level, timeout_s)
@@ -83,7 +83,7 @@ class RequestExecutor:
 
     async def query(self, identity: bytes, query: Query, level: ConsistencyLevel, timeout: float | None) -> Any:
         """Return the result of a query about one key. Raises the errors of `entry`."""
-        timeout_s = self.timeout_s if timeout is None else checked_timeout(timeout)
+        timeout_s = self.timeout_s if timeout is None else checked_timeout(timeout, self.timeout_s)
         call: QueryRead | SessionRead
         if self.observations.seen is None:
             call = QueryRead(identity, query, level, timeout_s)
@@ -113,7 +113,7 @@ class RequestExecutor:
             WriteTimeout: the operation may have been applied.
             CrdtkvError: every other error means that it was not applied, unless `maybe_applied` is true.
         """
-        timeout_s = self.timeout_s if timeout is None else checked_timeout(timeout)
+        timeout_s = self.timeout_s if timeout is None else checked_timeout(timeout, self.timeout_s)
         mutation = Mutation(operation, arguments, context, ttl_ms)
         call = Write(identity, mutation, level, timeout_s, self.observations)
         try:
@@ -124,13 +124,15 @@ class RequestExecutor:
 
     async def wait_for(self, written: Written, datacenters: list[str], timeout: float | None) -> tuple[str, ...]:
         """Wait until a write is in these data centers. Raises the errors of `Client.wait_for`."""
-        timeout_s = self.timeout_s if timeout is None else checked_timeout(timeout)
+        timeout_s = self.timeout_s if timeout is None else checked_timeout(timeout, self.timeout_s)
         call = Wait(written.identity, written.dot, datacenters, timeout_s)
         return Written.of(written.identity, await self.host.run(call)).datacenters
 
     async def restore(self, identity: bytes, entry: bytes, timeout: float | None) -> None:
         """Merge an entry of a backup into a key. Raises the errors of `Client.restore`."""
-        await self.host.run(Restore(identity, entry, self.timeout_s if timeout is None else checked_timeout(timeout)))
+        await self.host.run(
+            Restore(identity, entry, self.timeout_s if timeout is None else checked_timeout(timeout, self.timeout_s))
+        )
 
     async def range_page(
         self, keys: KeyRange, page_rows: int, keys_only: bool, level: ConsistencyLevel, timeout_s: float

@@ -8,6 +8,7 @@ One client serves all threads and greenlets of a process. A forked worker (gunic
 """
 
 import functools
+import warnings
 from typing import Any
 
 from crdtkv.client import (
@@ -23,6 +24,7 @@ from crdtkv.client import (
     session,
     watching,
 )
+from crdtkv.sync import deprecated
 from crdtkv.sync.mirror import lazy_client, mirrored
 
 BoardHandle = mirrored(handles.BoardHandle)
@@ -61,3 +63,11 @@ def connect(*targets: Any, **options: Any) -> Any:
         kv.close()
         raise
     return kv
+
+
+def __getattr__(name: str) -> Any:
+    """Resolve the deprecated name `ClientThread`."""
+    if name != "ClientThread":
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    warnings.warn("crdtkv.sync.ClientThread is deprecated: use crdtkv.sync.connect", DeprecationWarning, stacklevel=2)
+    return deprecated.ClientThread

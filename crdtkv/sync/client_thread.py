@@ -81,7 +81,7 @@ class ClientThread:
         last = len(self._processes) - 1
         return last + 1 if last < 0 or self._processes[last].thread.is_inherited else last
 
-    def client(self, timeout_s: float | None = None) -> Client:
+    def connected(self, timeout_s: float | None = None) -> Client:
         """Return the asynchronous client; connect if this process has not.
 
         Raises:

@@ -64,7 +64,7 @@ class Mirror:
 def lazy_client(connecting: Connecting) -> Any:
     """Return a synchronous client that connects on first use."""
     thread = ClientThread(connecting)
-    return mirrored(Client)(thread, None, lambda _: thread.client())
+    return mirrored(Client)(thread, None, lambda _: thread.connected())
 
 
 def mirrored(kind: type) -> type[Mirror]:
@@ -104,10 +104,12 @@ def _member(member: Any) -> Any:
 def _awaited(mirror: Mirror, method: Callable[..., Any], args: tuple[Any, ...], options: dict[str, Any]) -> Any:
     """Call a coroutine method. If this process has to connect first, that counts against the call's timeout."""
     thread, given = mirror._thread, options.get("timeout")
-    timeout_s = None if given is None else checked_timeout(given)
+    timeout_s = None if given is None else checked_timeout(given, thread.timeout_s)
+    if timeout_s is not None and timeout_s != given:
+        options["timeout"] = timeout_s  # a deprecated value, which has been reported in the caller's thread
     if mirror._generation != thread.generation:
         began_at = time.monotonic()
-        thread.client(timeout_s)
+        thread.connected(timeout_s)
         if given is not None or "timeout" in (method.__kwdefaults__ or ()):
             options["timeout"] = max(0.001, (timeout_s or thread.timeout_s) - (time.monotonic() - began_at))
     return thread.run(method(mirror._plain(), *map(_plain, args), **options), timeout_s)

@@ -170,7 +170,7 @@ def links_of(kv: Client) -> dict[str, object]:
     return {name: connections[link.number]._link for name, link in kv._routing.views[0].links.items()}
 
 
-NO_TIMEOUTS: list[Any] = [math.inf, math.nan, 0, -1, 1e17, "5", True, Decimal(5)]
+NO_TIMEOUTS: list[Any] = [math.inf, math.nan, -1, 1e17, "5", True, Decimal(5)]
 WITH_TIMEOUT: dict[str, Callable[[Client, Any], Awaitable[Any]]] = {
     "get": lambda kv, timeout: kv.get("wrong", timeout=timeout),
     "entry": lambda kv, timeout: kv.entry("wrong", timeout=timeout),
@@ -189,6 +189,13 @@ WITH_TIMEOUT: dict[str, Callable[[Client, Any], Awaitable[Any]]] = {
     "inspect": lambda kv, timeout: kv.inspect(b"default\0register\0wrong", timeout=timeout),
     "connect": lambda kv, timeout: nothing(crdtkv.connect("127.0.0.1:7401", timeout=timeout)),
 }
+
+
+@pytest.mark.parametrize("timeout", [0, 1e6])
+async def test_the_timeouts_of_the_first_release_work_with_a_warning(eu: Client, timeout: float) -> None:
+    for name in ("get", "put_many", "get_many", "counter", "scan", "status", "delete"):
+        with pytest.deprecated_call(match="timeout"):
+            await WITH_TIMEOUT[name](eu.bucket("carts") if name != "status" else eu, timeout)
 
 
 @pytest.mark.parametrize("timeout", NO_TIMEOUTS, ids=repr)

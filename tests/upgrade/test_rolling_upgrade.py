@@ -2,23 +2,26 @@
 
 import asyncio
 import contextlib
+import re
 import subprocess
+
+import pytest
 
 import crdtkv
 from crdtkv.version import CLUSTER_VERSION
 from tests.integration.waiting import eventually
 
 from .mixed_cluster import DATACENTERS, NODES
-from .releases import CURRENT, HANG_S, PREVIOUS, PROGRAMS
+from .releases import CURRENT, HANG_S, PROGRAMS, ROLLING
 
 
 class Load:
     """The `steady_load` program on the client of one release."""
 
-    def __init__(self, cluster, release, name):
+    def __init__(self, cluster, release, name, is_conditional):
         self._cluster, self._name = cluster, name
         self._output = cluster.directory / f"{name}.rounds"
-        command = release.python(PROGRAMS / "steady_load.py", name)
+        command = release.python(PROGRAMS / "steady_load.py", name, *["conditional"] * is_conditional)
         with self._output.open("w") as output:
             self._process = subprocess.Popen(command, cwd=cluster.directory, stdin=subprocess.PIPE, stdout=output)
 
@@ -47,10 +50,14 @@ class Load:
                 assert await bucket.counter(name).value() == len(rounds)
 
 
-async def test_no_request_fails_during_an_upgrade_and_a_rollback(cluster, releases):
-    old = releases[PREVIOUS]
+@pytest.mark.parametrize("version", ROLLING)
+async def test_no_request_fails_during_an_upgrade_and_a_rollback(cluster, releases, version):
+    old, is_conditional = releases[version], version != "0.2.0"
     await cluster.start(old, *NODES)
-    with contextlib.closing(Load(cluster, old, "old")) as one, contextlib.closing(Load(cluster, CURRENT, "new")) as two:
+    with (
+        contextlib.closing(Load(cluster, old, "old", is_conditional)) as one,
+        contextlib.closing(Load(cluster, CURRENT, "new", is_conditional)) as two,
+    ):
 
         async def roll(release, *names):
             for name in names:
@@ -60,7 +67,7 @@ async def test_no_request_fails_during_an_upgrade_and_a_rollback(cluster, releas
         await cluster.program(CURRENT, "every_type", "write,touch:before")
         await roll(CURRENT, "eu-1", "eu-2")
         await cluster.program(old, "every_type", "write,touch:mixed")
-        assert f"eu-3 ({PREVIOUS}), us-1 ({PREVIOUS})" in await cluster.cli(CURRENT, "upgrade", exit_code=2)
+        assert f"eu-3 ({version}), us-1 ({version})" in await cluster.cli(CURRENT, "upgrade", exit_code=2)
         await roll(CURRENT, "eu-3", "us-1")
         await cluster.program(CURRENT, "every_type", "write,touch:after")
 
@@ -77,7 +84,7 @@ async def test_no_request_fails_during_an_upgrade_and_a_rollback(cluster, releas
 
     await cluster.nodes["eu-2"].stop()
     refusal = await cluster.cli(old, "node", "eu-2", "--data", "eu-2", "--insecure", exit_code=2)
-    assert f"the cluster has version {CLUSTER_VERSION}" in refusal
+    assert re.search(f"the cluster (has|is at) version {CLUSTER_VERSION}", refusal)
     await cluster.start(CURRENT, "eu-2")
 
     await cluster.converged()
@@ -88,7 +95,7 @@ async def test_no_request_fails_during_an_upgrade_and_a_rollback(cluster, releas
 
 
 async def test_an_old_client_and_cli_read_lww_fields_that_were_written_before_and_after_the_upgrade(cluster, releases):
-    old = releases[PREVIOUS]
+    old = releases["0.2.0"]
     await cluster.start(old, *NODES)
     await cluster.program(old, "lww_fields", "before")
     for name in NODES:

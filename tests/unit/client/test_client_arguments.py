@@ -61,9 +61,7 @@ def test_a_counter_is_changed_by_whole_numbers_of_63_bits(amount: Any) -> None:
     assert [checked_whole(number) for number in (2**63 - 1, 1 - 2**63, 0)] == [2**63 - 1, 1 - 2**63, 0]
 
 
-@pytest.mark.parametrize(
-    "prefix", [None, 7, ["user:"], bytearray(b"user:"), "caf\udce9", "x" * 1025, b"x" * 1025], ids=repr
-)
+@pytest.mark.parametrize("prefix", [None, 7, ["user:"], "caf\udce9", "x" * 1025, b"x" * 1025], ids=repr)
 def test_a_prefix_that_no_key_has_is_refused(prefix: Any) -> None:
     with pytest.raises(InvalidRequest, match=r"prefix"):
         prefix_bytes(prefix)

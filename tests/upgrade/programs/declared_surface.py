@@ -25,7 +25,9 @@ MODULES = {
     "crdtkv.cli.app": ["app", "main"],
     "crdtkv.client.client": ["connect", "Connecting", "Held"],
     "crdtkv.client.container": None,
+    "crdtkv.client.expiring": ["Expiring"],
     "crdtkv.client.handles": None,
+    "crdtkv.client.lock": ["Lock", "LockLost", "LockTimeout"],
     "crdtkv.config.loader": ["load"],
     "crdtkv.django": ["Cache"],
     "crdtkv.errors": None,
@@ -36,7 +38,7 @@ MODULES = {
     "crdtkv.sync": None,
 }
 #: Applications receive instances of these classes and never construct them.
-RETURNED = re.compile(r".*Handle|Buckets?|Client|Connecting|Container|Keys|Session|Watch")
+RETURNED = re.compile(r".*Handle|Buckets?|Client|Connecting|Container|Expiring|Keys|Lock|Session|Watch")
 PROTOCOLS = re.compile(r"__(a?enter|a?exit|a?iter|a?next|await|len|contains|getitem)__")
 
 

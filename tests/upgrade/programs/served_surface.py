@@ -31,8 +31,12 @@ COMMANDS = [
     "inspect s.siblings", "repair", "stats --share 1", "stream ls", "stream report", "conflicts",
     "backup create b", "backup list", "backup verify us-1", "backup restore us-1",
     "bench --op put --workers 1 --seconds 0.1 --keys 10",
+    "range --prefix s.", "contains s.key a", "size s.key", "rank s.key ada", "update k --put name=1",
+    "expire s.document 3600", "ttl s.document", "persist s.document", "modify k --default 0 cat",
+    "bucket create made", "bucket alter made --ttl 60", "bucket show made", "bucket list",
 ]  # fmt: skip
 ROUTES = ["/", "/healthz", "/readyz", "/metrics", "/status", "/cluster", "/key?key=s.siblings"]
+ROUTES += ["/viewer", "/buckets", "/keys?bucket=default", "/value?bucket=default&key=s.siblings"]
 #: Fields that hold user data, or whose content depends on timing.
 OPAQUE = {"value", "values", "counters", "comparing", "comparing_elsewhere", "latencies", "waiting_for", "findings"}
 
