@@ -6,6 +6,7 @@ partitions: 256            # a power of two, fixed for the lifetime of the clust
 buckets:                   # `default` always exists
   default: { consistency: LOCAL_QUORUM }
   carts: { consistency: LOCAL_QUORUM }
+  locks: { conditional_datacenter: eu }   # conditional writes and locks have one winner across data centers
   packages: { consistency: LOCAL_QUORUM }
 
 datacenters:

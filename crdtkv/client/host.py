@@ -11,18 +11,23 @@ import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from random import SystemRandom
-from typing import Any
+from typing import Any, Final
 
 from crdtkv.client.connection import Connection
 from crdtkv.client.core.calls import Call
 from crdtkv.client.core.client_core import ClientCore
-from crdtkv.client.core.effects import Break, Dial, Effects, HangUp, Move
+from crdtkv.client.core.effects import Break, Dial, Effects, HangUp, Move, SeveralWinners
 from crdtkv.client.core.events import Canceled, Closed, Event
 from crdtkv.errors import ClosedError, InvalidRequest
 from crdtkv.security.certificates import Certificates
 from crdtkv.wire.messages import Hello
 
 log = logging.getLogger("crdtkv.client")
+
+SEVERAL_WINNERS: Final = (
+    "each data center decides the conditional writes and locks of bucket %r for itself, so clients in two of them can "
+    "both win: use a bucket with a conditional_datacenter"
+)
 
 OnPage = Callable[[Any], None]
 
@@ -47,6 +52,7 @@ class ClientHost:
         self._on_page: dict[Call, OnPage] = {}
         self._timer: asyncio.TimerHandle | None = None
         self._wake_at = math.inf
+        self._warned_of: set[str] = set()
 
     def check_loop(self) -> None:
         """Check that the running event loop is the one in which the client was connected.
@@ -148,7 +154,7 @@ class ClientHost:
         for call in effects.ended:
             self._on_page.pop(call, None)
 
-    def _change(self, change: Dial | Break | HangUp | Move) -> None:
+    def _change(self, change: Dial | Break | HangUp | Move | SeveralWinners) -> None:
         match change:
             case Dial(number):
                 connection = self._connections[number] = Connection(self, change, self._hello, self._certificates)
@@ -166,6 +172,10 @@ class ClientHost:
                         self.on_failover(before, after)
                 except Exception:  # the other effects of this step must be carried out
                     log.exception("the failover callback failed")
+            case SeveralWinners(bucket):
+                if bucket not in self._warned_of:
+                    self._warned_of.add(bucket)
+                    log.warning(SEVERAL_WINNERS, bucket)
 
     def _set_timer(self, wake_at: float) -> None:
         """Wake the core at `wake_at`. A timer that is set too early is not moved: it is set again when it has run."""

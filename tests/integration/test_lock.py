@@ -118,6 +118,14 @@ async def test_an_interrupt_at_any_line_of_a_synchronous_block_leaves_the_lock_f
     gc.collect()
 
 
+async def test_a_client_warns_once_of_each_bucket_that_can_have_several_winners(cluster, caplog):
+    async with crdtkv.connect(*addresses(cluster.config, "eu"), datacenter="eu", failover=False) as kv:
+        for name in 2 * ("default", "locks", "carts"):
+            async with kv.bucket(name).lock("lock:warned", ttl=HOUR):
+                await kv.bucket(name).put_if_absent("lock:claimed", 1)
+    assert [record.args for record in caplog.records if "both win" in record.message] == [("default",), ("carts",)]
+
+
 async def test_wrong_use_of_a_lock_is_refused(eu):
     for options in ({"ttl": 0}, {"ttl": None}, {"wait": -1}, {"wait": float("nan")}, {"timeout": -1}):
         with pytest.raises(InvalidRequest):

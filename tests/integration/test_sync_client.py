@@ -195,3 +195,20 @@ async def test_each_process_after_a_fork_connects_for_itself(address: str) -> No
     )
     out, err = await asyncio.wait_for(program.communicate(), 60)
     assert (out, err.decode()) == (b"done\n", "")
+
+
+async def test_the_client_thread_of_release_0_2_0_works_with_a_warning(cluster):
+    def use():
+        with pytest.deprecated_call(match=r"use crdtkv\.sync\.connect"):
+            from crdtkv.sync import ClientThread
+        thread = ClientThread(crdtkv.connect(cluster.config, datacenter="eu"))
+        try:
+            thread.run(thread.client.put("sync:thread", 1))
+            kv = crdtkv.sync.Client(thread, thread.client, lambda _: thread.client)
+            with pytest.deprecated_call(match="timeout=0") as warned:
+                assert kv.get("sync:thread", timeout=0) == 1
+            assert [one.filename for one in warned] == [__file__]
+        finally:
+            thread.close()
+
+    await asyncio.to_thread(use)

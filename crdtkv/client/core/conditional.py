@@ -10,6 +10,7 @@ from typing import Any, ClassVar, NamedTuple
 
 from crdtkv.client.core.calls import Owner, RoutedCall
 from crdtkv.client.core.datacenter import DatacenterView
+from crdtkv.client.core.effects import SeveralWinners
 from crdtkv.client.core.failures import LinkLost, NoAnswer, Unsettled
 from crdtkv.client.core.node_link import GRACE_S, NodeLink
 from crdtkv.client.core.observations import Observations
@@ -144,6 +145,9 @@ class ConditionalWrite(RoutedCall):
                 f"conditional writes need cluster version {CONDITIONAL_FROM}: upgrade all nodes, then run "
                 "`crdtkv upgrade`"
             )
+        bucket = self.identity.partition(b"\0")[0].decode()
+        if bucket in view.with_several_winners:
+            self.parts.step.effects.changes += (SeveralWinners(bucket),)
         self._link = link
         # Requests that wait for their turn may fill the window, so the write that ends a turn passes them.
         if link.window.is_full and not (self._condition.turn and self._condition.operation != GET):

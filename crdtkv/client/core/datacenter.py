@@ -53,6 +53,8 @@ class DatacenterView:
             for bucket, placement in self.placements.items()
             if 0 < placement.replication_factor < self.ring.replication_factor
         )
+        #: The buckets whose conditional writes several data centers decide independently.
+        self.with_several_winners = _with_several_winners(reply)
         #: The names of all data centers, and the most bytes of an entry; empty and 0 if the node did not send them.
         self.datacenters = frozenset(str(name) for name in reply.datacenters or ())
         self.entry_bytes = reply.entry_bytes
@@ -186,3 +188,15 @@ def _placement_in(row: object) -> Placement:
         case [_, _, list() as datacenters, int() as replication_factor]:
             return Placement(tuple(map(str, datacenters)), replication_factor)
     return EVERYWHERE
+
+
+def _with_several_winners(reply: TopologyReply) -> frozenset[str]:
+    for item in reply.elsewhere or []:
+        match item:
+            case ["buckets", bytes() as document]:
+                return frozenset(
+                    name
+                    for name, one in json.loads(document).items()
+                    if len(one.get("served_by", ())) > 1 and one["options"].get("conditional_datacenter") is None
+                )
+    return frozenset()

@@ -33,6 +33,12 @@ class Move(NamedTuple):
     after: str
 
 
+class SeveralWinners(NamedTuple):
+    """A conditional write was sent for a bucket that several data centers decide independently."""
+
+    bucket: str
+
+
 class Effects:
     """The effects of one step. A host carries out `pages` before `ended`."""
 
@@ -41,8 +47,8 @@ class Effects:
     def __init__(self) -> None:
         #: Messages by link number.
         self.sends: dict[int, list[Message]] = {}
-        #: Changes of links, and moves to other data centers.
-        self.changes: tuple[Dial | Break | HangUp | Move, ...] = ()
+        #: Changes of links, moves to other data centers, and warnings.
+        self.changes: tuple[Dial | Break | HangUp | Move | SeveralWinners, ...] = ()
         #: Pages of scans and watches as (call, page), in the order of arrival.
         self.pages: tuple[tuple[Any, Any], ...] = ()
         #: Calls (`calls.Call`) that have ended, with a result or an error.
