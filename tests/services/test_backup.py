@@ -54,6 +54,7 @@ def alone() -> ClusterConfig:
     node = config.datacenters["us"].nodes[0].model_copy(update={"name": "alone"})
     only = config.datacenters["us"].model_copy(update={"nodes": [node], "replication_factor": 1})
     buckets = {**config.buckets, "brief": config.buckets["carts"].model_copy(update={"ttl_s": 3600})}
+    buckets["locks"] = buckets["locks"].model_copy(update={"conditional_datacenter": "us"})
     return on_free_ports(config.model_copy(update={"datacenters": {"us": only}, "buckets": buckets}))
 
 
