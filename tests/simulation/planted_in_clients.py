@@ -55,7 +55,7 @@ def late_timeout_taken_for_a_refusal() -> Any:
 
 def session_that_takes_any_answer() -> Any:
     """A session does not compare what it reads with what it has seen."""
-    return replaced(Observations, "is_shown", lambda self, identity, context: True)
+    return replaced(Observations, "is_shown", lambda self, identity, context, generation=None: True)
 
 
 def session_that_forgets_when_it_moves() -> Any:
