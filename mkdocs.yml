@@ -62,6 +62,7 @@ nav:
       - internals/repair.md
       - internals/recovery.md
       - internals/membership.md
+      - internals/time.md
       - internals/geo-replication.md
       - internals/buckets.md
       - simulation.md

@@ -239,8 +239,12 @@ def _clocks(statuses: Statuses) -> Iterator[str]:
     """Compare the wall clocks; the nodes were asked at the same time, but answer a little later."""
     clocks = {name: node["wall_ms"] / 1000 for _, name, node in answering(statuses) if node.get("wall_ms")}
     median = sorted(clocks.values())[len(clocks) // 2] if clocks else 0.0
+    corrections = {name: node.get("clock_correction_ms", 0) / 1000 for _, name, node in answering(statuses)}
     for name, now_s in clocks.items():
-        if abs(now_s - median) > CLOCK_OFF_S:
+        if corrections[name]:
+            off_s = -corrections[name]
+            yield f"the clock of {name} is off by {off_s:+.1f} s and is ignored: check its time synchronization"
+        elif abs(now_s - median) > CLOCK_OFF_S:
             yield f"the clock of {name} is off by {now_s - median:+.0f} s: check its time synchronization"
 
 

@@ -64,6 +64,7 @@ COUNTERS = {
     "messages_held_back": "Messages dropped because a link had too much to send; their requesters got an error",
     "client_requests_over_budget": "Requests of clients refused because one step would have read too much for them",
     "refusals_received": "Requests that another replica refused",
+    "refusals_unanswered": "Refusals that no phase of a request answered, so that it timed out; each is a bug",
     "epoch_refusals": "Requests refused because they had another ring epoch",
     "geo_published_rows": "Outbox rows that the stream has stored",
     "geo_republished_rows": "Outbox rows sent again because they were lost on the way",
@@ -99,6 +100,7 @@ COUNTERS = {
     "returns_proposed": "Proposals of this node to get its share back",
     "actors_renewed": "Times this node took a new actor for new keys, so that tombstones can be collected",
     "deltas_refused": "Changes of large entries refused because this replica lacked their basis",
+    "clock_overruled": "Times this node began to ignore its wall clock, which had jumped or differed from the others",
     "clock_ahead": "Timestamps refused because they were too far in the future",
 }
 

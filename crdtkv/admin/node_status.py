@@ -169,6 +169,7 @@ class NodeStatus(_Checked):
     epoch: Whole = 0
     uptime_s: Number = 0.0
     wall_ms: Whole | None = None
+    clock_correction_ms: Whole = 0
     ring: dict[Text, Number] = {}
     ring_change: RingChange | None = None
     taken_over: Texts = []

@@ -29,6 +29,7 @@ from crdtkv.crdt.registry import TYPES
 from crdtkv.errors import CrdtkvError, Forbidden, InvalidRequest
 from crdtkv.ids import DEFAULT_BUCKET
 from crdtkv.node.core import NodeCore
+from crdtkv.node.kernel.agreed_time import STARTING_S
 from crdtkv.node.kernel.stats import BUCKETS_S
 from crdtkv.quorum.level import majority
 from crdtkv.security.gate import ADMIN
@@ -41,7 +42,7 @@ Figures = Callable[[], Iterable[tuple[str, str, float]]]
 Endpoint = Callable[[Request, Viewer], Awaitable[Response]]
 
 
-def why_not_ready(core: NodeCore, was_ready: bool = False) -> str | None:
+def why_not_ready(core: NodeCore, was_ready: bool = False) -> str | None:  # noqa: PLR0911
     """Return why a node should get no requests now, None if it should. One that `was_ready` has finished starting."""
     nodes = len(core.topology.nodes)
     replicas = min(core.topology.replication_factor, nodes)
@@ -57,6 +58,8 @@ def why_not_ready(core: NodeCore, was_ready: bool = False) -> str | None:
         return f"linked to {linked - 1} of {nodes - 1} other nodes, waiting up to {LINKING_S:g} s for the rest"
     if linked < needed:
         return f"linked to {linked - 1} other nodes, a quorum needs {needed - 1}"
+    if health.awaits_time:
+        return f"no other node has confirmed the time, waiting up to {STARTING_S:g} s"
     if health.is_being_filled or core.topology.is_leaving:
         change = "removed" if core.topology.is_leaving else "filled by the others"
         return f"the data center is being {change}: reads are refused"

@@ -27,6 +27,7 @@ from crdtkv.node.geo_rpc.all_nodes import AllNodes
 from crdtkv.node.geo_rpc.applying import Applier
 from crdtkv.node.geo_rpc.bus_link import BusLink
 from crdtkv.node.geo_rpc.changes import DatacenterChanges
+from crdtkv.node.geo_rpc.clock_exchange import ClockExchange
 from crdtkv.node.geo_rpc.remote_calls import Elsewhere
 from crdtkv.node.geo_rpc.remote_forwarding import RemoteForwarding
 from crdtkv.node.geo_rpc.remote_service import RemoteService
@@ -137,6 +138,7 @@ class Parts:
     offers: Offers
     bus: BusLink
     all_nodes: AllNodes
+    clocks: ClockExchange
     remote_service: RemoteService
     restoring: Restoring
     pages: ShardPages
@@ -182,7 +184,7 @@ def assemble(  # noqa: PLR0915
     layout = BucketLayout(cluster, store, config)
     keys = KeyCheck(frozenset(cluster.buckets), cluster.shards)
     step = Step(now, config.limits.slow_request_ms / 1000, budget)
-    kernel = Kernel(cluster, step, CallTable(random.getrandbits(40), budget.lingering_bytes))
+    kernel = Kernel(cluster, step, CallTable(random.getrandbits(40), budget.lingering_bytes, step.contain))
     peers = [*cluster.peers]
     newcomers = Newcomers(cluster, store)
     marks = ComparisonMarks(store, peers)
@@ -254,6 +256,7 @@ def assemble(  # noqa: PLR0915
     )
     stability = Stability(kernel, replica, hints, outbox, fence, config.collection.gc_grace_s)
     all_nodes = AllNodes(kernel, bus)
+    clocks = ClockExchange(kernel, bus, all_nodes, config.gossip.interval_s)
     collection = Collection(kernel, replica, stability, fence, keys, bus, config.collection)
     rights = Rights(kernel, replica, keys, quorum_calls)
     takeover = Takeover(kernel, anti_entropy, marks)
@@ -293,6 +296,7 @@ def assemble(  # noqa: PLR0915
         offers=offers,
         bus=bus,
         all_nodes=all_nodes,
+        clocks=clocks,
         remote_service=remote_service,
         restoring=Restoring(kernel, replica, keys, applier, comparison.pages, calls_max),
         pages=ShardPages(kernel, store, entries.commits, comparison.trees),
@@ -336,6 +340,7 @@ def assemble(  # noqa: PLR0915
         bucket_changes=bucket_changes,
         watching=watching,
         scheduled=(
+            clocks,
             offers,
             # Early: what the requests of this step have begun is sent before a replica can be found lost.
             quorum_calls,

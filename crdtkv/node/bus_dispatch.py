@@ -32,7 +32,7 @@ from crdtkv.wire.client_messages import (
 from crdtkv.wire.codec import decode_frame
 from crdtkv.wire.datacenter_messages import BusSender, RightsWanted
 from crdtkv.wire.messages import Message
-from crdtkv.wire.node_messages import RootsReply
+from crdtkv.wire.node_messages import ClockReply, ClockRequest, RootsReply
 
 #: Bytes that a status for another data center counts as, because its work exceeds its size.
 STATUS_BYTES = 1024 * 1024
@@ -69,11 +69,13 @@ class BusDispatch:
             case BusUp():
                 self._parts.geo.bus_changed(is_up=True)
                 self._parts.bus.is_up = True
+                self._parts.clocks.linked()
             case BusDown(reason):
                 self._parts.geo.bus_changed(is_up=False, problem=reason)
                 self._parts.bus.is_up = False
             case DatacenterReached(datacenter, is_reached):
                 self._parts.bus.reached(datacenter, is_reached)
+                self._parts.clocks.linked()
             case PeerNodes():
                 self._parts.ring.learn_peer(event)
                 self._parts.catalog_exchange.version_seen(event.datacenter, event.cluster_version)
@@ -91,6 +93,9 @@ class BusDispatch:
                     stamp = message
                 elif not isinstance(message, RightsWanted) and outdated_in(self._parts.kernel.cluster, stamp, message):
                     self._parts.kernel.step.stats.count("geo_messages_refused")
+                elif sender is not None and isinstance(message, (ClockRequest, ClockReply)):
+                    if self._parts.bus.is_of(sender.node, datacenter):
+                        self._parts.clocks.received(sender.node, message)
                 elif sender is not None:
                     self._from_elsewhere(datacenter, sender, message)
                 elif isinstance(message, RightsWanted):

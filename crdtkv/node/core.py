@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from random import Random
 from typing import Any
 
+from crdtkv.errors import CrdtkvError
 from crdtkv.node.admin.requests import OperatorRequests
 from crdtkv.node.admin.status import Health, health_of, status_of
 from crdtkv.node.assembly import NodeSettings, assemble
@@ -56,6 +57,8 @@ from crdtkv.wire.conditional_messages import ConditionalRequest
 from crdtkv.wire.datacenter_messages import GeoWrite
 from crdtkv.wire.node_messages import (
     ApplyEntries,
+    ClockReply,
+    ClockRequest,
     DigestRead,
     DropTombstones,
     FindOperation,
@@ -132,6 +135,8 @@ class NodeCore:
             RightsRequest: parts.rights.asked,
             PositionNotice: parts.continuity.received,
             PositionRemembered: parts.continuity.received,
+            ClockRequest: parts.clocks.received,
+            ClockReply: parts.clocks.received,
         }
         self.admission = Admission(parts.kernel, from_client, parts.gate)
         self._timed = (self.admission, parts.gate, parts.continuity, *parts.scheduled)
@@ -213,7 +218,10 @@ class NodeCore:
         if effects.new_incarnation is not None:
             parts.enrollment.new_incarnation(effects.new_incarnation)
         for part in parts.scheduled:
-            part.run_due()
+            try:
+                part.run_due()
+            except CrdtkvError as error:
+                parts.kernel.step.contain(error)
         if effects.new_incarnation is not None:
             parts.membership.new_incarnation(effects.new_incarnation)
         parts.bus.take_answers()
@@ -254,6 +262,7 @@ class NodeCore:
                 self.parts.continuity.linked(node)
                 self.parts.ring.linked(node)
                 self.parts.membership.peer_up(node)
+                self.parts.clocks.linked()
             case PeerClock(node, clock_ahead_s):
                 self.parts.kernel.cluster.clocks_ahead_s[node] = clock_ahead_s
             case PeerDown(node):

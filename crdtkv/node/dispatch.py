@@ -50,6 +50,8 @@ from crdtkv.wire.messages import Message, Traced
 from crdtkv.wire.node_messages import (
     APPLY_WIDTH,
     ApplyEntries,
+    ClockReply,
+    ClockRequest,
     DigestRead,
     DigestReply,
     DropTombstones,
@@ -104,6 +106,7 @@ _COUNTED: Final = frozenset(
         SettleOffers, ReadShard, CheckHeld, SegmentsRequest, Prepare, Accept, Commit, Inherit, FillPage,
     )
 )  # fmt: skip
+_OF_ANY_EPOCH: Final = frozenset((PositionNotice, PositionRemembered, ClockRequest, ClockReply))
 #: Requests that only show something to operators, whatever ring the two nodes use.
 _SHOWING: Final = frozenset((StatusRequest, InspectRequest))
 #: Bytes charged for a client's request in addition to its answer, because its work exceeds its answer.
@@ -203,7 +206,7 @@ class Dispatch:
             self._ring.received(message)  # type: ignore[arg-type]
         elif kind is MembersReply:
             self._membership.replied(node, message)  # type: ignore[arg-type]
-        elif kind is PositionNotice or kind is PositionRemembered:
+        elif kind in _OF_ANY_EPOCH:
             self._from_node[kind](node, message)
         elif kind is Refusal:
             self._step.stats.count("refusals_received")

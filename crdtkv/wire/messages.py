@@ -60,6 +60,8 @@ from crdtkv.wire.datacenter_messages import (
 )
 from crdtkv.wire.node_messages import (
     ApplyEntries,
+    ClockReply,
+    ClockRequest,
     DigestRead,
     DigestReply,
     DropTombstones,
@@ -166,7 +168,7 @@ Message = (
     | RightsRequest | MembersPush | MembersReply | TopologyNews | Refusal | GeoBatch | Confirm | RightsWanted
     | ReadShard | FillPage | CheckHeld | RestoreEntries | EntriesRestored
     | SegmentsRequest | GiveEntries | EntriesTaken | BusSender | GeoWrite | GeoWritten | GeoRead | GeoEntry
-    | Probe | Probed | PositionNotice | PositionRemembered | RangeRequest | ReadRange
+    | Probe | Probed | PositionNotice | PositionRemembered | RangeRequest | ReadRange | ClockRequest | ClockReply
 )  # fmt: skip
 
 #: The number of each message on the wire. Numbers are never reused (earlier versions: 4, 24, 36, 37, 50, 51).
@@ -262,6 +264,8 @@ NUMBERS: dict[type, int] = {
     Probed: 66,
     PositionNotice: 76,
     PositionRemembered: 77,
+    ClockRequest: 145,
+    ClockReply: 146,
     RangeRequest: 78,
     ReadRange: 79,
 }

@@ -4,6 +4,8 @@ from typing import NamedTuple
 
 #: How many items of `ApplyEntries.rows` one entry takes.
 APPLY_WIDTH = 4
+#: The cluster version from which nodes tell each other their clocks.
+CLOCKS_FROM = 4
 
 
 class ReadReplica(NamedTuple):
@@ -355,6 +357,21 @@ class MembersReply(NamedTuple):
     """Gossip: the rows that the push lacked."""
 
     rows: list[object]
+
+
+class ClockRequest(NamedTuple):
+    """Ask a node of any data center for its clocks; `sent_ms` is the sender's monotonic clock."""
+
+    sent_ms: int
+
+
+class ClockReply(NamedTuple):
+    """The request's `sent_ms`, and the wall clock and agreed time of a node (`node.kernel.agreed_time`), in Unix ms."""
+
+    sent_ms: int
+    wall_ms: int
+    agreed_ms: int
+    is_confirmed: bool
 
 
 class PositionNotice(NamedTuple):

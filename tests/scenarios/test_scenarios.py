@@ -45,6 +45,7 @@ from crdtkv.wire.codec import decode_frame, encode_frame
 from crdtkv.wire.datacenter_messages import BusSender, GeoBatch
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import (
+    ClockRequest,
     DigestRead,
     DigestReply,
     GiveEntries,
@@ -233,8 +234,8 @@ class Stage:
 
     def _send(self, node: str, peer: str | int, messages: list[Message]) -> None:
         for message in messages:
-            if isinstance(message, (MembersPush, MembersReply)):
-                continue  # gossip has tests of its own
+            if isinstance(message, (MembersPush, MembersReply, ClockRequest)):
+                continue  # gossip and clocks have tests of their own
             receiver = "client" if isinstance(peer, int) else peer
             self.lines += [f"{node} → {receiver}: {_shown_digests(one) or _shown(one)}" for one in expanded([message])]
             if isinstance(peer, str):

@@ -22,6 +22,7 @@ class Health(NamedTuple):
 
     `standing` is `member` if the node counts in quorums. `linked` is the number of other nodes it can send to.
     `learners` are the learners of its ring, sorted. While other data centers fill this one, reads are refused.
+    A node that `awaits_time` has just started, and no other has confirmed its clock yet.
     """
 
     standing: str
@@ -29,6 +30,7 @@ class Health(NamedTuple):
     learners: tuple[str, ...]
     has_disk_space: bool
     is_being_filled: bool
+    awaits_time: bool = False
 
 
 def health_of(parts: Parts) -> Health:
@@ -41,6 +43,7 @@ def health_of(parts: Parts) -> Health:
         learners,
         parts.replica.entries.has_disk_space,
         cluster.is_being_filled,
+        parts.kernel.step.time.is_pending,
     )
 
 
@@ -86,7 +89,8 @@ def status_of(parts: Parts, config: ClusterConfig, requests_waiting: int, starte
         "is_being_filled": cluster.is_being_filled,
         "has_entries": parts.datacenter_changes.has_entries,
         "uptime_s": round(now_s - started_s, 3),
-        "wall_ms": step.now.wall_ms,
+        "wall_ms": step.wall_ms,
+        "clock_correction_ms": step.time.correction_ms,
         "peers_up": sorted(cluster.alive),
         "members": parts.membership.snapshot(),
         "latencies": parts.selector.snapshot(),

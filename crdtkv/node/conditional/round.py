@@ -144,7 +144,7 @@ class Round(Call):
         request = Prepare(self._number, self._term.ballot, self._term.owner, rows)
         try:
             answer, is_durable = self._acceptor.prepare(request)
-        except ProtocolError:  # a peer has driven the ballots out of range
+        except (ProtocolError, Unavailable):  # the ballots are out of range, or a key has left this node
             self._end()
             return
         self._ask(request, answer, is_durable)

@@ -20,7 +20,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, Final
 
-from crdtkv.errors import Overloaded
+from crdtkv.errors import CrdtkvError, Overloaded
 from crdtkv.node.kernel.events import Peer
 from crdtkv.node.kernel.holdings import FULL_TEXT, LARGE_BYTES
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
@@ -149,7 +149,10 @@ class Admission(Scheduled):
     def _start(self, peer: Peer, request: Any, arrived_s: float, size: int) -> None:
         self._step.arrived_s = arrived_s
         self._step.arrived_bytes = size
-        self._begin[type(request)](peer, request)
+        try:
+            self._begin[type(request)](peer, request)
+        except CrdtkvError as error:
+            self._step.contain(error)
 
     def _start_or_hold(self, peer: Peer, request: Any, arrived_s: float, need: Need | None) -> None:
         size = weight_of(request)

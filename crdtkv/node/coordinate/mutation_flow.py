@@ -15,7 +15,7 @@ from functools import partial
 from typing import Final
 
 from crdtkv.causality.context import CausalContext, from_client
-from crdtkv.causality.hybrid_clock import surely_before
+from crdtkv.causality.hybrid_clock import SET_BACK_MS, from_wall_ms, surely_before
 from crdtkv.crdt.board import Board
 from crdtkv.crdt.bounded_counter import BoundedCounter
 from crdtkv.crdt.causal import Event
@@ -257,7 +257,7 @@ class MutationFlow:
             made.entry,
             made.event,
             guarded(offer.record, request.operation_id, offer.builds_on),
-            _supersedes_before(mutation, made.event),
+            self._supersedes_before(mutation, made.event),
             mutation.deadline_s,
             self._outcome(mutation, offer.result, offer.base),
             None,
@@ -315,7 +315,7 @@ class MutationFlow:
             )
             self._elsewhere.write(key, entry.to_bytes(), quorum.level, deadline_s, both.elsewhere, both.failed)
         record = self._earlier_tries.note(request.operation_id, event)
-        supersede_before = _supersedes_before(mutation, event)
+        supersede_before = self._supersedes_before(mutation, event)
         write = ClientWrite(requester, key, entry, event, record, supersede_before, deadline_s, value, both, False)
         self._quorum_calls.write(write, quorum, self, part, made_on)
 
@@ -422,8 +422,13 @@ class MutationFlow:
             )
         return request.ttl_ms
 
+    def _supersedes_before(self, mutation: Mutation, event: Event) -> int:
+        """Return the timestamp below which a blind write replaces versions at other replicas; 0 for any other write.
 
-def _supersedes_before(mutation: Mutation, event: Event) -> int:
-    """Return the timestamp below which a blind write replaces versions at other replicas; 0 for any other write."""
-    is_blind = mutation.seen is None and mutation.request.operation != SET_EXPIRY  # that one replaces no value
-    return surely_before(event.timestamp) if is_blind else 0
+        A linearizable write has read all that it may replace. A timestamp that had to follow one from the future does
+        not say when its write was made.
+        """
+        if mutation.seen is not None or mutation.request.operation == SET_EXPIRY:  # that one replaces no value
+            return 0
+        is_ahead = event.timestamp > from_wall_ms(self._step.now.wall_ms + SET_BACK_MS)
+        return 0 if is_ahead or mutation.quorum.level.is_linearizable else surely_before(event.timestamp)

@@ -6,9 +6,10 @@ The table ignores the tick of a call that has ended, and schedules no step for a
 """
 
 import heapq
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import ClassVar, Protocol
 
+from crdtkv.errors import CrdtkvError
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import ReplicaWritten
 from crdtkv.wire.outgoing import CONGESTED
@@ -72,13 +73,21 @@ class Call(Protocol):
         ...
 
 
+def _raise(error: CrdtkvError) -> None:
+    raise error
+
+
 class CallTable:
     """All calls of a node by number, and their timers.
 
     Numbers begin after `first`, a random number, so that a late answer from before a restart does not match a new call.
+    `contain` gets the refusals that a call raises when its timer fires or it loses a replica (`Step.contain`).
     """
 
-    def __init__(self, first: int = 0, lingering_bytes_max: int = 1 << 62) -> None:
+    def __init__(
+        self, first: int = 0, lingering_bytes_max: int = 1 << 62, contain: Callable[[CrdtkvError], None] = _raise
+    ) -> None:
+        self._contain = contain
         self._calls: dict[int, Call] = {}
         self._last = first
         #: The requests in flight that share a call with another one: each beyond the first of its call.
@@ -171,7 +180,10 @@ class CallTable:
         for number in list(self._calls):
             call = self._calls.get(number)
             if call is not None:
-                call.lost(replica)
+                try:
+                    call.lost(replica)
+                except CrdtkvError as error:
+                    self._contain(error)
 
     def topology_changed(self) -> None:
         """Note that the replicas may have changed for the calls in flight."""
@@ -211,11 +223,17 @@ class CallTable:
             oldest = next(iter(self._lingering))
             lingering = self.alone(oldest)
             if lingering is not None:
-                lingering.timer("deadline")
+                self._fire(lingering, "deadline")
             self.end(oldest)
         while self._ticks and self._ticks[0] * TICK_S <= now_s:
             self._fired = heapq.heappop(self._ticks)
             for number, purpose in self._timers.pop(self._fired):
                 call = self._calls.get(number)
                 if call is not None:
-                    call.timer(purpose)
+                    self._fire(call, purpose)
+
+    def _fire(self, call: Call, purpose: str) -> None:
+        try:
+            call.timer(purpose)
+        except CrdtkvError as error:
+            self._contain(error)

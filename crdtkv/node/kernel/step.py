@@ -4,6 +4,9 @@ import math
 from typing import Any
 
 from crdtkv.config.memory import UNBUDGETED, MemoryBudget
+from crdtkv.errors import CrdtkvError, StorageError
+from crdtkv.logs.log_text import LineRate
+from crdtkv.node.kernel.agreed_time import AgreedTime
 from crdtkv.node.kernel.effects import CLIENT_BYTES_A_STEP, NODE_BYTES_A_STEP, Effects, OperatorEvent
 from crdtkv.node.kernel.events import Now, Peer
 from crdtkv.node.kernel.holdings import Holdings
@@ -19,6 +22,9 @@ class Step:
     """One object for all steps of a core: `begin` replaces the time and the effects."""
 
     def __init__(self, now: Now, slow_s: float = math.inf, budget: MemoryBudget = UNBUDGETED) -> None:
+        self.time = AgreedTime(now)
+        self._clocks = now
+        #: The host's clocks, with the agreed time in place of the wall clock.
         self.now = now
         self.budget = budget
         self.holdings = Holdings()
@@ -32,12 +38,39 @@ class Step:
         self.times = RequestTimes(slow_s)
         self._events = 0
         self._events_until_s = 0.0
+        self._refusal_lines = LineRate()
 
     def begin(self, now: Now) -> Effects:
         """Begin a step; return its effects, to which the parts add."""
-        self.now = now
+        self._clocks = now
+        self.follow_time()
         self.effects = Effects()
         return self.effects
+
+    @property
+    def wall_ms(self) -> int:
+        """The host's wall clock, right or wrong."""
+        return self._clocks.wall_ms
+
+    def follow_time(self) -> None:
+        """Use the agreed time as it is now for the rest of the step."""
+        self.now = self.time.at(self._clocks)
+
+    def contain(self, error: CrdtkvError) -> None:
+        """Go on after a refusal that no phase of its request has answered; the request ends at its deadline.
+
+        A refusal is raised before anything is written, so it must not end the node. Every loop that runs requests, in
+        whichever phase, passes them here.
+
+        Raises:
+            StorageError: `error` is one. The process must stop, because its disk is not reliable any more.
+        """
+        if isinstance(error, StorageError):
+            raise error
+        self.stats.count("refusals_unanswered")
+        line = self._refusal_lines.admit(f"a refusal was not answered: {error!r}", self.now.monotonic_s)
+        if line is not None:
+            self.effects.notes.append(line)
 
     def has_room_for(self, peer: Peer) -> bool:
         """Return whether this step may read more for a peer: its own limit, and that of all clients or all nodes."""

@@ -11,6 +11,7 @@ Work is refused if too much is waiting, or when it has waited too long. While th
 from collections.abc import Callable, Sequence
 from typing import Final
 
+from crdtkv.errors import CrdtkvError
 from crdtkv.node.kernel.events import Fetched, Peer
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.replica.keyed_messages import KEYED, PAGED, keys_of_page, storage_keys_of
@@ -251,7 +252,10 @@ class DiskGate(Scheduled):
             if is_ready and left > 0:
                 left -= max(len(need.keys), len(need.cold))
                 self.has_resumed = True
-                work.resume()
+                try:
+                    work.resume()
+                except CrdtkvError as error:
+                    self._step.contain(error)
                 self._leave(waiter)
                 continue
             self._has_news = self._has_news or is_ready

@@ -9,6 +9,7 @@ that lost a synced write, a restored copy). It then takes a new incarnation at o
 """
 
 from random import Random
+from typing import Final
 
 from crdtkv.causality.context import EMPTY as NOTHING
 from crdtkv.causality.context import CausalContext
@@ -22,7 +23,7 @@ from crdtkv.crdt.entry import Entry, check_head, may_expire
 from crdtkv.crdt.lww_field import DOTTED_FROM
 from crdtkv.crdt.plain_values import PlainValues
 from crdtkv.crdt.registry import CLEARED, EXCLUSIVE, TYPES
-from crdtkv.errors import InsufficientStorage, StaleReplica, Unavailable
+from crdtkv.errors import InsufficientStorage, Overloaded, StaleReplica, Unavailable
 from crdtkv.hashing import DIGEST_BYTES, digest_of
 from crdtkv.ids import Actor, parse_identity, type_in
 from crdtkv.node.kernel.kernel import Kernel
@@ -38,6 +39,8 @@ from crdtkv.node.replica.writes import Merged, Part, Write
 from crdtkv.ring.token import identity_in
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store
+
+PENDING_RETRY_MS: Final = 200
 
 
 def _differs(entry: Entry, before: Entry | None) -> bool:
@@ -100,15 +103,15 @@ class Replica:
 
     @property
     def expiry_now(self) -> HybridTimestamp:
-        """The wall time as a timestamp; values that expire by then are invisible to readers and writers.
+        """The agreed time as a timestamp; values that expire by then are invisible to readers and writers.
 
-        Timestamps from elsewhere do not move it, so a time to live is as long as this node's clock says.
+        Timestamps from elsewhere do not move it, so no client can shorten a time to live.
         """
         return from_wall_ms(self._step.now.wall_ms)
 
     @property
     def hybrid_now(self) -> HybridTimestamp:
-        """The latest time this node has seen: it never goes back while the node runs."""
+        """The latest time this node has seen."""
         return max(self.clock.last, from_wall_ms(self._step.now.wall_ms))
 
     def shown(self, storage_key: bytes) -> tuple[bytes | None, bool]:
@@ -139,6 +142,7 @@ class Replica:
             StaleReplica: this node has not seen what the client had read; nothing was written.
             InsufficientStorage: the disk is almost full; nothing was written.
             ValueTooLarge: the entry would become too large; nothing was written.
+            Overloaded: the write depends on the time, which is not confirmed yet; nothing was written.
             Unavailable: this disk may have forgotten rights that it has spent; nothing was written.
         """
         if key.type_tag in EXCLUSIVE:
@@ -191,8 +195,10 @@ class Replica:
         `before` is how this node holds `stored`, if other home replicas may hold it, too, and adopt the result.
 
         Raises:
-            InvalidRequest, InsufficientRights, StaleReplica, ValueTooLarge: as `mutate` does.
+            InvalidRequest, InsufficientRights, Overloaded, StaleReplica, ValueTooLarge: as `mutate` does.
         """
+        if self._step.time.is_pending and (ttl_ms or stored.own_expiries or stored.deadlines):
+            raise Overloaded("the node has just started, and no other has confirmed its clock: retry", PENDING_RETRY_MS)
         if seen is not None and not stored.context.descends(seen):
             raise StaleReplica("no reachable replica has seen this context: read the key again")
         event, now = self.event(actor, stored, observed, operation == "touch"), self.expiry_now
@@ -246,7 +252,8 @@ class Replica:
         self.clock.observe(incoming.state.newest(), self._step.now.wall_ms)
         merged = before.merge(incoming) if before is not None else incoming
         trimmed = None
-        if supersede_before and merged.state.without_older(supersede_before) is not None:
+        has_older = supersede_before > 0 and merged.state.without_older(supersede_before) is not None
+        if has_older and not _is_replaced(incoming, known, merged):
             actor = self._write_actor.unreserved_name_for(key.storage_key, merged.context, self._step.now.wall_ms)
             dot = Dot(actor, merged.context.highest(actor) + 1)
             trimmed = merged.without_older(supersede_before, Event(dot, supersede_before))
@@ -256,7 +263,9 @@ class Replica:
             self.entries.put(key, result, incoming if is_change else None)
             if before is not None and not supersede_before and key.type_tag in CONFLICTING:
                 self._look_for_conflict(key, before, incoming, result, reports)
-            if result.needs_cover(self.expiry_now) and not self._cluster.takes_no_writes:
+            if result.needs_cover(self.expiry_now) and not (
+                self._cluster.takes_no_writes or self._step.time.is_pending
+            ):
                 self.mutate(key, COVER, [], None, 0, 0)
         if trimmed is None:
             return None
@@ -421,7 +430,7 @@ class Replica:
             if not after.state.is_blank:
                 return False
             self.mutate(key, "delete", [], None, 0, 0)
-        except InsufficientStorage:
+        except (InsufficientStorage, Overloaded):
             return False
         return True
 
@@ -468,6 +477,11 @@ class Replica:
     def _drop(self, storage_key: bytes, digest: int) -> None:
         self.entries.drop(self._cluster.shards.shard_of(storage_key), storage_key, digest)
         self._write_actor.dropped(storage_key)
+
+
+def _is_replaced(incoming: Entry, known: CausalContext, merged: Entry) -> bool:
+    """Return whether a write that has seen `incoming` may have replaced it; that one is later, whatever clocks say."""
+    return known.descends(incoming.context) and set(incoming.state.dots()).isdisjoint(merged.state.dots())
 
 
 def _brings_only_new(incoming: Entry, known: CausalContext) -> bool:

@@ -69,7 +69,7 @@ class Upkeep:
         cluster = self._cluster
         if not cluster.counts or cluster.takes_no_writes or cluster.is_changing or self._replica.unconfirmed_by:
             return False
-        return self.is_supported and self._replica.entries.has_disk_space
+        return self.is_supported and self._replica.entries.has_disk_space and not self._step.time.is_pending
 
     def serves(self, storage_key: bytes) -> bool:
         """Return whether this node is a replica of a key, and still stores its bucket."""

@@ -1,9 +1,9 @@
-"""Hybrid clocks: timestamps follow the wall clock, never go back, and are not dragged away by a broken clock."""
+"""Hybrid clocks: timestamps follow the wall clock, go back only with it, and are not dragged away by a broken clock."""
 
 from hypothesis import given
 from hypothesis import strategies as st
 
-from crdtkv.causality.hybrid_clock import FOLLOW_MS, LOGICAL_BITS, HybridClock, from_wall_ms, wall_ms_of
+from crdtkv.causality.hybrid_clock import FOLLOW_MS, LOGICAL_BITS, SET_BACK_MS, HybridClock, from_wall_ms, wall_ms_of
 
 NOON = 1_700_000_000_000
 DRIFT_MS = 60_000
@@ -30,11 +30,24 @@ def test_when_the_wall_clock_moves_on_the_logical_part_starts_again() -> None:
     assert clock.tick(NOON + 1) == from_wall_ms(NOON + 1)
 
 
-def test_when_the_wall_clock_jumps_back_timestamps_do_not() -> None:
+def test_when_the_wall_clock_goes_back_a_little_timestamps_do_not() -> None:
     clock = HybridClock()
     before = clock.tick(NOON)
-    assert clock.tick(NOON - 3_600_000) == before + 1
-    assert clock.tick(NOON - 3_600_000) == before + 2
+    assert clock.tick(NOON - SET_BACK_MS + 1) == before + 1
+    assert clock.tick(NOON - SET_BACK_MS + 1) == before + 2
+
+
+def test_a_clock_that_was_corrected_stops_stamping_in_the_future() -> None:
+    clock = HybridClock()
+    clock.tick(NOON + 3_600_000)
+    assert [clock.tick(NOON) - from_wall_ms(NOON) for _ in range(2)] == [0, 1]
+
+
+def test_no_correction_takes_the_clock_below_a_timestamp_that_it_has_passed_by() -> None:
+    clock = HybridClock()
+    collected = from_wall_ms(NOON + 3_600_000)
+    clock.pass_by(collected)
+    assert clock.tick(NOON) == collected + 1
 
 
 def test_after_a_jump_back_the_clock_follows_the_wall_again_once_it_has_caught_up() -> None:
@@ -115,7 +128,7 @@ def test_a_stamp_is_followed_once_the_wall_clock_has_come_near_it() -> None:
     far = from_wall_ms(NOON + 2 * DRIFT_MS)
     clock.observe(far, NOON)
     clock.observe(far, NOON + 2 * DRIFT_MS - FOLLOW_MS)
-    assert clock.tick(NOON + DRIFT_MS) == far + 1
+    assert clock.tick(NOON + 2 * DRIFT_MS - FOLLOW_MS) == far + 1
 
 
 def test_a_clock_passes_by_what_it_is_told_to_also_ahead_of_the_wall_clock() -> None:
@@ -130,7 +143,7 @@ STEPS = st.lists(st.tuples(st.sampled_from(["tick", "above", "observe"]), WALLS,
 
 
 @given(STEPS)
-def test_ticks_never_go_back_and_lie_above_all_that_is_not_too_far_ahead(steps: list[tuple[str, int, int]]) -> None:
+def test_ticks_lie_above_all_that_is_not_too_far_ahead(steps: list[tuple[str, int, int]]) -> None:
     clock = HybridClock()
     highest = 0
     for act, wall_ms, stamp in steps:
@@ -140,6 +153,9 @@ def test_ticks_never_go_back_and_lie_above_all_that_is_not_too_far_ahead(steps: 
             highest = max(highest, stamp) if stamp <= horizon else highest
             continue
         above = stamp if act == "above" else 0
+        if highest > from_wall_ms(wall_ms + SET_BACK_MS):
+            clock.tick(wall_ms)
+            highest = from_wall_ms(wall_ms)
         issued = clock.tick(wall_ms, above)
         assert issued > highest
         assert issued > above
@@ -147,4 +163,4 @@ def test_ticks_never_go_back_and_lie_above_all_that_is_not_too_far_ahead(steps: 
         # A tick that had to lie behind a stamp ahead of the wall clock is the only one that leaves no trace.
         if above <= highest or issued <= horizon:
             highest = issued
-    assert clock.tick(NOON - 200_000) == max(highest + 1, from_wall_ms(NOON - 200_000))
+    assert clock.tick(wall_ms_of(highest)) == highest + 1

@@ -15,7 +15,7 @@ from crdtkv.ring.token import storage_key_of
 from crdtkv.storage.memory import MemoryStore
 from crdtkv.wire.client_messages import GetRequest, MutateRequest
 from crdtkv.wire.messages import Message
-from crdtkv.wire.node_messages import MembersReply
+from crdtkv.wire.node_messages import ClockReply, MembersReply
 
 ME = "eu-1"
 CLIENT = 1
@@ -62,7 +62,8 @@ class OneNode:
         self._request = 0
         self.step(*[PeerUp(name) for name in self.others])
         for name in self.others:
-            self.from_node(name, MembersReply([]))
+            wall_ms = self._now().wall_ms
+            self.from_node(name, MembersReply([]), ClockReply(int(self.now_s * 1000), wall_ms, wall_ms, True))
 
     @property
     def counters(self) -> dict[str, int]:

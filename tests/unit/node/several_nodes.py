@@ -21,7 +21,7 @@ from crdtkv.storage.memory import MemoryStore
 from crdtkv.storage.patching import PatchingStore
 from crdtkv.wire.client_messages import EntriesReply, GetRequest, MutateReply, MutateRequest, RingRequest
 from crdtkv.wire.messages import Message
-from crdtkv.wire.node_messages import WriteReplica, WriteReplicas
+from crdtkv.wire.node_messages import ClockReply, ClockRequest, WriteReplica, WriteReplicas
 
 GRACE_S = 10.0
 CLIENT = 1
@@ -131,7 +131,8 @@ class Cluster:
                         if isinstance(peer, int):
                             self.answers.append(message)
                         elif not self.loses(at, peer, message):
-                            self.sent.append((at, peer, message))
+                            if not isinstance(message, ClockRequest | ClockReply):
+                                self.sent.append((at, peer, message))
                             queue.append((peer, Received(at, self.cores[at].topology.epoch, [message])))
 
     def proposed(self, proposal: Proposal) -> list[tuple[str, Event]]:
@@ -144,6 +145,13 @@ class Cluster:
             self.now_s += STEP_S
             for name in list(self.cores):
                 self.handle(name, Durable(0))
+
+    def jump(self, seconds: float, *names: str) -> None:
+        """Set the wall clocks of some nodes forward, or of all, and let them notice."""
+        for name in names or self.names:
+            self.wall_offset_ms[name] += int(seconds * 1000)
+        for name in list(self.cores):
+            self.handle(name, Durable(0))
 
     def mutate(
         self,

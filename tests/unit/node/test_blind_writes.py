@@ -49,3 +49,39 @@ def test_an_acknowledged_put_stays_although_an_earlier_one_has_a_higher_timestam
 
 def test_a_put_replaces_one_that_is_surely_older() -> None:
     assert put_twice(0, pause_s=UNCERTAINTY_MS / 1000 + 0.1) == ["later"]
+
+
+@pytest.mark.parametrize("level", ["LOCAL_QUORUM", "LINEARIZABLE"])
+def test_a_late_put_that_was_deleted_erases_no_later_write_whatever_its_timestamp(level: str) -> None:
+    cluster = Cluster(config(3))
+    first, second, third = cluster.homes
+    cluster.jump(10)
+    cluster.loses = lambda sender, receiver, message: (
+        (sender, receiver) == (first, third) and late.append(message) is None
+    )
+    late: list[Message] = []
+    cluster.mutate("put", EARLIER, at=first, level=level)
+    assert any(map(is_write, late))
+    cluster.loses = lambda *_: False
+    cluster.jump(-10)
+    cluster.mutate("delete", at=second, level=level)
+    cluster.mutate("put", LATER, at=second, level=level)
+    cluster.handle(third, *[Received(first, 1, [message]) for message in late if is_write(message)])
+    assert [version.value for version in cluster.read().state.versions] == [LATER]
+
+
+def test_a_linearizable_write_supersedes_only_what_it_has_read() -> None:
+    cluster = Cluster(config(3))
+    cluster.mutate("put", EARLIER, level="LINEARIZABLE")
+    cluster.mutate("delete", level="LINEARIZABLE")
+    assert {write.supersede_before for _, write in cluster.writes_sent()} == {0}
+
+
+def test_a_put_that_follows_a_timestamp_from_the_future_supersedes_nothing_by_it() -> None:
+    cluster = Cluster(config(3))
+    cluster.jump(3600)
+    cluster.mutate("put", EARLIER)
+    cluster.jump(-3600)
+    cluster.sent.clear()
+    cluster.mutate("put", LATER)
+    assert {write.supersede_before for _, write in cluster.writes_sent()} == {0}

@@ -47,8 +47,7 @@ class Key:
 
     def wait(self, seconds):
         """Let time pass, without repairs."""
-        for name in self.cluster.names:
-            self.cluster.wall_offset_ms[name] += seconds * 1000
+        self.cluster.jump(seconds)
 
     def read(self):
         return plain(values_of(self.cluster.read(self.identity, at="eu-2").state))

@@ -1,0 +1,114 @@
+"""`ClockExchange`: reads the clocks of a few other nodes, the witnesses of `kernel.agreed_time`.
+
+A witness has read its clocks at some moment between the request and the reply. A delay therefore only makes a reading
+less precise, and never makes a right clock look wrong. Witnesses are the next live nodes of this data center, and nodes
+of other data centers if those are too few to outvote this one.
+"""
+
+import math
+from typing import Final
+
+from crdtkv.node.geo_rpc.all_nodes import AllNodes
+from crdtkv.node.geo_rpc.bus_link import BusLink
+from crdtkv.node.kernel.agreed_time import Reading, offset_of
+from crdtkv.node.kernel.kernel import Kernel, Scheduled
+from crdtkv.wire.node_messages import CLOCKS_FROM, ClockReply, ClockRequest
+
+WITNESSES: Final = 4
+#: Witnesses are asked once in so many gossip intervals, and their readings count for so many of these periods.
+GOSSIP_ROUNDS: Final = 4
+READING_PERIODS: Final = 3
+#: The pause while a node that has started waits for a witness.
+PENDING_PAUSE_S: Final = 0.2
+ROUND_TRIP_MAX_MS: Final = 1000
+#: The year 4199; timestamps have no room for much more.
+_CLOCK_MAX_MS: Final = 1 << 46
+
+
+class ClockExchange(Scheduled):
+    """The requests and replies of one node."""
+
+    def __init__(self, kernel: Kernel, bus: BusLink, nodes: AllNodes, gossip_interval_s: float) -> None:
+        self._cluster = kernel.cluster
+        self._step = kernel.step
+        self._time = kernel.step.time
+        self._bus = bus
+        self._nodes = nodes
+        self._period_s = GOSSIP_ROUNDS * gossip_interval_s
+        self._asked_s = -math.inf
+        self._jumps = 0
+        self._is_overruled = False
+        self._time.has_witnesses = self._has_witnesses
+
+    def linked(self) -> None:
+        """Ask at the end of this step, because another node can be reached now."""
+        self._asked_s = -math.inf
+
+    def next_timer(self) -> float | None:
+        """Return when a node that has started asks again; otherwise gossip causes enough steps."""
+        return max(0.0, self._asked_s + PENDING_PAUSE_S) if self._time.is_pending else None
+
+    def run_due(self) -> None:
+        """Ask the witnesses, if it is time or the wall clock has jumped."""
+        now_s, time = self._step.now.monotonic_s, self._time
+        pause_s = PENDING_PAUSE_S if time.is_pending else self._period_s
+        if now_s < self._asked_s + pause_s and time.jumps == self._jumps:
+            return
+        time.has_witnesses = self._has_witnesses
+        self._asked_s, self._jumps = now_s, time.jumps
+        witnesses = self._witnesses() if time.has_witnesses else []
+        time.keep(witnesses, now_s - READING_PERIODS * self._period_s)
+        for node in witnesses:
+            self._send(node, ClockRequest(int(now_s * 1000)))
+        self._report()
+
+    def received(self, node: str, message: ClockRequest | ClockReply) -> None:
+        """Tell this node's clocks, or take those of a witness."""
+        now, time = self._step.now, self._time
+        if isinstance(message, ClockRequest):
+            agreed_ms = self._step.wall_ms + time.correction_ms
+            self._send(node, ClockReply(message.sent_ms, self._step.wall_ms, agreed_ms, time.is_confirmed))
+            return
+        spread_ms = int(now.monotonic_s * 1000) - message.sent_ms
+        if 0 <= spread_ms <= ROUND_TRIP_MAX_MS and max(message.wall_ms, message.agreed_ms) < _CLOCK_MAX_MS:
+            wall_ms, agreed_ms = (
+                offset_of(message.wall_ms, now.monotonic_s),
+                offset_of(message.agreed_ms, now.monotonic_s),
+            )
+            time.read(node, Reading(wall_ms, agreed_ms, spread_ms, message.is_confirmed, now.monotonic_s))
+            self._step.follow_time()
+            self._report()
+
+    @property
+    def _has_witnesses(self) -> bool:
+        return self._cluster.ring.topology.cluster_version >= CLOCKS_FROM and bool(self._nodes.others)
+
+    def _witnesses(self) -> list[str]:
+        cluster = self._cluster
+        near = sorted(cluster.alive)
+        near = [name for name in near if name > cluster.node] + [name for name in near if name < cluster.node]
+        if len(near) >= 2 or not self._bus.is_up:
+            return near[:WITNESSES]
+        unreached = self._bus.unreached
+        far = sorted([name for name, datacenter in cluster.peer_of.items() if datacenter not in unreached])
+        return [*near, *far][:WITNESSES]
+
+    def _send(self, node: str, message: ClockRequest | ClockReply) -> None:
+        if self._bus.is_elsewhere(node):
+            self._bus.send(node, message)
+        else:
+            self._step.effects.send(node, message)
+
+    def _report(self) -> None:
+        correction_ms = self._time.correction_ms
+        if self._is_overruled == (correction_ms != 0):
+            return
+        self._is_overruled = correction_ms != 0
+        if self._is_overruled:
+            self._step.stats.count("clock_overruled")
+            off = f"{-correction_ms / 1000:+.1f} s"
+            self._step.effects.notes.append(
+                f"the wall clock is off by {off} and is ignored: check time synchronization"
+            )
+        else:
+            self._step.effects.notes.append("the wall clock is followed again")
