@@ -12,7 +12,7 @@ the write was made before that time, even if another node has concurrently repla
 deadlines decide the time only if no other is left.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple
 
 from crdtkv.causality.context import EMPTY, CausalContext
@@ -63,12 +63,23 @@ def is_outlived(deadlines: Deadlines) -> bool:
     return any(one.is_inherited and one.at < latest for one in deadlines.values())
 
 
+def is_overruled(deadlines: Deadlines) -> bool:
+    """Return whether a write has inherited another deadline than one that was set and counts."""
+    latest = _latest(deadlines)
+    return bool(set_ones(deadlines)) and any(one.is_inherited and one.at != latest for one in deadlines.values())
+
+
 def covered_by(deadlines: Deadlines) -> CausalContext:
     """Return the writes that the deadline covers. One that inherited a later deadline may have been made after it."""
-    covered, latest = EMPTY, _latest(deadlines)
-    for one in deadlines.values():
-        if one.at <= latest:
-            covered = covered.merge(one.covered)
+    latest = _latest(deadlines)
+    return covered_by_any([one for one in deadlines.values() if one.at <= latest])
+
+
+def covered_by_any(deadlines: Iterable[Deadline]) -> CausalContext:
+    """Return the writes that any of these covers, whichever counts."""
+    covered = EMPTY
+    for one in deadlines:
+        covered = covered.merge(one.covered)
     return covered
 
 

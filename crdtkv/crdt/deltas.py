@@ -4,6 +4,7 @@ The types know nothing of time. Here an operation is applied to the state withou
 the expiries of what it writes (`expiries`) and its effect on the deadline of the key (`deadlines`):
 
 - A write to a live key keeps the deadline, and inherits it. A put replaces the value together with its deadline.
+- A put that *keeps* the expiry inherits it as a deadline, so that a concurrent `set_expiry` applies to the new value.
 - A write that finds the key empty, or leaves it empty, removes the deadline.
 - The first write after the deadline also removes all that has expired, so the key starts empty.
 - An operation that finds nothing to renew changes nothing, so it cannot undo a concurrent renewal.
@@ -25,13 +26,15 @@ from crdtkv.crdt.deadlines import (
     Deadline,
     Deadlines,
     covered_by,
+    covered_by_any,
     deadline_of,
     inherited,
     is_outlived,
+    is_overruled,
     joined_deadlines,
     set_ones,
 )
-from crdtkv.crdt.expiries import NEVER, Expiries, expired_by, expiries_of, joined_expiries, with_deadline
+from crdtkv.crdt.expiries import NEVER, Expiries, end_of, expired_by, expiries_of, joined_expiries, with_deadline
 from crdtkv.crdt.map import Map
 from crdtkv.crdt.parts import Parts
 from crdtkv.errors import InvalidRequest
@@ -44,8 +47,11 @@ PRUNE: Final = "prune"
 VOID: Final = "void"
 #: Removes the values of a key that has expired altogether. Unlike a delete, it wins against no concurrent write.
 CLEAR: Final = "clear"
+#: A put whose value expires when the one that it replaces would; from the cluster version `KEEP_FROM`.
+KEEP: Final = "keep"
+KEEP_FROM: Final = 4
 #: The operations that only nodes make.
-OF_NODES: Final = frozenset((COVER, PRUNE, VOID, CLEAR))
+OF_NODES: Final = frozenset((COVER, PRUNE, VOID, CLEAR, KEEP))
 #: The operations that no type knows.
 OF_ENTRIES: Final = OF_NODES | {SET_EXPIRY}
 
@@ -85,11 +91,13 @@ class Timed:
         """Return whether a deadline that has not passed must be inherited anew, or the key was emptied meanwhile."""
         if self.is_past(now):
             return False
-        if not set_ones(self.deadlines) or is_outlived(self.deadlines):
-            return True
         if self.state.is_empty and self.visible(now).is_empty:  # a removal that has expired hides nothing
             return True
-        if self.state.type_tag in REPLACED_WHOLE or deadline_of(self.deadlines) is None:
+        if self.state.type_tag in REPLACED_WHOLE:
+            return is_overruled(self.deadlines)
+        if not set_ones(self.deadlines) or is_outlived(self.deadlines):
+            return True
+        if deadline_of(self.deadlines) is None:
             return False
         covered = covered_by(self.deadlines)
         return not covered.descends(self.context) and not all(dot in covered for dot in self.state.dots())
@@ -125,6 +133,8 @@ def delta_of(stored: Timed, operation: Operation) -> Timed:
         return _pruned(stored, operation)
     if operation.name == CLEAR:
         return _cleared(stored, operation)
+    if operation.name == KEEP:
+        return _keeping(stored, operation)
     return _write_under_deadline(stored, operation) if stored.deadlines else _write(stored, operation)
 
 
@@ -143,6 +153,20 @@ def _write_under_deadline(stored: Timed, operation: Operation) -> Timed:
     return _inheriting(stored, delta, operation.event.dot) if lives else _without_deadlines(stored, delta)
 
 
+def _keeping(stored: Timed, operation: Operation) -> Timed:
+    """Carry out `keep value` on a key that has a value."""
+    event, visible = operation.event, stored.visible(operation.now)
+    delta = _write(stored, Operation("put", operation.arguments, event, None, None, operation.now))
+    # A deadline also counts if an earlier such put still waits for its `cover`.
+    covered = covered_by_any(stored.deadlines.values())
+    if not stored.is_past(operation.now) and all(dot in covered for dot in visible.dots()):
+        deadlines = inherited(stored.deadlines, event.dot, delta.context)
+    else:
+        end = end_of(visible, expiries_of(visible, with_deadline(visible, stored.expiries, stored.deadlines)))
+        deadlines = {event.dot: Deadline(end or FOREVER, delta.context, True)}
+    return Timed(delta.state, delta.context, NEVER, deadlines)
+
+
 def _renewal(stored: Timed, operation: Operation) -> Timed:
     """Carry out `set_expiry` or `cover`."""
     if isinstance(stored.state, BoundedCounter):
@@ -157,6 +181,9 @@ def _renewal(stored: Timed, operation: Operation) -> Timed:
             return _without_deadlines(stored, nothing)
         if stored.state.type_tag not in REPLACED_WHOLE:
             return _inheriting(stored, nothing, dot)
+        if is_overruled(stored.deadlines):  # only for the values that were kept: any other put replaces the deadline
+            kept_ones = covered_by_any([one for one in stored.deadlines.values() if one.is_inherited])
+            return _replacing(stored, nothing, inherited(stored.deadlines, dot, kept_ones.with_dot(dot)))
     if is_empty or operation.name == COVER:
         return nothing
     deadlines = {dot: Deadline(operation.expires_at or FOREVER, context)}

@@ -10,6 +10,7 @@ from crdtkv.causality.context import EMPTY
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import wall_ms_of
 from crdtkv.crdt.causal import Event
+from crdtkv.crdt.deltas import KEEP
 from crdtkv.crdt.entry import Entry
 from crdtkv.errors import ValueTooLarge
 from crdtkv.hashing import DIGEST_BYTES
@@ -50,8 +51,10 @@ class Term:
 class Decision:
     """The next state of one key; `answers` are in the order in which the requests took effect."""
 
-    def __init__(self, key: PlacedKey, findings: Findings, replica: Replica, actor: Actor, term: Term) -> None:
-        """Begin with the latest state.
+    def __init__(
+        self, key: PlacedKey, findings: Findings, replica: Replica, actor: Actor, term: Term, may_keep: bool
+    ) -> None:
+        """Begin with the latest state. `may_keep` says whether the cluster version has the operation `keep`.
 
         Raises:
             ProtocolError: an unfinished proposal has no valid entry.
@@ -61,6 +64,7 @@ class Decision:
         self._replica = replica
         self._actor = actor
         self._term = term
+        self._may_keep = may_keep
         self.entry = findings.entry or Entry.empty(key.type_tag)
         self.base = findings.position
         self._effects: list[Effect] = []
@@ -75,8 +79,13 @@ class Decision:
         self.proposal: Proposal | None = None
 
     def evaluate(self, claim: Claim) -> None:
-        """Carry out a request that no earlier state contains, unless it has an effect already."""
+        """Carry out a request that no earlier state contains, unless it has an effect already.
+
+        Raises:
+            Overloaded: the node's time is not confirmed yet.
+        """
         request = claim.request
+        self._replica.check_time(self.entry, 0)
         self._must_propose = self._must_propose or claim.may_be_proposed
         effect = None if request.operation == GET else self._effect_of(request.operation_id)
         shown = self.entry.at(self._replica.expiry_now)
@@ -88,7 +97,8 @@ class Decision:
             answer = ConditionalReply(request.id, 0, shown.to_bytes() if shown.context else None)
         else:
             try:
-                answer = ConditionalReply(request.id, self._write(claim, shown), self.entry.to_bytes())
+                rank = self._write(claim, shown)
+                answer = ConditionalReply(request.id, rank, self.entry.at(self._replica.expiry_now).to_bytes())
             except ValueTooLarge as error:
                 answer = ErrorReply.of(request.id, error)
         self.answers.append((claim, answer))
@@ -128,14 +138,19 @@ class Decision:
     def _write(self, claim: Claim, shown: Entry) -> int:
         """Replace the entry; return the rank of the write."""
         request, replica, ttl_ms = claim.request, self._replica, claim.ttl_ms
-        if request.keeps_ttl and request.expected:
+        operation, arguments = request.operation, _arguments_of(request)
+        if request.keeps_ttl and request.expected and arguments and self._may_keep:
+            operation, ttl_ms = KEEP, 0
+        elif request.keeps_ttl and request.expected:
             expires_at = shown.expires_at
             ttl_ms = 0 if expires_at is None else max(1, wall_ms_of(expires_at) - wall_ms_of(replica.expiry_now))
         rank = self._term.next_rank()
-        before = Entry(self.entry.state, covering(self.entry.context, self._actor, rank - 1))
-        arguments = _arguments_of(request)
+        entry, context = self.entry, covering(self.entry.context, self._actor, rank - 1)
+        before = Entry(entry.state, context)
+        if operation == KEEP:
+            before = Entry(entry.state, context, entry.own_expiries, deadlines=entry.deadlines)
         write, self.entry = replica.made(
-            self._actor, before, request.operation, arguments, None, request.observed, ttl_ms if arguments else 0
+            self._actor, before, operation, arguments, None, request.observed, ttl_ms if arguments else 0
         )
         self._effects.append(Effect(request.operation_id, rank, write.event.timestamp))
         self.writers.append(claim)

@@ -14,7 +14,7 @@ from crdtkv.crdt.causal import is_counter
 from crdtkv.crdt.entry import Entry
 from crdtkv.encoding import cbor
 from crdtkv.errors import ProtocolError
-from crdtkv.ids import Actor, actor_name
+from crdtkv.ids import Actor, actor_name, node_of
 
 SEQUENCE_BITS: Final = 18
 #: Ballots follow the wall clock up to the first limit, and an entry or a peer up to the second. Their ranks stay below
@@ -88,6 +88,12 @@ def actor_of(datacenter: str) -> Actor:
 def ballot_of(rank: int) -> int:
     """Return the ballot in a rank."""
     return rank >> SEQUENCE_BITS
+
+
+def ballot_elsewhere(context: CausalContext, own: Actor) -> int:
+    """Return the highest ballot of other data centers' conditional writes in a context, 0 if it has none."""
+    others = [actor for actor in context.actors() if actor != own and actor == actor_of(node_of(actor))]
+    return ballot_of(max([context.highest(actor) for actor in others], default=0))
 
 
 def covering(context: CausalContext, actor: Actor, rank: int) -> CausalContext:

@@ -8,12 +8,13 @@ ring epoch and fails with it, so nothing is decided on the votes of replicas tha
 from collections.abc import Collection
 from typing import ClassVar, Final, Protocol
 
+from crdtkv.crdt.deltas import KEEP_FROM
 from crdtkv.errors import CrdtkvError, InvalidRequest, Overloaded, ProtocolError, StorageError, Unavailable
 from crdtkv.node.conditional.acceptor import Acceptor
 from crdtkv.node.conditional.deciding import Decision, Term
 from crdtkv.node.conditional.findings import Findings
 from crdtkv.node.conditional.line import Claim, Line
-from crdtkv.node.conditional.proposal import BALLOT_MAX, MESSAGE_BYTES, ballot_of
+from crdtkv.node.conditional.proposal import BALLOT_MAX, MESSAGE_BYTES, ballot_elsewhere, ballot_of
 from crdtkv.node.handoff.local_copy import LocalCopy
 from crdtkv.node.kernel.calls import Call
 from crdtkv.node.kernel.cluster_view import ClusterView, Replicas
@@ -288,7 +289,12 @@ class Round(Call):
     def _decide(self, share: Share) -> Decision | None:
         """Evaluate the requests of a key; return None if this term cannot."""
         findings, term, now_s = share.findings, self._term, self._step.now.monotonic_s
-        decision = Decision(share.line.key, findings, self._replica, self._acceptor.actor, term)
+        may_keep = self._cluster.ring.topology.cluster_version >= KEEP_FROM
+        decision = Decision(share.line.key, findings, self._replica, self._acceptor.actor, term, may_keep)
+        elsewhere = ballot_elsewhere(decision.entry.context, self._acceptor.actor)
+        if term.ballot <= elsewhere <= BALLOT_MAX:
+            self._owner.outbid(elsewhere)  # revisions must rise also after a data center that was lost
+            return None
         if decision.base > term.last_rank or term.ranks_left <= len(share.claims):
             if ballot_of(decision.base) > max(BALLOT_MAX, term.ballot):
                 self._refuse(share, [*share.claims], InvalidRequest("the key's causal context is out of range"))

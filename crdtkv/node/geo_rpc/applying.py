@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from crdtkv.causality.hybrid_clock import HybridTimestamp
 from crdtkv.crdt.deadlines import SET_EXPIRY
+from crdtkv.crdt.deltas import KEEP_FROM, REPLACED_WHOLE
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.plain_values import PlainValues
 from crdtkv.errors import CrdtkvError, InsufficientStorage, InvalidRequest
@@ -68,8 +69,12 @@ class Applier:
         Raises:
             InvalidRequest: some nodes of this cluster may be unable to read it.
         """
-        needed = NEEDS_CLUSTER_VERSION[SET_EXPIRY]
-        if self._cluster.ring.topology.cluster_version < needed and entry.has_newer_form:
+        version = self._cluster.ring.topology.cluster_version
+        if version >= KEEP_FROM or not entry.has_newer_form:
+            return
+        is_kept = entry.type_tag in REPLACED_WHOLE and any(one.is_inherited for one in entry.deadlines.values())
+        needed = KEEP_FROM if is_kept else NEEDS_CLUSTER_VERSION[SET_EXPIRY]
+        if version < needed:
             what = "a key with an expiry" if entry.deadlines else "a map with these lww fields"
             raise InvalidRequest(f"{what} needs cluster version {needed}: run `crdtkv upgrade` first")
 

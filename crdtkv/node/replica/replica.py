@@ -197,8 +197,7 @@ class Replica:
         Raises:
             InvalidRequest, InsufficientRights, Overloaded, StaleReplica, ValueTooLarge: as `mutate` does.
         """
-        if self._step.time.is_pending and (ttl_ms or stored.own_expiries or stored.deadlines):
-            raise Overloaded("the node has just started, and no other has confirmed its clock: retry", PENDING_RETRY_MS)
+        self.check_time(stored, ttl_ms)
         if seen is not None and not stored.context.descends(seen):
             raise StaleReplica("no reachable replica has seen this context: read the key again")
         event, now = self.event(actor, stored, observed, operation == "touch"), self.expiry_now
@@ -221,6 +220,15 @@ class Replica:
         ):
             made_on = before.digest.to_bytes(DIGEST_BYTES, "big")
         return Write(entry, event, delta, part, made_on), merged
+
+    def check_time(self, stored: Entry, ttl_ms: int) -> None:
+        """Check that this node's time may decide what an operation does.
+
+        Raises:
+            Overloaded: something expires, and the time is not confirmed yet.
+        """
+        if self._step.time.is_pending and (ttl_ms or stored.own_expiries or stored.deadlines):
+            raise Overloaded("the node has just started, and no other has confirmed its clock: retry", PENDING_RETRY_MS)
 
     def has_seen(self, storage_key: bytes, context: CausalContext) -> bool:
         """Return whether the stored entry of a key has seen all of a context."""
