@@ -6,6 +6,7 @@ from random import Random
 from crdtkv.config.model import ClusterConfig
 from crdtkv.merkle.forest import MerkleForest
 from crdtkv.node.conditional.acceptor import Acceptor
+from crdtkv.node.conditional.fetching import Fetching
 from crdtkv.node.conditional.handover import Handover
 from crdtkv.node.conditional.proposer import Proposer
 from crdtkv.node.conditional.requests import ConditionalRequests
@@ -273,7 +274,9 @@ def assemble(  # noqa: PLR0915
     ring = RingFollower(
         kernel, store, buckets.follow, (marks.follow, outbox.follow, fence.follow, geo_anti_entropy.follow)
     )
-    bucket_changes = BucketChanges(kernel, store, layout, catalog_exchange, marks, held, hints, ring.announce)
+    bucket_changes = BucketChanges(
+        kernel, store, layout, catalog_exchange, marks, held, hints, ring.announce, lambda: acceptor.highest
+    )
     upkeep = Upkeep(kernel, replica, keys, gate, quorum_calls, comparison.bookmarks, geo_anti_entropy.bookmarks)
     return Parts(
         kernel=kernel,
@@ -324,7 +327,9 @@ def assemble(  # noqa: PLR0915
             proposer.postpone,
         ),
         conditional=conditional,
-        conditional_requests=ConditionalRequests(kernel, placing, local, remote_forwarding, proposer),
+        conditional_requests=ConditionalRequests(
+            kernel, placing, local, remote_forwarding, proposer, Fetching(kernel, keys, bus, applier)
+        ),
         handover=Handover(kernel, acceptor),
         hot_keys=HotKeys(kernel.step, keys),
         geo=geo,

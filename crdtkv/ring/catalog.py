@@ -33,7 +33,10 @@ GIVEN: Final = 2
 OPTIONS: Final = ("conditional_datacenter", "consistency", "datacenters", "elsewhere", "replication_factor", "ttl_s")
 #: The `conditional_datacenter` of a bucket whose conditional writes no data center decides.
 PAUSED: Final = "paused"
+#: The cluster version from which definitions have a `ballot`.
+BALLOT_FROM: Final = 4
 _FACTOR_MAX: Final = 9
+_BALLOT_BELOW: Final = 1 << 43
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,7 +83,7 @@ class Definition:
     """One name in the catalog; it has no options while it is dropped.
 
     A bucket `is_moved` once it has had two placements, or two deciding data centers. From then on it has shards of its
-    own.
+    own. `ballot` is the highest that nodes had promised when they finished a round of a move; it outlasts a drop.
     """
 
     name: str
@@ -88,6 +91,7 @@ class Definition:
     options: tuple[Option, ...] = ()
     holdings: tuple[Holding, ...] = ()
     is_moved: bool = False
+    ballot: int = 0
 
     @property
     def is_dropped(self) -> bool:
@@ -149,8 +153,9 @@ class Definition:
     def joined(self, other: "Definition") -> "Definition":
         """Return the least definition that includes both."""
         mine, theirs = (self.generation, not self.is_dropped), (other.generation, not other.is_dropped)
+        ballot = max(self.ballot, other.ballot)
         if mine != theirs:
-            return self if mine > theirs else other
+            return replace(self if mine > theirs else other, ballot=ballot)
         options = {one.name: one for one in sorted([*self.options, *other.options], key=_rank_of_option)}
         holdings = {one.datacenter: one for one in sorted([*self.holdings, *other.holdings], key=_rank_of_holding)}
         return Definition(
@@ -159,6 +164,7 @@ class Definition:
             tuple([options[name] for name in sorted(options)]),
             tuple([holdings[name] for name in sorted(holdings)]),
             self.is_moved or other.is_moved or (self.placement, self.decider) != (other.placement, other.decider),
+            ballot,
         )
 
 
@@ -209,6 +215,7 @@ def fields_of_catalog(catalog: Catalog) -> dict[str, Any]:
             "is_moved": definition.is_moved,
             "options": {one.name: [one.version, json.loads(one.text)] for one in definition.options},
             "holdings": [_fields_of(holding) for holding in definition.holdings],
+            **({"ballot": definition.ballot} if definition.ballot else {}),
         }
         for definition in catalog
     }
@@ -242,7 +249,10 @@ def _definition(name: Any, fields: Any) -> Definition:
         options.append(Option(option, version, json.dumps(value)))
     holdings = {holding.datacenter: holding for holding in [_holding(one) for one in fields["holdings"]]}
     in_order = tuple([holdings[datacenter] for datacenter in sorted(holdings)])
-    return Definition(name, fields["generation"], tuple(options), in_order, fields["is_moved"])
+    ballot = fields.get("ballot", 0)
+    if type(ballot) is not int or not 0 <= ballot < _BALLOT_BELOW:
+        raise ValueError(f"the ballot of bucket {name} is out of range")
+    return Definition(name, fields["generation"], tuple(options), in_order, fields["is_moved"], ballot)
 
 
 def _holding(fields: Any) -> Holding:

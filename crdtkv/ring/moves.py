@@ -26,6 +26,7 @@ from crdtkv.ring.catalog import (
     GIVEN,
     GIVING,
     NONE,
+    PAUSED,
     SERVING,
     SETTLING,
     Catalog,
@@ -93,6 +94,25 @@ def have_settled(definition: Definition, targets: list[str]) -> bool:
     """Return whether all nodes of the targets are known to use the present shards of a bucket."""
     holdings, placed = [definition.holding(name) for name in targets], definition.placed
     return all(one.placed == placed and one.round >= GIVING for one in holdings)
+
+
+def is_paused(definition: Definition, datacenters: Collection[str]) -> bool:
+    """Return whether no data center may decide a bucket's conditional writes now.
+
+    Without a deciding one, that is so at the end of a move: from when a data center that gives the bucket up has given
+    its entries until it has drained. Those that take over its requests then have its decisions and its ballot.
+    """
+    if not definition.is_moved or definition.decider is not None:
+        return definition.decider == PAUSED
+    wanted, placed = definition.placement, definition.placed
+    leaving = [
+        one for one in definition.holdings if one.datacenter in datacenters and not wanted.includes(one.datacenter)
+    ]
+    has_successor = any(wanted.includes(name) for name in datacenters)
+    return has_successor and any(
+        one.placed == placed and (one.role == DRAINING or (one.role == SERVING and one.round == GIVEN))
+        for one in leaving
+    )
 
 
 def layout_of(definition: Definition, topology: Topology, datacenters: Collection[str]) -> Layout:

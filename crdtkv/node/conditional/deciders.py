@@ -10,6 +10,7 @@ from crdtkv.errors import ConfigError, Overloaded
 from crdtkv.node.kernel.cluster_view import ClusterView
 from crdtkv.node.replica.key_index import matching
 from crdtkv.ring.catalog import PAUSED, definition_in
+from crdtkv.ring.moves import is_paused
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store
 from crdtkv.wire.conditional_messages import CONDITIONAL_FROM
@@ -19,9 +20,14 @@ def pause_of(cluster: ClusterView, identity: bytes) -> Overloaded | None:
     """Return the refusal of a conditional write if its bucket is paused; clients retry it until their timeout."""
     name = identity.partition(b"\0")[0].decode()
     bucket = cluster.buckets.get(name)
-    if bucket is None or bucket.conditional_datacenter != PAUSED:
-        return None
-    return Overloaded(f"conditional writes of bucket {name!r} are paused until it has a conditional_datacenter: retry")
+    if bucket is not None and bucket.conditional_datacenter == PAUSED:
+        return Overloaded(
+            f"conditional writes of bucket {name!r} are paused until it has a conditional_datacenter: retry"
+        )
+    definition = definition_in(cluster.ring.topology.buckets, name)
+    if definition is not None and definition.is_moved and is_paused(definition, cluster.datacenters):
+        return Overloaded(f"conditional writes of bucket {name!r} are paused until its move is complete: retry")
+    return None
 
 
 def keep_deciders(cluster: ClusterView, store: Store) -> None:

@@ -70,6 +70,7 @@ class Proposer(RoundOwner):
         self._waiting_bytes = 0
         self._term: Term | None = None
         self._outbid_by = 0
+        self._epoch = -1
         #: By storage key: all lines, and those that may be able to begin a round.
         self._lines: dict[bytes, Line] = {}
         self._due: dict[bytes, Line] = {}
@@ -261,6 +262,10 @@ class Proposer(RoundOwner):
         return []
 
     def _current_term(self) -> Term:
+        if self._epoch != self._cluster.epoch:
+            # Revisions must rise when this data center takes over a bucket from another one.
+            self._epoch = self._cluster.epoch
+            self.outbid(max([one.ballot for one in self._cluster.ring.topology.buckets], default=0))
         term = self._term
         if term is None or term.ballot <= self._outbid_by or term.ranks_left < RANKS_MIN:
             above = max(self._outbid_by, self._acceptor.highest, 0 if term is None else term.ballot)

@@ -11,6 +11,7 @@ from typing import Final
 
 from crdtkv.errors import CrdtkvError, InsufficientStorage, InvalidRequest, Unavailable, WriteTimeout
 from crdtkv.node.conditional.deciders import pause_of
+from crdtkv.node.conditional.fetching import Fetching
 from crdtkv.node.conditional.line import Claim
 from crdtkv.node.conditional.proposer import Proposer
 from crdtkv.node.conditional.round import voters_of
@@ -58,6 +59,7 @@ class ConditionalRequests:
         local: LocalCopy,
         remote: RemoteForwarding,
         proposer: Proposer,
+        fetching: Fetching,
     ) -> None:
         self._kernel = kernel
         self._cluster = kernel.cluster
@@ -66,6 +68,7 @@ class ConditionalRequests:
         self._local = local
         self._remote = remote
         self._proposer = proposer
+        self._fetching = fetching
         #: By node: when it last answered a forwarded request, monotonic.
         self._heard_s: dict[str, float] = {}
         #: By client: its requests from the oldest one that may be unanswered, and their withdrawals.
@@ -127,14 +130,15 @@ class ConditionalRequests:
         bucket = cluster.buckets[name]
         deadline_s = deadline_of(requester, request.timeout_ms)
         decider = bucket.conditional_datacenter
-        if decider is not None and (pause := pause_of(cluster, key.identity)) is not None:
+        if (pause := pause_of(cluster, key.identity)) is not None:
             raise pause
         if decider is not None and decider != cluster.datacenter:
             if isinstance(peer, str):
                 raise InvalidRequest(f"the nodes disagree about which data center decides bucket {name!r}")
             if bucket.elsewhere == "refuse" and not cluster.factor(key.shard):
                 raise InvalidRequest(f"{cluster.datacenter} does not forward bucket {name!r}: connect to {decider}")
-            self._remote.forward_to(decider, requester, request, key.shard, deadline_s)
+            answered = partial(self._fetching.answered, decider, requester, request, deadline_s)
+            self._remote.forward_to(decider, requester, request, key.shard, deadline_s, answered)
             return
         if self._placing.forward_elsewhere(requester, request, key.identity, key.shard, is_linearizable=True):
             return
@@ -158,8 +162,19 @@ class ConditionalRequests:
         elif proposers[0] == self._cluster.node:
             self._proposer.add(key, claim)
         else:
-            otherwise = partial(self._hand_to, proposers[1:], key, claim) if len(proposers) > 1 else None
+            otherwise = partial(self._hand_on, proposers[1:], key, claim) if len(proposers) > 1 else None
             _Forward(self._kernel, self._heard_s, claim, proposers[0], required, otherwise).start()
+
+    def _hand_on(self, proposers: list[str], key: PlacedKey, claim: Claim) -> None:
+        """Go on after a refusal. The bucket may have been dropped, moved or paused meanwhile."""
+        try:
+            key = self._placing.keys.from_client(key.identity)
+            if (pause := pause_of(self._cluster, key.identity)) is not None:
+                raise pause
+        except CrdtkvError as error:
+            claim.requester.refuse(self._step, error)
+        else:
+            self._hand_to(proposers, key, claim)
 
 
 class _Forward(Call):

@@ -19,7 +19,8 @@ A conditional write goes to one data center only, even from one that holds the b
 when the node there falls silent, and its client retries it.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
 from typing import NamedTuple
 
 from crdtkv.crdt.registry import REPEATABLE
@@ -53,6 +54,8 @@ SILENT_S = 2.0
 MOVED_LATELY_S = 120.0
 
 _Request = Forwardable | WaitRequest | ConditionalRequest
+#: Called with the node that has answered, when the request was forwarded, and the answer.
+Answered = Callable[[str, float, Message], None]
 
 
 class _Contact(NamedTuple):
@@ -109,10 +112,17 @@ class RemoteForwarding(Call):
             here, where = self._cluster.datacenter, ", ".join(holders)
             why = "does not forward requests for it" if is_refused else "cannot forward the request a second time"
             raise InvalidRequest(f"data center {here} does not store bucket {bucket!r} and {why}: connect to {where}")
-        self._begin(requester, request, holders[:1] if is_linearizable else holders, deadline_s)
+        answered = partial(requester.pass_on, self._step)
+        self._begin(requester, request, holders[:1] if is_linearizable else holders, deadline_s, answered)
 
     def forward_to(
-        self, datacenter: str, requester: Requester, request: ConditionalRequest, shard: int, deadline_s: float
+        self,
+        datacenter: str,
+        requester: Requester,
+        request: ConditionalRequest,
+        shard: int,
+        deadline_s: float,
+        answered: Answered,
     ) -> None:
         """Forward a conditional write to the data center that decides it.
 
@@ -121,9 +131,11 @@ class RemoteForwarding(Call):
         """
         if datacenter not in self._cluster.holders(shard):
             raise Unavailable(1, 0, [datacenter])
-        self._begin(requester, request, [datacenter], deadline_s)
+        self._begin(requester, request, [datacenter], deadline_s, answered)
 
-    def _begin(self, requester: Requester, request: _Request, holders: Sequence[str], deadline_s: float) -> None:
+    def _begin(
+        self, requester: Requester, request: _Request, holders: Sequence[str], deadline_s: float, answered: Answered
+    ) -> None:
         if not holders or not self._bus.is_up:
             raise Unavailable(1, 0, holders)
         if self.bytes_in_flight >= self._step.budget.remote_bytes:
@@ -134,7 +146,7 @@ class RemoteForwarding(Call):
                 retry = self._retried(request, holders)
                 here = request.tried if has_moved else []
                 request = retry if retry.tried is None else retry._replace(tried=[*retry.tried, *here])
-        _RemoteForward(self._kernel, self, requester, request, holders, deadline_s).begin()
+        _RemoteForward(self._kernel, self, requester, request, holders, deadline_s, answered).begin()
 
     def search(self, forward: "_RemoteForward") -> None:
         """Send a request to a node that has answered lately, or to the next one that answers a probe."""
@@ -250,10 +262,12 @@ class _RemoteForward(Call):
         request: _Request,
         datacenters: Sequence[str],
         deadline_s: float,
+        answered: Answered,
     ) -> None:
         self._step = kernel.step
         self._calls = kernel.calls
         self._forwarding = forwarding
+        self._answered = answered
         self._requester = requester
         self._request = request
         self._datacenters = datacenters
@@ -297,7 +311,7 @@ class _RemoteForward(Call):
             return
         self._end()
         self._forwarding.heard(replica)
-        self._requester.pass_on(self._step, replica, self._began_s, message)
+        self._answered(replica, self._began_s, message)
 
     def lost(self, replica: str) -> None:
         """Ignore a lost node of this data center."""

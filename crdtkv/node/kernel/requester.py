@@ -69,12 +69,12 @@ class Requester:
         step.effects.send(self.peer, ErrorReply.of(self.id, error))
         self.ended(step, error.code)
 
-    def pass_on(self, step: Step, node: str, sent_s: float, answer: Message) -> None:
+    def pass_on(self, step: Step, node: str, sent_s: float, answer: Message, is_durable: bool = True) -> None:
         """Answer with what another node has answered, to which the request was forwarded at `sent_s`."""
-        step.effects.send(self.peer, answer._replace(id=self.id))  # type: ignore[call-arg]
+        step.answer(self.peer, answer._replace(id=self.id), is_durable)  # type: ignore[call-arg]
         self.waits.append(Wait("forward", node, sent_s, step.now.monotonic_s))
         self.kind = "forward"
-        self.ended(step, answer.code if isinstance(answer, ErrorReply) else "ok")
+        self.ended(step, answer.code if isinstance(answer, ErrorReply) else "ok", is_durable)
 
     def is_described(self, step: Step) -> bool:
         """Return whether the request is described to operators if it ends now."""

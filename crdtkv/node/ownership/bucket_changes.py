@@ -24,9 +24,9 @@ from crdtkv.node.replica.comparison_marks import GIVE, ComparisonMarks
 from crdtkv.node.replica.held_shards import HeldShards
 from crdtkv.node.replica.placements import placements_in
 from crdtkv.ring.catalog import (
+    BALLOT_FROM,
     CATALOG_FROM,
     GIVEN,
-    PAUSED,
     SETTLING,
     Catalog,
     Definition,
@@ -34,7 +34,7 @@ from crdtkv.ring.catalog import (
     joined_catalogs,
     unknown_bucket,
 )
-from crdtkv.ring.moves import have_settled, merged, targets_of, with_factors_changing
+from crdtkv.ring.moves import have_settled, is_paused, merged, targets_of, with_factors_changing
 from crdtkv.ring.purges import with_purges_owed
 from crdtkv.ring.token import bucket_in
 from crdtkv.ring.topology import Topology
@@ -49,7 +49,10 @@ OPTIONS_BYTES_MAX: Final = 16 * 1024
 
 
 class BucketChanges(Scheduled):
-    """The proposals of one node; `announce` sends the present document to the other nodes."""
+    """The proposals of one node; `announce` sends the present document to the other nodes.
+
+    `promised` returns the highest ballot of conditional writes that this node has promised.
+    """
 
     def __init__(
         self,
@@ -61,6 +64,7 @@ class BucketChanges(Scheduled):
         held: HeldShards,
         hints: Hints,
         announce: Callable[[], None],
+        promised: Callable[[], int],
     ) -> None:
         self._cluster = kernel.cluster
         self._step = kernel.step
@@ -72,6 +76,7 @@ class BucketChanges(Scheduled):
         self._held = held
         self._hints = hints
         self._announce = announce
+        self._promised = promised
         #: The epoch under which nothing is due, and the one that `_next_at` is for.
         self._idle_in = 0
         self._of_epoch = 0
@@ -188,7 +193,9 @@ class BucketChanges(Scheduled):
                     others = tuple([name for name in own.stale if name != node])
                     done.append(definition.with_holding(replace(own, stale=others)))
             elif self._has_finished_round(definition, own):
-                done.append(definition.with_holding(replace(own, ready=tuple(sorted([*own.ready, node])))))
+                ready = definition.with_holding(replace(own, ready=tuple(sorted([*own.ready, node]))))
+                has_ballot = self._cluster.ring.topology.cluster_version >= BALLOT_FROM
+                done.append(replace(ready, ballot=max(ready.ballot, self._promised())) if has_ballot else ready)
         return tuple(done)
 
     def _is_rid_of(self, definition: Definition, own: Holding) -> bool:
@@ -209,7 +216,7 @@ class BucketChanges(Scheduled):
         if own.round == SETTLING:
             self._begin(name, "round", state)
             proposals = rows.proposal_row(name.encode())
-            if definition.decider == PAUSED and self._store.scan(proposals + b"\0", proposals + b"\1", 1):
+            if is_paused(definition, cluster.datacenters) and self._store.scan(proposals + b"\0", proposals + b"\1", 1):
                 return False  # an open proposal may still be decided
             return not self._has_earlier_calls(name, "round") and not self._hints.of_buckets(frozenset([name.encode()]))
         if not have_settled(definition, targets):

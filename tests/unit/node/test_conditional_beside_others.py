@@ -1,0 +1,169 @@
+"""Conditional writes beside expiries, plain writes in another data center, and changes of their bucket."""
+
+import pytest
+
+from crdtkv.causality.hybrid_clock import wall_ms_of
+from crdtkv.crdt.entry import Entry
+from crdtkv.ids import identity_of
+from crdtkv.node.kernel.events import Received
+from crdtkv.wire.client_messages import GetRequest, MutateReply, MutateRequest
+from crdtkv.wire.conditional_messages import RETRY_WITHIN_MS, ConditionalReply, ConditionalRequest, writes_in
+
+from .bucket_world import BUCKET, EU, US, BucketWorld
+from .several_nodes import CLIENT, WALL_MS
+from .two_datacenters import NAMES
+
+KEY = identity_of(BUCKET, "register", "k")
+
+
+def swap_of(world, shown=None, keeps_ttl=False, key=KEY):
+    """Return a conditional put that expects an entry, or none."""
+    operation_id = len(world.outcomes).to_bytes(16, "big")
+    expected, begin_by_ms = writes_in(shown and shown.state), int(world.now_s * 1000) + RETRY_WITHIN_MS
+    return ConditionalRequest(0, key, "put", b"\1", expected, 0, 5000, None, keeps_ttl, operation_id, 1, begin_by_ms)
+
+
+def write(world, at, operation, ttl_s=0, key=KEY):
+    arguments = [b"\0"] if operation == "put" else []
+    reply = world.request(at, MutateRequest(0, key, operation, arguments, None, 0, "LOCAL_QUORUM", 5000, ttl_s * 1000))
+    assert isinstance(reply, MutateReply)
+    return reply
+
+
+def read(world, at, key=KEY):
+    [entry] = world.request(at, GetRequest(0, [key], "LOCAL_QUORUM", 5000)).entries
+    return Entry.from_bytes(entry)
+
+
+def expires_at_s(world, at, key=KEY):
+    end = read(world, at, key).expires_at
+    return end and (wall_ms_of(end) - WALL_MS) / 1000
+
+
+@pytest.mark.parametrize("type_tag", ["register", "lww"])
+@pytest.mark.parametrize(("before_s", "after_s"), [(100, 0), (0, 100), (100, 50), (50, 100)])
+@pytest.mark.parametrize("is_deadline", [False, True])
+def test_puts_that_keep_the_ttl_keep_a_concurrent_change_of_it(type_tag, before_s, after_s, is_deadline):
+    world, key = BucketWorld(buckets={BUCKET: {}}), identity_of(BUCKET, type_tag, "k")
+    write(world, "eu-1", "put", 0 if is_deadline else before_s, key)
+    if is_deadline:
+        write(world, "eu-1", "set_expiry", before_s, key)
+    before = expires_at_s(world, "eu-1", key)
+    world.settle(1)
+    world.is_cut = True
+    wanted = world.now_s + after_s if after_s else None
+    write(world, "us-1", "set_expiry", after_s, key)
+    for _ in range(2):
+        reply = world.request("eu-1", swap_of(world, read(world, "eu-1", key), True, key))
+        assert reply.revision
+        assert not Entry.from_bytes(reply.entry).deadlines
+    assert expires_at_s(world, "eu-1", key) == before
+    world.is_cut = False
+    world.settle(5)
+    assert {expires_at_s(world, at, key) for at in NAMES} == {wanted}
+    assert world.request("eu-1", swap_of(world, read(world, "eu-1", key), True, key)).revision
+    assert expires_at_s(world, "eu-1", key) == wanted
+    settled = read(world, "eu-1", key).context
+    world.settle(5)
+    assert read(world, "us-1", key).context == settled
+
+
+def test_a_deadline_that_a_plain_put_has_outrun_does_not_return_with_a_put_that_keeps_the_ttl():
+    world = BucketWorld(buckets={BUCKET: {}})
+    write(world, "eu-1", "put")
+    world.settle(1)
+    world.is_cut = True
+    write(world, "us-1", "set_expiry", 100)
+    write(world, "eu-1", "put")
+    world.is_cut = False
+    world.settle(5)
+    assert world.request("eu-1", swap_of(world, read(world, "eu-1"), True)).revision
+    world.settle(5)
+    assert expires_at_s(world, "us-1") is None
+
+
+@pytest.mark.parametrize("operation", ["delete", "set_expiry"])
+def test_a_plain_write_acts_on_the_forwarded_conditional_write_before_it(operation):
+    world = BucketWorld(buckets={BUCKET: {"conditional_datacenter": "eu"}}, geo={"compare_interval_s": 3600})
+    pullers, world._pullers = world._pullers, lambda _: []
+    assert world.request("us-1", swap_of(world)).revision
+    write(world, "us-2", operation, 1 if operation == "set_expiry" else 0)
+    world._pullers = pullers
+    world.settle(5)
+    assert all(read(world, at).is_tombstone for at in NAMES)
+
+
+def test_a_forwarded_write_that_no_majority_here_can_store_has_an_unknown_outcome():
+    world = BucketWorld(buckets={BUCKET: {"conditional_datacenter": "eu"}})
+    world.crash("us-2")
+    world.crash("us-3")
+    assert world.request("us-1", swap_of(world)).code == "write_timeout"
+
+
+def with_high_ballots_in_eu(**bucket):
+    """Return a world in which eu decides with ballots far above the clocks, and us has begun a term."""
+    world = BucketWorld(buckets={BUCKET: bucket})
+    assert world.request("us-1", swap_of(world, key=identity_of("default", "register", "k"))).revision
+    for name in EU:
+        world.cores[name].parts.conditional.proposer.outbid(2 * WALL_MS)
+    return world
+
+
+@pytest.mark.parametrize(
+    ("before", "changes"),
+    [
+        ({"conditional_datacenter": "eu"}, [{"conditional_datacenter": "paused"}, {"conditional_datacenter": "us"}]),
+        ({"datacenters": ["eu"]}, [{"datacenters": ["us"]}]),
+    ],
+)
+def test_revisions_rise_when_another_datacenter_takes_over_even_for_a_key_without_an_entry(before, changes):
+    world = with_high_ballots_in_eu(**before)
+    revision = world.request("eu-1", swap_of(world)).revision
+    for change in changes:
+        assert world.change("alter", **change) is None
+        world.complete()
+    assert world.request("us-1", swap_of(world, key=identity_of(BUCKET, "register", "other"))).revision > revision
+
+
+def test_revisions_of_a_key_rise_in_any_datacenter_that_has_its_entry():
+    world = with_high_ballots_in_eu()
+    revision = world.request("eu-1", swap_of(world)).revision
+    world.settle(1)
+    assert world.request("us-1", swap_of(world, read(world, "us-1"))).revision > revision
+
+
+def test_the_successor_decides_nothing_while_the_datacenter_that_gives_a_bucket_up_still_may():
+    world = BucketWorld(buckets={BUCKET: {"datacenters": ["eu"]}})
+    world.change("alter", datacenters=["us"])
+    release = world._release
+
+    def never_tells_eu(name, effects):
+        if name in US and world.cores[name].topology.buckets[0].holding("us").role == "serving":
+            effects.held_bus.clear()
+        release(name, effects)
+
+    world._release = never_tells_eu
+    world.settle(20)
+    assert [world.cores[f"{dc}-1"].topology.buckets[0].holding(dc).role for dc in ("eu", "us")] == ["serving"] * 2
+    assert [world.request(at, swap_of(world)).code for at in ("eu-1", "us-1")] == ["overloaded"] * 2
+    world._release = release
+    world.complete()
+    assert world.request("eu-1", swap_of(world)).revision
+
+
+def test_a_request_that_comes_back_from_its_proposer_after_a_drop_is_refused():
+    world = BucketWorld(buckets={BUCKET: {}})
+    first, second, _ = world.cores["eu-1"].parts.kernel.cluster.replicas(
+        world.cores["eu-1"].parts.keys.from_client(KEY).shard
+    )
+    world.cores[first].parts.replica.entries.has_disk_space = False
+    outcome = world.expect(100)
+    world.step(second, Received(CLIENT, 0, [swap_of(world)._replace(id=100)]))
+    world.deliver(second, first)
+    refusal = world.links[first, second].pop()
+    world.change("drop")
+    world.settle(0.5)
+    world.step(second, Received(first, world.cores[second].topology.epoch, [refusal]))
+    world.settle(0.5)
+    assert not isinstance(outcome.answer, ConditionalReply)
+    assert (outcome.answer.code, world.counted("refusals_unanswered")) == ("unknown_bucket", 0)
