@@ -56,17 +56,22 @@ def test_a_late_put_that_was_deleted_erases_no_later_write_whatever_its_timestam
     cluster = Cluster(config(3))
     first, second, third = cluster.homes
     cluster.jump(10)
-    cluster.loses = lambda sender, receiver, message: (
-        (sender, receiver) == (first, third) and late.append(message) is None
-    )
     late: list[Message] = []
+
+    def is_late(sender: str, receiver: str, message: Message) -> bool:
+        if (sender, receiver) == (first, third) and is_write(message):
+            late.append(message)
+            return True
+        return False
+
+    cluster.loses = is_late
     cluster.mutate("put", EARLIER, at=first, level=level)
-    assert any(map(is_write, late))
+    assert late
     cluster.loses = lambda *_: False
     cluster.jump(-10)
     cluster.mutate("delete", at=second, level=level)
     cluster.mutate("put", LATER, at=second, level=level)
-    cluster.handle(third, *[Received(first, 1, [message]) for message in late if is_write(message)])
+    cluster.handle(third, *[Received(first, 1, [message]) for message in late])
     assert [version.value for version in cluster.read().state.versions] == [LATER]
 
 
