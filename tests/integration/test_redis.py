@@ -310,3 +310,16 @@ async def test_a_client_that_stops_sending_still_gets_its_answers(redis: Redis) 
         await wire.writer.drain()
         wire.writer.write_eof()
         assert (await wire.reader.read()).endswith(b"\0\r\n:1\r\n")
+
+
+async def test_a_drop_disconnects_subscribers_and_they_can_subscribe_again(cluster: LocalCluster, eu: Client) -> None:
+    await eu.create_bucket("r-dropped")
+    async with gateway(cluster, "--bucket", "r-dropped") as port, asyncio.timeout(PATIENCE_S):
+        async with Wire.to(port) as wire:
+            await wire.ask(b"SUBSCRIBE", b"news")
+            await eu.drop_bucket("r-dropped")
+            assert await wire.reader.read() == b""
+        await eu.create_bucket("r-dropped")
+        async with Wire.to(port) as wire:
+            assert (await wire.ask(b"SUBSCRIBE", b"news"))[1][0] == ("$", b"subscribe")
+    await eu.drop_bucket("r-dropped")
