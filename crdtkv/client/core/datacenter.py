@@ -8,6 +8,7 @@ to the nodes behind these.
 import json
 import math
 from collections.abc import Iterator, Sequence
+from typing import Any
 
 from crdtkv.client.core.node_link import NodeLink
 from crdtkv.crdt.registry import EXCLUSIVE
@@ -53,15 +54,21 @@ class DatacenterView:
             for bucket, placement in self.placements.items()
             if 0 < placement.replication_factor < self.ring.replication_factor
         )
+        described = _descriptions_in(reply)
         #: The buckets whose conditional writes several data centers decide independently.
-        self.with_several_winners = _with_several_winners(reply)
+        self.with_several_winners = frozenset(
+            name
+            for name, one in described.items()
+            if len(one.get("served_by", ())) > 1 and one["options"].get("conditional_datacenter") is None
+        )
         #: The names of all data centers, and the most bytes of an entry; empty and 0 if the node did not send them.
         self.datacenters = frozenset(str(name) for name in reply.datacenters or ())
         self.entry_bytes = reply.entry_bytes
         #: The cluster version; 0 if the node is too old to send it.
         self.cluster_version = _version_in(reply, "cluster_version")
         self._ring_version = _version_in(reply, "ring_version")
-        self._generations = _generations_in(reply) if self.cluster_version >= GENERATIONS_FROM else None
+        generations = {name.encode(): int(one["generation"]) for name, one in described.items()}
+        self._generations = generations if generations and self.cluster_version >= GENERATIONS_FROM else None
         #: By the beginning of an identity and a level: whether such writes can be tentative.
         self._tentative: dict[tuple[bytes, str], bool] = {}
 
@@ -174,12 +181,13 @@ def _version_in(reply: TopologyReply, name: str) -> int:
     return 0
 
 
-def _generations_in(reply: TopologyReply) -> dict[bytes, int] | None:
+def _descriptions_in(reply: TopologyReply) -> dict[str, Any]:
+    """Return the descriptions of the buckets by name; an older node sends none."""
     for item in reply.elsewhere or []:
         match item:
             case ["buckets", bytes() as document]:
-                return {name.encode(): one["generation"] for name, one in json.loads(document).items()}
-    return None
+                return dict(json.loads(document))
+    return {}
 
 
 def _placement_in(row: object) -> Placement:
@@ -188,15 +196,3 @@ def _placement_in(row: object) -> Placement:
         case [_, _, list() as datacenters, int() as replication_factor]:
             return Placement(tuple(map(str, datacenters)), replication_factor)
     return EVERYWHERE
-
-
-def _with_several_winners(reply: TopologyReply) -> frozenset[str]:
-    for item in reply.elsewhere or []:
-        match item:
-            case ["buckets", bytes() as document]:
-                return frozenset(
-                    name
-                    for name, one in json.loads(document).items()
-                    if len(one.get("served_by", ())) > 1 and one["options"].get("conditional_datacenter") is None
-                )
-    return frozenset()
