@@ -33,7 +33,7 @@ def put_twice(ahead_ms: int, pause_s: float) -> list[object]:
     cluster.now_s += pause_s
     cluster.mutate("put", LATER, at=second, level="LOCAL_QUORUM")
     assert late
-    cluster.handle(second, *[Received(first, 1, [message]) for message in late])
+    cluster.handle(second, *[Received(first, cluster.topology.epoch, [message]) for message in late])
     cluster.run(3)
     entry = cluster.read()
     assert entry is not None
@@ -71,7 +71,7 @@ def test_a_late_put_that_was_deleted_erases_no_later_write_whatever_its_timestam
     cluster.jump(-10)
     cluster.mutate("delete", at=second, level=level)
     cluster.mutate("put", LATER, at=second, level=level)
-    cluster.handle(third, *[Received(first, 1, [message]) for message in late])
+    cluster.handle(third, *[Received(first, cluster.topology.epoch, [message]) for message in late])
     assert [version.value for version in cluster.read().state.versions] == [LATER]
 
 
