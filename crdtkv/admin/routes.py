@@ -58,7 +58,7 @@ def why_not_ready(core: NodeCore, was_ready: bool = False) -> str | None:  # noq
         return f"linked to {linked - 1} of {nodes - 1} other nodes, waiting up to {LINKING_S:g} s for the rest"
     if linked < needed:
         return f"linked to {linked - 1} other nodes, a quorum needs {needed - 1}"
-    if health.awaits_time:
+    if not was_ready and health.awaits_time:
         return f"no other node has confirmed the time, waiting up to {STARTING_S:g} s"
     if health.is_being_filled or core.topology.is_leaving:
         change = "removed" if core.topology.is_leaving else "filled by the others"

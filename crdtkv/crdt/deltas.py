@@ -72,7 +72,7 @@ class Timed:
         state = self.state.merge(self.context, other.state, other.context)
         expiries = joined_expiries(state, self.state, self.expiries, other.state, other.expiries)
         deadlines = joined_deadlines(self.deadlines, self.context, other.deadlines, other.context)
-        return Timed(state, self.context.merge(other.context), expiries, deadlines)
+        return Timed(state, self.context.merge(other.context), expiries, in_use(state, deadlines))
 
     def visible(self, now: HybridTimestamp) -> CausalState:
         """Return the state without what has expired."""
@@ -101,6 +101,17 @@ class Timed:
             return False
         covered = covered_by(self.deadlines)
         return not covered.descends(self.context) and not all(dot in covered for dot in self.state.dots())
+
+
+def in_use(state: CausalState, deadlines: Deadlines) -> Deadlines:
+    """Return the deadlines without those that replaced values have inherited; they must not decide for another one."""
+    if not deadlines or state.type_tag not in REPLACED_WHOLE:
+        return deadlines
+    return {
+        dot: one
+        for dot, one in deadlines.items()
+        if not one.is_inherited or any(held in one.covered for held in state.dots())
+    }
 
 
 class Operation:

@@ -20,7 +20,7 @@ from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import HybridTimestamp
 from crdtkv.crdt.causal import CausalState, Event
 from crdtkv.crdt.deadlines import NO_DEADLINES, Deadlines, covered_by, deadline_of
-from crdtkv.crdt.deltas import OF_ENTRIES, Operation, Timed, delta_of
+from crdtkv.crdt.deltas import OF_ENTRIES, Operation, Timed, delta_of, in_use
 from crdtkv.crdt.entry_format import BUNDLE, FORMAT, HEADS, check_head, may_expire, parsed
 from crdtkv.crdt.expiries import (
     NEVER,
@@ -260,7 +260,7 @@ class Entry:
         if state is None:
             return None
         context = self.context.with_dot(event.dot)
-        return Entry(state, context, expiries_of(state, self.own_expiries), deadlines=self.deadlines)
+        return Entry(state, context, expiries_of(state, self.own_expiries), deadlines=in_use(state, self.deadlines))
 
     @property
     def pieces(self) -> list[bytes]:

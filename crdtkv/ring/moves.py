@@ -96,23 +96,24 @@ def have_settled(definition: Definition, targets: list[str]) -> bool:
     return all(one.placed == placed and one.round >= GIVING for one in holdings)
 
 
-def is_paused(definition: Definition, datacenters: Collection[str]) -> bool:
-    """Return whether no data center may decide a bucket's conditional writes now.
+def is_paused(definition: Definition, here: str, datacenters: Collection[str]) -> bool:
+    """Return whether the data center `here` may decide none of a bucket's conditional writes now.
 
-    Without a deciding one, that is so at the end of a move: from when a data center that gives the bucket up has given
-    its entries until it has drained. Those that take over its requests then have its decisions and its ballot.
+    Without a deciding one, all pause at the end of a move: from when a data center that gives the bucket up has given
+    its entries until it has drained. Those that take over its requests then have its decisions and its ballot. It
+    pauses sooner itself if one of them serves already, as when a move is reverted.
     """
     if not definition.is_moved or definition.decider is not None:
         return definition.decider == PAUSED
     wanted, placed = definition.placement, definition.placed
-    leaving = [
-        one for one in definition.holdings if one.datacenter in datacenters and not wanted.includes(one.datacenter)
-    ]
-    has_successor = any(wanted.includes(name) for name in datacenters)
-    return has_successor and any(
-        one.placed == placed and (one.role == DRAINING or (one.role == SERVING and one.round == GIVEN))
-        for one in leaving
-    )
+    successors = [definition.holding(name) for name in datacenters if wanted.includes(name)]
+    leaving = [definition.holding(name) for name in datacenters if not wanted.includes(name)] if successors else []
+    for one in leaving:
+        if one.placed == placed and (one.role == DRAINING or (one.role == SERVING and one.round == GIVEN)):
+            return True
+        if one.datacenter == here and one.role == SERVING and any(other.role == SERVING for other in successors):
+            return True
+    return False
 
 
 def layout_of(definition: Definition, topology: Topology, datacenters: Collection[str]) -> Layout:

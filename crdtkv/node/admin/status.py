@@ -22,7 +22,7 @@ class Health(NamedTuple):
 
     `standing` is `member` if the node counts in quorums. `linked` is the number of other nodes it can send to.
     `learners` are the learners of its ring, sorted. While other data centers fill this one, reads are refused.
-    A node that `awaits_time` has just started, and no other has confirmed its clock yet.
+    A node that `awaits_time` waits for another one to confirm its clock.
     """
 
     standing: str

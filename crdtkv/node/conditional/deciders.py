@@ -25,7 +25,11 @@ def pause_of(cluster: ClusterView, identity: bytes) -> Overloaded | None:
             f"conditional writes of bucket {name!r} are paused until it has a conditional_datacenter: retry"
         )
     definition = definition_in(cluster.ring.topology.buckets, name)
-    if definition is not None and definition.is_moved and is_paused(definition, cluster.datacenters):
+    if (
+        definition is not None
+        and definition.is_moved
+        and is_paused(definition, cluster.datacenter, cluster.datacenters)
+    ):
         return Overloaded(f"conditional writes of bucket {name!r} are paused until its move is complete: retry")
     return None
 

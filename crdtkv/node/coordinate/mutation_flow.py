@@ -425,10 +425,10 @@ class MutationFlow:
     def _supersedes_before(self, mutation: Mutation, event: Event) -> int:
         """Return the timestamp below which a blind write replaces versions at other replicas; 0 for any other write.
 
-        A linearizable write has read all that it may replace. A timestamp that had to follow one from the future does
-        not say when its write was made.
+        A linearizable write has read all that it may replace. A timestamp that had to follow one from the future, or
+        whose clock is not confirmed, does not say when its write was made.
         """
         if mutation.seen is not None or mutation.request.operation == SET_EXPIRY:  # that one replaces no value
             return 0
-        is_ahead = event.timestamp > from_wall_ms(self._step.now.wall_ms + SET_BACK_MS)
-        return 0 if is_ahead or mutation.quorum.level.is_linearizable else surely_before(event.timestamp)
+        is_unsure = self._step.time.is_pending or event.timestamp > from_wall_ms(self._step.now.wall_ms + SET_BACK_MS)
+        return 0 if is_unsure or mutation.quorum.level.is_linearizable else surely_before(event.timestamp)

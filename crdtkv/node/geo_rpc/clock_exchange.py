@@ -18,7 +18,7 @@ WITNESSES: Final = 4
 #: Witnesses are asked once in so many gossip intervals, and their readings count for so many of these periods.
 GOSSIP_ROUNDS: Final = 4
 READING_PERIODS: Final = 3
-#: The pause while a node that has started waits for a witness.
+#: The pause while a node waits for a witness.
 PENDING_PAUSE_S: Final = 0.2
 ROUND_TRIP_MAX_MS: Final = 1000
 #: The year 4199; timestamps have no room for much more.
@@ -45,7 +45,7 @@ class ClockExchange(Scheduled):
         self._asked_s = -math.inf
 
     def next_timer(self) -> float | None:
-        """Return when a node that has started asks again; otherwise gossip causes enough steps."""
+        """Return when a node that waits for a witness asks again; otherwise gossip causes enough steps."""
         return max(0.0, self._asked_s + PENDING_PAUSE_S) if self._time.is_pending else None
 
     def run_due(self) -> None:
@@ -75,7 +75,7 @@ class ClockExchange(Scheduled):
                 offset_of(message.wall_ms, now.monotonic_s),
                 offset_of(message.agreed_ms, now.monotonic_s),
             )
-            time.read(node, Reading(wall_ms, agreed_ms, spread_ms, message.is_confirmed, now.monotonic_s))
+            time.read(node, Reading(wall_ms, agreed_ms, spread_ms, message.is_confirmed, message.sent_ms / 1000))
             self._step.follow_time()
             self._report()
 

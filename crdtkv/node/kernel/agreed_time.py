@@ -20,14 +20,17 @@ from crdtkv.node.kernel.events import Now
 
 #: Clocks this close agree. Two that agree with a third one are within the uncertainty that blind writes allow for.
 TOLERANCE_MS: Final = UNCERTAINTY_MS // 2
-#: A node that has started waits so long for a witness before it relies on its own clock.
+#: After its first step, and after a jump, a node waits so long for a witness before it relies on its own clocks.
 STARTING_S: Final = 2.0
 #: A node that has never had a witness follows a jump of its wall clock after so long.
 JUMP_LASTS_S: Final = 30.0
 
 
 class Reading:
-    """The wall clock and the agreed time of a witness. Each is at least this, and at most `spread_ms` more."""
+    """The wall clock and the agreed time of a witness. Each is at least this, and at most `spread_ms` more.
+
+    `at_s` is when it was requested, monotonic.
+    """
 
     __slots__ = ("agreed_ms", "at_s", "is_confirmed", "spread_ms", "wall_ms")
 
@@ -53,7 +56,8 @@ class AgreedTime:
     def __init__(self, now: Now) -> None:
         self._wall_ms = self._agreed_ms = offset_of(now.wall_ms, now.monotonic_s)
         self._now_s = now.monotonic_s
-        self._starting_until_s = now.monotonic_s + STARTING_S
+        #: Set in the first step: loading the store may take long, and no link exists before that.
+        self._pending_until_s = math.inf
         self._readings: dict[str, Reading] = {}
         self.has_witnesses = False
         self.is_confirmed = False
@@ -68,14 +72,20 @@ class AgreedTime:
 
     @property
     def is_pending(self) -> bool:
-        """Whether the node has just started and still waits for a witness; nothing final may depend on its time."""
-        return self.has_witnesses and not self.is_confirmed and self._now_s < self._starting_until_s
+        """Whether the node waits for a witness, after its start or a jump; nothing final may depend on its time.
+
+        A jump does not show which clock is wrong: the monotonic one stands still while a host is suspended.
+        """
+        return self.has_witnesses and self._now_s < self._pending_until_s
 
     def at(self, now: Now) -> Now:
         """Take the host's clocks; return them with the agreed time in place of the wall clock."""
         before_ms, self._wall_ms = self._wall_ms, offset_of(now.wall_ms, now.monotonic_s)
         self._now_s = now.monotonic_s
+        if self._pending_until_s == math.inf:
+            self._pending_until_s = now.monotonic_s + STARTING_S
         if abs(self._wall_ms - before_ms) > TOLERANCE_MS:
+            self._readings, self._pending_until_s = {}, now.monotonic_s + STARTING_S
             self.jumps, self._jumped_s = self.jumps + 1, now.monotonic_s
             self._decide()
         elif self._agreed_ms == before_ms:
@@ -85,9 +95,12 @@ class AgreedTime:
         return Now(now.monotonic_s, now.wall_ms + self.correction_ms, now.last_step_s)
 
     def read(self, witness: str, reading: Reading) -> None:
-        """Take the clocks of a witness."""
-        self._readings[witness] = reading
-        self._decide()
+        """Take the clocks of a witness, unless they were requested before the last jump."""
+        if reading.at_s >= self._jumped_s - 0.001:  # requests carry whole milliseconds
+            self._readings[witness] = reading
+            self._decide()
+            if self.is_confirmed:
+                self._pending_until_s = -math.inf
 
     def keep(self, witnesses: Collection[str], since_s: float) -> None:
         """Forget all readings but the recent ones of these witnesses."""

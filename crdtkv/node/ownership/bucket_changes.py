@@ -216,7 +216,8 @@ class BucketChanges(Scheduled):
         if own.round == SETTLING:
             self._begin(name, "round", state)
             proposals = rows.proposal_row(name.encode())
-            if is_paused(definition, cluster.datacenters) and self._store.scan(proposals + b"\0", proposals + b"\1", 1):
+            is_deciding = not is_paused(definition, cluster.datacenter, cluster.datacenters)
+            if not is_deciding and self._store.scan(proposals + b"\0", proposals + b"\1", 1):
                 return False  # an open proposal may still be decided
             return not self._has_earlier_calls(name, "round") and not self._hints.of_buckets(frozenset([name.encode()]))
         if not have_settled(definition, targets):

@@ -41,6 +41,8 @@ from crdtkv.storage import rows
 from crdtkv.storage.store import Store
 
 PENDING_RETRY_MS: Final = 200
+#: The types in which a write with a lower timestamp can be lost.
+_LAST_WRITER_WINS: Final = frozenset(("lww", "map", "board"))
 
 
 def _differs(entry: Entry, before: Entry | None) -> bool:
@@ -225,10 +227,12 @@ class Replica:
         """Check that this node's time may decide what an operation does.
 
         Raises:
-            Overloaded: something expires, and the time is not confirmed yet.
+            Overloaded: something expires or is ordered by timestamps, and the time is not confirmed.
         """
-        if self._step.time.is_pending and (ttl_ms or stored.own_expiries or stored.deadlines):
-            raise Overloaded("the node has just started, and no other has confirmed its clock: retry", PENDING_RETRY_MS)
+        if self._step.time.is_pending and (
+            ttl_ms or stored.type_tag in _LAST_WRITER_WINS or stored.own_expiries or stored.deadlines
+        ):
+            raise Overloaded("the node is waiting for another one to confirm its clock: retry", PENDING_RETRY_MS)
 
     def has_seen(self, storage_key: bytes, context: CausalContext) -> bool:
         """Return whether the stored entry of a key has seen all of a context."""

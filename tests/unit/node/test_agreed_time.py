@@ -5,8 +5,8 @@ import pytest
 from crdtkv.causality.hybrid_clock import wall_ms_of
 from crdtkv.ids import identity_of
 from crdtkv.node.geo_rpc.clock_exchange import ROUND_TRIP_MAX_MS
-from crdtkv.node.kernel.agreed_time import JUMP_LASTS_S, STARTING_S, TOLERANCE_MS
-from crdtkv.node.kernel.events import DatacenterReached, Received
+from crdtkv.node.kernel.agreed_time import JUMP_LASTS_S, STARTING_S, TOLERANCE_MS, AgreedTime
+from crdtkv.node.kernel.events import DatacenterReached, Now, Received
 from crdtkv.sim.world.shown import plain, values_of
 from crdtkv.wire.client_messages import MutateReply
 from crdtkv.wire.node_messages import ClockReply, ClockRequest
@@ -45,10 +45,11 @@ def test_a_write_at_a_wrong_clock_expires_nothing_too_soon(fault, nodes, off_s):
     cluster.mutate("add", b"a", key=SET, at="eu-1", ttl_ms=HOUR_S * 1000, level="ONE")
     if fault == "start":
         cluster.stop("eu-2")
-    cluster.wall_offset_ms["eu-2"] = off_s * 1000
-    if fault == "start":
+        cluster.wall_offset_ms["eu-2"] = off_s * 1000
         cluster.start("eu-2")
         cluster.run(1)
+    else:
+        cluster.jump(off_s, "eu-2")
     cluster.mutate("increment", 1, key=COUNTER, at="eu-2", ttl_ms=HOUR_S * 1000, level="ONE")
     cluster.mutate("add", b"b", key=SET, at="eu-2", ttl_ms=HOUR_S * 1000, level="ONE")
     cluster.run(2 * JUMP_LASTS_S)
@@ -134,12 +135,29 @@ def test_a_node_that_has_started_waits_briefly_for_a_witness_and_only_if_the_tim
     assert isinstance(cluster.try_to_mutate("put", b"a", at="eu-2", ttl_ms=1000), MutateReply)
 
 
+def test_the_wait_for_a_witness_begins_when_the_store_is_loaded():
+    time = AgreedTime(Now(0.0, WALL_MS))
+    time.has_witnesses = True
+    time.at(Now(60.0, WALL_MS + 60_000))
+    assert time.is_pending
+
+
+@pytest.mark.parametrize(("type_tag", "ttl_ms"), [("register", 3000), ("lww", None)])
+def test_a_node_that_was_suspended_stamps_no_write_with_its_old_time(type_tag, ttl_ms):
+    cluster, key = cluster_of(3), identity_of("default", type_tag, "k")
+    for name in cluster.names:  # the wall clocks went on, and no monotonic one did
+        cluster.wall_offset_ms[name] += 4000
+    assert cluster.try_to_mutate("put", b"a", key=key, at="eu-2", ttl_ms=ttl_ms).code == "overloaded"
+    retried = cluster.mutate("put", b"a", key=key, at="eu-2", ttl_ms=ttl_ms)
+    assert wall_ms_of(retried.timestamp) == WALL_MS + cluster.now_s * 1000 + 4000
+
+
 def test_a_node_that_is_alone_in_its_datacenter_has_witnesses_in_another():
     world = World()
     for name in ("us-1", "us-2", "us-3"):
         world.crash(name)
     right = world._now
-    world._now = lambda: type(right())(right().monotonic_s, right().wall_ms + HOUR_S * 1000)
+    world._now = lambda: Now(right().monotonic_s, right().wall_ms + HOUR_S * 1000)
     world.start("us-1")
     world._now = right
     world.step("us-1", DatacenterReached("eu", True))  # from here on, its wall clock seems to have jumped back

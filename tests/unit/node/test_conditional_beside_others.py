@@ -2,7 +2,11 @@
 
 import pytest
 
+from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import wall_ms_of
+from crdtkv.crdt.causal import Event
+from crdtkv.crdt.deadlines import COVER
+from crdtkv.crdt.deltas import KEEP
 from crdtkv.crdt.entry import Entry
 from crdtkv.ids import identity_of
 from crdtkv.node.kernel.events import Received
@@ -82,6 +86,19 @@ def test_a_deadline_that_a_plain_put_has_outrun_does_not_return_with_a_put_that_
     assert expires_at_s(world, "us-1") is None
 
 
+@pytest.mark.parametrize("type_tag", ["register", "lww"])
+def test_a_late_cover_of_a_replaced_value_does_not_lift_the_ttl_of_a_later_one(type_tag):
+    def after(entry, actor, operation, ttl=None):
+        event = Event(Dot(actor, entry.context.highest(actor) + 1), entry.state.newest() + 1)
+        arguments = [b"\0"] if operation in ("put", KEEP) else []
+        return entry.merge(entry.delta(operation, arguments, event, None, ttl, 1))
+
+    first = after(Entry.empty(type_tag), "eu", "put", 500)
+    both = after(first, "eu", KEEP).merge(after(first, "us", "set_expiry"))
+    later = after(after(both, "eu", "put", 900), "eu", KEEP)
+    assert later.merge(after(both, "us", COVER)).expires_at == 900
+
+
 @pytest.mark.parametrize("operation", ["delete", "set_expiry"])
 def test_a_plain_write_acts_on_the_forwarded_conditional_write_before_it(operation):
     world = BucketWorld(buckets={BUCKET: {"conditional_datacenter": "eu"}}, geo={"compare_interval_s": 3600})
@@ -132,7 +149,8 @@ def test_revisions_of_a_key_rise_in_any_datacenter_that_has_its_entry():
     assert world.request("us-1", swap_of(world, read(world, "us-1"))).revision > revision
 
 
-def test_the_successor_decides_nothing_while_the_datacenter_that_gives_a_bucket_up_still_may():
+def at_the_end_of_a_move():
+    """Return a world in which us has begun to serve the bucket of eu, and eu does not hear of it."""
     world = BucketWorld(buckets={BUCKET: {"datacenters": ["eu"]}})
     world.change("alter", datacenters=["us"])
     release = world._release
@@ -145,10 +163,25 @@ def test_the_successor_decides_nothing_while_the_datacenter_that_gives_a_bucket_
     world._release = never_tells_eu
     world.settle(20)
     assert [world.cores[f"{dc}-1"].topology.buckets[0].holding(dc).role for dc in ("eu", "us")] == ["serving"] * 2
+    return world
+
+
+def test_the_successor_decides_nothing_while_the_datacenter_that_gives_a_bucket_up_still_may():
+    world = at_the_end_of_a_move()
     assert [world.request(at, swap_of(world)).code for at in ("eu-1", "us-1")] == ["overloaded"] * 2
-    world._release = release
+    del world._release
     world.complete()
     assert world.request("eu-1", swap_of(world)).revision
+
+
+def test_only_one_datacenter_decides_when_a_move_is_reverted_at_its_end():
+    world = at_the_end_of_a_move()
+    world.change("alter", datacenters=["eu"])
+    world.settle(0.5)
+    assert world.described("us-1")["options"]["datacenters"] == ["eu"]
+    world.is_cut = True
+    assert world.request("eu-1", swap_of(world)).revision
+    assert world.request("us-1", swap_of(world)).code == "overloaded"
 
 
 def test_a_request_that_comes_back_from_its_proposer_after_a_drop_is_refused():
