@@ -1,11 +1,10 @@
 """`SimCluster`: the world, the actors and the monitors of one simulated run, put together."""
 
-from crdtkv.sim.actors.bucket_users import BucketUsers
 from crdtkv.sim.actors.client import clients_of
-from crdtkv.sim.actors.contenders import Contenders
 from crdtkv.sim.actors.operator import Operator
 from crdtkv.sim.actors.querier import Querier
 from crdtkv.sim.actors.restorer import Restorer
+from crdtkv.sim.actors.users import Users
 from crdtkv.sim.actors.watchers import watchers_of
 from crdtkv.sim.monitors.changing_bucket import ChangingBucket, MonitorsWithChanges
 from crdtkv.sim.monitors.monitors import Monitors
@@ -19,15 +18,14 @@ class SimCluster:
     def __init__(self, plan: Plan) -> None:
         self.world = SimWorld(plan)
         bucket = ChangingBucket(self.world)
-        self.monitors = MonitorsWithChanges(self.world, bucket) if plan.shape.bucket_users else Monitors(self.world)
+        self.monitors = MonitorsWithChanges(self.world, bucket) if plan.shape.users else Monitors(self.world)
         self.world.observer = self.monitors
         #: The last client only reads everything at the end of a run.
         self.clients = clients_of(self.world, self.monitors.times)
         self.querier = Querier(self.clients[0].hosts, self.world, self.monitors.times)
         self.restorer = Restorer(self.clients[0].hosts, self.world, self.monitors.homes.majority_has)
         self.watchers = watchers_of(self.world)
-        self.contenders = Contenders(self.world)
-        self.bucket_users = BucketUsers(self.world, bucket)
+        self.users = Users(self.world, bucket, self.restorer)
         self.operator = Operator(self.world)
         hosts = [host for client in self.clients for host in client.hosts.values()]
-        self.world.begin([*hosts, *self.contenders.hosts, *self.bucket_users.hosts, *self.watchers, self.operator])
+        self.world.begin([*hosts, *self.users.hosts, *self.watchers, self.operator])

@@ -1,7 +1,7 @@
 """Deliberate bugs that test the simulator's ability to find real ones.
 
-Each is a context manager that replaces a small piece of the product. `BUGS` maps it to the number of runs after which
-the search in `night` gives up.
+Each is a context manager that replaces a small piece of the product. `BUGS` maps it to the number of runs within which
+it is usually found; the search in `night` is more patient.
 """
 
 from .planted_in_applying import BUGS_OF_APPLYING
@@ -17,6 +17,7 @@ from .planted_in_geo_levels import BUGS_OF_GEO_LEVELS
 from .planted_in_geo_repair import BUGS_OF_GEO_REPAIR, CLASSES_OF_GEO_REPAIR
 from .planted_in_group_commit import BUGS_OF_GROUP_COMMIT
 from .planted_in_guards import BUGS_OF_GUARDS, CLASSES_OF_GUARDS
+from .planted_in_mixed_runs import BUGS_OF_MIXED_RUNS, CLASSES_OF_MIXED_RUNS
 from .planted_in_nodes import BUGS_OF_NODES, CLASSES_OF_NODES
 from .planted_in_placement import BUGS_OF_PLACEMENT, CLASSES_OF_PLACEMENT
 from .planted_in_power_losses import BUGS_OF_POWER_LOSSES, CLASSES_OF_POWER_LOSSES
@@ -52,6 +53,7 @@ BUGS: dict[Bug, int] = {
     **BUGS_OF_COLLECTION,
     **BUGS_OF_CONDITIONS,
     **BUGS_OF_GUARDS,
+    **BUGS_OF_MIXED_RUNS,
     **BUGS_OF_APPLYING,
     **BUGS_OF_BUCKETS,
     **BUGS_OF_BULK,
@@ -80,6 +82,7 @@ CLASSES_OF: dict[Bug, str] = {
     **CLASSES_OF_COLLECTION,
     **CLASSES_OF_CONDITIONS,
     **CLASSES_OF_GUARDS,
+    **CLASSES_OF_MIXED_RUNS,
     **CLASSES_OF_DATACENTERS,
     **CLASSES_OF_PLACEMENT,
     **CLASSES_OF_THE_RING,

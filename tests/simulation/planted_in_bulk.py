@@ -14,7 +14,8 @@ from crdtkv.node.tombstone_gc import pruning
 from crdtkv.node.tombstone_gc.upkeep import Upkeep
 from crdtkv.storage import rows
 
-from .planting import Bug, replaced
+from .planted_in_mixed_runs import wall_clock_never_overruled
+from .planting import Bug, replaced, together
 
 
 def _overwriting(owner: type, name: str) -> Any:
@@ -50,7 +51,8 @@ def query_that_counts_expired_members() -> Any:
 
 def removal_that_trusts_the_clock() -> Any:
     """An expired value is removed although the wall clock has jumped."""
-    return replaced(RunningTime, "now_ms", property(lambda self: max(0, self._step.now.wall_ms)))
+    wrong = property(lambda self: max(0, self._step.now.wall_ms))
+    return together(wall_clock_never_overruled(), replaced(RunningTime, "now_ms", wrong))
 
 
 def removal_without_a_comparison() -> Any:
@@ -65,7 +67,8 @@ def pruning_of_live_members() -> Any:
 
 def voiding_that_trusts_the_clock() -> Any:
     """An expired increment is removed although the wall clock has jumped."""
-    return replaced(expiry_windows, "_parsed", lambda row, value: Window(*rows.window_in(row), 0, 0))
+    wrong = replaced(expiry_windows, "_parsed", lambda row, value: Window(*rows.window_in(row), 0, 0))
+    return together(wall_clock_never_overruled(), wrong)
 
 
 def pruning_that_leaves_the_losers() -> Any:

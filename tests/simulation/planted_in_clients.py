@@ -118,7 +118,7 @@ def watch_that_leaves_partitions_behind() -> Any:
 
 def read_joins_a_request_that_was_sent() -> Any:
     """A read of a hot key takes the answer to a request that was on its way before the read began."""
-    close, answered, failed = SharedRead._close, SharedRead.answered, SharedRead.failed
+    close, answered, failed = SharedRead.close, SharedRead.answered, SharedRead.failed
 
     def wrongly_answered(self: SharedRead, entry: bytes | None) -> None:
         close(self)
@@ -129,7 +129,7 @@ def read_joins_a_request_that_was_sent() -> Any:
         failed(self, error)
 
     return together(
-        replaced(SharedRead, "_close", lambda self: None),
+        replaced(SharedRead, "close", lambda self: None),
         replaced(SharedRead, "answered", wrongly_answered),
         replaced(SharedRead, "failed", wrongly_failed),
     )

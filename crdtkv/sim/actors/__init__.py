@@ -1,6 +1,7 @@
 """The actors of a run: what sends requests to the world, and what breaks it.
 
 - `client` (with `scanner`, `recorder`), `watcher` (with `watchers`): clients and watchers, and the history of each.
+- `users` (with `user_calls`, `growers`, `contenders`, `value_history`, `lockers`): the clients of a mixed run.
 - `client_host`: the simulated host of the real client's core, which decides what they send.
 - `chaos`: carries out the incidents of the plan, and heals everything in the end.
 

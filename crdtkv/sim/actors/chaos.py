@@ -5,6 +5,7 @@ Incidents overlap, so each has no effect on a target that is already down.
 """
 
 from collections.abc import Callable
+from dataclasses import replace
 from functools import partial
 
 from crdtkv.ids import identity_of
@@ -141,7 +142,13 @@ class Chaos:
         """Move the clock by some seconds, or to 1970 or 2100."""
         strength = incident.strength * 2 - 1
         scale = _JUMP_S if abs(strength) > 0.7 else 10.0
-        self._node(incident).clock_offset_s += strength * scale
+        node = self._node(incident)
+        self._world.set_clock(node, node.clock_offset_s + strength * scale)
+
+    def _clock_wrong(self, incident: Incident) -> None:
+        world, node = self._world, self._node(incident)
+        world.set_clock(node, node.clock_offset_s + incident.strength)
+        self._until(incident, lambda: world.set_clock(node, node.clock_offset_s - incident.strength))
 
     # Disks.
 
@@ -179,6 +186,14 @@ class Chaos:
         self._world.stop(node, 0)
         node.disk.wipe(with_record=incident.strength < 0.5)
         self._until(incident, lambda: self._world.start(node))
+
+    def _datacenter_lost(self, incident: Incident) -> None:
+        for name, node in self._world.nodes.items():
+            if node.place.datacenter == incident.target:
+                self._wipe(replace(incident, target=name))
+        self._stream_wipe(incident)
+        self._bucket_wipe(incident)
+        self._world.observer.lost_datacenter(incident.target)
 
     def _stop_to_restore(self, node: SimNode, incident: Incident) -> None:
         """End a process before a backup is restored; the machine boots, too, or runs on."""

@@ -12,11 +12,14 @@ from dataclasses import replace
 from random import Random
 from typing import Any, Protocol
 
+from crdtkv.checking.history import Operation
 from crdtkv.client.core.calls import Call
 from crdtkv.client.core.client_core import ClientCore
 from crdtkv.client.core.effects import Dial, Effects
 from crdtkv.client.core.events import Canceled, Event, LinkDown, LinkUp, TopologySeen
 from crdtkv.errors import CrdtkvError
+from crdtkv.ids import parse_identity
+from crdtkv.node.admin import bucket_status
 from crdtkv.ring.topology import Topology
 from crdtkv.sim.world.host import SimNode
 from crdtkv.sim.world.sim_world import SimWorld
@@ -24,6 +27,7 @@ from crdtkv.sim.world.stored import violated
 from crdtkv.wire.attempts import operation_in
 from crdtkv.wire.client_messages import MutateRequest, ScanReply, TopologyReply
 from crdtkv.wire.codec import decode_frame, encode_frame
+from crdtkv.wire.conditional_messages import ConditionalRequest
 from crdtkv.wire.messages import Hello, Message
 
 #: The longest time until a broken link is noticed, and until a new one is ready.
@@ -77,14 +81,15 @@ class ClientHost:
         if self.datacenter == self._world.hidden:
             return
         for rank, datacenter in enumerate(self._datacenters):
-            topology = self._world.topology_of(datacenter)
+            core = self._world.newest_core_of(datacenter)
+            topology = core.topology
             document = topology.for_clients().to_json()
             buckets: list[object] = [
                 [name, one.consistency, one.datacenters or [], one.replication_factor or 0]
                 for name, one in self._world.config.all_buckets.items()
             ]
             reply = TopologyReply(0, document, buckets, [*self._datacenters], 0)
-            reply = reply._replace(elsewhere=topology.versions_for_clients())
+            reply = reply._replace(elsewhere=[bucket_status.for_clients(core.parts), *topology.versions_for_clients()])
             contacts = tuple((node, 1) for node in self.given if self._datacenter(node) == datacenter)
             self.step(TopologySeen(datacenter, rank, self._shown(reply), contacts))
 
@@ -149,7 +154,10 @@ class ClientHost:
             self.node_started(node)
             return
         self._linked.add(name)
-        self.step(LinkUp(self._number_of[name], Hello("sim", node.place.datacenter, "node", name)))
+        number = self._number_of[name]
+        known = self.core.routing.links.get(number)
+        is_back = known is not None and known.server is not None
+        self.step(LinkUp(number, Hello("sim", node.place.datacenter, "node", name), 0.0, is_back))
 
     def _link_broke(self, name: str, number: int) -> None:
         self._breaking.discard(name)
@@ -185,6 +193,11 @@ class ClientHost:
         for message in messages:
             if isinstance(message, MutateRequest) and message.operation_id:
                 self._world.observer.attempted(operation_in(message.operation_id), node.place.datacenter)
+            elif isinstance(message, ConditionalRequest):  # a lock begins its writes by itself
+                key = parse_identity(message.identity)
+                named = key.type_tag, f"{key.bucket}/{key.key.decode()}"
+                operation = Operation(self.name, self.datacenter, message.operation, *named, self._world.now)
+                self._world.observer.begun(message.operation_id, operation)
         self._world.network.send(self.name, name, frame, node.receive, self.may_double)
 
     def _set_timer(self) -> None:

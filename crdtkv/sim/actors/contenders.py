@@ -1,239 +1,170 @@
-"""`Contenders`: clients that compete for a few keys with conditional writes, and the checks of what they saw.
+"""`Contenders`: users that write one register and one lww, conditionally and plainly; `value_history` checks them.
 
-They act at the times of the plan's calls, in buckets of their own. One bucket is decided by the first data center. In
-the other, each data center has its own keys, and all share one whose entries only have to converge. On one more key,
-each conditional write follows a plain or guarded one, which it must see.
+Unless `races` is switched on, a write waits for those with which it would merge, so that all writes have an order.
 """
 
 import math
-from collections.abc import Callable, Hashable, Iterator
+from collections import deque
+from collections.abc import Hashable, Iterator
 from functools import partial
-from random import Random
-from typing import Any
 
-from crdtkv.causality.dot import Dot
-from crdtkv.checking.history import Operation
-from crdtkv.checking.linearizable_swaps import Swap, why_swaps_not_linearizable
+from crdtkv.checking.linearizable_swaps import ANY, Swap
 from crdtkv.checking.violation import Violation
-from crdtkv.client.core.calls import Call as CoreCall
-from crdtkv.client.core.conditional import Condition, ConditionalWrite, Decided
-from crdtkv.client.core.guarded import GuardedWrite
-from crdtkv.client.core.observations import Observations
-from crdtkv.client.core.reading import Read
-from crdtkv.client.core.writing import Mutation, Write
+from crdtkv.client.core.conditional import Condition, ConditionalWrite
+from crdtkv.client.core.modifying import Modify
 from crdtkv.crdt.entry import Entry
-from crdtkv.crdt.guards import EXISTS, guard_of
-from crdtkv.errors import CrdtkvError
-from crdtkv.ids import identity_of, parse_identity, type_in
-from crdtkv.quorum.level import LINEARIZABLE, LOCAL_QUORUM
-from crdtkv.sim.actors.client_host import ClientHost, host_in_turn
-from crdtkv.sim.world.cluster_config import DECIDED_BUCKET, LOCAL_BUCKET
-from crdtkv.sim.world.shown import plain, values_of
-from crdtkv.sim.world.sim_world import SimWorld
+from crdtkv.sim.actors.user_calls import Outcome, UserCalls
+from crdtkv.sim.actors.value_history import PLAIN, Access, may_overlap, value_of, violations_in
+from crdtkv.sim.plan.workload import Call
 from crdtkv.wire.conditional_messages import DELETE, GET, PUT, writes_in
 
-TIMEOUTS_S = (1.0, 3.0, 8.0)
-TURN_MS = 100
-_SHARED = identity_of(LOCAL_BUCKET, "register", "shared")
-
-_Then = Callable[[Entry | None], None]
+#: After healing, a request has reached its proposer within this time.
+ARRIVED_WITHIN_S = 0.25
+#: A use that has waited so long for others is left out.
+WAITS_S = 3.0
 
 
 class Contenders:
-    """All contenders of a run; there are none unless its shape says so."""
+    """The uses of the keys that hold one value."""
 
-    def __init__(self, world: SimWorld) -> None:
-        self._world = world
-        plan = world.plan
-        self._random = Random(f"contenders {plan.seed}")
-        self.hosts = [host_in_turn(world, number, "contender", "contender") for number in range(plan.shape.contenders)]
-        self._running: dict[CoreCall, Callable[[Any, CrdtkvError | None], None]] = {}
-        #: By identity: the calls, and the applied ones with their revisions.
-        self._swaps: dict[bytes, list[Swap]] = {}
-        self._revisions: dict[bytes, list[tuple[Swap, int]]] = {}
-        self._known: dict[tuple[str, bytes], Entry | None] = {}
-        self._operations: list[Operation] = []
-        self._unseen: list[Violation] = []
-        self._unanswered: list[Violation] = []
+    def __init__(self, calls: UserCalls) -> None:
+        self._calls = calls
+        self._world = calls.world
+        #: By type and key.
+        self._accesses: dict[tuple[str, str], list[Access]] = {}
+        #: By user and type: the entry of its last conditional call.
+        self._known: dict[tuple[int, str], Entry | None] = {}
+        self._waiting: deque[tuple[float, Call]] = deque()
+        self._writing: list[Call] = []
+        self._values = 0
 
-    @property
-    def is_waiting(self) -> bool:
-        """Whether a call has not ended."""
-        return bool(self._running)
+    def use(self, use: Call) -> None:
+        """Begin a use, or let it wait."""
+        self._waiting.append((self._world.now, use))
+        self._admit()
 
-    def start(self) -> None:
-        """Schedule the calls."""
-        for call in self._world.plan.calls if self.hosts else ():
-            self._world.scheduler.after(call.at_s, self._contend)
-
-    def read_everything(self) -> None:
-        """Read each key once more, when everything has healed."""
-
-        def answered(identity: bytes, began: float, result: Decided | None, error: CrdtkvError | None) -> None:
-            if result is None:
-                self._unanswered.append(Violation("convergence", f"all is healed, but {identity!r} fails: {error}"))
-            else:
-                self._note_read(identity, began, result.entry)
-
-        for host in self.hosts:
-            for identity in self._keys_of(host):
-                call = ConditionalWrite(identity, Condition(GET, None, []), max(TIMEOUTS_S), Observations())
-                self._begin(host, call, partial(answered, identity, self._world.now))
+    def give_up_turn(self, use: Call) -> None:
+        """Begin a `modify` whose caller goes before it writes, but after its read has arrived."""
+        calls = self._calls
+        read = Modify(calls.identity(use), None, False, calls.timeout_s(), calls.observations[use.client])
+        calls.begin(use, read, lambda _: None)
+        self._world.scheduler.after(ARRIVED_WITHIN_S, partial(calls.cancel, use, read))
 
     def violations(self) -> Iterator[Violation]:
         """Yield what the calls show; after several lost disks, decisions may be lost as any write may."""
-        yield from self._unanswered
-        if self._world.plan.lost_disks > 1:
-            return
-        yield from self._unseen
-        yield from (Violation("retries", f"done more than once: {one}") for one in self._operations if one.repeated)
-        for identity, swaps in sorted(self._swaps.items()):
-            reason = None if identity == _SHARED else why_swaps_not_linearizable(swaps) or self._why_unordered(identity)
-            if reason is not None:
-                yield Violation("linearizable", f"{parse_identity(identity)!r}: {reason}")
+        plan = self._world.plan
+        for key, accesses in sorted(self._accesses.items()) if self._calls.keeps_decisions else ():
+            for violation in violations_in(accesses, self._world.clock_error_s(0), plan.collects):
+                yield Violation(violation.invariant, f"{key}: {violation.story}")
 
-    def ended(self, call: CoreCall, result: Any, error: CrdtkvError | None) -> None:
-        """See `CallUser`."""
-        self._running.pop(call)(result, error)
-
-    def page(self, call: CoreCall, page: Any) -> None:
-        """See `CallUser`."""
-
-    def _keys_of(self, host: ClientHost) -> list[bytes]:
-        keys = [identity_of(DECIDED_BUCKET, "register", "lock"), identity_of(LOCAL_BUCKET, "lww", host.datacenter)]
-        return keys if len(self._world.plan.datacenters) == 1 else [*keys, _SHARED]
-
-    def _contend(self) -> None:
-        """Let some contenders act on one kind of key, at about the same time."""
-        random = self._random
-        which = random.randrange(6)
-        for host in random.sample(self.hosts, random.randint(1, min(3, len(self.hosts)))):
-            keys = self._keys_of(host)
-            self._world.scheduler.after(random.uniform(0, 0.01), partial(self._act, host, keys[which % len(keys)]))
-
-    def _act(self, host: ClientHost, identity: bytes) -> None:
-        chance, known = self._random.random(), self._known.get((host.name, identity))
-        if chance < 0.3:
-            self._modify(host, identity, None)
-        elif chance < 0.5:
-            self._swap(host, identity, PUT, None)
-        elif chance < 0.65:
-            self._swap(host, identity, PUT, known)
-        elif chance < 0.85:
-            self._swap(host, identity, GET, None, lambda entry: self._swap(host, identity, DELETE, entry))
-        elif chance < 0.93:
-            self._read(host, identity)
-        else:
-            self._write_plainly(host)
-
-    def _modify(self, host: ClientHost, identity: bytes, then: _Then | None) -> None:
-        turn = self._random.randbytes(8)
-
-        def write(entry: Entry | None) -> None:
-            if then is not None:
-                then(entry)
-            self._swap(host, identity, PUT, entry, turn=turn)
-
-        self._swap(host, identity, GET, None, write, turn)
-
-    def _swap(
-        self,
-        host: ClientHost,
-        identity: bytes,
-        kind: str,
-        on: Entry | None,
-        then: _Then | None = None,
-        turn: bytes = b"",
-    ) -> None:
-        """Begin a conditional operation that expects the entry `on`; `then` gets the entry of its answer."""
-        operation = self._operation(host, identity, kind)
-        value = operation.argument.encode() if kind == PUT else None
-        expected = writes_in(None if on is None else on.state)
-        condition = Condition(kind, value, expected, turn=turn, turn_ms=TURN_MS if turn else 0)
-        swap = Swap(_value_of(on), operation.argument, operation.began, math.inf)
-        swaps = self._swaps.setdefault(identity, []) if not _is_mixed(identity) else []
-
-        def answered(result: Decided | None, error: CrdtkvError | None) -> None:
-            if result is None:
-                assert error is not None
-                self._world.count("conditions_unknown" if error.maybe_applied else "conditions_refused")
-                swaps.extend([swap] if error.maybe_applied else [])
+    def _admit(self) -> None:
+        while self._waiting:
+            since, use = self._waiting[0]
+            if self._must_wait(use):
                 return
-            self._world.count("conditions_held" if result.revision else "conditions_failed", kind != GET)
-            self._known[host.name, identity] = result.entry
-            if result.revision:
-                swaps.append(swap._replace(after=_value_of(result.entry), ended=self._world.now))
-                self._revisions.setdefault(identity, []).append((swaps[-1], result.revision))
-            elif not _is_mixed(identity):
-                self._note_read(identity, swap.began, result.entry)
-            if then is not None:
-                then(result.entry)
+            self._waiting.popleft()
+            if self._world.now < since + WAITS_S:
+                self._writing += [use] if use.kind != "get" else []
+                self._begin(use)
 
-        call = ConditionalWrite(identity, condition, self._random.choice(TIMEOUTS_S), Observations())
-        self._begin(host, call, answered)
-        self._world.observer.begun(call.operation_id, operation)
+    def _must_wait(self, use: Call) -> bool:
+        """Return whether a write would merge with one in flight, or a read would overtake its user's write."""
+        others = [] if "races" in self._world.plan.switches else [one for one in self._writing if one.type == use.type]
+        if use.kind == "get":
+            return any(one.client == use.client for one in others)
+        return not all(may_overlap(one.kind, use.kind) for one in others)
 
-    def _read(self, host: ClientHost, identity: bytes) -> None:
-        """Read a key plainly, if this data center decides it."""
-        if parse_identity(identity).bucket == DECIDED_BUCKET and host.datacenter != self._world.plan.datacenters[0]:
+    def _finish(self, use: Call) -> None:
+        self._writing.remove(use)
+        self._admit()
+
+    def _begin(self, use: Call) -> None:
+        if use.kind == "get":
+            self._calls.read(use, self._was_read)
+        elif use.kind in PLAIN:
+            self._write_plainly(use)
+        elif use.kind in ("claim", "swap"):
+            self._swap(use, PUT, self._known.get((use.client, use.type)) if use.kind == "swap" else None)
+        elif use.kind == "take":
+            self._swap(use, GET, None)
+        else:
+            calls, keeps_ttl = self._calls, use.kind == "keep"
+            read = Modify(calls.identity(use), use.ttl_ms, keeps_ttl, calls.timeout_s(), calls.observations[use.client])
+            calls.begin(use, read, partial(self._decided, read, None, None))
+
+    def _was_read(self, read: Outcome) -> None:
+        if read.error is None and read.use.level in ("LINEARIZABLE", "LOCAL_QUORUM"):
+            entry = None if read.result is None else Entry.from_bytes(read.result)
+            self._note(Access(_read_of(entry, read), read, self._plain_order(read), entry))
+
+    def _write_plainly(self, use: Call) -> None:
+        value = self._new_value() if use.kind == "put" else None
+
+        def ended(write: Outcome) -> None:
+            if write.error is None or write.error.maybe_applied or use.guard:
+                swap = _write_of(ANY, ANY if use.kind == "set_expiry" else value, write)
+                is_once = not self._world.plan.loses_data  # else a retry may apply it again
+                is_ordered = use.level == "LINEARIZABLE" and is_once
+                self._note(Access(swap, write, self._plain_order(write) if is_ordered else ""))
+            self._finish(use)
+
+        self._calls.write(use, use.kind, [] if value is None else [value.encode()], use.ttl_ms, ended)
+
+    def _swap(self, use: Call, kind: str, on: Entry | None) -> None:
+        """Begin a conditional operation that expects the entry `on`."""
+        calls, value = self._calls, self._new_value() if kind == PUT else None
+        expected = writes_in(None if on is None else on.state)
+        condition = Condition(kind, None if value is None else value.encode(), expected, use.ttl_ms)
+        call = ConditionalWrite(calls.identity(use), condition, calls.timeout_s(), calls.observations[use.client])
+        calls.begin(use, call, partial(self._decided, call, on, value))
+
+    def _decided(self, call: ConditionalWrite, on: Entry | None, value: str | None, outcome: Outcome) -> None:
+        """Enter a conditional operation into the history, and go on with the next step of its use."""
+        use, order, swap = outcome.use, self._calls.conditional_order(outcome), _write_of(value_of(on), value, outcome)
+        if outcome.error is not None:
+            if outcome.error.maybe_applied and call.operation != GET:
+                self._note(Access(swap, outcome, order))
+            self._finish(use)
             return
-        began = self._world.now
-        call = Read(identity, LINEARIZABLE if type_in(identity) == "register" else LOCAL_QUORUM, TIMEOUTS_S[0])
+        revision, entry = outcome.result
+        self._world.count("conditions_held" if revision else "conditions_failed", call.operation != GET)
+        self._known[use.client, use.type] = entry
+        self._note(
+            Access(swap, outcome, order, None, revision)
+            if revision
+            else Access(_read_of(entry, outcome), outcome, order, entry)
+        )
+        if isinstance(call, Modify) and not revision:
+            value = self._new_value()
+            write = call.then(outcome.result, value.encode())
+            self._calls.begin(use, write, partial(self._decided, write, entry, value))
+        elif call.operation == GET:
+            self._swap(use, DELETE, entry)
+        else:
+            self._finish(use)
 
-        def answered(entry: bytes | None, error: CrdtkvError | None) -> None:
-            if error is None and call.view is not None and call.view.name == host.datacenter:
-                self._note_read(identity, began, None if entry is None else Entry.from_bytes(entry))
+    def _plain_order(self, outcome: Outcome) -> str:
+        """Return the data center that has served a plain call, unless it may have stopped deciding."""
+        site = outcome.site
+        if outcome.error is not None and outcome.use.datacenter in self._calls.holders(outcome.generation):
+            site = outcome.use.datacenter  # `LINEARIZABLE` never fails over
+        return site if len(outcome.deciders) == 1 else ""
 
-        self._begin(host, call, answered)
+    def _new_value(self) -> str:
+        self._values += 1
+        return f"v{self._values}"
 
-    def _write_plainly(self, host: ClientHost) -> None:
-        identity = identity_of(LOCAL_BUCKET, "register", "mixed")
-        operation = self._operation(host, identity, PUT)
-        self._operations.remove(operation)  # a plain write may be repeated after a loss
-        guard = guard_of(EXISTS, None, True) if self._random.random() < 0.5 else None
-        mutation = Mutation(PUT, [operation.argument.encode()], guard)
-        call = (GuardedWrite if guard else Write)(identity, mutation, LOCAL_QUORUM, 3.0, Observations())
-
-        def check(dot: Dot, entry: Entry | None) -> None:
-            if entry is None or dot not in entry.context:
-                self._unseen.append(Violation("visibility", f"a conditional read misses {operation}"))
-
-        def answered(reply: Any, error: CrdtkvError | None) -> None:
-            if error is None and call.view is not None and call.view.name == host.datacenter:
-                self._modify(host, identity, partial(check, Dot(reply.actor, reply.counter)))
-
-        self._begin(host, call, answered)
-        self._world.observer.begun(call.operation_id, operation)
-
-    def _operation(self, host: ClientHost, identity: bytes, kind: str) -> Operation:
-        key, now = parse_identity(identity), self._world.now
-        value = f"c{self._random.getrandbits(48):x}" if kind == PUT else None
-        self._operations.append(Operation(host.name, host.datacenter, kind, key.type_tag, key.key.decode(), now, value))
-        return self._operations[-1]
-
-    def _begin(self, host: ClientHost, call: CoreCall, answered: Callable[[Any, CrdtkvError | None], None]) -> None:
-        self._running[call] = answered
-        host.begin(self, call)
-
-    def _note_read(self, identity: bytes, began: float, entry: Entry | None) -> None:
-        value = _value_of(entry)
-        self._swaps.setdefault(identity, []).append(Swap(value, value, began, self._world.now))
-
-    def _why_unordered(self, identity: bytes) -> str | None:
-        """Return a write whose revision is not above that of one before it."""
-        applied = self._revisions.get(identity, [])
-        for later, higher in applied:
-            for earlier, lower in applied:
-                if earlier.ended < later.began and lower >= higher:
-                    return f"{later} has revision {higher}, after {earlier} had {lower}"
-        return None
+    def _note(self, access: Access) -> None:
+        self._accesses.setdefault((access.outcome.use.type, access.outcome.use.key), []).append(access)
 
 
-def _is_mixed(identity: bytes) -> bool:
-    return identity.endswith(b"\0mixed")
+def _read_of(entry: Entry | None, read: Outcome) -> Swap:
+    value = value_of(entry)
+    saw_expiry = None if entry is None or value is None else entry.expires_at is not None
+    return Swap(value, value, read.began, read.ended, saw_expiry=saw_expiry)
 
 
-def _value_of(entry: Entry | None) -> Hashable:
-    """Return the value that a reader sees, None if there is none; siblings are a value that nobody wrote."""
-    values = [] if entry is None else plain(values_of(entry.state))
-    return tuple(values) if len(values) > 1 else next(iter(values), None)
+def _write_of(before: Hashable, after: Hashable, write: Outcome) -> Swap:
+    use = write.use
+    expires_at = None if use.kind == "keep" else write.began + use.ttl_ms / 1000 - 0.01 if use.ttl_ms else math.inf
+    return Swap(before, after, write.began, write.ended if write.error is None else math.inf, expires_at)

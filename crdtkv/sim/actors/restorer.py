@@ -13,9 +13,10 @@ from crdtkv.client.core.calls import Call as CoreCall
 from crdtkv.client.core.waiting import RestorePage
 from crdtkv.crdt.bounded_counter import BoundedCounter
 from crdtkv.errors import CrdtkvError
-from crdtkv.ids import identity_of
-from crdtkv.ring.token import identity_in, partition_at
+from crdtkv.ids import DEFAULT_BUCKET, identity_of
+from crdtkv.ring.token import bucket_in, identity_in, partition_at
 from crdtkv.sim.actors.client_host import ClientHost
+from crdtkv.sim.plan.bucket_changes import drops_in, is_changing
 from crdtkv.sim.plan.workload import Call
 from crdtkv.sim.world.sim_world import SimWorld
 from crdtkv.sim.world.stored import Stored, parse, violated
@@ -40,21 +41,22 @@ class Restorer:
         self._random = Random(f"restores {world.plan.seed}")
         self._running: dict[CoreCall, list[Row]] = {}
 
-    def after(self, call: Call) -> None:
+    def after(self, call: Call, bucket: str = DEFAULT_BUCKET) -> None:
         """Back up the partition of a call that has begun, soon, in a share of the cases."""
         plan = self._world.plan
-        # By design, a backup brings back what was lost, and deleted keys whose tombstones were collected.
-        if call.key and not plan.collects and not plan.loses_data and self._random.random() < plan.shape.restore_share:
-            self._world.scheduler.after(self._random.choice(BACKED_UP_AFTER_S), partial(self._back_up, call))
+        # By design, a backup brings back what was lost or dropped, and deleted keys whose tombstones were collected.
+        forgets = plan.collects or plan.loses_data or (bucket != DEFAULT_BUCKET and drops_in(plan.incidents))
+        if call.key and not forgets and self._random.random() < plan.shape.restore_share:
+            self._world.scheduler.after(self._random.choice(BACKED_UP_AFTER_S), partial(self._back_up, call, bucket))
 
     # What the host reports (`CallUser`):
 
     def ended(self, call: CoreCall, result: Any, error: CrdtkvError | None) -> None:
         """Check the disks of the data center that has answered."""
         page = self._running.pop(call)
-        if error is not None:
-            return
         assert isinstance(call, RestorePage)
+        if error is not None or is_changing(call.identity):
+            return
         assert call.view is not None
         for (row, entry), outcome in zip(page, result.outcomes, strict=True):
             if outcome and not self._majority_has(call.view.name, row, parse(entry)):
@@ -64,14 +66,15 @@ class Restorer:
     def page(self, call: CoreCall, page: Any) -> None:
         """Ignore pages of scans; a restore has none."""
 
-    def _back_up(self, call: Call) -> None:
+    def _back_up(self, call: Call, bucket: str) -> None:
         world, random, partitions = self._world, self._random, self._world.plan.shape.partitions
         node = random.choice([one for one in world.nodes.values() if one.place.datacenter == call.datacenter])
-        partition = partition_at(identity_of("default", call.type, call.key), partitions)
+        partition = partition_at(identity_of(bucket, call.type, call.key), partitions)
         page = [
             (row, entry)
             for row, entry in node.disk.durable_rows(*rows.partition_range(partition, partitions))
-            if b"default\0" in row and parse(entry).type_tag != BoundedCounter.type_tag
+            if bucket_in(rows.storage_key_in(row)) == bucket.encode()
+            and parse(entry).type_tag != BoundedCounter.type_tag
         ]
         target = random.choice([name for name in world.plan.holders if name != world.hidden])
         if page:

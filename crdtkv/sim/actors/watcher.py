@@ -15,10 +15,11 @@ from typing import Any
 from crdtkv.client.core.calls import Call
 from crdtkv.client.core.events import PageDelivered, PageTaken
 from crdtkv.client.core.subscription import Group, Paging, Part, Subscription, WatchPage
-from crdtkv.errors import CrdtkvError
+from crdtkv.errors import CrdtkvError, InvalidRequest, UnknownBucket
 from crdtkv.ids import identity_prefix
 from crdtkv.ring.token import partition_in, storage_key_of
 from crdtkv.sim.actors.client_host import ClientHost
+from crdtkv.sim.plan.bucket_changes import CHANGING_BUCKET
 from crdtkv.sim.world.expanded import rows_in
 from crdtkv.sim.world.host import SimNode
 from crdtkv.sim.world.sim_world import SimWorld
@@ -33,13 +34,17 @@ SLEEPINESS = 0.02
 class SimWatcher:
     """One watch at a time, of these types."""
 
-    def __init__(self, name: str, types: list[str], datacenter: str, world: SimWorld, random: Random) -> None:
+    def __init__(
+        self, name: str, bucket: str, types: list[str], datacenter: str, world: SimWorld, random: Random
+    ) -> None:
         self.name = name
+        self.bucket = bucket
         self.types = types
-        self._prefixes = [identity_prefix("default", type_tag) for type_tag in types]
+        self._prefixes = [identity_prefix(bucket, type_tag) for type_tag in types]
         self._world = world
         self._random = random
-        self.host = ClientHost(name, world, random, [datacenter])
+        others = [other for other in world.plan.datacenters if other != datacenter and bucket == CHANGING_BUCKET]
+        self.host = ClientHost(name, world, random, [datacenter, *others])
         self.host.may_double = True
         #: The rows of a page, the longest wait of a poll, and the longest time for an answer.
         self._paging = Paging(random.choice((1, 2, 5, 500)), random.choice((0.2, 1.0, 3.0)), ANSWER_S)
@@ -50,6 +55,8 @@ class SimWatcher:
         self._followed: list[Group] = []
         #: By identity: the last entry that it has received.
         self.received: dict[bytes, bytes | None] = {}
+        #: Whether it was told since `settle` that the bucket does not exist.
+        self.finds_no_bucket = False
         #: Since `settle`: the number of pages of each group, and whether the last one reached the head of the log.
         self._quiet_pages: dict[Group, tuple[int, bool]] | None = None
 
@@ -61,6 +68,8 @@ class SimWatcher:
     @property
     def is_settled(self) -> bool:
         """Whether every partition is followed at a node that has sent all its changes since `settle`."""
+        if self.finds_no_bucket:
+            return True
         if self._watch is None or not self._watch.is_placed or self._pages or self._is_reading:
             return False
         quiet = self._quiet_pages or {}
@@ -73,7 +82,7 @@ class SimWatcher:
 
     def settle(self) -> None:
         """Read without delay, and note which nodes have sent all their changes; called when the cluster is quiet."""
-        self._quiet_pages = {}
+        self._quiet_pages, self.finds_no_bucket = {}, False
 
     # What the world reports (`Endpoint`):
 
@@ -117,12 +126,18 @@ class SimWatcher:
             self._read_next()
 
     def ended(self, call: Call, result: Any, error: CrdtkvError | None) -> None:
-        """Report a watch that has failed: a watch ends only when it is canceled."""
-        violated("watch", f"{self.name} is refused: {error!r}")
+        """Begin anew if the bucket is gone, and continue later if it is out of reach; no other error ends a watch."""
+        is_out_of_reach = isinstance(error, InvalidRequest) and not self._world.plan.is_calm
+        if self.bucket != CHANGING_BUCKET or not (isinstance(error, UnknownBucket) or is_out_of_reach):
+            violated("watch", f"{self.name} is refused: {error!r}")
+        if not is_out_of_reach:
+            self.received = {}
+            self.finds_no_bucket = self._quiet_pages is not None
+        self._stop(keeps_cursors=is_out_of_reach)
 
-    def _begin(self, parts: Sequence[Part]) -> None:
+    def _begin(self, parts: Sequence[Part], generation: int | None = None) -> None:
         view = self.host.core.routing.views[0]
-        self._watch = Subscription(view, self._prefixes, parts, self._paging)
+        self._watch = Subscription(view, self._prefixes, parts, self._paging, generation)
         self.host.begin(self, self._watch)
 
     def _count_moves(self) -> None:
@@ -163,14 +178,17 @@ class SimWatcher:
 
     def _sleep(self) -> None:
         """Close the watch, and continue with its cursors after a while."""
-        if self._watch is None:
-            return
+        if self._watch is not None:
+            self.host.cancel(self._watch)
+            self._stop(keeps_cursors=True)
+
+    def _stop(self, keeps_cursors: bool) -> None:
+        assert self._watch is not None
         watch, self._watch = self._watch, None
         self._followed = []
-        self.host.cancel(watch)
         self._pages.clear()
         self._is_reading = False
-        parts = watch.delivered_parts
+        parts, generation = (watch.delivered_parts, watch.generation) if keeps_cursors else ([], None)
         self._world.count("watch_cursors_kept", bool(parts))
         self.host.hang_up()
-        self._world.scheduler.after(self._random.uniform(0.2, 3.0), lambda: self._begin(parts))
+        self._world.scheduler.after(self._random.uniform(0.2, 3.0), lambda: self._begin(parts, generation))

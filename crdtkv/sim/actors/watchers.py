@@ -2,6 +2,7 @@
 
 from random import Random
 
+from crdtkv.ids import DEFAULT_BUCKET
 from crdtkv.sim.actors.watcher import SimWatcher
 from crdtkv.sim.world.sim_world import SimWorld
 
@@ -17,11 +18,11 @@ def watchers_of(world: SimWorld) -> list[SimWatcher]:
 def _watcher(world: SimWorld, name: str) -> SimWatcher:
     plan = world.plan
     random = Random(f"{name} {plan.seed}")
-    datacenter = random.choice(plan.holders)
+    datacenter, bucket = random.choice(plan.holders), plan.bucket if plan.uses else DEFAULT_BUCKET
     if datacenter == plan.newcomer:
         datacenter = plan.datacenters[0]
-    types = sorted({type_tag for type_tag, _ in plan.keys}) or ["register"]
+    types = sorted({type_tag for type_tag, _ in plan.keys_in(bucket)}) or ["register"]
     watched = random.sample(types, random.choice((1, len(types), len(types), len(types))))
-    watcher = SimWatcher(name, watched, datacenter, world, random)
+    watcher = SimWatcher(name, bucket, watched, datacenter, world, random)
     watcher.host.hides_learners = Random(f"{name} learners {plan.seed}").random() >= KNOW_LEARNERS
     return watcher

@@ -1,11 +1,11 @@
-"""The bucket that changes (`plan.bucket_changes`), checked on the disks. Its keys are sets of unique members.
+"""The bucket that users share (`plan.uses`), checked on the disks, and the definitions that nodes have had of it.
 
 - `generation`: a disk stores only members that were written in the generation for which it was last emptied.
 - `catalog`: in the end, all nodes have every definition that any of them had durably.
 - `placement`: in the end, the home replicas of a key by that definition hold equal entries, and no other disk does.
 
 The other monitors assume a placement that never changes, and entries that only a collection deletes, so
-`MonitorsWithChanges` hides this bucket's rows and writes from them.
+`MonitorsWithChanges` hides its rows and writes from them in a run that changes it.
 """
 
 from collections.abc import Iterator
@@ -15,23 +15,24 @@ import cbor2
 from crdtkv.causality.context import CausalContext
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import HybridTimestamp
+from crdtkv.node.kernel.effects import Effects
+from crdtkv.node.kernel.events import Event
 from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.replica.write_observer import MadeOperation
-from crdtkv.ring.catalog import Definition, definition_in
+from crdtkv.ring.catalog import Definition, definition_in, options_of
 from crdtkv.ring.hash_ring import HashRing
-from crdtkv.ring.token import bucket_in, partition_in
+from crdtkv.ring.moves import unfinished
+from crdtkv.ring.token import bucket_in, identity_in, partition_in
 from crdtkv.ring.topology import Topology
 from crdtkv.sim.monitors.monitor import Monitor
 from crdtkv.sim.monitors.monitors import Monitors
-from crdtkv.sim.plan.bucket_changes import CHANGING_BUCKET
-from crdtkv.sim.world.shown import members_in, plain
-from crdtkv.sim.world.stored import violated
+from crdtkv.sim.plan.bucket_changes import CHANGING_BUCKET, is_changing
+from crdtkv.sim.plan.uses import GROWING
+from crdtkv.sim.world.shown import member_added_by, members_in
+from crdtkv.sim.world.stored import parse, violated
 from crdtkv.sim.world.view import NodeView, WorldView
 from crdtkv.storage import rows
 from crdtkv.storage.memory import Batch
-
-_BUCKET = CHANGING_BUCKET.encode()
-_EMPTIED = rows.EMPTIED_RANGE[0] + _BUCKET
 
 
 class ChangingBucket(Monitor):
@@ -39,22 +40,63 @@ class ChangingBucket(Monitor):
 
     def __init__(self, world: WorldView) -> None:
         super().__init__(world)
+        self._name = world.plan.bucket
+        self._emptied = rows.EMPTIED_RANGE[0] + self._name.encode()
         #: By member: the generations in which a node has written it; several if its client has retried.
         self.generations: dict[str, set[int]] = {}
         self._adopted: dict[Definition, None] = {}
+        self._in_use: dict[Definition, None] = {}
+        #: By node: its topology, and the generation that it would have after a power loss.
+        self._topology_of: dict[str, Topology] = {}
+        self._durable_generations: dict[str, int] = {}
+        configured = world.config.buckets.get(self._name)
+        if configured is not None:
+            options = options_of({"conditional_datacenter": configured.conditional_datacenter}, 0)
+            self._in_use[Definition(self._name, 0, options)] = None
+
+    def stepped(self, node: NodeView, events: list[Event], effects: Effects) -> None:
+        """Note the definition that a node uses."""
+        assert node.core is not None
+        topology = node.core.topology
+        if self._topology_of.get(node.place.node) is not topology:
+            self._topology_of[node.place.node] = topology
+            if (definition := _definition_in(topology)) is not None:
+                self._in_use[definition] = None
 
     def made(self, node: NodeView, key: PlacedKey, operation: MadeOperation) -> None:
         """Note the generation of a write."""
         assert node.core is not None
-        for member in plain(operation.arguments):
+        if _is_growing(key.identity) and operation.arguments:
+            member = member_added_by(operation.arguments)
             self.generations.setdefault(member, set()).add(_generation_in(node.core.topology))
+
+    @property
+    def generations_in_use(self) -> range:
+        """The generations in which a request may be carried out now."""
+        newest = max((definition.generation for definition in self._in_use), default=0)
+        return range(min(self._durable_generations.values(), default=0), newest + 1)
+
+    def definitions_of(self, generation: int) -> list[Definition]:
+        """Return all definitions of a generation that any node has used so far."""
+        return [one for one in self._in_use if one.generation == generation and not one.is_dropped]
+
+    @property
+    def sole_holder(self) -> str:
+        """The data center that alone serves the bucket, as all nodes agree; "" if there is none."""
+        found = [definition_in(topology.buckets, self._name) for topology in self._topology_of.values()]
+        datacenters = self._world.plan.datacenters
+        if any(one is None or one.is_dropped or unfinished(one, datacenters) for one in found):
+            return ""
+        holders = {name for one in found if one is not None for name in one.placement.datacenters or datacenters}
+        return holders.pop() if len(holders) == 1 else ""
 
     def committing(self, node: NodeView, batch: Batch) -> None:
         """Check the entries of a batch, and all entries of a disk that says it was emptied."""
-        mark = batch.get(_EMPTIED) or node.disk.visible(_EMPTIED)
+        mark = batch.get(self._emptied) or node.disk.visible(self._emptied)
         generation = cbor2.loads(mark)[0] if mark else 0
-        for row, value in ({**_entries_on(node), **batch} if _EMPTIED in batch else batch).items():
-            if rows.is_data(row) and _is_of_bucket(row) and value is not None:
+        for row, value in ({**self._entries_on(node), **batch} if self._emptied in batch else batch).items():
+            # A counter may count an increment twice after a loss, which looks like another member.
+            if rows.is_data(row) and _is_growing(row) and value is not None and parse(value).type_tag != "counter":
                 for member in members_in(value):
                     if generation not in self.generations[member]:
                         story = f"{member} of generation {self.generations[member]} in generation {generation}"
@@ -66,6 +108,8 @@ class ChangingBucket(Monitor):
         definition = _definition_in(Topology.from_json(document)) if document else None
         if definition is not None:
             self._adopted[definition] = None
+        if document:
+            self._durable_generations[node.place.node] = 0 if definition is None else definition.generation
 
     @property
     def definition(self) -> Definition | None:
@@ -101,7 +145,7 @@ class ChangingBucket(Monitor):
             assert node.core is not None
             for line in node.core.status()["buckets"].get(CHANGING_BUCKET, {}).get("pending", ()):
                 yield f"{node.place.node} says: {line}"
-        held = {name: _entries_on(node) for name, node in self._world.nodes.items()}
+        held = {name: self._entries_on(node) for name, node in self._world.nodes.items()}
         options = definition.values if definition is not None else {}
         for row in sorted({row for entries in held.values() for row in entries}):
             homes: set[str] = set()
@@ -113,18 +157,27 @@ class ChangingBucket(Monitor):
             if copies.keys() != homes:
                 yield f"{row!r} is on {sorted(copies)}, and belongs on {sorted(homes)}"
             if len(set(copies.values())) > 1:
-                yield f"{row!r} differs: { ({name: members_in(value) for name, value in copies.items()}) }"
+                yield f"{row!r} differs: { ({name: parse(value).vector for name, value in copies.items()}) }"
+
+    def _entries_on(self, node: NodeView) -> dict[bytes, bytes]:
+        found = [row for row, _ in node.disk.committed(*rows.DATA_RANGE) if _bucket_of(row) == self._name]
+        return {row: value for row in found if (value := node.disk.visible(row)) is not None}
 
     def _topologies(self) -> dict[str, Topology]:
         return {name: node.core.topology for name, node in self._world.nodes.items() if node.core is not None}
 
 
 class MonitorsWithChanges(Monitors):
-    """The monitors of a run in which a bucket changes: its events go to `bucket`, all others to the usual ones."""
+    """The monitors of a mixed run: `bucket`, and the usual ones, which see nothing of a bucket that changes."""
 
     def __init__(self, world: WorldView, bucket: ChangingBucket) -> None:
         super().__init__(world)
         self._bucket = bucket
+
+    def stepped(self, node: NodeView, events: list[Event], effects: Effects) -> None:
+        """See `WorldObserver.stepped`."""
+        self._bucket.stepped(node, events, effects)
+        super().stepped(node, events, effects)
 
     def committing(self, node: NodeView, batch: Batch) -> None:
         """See `WorldObserver.committing`."""
@@ -138,26 +191,32 @@ class MonitorsWithChanges(Monitors):
 
     def made(self, node: NodeView, key: PlacedKey, operation: MadeOperation) -> None:
         """See `WorldObserver.made`."""
-        if bucket_in(key.storage_key) == _BUCKET:
-            self._bucket.made(node, key, operation)
+        self._bucket.made(node, key, operation)
+        if is_changing(key.identity):
+            self.removals.is_removal(node)
         else:
             super().made(node, key, operation)
 
+    def dropping(self, node: NodeView, storage_key: bytes) -> None:
+        """See `WorldObserver.dropping`."""
+        if not is_changing(identity_in(storage_key)):
+            super().dropping(node, storage_key)
+
     def cleaning(self, node: NodeView, storage_key: bytes) -> None:
         """See `WorldObserver.cleaning`."""
-        if bucket_in(storage_key) != _BUCKET:
+        if not is_changing(identity_in(storage_key)):
             super().cleaning(node, storage_key)
 
     def superseding(self, node: NodeView, key: PlacedKey, before: HybridTimestamp) -> None:
         """See `WorldObserver.superseding`."""
-        if bucket_in(key.storage_key) != _BUCKET:
+        if not is_changing(key.identity):
             super().superseding(node, key, before)
 
     def superseded(
         self, node: NodeView, key: PlacedKey, before: HybridTimestamp, dot: Dot, context: CausalContext
     ) -> None:
         """See `WorldObserver.superseded`."""
-        if bucket_in(key.storage_key) != _BUCKET:
+        if not is_changing(key.identity):
             super().superseded(node, key, before, dot, context)
 
 
@@ -171,17 +230,16 @@ def _generation_in(topology: Topology) -> int:
     return found.generation if found is not None else 0
 
 
-def _entries_on(node: NodeView) -> dict[bytes, bytes]:
-    found = [row for row, _ in node.disk.committed(*rows.DATA_RANGE) if _is_of_bucket(row)]
-    return {row: value for row in found if (value := node.disk.visible(row)) is not None}
+def _is_growing(identity: bytes) -> bool:
+    return identity.endswith(f"\0{GROWING}".encode())
 
 
-def _is_of_bucket(row: bytes) -> bool:
-    """Return whether a row is an entry or a hint of the bucket."""
+def _bucket_of(row: bytes) -> str:
+    """Return the bucket of an entry or a hint, "" for other rows."""
     if row.startswith(rows.HINT_RANGE[0]):
-        return bucket_in(rows.hint_in(row)[0]) == _BUCKET
-    return rows.is_data(row) and bucket_in(rows.storage_key_in(row)) == _BUCKET
+        return bucket_in(rows.hint_in(row)[0]).decode()
+    return bucket_in(rows.storage_key_in(row)).decode() if rows.is_data(row) else ""
 
 
 def _without_bucket(batch: Batch) -> Batch:
-    return {row: value for row, value in batch.items() if not _is_of_bucket(row)}
+    return {row: value for row, value in batch.items() if _bucket_of(row) != CHANGING_BUCKET}

@@ -125,6 +125,11 @@ class Collecting(Monitor):
         collected = self._collected.get(rows.data_row(storage_key_of(identity)), {}).values()
         return any(descends(one.stored, stored) for one in collected)
 
+    def are_gone(self, identity: bytes, dots: list[Dot]) -> bool:
+        """Tell whether some dots of a key have all been collected."""
+        collected = self._collected.get(rows.data_row(storage_key_of(identity)), {}).values()
+        return all(any(has(one.stored, dot) for one in collected) for dot in dots)
+
     def dots_gone(self, identity: bytes) -> frozenset[Dot]:
         """Return all dots of a key that have been collected."""
         collected = self._collected.get(rows.data_row(storage_key_of(identity)), {}).values()

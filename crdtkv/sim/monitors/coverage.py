@@ -12,6 +12,7 @@ from crdtkv.checking.specification.operation import PRUNE
 from crdtkv.checking.specification.operation import Operation as Made
 from crdtkv.checking.verdict import AllMade
 from crdtkv.node.core import NodeCore
+from crdtkv.sim.plan.switches import MIXED, pairs_of
 from crdtkv.sim.world.observer import WorldObserver
 from crdtkv.sim.world.view import NodeView
 
@@ -58,6 +59,7 @@ REQUIRED: Mapping[str, str] = {
     "disk_write_waits": "a write waited for a stalled store",
     "stopped_by_the_disk": "a disk's error stopped a process",
     "clock_ahead": "a timestamp from the far future did not advance a clock",
+    "clock_overruled": "a node ignored its wall clock",
     "stream_messages_lost": "a stream lost messages",
     "dead_letters": "a message that cannot be decoded was kept aside",
     "redelivered": "a stream delivered a message again",
@@ -72,6 +74,8 @@ REQUIRED: Mapping[str, str] = {
     "offers_abandoned": "a coordinator gave a key a new actor, because it could not settle it",
     "conditions_held": "a conditional write was applied",
     "conditions_failed": "a conditional write found another entry",
+    "locks_granted": "a user took a lock",
+    "calls_canceled": "a caller canceled a call in flight",
     "guards_held": "a guarded write was applied",
     "guards_failed": "a guarded write found something else than its client had read",
     "guarded_writes_postponed": "a guarded write waited for a round of conditional writes",
@@ -148,6 +152,10 @@ class Coverage(WorldObserver):
     def missing(self) -> list[str]:
         """Return the required counters that are zero."""
         return [name for name in REQUIRED if not self.counts[name]]
+
+    def pairs_apart(self) -> list[str]:
+        """Return the pairs of features that have met in no mixed run."""
+        return [pair for pair in pairs_of(MIXED) if not self.counts[pair]]
 
     def table(self) -> str:
         """Return the required counters and their meaning, for people."""

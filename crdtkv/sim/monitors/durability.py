@@ -155,14 +155,13 @@ class DurabilityMonitor(Monitor):
     def _is_elsewhere(self, node: NodeView, peer: Peer, message: MutateReply, dot: Dot) -> None:
         """Check that a write is durable in as many other data centers as its level says."""
         asked = self._asked.get((node.place.node, node.process, peer, message.id))
-        if asked is not None and dot in self._collecting.dots_gone(asked[0]):
+        if asked is not None and self._collecting.are_gone(asked[0], [dot]):
             return  # the answer was on its way for long
         here = node.place.datacenter
         known = self._known.get((node.place.node, node.process, peer, message.id), 0)
         awaited = awaited_elsewhere(asked[1], known) if asked is not None else 0
-        if not awaited:
+        if asked is None or not awaited or is_changing(asked[0]):
             return
-        assert asked is not None
         identity, level = asked
         self._world.count("acknowledged_elsewhere")
         holders = [
@@ -275,7 +274,7 @@ class DurabilityMonitor(Monitor):
         row = rows.data_row(storage_key_of(identity))
         replicas = self._homes.of(node.place.datacenter, row)
         if not replicas:
-            if not self._collecting.dots_gone(identity).issuperset(dots):
+            if not self._collecting.are_gone(identity, dots):
                 self._is_beyond(node, row, level, side, is_there)
             return
         required = nodes_asked_and_awaited(level, self._world.plan.shape.replicas)[side]

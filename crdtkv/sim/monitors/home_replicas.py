@@ -49,6 +49,11 @@ class HomeReplicas(WorldObserver):
             self._rings[dc] = [_rings_of(topology), *self._rings[dc][:1]]
             self._earlier[dc] += self._rings[dc][0].rings
 
+    def lost_datacenter(self, datacenter: str) -> None:
+        """Return to the ring of the configuration."""
+        self._versions[datacenter] = 0
+        self._rings[datacenter] = [_rings_of(self._world.config.first_topology(datacenter))]
+
     def of(self, datacenter: str, row: bytes) -> tuple[str, ...]:
         """Return all nodes that may be home replicas of a data row now, also those that are being filled."""
         found = [self._replicas(ring, row) for _, rings in self._rings[datacenter] for ring in rings]

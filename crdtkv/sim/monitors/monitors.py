@@ -41,6 +41,7 @@ class Monitors(WorldObserver):
         self.retrying = Retrying(world)
         self.operation_log = OperationLog(world, self.collecting)
         self.watch = WatchMonitor(world, self.collecting)
+        self.removals = Removals(world, homes)
         self.times = Times(world)
         self.coverage = Coverage()
         self._in_order: tuple[WorldObserver, ...] = (
@@ -53,7 +54,7 @@ class Monitors(WorldObserver):
             DurableEntries(world),
             self.operation_log,
             Superseding(world, homes),
-            Removals(world, homes),
+            self.removals,
             DerivedRows(world),
             self.watch,
             self.times,
@@ -69,6 +70,11 @@ class Monitors(WorldObserver):
         """See `WorldObserver.lost_data`."""
         for monitor in self._of_event["lost_data"]:
             monitor.lost_data(node, reason)
+
+    def lost_datacenter(self, datacenter: str) -> None:
+        """See `WorldObserver.lost_datacenter`."""
+        for monitor in self._of_event["lost_datacenter"]:
+            monitor.lost_datacenter(datacenter)
 
     def stopping(self, node: NodeView) -> None:
         """See `WorldObserver.stopping`."""

@@ -21,12 +21,11 @@ from crdtkv.checking.specification.operation import SUPERSEDE, Dot, Operation
 from crdtkv.crdt.causal import CausalState
 from crdtkv.crdt.lww_field import LwwField
 from crdtkv.crdt.map import Map
-from crdtkv.ids import parse_identity
+from crdtkv.ids import DEFAULT_BUCKET, parse_identity
 from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.replica.write_observer import MadeOperation
 from crdtkv.sim.monitors.collecting import Collecting
 from crdtkv.sim.monitors.monitor import Monitor
-from crdtkv.sim.world.cluster_config import LOCAL_BUCKET
 from crdtkv.sim.world.shown import plain
 from crdtkv.sim.world.view import NodeView, WorldView
 
@@ -46,7 +45,7 @@ class OperationLog(Monitor):
 
     def made(self, node: NodeView, key: PlacedKey, operation: MadeOperation) -> None:
         """Add an operation of a client."""
-        if parse_identity(key.identity).bucket == LOCAL_BUCKET:
+        if parse_identity(key.identity).bucket != DEFAULT_BUCKET:
             return  # the ranks of conditional writes are too many dots to list
         held = frozenset(operation.stored.context.dots())
         made = Operation(
@@ -78,7 +77,7 @@ class OperationLog(Monitor):
         self, node: NodeView, key: PlacedKey, before: HybridTimestamp, dot: NodeDot, context: CausalContext
     ) -> None:
         """Add the operation that has dropped older versions."""
-        if parse_identity(key.identity).bucket == LOCAL_BUCKET:
+        if parse_identity(key.identity).bucket != DEFAULT_BUCKET:
             return
         held = frozenset(context.dots()) - {dot}
         self._note(key, Operation((dot.actor, dot.counter), before, SUPERSEDE, (), held, held))

@@ -45,17 +45,14 @@ class Removals(Monitor):
 
     def made(self, node: NodeView, key: PlacedKey, operation: MadeOperation) -> None:
         """Note a write with a time to live, or check a removal."""
-        assert node.core is not None
         name, row = node.place.node, rows.data_row(key.storage_key)
         if operation.operation in (PRUNE, VOID):
             self._check_pruning(name, row, operation)
         if operation.ttl_ms:
             expires_at = operation.now + from_wall_ms(operation.ttl_ms)
             self._ends_s[name, row, expires_at] = self._world.now + operation.ttl_ms / 1000
-        count = node.core.stats.counters.get("expired_values_dropped", 0)
-        if count == self._counted.get(node.core, 0):
+        if not self.is_removal(node):
             return
-        self._counted[node.core] = count
         stored = parse(operation.stored.to_bytes())
         if stored.live(operation.now):
             violated("expiry", f"{name} removes {row!r}, of which readers see {stored.live(operation.now)}")
@@ -66,6 +63,13 @@ class Removals(Monitor):
             violated("expiry", f"{name} removes {row!r} {end_s - self._world.now:.3f} s before its time")
         if not self._loses_data and not self._world.plan.collects:
             self._has_seen_all(name, row, stored, end_s - 0.25)
+
+    def is_removal(self, node: NodeView) -> bool:
+        """Return whether the operation that a node makes now removes an expired entry; ask once for each."""
+        assert node.core is not None
+        before = self._counted.get(node.core, 0)
+        self._counted[node.core] = node.core.stats.counters.get("expired_values_dropped", 0)
+        return self._counted[node.core] != before
 
     def _check_pruning(self, name: str, row: bytes, operation: MadeOperation) -> None:
         before, pruned = operation.stored, operation.seen

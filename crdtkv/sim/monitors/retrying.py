@@ -80,12 +80,13 @@ class Retrying(Monitor):
         So it may after it was forwarded to one.
         """
         operation = self._operations[operation_id]
-        if any(node_of(actor) not in self._world.nodes for actor, _ in dots):
-            return False  # a conditional write
         if operation.key.startswith(f"{CHANGING_BUCKET}/") and drops_in(self._world.plan.incidents):
             return True  # a drop may have deleted the first
+        if any(node_of(actor) not in self._world.nodes for actor, _ in dots):
+            return False  # a conditional write
         datacenters = {self._world.nodes[node_of(actor)].place.datacenter for actor, _ in dots}
         datacenters.update(self._attempted_in.get(operation_id, ()))
         is_harmless = operation.kind in REPEATABLE.get(operation.type, ())
         some_forward = self._world.plan.holders != self._world.plan.datacenters
+        some_forward |= operation.key.startswith(f"{CHANGING_BUCKET}/") and "move" in self._world.plan.switches
         return is_harmless and (some_forward or len(datacenters) > 1)

@@ -110,6 +110,8 @@ class StepInvariants(Monitor):
             violated("bounds", f"the clock of {name} followed a timestamp from the far future")
         if core.parts.kernel.step.stats.counters.get("junk_messages"):
             violated("wire", f"{name} cannot read what another node sent: {effects.notes}")
+        if core.parts.kernel.step.stats.counters.get("refusals_unanswered"):
+            violated("progress", f"{name} has refused a request without answering it: {effects.notes}")
 
     def acknowledged(self, node: NodeView, payload: bytes) -> None:
         """Check that the entries of a stream message are durable."""

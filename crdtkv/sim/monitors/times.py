@@ -16,7 +16,7 @@ class Times(Monitor):
 
     def __init__(self, world: WorldView) -> None:
         super().__init__(world)
-        self._clocks_jump = any(incident.kind == "clock_jump" for incident in world.plan.incidents)
+        self._clocks_jump = world.plan.has_jumping_clocks
         self._latest: dict[str, int] = {}
 
     def stepped(self, node: NodeView, events: list[Event], effects: Effects) -> None:

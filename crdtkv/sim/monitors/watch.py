@@ -17,6 +17,7 @@ from crdtkv.node.kernel.events import Event, Peer
 from crdtkv.ring.token import partition_in, storage_key_of
 from crdtkv.sim.monitors.collecting import Collecting
 from crdtkv.sim.monitors.monitor import Monitor
+from crdtkv.sim.plan.bucket_changes import is_changing
 from crdtkv.sim.world.expanded import rows_in
 from crdtkv.sim.world.states import as_read
 from crdtkv.sim.world.stored import InvariantViolated, descends, parse, violated
@@ -62,7 +63,7 @@ class WatchMonitor(Monitor):
         for message in messages:
             if isinstance(message, WatchReply):
                 for identity, entry in rows_in(message):
-                    if entry is not None:
+                    if entry is not None and not is_changing(identity):
                         self._is_durable(node, identity, entry)
 
     def _is_durable(self, node: NodeView, identity: bytes, entry: bytes) -> None:
@@ -85,10 +86,10 @@ class WatchMonitor(Monitor):
         """Return the keys whose stored entry a watcher has not received."""
         partitions = self._world.plan.shape.partitions
         wrong: list[str] = []
-        for type_tag, key in self._world.plan.keys:
+        for type_tag, key in () if watcher.finds_no_bucket else self._world.plan.keys_in(watcher.bucket):
             if type_tag not in watcher.types:
                 continue
-            identity = identity_of("default", type_tag, key)
+            identity = identity_of(watcher.bucket, type_tag, key)
             at = storage_key_of(identity)
             partition = partition_in(at, partitions)
             node = next((group.node for group in watcher.groups if group.mask >> partition & 1), None)
@@ -104,6 +105,8 @@ class WatchMonitor(Monitor):
     def _is_newest(self, node: str, identity: bytes, received: bytes | None, stored: bytes | None) -> bool:
         if stored is None:
             is_gone = self._collecting.is_gone
+            if is_changing(identity) and self._world.plan.collects:
+                return True  # no monitor knows what was collected
             # A disk that has lost data may have lost the key altogether.
             return received is None or self._loses_data or is_gone(identity, parse(received))
         if received is None:

@@ -5,17 +5,18 @@ node refuses, or never hears of, has no effect.
 """
 
 import json
-from collections.abc import Iterable
-from dataclasses import replace
+from collections.abc import Collection, Iterable
 from random import Random
 
 from crdtkv.sim.plan.incidents import BUCKET_CHANGED, Incident
-from crdtkv.sim.plan.shape import COMPARES_S, Shape, Weather
+from crdtkv.sim.plan.shape import Shape
+from crdtkv.sim.plan.switches import CHANGES
 
-#: The bucket that changes. All other keys of a run stay in buckets that do not.
-CHANGING_BUCKET = "orders"
-#: The choices of what the changes of a run are about.
-_THEMES = (("factor",), ("move",), ("drop",), ("drop", "move"), ("drop", "move", "factor", "ttl"), ("move", "factor"))
+#: The name of the bucket that users share: in a run that changes it, and in one that does not. No other one changes.
+CHANGING_BUCKET, STEADY_BUCKET = "orders", "ledger"
+#: The time to live that the bucket may give to writes without one.
+DEFAULT_TTL_S = 86_400
+_ABSENCES = {"processes": ("kill", "power_loss", "pause"), "links": ("cut",), "nats": ("bus_cut",)}
 
 
 def is_changing(identity: bytes) -> bool:
@@ -28,46 +29,41 @@ def drops_in(incidents: Iterable[Incident]) -> int:
     return sum(incident.kind == BUCKET_CHANGED and incident.other.startswith("drop") for incident in incidents)
 
 
-def with_users(random: Random, shape: Shape) -> Shape:
-    """Add clients of the bucket, which half of the runs have in their configuration."""
-    datacenters, nodes = random.choice(((1, 3), (1, 4), (2, 1), (2, 2), (2, 2), (2, 3), (2, 3), (3, 1), (3, 2)))
-    shape = replace(shape, datacenters=datacenters, nodes=nodes, clients=1, segment_entries=16.0)
-    shape = replace(shape, replication_factor=random.choice((2, 3, 3)), partitions=random.choice((1, 2, 8)))
-    # A forwarded request is in flight for long.
-    shape = replace(shape, calls_in_flight_max=max(100, shape.calls_in_flight_max), compare_interval_s=COMPARES_S)
-    return replace(shape, bucket_users=3, is_bucket_configured=random.random() < 0.5)
+def life(
+    on: Collection[str], random: Random, shape: Shape, datacenters: tuple[str, ...], seconds: float
+) -> Iterable[Incident]:
+    """Draw the changes that are switched on; around many of them, a node or a data center is out of reach."""
+    subjects = [subject for subject in CHANGES if subject in on]
+    absences = [kind for switch, kinds in _ABSENCES.items() if switch in on for kind in kinds]
 
-
-def good_clocks(random: Random, weather: Weather) -> Weather:
-    """Keep clocks within seconds of each other, so that no value expires, and let NATS lose few messages."""
-    return replace(weather, clock_offset_s=min(weather.clock_offset_s, 5), bus_loss=random.choice((0.0, 0.0, 0.01)))
-
-
-def life(random: Random, shape: Shape, datacenters: tuple[str, ...], seconds: float) -> Iterable[Incident]:
-    """Draw the changes; around many of them, a node or a data center is out of reach."""
-    theme = random.choice(_THEMES)
-
-    def change(at_s: float, action: str, *subjects: str) -> Incident:
-        options: dict[str, object] = {}
-        for subject in subjects:
-            options |= _option(random, subject, datacenters)
+    def change(at_s: float, action: str, options: dict[str, object]) -> Incident:
         node = f"{random.choice(datacenters)}-{random.randint(1, shape.nodes)}"
         return Incident(round(at_s, 4), BUCKET_CHANGED, node, f"{action} {json.dumps(options)}")
 
     def creation(at_s: float) -> Incident:
-        return change(at_s, "create", *(subject for subject in theme if random.random() < 0.5))
+        options: dict[str, object] = {"conditional_datacenter": datacenters[0]} if shape.is_bucket_decided else {}
+        for subject in subjects:
+            options |= _option(random, subject, datacenters) if random.random() < 0.3 else {}
+        return change(at_s, "create", options)
 
     if not shape.is_bucket_configured:
         yield from (creation(random.uniform(0, 0.3)) for _ in range(random.choice((1, 1, 2))))
-    for _ in range(random.randint(2, 5)):
-        at_s, subject = random.uniform(0.5, 0.85 * seconds), random.choice(theme)
+    for subject in [*subjects, *random.choices(subjects, k=random.randint(0, 2))] if subjects else ():
+        at_s = random.uniform(0.5, 0.7 * seconds)
         if subject == "drop":
-            yield change(at_s, "drop")
+            yield change(at_s, "drop", {})
             yield from (creation(at_s + random.uniform(0.05, late_s)) for late_s in (0.5, 3.0) if random.random() < 0.8)
+        elif subject == "decider":
+            yield change(at_s, "alter", {"conditional_datacenter": "paused"})
+            options = _option(random, subject, datacenters)
+            # Nodes refuse the second step until the pause is complete.
+            yield from (change(at_s + late_s, "alter", options) for late_s in (1.0, 2.0, 4.0))
         else:
-            yield change(at_s, "alter", subject, *(["ttl"] if random.random() < 0.2 else []))
-        if random.random() < 0.6:
-            yield from _absence(random, shape, datacenters, max(0.0, at_s + random.uniform(-0.5, 0.5)))
+            ttl = {"ttl_s": random.choice((0, DEFAULT_TTL_S))} if random.random() < 0.2 else {}
+            yield change(at_s, "alter", {**_option(random, subject, datacenters), **ttl})
+        if absences and random.random() < 0.6:
+            at_s = max(0.0, at_s + random.uniform(-0.5, 0.5))
+            yield from _absence(random, shape, datacenters, at_s, random.choice(absences))
 
 
 def _option(random: Random, subject: str, datacenters: tuple[str, ...]) -> dict[str, object]:
@@ -75,14 +71,13 @@ def _option(random: Random, subject: str, datacenters: tuple[str, ...]) -> dict[
         return {"replication_factor": random.choice((None, 1, 2, 3, 4))}
     if subject == "move":
         return {"datacenters": random.sample(datacenters, random.choice((0, 1, 1, len(datacenters)))) or None}
-    # No value expires within a run.
-    return {"ttl_s": random.choice((0, 86_400))} if subject == "ttl" else {}
+    return {"conditional_datacenter": random.choice((*datacenters, datacenters[-1]))} if subject == "decider" else {}
 
 
-def _absence(random: Random, shape: Shape, datacenters: tuple[str, ...], at_s: float) -> Iterable[Incident]:
+def _absence(random: Random, shape: Shape, datacenters: tuple[str, ...], at_s: float, how: str) -> Iterable[Incident]:
     """Let a node or a data center miss what happens for a few seconds."""
     at_s, for_s = round(at_s, 4), round(random.uniform(0.5, 5), 4)
-    datacenter, how = random.choice(datacenters), random.choice(("kill", "power_loss", "pause", "cut", "bus_cut"))
+    datacenter = random.choice(datacenters)
     node, *neighbors = (f"{datacenter}-{number}" for number in random.sample(range(1, shape.nodes + 1), shape.nodes))
     if how == "cut":
         yield from (Incident(at_s, how, node, other, for_s) for other in neighbors)

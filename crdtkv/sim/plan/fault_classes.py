@@ -5,14 +5,17 @@ replicas that differ, a hint that is older than a tombstone's grace. A class dra
 incidents that show its kind of mistakes; the calls of the clients are drawn as in any run. The weight of a class is its
 number of runs in a round of all classes (`EACH`), by what it finds: docs/simulation.md has the figures.
 
+A class with `odds` is mixed: each seed draws switches, and those decide the rest (`swarm`, `uses`).
+
 A run of a class is named by its class and its seed.
 """
 
-from collections.abc import Callable, Iterable
-from dataclasses import dataclass
+from collections.abc import Callable, Collection, Iterable
+from dataclasses import dataclass, replace
+from functools import partial
 from random import Random
 
-from crdtkv.sim.plan import bucket_changes, settings, storylines
+from crdtkv.sim.plan import settings, storylines, swarm, switches
 from crdtkv.sim.plan.incidents import (
     DATA_LOSSES,
     KINDS,
@@ -54,11 +57,22 @@ class FaultClass:
     bursts: float = 0.0
     #: How many times as long as others its runs are.
     stretch: float = 1.0
+    odds: switches.Odds | None = None
+
+    def with_switches(self, on: Collection[str]) -> "FaultClass":
+        """Return the draws of one run of a mixed class."""
+        return replace(
+            self,
+            shaped=lambda random, shape: self.shaped(random, swarm.shaped(on, random, shape)),
+            weathered=partial(swarm.weathered, on),
+            more=partial(swarm.incidents, on),
+            collects="collection" in on,
+        )
 
     def incidents(self, random: Random, shape: Shape, datacenters: tuple[str, ...], seconds: float) -> list[Incident]:
         """Draw the incidents."""
         disk_losses = random.choice(self.disk_losses)
-        drawn = draw_focused(random, datacenters, shape.nodes, seconds, self.kinds, disk_losses)
+        drawn = [] if self.odds else draw_focused(random, datacenters, shape.nodes, seconds, self.kinds, disk_losses)
         drawn += self.more(random, shape, datacenters, seconds)
         return sorted(drawn, key=lambda incident: incident.at_s)
 
@@ -67,6 +81,10 @@ class FaultClass:
         if level == "LINEARIZABLE" or random.random() >= self.sloppy:
             return level
         return random.choice(_SLOPPY_LEVELS)
+
+
+def _mixed(about: str, weight: int, odds: switches.Odds, shaped: _Shaping = lambda _, shape: shape) -> FaultClass:
+    return FaultClass(about, weight, frozenset(), ("never", "once"), shaped, scans=(0, 1), stretch=1.5, odds=odds)
 
 
 #: The class of a plan without a class.
@@ -210,27 +228,8 @@ CLASSES: dict[str, FaultClass] = {
         shaped=settings.at_least_three_nodes,
         is_watched=True,
     ),
-    "conditions": FaultClass(
-        "clients that compete with conditional writes, while proposers fail and replicas are lost or replaced",
-        weight=2,
-        kinds=_kinds("kill", "power_loss", "pause", "cut", "one_way", "slow_link", "ring_change"),
-        disk_losses=("never", "never", "never", "once", "once", "often"),
-        shaped=settings.contended,
-        weathered=settings.reliable_bus,
-        more=storylines.interrupted_proposers,
-        scans=(0,),
-    ),
-    "buckets": FaultClass(
-        "a bucket that is created, moved, dropped and created again, among nodes, disks, links and NATS that fail",
-        weight=2,
-        kinds=_kinds("kill", "power_loss", "restart", "pause", "disk_full", "cut", "bus_down", "bucket_rewind"),
-        disk_losses=("never", "never", "never", "once"),
-        shaped=bucket_changes.with_users,
-        weathered=bucket_changes.good_clocks,
-        more=bucket_changes.life,
-        scans=(0, 1),
-        stretch=1.5,
-    ),
+    "conditions": _mixed("mixed: competing conditional writes", 1, switches.CONDITIONS, settings.contended),
+    "buckets": _mixed("mixed: a bucket that is moved, dropped and created again", 1, switches.BUCKETS),
     "memory": FaultClass(
         "buffers and queues that are full, among bursts of calls, slow disks and replicas that lag",
         weight=1,
@@ -239,6 +238,7 @@ CLASSES: dict[str, FaultClass] = {
         is_watched=True,
         bursts=0.5,
     ),
+    "mixed": _mixed("a random subset of all operations and all faults, on the same few keys", 14, switches.MIXED),
 }
 #: The name for all classes in turn, with runs at large among them.
 EACH = "each"

@@ -54,14 +54,18 @@ KINDS: dict[str, tuple[str, float]] = {
 #: An operator adds a data center that did not belong to the cluster; only the class `added` draws it.
 DATACENTER_ADDED = "datacenter_added"
 
-#: An operator gives a node another weight, so that data moves, or takes that back; only the class `ring` draws them.
+#: An operator gives a node another weight, so that data moves, or takes that back.
 REWEIGHED, RING_ABORTED = "reweighed", "ring_aborted"
-#: Nodes tell clients that all keys are hot, as they do of keys with many reads; only the class `ring` draws it.
+#: Nodes tell clients that all keys are hot, as they do of keys with many reads.
 HOT_KEYS = "hot_keys"
-#: An operator creates, alters or drops a bucket; only the class `buckets` draws it (`bucket_changes`).
+#: An operator creates, alters or drops a bucket (`bucket_changes`).
 BUCKET_CHANGED = "bucket_changed"
+#: A clock is `strength` seconds ahead, until it is corrected.
+CLOCK_WRONG = "clock_wrong"
+#: A data center loses the disks of all its nodes and of NATS, and is rebuilt.
+DATACENTER_LOST = "datacenter_lost"
 #: The kinds that are not drawn at large, so that seeds keep their plans.
-RARE = (DATACENTER_ADDED, REWEIGHED, RING_ABORTED, HOT_KEYS, BUCKET_CHANGED)
+RARE = (DATACENTER_ADDED, REWEIGHED, RING_ABORTED, HOT_KEYS, BUCKET_CHANGED, CLOCK_WRONG, DATACENTER_LOST)
 
 DATA_LOSSES = frozenset(("wipe", "rollback", "restored_copy", "restored_snapshot", "unreadable_disk"))
 #: Not drawn together with a restored copy: only the topology bucket shows that a directory is a copy.
@@ -105,11 +109,12 @@ def draw_focused(
     seconds: float,
     kinds: frozenset[str],
     disk_losses: str,
+    chances: tuple[float, float] = (0.7, 0.05),
 ) -> list[Incident]:
     """Draw many incidents of some kinds, few of others, and those of `DATA_LOSSES` kinds as `disk_losses` says."""
     drawn: list[Incident] = []
     for kind in KINDS:
-        chance = 0.7 if kind in kinds else 0.05
+        chance = chances[0] if kind in kinds else chances[1]
         if random.random() >= chance or (kind in DATA_LOSSES and disk_losses != "often"):
             continue
         for _ in range(random.randint(1, 3 if kind in kinds else 1)):

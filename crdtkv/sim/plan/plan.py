@@ -12,9 +12,24 @@ from random import Random
 from typing import Any
 
 from crdtkv.checking.history import WRITES
+from crdtkv.ids import DEFAULT_BUCKET
+from crdtkv.sim.plan.bucket_changes import CHANGING_BUCKET, STEADY_BUCKET
 from crdtkv.sim.plan.fault_classes import AT_LARGE, CLASSES, FaultClass
 from crdtkv.sim.plan.guards import with_guards
-from crdtkv.sim.plan.incidents import DATA_LOSSES, DATACENTER_ADDED, KINDS, RARE, Incident, draw_incidents
+from crdtkv.sim.plan.incidents import (
+    BUCKET_CHANGED,
+    CLOCK_WRONG,
+    DATA_LOSSES,
+    DATACENTER_ADDED,
+    DATACENTER_LOST,
+    HOT_KEYS,
+    KINDS,
+    RARE,
+    REWEIGHED,
+    RING_ABORTED,
+    Incident,
+    draw_incidents,
+)
 from crdtkv.sim.plan.more_types import (
     NOT_DELETED,
     with_churn,
@@ -25,9 +40,13 @@ from crdtkv.sim.plan.more_types import (
     with_types,
 )
 from crdtkv.sim.plan.shape import COMPARES_S, GC_GRACE_S, NO_COMPARISONS_S, Shape, Weather
+from crdtkv.sim.plan.switches import draw_switches
+from crdtkv.sim.plan.uses import draw_uses
 from crdtkv.sim.plan.workload import GEO_LEVELS, NO_KEY, Call, draw_calls, draw_moves, draw_scans
 
 DATACENTERS = ("eu", "us", "ap")
+#: Sizes of a shape that saved plans may have; one that is not 0 cannot be replayed.
+_RETIRED = ("contenders", "bucket_users")
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,6 +61,21 @@ class Plan:
     calls: tuple[Call, ...]
     #: The class of `fault_classes` that it was drawn from, "" for none (at large).
     fault_class: str = ""
+    #: In a mixed run: the switches that are on, and the calls on the shared bucket.
+    switches: tuple[str, ...] = ()
+    uses: tuple[Call, ...] = ()
+
+    @property
+    def bucket(self) -> str:
+        """The name of the bucket that the users share."""
+        return CHANGING_BUCKET if any(one.kind == BUCKET_CHANGED for one in self.incidents) else STEADY_BUCKET
+
+    @property
+    def is_calm(self) -> bool:
+        """Whether nothing fails; operators may change rings and buckets."""
+        planned = (BUCKET_CHANGED, HOT_KEYS, REWEIGHED, RING_ABORTED, "ring_change")
+        is_roomy = not self.shape.buffer_bytes
+        return is_roomy and self.weather == Weather() and all(one.kind in planned for one in self.incidents)
 
     @property
     def loses_data(self) -> bool:
@@ -50,8 +84,8 @@ class Plan:
 
     @property
     def lost_disks(self) -> int:
-        """How often a disk loses synced data."""
-        return sum(incident.kind in DATA_LOSSES for incident in self.incidents)
+        """How often a disk loses synced data; a data center counts as two, because it takes a majority."""
+        return sum((one.kind in DATA_LOSSES) + 2 * (one.kind == DATACENTER_LOST) for one in self.incidents)
 
     @property
     def holders(self) -> tuple[str, ...]:
@@ -76,13 +110,22 @@ class Plan:
     @property
     def has_good_clocks(self) -> bool:
         """Whether all clocks stay within the drift that timestamps may have."""
-        is_jumping = any(incident.kind == "clock_jump" for incident in self.incidents)
-        return self.weather.clock_offset_s <= 5 and not is_jumping
+        return self.weather.clock_offset_s <= 5 and not self.has_jumping_clocks
+
+    @property
+    def has_jumping_clocks(self) -> bool:
+        """Whether a clock is set."""
+        return any(incident.kind in ("clock_jump", CLOCK_WRONG) for incident in self.incidents)
 
     @property
     def keys(self) -> list[tuple[str, str]]:
-        """The types and names of all keys that are used, sorted."""
-        return sorted({(call.type, call.key) for call in self.calls if call.kind not in NO_KEY})
+        """The types and names of all keys of the calls, sorted."""
+        return self.keys_in(DEFAULT_BUCKET)
+
+    def keys_in(self, bucket: str) -> list[tuple[str, str]]:
+        """Return the types and names of the keys of the calls, or of the uses, sorted."""
+        calls = self.calls if bucket == DEFAULT_BUCKET else self.uses
+        return sorted({(call.type, call.key) for call in calls if call.kind not in NO_KEY})
 
     @property
     def datacenters(self) -> tuple[str, ...]:
@@ -96,6 +139,7 @@ class Plan:
             kinds[incident.kind] += 1
         parts = [f"{_changed(self.shape, Shape())} {_changed(self.weather, Weather())}".strip()]
         parts += [f"{count} {kind}" for kind, count in kinds.items() if count]
+        parts += [f"{len(self.uses)} uses; on: {' + '.join(self.switches)}"] if self.uses else []
         return f"{len(self.calls)} calls in {self.seconds:g} s: " + ", ".join(part for part in parts if part)
 
     @classmethod
@@ -111,7 +155,9 @@ class Plan:
         shape = replace(shape, query_share=0.4, restore_share=Random(f"restores {seed}").choice((0.0, 0.1, 0.4)))
         seconds = random.choice((2.0, 4.0, 8.0))
         focus, of_class = CLASSES.get(fault_class), Random(f"{fault_class} {seed}")
+        on = draw_switches(of_class, focus.odds) if focus is not None and focus.odds else ()
         if focus is not None:
+            focus = focus.with_switches(on) if focus.odds else focus
             shape, seconds = focus.shaped(of_class, shape), seconds * focus.stretch
         names = DATACENTERS[: shape.datacenters]
         weather = _draw_weather(random)
@@ -121,11 +167,11 @@ class Plan:
             weather = focus.weathered(of_class, weather)
             incidents = focus.incidents(of_class, shape, names, seconds)
             calls = [replace(call, level=focus.level(of_class, call.level)) for call in calls]
-        plan = cls(seed, seconds, shape, weather, tuple(incidents), tuple(calls), fault_class)
+        plan = cls(seed, seconds, shape, weather, tuple(incidents), tuple(calls), fault_class, on)
         plan = _with_bursts(_with_geo_levels(_with_watchers(_with_more_types(plan))))
         plan = replace(plan, calls=with_guards(Random(f"guards {seed}"), plan.calls))
-        may_collect = (shape.datacenters == 1 and not shape.bucket_users) or _focus(plan).collects
-        return _with_scans_and_moves(_collecting(plan) if may_collect else plan)
+        may_collect = (shape.datacenters == 1 and not shape.users) or _focus(plan).collects
+        return _with_scans_and_moves(_with_uses(_collecting(plan) if may_collect else plan))
 
     def to_json(self) -> str:
         """Return the whole plan, to be stored and replayed."""
@@ -143,11 +189,13 @@ class Plan:
             return cls(
                 document["seed"],
                 document["seconds"],
-                Shape(**document["shape"]),
+                Shape(**{name: size for name, size in dict(document["shape"]).items() if size or name not in _RETIRED}),
                 Weather(**document["weather"]),
                 tuple(Incident(**incident) for incident in document["incidents"]),
                 tuple(Call.from_document(call) for call in document["calls"]),
                 document.get("fault_class", ""),
+                tuple(document.get("switches", ())),
+                tuple(Call.from_document(use) for use in document.get("uses", ())),
             )
         except (KeyError, TypeError) as error:
             raise ValueError(f"not a plan: {error!r}") from None
@@ -298,13 +346,25 @@ def _with_bursts(plan: Plan) -> Plan:
 def _with_watchers(plan: Plan) -> Plan:
     """Add a watcher, more often in runs with learners, which are nodes whose disk has lost data."""
     random = Random(f"watchers {plan.seed}")
+    if plan.shape.users:
+        return replace(plan, shape=replace(plan.shape, watchers=int("watch" in plan.switches)))
     if random.random() >= (0.6 if plan.loses_data else 0.3) and not _focus(plan).is_watched:
         return plan
     return replace(plan, shape=replace(plan.shape, watchers=1, watch_log_max=random.choice((50_000, 50_000, 8, 2))))
 
 
 def _focus(plan: Plan) -> FaultClass:
-    return CLASSES.get(plan.fault_class, AT_LARGE)
+    focus = CLASSES.get(plan.fault_class, AT_LARGE)
+    return focus.with_switches(plan.switches) if focus.odds else focus
+
+
+def _with_uses(plan: Plan) -> Plan:
+    """In a mixed run, replace most calls by uses of the shared bucket."""
+    if not plan.shape.users:
+        return plan
+    random = Random(f"uses {plan.seed}")
+    uses = draw_uses(plan.switches, random, plan.shape, plan.datacenters, plan.calls, plan.incidents)
+    return replace(plan, calls=plan.calls[::6], uses=uses)
 
 
 def _with_scans_and_moves(plan: Plan) -> Plan:

@@ -87,14 +87,14 @@ def slow(random: Random, weather: Weather) -> Weather:
 
 
 def contended(random: Random, shape: Shape) -> Shape:
-    """Add clients that compete with conditional writes."""
+    """Use many replicas and users, which compete with conditional writes."""
     factor = random.choice((3, 3, 3, 3, 5, 2))
     nodes, datacenters = factor + random.choice((0, 0, 1, 2)), random.choice((1, 1, 1, 2))
-    shape = replace(shape, datacenters=datacenters, nodes=nodes, replication_factor=factor, clients=1)
-    shape = replace(shape, partitions=random.choice((1, 1, 2)), calls_in_flight_max=20_000)
-    return replace(shape, contenders=random.randint(3, 6), gossip_interval_s=random.choice((0.2, 0.5, 2.0)))
+    shape = replace(shape, datacenters=datacenters, nodes=nodes, replication_factor=factor, is_bucket_decided=True)
+    shape = replace(shape, partitions=random.choice((1, 1, 2)), users=random.randint(3, 6))
+    return replace(shape, gossip_interval_s=random.choice((0.2, 0.5, 2.0)))
 
 
 def tiny_buffers(random: Random, shape: Shape) -> Shape:
-    """Let a few messages fill each buffer and queue, with conditional writes in some runs."""
-    return replace(shape, buffer_bytes=random.choice((256, 1024, 8192)), contenders=random.choice((0, 0, 2)))
+    """Let a few messages fill each buffer and queue."""
+    return replace(shape, buffer_bytes=random.choice((256, 1024, 8192)))

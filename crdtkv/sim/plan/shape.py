@@ -15,6 +15,7 @@ class Shape:
     Only the first `holders` data centers hold the bucket of all keys (0: all), with `bucket_replicas` replicas in each
     (0: `replication_factor`). After `remove_after_s` the share of a node that is down is taken over (0: never).
     `buffer_bytes` is the size of each buffer and queue that a memory budget limits (0: there is no budget).
+    The `users` of a mixed run share one more bucket, whose conditional writes the first data center may decide.
     """
 
     datacenters: int = 2
@@ -40,10 +41,11 @@ class Shape:
     holders: int = 0
     bucket_replicas: int = 0
     remove_after_s: float = 0.0
-    contenders: int = 0
-    bucket_users: int = 0
+    users: int = 0
     is_bucket_configured: bool = False
+    is_bucket_decided: bool = False
     buffer_bytes: int = 0
+    stream_delay_s: float = 0.02
 
     @property
     def replicas(self) -> int:

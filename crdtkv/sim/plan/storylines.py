@@ -115,12 +115,3 @@ def hints_that_stay(random: Random, shape: Shape, datacenters: tuple[str, ...], 
         for _ in range(random.randint(1, 2)):
             one, other = _node(random, shape, datacenters)
             yield Incident(round(random.uniform(0, seconds / 4), 4), "cut", one, other, round(seconds, 4))
-
-
-def interrupted_proposers(
-    random: Random, shape: Shape, datacenters: tuple[str, ...], seconds: float
-) -> Iterable[Incident]:
-    """Let replicas miss rounds, and be replaced while proposals are open."""
-    yield from replicas_that_differ(random, shape, datacenters[:1], seconds)
-    if shape.nodes > shape.replication_factor and random.random() < 0.7:
-        yield from weights(random, shape, datacenters[:1], seconds)

@@ -24,7 +24,7 @@ class Call:
     `argument` is an amount, a value to write, or a tuple of all arguments; a write expires after `ttl_ms`, if that is
     not 0; `others` are more keys to read. A `scan` reads all keys of a type, by pages of
     `argument` rows; after a `move` client number `argument` continues the session of this client. A write with a
-    `guard` relies on that probe (`actors.guarding`).
+    `guard` relies on that probe (`actors.guarding`). A user (`uses`) cancels after `cancel_s`, if that is not 0.
     """
 
     at_s: float
@@ -39,6 +39,7 @@ class Call:
     others: tuple[str, ...] = ()
     ttl_ms: int = 0
     guard: str = ""
+    cancel_s: float = 0.0
 
     @classmethod
     def from_document(cls, document: dict[str, Any]) -> "Call":

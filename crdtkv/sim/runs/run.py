@@ -21,6 +21,7 @@ from crdtkv.sim.actors.chaos import Chaos
 from crdtkv.sim.actors.client_host import LINKED_WITHIN_S
 from crdtkv.sim.cluster import SimCluster
 from crdtkv.sim.plan.plan import Plan
+from crdtkv.sim.plan.switches import pairs_of
 from crdtkv.sim.plan.workload import NO_KEY, Call
 from crdtkv.sim.world.host import SimNode
 from crdtkv.sim.world.stored import InvariantViolated
@@ -37,6 +38,10 @@ CHECK_WATCHERS_EVERY_S = 0.5
 FIRST_START_WITHIN_S = 20.0
 READ_WITHIN_S = 6.0
 READ_STEP_S = 0.1
+CLIENTS_WAIT = "clients wait for answers"
+#: A run waits for the collection of entries that expire so soon; it has fewer keys than `NOTES_MAX`.
+EXPIRES_WITHIN_MS = 60_000
+NOTES_MAX = 1000
 
 
 class Run:
@@ -74,8 +79,7 @@ class Run:
         self._until_nothing_is_cleared(self._wait_for_watchers)
         self.cluster.monitors.watch.check(self.cluster.watchers)
         self._until_nothing_is_cleared(self._read_everything)
-        self.cluster.contenders.read_everything()
-        self.cluster.bucket_users.read_everything()
+        self.cluster.users.try_everything()
         # These reads repair replicas: they write a tombstone back to a replica that has just collected it.
         self._wait_for_quiet()
         self._check()
@@ -86,8 +90,7 @@ class Run:
         chaos = Chaos(self._world, self.cluster.operator)
         for (at_s, _, _), together in groupby(plan.calls, lambda call: (call.at_s, call.client, call.datacenter)):
             self._scheduler.after(at_s, partial(self._begin, list(together)))
-        self.cluster.contenders.start()
-        self.cluster.bucket_users.start()
+        self.cluster.users.start()
         for watcher in self.cluster.watchers:
             watcher.start(plan.seconds / 2)
         self._scheduler.run_until(began_s + plan.seconds)
@@ -108,10 +111,10 @@ class Run:
         history += self.cluster.querier.reads(made, monitors.collecting.completed)
         history.sort(key=lambda operation: operation.began)
         monitors.coverage.take_history(history, made)
-        violations = [*judge(history, plan.lost_disks, made), *self.cluster.contenders.violations()]
+        monitors.coverage.counts.update(pairs_of(self.cluster.users.features))
+        violations = [*judge(history, plan.lost_disks, made), *self.cluster.users.violations()]
         for client in self.cluster.clients:
             violations += client.guarding.violations(history, made, monitors.retrying.dots_of)
-        violations += self.cluster.bucket_users.violations()
         if plan.has_good_clocks:
             violations += [
                 Violation("visibility", f"{op} at {op.timestamp} is not above what its client had seen, {op.observed}")
@@ -180,6 +183,8 @@ class Run:
                 return
             if scheduler.now >= until_s:
                 raise InvariantViolated([Violation("convergence", f"{within_s:g} s after healing: {why}")])
+            if why != CLIENTS_WAIT:
+                self.cluster.users.read_meanwhile()
             scheduler.run_until(scheduler.now + CHECK_EVERY_S)
 
     def _deliver_old_messages(self) -> None:
@@ -212,14 +217,14 @@ class Run:
                 return f"{node.place.node} {why}"
             assert node.core is not None
             documents.setdefault(node.place.datacenter, set()).add(node.core.topology)
-        if self.cluster.contenders.is_waiting or any(client.is_waiting for client in self.cluster.clients):
-            return "clients wait for answers"
+        if self.cluster.users.is_waiting or any(client.is_waiting for client in self.cluster.clients):
+            return CLIENTS_WAIT
         for dc, known in documents.items():
             if len(known) > 1:
                 return f"{dc} has several topologies: {known}"
             if self._world.nats.buckets[dc].read()[0] not in known:
                 return f"{dc} has another document in its topology bucket than its nodes"
-        return self.cluster.bucket_users.why_not_quiet() or self._why_not_equal() or self._why_roots_differ()
+        return self.cluster.users.why_not_settled() or self._why_not_equal() or self._why_roots_differ()
 
     def _read_everything(self) -> None:
         """Read every key at `LOCAL_ALL` in every data center, and scan all of them, by pages of two rows."""
@@ -281,6 +286,8 @@ def _why_busy(node: SimNode, collects: bool) -> str:
     hints, outbox, state = core.parts.hints, core.parts.outbox, core.parts.enrollment.state
     has_rows, holdings = node.disk.committed(*rows.OUTBOX_RANGE), core.parts.kernel.step.holdings
     calls = len(core.parts.kernel.calls) - core.parts.collection.in_flight - core.parts.geo_anti_entropy.in_flight
+    notes = core.parts.replica.entries.tombstones.behind(b"", NOTES_MAX)[0] if collects else []
+    tombstones = sum(note.over_ms < node.wall_ms + EXPIRES_WITHIN_MS for _, note in notes)
     busy = (
         (len(outbox) or has_rows, f"has {len(outbox)} outbox rows"),
         (len(core.parts.marks), "has to compare its entries with another data center"),
@@ -294,10 +301,7 @@ def _why_busy(node: SimNode, collects: bool) -> str:
         (core.parts.replica.entries.commits.has_dirty_keys, "waits for its disk"),
         (node.gauge.has_slow_reads, "waits for reads that began while its disk was slow"),
         (not core.parts.anti_entropy.is_built, "has not built its Merkle trees"),
-        (
-            collects and len(core.parts.replica.entries.tombstones),
-            f"keeps {len(core.parts.replica.entries.tombstones)} tombstones",
-        ),
+        (tombstones, f"keeps {tombstones} tombstones"),
         # Collection rounds continue while there are tombstones; some of those wait for a clock that is years behind.
         # Exchanges with other data centers never end for long; whether these are equal is compared below.
         (calls, f"has {calls} calls in flight"),

@@ -34,10 +34,12 @@ def shrink(verdict: Verdict, say: Callable[[str], None] = lambda _: None) -> Ver
 
     while True:
         before = smallest.plan
-        for attempt in (_without_weather, _without_kinds, _fewer_calls, _fewer_incidents, _smaller_shape):
+        for attempt in (_without_weather, _without_kinds, _fewer_calls, _fewer_uses, _fewer_incidents, _smaller_shape):
             attempt(smallest.plan, fails)
             plan = smallest.plan
-            say(f"{tried} runs: {len(plan.calls)} calls, {len(plan.incidents)} incidents, {plan.shape}")
+            say(
+                f"{tried} runs: {len(plan.calls) + len(plan.uses)} calls, {len(plan.incidents)} incidents, {plan.shape}"
+            )
         if smallest.plan == before:
             return smallest
 
@@ -59,6 +61,10 @@ def _without_kinds(plan: Plan, fails: Fails) -> None:
 
 def _fewer_calls(plan: Plan, fails: Fails) -> None:
     _fewer(plan.calls, lambda left: fails(replace(plan, calls=tuple(left))))
+
+
+def _fewer_uses(plan: Plan, fails: Fails) -> None:
+    _fewer(plan.uses, lambda left: fails(replace(plan, uses=tuple(left))))
 
 
 def _fewer_incidents(plan: Plan, fails: Fails) -> None:
@@ -114,6 +120,7 @@ def _fitting(plan: Plan) -> Plan:
             for call in plan.calls
             if call.datacenter in names
         ),
+        uses=tuple(use for use in plan.uses if use.datacenter in names),
     )
 
 

@@ -4,11 +4,7 @@ from dataclasses import replace
 
 from crdtkv.config.memory import SHARES, UNBUDGETED, MemoryBudget
 from crdtkv.config.model import ClusterConfig, StorageConfig
-from crdtkv.sim.plan.bucket_changes import CHANGING_BUCKET
 from crdtkv.sim.plan.shape import Shape
-
-#: The buckets of conditional writes, with a deciding data center and without one (`actors.contenders`).
-DECIDED_BUCKET, LOCAL_BUCKET = "decided", "local"
 
 
 class _TinyBuffers(StorageConfig):
@@ -21,9 +17,12 @@ class _TinyBuffers(StorageConfig):
         return replace(UNBUDGETED, **{name: self.buffer_bytes for name in SHARES if name.endswith("_bytes")})
 
 
-def config_of(shape: Shape, datacenters: tuple[str, ...]) -> ClusterConfig:
-    """Return the configuration of a cluster of this shape, with nodes named `eu-1`, `eu-2` and so on."""
-    contended = {DECIDED_BUCKET: {"conditional_datacenter": datacenters[0]}, LOCAL_BUCKET: {}}
+def config_of(shape: Shape, datacenters: tuple[str, ...], bucket: str = "") -> ClusterConfig:
+    """Return the configuration of a cluster of this shape, with nodes named `eu-1`, `eu-2` and so on.
+
+    `bucket` is the one that its users share.
+    """
+    shared = {"conditional_datacenter": datacenters[0] if shape.is_bucket_decided else None}
     config = ClusterConfig.model_validate(
         {
             "cluster": "sim",
@@ -54,8 +53,7 @@ def config_of(shape: Shape, datacenters: tuple[str, ...]) -> ClusterConfig:
                     "datacenters": list(datacenters[: shape.holders]) or None,
                     "replication_factor": shape.bucket_replicas or None,
                 },
-                **(contended if shape.contenders else {}),
-                **({CHANGING_BUCKET: {}} if shape.is_bucket_configured else {}),
+                **({bucket: shared} if shape.is_bucket_configured else {}),
             },
             "datacenters": {
                 dc: {

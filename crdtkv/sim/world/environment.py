@@ -16,7 +16,7 @@ class Environment:
 
     def __init__(self, plan: Plan) -> None:
         self.plan = plan
-        self.config = config_of(plan.shape, plan.datacenters)
+        self.config = config_of(plan.shape, plan.datacenters, plan.bucket)
         self.scheduler = Scheduler()
         self.network = Network(self.scheduler, plan.seed, plan.weather)
         self.random = Random(f"world {plan.seed}")

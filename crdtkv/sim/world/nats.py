@@ -6,7 +6,7 @@ the server's `bus` does. `stream` and `bucket` simulate the loss of data.
 """
 
 import itertools
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from functools import partial
 from random import Random
@@ -17,6 +17,7 @@ from crdtkv.node.kernel.events import (
     BusMessage,
     BusUp,
     ConsumerIdle,
+    DatacenterReached,
     PositionRecorded,
     Published,
     StreamMessage,
@@ -44,6 +45,7 @@ class SimNats:
         self._scheduler = environment.scheduler
         self._random = environment.random
         self._loss = plan.weather.bus_loss
+        self._stream_delay_s = plan.shape.stream_delay_s
         self.streams = {
             dc: Stream(
                 self._scheduler,
@@ -77,6 +79,7 @@ class SimNats:
             self._unfinished[node.place.node, peer] = 0
         if self.streams[dc].is_up:
             node.put(BusUp())
+        self._tell_reach([node])
         self.pull(dc)
 
     def turn(self, datacenter: str, is_up: bool) -> None:
@@ -85,6 +88,7 @@ class SimNats:
         for node in self._nodes.values():
             if node.place.datacenter == datacenter:
                 node.put(BusUp() if is_up else BusDown())
+        self._tell_reach(self._nodes.values())
         if is_up:
             for peer in self._config.peers_of(datacenter):
                 self._pump(datacenter, peer)
@@ -93,6 +97,7 @@ class SimNats:
         """Cut or restore the connections of the nodes of one data center to the server of another."""
         cuts = self._cuts.get((from_dc, to_dc), 0) + (1 if is_cut else -1)
         self._cuts[from_dc, to_dc] = max(0, cuts)
+        self._tell_reach(self._nodes.values())
         self._pump(to_dc, from_dc)
 
     def heal(self) -> None:
@@ -103,6 +108,11 @@ class SimNats:
             stream.ack_loss = 0.0
             stream.refuses = False
             self.turn(dc, is_up=True)
+
+    def _tell_reach(self, nodes: Iterable[SimNode]) -> None:
+        for node in nodes:
+            for peer in self._config.peers_of(node.place.datacenter):
+                node.put(DatacenterReached(peer, self._reaches(node.place.datacenter, peer)))
 
     def _reaches(self, from_dc: str, to_dc: str) -> bool:
         """Tell whether nodes of one data center reach the server of another."""
@@ -154,7 +164,9 @@ class SimNats:
         """Deliver the next message of a data center's stream to a random node of another one, soon."""
         if (from_dc, to_dc) not in self._pumping:
             self._pumping.add((from_dc, to_dc))
-            self._scheduler.after(self._random.uniform(0.002, 0.02), lambda: self._fetch(from_dc, to_dc))
+            self._scheduler.after(
+                self._random.uniform(0.002, self._stream_delay_s), lambda: self._fetch(from_dc, to_dc)
+            )
 
     def _fetch(self, from_dc: str, to_dc: str) -> None:
         self._pumping.discard((from_dc, to_dc))

@@ -25,6 +25,9 @@ class WorldObserver:
     def lost_data(self, node: NodeView, reason: str) -> None:
         """Handle that a process starts under a new incarnation, because its disk has lost synced data."""
 
+    def lost_datacenter(self, datacenter: str) -> None:
+        """Handle that a data center has lost all its disks, and begins anew from its configuration."""
+
     def stopping(self, node: NodeView) -> None:
         """Handle that a process is about to end; its core is still there."""
 

@@ -26,8 +26,18 @@ def plain(something: Any) -> Any:
 
 
 def members_in(entry: bytes | None) -> list[str]:
-    """Return the members of a stored set, sorted."""
-    return [] if entry is None else sorted(plain(values_of(Entry.from_bytes(entry).state)))
+    """Return the members of a key that only grows (`plan.uses`), sorted."""
+    state = None if entry is None else Entry.from_bytes(entry).state
+    values = [] if state is None else plain(values_of(state))
+    if state is not None and state.type_tag == "counter":
+        return sorted(f"m{bit}" for total in values for bit in range(total.bit_length()) if total >> bit & 1)
+    return sorted(value if isinstance(value, str) else value[len(value) - 2] for value in values)
+
+
+def member_added_by(arguments: list[Any]) -> str:
+    """Return the member that a write adds to such a key."""
+    first = plain(arguments[0])
+    return f"m{first.bit_length() - 1}" if isinstance(first, int) else first if isinstance(first, str) else first[1]
 
 
 def plain_context(context: CausalContext) -> Context:

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable
 from typing import Protocol
 
 from crdtkv.errors import StorageError
+from crdtkv.node.core import NodeCore
 from crdtkv.ring.topology import Topology
 from crdtkv.sim.plan.plan import Plan
 from crdtkv.sim.world.environment import Environment
@@ -66,6 +67,8 @@ class SimWorld(Environment):
         #: The data center that no client uses yet, "" if there is none.
         self.hidden = plan.newcomer
         self._linked: dict[tuple[str, str], None] = {}
+        #: When a clock was set, and the largest error of all clocks before that.
+        self._clock_errors: list[tuple[float, float]] = []
 
     def begin(self, endpoints: Iterable[Endpoint]) -> None:
         """Attach all endpoints, set the clocks, and start all processes."""
@@ -93,8 +96,24 @@ class SimWorld(Environment):
 
     def topology_of(self, datacenter: str) -> Topology:
         """Return the newest topology that a running node of a data center has."""
+        return self.newest_core_of(datacenter).topology
+
+    def newest_core_of(self, datacenter: str) -> NodeCore:
+        """Return the core that has that topology."""
         cores = [node.core for node in self.nodes.values() if node.place.datacenter == datacenter]
-        return max((core.topology for core in cores if core is not None), key=lambda topology: topology.epoch)
+        return max((core for core in cores if core is not None), key=lambda core: core.topology.epoch)
+
+    # Clocks.
+
+    def set_clock(self, node: SimNode, offset_s: float) -> None:
+        """Let a clock jump."""
+        self._clock_errors.append((self.now, self.clock_error_s(self.now)))
+        node.clock_offset_s = offset_s
+
+    def clock_error_s(self, since: float) -> float:
+        """Return the most by which any clock has been off between a time and now."""
+        errors = [abs(node.clock_offset_s) + abs(node.clock_drift) * self.now for node in self.nodes.values()]
+        return max(errors + [error_s for at_s, error_s in self._clock_errors if at_s >= since])
 
     # Processes.
 

@@ -12,6 +12,8 @@ from crdtkv.checking.violation import Violation
 from crdtkv.sim.world.states import CLAIMS, LIVE
 
 Dot = tuple[str, int]
+#: Higher counters are ranks of conditional writes, which are too many to list.
+_RANKS_FROM = 1 << 18
 
 
 class InvariantViolated(AssertionError):
@@ -66,11 +68,11 @@ def parse(entry: bytes) -> Stored:
         [*CLAIMS[type_tag](state), *(((dot, "expires at"), at) for dot, at in expiries)],
         type_tag,
         state,
-        expiries + _ended_by(deadlines),
+        expiries + _ended_by(deadlines, type_tag, state),
     )
 
 
-def _ended_by(deadlines: list[Any]) -> tuple[tuple[Dot, int], ...]:
+def _ended_by(deadlines: list[Any], type_tag: str, state: Any) -> tuple[tuple[Dot, int], ...]:
     """Read `[actor, counter, time, vector, cloud, …]`; return the dots that they cover, each with the latest time.
 
     A negative time is inherited: it counts only if there is no other, and covers nothing if it is later.
@@ -82,7 +84,11 @@ def _ended_by(deadlines: list[Any]) -> tuple[tuple[Dot, int], ...]:
         if abs(at) > latest:
             continue
         dots += zip(cloud[::2], cloud[1::2], strict=True)
-        dots += [(actor, n + 1) for actor, last in zip(vector[::2], vector[1::2], strict=True) for n in range(last)]
+        for actor, last in zip(vector[::2], vector[1::2], strict=True):
+            if last < _RANKS_FROM:
+                dots += [(actor, n + 1) for n in range(last)]
+            elif state:
+                dots += [dot for dot in LIVE[type_tag](state, frozenset()) if dot[0] == actor and dot[1] <= last]
     return tuple((dot, latest) for dot in dots)
 
 

@@ -88,6 +88,16 @@ class WatcherView(Protocol):
         ...
 
     @property
+    def bucket(self) -> str:
+        """The bucket that it watches."""
+        ...
+
+    @property
+    def finds_no_bucket(self) -> bool:
+        """Whether it was last told that the bucket does not exist."""
+        ...
+
+    @property
     def types(self) -> Sequence[str]:
         """The types of the keys that it watches."""
         ...

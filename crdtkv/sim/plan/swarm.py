@@ -1,0 +1,88 @@
+"""The shape, the weather and the incidents of a mixed run, by its switches (`switches`)."""
+
+from collections.abc import Collection, Iterable
+from dataclasses import replace
+from random import Random
+
+from crdtkv.sim.plan import bucket_changes, settings, storylines
+from crdtkv.sim.plan.incidents import CLOCK_WRONG, DATACENTER_LOST, KINDS, Incident, draw_focused
+from crdtkv.sim.plan.shape import COMPARES_S, Shape, Weather
+from crdtkv.sim.plan.switches import CHANGES, GEO
+
+_KINDS = {
+    "processes": ("kill", "power_loss", "restart", "pause", "rolling_restart"),
+    "disk errors": ("disk_full", "slow_disk", "commit_error", "sync_error", "read_error", "scan_error"),
+    "links": ("cut", "one_way", "slow_link"),
+    "nats": ("bus_down", "bus_cut", "bucket_wipe", "bucket_rewind"),
+    "streams": (*(kind for kind in KINDS if kind.startswith("stream_")), "consumer_lost"),
+    "ring": ("ring_change",),
+}
+#: Data centers, and nodes in each.
+_ONE, _SEVERAL = ((1, 2), (1, 3), (1, 3), (1, 3), (1, 4)), ((2, 1), (2, 1), (2, 2), (2, 3), (2, 3), (3, 1))
+#: By how much a wrong clock is off, in seconds.
+_ERRORS_S = (2.0, 4.0, 10.0, 7200.0, 7200.0, 1e9)
+
+
+def shaped(on: Collection[str], random: Random, shape: Shape) -> Shape:
+    """Return a small cluster with users of the shared bucket."""
+    datacenters, nodes = random.choice(_SEVERAL if GEO.intersection(on) or random.random() < 0.3 else _ONE)
+    is_tight = "memory" in on
+    return replace(
+        shape,
+        datacenters=datacenters,
+        nodes=nodes,
+        replication_factor=random.choice((2, 3, 3, 3)),
+        partitions=random.choice((1, 2, 8)),
+        clients=1,
+        calls_in_flight_max=100 if is_tight else 20_000,
+        buffer_bytes=random.choice((1024, 8192)) if is_tight else 0,
+        compare_interval_s=COMPARES_S,
+        segment_entries=16.0,
+        restore_share=0.4 if "restore" in on else 0.0,
+        users=max(3, 2 * datacenters),
+        is_bucket_configured=CHANGES.keys().isdisjoint(on) or random.random() < 0.7,
+        is_bucket_decided=random.random() < 0.5,
+        stream_delay_s=random.choice((0.02, 0.15)),  # the answer to a request may overtake its replication
+    )
+
+
+def weathered(on: Collection[str], random: Random, weather: Weather) -> Weather:
+    """Return the weather; clocks differ by seconds at most, so that the times of expiries can be checked."""
+    weather = settings.reliable_bus(random, weather) if "weather" in on else Weather()
+    offset_s, drift = random.choice(((0.2, 0.0), (0.0, 0.01), (5, 0.0), (1, 0.05))) if "skew" in on else (0, 0.0)
+    return replace(weather, clock_offset_s=offset_s, clock_drift=drift)
+
+
+def incidents(
+    on: Collection[str], random: Random, shape: Shape, datacenters: tuple[str, ...], seconds: float
+) -> list[Incident]:
+    """Draw the faults and the changes of the bucket."""
+    kinds = frozenset(kind for switch, some in _KINDS.items() if switch in on for kind in some)
+    disk_losses = "once" if "disk loss" in on else "never"
+    drawn = draw_focused(random, datacenters, shape.nodes, seconds, kinds, disk_losses, chances=(0.5, 0.0))
+    where = random, shape, datacenters, seconds
+    drawn += bucket_changes.life(on, *where)
+    if "links" in on and shape.nodes > 1 and random.random() < 0.5:
+        drawn += storylines.replicas_that_differ(*where)
+    if "ring" in on and shape.nodes > shape.replication_factor:
+        drawn += (one for one in storylines.weights(*where) if one.kind != "cut" or "links" in on)
+    datacenter = random.choice(datacenters)
+    sick, *neighbors = (f"{datacenter}-{number}" for number in random.sample(range(1, shape.nodes + 1), shape.nodes))
+    if "wrong clock" in on:
+        drawn += _wrong_clock(random, sick, seconds)
+    if "links" in on and neighbors and {"weather", "collection"}.isdisjoint(on):
+        # On a network that is otherwise fast, a message may take two seconds, in which many later calls end.
+        drawn.append(Incident(0.0, "slow_link", sick, neighbors[0], seconds, 30.0))
+    if "datacenter loss" in on:
+        # Only the topology bucket shows that a directory is a copy.
+        drawn = [replace(one, kind="rollback") if one.kind == "restored_copy" else one for one in drawn]
+        at_s, for_s = round(random.uniform(0.3, 0.8) * seconds, 4), round(random.uniform(0.1, 1), 4)
+        drawn.append(Incident(at_s, DATACENTER_LOST, random.choice(datacenters), "", for_s, round(random.random(), 4)))
+    return drawn
+
+
+def _wrong_clock(random: Random, node: str, seconds: float) -> Iterable[Incident]:
+    """Let the clock of one node jump, and be corrected, once or twice."""
+    for _ in range(random.randint(1, 2)):
+        at_s, for_s = round(random.uniform(0, 0.8 * seconds), 4), round(random.uniform(0.05, seconds / 2), 4)
+        yield Incident(at_s, CLOCK_WRONG, node, "", for_s, random.choice((1, 1, -1)) * random.choice(_ERRORS_S))

@@ -1,0 +1,53 @@
+"""Planted bugs that show only where features meet (`planted_bugs`)."""
+
+from typing import Any
+
+from crdtkv.client.core.failures import LinkLost
+from crdtkv.client.core.leasing import Acquire, Lease
+from crdtkv.client.core.subscription import Group, Subscription
+from crdtkv.node.conditional.proposer import Proposer
+from crdtkv.node.kernel.agreed_time import AgreedTime
+
+from .planting import Bug, replaced, together
+
+
+def turn_kept_for_a_caller_that_has_gone() -> Any:
+    """A proposer ignores withdrawals."""
+    return replaced(Proposer, "withdraw", lambda self, key, withdrawal: None)
+
+
+def lock_renewed_without_a_holder() -> Any:
+    """A block whose caller is canceled keeps its lease."""
+    right = Acquire.cancel
+    return replaced(Acquire, "cancel", lambda self: None if self.result else right(self))
+
+
+def lock_held_beyond_its_lease() -> Any:
+    """A holder believes in its lease for ever."""
+    return replaced(Lease, "is_held", lambda self, now: self.token is not None)
+
+
+def wall_clock_never_overruled() -> Any:
+    """A node stamps and expires by its own wall clock."""
+    return replaced(AgreedTime, "at", lambda self, now: now)
+
+
+def watch_that_outlives_its_bucket() -> Any:
+    """A watch goes on in the next bucket of the same name."""
+    failed = Group.failed
+    return together(
+        replaced(Group, "failed", lambda self, error: failed(self, LinkLost(was_sent=False))),
+        replaced(Subscription, "named_generation", property(lambda self: None)),
+        replaced(Subscription, "enter", lambda self, generation: True),
+    )
+
+
+#: Bug: within how many seeds it must be found, all in runs of the class `mixed`.
+BUGS_OF_MIXED_RUNS: dict[Bug, int] = {
+    turn_kept_for_a_caller_that_has_gone: 50,
+    lock_renewed_without_a_holder: 100,
+    lock_held_beyond_its_lease: 50,
+    wall_clock_never_overruled: 100,
+    watch_that_outlives_its_bucket: 100,
+}
+CLASSES_OF_MIXED_RUNS: dict[Bug, str] = dict.fromkeys(BUGS_OF_MIXED_RUNS, "mixed")

@@ -1,0 +1,74 @@
+"""Mixed runs: what their plans cover, and that their checks notice a mistake."""
+
+from dataclasses import replace
+
+import pytest
+
+from crdtkv.sim.plan.incidents import BUCKET_CHANGED, CLOCK_WRONG, Incident
+from crdtkv.sim.plan.plan import Plan
+from crdtkv.sim.plan.switches import MIXED, OPERATIONS, pairs_of
+from crdtkv.sim.plan.uses import GROWING, LOCK, LONG_MS, VALUE
+from crdtkv.sim.runs.runner import run_plan
+
+from . import planted_in_mixed_runs as planted
+from .scripts import call, script
+
+
+def mixed(switches, *uses, incidents=(), **shape):
+    """Return a scripted plan whose users share a bucket."""
+    plan = script(call(uses[-1].at_s, "get"), *incidents, users=4, is_bucket_configured=True, **shape)
+    return replace(plan, switches=switches, uses=uses)
+
+
+def lock(at_s, user):
+    return call(at_s, "lock", 0.01, client=user, key=LOCK, ttl_ms=1500)
+
+
+def test_every_switch_is_on_in_some_plans_and_off_in_others():
+    switches = [set(Plan.draw(seed, "mixed").switches) for seed in range(60)]
+    assert set.union(*switches) == set(MIXED)
+    assert not set.intersection(*switches)
+
+
+def test_features_meet_only_if_their_operations_succeed():
+    plan = mixed(("conditional", "modify", "locks"), call(0, "claim", key=VALUE), call(0.1, "modify", key=VALUE))
+    coverage = run_plan(plan).coverage
+    assert set(pairs_of(OPERATIONS)) - set(coverage.pairs_apart()) == {"conditional + modify"}
+
+
+LOCKS = [lock(0.3 * number, number % 3) for number in range(8)]
+JUMPED = mixed(
+    (),
+    call(0.0, "grow", 1, type="counter", key=GROWING, ttl_ms=LONG_MS),
+    call(1.0, "grow", 2, type="counter", key=GROWING, ttl_ms=LONG_MS, client=1, datacenter="us"),
+    incidents=[Incident(0.5, CLOCK_WRONG, "us-1", "", 1.0, 7200.0)],
+    datacenters=2,
+    nodes=1,
+)
+RECREATED = mixed(
+    (),
+    call(0.0, "put", "v", key="old"),
+    call(6.0, "get", key="old"),
+    incidents=[Incident(4.0, BUCKET_CHANGED, "eu-1", "drop {}"), Incident(4.05, BUCKET_CHANGED, "eu-1", "create {}")],
+    nodes=1,
+    watchers=1,
+)
+DETECTED = [
+    (planted.wall_clock_never_overruled, JUMPED, "no-lost-write"),
+    (planted.watch_that_outlives_its_bucket, RECREATED, "watch"),
+    (
+        planted.turn_kept_for_a_caller_that_has_gone,
+        mixed(("cancels", "modify"), call(0, "modify", key=VALUE)),
+        "progress",
+    ),
+    (planted.lock_renewed_without_a_holder, mixed(("cancels",), *LOCKS), "lock"),
+    (planted.lock_held_beyond_its_lease, mixed((), *LOCKS[:2]), "lock"),
+]
+
+
+@pytest.mark.interpreted
+@pytest.mark.parametrize(("bug", "plan", "invariant"), DETECTED, ids=[bug.__name__ for bug, *_ in DETECTED])
+def test_a_script_fails_only_with_its_bug(bug, plan, invariant):
+    assert run_plan(plan).failure is None
+    with bug():
+        assert run_plan(plan).invariant == invariant
