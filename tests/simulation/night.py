@@ -1,8 +1,8 @@
 """Search for planted bugs, then simulate fresh seeds, within a time budget.
 
 The search gets at most half of the budget. Runs in progress at the deadline are finished. The exit status is 1 if a run
-fails without a planted bug, a planted bug no longer fits the product, or a required code path is never reached.
-Undetected bugs are only listed, because a random search misses a few by chance.
+fails without a planted bug, a planted bug is missed or no longer fits the product, or a required code path is never
+reached. Pairs of features that never met in a mixed run are listed.
 """
 
 import argparse
@@ -26,6 +26,8 @@ from .planted_bugs import BUGS, CLASSES_OF, MISFITS
 RUNS_FOR_COVERAGE = 120
 #: A worker stops after this many failures.
 FAILURES_MAX = 10
+#: A bug is missed after this many times the runs that usually find it, so that chance rarely fails a night.
+PATIENCE = 3
 OUTCOMES = FOUND, MISSED, OUT_OF_TIME, FAILED = "found", "missed", "out of time", "failed"
 
 
@@ -38,7 +40,7 @@ class Search(NamedTuple):
 def search(bug, first, deadline):
     """Run consecutive seeds with a bug planted until one detects it."""
     result, fault_class = partial(Search, bug.__name__), CLASSES_OF.get(bug, "")
-    for runs, seed in enumerate(range(first, first + BUGS[bug]), 1):
+    for runs, seed in enumerate(range(first, first + PATIENCE * BUGS[bug]), 1):
         if time.monotonic() >= deadline:
             return result(OUT_OF_TIME)
         try:
@@ -53,7 +55,7 @@ def search(bug, first, deadline):
             if control.failure is not None:
                 return result(FAILED, f"even without the bug:\n{control}")
             return result(FOUND, f"in run {runs} by {verdict.invariant}")
-    return result(MISSED, f"in {BUGS[bug]} runs")
+    return result(MISSED, f"in {PATIENCE * BUGS[bug]} runs")
 
 
 def simulate(first, stride, deadline):
@@ -85,7 +87,10 @@ def summarize(searches, totals):
         print("Code paths never reached:", ", ".join(sorted(unreached)) or "none")
     else:
         print(f"Code paths: not checked with fewer than {RUNS_FOR_COVERAGE} runs")
-    return int(bool(names[FAILED] or failures or unreached))
+    if runs:
+        apart = set.intersection(*(set(total.coverage.pairs_apart()) for total in totals))
+        print("Pairs of features that never met:", ", ".join(sorted(apart)) or "none")
+    return int(bool(names[MISSED] or names[FAILED] or failures or unreached))
 
 
 def main():
