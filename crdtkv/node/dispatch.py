@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, Final
 
-from crdtkv.errors import CrdtkvError, InsufficientStorage, Overloaded, StorageError
+from crdtkv.errors import CrdtkvError, InsufficientStorage, Overloaded, StorageError, Unavailable
 from crdtkv.logs.log_text import LineRate
 from crdtkv.node.conditional.handover import Handover
 from crdtkv.node.coordinate.admission import ADMITTED, Admission
@@ -240,7 +240,7 @@ class Dispatch:
             except StorageError:
                 raise
             except CrdtkvError as error:
-                if not isinstance(error, (InsufficientStorage, Overloaded)):
+                if not isinstance(error, (InsufficientStorage, Overloaded, Unavailable)):
                     self.dropped(error)
                 self._refuse_node(node, request, error.code, list(error.fields))
 

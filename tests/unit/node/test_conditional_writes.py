@@ -354,6 +354,14 @@ def test_a_malformed_message_of_a_peer_is_refused(message: Message) -> None:
     assert cluster.rows_in((b"c", b"d")) == []
 
 
+def test_a_prepare_for_a_key_that_is_not_served_is_refused_and_is_no_junk() -> None:
+    cluster = Paxos(4)
+    [outsider] = [name for name in cluster.cores if name not in (cluster.a, cluster.b, cluster.c)]
+    cluster.handle(outsider, Received(cluster.b, cluster.topology.epoch, [Prepare(1, 1, 1, [KEY, b"", b""])]))
+    assert cluster.sent[-1][2].code == "unavailable"
+    assert cluster.counted("junk_messages") == 0
+
+
 def test_an_effect_is_in_doubt_only_if_a_later_state_may_or_may_not_build_on_it() -> None:
     effect = Effect(bytes(16), 10, 1)
     proposal = proposal_from(Proposal(12, 5, [effect], b"entry").encoded)
