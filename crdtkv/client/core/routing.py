@@ -237,7 +237,7 @@ class Routing:
     def reopened(self, link: NodeLink) -> None:
         """Request the topology again over a link that is back: its node may have been restarted with other buckets."""
         view = self._view_of.get(link.number)
-        if view is not None and link.node:
+        if view is not None:
             link.ask(TopologyRequest(link.next_id()), _TopologyRefresh(self, view, False), TOPOLOGY_TIMEOUT_S)
 
     def refresh(self, view: DatacenterView, link: NodeLink) -> None:

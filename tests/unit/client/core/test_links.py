@@ -4,11 +4,12 @@ from dataclasses import replace
 
 from crdtkv import LOCAL_QUORUM, ONE
 from crdtkv.client.core.effects import Break, Dial
+from crdtkv.client.core.events import LinkUp, TopologySeen
 from crdtkv.client.core.node_link import LOST_S, READS_A_MESSAGE
 from crdtkv.client.core.reading import Read
 from crdtkv.client.core.silence import SUSPECT_S, SWEEP_S
 from crdtkv.wire.client_messages import EntriesReply, GetRequest, TopologyRequest
-from crdtkv.wire.messages import GoAway
+from crdtkv.wire.messages import GoAway, Hello
 from tests.unit.client.core.stage import KEY, Stage, topology, topology_reply
 
 
@@ -144,3 +145,14 @@ def test_an_answer_on_the_old_link_of_a_moved_node_matches_no_new_request() -> N
     assert stage.take("eu-1", GetRequest).id > old.id
     stage.answer("eu-1", EntriesReply(old.id, [b"old"]), epoch=2)
     assert call not in stage.ended
+
+
+def test_a_link_to_a_given_address_that_is_back_learns_of_a_rebuilt_datacenter() -> None:
+    stage = Stage(topology("us"))
+    stage.step(TopologySeen("eu", 1, topology_reply(topology(epoch=6)), (("gateway", 1),)))
+    view = stage.core.routing.views[1]
+    [contact] = view.contacts
+    stage.step(LinkUp(contact.number, Hello("shop", "eu", "node", "eu-1"), 0.0, True))
+    request = stage.take("gateway", TopologyRequest)
+    stage.receive(contact.number, topology_reply(topology(epoch=2), request.id), epoch=2)
+    assert view.ring.topology.epoch == 2
