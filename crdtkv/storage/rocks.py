@@ -11,6 +11,7 @@ Rules that follow from measurements (each is pinned by a test in `tests/contract
 - Every open rewrites a file, so a read-only store is opened through a temporary directory of links.
 - A checkpoint flushes first, which releases the GIL; making it then takes milliseconds, during which it holds the GIL.
 - Only a `get` of a list releases the GIL. `key_may_exist` reads nothing from the disk, and is trusted only as a hint.
+- A compaction that finds damage raises nothing. Every later write fails with its error instead.
 - A write that RocksDB stalls holds the GIL. So its limits are set far out, and `is_stalled` reports nearer ones.
 """
 
@@ -37,7 +38,7 @@ from rocksdict import (
 from crdtkv.errors import StorageError
 from crdtkv.storage import blob_policy
 from crdtkv.storage.read_pace import SLOW_S, ReadPace
-from crdtkv.storage.rocks_errors import in_one_line, is_damage, opening_failed, reading_failed
+from crdtkv.storage.rocks_errors import in_one_line, is_damage, opening_failed, operation_failed
 from crdtkv.storage.rocks_options import OPEN_FILES_MIN, STALL_BYTES, STALL_MEMTABLES, STALL_TABLES, options_of
 from crdtkv.storage.rows import is_data
 from crdtkv.storage.store import SCAN_BYTES, Row, overlaid, overlaid_keys
@@ -124,7 +125,7 @@ class RocksStore:
         try:
             return cast(list[bytes | None], self._db.get(keys))
         except Exception as error:
-            raise reading_failed(f"{self.directory}: reading failed", error) from None
+            raise operation_failed(f"{self.directory}: reading failed", error) from None
 
     @property
     def is_slow(self) -> bool:
@@ -203,7 +204,7 @@ class RocksStore:
                 advance()
             iterator.status()
         except Exception as error:
-            raise reading_failed(f"{self.directory}: a scan is incomplete", error) from None
+            raise operation_failed(f"{self.directory}: a scan is incomplete", error) from None
         return overlaid_keys(found, buffered, reverse)[:limit] if buffered else found
 
     def put(self, row: bytes, value: bytes) -> None:
@@ -235,7 +236,7 @@ class RocksStore:
         try:
             self._db.write(batch, self._unsynced)
         except Exception as error:
-            raise StorageError(f"{self.directory}: writing failed: {error}") from None
+            raise operation_failed(f"{self.directory}: writing failed", error) from None
         self._buffer = {}
 
     def sync(self) -> None:
@@ -243,7 +244,7 @@ class RocksStore:
         try:
             self._db.flush_wal(True)
         except Exception as error:
-            raise StorageError(f"{self.directory}: fsync failed: {error}") from None
+            raise operation_failed(f"{self.directory}: fsync failed", error) from None
 
     def checkpoint(self, directory: Path) -> None:
         """Make a copy of all commits so far in a new directory; allowed from any thread.
@@ -339,7 +340,7 @@ class RocksStore:
         try:
             return self._db.get(row)
         except Exception as error:
-            raise reading_failed(f"{self.directory}: reading failed", error) from None
+            raise operation_failed(f"{self.directory}: reading failed", error) from None
 
     def _scan_disk(self, start: bytes, stop: bytes) -> Iterator[Row]:
         """Yield the rows on disk.
@@ -357,7 +358,7 @@ class RocksStore:
                 iterator.next()
             iterator.status()
         except Exception as error:
-            raise reading_failed(f"{self.directory}: a scan is incomplete", error) from None
+            raise operation_failed(f"{self.directory}: a scan is incomplete", error) from None
 
 
 def _sleeps() -> int:

@@ -21,8 +21,8 @@ def is_damage(text: str) -> bool:
     return text.startswith("Corruption") and not any(reason in text for reason in _NOT_DAMAGE)
 
 
-def reading_failed(what: str, error: Exception) -> StorageError:
-    """Return the error of a failed read."""
+def operation_failed(what: str, error: Exception) -> StorageError:
+    """Return the error of a failed read, write or sync."""
     text = in_one_line(error)
     return (DamagedStore if is_damage(text) else StorageError)(f"{what}: {text}")
 

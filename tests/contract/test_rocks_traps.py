@@ -3,6 +3,7 @@
 A test of the first half of a pair fails when a new version no longer has the trap; then the care can go.
 """
 
+import contextlib
 import os
 import shutil
 import subprocess
@@ -17,7 +18,7 @@ from crdtkv.errors import DamagedStore, StorageError
 from crdtkv.storage import identity
 from crdtkv.storage.identity import Owner
 from crdtkv.storage.rocks import RocksStore
-from crdtkv.storage.rocks_errors import opening_failed, reading_failed
+from crdtkv.storage.rocks_errors import opening_failed, operation_failed
 from crdtkv.storage.rocks_options import OPEN_FILES_MAX, OPEN_FILES_MIN, options_of
 
 ROWS = 20_000
@@ -340,6 +341,25 @@ def test_a_process_without_free_file_descriptors_calls_no_store_damaged(tmp_path
     again.close()
 
 
+@pytest.mark.parametrize(("files", "value_bytes"), [("*.sst", 100), ("*.blob", 100_000)])
+def test_damage_that_a_compaction_finds_is_reported_by_the_next_write(tmp_path: Path, files, value_bytes) -> None:
+    store = RocksStore(tmp_path)
+    for number in range(1_000_000 // value_bytes):
+        store.put(row(number), os.urandom(value_bytes))
+    store.commit()
+    store.close()
+    damage(only(tmp_path, files), 0.3)
+    store = RocksStore(tmp_path)
+    store.put(row(1), b"overlaps the table")
+    store.commit()
+    store.compact(1.0)
+    store.put(row(2), b"refused")
+    with pytest.raises(DamagedStore, match="writing failed: Corruption"):
+        store.commit()
+    with contextlib.suppress(StorageError):
+        store.close()
+
+
 def test_a_table_that_is_gone_or_cut_is_damage(tmp_path: Path) -> None:
     for number, harm in enumerate((Path.unlink, lambda table: table.write_bytes(table.read_bytes()[:100]))):
         directory = tmp_path / str(number)
@@ -364,7 +384,7 @@ def test_a_table_that_is_gone_or_cut_is_damage(tmp_path: Path) -> None:
     ],
 )
 def test_only_what_rocksdb_calls_corruption_is_damage(text: str, kind: type[StorageError]) -> None:
-    told = [opening_failed(Path("db"), Exception(text)), reading_failed("db: reading failed", Exception(text))]
+    told = [opening_failed(Path("db"), Exception(text)), operation_failed("db: reading failed", Exception(text))]
     assert [type(error) for error in told] == [kind, kind]
 
 
