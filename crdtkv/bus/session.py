@@ -8,6 +8,7 @@ import contextlib
 import logging
 import socket
 import time
+from collections.abc import Iterator
 from typing import Any
 
 import nats.errors
@@ -115,10 +116,27 @@ class Session(Client):
         self.is_clustered = bool(info.get("cluster"))
         await super()._process_info(info, initial_connection)
 
+    async def _send_ping(self, future: asyncio.Future[Any] | None = None) -> None:
+        with self._ending_if_broken():
+            await super()._send_ping(future)
+
+    async def _flush_pending(self, force_flush: bool = False) -> None:
+        with self._ending_if_broken():
+            await super()._flush_pending(force_flush)
+
+    @contextlib.contextmanager
+    def _ending_if_broken(self) -> Iterator[None]:
+        """End the session if a write finds its socket closed: uvloop raises then, where asyncio drops the data."""
+        try:
+            yield
+        except RuntimeError as error:
+            log.debug("nats: %s", error)
+            self.ended.set()
+
     async def _close(self, status: int, do_cbs: bool = True) -> None:
         # nats-py writes out its buffer first, which fails on a broken link and hangs on a silent one.
         self._pending_data_size = 0
         self.ended.set()
-        with contextlib.suppress(*FAULTS):
+        with contextlib.suppress(*FAULTS), self._ending_if_broken():
             async with asyncio.timeout(CONNECT_S):
                 await super()._close(status, do_cbs)
