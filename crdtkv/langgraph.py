@@ -8,11 +8,14 @@ With `crdtkv.sync.connect(…)` in its place, `graph.invoke` works as well.
 
 Checkpoints, channel values and pending writes are separate rows, and a channel value is stored only when it changes.
 The current checkpoint of a thread is the newest one in its index whose rows have all reached this data center.
+
+The value of a `DeltaChannel` is in no checkpoint: it is rebuilt from the writes of the ancestors. A checkpoint records
+how many such writes its parent has, so that a gap in that history is an error instead of a wrong value.
 """
 
 import asyncio
 import secrets
-from collections.abc import AsyncIterator, Coroutine, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Coroutine, Iterable, Iterator, Mapping, Sequence
 from datetime import datetime, timedelta
 from typing import Any, TypeVar
 from urllib.parse import unquote
@@ -24,6 +27,7 @@ from langgraph.checkpoint.base import (
     Checkpoint,
     CheckpointMetadata,
     CheckpointTuple,
+    DeltaChannelHistory,
     get_checkpoint_metadata,
     writes_sort_key,
 )
@@ -97,6 +101,14 @@ class Checkpointer(BaseCheckpointSaver[str]):
         """Return a checkpoint; without an id the newest one."""
         return self._wait(self._get(config))
 
+    def get_delta_channel_history(self, *, config: Any, channels: Sequence[str]) -> Mapping[str, DeltaChannelHistory]:
+        """Return the last snapshot of each channel, and the writes since then.
+
+        Raises:
+            StaleReplica: some of them have not reached this data center, or have expired.
+        """
+        return self._wait(self._history(config, channels))
+
     def list(
         self,
         config: Any,
@@ -127,6 +139,12 @@ class Checkpointer(BaseCheckpointSaver[str]):
     async def aget_tuple(self, config: Any) -> CheckpointTuple | None:
         """Return a checkpoint; without an id the newest one."""
         return await self._run(self._get(config))
+
+    async def aget_delta_channel_history(
+        self, *, config: Any, channels: Sequence[str]
+    ) -> Mapping[str, DeltaChannelHistory]:
+        """See `get_delta_channel_history`."""
+        return await self._run(self._history(config, channels))
 
     async def alist(
         self,
@@ -168,6 +186,33 @@ class Checkpointer(BaseCheckpointSaver[str]):
                 return found
         return None
 
+    async def _history(self, config: Any, channels: Sequence[str]) -> Mapping[str, DeltaChannelHistory]:
+        histories = {channel: DeltaChannelHistory(writes=[]) for channel in channels}
+        child, remaining = await self._get(config), set(channels)
+        expected = (await self._read_counted(Place.of(child.config)))[1] if child else 0
+        while child and child.parent_config and remaining:
+            place = Place.of(child.parent_config)
+            parent, expected_above = await self._read_counted(place)
+            writes = (parent.pending_writes or []) if parent else []
+            is_whole = parent and _count_deltas(child.metadata, (write[1] for write in writes)) >= expected
+            # A channel without a version had not been written yet, and needs no older checkpoint.
+            if not is_whole and remaining & child.checkpoint["channel_versions"].keys():
+                raise crdtkv.StaleReplica(
+                    f"checkpoint {place.id} of thread {place.thread!r} has not fully reached this data center, or has "
+                    "expired, and a DeltaChannel depends on it: try again, or continue where it was written"
+                )
+            for write in reversed(writes):
+                if write[1] in remaining:
+                    histories[write[1]]["writes"].append(write)
+            values = parent.checkpoint["channel_values"] if parent else {}
+            for channel in remaining & values.keys():
+                histories[channel]["seed"] = values[channel]
+                remaining.remove(channel)
+            child, expected = parent, expected_above
+        for history in histories.values():
+            history["writes"].reverse()
+        return histories
+
     async def _matching(
         self, config: Any, wanted: dict[str, Any], before: Any, limit: int | None
     ) -> AsyncIterator[CheckpointTuple]:
@@ -198,25 +243,29 @@ class Checkpointer(BaseCheckpointSaver[str]):
 
     async def _read(self, place: Place) -> CheckpointTuple | None:
         """Return a checkpoint, or None unless all of it has reached this data center."""
+        return (await self._read_counted(place))[0]
+
+    async def _read_counted(self, place: Place) -> tuple[CheckpointTuple | None, int]:
+        """Also return how many writes to delta channels its parent has at least."""
         rows = ChunkedRows(self._keys)
         stored, members = await asyncio.gather(
             rows.get(key_of("checkpoints", *place)), rows.keys.set(key_of("writes", *place)).members()
         )
         if stored is None:
-            return None
+            return None, 0
         checkpoint, metadata, parent = self._load(stored[:2]), self._load(stored[2:4]), stored[4]
         channels = _value_keys(place, checkpoint["channel_versions"])
         ordered = sorted(members, key=lambda member: writes_sort_key(*member[:3]))
         written = _write_keys(place, ordered)
         values = await rows.get_many([*channels, *written])
         if values.keys() != {*channels, *written}:
-            return None
+            return None, 0
         checkpoint["channel_values"] = {
             channel: self._load(values[key]) for key, channel in channels.items() if values[key]
         }
         writes = [(member[1], member[3], self._load(values[key])) for member, key in zip(ordered, written, strict=True)]
         above = place._replace(id=parent).config if parent else None
-        return CheckpointTuple(place.config, checkpoint, metadata, above, writes)
+        return CheckpointTuple(place.config, checkpoint, metadata, above, writes), stored[5] if stored[5:] else 0
 
     async def _put(
         self, config: Any, checkpoint: Checkpoint, metadata: CheckpointMetadata, new_versions: ChannelVersions
@@ -227,6 +276,9 @@ class Checkpointer(BaseCheckpointSaver[str]):
         values = bare.pop("channel_values")
         key = key_of("checkpoints", *place)
         row = [*self._dump(bare), *self._dump(get_checkpoint_metadata(config, metadata)), parent.id]
+        if parent.id and metadata.get("counters_since_delta_snapshot"):
+            members = await self._keys.set(key_of("writes", *parent)).members()
+            row.append(_count_deltas(metadata, (member[3] for member in members)))
 
         def dumped(channels: dict[str, str]) -> dict[str, Row]:
             return {
@@ -308,6 +360,11 @@ def _value_keys(place: Place, versions: ChannelVersions) -> dict[str, str]:
 
 def _write_keys(place: Place, members: Iterable[tuple[str, str, int, str]]) -> list[str]:
     return [key_of("written", *place, task, number) for _, task, number, _ in members]
+
+
+def _count_deltas(metadata: CheckpointMetadata, written: Iterable[str]) -> int:
+    """Return how many of the written channels a checkpoint rebuilds from its ancestors."""
+    return sum(channel in (metadata.get("counters_since_delta_snapshot") or ()) for channel in written)
 
 
 async def _next(items: AsyncIterator[T]) -> T | None:

@@ -116,6 +116,36 @@ async def test_the_history_of_a_delta_channel_lives_as_long_as_the_newest_checkp
     assert graph.get_state(thread("delta")).values == {"messages": ["one", "answer", "two", "answer"]}
 
 
+@pytest.mark.parametrize("durability", ["sync", "async", "exit"])
+async def test_a_delta_channel_is_never_rebuilt_from_a_history_with_a_gap(kv, durability):
+    from langgraph.channels import DeltaChannel
+
+    channel = DeltaChannel(lambda state, writes: [*state, *(item for write in writes for item in write)])
+    saver, config = Checkpointer(kv), thread(f"gap-{durability}")
+    graph = chat(saver, channel)
+    for question in "ab":
+        graph.invoke({"messages": [question]}, config, durability=durability)
+    ancestors = [*saver.list(config)][1:]
+    late = next(one for one in ancestors if any(write[1] == "messages" for write in one.pending_writes))
+    place = checkpoint_index.Place.of(late.config)
+
+    def assert_refused():
+        with pytest.raises(crdtkv.StaleReplica, match=place.id):
+            graph.get_state(config)
+
+    key = checkpoint_index.key_of("checkpoints", *place)
+    row = kv.lww().get(key)
+    kv.lww().delete(key)
+    assert_refused()
+    kv.lww().put(key, row)
+    writes = kv.set(checkpoint_index.key_of("writes", *place))
+    members = writes.members()
+    writes.remove(*members)
+    assert_refused()
+    writes.add(*members)
+    assert (await graph.aget_state(config)).values == {"messages": ["a", "answer", "b", "answer"]}
+
+
 async def test_a_cache_entry_without_a_timeout_ignores_the_buckets_ttl(kv):
     cache = crdtkv.cachelib.Cache(kv, bucket="expiring")
     cache.set_many({"set": 1, "incremented": 1}, 0)
