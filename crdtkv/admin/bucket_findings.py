@@ -60,6 +60,22 @@ def differences_from(configured: Mapping[str, BucketConfig], answers: Answers) -
             )
 
 
+def short_of_replicas(answers: Answers) -> Iterator[str]:
+    """Yield a line for each bucket that asks for more replicas than a data center that stores it has nodes."""
+    lines = {}
+    for datacenter, _, node in answers:
+        nodes = sum(weight > 0 for weight in node.get("ring", {}).values())
+        for name, bucket in node.get("buckets", {}).items():
+            options = bucket.get("options", {})
+            wanted = options.get("replication_factor") or 0
+            if wanted > nodes and datacenter in (options.get("datacenters") or [datacenter]):
+                lines[datacenter, name] = (
+                    f"bucket {name!r} has replication_factor {wanted}, but {datacenter} has nodes for only {nodes}: "
+                    f"add nodes, or run `crdtkv bucket alter {name} --replication-factor {nodes}`"
+                )
+    yield from lines.values()
+
+
 def _buckets_by_node(answers: Answers) -> dict[str, dict[str, dict[str, Any]]]:
     """Return the buckets that exist on each node; a node of an earlier release does not report them."""
     return {

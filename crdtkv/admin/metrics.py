@@ -59,6 +59,7 @@ COUNTERS = {
     "members_down": "Times this node detected that another one is down",
     "slow_requests": "Requests of clients that took longer than limits.slow_request_ms",
     "requests_forbidden": "Requests of clients refused because the access list does not allow them",
+    "requests_throttled": "Requests of clients refused because their user exceeded the rate limit of the access list",
     "junk_messages": "Messages dropped because they were malformed or not allowed",
     "unsendable_messages": "Messages too large for any frame; their requesters got an error",
     "messages_held_back": "Messages dropped because a link had too much to send; their requesters got an error",
@@ -173,6 +174,7 @@ class NodeCollector(Collector):
         yield usual
         incomplete = sum(not lag["is_complete"] for lag in status["lag"].values())
         for name, help_text, value in (
+            ("uptime_seconds", "Time since the node started", status["uptime_s"]),
             ("outbox_rows", "Rows in the outbox", status["outbox_rows"]),
             ("comparing_datacenters", "Data centers this node has to compare all its entries with", incomplete),
             ("outbox_dropped", "Deprecated: use crdtkv_comparing_datacenters", status["outbox_dropped"]),

@@ -13,6 +13,8 @@ from crdtkv.node.kernel.stats import BUCKETS_S
 READS = ("get", "scan")
 #: Kinds that are no requests of their own: another node counts them too, or they wait for an earlier write.
 OTHERS = ("forward", "wait")
+#: Requests that are refused on arrival have no kind, level or latency. They are shown under these names, by counter.
+REFUSED = {"forbidden": "requests_forbidden", "throttled": "requests_throttled", "overloaded": "requests_refused"}
 
 
 class Requests(NamedTuple):
@@ -58,15 +60,20 @@ def requests_between(before: dict[str, Any] | None, now: dict[str, Any]) -> list
         if kind not in OTHERS and len(counts) == len(known) == len(BUCKETS_S) + 1 and counts != known:
             per_s = [max(count - old, 0) / seconds for count, old in zip(counts, known, strict=True)]
             found.append(Requests(kind, level, outcome, per_s))
+    for name, counter in REFUSED.items():
+        count = now.get("counters", {}).get(counter, 0) - before.get("counters", {}).get(counter, 0)
+        if count > 0:
+            found.append(Requests(name, "", name, [count / seconds]))
     return found
 
 
 def load_of(requests: Sequence[Requests]) -> Load:
-    """Return the sum of requests, of one node or of several."""
-    buckets = [sum(rates) for rates in zip(*(one.per_s for one in requests), strict=True)]
+    """Return the sum of requests, of one node or of several. Refused ones count only as errors."""
+    served = [one for one in requests if one.kind not in REFUSED]
+    buckets = [sum(rates) for rates in zip(*(one.per_s for one in served), strict=True)]
     return Load(
-        sum(sum(one.per_s) for one in requests if one.kind in READS),
-        sum(sum(one.per_s) for one in requests if one.kind not in READS),
+        sum(sum(one.per_s) for one in served if one.kind in READS),
+        sum(sum(one.per_s) for one in served if one.kind not in READS),
         sum(sum(one.per_s) for one in requests if one.outcome != "ok"),
         _percentile_ms(buckets, 0.5),
         _percentile_ms(buckets, 0.99),
@@ -79,7 +86,7 @@ def by_operation(requests: Iterable[Requests]) -> dict[tuple[str, str], Load]:
     for one in requests:
         groups.setdefault((one.kind, one.level), []).append(one)
     loads = [(name, load_of(group)) for name, group in groups.items()]
-    return dict(sorted(loads, key=lambda pair: -pair[1].reads - pair[1].writes))
+    return dict(sorted(loads, key=lambda pair: -(pair[1].reads + pair[1].writes or pair[1].errors)))
 
 
 def _percentile_ms(buckets: list[float], share: float) -> float | None:

@@ -79,6 +79,8 @@ class ClientAccess:
         for action, identity in passed.forbidden:
             stats.count("requests_forbidden")
             self._audit(link.principal, link, action, identity, "forbidden")
+        if throttled := len(passed.answers) - len(passed.forbidden):
+            stats.count("requests_throttled", throttled)
         for message in passed.requests:
             # An upload makes thousands of reads, which would crowd out other lines. Its `stage` request is logged.
             if isinstance(message, _CHANGES) and getattr(message, "action", "") != "read":

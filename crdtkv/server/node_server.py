@@ -23,12 +23,14 @@ from crdtkv.bus.home import HomeBus
 from crdtkv.bus.remotes import RemoteBuses, canceled
 from crdtkv.config.model import ClusterConfig
 from crdtkv.errors import BusError, ConfigError, DamagedStore, StorageError
+from crdtkv.node.admin.status import config_differences
 from crdtkv.node.assembly import NodeSettings
 from crdtkv.node.core import NodeCore
 from crdtkv.node.kernel.events import Event, Fetched
 from crdtkv.security.certificates import Certificates
 from crdtkv.server.backups import Backups
 from crdtkv.server.compacting import Compacting
+from crdtkv.server.config_file import ConfigFile
 from crdtkv.server.data_directory import mark_damaged
 from crdtkv.server.node_disk import NodeDisk
 from crdtkv.server.node_links import NodeLinks
@@ -57,10 +59,12 @@ class NodeServer:
         data: Path,
         listen: str | None = None,
         certificates: Certificates | None = None,
+        config_path: Path | None = None,
     ) -> None:
         """Prepare a node; `listen` is the address to listen on if it is not the node's host in the configuration.
 
-        With `certificates` all links use TLS, and clients may do what the access list says.
+        With `certificates` all links use TLS, and clients may do what the access list says. `config_path` is the
+        file that `config` was read from.
 
         Raises:
             ConfigError: the configuration has no such node, the certificates are of another one, or the access list is
@@ -72,6 +76,7 @@ class NodeServer:
             raise ConfigError(f"no node {node!r} in the configuration: must be one of {names}")
         self._config = config
         self._datacenter, self._node_config = found
+        self._config_file = ConfigFile(config_path, config, self._datacenter)
         self._node = node
         self._data = data
         self._listen_on = listen or self._node_config.host
@@ -172,6 +177,8 @@ class NodeServer:
         on_stop.push_async_callback(backups.close)
         self.core = self._links.core = NodeCore(settings, store, SystemRandom(), clock(), store)
         self.core.host_status = self._host_status
+        if self._disk.who.renewed_because not in (None, identity.FIRST_START):
+            self.core.stats.count("incarnations_renewed")
         read = partial(read_warming_patches, store.read_many)
         reads = ReadThreads(read, self._fetched, self._config.storage.budget.reading_bytes)
         on_stop.callback(reads.stop)
@@ -236,6 +243,7 @@ class NodeServer:
         return {
             "backup": {"last_success_s": self._backups.last_success_s},
             "bus_warnings": self._home.warnings,
+            "config_differs": config_differences(self.core.parts, self._config_file.current()),
             "events": self._recorder.own_events,
             "figures": {name: value for name, _, value in self._figures()},
             "remote_bus_problems": self._remotes.problems,

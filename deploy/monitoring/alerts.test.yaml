@@ -41,3 +41,45 @@ tests:
             exp_annotations:
               summary: "The disk of eu-2:7480 has lost writes that it had confirmed"
               action: Other replicas give them back. Check the disk, and whether its cache survives a power loss.
+  - name: correct refusals are no errors
+    interval: 1m
+    input_series:
+      - { series: 'crdtkv_request_seconds_count{dc="eu", outcome="ok"}', values: "0+90x20" }
+      - { series: 'crdtkv_request_seconds_count{dc="eu", outcome="insufficient_rights"}', values: "0+10x20" }
+      - { series: 'crdtkv_request_seconds_count{dc="eu", outcome="guard_failed"}', values: "0+10x20" }
+    alert_rule_test:
+      - { eval_time: 15m, alertname: CrdtkvErrors, exp_alerts: [] }
+  - name: eu-1 returns after 20 minutes with findings from its start; eu-2, with old ones, was only not scraped
+    interval: 1m
+    input_series:
+      - { series: 'crdtkv_uptime_seconds{instance="eu-1"}', values: "9000+60x4 _x20 30+60x20" }
+      - { series: 'crdtkv_incarnations_renewed_total{instance="eu-1"}', values: "0x4 _x20 1x20" }
+      - { series: 'crdtkv_learners_began_total{instance="eu-1"}', values: "0x4 _x20 1x20" }
+      - { series: 'crdtkv_clock_overruled_total{instance="eu-1"}', values: "0x4 _x20 1x20" }
+      - { series: 'crdtkv_uptime_seconds{instance="eu-2"}', values: "9000+60x4 _x20 10500+60x20" }
+      - { series: 'crdtkv_incarnations_renewed_total{instance="eu-2"}', values: "1x4 _x20 1x20" }
+      - { series: 'crdtkv_learners_began_total{instance="eu-2"}', values: "1x4 _x20 1x20" }
+    alert_rule_test:
+      - eval_time: 27m
+        alertname: CrdtkvLostData
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: eu-1 }
+            exp_annotations:
+              summary: The disk of eu-1 has lost writes that it had confirmed
+              action: Other replicas give them back. Check the disk, and whether its cache survives a power loss.
+      - eval_time: 27m
+        alertname: CrdtkvNewDisk
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: eu-1 }
+            exp_annotations:
+              summary: eu-1 fetches what its disk lacks from other replicas
+              action: This is right after a disk was replaced. Otherwise it has lost data.
+      - eval_time: 27m
+        alertname: CrdtkvClockIgnored
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: eu-1 }
+            exp_annotations:
+              summary: eu-1 began to ignore its wall clock, which jumped or differs from the others
+              action: Check its time synchronization. `crdtkv doctor` shows whether the clock is still off.
+      - { eval_time: 42m, alertname: CrdtkvLostData, exp_alerts: [] }
+      - { eval_time: 42m, alertname: CrdtkvNewDisk, exp_alerts: [] }

@@ -1,5 +1,8 @@
 # What to wake somebody for (critical), and what to look at on the next day (warning). `dc` is a label of the scrape
 # configuration; `datacenter` is the other data center that a metric is about.
+#
+# What a node finds while it starts is counted before its first scrape, where increase() cannot see it. Those rules also
+# fire for a count above zero in the first 15 minutes of a node.
 groups:
   - name: crdtkv
     rules:
@@ -23,9 +26,11 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot send to the NATS of {{ $labels.dc }}"
           action: Clients are served, but other data centers get no writes. `crdtkv status` names the reason.
+      # Without the outcomes that are correct answers to what the client asked.
       - alert: CrdtkvErrors
         expr: >-
-          sum by (dc) (rate(crdtkv_request_seconds_count{outcome!="ok"}[5m]))
+          sum by (dc) (rate(crdtkv_request_seconds_count{
+          outcome!~"ok|insufficient_rights|guard_failed|invalid_key|invalid_request|unknown_bucket|value_too_large"}[5m]))
           / sum by (dc) (rate(crdtkv_request_seconds_count[5m])) > 0.01
         for: 5m
         labels: { severity: critical }
@@ -33,7 +38,11 @@ groups:
           summary: "{{ $value | humanizePercentage }} of the requests in {{ $labels.dc }} fail"
           action: The label `outcome` of crdtkv_request_seconds names the errors.
       - alert: CrdtkvLostData
-        expr: increase(crdtkv_incarnations_renewed_total[15m]) > 0 or increase(crdtkv_merkle_trees_corrected_total[15m]) > 0
+        expr: >-
+          increase(crdtkv_incarnations_renewed_total[15m]) > 0
+          or (crdtkv_incarnations_renewed_total > 0 and crdtkv_uptime_seconds < 900)
+          or increase(crdtkv_merkle_trees_corrected_total[15m]) > 0
+          or (crdtkv_merkle_trees_corrected_total > 0 and crdtkv_uptime_seconds < 900)
         labels: { severity: critical }
         annotations:
           summary: "The disk of {{ $labels.instance }} has lost writes that it had confirmed"
@@ -67,11 +76,21 @@ groups:
           summary: "{{ $labels.dc }} has been comparing all its entries with another data center for an hour"
           action: See `crdtkv lag`; geo.compare_max_mib_per_s bounds the speed.
       - alert: CrdtkvNewDisk
-        expr: increase(crdtkv_learners_began_total[15m]) > 0
+        expr: >-
+          increase(crdtkv_learners_began_total[15m]) > 0
+          or (crdtkv_learners_began_total > 0 and crdtkv_uptime_seconds < 900)
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} fetches what its disk lacks from other replicas"
           action: This is right after a disk was replaced. Otherwise it has lost data.
+      - alert: CrdtkvClockIgnored
+        expr: >-
+          increase(crdtkv_clock_overruled_total[15m]) > 0
+          or (crdtkv_clock_overruled_total > 0 and crdtkv_uptime_seconds < 900)
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} began to ignore its wall clock, which jumped or differs from the others"
+          action: Check its time synchronization. `crdtkv doctor` shows whether the clock is still off.
       - alert: CrdtkvDeadLetters
         expr: increase(crdtkv_dead_letters_total[15m]) > 0
         labels: { severity: warning }

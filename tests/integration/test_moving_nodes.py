@@ -60,6 +60,11 @@ async def test_a_client_follows_a_node_to_its_new_address(alone: ClusterConfig, 
             await eventually(lambda: port_in_use(kv), lambda port: port == port_of(elsewhere))
             await eventually(kv.status, lambda told: all(node is not None for node in told.values()))
             await kv.put("k", 2, consistency=crdtkv.LOCAL_ALL)
+
+            # It compares the ring with its file as that is now, or as it last was valid.
+            for text, differs in ((alone.model_dump_json(), 1), ("{", 1), (elsewhere.model_dump_json(), 0)):
+                file.write_text(text)
+                assert len((await kv.status())["eu-2"]["config_differs"]) == differs
         finally:
             process.terminate()
             await process.communicate()

@@ -42,6 +42,8 @@ async def test_a_kill_keeps_the_actor_a_snapshot_ends_it_and_a_total_loss_needs_
         await cluster.start_node("eu-1")
         assert not (await actor()).startswith(first)
         assert await kv.get("key") == "acknowledged"
+        renewals = {name: one["counters"].get("incarnations_renewed", 0) for name, one in (await kv.status()).items()}
+        assert renewals == {"eu-1": 1, "eu-2": 0, "eu-3": 0}
 
         for name, process in cluster.nodes.items():
             await process.kill()

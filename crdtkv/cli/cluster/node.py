@@ -89,7 +89,7 @@ def node(
     gc.callbacks.append(ShortCollections())
     gc.set_threshold(*THRESHOLDS)
     os.umask(0o077)
-    code = run_loop(_serve(cluster_config, name, data or Path("crdtkv-data") / name, listen, certificates))
+    code = run_loop(_serve(cluster_config, name, data or Path("crdtkv-data") / name, listen, certificates, config))
     if code == _AGAIN:
         from crdtkv.local.processes import crdtkv_command
 
@@ -142,12 +142,12 @@ def demo(
 
 
 async def _serve(
-    config: ClusterConfig, name: str, data: Path, listen: str | None, certificates: Certificates | None
+    config: ClusterConfig, name: str, data: Path, listen: str | None, certificates: Certificates | None, file: Path
 ) -> int:
     from crdtkv.server.node_server import NodeServer
     from crdtkv.storage.directory_lock import holding
 
-    server = NodeServer(config, name, data, listen, certificates)
+    server = NodeServer(config, name, data, listen, certificates, file)
     try:
         with holding(data, f"crdtkv node {name}"):
             if (warning := open_directory(data)) is not None:

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import typer
 
-from crdtkv.admin.bucket_findings import differences_from
+from crdtkv.admin.bucket_findings import differences_from, short_of_replicas
 from crdtkv.admin.findings import OTHERS, URGENT, Statuses, answering, findings
 from crdtkv.cli.observe.hot_keys import hottest
 from crdtkv.cli.options import CONFIG, ConfigFile, Json
@@ -45,6 +45,7 @@ def doctor(config: ConfigFile = CONFIG, json_output: Json = False) -> None:
     problems["no key has most of the requests"] = [*_hot(statuses)]
     problems["all data centers are known"] = [*_unknown(cluster, statuses)]
     problems["the buckets are as configured"] = [*differences_from(cluster.buckets, answering(statuses))]
+    problems["buckets have all their replicas"] = [*short_of_replicas(answering(statuses))]
     if cluster.security.certificates is not None:
         problems["certificates are valid"] = [
             *expiring_on_nodes(statuses),

@@ -74,12 +74,7 @@ def status_of(parts: Parts, config: ClusterConfig, requests_waiting: int, starte
         else None,
         "taken_over": [node.name for node in cluster.ring.topology.nodes if node.weight_back],
         "former_shards": parts.cleanup.shards_left,
-        "config_differs": differences(cluster.ring.topology, config.first_topology(datacenter))
-        + unconfigured(
-            cluster.ring.topology,
-            cluster.peers,
-            [config.description_of(peer, datacenter) for peer in config.peers_of(datacenter)],
-        ),
+        "config_differs": config_differences(parts, config),
         "buckets": bucket_descriptions(parts),
         "bucket_generations": {name.decode(): generation for name, generation in cluster.generations.items()},
         "datacenters": [*cluster.peers],
@@ -132,6 +127,14 @@ def status_of(parts: Parts, config: ClusterConfig, requests_waiting: int, starte
         "requests": [[*labels, histogram.counts] for labels, histogram in sorted(step.stats.requests.items())],
         "counters": dict(sorted((counters | aliases).items())),
     }
+
+
+def config_differences(parts: Parts, config: ClusterConfig) -> list[str]:
+    """Return how the agreed ring and data centers differ from a configuration, one line each."""
+    cluster = parts.kernel.cluster
+    topology, datacenter = cluster.ring.topology, cluster.datacenter
+    peers = [config.description_of(peer, datacenter) for peer in config.peers_of(datacenter)]
+    return differences(topology, config.first_topology(datacenter)) + unconfigured(topology, cluster.peers, peers)
 
 
 def without_keys(status: dict[str, Any]) -> dict[str, Any]:

@@ -1,6 +1,6 @@
 """`doctor` reports buckets that differ between nodes, or from the file."""
 
-from crdtkv.admin.bucket_findings import differences_from, disagreements
+from crdtkv.admin.bucket_findings import differences_from, disagreements, short_of_replicas
 from crdtkv.config.buckets import values_of
 from crdtkv.config.model import BucketConfig
 
@@ -26,3 +26,13 @@ def test_a_file_is_compared_only_for_the_buckets_that_it_lists():
     altered, dropped = differences_from({"orders": BucketConfig(), "carts": BucketConfig()}, answers)
     assert "has ttl_s 60, but the configuration says ttl_s 0: remove it from the file" in altered
     assert "'carts' is in the configuration but not in the cluster" in dropped
+
+
+def test_a_bucket_with_more_replicas_than_nodes_is_reported_where_it_is_stored():
+    def lines(**options):
+        ring = {"ring": {"eu-1": 1.0, "eu-2": 1.0, "eu-3": 0.0}}
+        return [*short_of_replicas((dc, name, one | ring) for dc, name, one in [node("eu-1", **options)] * 2)]
+
+    (line,) = lines(replication_factor=3)
+    assert "'orders' has replication_factor 3, but eu has nodes for only 2" in line
+    assert lines() == lines(replication_factor=2) == lines(replication_factor=3, datacenters=["us"]) == []

@@ -24,6 +24,12 @@ def test_rates_and_latencies_are_those_between_two_statuses():
     assert load_of(requests_between(before, now)) == pytest.approx((100, 25, 2, 0.756, 79.167), abs=0.001)
 
 
+@pytest.mark.parametrize("counter", ["requests_forbidden", "requests_throttled", "requests_refused"])
+def test_requests_refused_on_arrival_are_errors_without_a_latency(counter):
+    before, now = status(10, get=100) | {"counters": {counter: 5}}, status(12, get=300) | {"counters": {counter: 45}}
+    assert load_of(requests_between(before, now)) == pytest.approx((100, 0, 20, 0.75, 0.995))
+
+
 def test_a_node_that_has_restarted_counts_from_its_start():
     assert load_of(requests_between(status(100, get=1000), status(2, get=10))).reads == 5
 

@@ -46,7 +46,7 @@ function datacenters(state) {
 const operations = (state) => card(["Busiest operations", `last ${state.stepS} s`], state.operations.length ? table([
   ["Operation", (row) => row.kind],
   ["Level", (row) => mono(row.level)],
-  ["Per second", (row) => number(requestsOf(row)), "figure"],
+  ["Per second", (row) => number(requestsOf(row) || row.errors), "figure"],
   ["p50", (row) => millis(row.p50_ms), "figure minor"],
   ["p99", (row) => millis(row.p99_ms), "figure minor"],
 ], state.operations.slice(0, ROWS_SHOWN)) : empty("No requests."));
