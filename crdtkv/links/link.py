@@ -120,6 +120,8 @@ class Link(asyncio.Protocol):
         self._peer_version: int | None = None
         self.hello: Hello | None = None
         self.principal: Principal | None = None
+        #: When the certificate of the other side ends, in seconds since 1970.
+        self.certificate_expires_s = math.inf
         self.is_open = False
         self.number = 0
         #: The size of the frame that was received last.
@@ -154,6 +156,8 @@ class Link(asyncio.Protocol):
     def refused(self, error: ssl.SSLError) -> None:
         """Report that the two sides do not accept each other's certificates."""
         reason = getattr(error, "verify_message", None) or error.reason or str(error)
+        if "_ALERT_" in reason and ("CERTIFICATE" in reason or "UNKNOWN_CA" in reason):
+            reason = f"the peer rejects this certificate: {reason.partition('_ALERT_')[2]}"
         self._user.lost(self, f"protocol error: TLS: {reason.lower().replace('_', ' ')}")
 
     def data_received(self, data: bytes) -> None:
@@ -308,12 +312,16 @@ class Link(asyncio.Protocol):
         self._held_bytes = held_bytes
 
     def _greeting(self, frame: Frame, version: int) -> Frame:
+        if frame.messages and isinstance(frame.messages[0], ErrorReply) and frame.messages[0].code == Forbidden.code:
+            raise ProtocolError("TLS: the peer rejects this certificate as revoked")
         if not frame.messages or not isinstance(frame.messages[0], Hello):
             raise ProtocolError("the first message on a link must be the handshake")
         hello = frame.messages[0]
         assert self._transport is not None
         if self._transport.get_extra_info("ssl_object") is not None:
-            self.principal = Principal.in_certificate(self._transport.get_extra_info("peercert") or {})
+            certificate = self._transport.get_extra_info("peercert") or {}
+            self.principal = Principal.in_certificate(certificate)
+            self.certificate_expires_s = float(ssl.cert_time_to_seconds(certificate["notAfter"]))
             self.principal.check(hello)
         messages = frame.messages[1:]
         self._peer_version = version

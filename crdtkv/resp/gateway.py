@@ -43,6 +43,7 @@ def tls_context(certificate: Path, key: Path | None, authorities: Path | None) -
         if authorities is not None:
             context.load_verify_locations(authorities)
             context.verify_mode = ssl.CERT_REQUIRED
+            context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # an authority need not be a root
             Revocations(authorities.parent).enforce(context)
     except OSError as error:
         files = ", ".join(str(file) for file in (certificate, key, authorities) if file is not None)

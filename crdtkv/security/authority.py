@@ -1,7 +1,7 @@
 """Makes the certificates of a cluster: an authority, and what it signs.
 
 It needs the package `cryptography` (the `tls` extra). Keys are ECDSA on P-256; only their owner can read
-the files.
+the files. An authority made elsewhere may be an intermediate one, and have an RSA, ECDSA or Ed25519 key.
 """
 
 import secrets
@@ -28,7 +28,7 @@ from crdtkv.storage.files import make_private_directory, write_whole
 try:
     from cryptography import x509
     from cryptography.hazmat.primitives import hashes, serialization
-    from cryptography.hazmat.primitives.asymmetric import ec
+    from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
     from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 except ImportError:
     require("tls")
@@ -36,6 +36,8 @@ except ImportError:
 
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
+
+_SigningKey = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey | ed25519.Ed25519PrivateKey
 
 AUTHORITY_KEY = "ca.key"
 AUTHORITY_DAYS = 3650
@@ -63,7 +65,9 @@ def create_authority(directory: Path, cluster: str, days: float = AUTHORITY_DAYS
     else:
         write_whole(directory / HTTP_TOKEN, f"{secrets.token_urlsafe(32)}\n")
     key, name = _new_key(), _name(f"crdtkv authority of {cluster}")
-    builder = _certificate(name, name, key, key, days)
+    builder = _certificate(name, name, key, x509.SubjectKeyIdentifier.from_public_key(key.public_key()), days)
+    signs_certificates = x509.KeyUsage(False, False, False, False, False, True, True, False, False)  # and CRLs
+    builder = builder.add_extension(signs_certificates, critical=True)
     builder = builder.add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
     _write(file, builder.sign(key, hashes.SHA256()), key, earlier)
     return file
@@ -72,7 +76,7 @@ def create_authority(directory: Path, cluster: str, days: float = AUTHORITY_DAYS
 def issue(
     directory: Path, principal: Principal, days: float, overwrite: bool = False, hosts: Iterable[str] = ()
 ) -> Path:
-    """Make the certificate of a principal, signed by the newest authority of the directory; return its file.
+    """Make the certificate of a principal, signed with the key of the directory's authority; return its file.
 
     `hosts` are the names and addresses that it is valid for, for programs that check them. A certificate that is
     overwritten stays valid, so a copy is kept by which it can be revoked.
@@ -84,25 +88,19 @@ def issue(
     file = file_of(directory, principal.role, principal.name)
     if file.exists() and not overwrite:
         raise ConfigError(f"{file}: already exists: replace it with --overwrite")
-    try:
-        authority = x509.load_pem_x509_certificate((directory / AUTHORITIES).read_bytes())
-        loaded = serialization.load_pem_private_key((directory / AUTHORITY_KEY).read_bytes(), None)
-    except (OSError, ValueError) as error:
-        raise ConfigError(
-            f"{directory}: cannot load the certificate authority and its key ({error}): run `crdtkv cert create-ca`"
-        ) from None
-    assert isinstance(loaded, ec.EllipticCurvePrivateKey)
+    authority, signing_key = _signer(directory)
     key = _new_key()
     usages = [ExtendedKeyUsageOID.CLIENT_AUTH]
     if principal.role in (NODE, NATS):
         usages.append(ExtendedKeyUsageOID.SERVER_AUTH)
     names = [x509.UniformResourceIdentifier(str(principal)), *map(_host, hosts)]
-    builder = _certificate(_name(principal.name), authority.subject, key, loaded, days)
+    builder = _certificate(_name(principal.name), authority.subject, key, _key_id(authority), days)
     builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
     builder = builder.add_extension(x509.ExtendedKeyUsage(usages), critical=False)
     if file.exists():
         _keep(file)
-    _write(file, builder.sign(loaded, hashes.SHA256()), key)
+    digest = None if isinstance(signing_key, ed25519.Ed25519PrivateKey) else hashes.SHA256()
+    _write(file, builder.sign(signing_key, digest), key)
     return file
 
 
@@ -134,8 +132,10 @@ def revoke(directory: Path, files: Iterable[Path]) -> list[Issued]:
     return list(chosen.values())
 
 
-def create_missing(directory: Path, config: ClusterConfig, operators: Iterable[str], days: float) -> Iterator[Path]:
-    """Make the authority and the certificates of nodes and operators that a directory lacks; yield their files.
+def create_missing(
+    directory: Path, config: ClusterConfig, operators: Iterable[str], days: float, clients: Iterable[str] = ()
+) -> Iterator[Path]:
+    """Make the authority and the certificates of nodes and named users that a directory lacks; yield their files.
 
     Certificates that end soon or are revoked are replaced.
 
@@ -145,9 +145,17 @@ def create_missing(directory: Path, config: ClusterConfig, operators: Iterable[s
     if not (directory / AUTHORITIES).exists():
         yield create_authority(directory, config.cluster)
     users = [Principal(config.cluster, OPERATOR, name) for name in operators]
+    users += [Principal(config.cluster, CLIENT, name) for name in clients]
     for principal in (*Principal.of_nodes(config), *users):
         if _is_due(directory, principal, days):
             yield issue(directory, principal, days, overwrite=True)
+
+
+def ending_users(directory: Path) -> list[Issued]:
+    """Return the certificates of users that end soon. They are renewed only by name: some are meant to end."""
+    soon = datetime.now(UTC) + timedelta(days=RENEWED_BEFORE_DAYS)
+    users = [one for one in issued_in(directory) if one.principal and one.principal.role in (CLIENT, OPERATOR)]
+    return [one for one in users if one.expires < soon and not one.is_revoked]
 
 
 def provision(
@@ -201,6 +209,34 @@ def _is_due(directory: Path, principal: Principal, days: float) -> bool:
     return one.is_revoked or (one.expires - datetime.now(UTC) < left and (directory / AUTHORITY_KEY).exists())
 
 
+def _signer(directory: Path) -> tuple[x509.Certificate, _SigningKey]:
+    """Return the authority whose key is in a directory, and that key."""
+    file = directory / AUTHORITY_KEY
+    try:
+        authorities = x509.load_pem_x509_certificates((directory / AUTHORITIES).read_bytes())
+        key = serialization.load_pem_private_key(file.read_bytes(), None)
+    except TypeError:
+        raise ConfigError(f"{file}: is encrypted: decrypt it with `openssl pkey`") from None
+    except (OSError, ValueError) as error:
+        raise ConfigError(
+            f"{directory}: cannot load the certificate authority and its key ({error}): run `crdtkv cert create-ca`"
+        ) from None
+    if not isinstance(key, _SigningKey):
+        raise ConfigError(f"{file}: must be an RSA, ECDSA or Ed25519 key")
+    for authority in authorities:
+        if authority.public_key() == key.public_key():
+            return authority, key
+    raise ConfigError(f"{file}: is not the key of any certificate in {AUTHORITIES}")
+
+
+def _key_id(authority: x509.Certificate) -> x509.SubjectKeyIdentifier:
+    """Return the identifier of an authority's key. Other tools derive it in other ways, so its own one counts."""
+    try:
+        return authority.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
+    except x509.ExtensionNotFound:
+        return x509.SubjectKeyIdentifier.from_public_key(authority.public_key())
+
+
 def _keep(file: Path) -> None:
     """Copy a certificate, without its key, among the replaced ones."""
     try:
@@ -230,12 +266,12 @@ def _certificate(
     subject: x509.Name,
     issuer: x509.Name,
     key: "EllipticCurvePrivateKey",
-    issuer_key: "EllipticCurvePrivateKey",
+    issuer_key_id: x509.SubjectKeyIdentifier,
     days: float,
 ) -> x509.CertificateBuilder:
     """Return a certificate that names the key of its issuer: two authorities of a cluster have the same name."""
     now = datetime.now(UTC)
-    signer = x509.AuthorityKeyIdentifier.from_issuer_public_key(issuer_key.public_key())
+    signer = x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(issuer_key_id)
     return (
         x509.CertificateBuilder()
         .subject_name(subject)

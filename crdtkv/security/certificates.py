@@ -19,13 +19,19 @@ import ssl
 from pathlib import Path
 from typing import Any
 
-from crdtkv.errors import ConfigError, ProtocolError
+from crdtkv.errors import ConfigError, Forbidden, ProtocolError
 from crdtkv.security.principal import CLIENT, NODE, OPERATOR, Principal
 from crdtkv.security.revocations import Revocations
+from crdtkv.wire.client_messages import ErrorReply
+from crdtkv.wire.codec import encode_frame
+from crdtkv.wire.frames import framed
+from crdtkv.wire.messages import BUS_VERSION
 
 AUTHORITIES = "ca.crt"
 ACCESS = "access.yaml"
 HTTP_TOKEN = "http.token"  # noqa: S105 - the name of a file
+#: What a node sends in place of its greeting to the holder of a revoked certificate.
+_REFUSAL = framed(encode_frame(0, [ErrorReply.of(0, Forbidden("connect", ""))], BUS_VERSION))
 
 
 class Certificates:
@@ -127,13 +133,14 @@ class Certificates:
         context.minimum_version = ssl.TLSVersion.TLSv1_3
         context.check_hostname = False
         context.verify_mode = ssl.CERT_REQUIRED
+        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # an authority need not be a root
         try:
             context.load_verify_locations(self._authorities)
             context.load_cert_chain(self._certificate, self._key)
         except (OSError, ssl.SSLError) as error:
             reason = getattr(error, "reason", None) or str(error)
             raise ConfigError(f"{self._certificate}: cannot be used with its key and {AUTHORITIES}: {reason}") from None
-        self.revocations.enforce(context)
+        self.revocations.enforce(context, _REFUSAL)
         if protocol == ssl.PROTOCOL_TLS_SERVER:
             context.num_tickets = 0  # a resumed session would not be checked against the present authorities
         return context

@@ -109,5 +109,7 @@ def _principal_of(certificate: x509.Certificate) -> Principal | None:
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except x509.ExtensionNotFound:
         return None
+    if any(isinstance(one.value, x509.BasicConstraints) and one.value.ca for one in certificate.extensions):
+        return None
     uris = names.get_values_for_type(x509.UniformResourceIdentifier)
     return Principal.in_certificate({"subjectAltName": [("URI", uri) for uri in uris]})

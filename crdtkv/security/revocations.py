@@ -6,6 +6,9 @@ names. It is no CRL: that must be signed by each authority, and OpenSSL checks i
 The check is part of the TLS layer, so it covers every connection of nodes, clients and tools, those to NATS included.
 A revoked certificate fails its handshake, and an open connection fails at its next read or write. All connections
 carry heartbeats, so idle ones end too.
+
+Event loops close a connection whose handshake fails without sending the TLS alert, so the peer would see an outage.
+A server therefore first asks for more input, which makes the loop send what is pending, and fails at the next call.
 """
 
 import contextlib
@@ -92,17 +95,32 @@ class Revocations:
             error.verify_message = error.reason = "certificate revoked"
             raise error
 
-    def enforce(self, context: ssl.SSLContext) -> None:
-        """Apply the list to all connections that an event loop makes with a context."""
+    def enforce(self, context: ssl.SSLContext, refusal: bytes = b"") -> None:
+        """Apply the list to all connections that an event loop makes with a context.
+
+        A revoked certificate causes no TLS alert; a server sends `refusal` to its holder instead.
+        """
         check = self.check
 
         class Checked(ssl.SSLObject):
             serial = -1
+            refused: ssl.SSLError | None = None
 
             def do_handshake(self) -> None:
-                super().do_handshake()
-                self.serial = int(str((self.getpeercert() or {}).get("serialNumber", -1)), 16)
-                check(self.serial)
+                if self.refused is not None:
+                    raise self.refused
+                try:
+                    super().do_handshake()
+                    self.serial = int(str((self.getpeercert() or {}).get("serialNumber", -1)), 16)
+                    check(self.serial)
+                except ssl.SSLCertVerificationError as error:
+                    is_revoked = self.serial != -1
+                    if not self.server_side or (is_revoked and not refusal):
+                        raise
+                    if is_revoked:
+                        super().write(refusal)
+                    self.refused = error
+                    raise ssl.SSLWantReadError from None
 
             def read(self, size: int = 1024, buffer: Any = None) -> bytes:
                 check(self.serial)

@@ -102,6 +102,13 @@ class ClientAccess:
         """Return the key prefixes that the access list grants to a client."""
         return self._gate.prefixes(user, action, bucket.encode())
 
+    def expiring(self) -> dict[str, float]:
+        """Return the connected users whose certificate ends soon, and when, in seconds since 1970."""
+        soon_s = time.time() + EXPIRES_SOON_S
+        links = [link for link in self._links() if link.certificate_expires_s < soon_s]
+        links.sort(key=lambda link: -link.certificate_expires_s)
+        return {str(link.principal): link.certificate_expires_s for link in links}
+
     async def follow(self) -> None:
         """Load files that have changed, and close the links of users that are denied now; runs until cancelled."""
         warned = ""

@@ -248,6 +248,7 @@ class NodeServer:
             "figures": {name: value for name, _, value in self._figures()},
             "remote_bus_problems": self._remotes.problems,
             "certificate_expires_s": self._certificates.expires_s if self._certificates is not None else None,
+            "expiring_users": self._links.access.expiring() if self._links.access is not None else {},
             "revoked_certificates": self._certificates.revocations.count if self._certificates is not None else 0,
         }
 
@@ -259,6 +260,9 @@ class NodeServer:
         if self._certificates is not None:
             ends = "When the certificate of the node ends, in seconds since 1970"
             yield "certificate_expiry_timestamp_seconds", ends, self._certificates.expires_s
+        if self._links.access is not None:
+            expiring = float(len(self._links.access.expiring()))
+            yield "expiring_users", "Connected users whose certificate ends within 14 days", expiring
         for name, value in self._disk.store.figures().items():
             yield f"storage_{name}", f"RocksDB: {name.replace('_', ' ')}", float(value)
 

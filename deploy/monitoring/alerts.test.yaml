@@ -83,3 +83,16 @@ tests:
               action: Check its time synchronization. `crdtkv doctor` shows whether the clock is still off.
       - { eval_time: 42m, alertname: CrdtkvLostData, exp_alerts: [] }
       - { eval_time: 42m, alertname: CrdtkvNewDisk, exp_alerts: [] }
+  - name: a certificate of a user who connects only briefly
+    interval: 1m
+    input_series:
+      - { series: 'crdtkv_expiring_users{dc="eu"}', values: "0 0 1 0x20" }
+    alert_rule_test:
+      - { eval_time: 1m, alertname: CrdtkvUserCertificateEnds, exp_alerts: [] }
+      - eval_time: 15m
+        alertname: CrdtkvUserCertificateEnds
+        exp_alerts:
+          - exp_labels: { severity: warning, dc: eu }
+            exp_annotations:
+              summary: A user in eu is connected with a certificate that ends within 14 days
+              action: "`crdtkv doctor` names it. Renew it (`crdtkv provision --client NAME`), and reconnect the application."

@@ -110,3 +110,9 @@ groups:
         annotations:
           summary: "The certificate of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}"
           action: Make a new one (`crdtkv cert create-node --overwrite`); nodes load it without a restart.
+      - alert: CrdtkvUserCertificateEnds
+        expr: max by (dc) (max_over_time(crdtkv_expiring_users[1h])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "A user in {{ $labels.dc }} is connected with a certificate that ends within 14 days"
+          action: "`crdtkv doctor` names it. Renew it (`crdtkv provision --client NAME`), and reconnect the application."

@@ -231,6 +231,32 @@ def test_every_handshake_is_heard(directory: Path, new_loop: Callable[[], asynci
         runner.run(main())
 
 
+@pytest.mark.parametrize("new_loop", _loops(), ids=lambda new_loop: new_loop.__module__)
+@pytest.mark.parametrize("reason", ["expired", "revoked", "unknown ca"])
+def test_a_client_is_told_why_its_certificate_is_refused(directory: Path, reason, new_loop) -> None:
+    own = shutil.copytree(directory, directory.parent / "own")
+    if reason == "unknown ca":
+        authority.create_authority(own, "shop", renew=True)
+        authority.issue(own, WEB, 1, overwrite=True)
+    user = Certificates.of_user(own)
+    if reason == "revoked":
+        authority.revoke(directory, [directory / "client.web.crt"])
+    if reason == "expired":  # as if it had expired since the program loaded it
+        file = authority.issue(directory, WEB, -0.01, overwrite=True)
+        user.client.load_cert_chain(file, file.with_suffix(".key"))
+
+    async def main() -> None:
+        async with Listening(node_certificates(directory, "eu-1")) as node:
+            for _ in range(10):
+                owner, _ = await node.greet(user)
+                assert owner.reasons[0].startswith("protocol error: TLS: the peer rejects this certificate")
+                assert owner.reasons[0].endswith(reason)
+            assert node.owner.greetings == []
+
+    with asyncio.Runner(loop_factory=new_loop) as runner:
+        runner.run(main())
+
+
 async def test_what_a_client_does_not_read_is_counted(node: Listening, directory: Path) -> None:
     reader, writer = await asyncio.open_connection(
         "127.0.0.1", node.port, ssl=Certificates.of_user(directory).client, limit=1000

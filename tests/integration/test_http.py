@@ -56,7 +56,7 @@ async def test_other_paths_and_methods_are_refused(cluster: LocalCluster) -> Non
 async def test_alerts_and_dashboard_use_metrics_that_there_are(cluster: LocalCluster) -> None:
     _, _, text = await page(cluster, "eu-1", "/metrics")
     exported = set(re.findall(r"^# TYPE (crdtkv_\w+)", text, re.MULTILINE))
-    exported.add("crdtkv_certificate_expiry_timestamp_seconds")  # of nodes with certificates
+    exported |= {"crdtkv_certificate_expiry_timestamp_seconds", "crdtkv_expiring_users"}  # of nodes with certificates
     for file in ("alerts.yaml", "grafana-dashboard.json"):
         used = set(re.findall(r"\bcrdtkv_\w+(?=[{\[ )])", (MONITORING / file).read_text()))
         assert len(used) > 10, file

@@ -15,6 +15,7 @@ import yaml
 
 import crdtkv
 from crdtkv import Client, Forbidden
+from crdtkv.cli.observe.doctor import expiring_users
 from crdtkv.config.loader import load
 from crdtkv.local.certificates import USER, with_certificates
 from crdtkv.local.cluster import LocalCluster
@@ -107,6 +108,14 @@ async def test_a_write_only_user_learns_no_value(secure: Secure, operator: Clien
         await every_node_allows(kv)
         assert await kv.counter("feed:hits").increment(1) is None
         assert await kv.counter("user:hits").increment(7) == 7
+
+
+async def test_operators_see_a_users_ending_certificate(secure: Secure, operator: Client):
+    secure.allow(users={"web": ["shop"]})
+    async with secure.connect("web") as kv:
+        await every_node_allows(kv)
+        (line,) = expiring_users({"eu": await operator.status()})
+        assert "/client/web expires on" in line
 
 
 async def test_the_audit_log_has_what_operators_change_and_what_is_forbidden(secure: Secure, operator: Client) -> None:

@@ -7,7 +7,7 @@ from typing import Annotated
 import typer
 
 from crdtkv.cli.options import CONFIG, ConfigFile
-from crdtkv.cli.output import say, table
+from crdtkv.cli.output import complain, say, table
 from crdtkv.config.loader import load
 from crdtkv.config.model import ClusterConfig
 from crdtkv.config.selection import only
@@ -142,6 +142,9 @@ def provision(
     operator: Annotated[
         list[str] | None, typer.Option(help="Also create a certificate for this operator if it is missing.")
     ] = None,
+    client: Annotated[
+        list[str] | None, typer.Option(help="Also create or renew the certificate of this client; repeatable.")
+    ] = None,
     bundles: Annotated[
         Path | None,
         typer.Option(help="Write one bundle of files per data center and per user under this directory."),
@@ -172,15 +175,20 @@ def provision(
     datacenters = dc or list(cluster.datacenters)
     for name in datacenters:
         only(cluster, name)
-    for name in operator or ():
-        Principal.from_uri(str(Principal(cluster.cluster, OPERATOR, name)))
-    for file in authority.create_missing(directory, cluster, operator or (), days):
+    for role, names in ((OPERATOR, operator), (CLIENT, client)):
+        for name in names or ():
+            Principal.from_uri(str(Principal(cluster.cluster, role, name)))
+    for file in authority.create_missing(directory, cluster, operator or (), days, client or ()):
         say(f"wrote {file} and its key")
     for name in datacenters:
         say(f"wrote {authority.provision(directory, cluster, name, days, overwrite, mounted_at)}")
     if bundles is not None:
         for bundle in write_bundles(directory, cluster, datacenters, bundles, mounted_at, per_host):
             say(f"wrote {bundle}")
+    for one in authority.ending_users(directory):
+        assert one.principal is not None
+        option = f"--{one.principal.role} {one.principal.name}"
+        complain(f"warning: {one.file} expires on {one.expires:%Y-%m-%d}: to renew it, add {option}")
 
 
 def _place(config: Path, directory: Path | None) -> tuple[ClusterConfig, Path]:

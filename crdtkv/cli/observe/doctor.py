@@ -49,6 +49,7 @@ def doctor(config: ConfigFile = CONFIG, json_output: Json = False) -> None:
     if cluster.security.certificates is not None:
         problems["certificates are valid"] = [
             *expiring_on_nodes(statuses),
+            *expiring_users(statuses),
             *_ending(Path(cluster.security.certificates)),
             *missed_revocations(statuses, len(revoked_in(Path(cluster.security.certificates)))),
         ]
@@ -108,6 +109,13 @@ def expiring_on_nodes(statuses: Statuses) -> Iterator[str]:
     for _, name, node in answering(statuses):
         if (expires_s := node.get("certificate_expires_s")) is not None:
             yield from _expiring(f"the certificate in use on {name}", datetime.fromtimestamp(expires_s, UTC))
+
+
+def expiring_users(statuses: Statuses) -> Iterator[str]:
+    """Yield a line for each certificate that expires soon, and with which a user is connected."""
+    found = {pair for _, _, node in answering(statuses) for pair in node.get("expiring_users", {}).items()}
+    for user, expires_s in sorted(found):
+        yield from _expiring(f"the certificate in use by {escaped(user)}", datetime.fromtimestamp(expires_s, UTC))
 
 
 def missed_revocations(statuses: Statuses, known_here: int) -> Iterator[str]:

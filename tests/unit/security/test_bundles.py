@@ -6,7 +6,7 @@ import pytest
 
 from crdtkv.config.loader import load
 from crdtkv.config.model import ClusterConfig
-from crdtkv.security.authority import create_missing, issue, provision, revoke
+from crdtkv.security.authority import create_missing, ending_users, issue, provision, revoke
 from crdtkv.security.bundles import write_bundles
 from crdtkv.security.certificates import Certificates, node_certificates
 from crdtkv.security.issued import issued_in, keys_for_nats, replaced_in
@@ -126,3 +126,11 @@ def test_the_http_token_of_a_user_ends_with_the_certificate(directory, config, r
     issue(directory, Principal(config.cluster, role, name), 365, overwrite=True)
     provision(directory, config, "eu", 365)
     assert (directory / f"{role}.{name}.token").read_text() != token
+
+
+def test_a_client_certificate_that_ends_soon_is_reported_and_renewed_only_by_name(directory, config):
+    file = issue(directory, Principal(config.cluster, CLIENT, "web"), 2, overwrite=True)
+    assert [*create_missing(directory, config, ["ann"], 365)] == []
+    assert [one.file for one in ending_users(directory)] == [file]
+    assert [*create_missing(directory, config, ["ann"], 365, ["web"])] == [file]
+    assert ending_users(directory) == []
