@@ -211,7 +211,7 @@ def assemble(  # noqa: PLR0915
     anti_entropy = AntiEntropy(kernel, replica, store, comparison, config.repair)
     hints_max = min(config.handoff.hints_max, budget.hints)
     hints = Hints(store, hints_max, config.handoff.hints_max_mib * 1024 * 1024, now.monotonic_s)
-    local = LocalCopy(kernel, replica, hints, random)
+    local = LocalCopy(kernel, replica, hints, held, random)
     attempt_fences = AttemptFences(kernel, store)
     open_offers = OpenOffers(kernel, store, keys, replica.write_actor, attempt_fences)
     attempts = AttemptService(kernel, local, operations, attempt_fences, open_offers, store, keys)
