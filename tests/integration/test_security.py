@@ -144,14 +144,15 @@ async def test_links_of_a_denied_user_are_closed_and_he_does_not_get_in_again(se
         await every_node_allows(kv)
         secure.allow(users={"web": ["shop"]}, denied=["web"])
 
-        async def is_out() -> bool:
+        async def is_out(**level: str) -> bool:
             try:
-                await kv.put("user:1", 2, timeout=1)
+                await kv.put("user:1", 2, timeout=1, **level)
             except crdtkv.CrdtkvError as error:
                 return isinstance(error, Forbidden)
             return False
 
         await eventually(is_out, bool)
+        await eventually(lambda: is_out(consistency="LINEARIZABLE"), bool)
     with pytest.raises(Forbidden, match="certificate is no longer accepted"):
         await secure.connect("web")
     secure.allow()

@@ -114,14 +114,15 @@ class Routing:
                 return view, found
         if self.is_closed:
             raise ClosedError("the client is closed")
+        links = [*self.views[0].links.values()] if level.is_linearizable else [*self.links.values()]
+        refused = next((link.refused for link in links if link.refused is not None), None)
+        if refused is not None:
+            raise copy(refused)  # such as that the user is denied now
         if level.is_linearizable:
             raise NoNodeReachable(
                 f"no node in {self.views[0].name} is reachable, and LINEARIZABLE requests cannot fail over to another "
                 "data center, nor can conditional writes: retry later, or use another level"
             )
-        refused = next((link.refused for link in self.links.values() if link.refused is not None), None)
-        if refused is not None:
-            raise copy(refused)  # such as that the user is denied now
         raise NoNodeReachable("no node is reachable: is the cluster running?")
 
     def count_in_flight(self, begun: int) -> None:
