@@ -47,6 +47,7 @@ tests:
       - { series: 'crdtkv_request_seconds_count{dc="eu", outcome="ok"}', values: "0+90x20" }
       - { series: 'crdtkv_request_seconds_count{dc="eu", outcome="insufficient_rights"}', values: "0+10x20" }
       - { series: 'crdtkv_request_seconds_count{dc="eu", outcome="guard_failed"}', values: "0+10x20" }
+      - { series: 'crdtkv_request_seconds_count{dc="eu", outcome="closed"}', values: "0+10x20" }
     alert_rule_test:
       - { eval_time: 15m, alertname: CrdtkvErrors, exp_alerts: [] }
   - name: eu-1 returns after 20 minutes with findings from its start; eu-2, with old ones, was only not scraped

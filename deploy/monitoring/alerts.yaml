@@ -30,7 +30,7 @@ groups:
       - alert: CrdtkvErrors
         expr: >-
           sum by (dc) (rate(crdtkv_request_seconds_count{
-          outcome!~"ok|insufficient_rights|guard_failed|invalid_key|invalid_request|unknown_bucket|value_too_large"}[5m]))
+          outcome!~"ok|closed|insufficient_rights|guard_failed|invalid_key|invalid_request|unknown_bucket|value_too_large"}[5m]))
           / sum by (dc) (rate(crdtkv_request_seconds_count[5m])) > 0.01
         for: 5m
         labels: { severity: critical }
