@@ -37,6 +37,11 @@ class Access(NamedTuple):
     entry: Entry | None = None
     revision: int = 0
 
+    @property
+    def is_write(self) -> bool:
+        """Whether it may have written; a delete of an absent key does, although its swap changes nothing."""
+        return not self.swap.is_read or bool(self.revision) or self.swap.ended == math.inf
+
 
 def may_overlap(kind: str, other: str) -> bool:
     """Return whether two kinds of writes have an order even if they are concurrent."""
@@ -102,7 +107,7 @@ def _ordered(accesses: Sequence[Access], generation: int) -> Iterator[Swap]:
     until = math.inf
     for access in sorted(accesses, key=lambda one: one.swap.began):
         is_late = access.swap.ended == math.inf and access.outcome.generations.start <= generation
-        if not access.swap.is_read and (is_late or generation in access.outcome.generations):
+        if access.is_write and (is_late or generation in access.outcome.generations):
             is_known = access.outcome.generation == generation
             write = access if is_known else access._replace(swap=access.swap._replace(ended=math.inf), order="")
             # A conditional write of an uncertain generation is one of unknown outcome in each.
@@ -115,7 +120,7 @@ def _ordered(accesses: Sequence[Access], generation: int) -> Iterator[Swap]:
     order = next((one.order for one in writes if one.order), "")
     for access in accesses:
         is_placed = access.outcome.generation == generation and access.order == order != ""
-        if access.swap.is_read and is_placed and access.swap.ended < until:
+        if not access.is_write and is_placed and access.swap.ended < until:
             yield access.swap
 
 
