@@ -197,16 +197,18 @@ class Watching(Scheduled):
             Unavailable: this node does not answer for all of these partitions now.
         """
         prefixes, placements = self._keys.check_prefixes(request.prefixes)
+        # A poll of another generation says nothing about where the present bucket should be watched.
+        is_outdated = self._cluster.generation_error(prefixes[0], request.generation) is not None
         for first in placements:
             layout = self._cluster.shards.layout_of(first)
             has_moved = layout is not None and bool(layout.label)
-            if not has_moved and not self._cluster.takes_requests(first):
+            if not is_outdated and not has_moved and not self._cluster.takes_requests(first):
                 where = ", ".join(self._cluster.holders(first))
                 raise InvalidRequest(
                     f"data center {self._cluster.datacenter} does not store this bucket: watch {where}"
                 )
         mask = from_bits(request.partitions, self._cluster.ring.partitions)
-        if mask & ~self._served(placements) or self._cluster.generation_error(prefixes[0], request.generation):
+        if mask & ~self._served(placements) or is_outdated:
             raise Unavailable(1, 0)
         limit = min(max(request.limit, 1), MAX_PAGE_ROWS)
         wait_s = min(request.wait_ms, MAX_WAIT_MS) / 1000

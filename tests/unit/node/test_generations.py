@@ -93,6 +93,14 @@ def test_a_cursor_from_before_a_drop_is_refused_to_a_client_that_names_no_genera
     assert world.request("eu-1", poll._replace(cursor=fresh)).rows == []
 
 
+def test_a_poll_of_a_dropped_bucket_is_not_sent_to_where_the_new_one_is(world):
+    assert world.change("drop") is None
+    assert world.change("create", datacenters=["us"]) is None
+    world.settle(1)
+    assert world.request("eu-1", WatchRequest(0, [PREFIX], b"\1", b"", 10, 0, 0)).code == "unavailable"
+    assert world.request("eu-1", WatchRequest(0, [PREFIX], b"\1", b"", 10, 0, 1)).code == "invalid_request"
+
+
 def test_a_new_watch_of_a_client_that_missed_the_drop_follows_the_new_bucket(world):
     recreate(world)
     assert world.put("new")
