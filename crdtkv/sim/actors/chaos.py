@@ -188,9 +188,10 @@ class Chaos:
         self._until(incident, lambda: self._world.start(node))
 
     def _datacenter_lost(self, incident: Incident) -> None:
+        """Lose all stores and NATS. The identity files remain: without them, the nodes are a new data center."""
         for name, node in self._world.nodes.items():
             if node.place.datacenter == incident.target:
-                self._wipe(replace(incident, target=name))
+                self._wipe(replace(incident, target=name, strength=1.0))
         self._stream_wipe(incident)
         self._bucket_wipe(incident)
         self._world.observer.lost_datacenter(incident.target)

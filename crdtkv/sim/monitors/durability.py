@@ -195,7 +195,7 @@ class DurabilityMonitor(Monitor):
                 self._check_debt(node, identity_in(rows.storage_key_in(row)), node.disk.visible(row))
 
     def _check_debt(self, node: NodeView, identity: bytes, held: bytes | None) -> None:
-        if node.place.node not in self._homes.of(node.place.datacenter, rows.data_row(storage_key_of(identity))):
+        if node.place.node not in self._homes.newest(node.place.datacenter, rows.data_row(storage_key_of(identity))):
             return  # the ring has changed since
         for owed in self._debts[node.place.node].get(rows.data_row(storage_key_of(identity)), []):
             if self._collecting.is_gone(identity, parse(owed)):

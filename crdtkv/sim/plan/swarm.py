@@ -77,7 +77,7 @@ def incidents(
         # Only the topology bucket shows that a directory is a copy.
         drawn = [replace(one, kind="rollback") if one.kind == "restored_copy" else one for one in drawn]
         at_s, for_s = round(random.uniform(0.3, 0.8) * seconds, 4), round(random.uniform(0.1, 1), 4)
-        drawn.append(Incident(at_s, DATACENTER_LOST, random.choice(datacenters), "", for_s, round(random.random(), 4)))
+        drawn.append(Incident(at_s, DATACENTER_LOST, random.choice(datacenters), "", for_s))
     return drawn
 
 
