@@ -53,7 +53,8 @@ def stored_score(cluster):
 
 
 def jump(cluster, seconds):
-    cluster.wall_offset_ms = dict.fromkeys(cluster.names, 1000 * seconds)
+    """Set all clocks to be so far ahead, so that none is overruled."""
+    cluster.jump(seconds - cluster.wall_offset_ms[cluster.names[0]] / 1000)
 
 
 def restart(cluster):
@@ -134,16 +135,17 @@ def test_a_map_whose_last_value_is_voided_first_is_still_removed():
 
 
 @pytest.mark.parametrize("had_lasting_member", [False, True])
-def test_one_wrong_clock_does_not_remove_a_board_with_the_increment_of_another_node(had_lasting_member):
+def test_wrong_clocks_do_not_remove_a_board_with_the_increment_of_another_node(had_lasting_member):
     cluster = nodes()
     wrong, right = cluster.homes[:2]
     cluster.mutate("increment", b"lasts", 1, key=BOARD, at=right, ttl_ms=0 if had_lasting_member else 1000)
     cluster.mutate("increment", LONG, 7, key=BOARD, at=right, ttl_ms=1_800_000)
-    cluster.wall_offset_ms[wrong] = 3_600_000
+    jump(cluster, 3600)
     cluster.mutate("increment", b"short", 1, key=BOARD, at=wrong, ttl_ms=1000)
     if had_lasting_member:
         cluster.mutate("remove", b"lasts", key=BOARD, at=right)
     cluster.run(90)
+    jump(cluster, 0)
     assert cluster.read(BOARD, at=right).state.score_of(LONG) == 7
 
 

@@ -82,7 +82,7 @@ def test_a_wrong_clock_destroys_no_increment():
     cluster.mutate("increment", b"stays", 1, key=key)
     for name in NAMES:
         cluster.mutate("increment", name, 1, key=key, ttl_ms=60_000)
-    cluster.wall_offset_ms = dict.fromkeys(cluster.names, 60_000)
+    cluster.jump(60)
     cluster.mutate("increment", b"new", 1, key=key, ttl_ms=60_000)
     cluster.run(12)
     assert parts(cluster, key) == [14, 14, 14]
