@@ -20,7 +20,6 @@ from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.kernel.responsible import Responsible
 from crdtkv.node.replica.entry_limits import disk_is_full
-from crdtkv.node.replica.held_shards import HeldShards
 from crdtkv.node.replica.recent_deltas import Change
 from crdtkv.node.replica.replica import Replica
 from crdtkv.node.replica.writes import Write
@@ -29,12 +28,11 @@ from crdtkv.node.replica.writes import Write
 class LocalCopy:
     """The entries and hints of one node, by key."""
 
-    def __init__(self, kernel: Kernel, replica: Replica, hints: Hints, held: HeldShards, random: Random) -> None:
+    def __init__(self, kernel: Kernel, replica: Replica, hints: Hints, random: Random) -> None:
         self._cluster = kernel.cluster
         self._step = kernel.step
         self._replica = replica
         self._hints = hints
-        self._held = held
         self._random = random
         self._fallback_actor: str | None = None
 
@@ -168,8 +166,6 @@ class LocalCopy:
             if responsible.node == self._cluster.node:
                 if responsible.is_home:
                     self._replica.merge(key, entry)
-                    # A read that began under an earlier ring may end after this node has cleaned the shard up.
-                    self._held.received(self._cluster.shards.shard_of(key.storage_key))
                 else:
                     self.store_hint(key, responsible.targets, entry, is_unsent=True)
 

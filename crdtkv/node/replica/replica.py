@@ -31,6 +31,7 @@ from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.replica.adoption import may_adopt_merge, may_adopt_write
 from crdtkv.node.replica.conflicts import Conflicts
 from crdtkv.node.replica.entry_cache import Held
+from crdtkv.node.replica.held_shards import HeldShards
 from crdtkv.node.replica.outbox import Outbox
 from crdtkv.node.replica.stored_entries import StoredEntries
 from crdtkv.node.replica.write_actor import WriteActor
@@ -58,6 +59,7 @@ class Replica:
         kernel: Kernel,
         store: Store,
         entries: StoredEntries,
+        held: HeldShards,
         outbox: Outbox,
         incarnation: int,
         random: Random,
@@ -67,6 +69,7 @@ class Replica:
         self._step = kernel.step
         self._store = store
         self.entries = entries
+        self._held = held
         self._outbox = outbox
         self._random = random
         self._write_actor = WriteActor(store, kernel.cluster.node, incarnation)
@@ -273,6 +276,8 @@ class Replica:
         if result is not before and _differs(result, before) and result.context:
             is_change = result is merged and _brings_only_new(incoming, known)
             self.entries.put(key, result, incoming if is_change else None)
+            # A call that began under an earlier ring may end after this node has cleaned the shard up.
+            self._held.received(self._cluster.shards.shard_of(key.storage_key))
             if before is not None and not supersede_before and key.type_tag in CONFLICTING:
                 self._look_for_conflict(key, before, incoming, result, reports)
             if result.needs_cover(self.expiry_now) and not (
