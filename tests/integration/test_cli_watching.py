@@ -18,6 +18,7 @@ from . import program
 from .waiting import PATIENCE_S
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
+NEEDS_OWN_CLUSTER = True  # a drop changes the topology document
 
 
 Watch = Callable[..., Awaitable[Process]]

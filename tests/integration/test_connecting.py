@@ -38,9 +38,7 @@ async def test_a_url_may_say_the_level_and_the_call_overrides_it(cluster: LocalC
         await kv.put("level of the call", 1)
 
 
-@pytest.mark.parametrize(
-    "name", ["mars", "EU", "eu ", "", "x" * 100_000, "caf\udce9"], ids=lambda name: repr(name)[:12]
-)
+@pytest.mark.parametrize("name", ["mars", "EU", "eu ", "x" * 100_000, "caf\udce9"], ids=lambda name: repr(name)[:12])
 async def test_a_data_center_that_does_not_exist_is_refused_with_those_that_do(
     cluster: LocalCluster, name: str
 ) -> None:

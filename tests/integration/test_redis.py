@@ -19,6 +19,7 @@ from .redis_gateways import Wire, gateway
 from .waiting import PATIENCE_S, eventually
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
+NEEDS_OWN_CLUSTER = True  # a drop changes the topology document
 #: By default redis-py sends a command again after five seconds, so on a slow machine it would be applied twice.
 OPTIONS = {"decode_responses": True, "socket_timeout": PATIENCE_S, "retry": Retry(NoBackoff(), 0)}
 

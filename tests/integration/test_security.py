@@ -76,8 +76,9 @@ async def every_node_allows(kv: Client) -> None:
 
     async def is_allowed() -> bool:
         try:
-            await kv.put("user:1", 1)
+            # Read first: a write that one node allows and whose retry another one forbids has an unknown outcome.
             _ = [key async for key, _ in kv.scan("user:")]  # partitions of all nodes
+            await kv.put("user:1", 1)
         except Forbidden:
             return False
         return True

@@ -45,6 +45,7 @@ from crdtkv.wire.codec import decode_frame, encode_frame
 from crdtkv.wire.datacenter_messages import BusSender, GeoBatch
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import (
+    ClockReply,
     ClockRequest,
     DigestRead,
     DigestReply,
@@ -92,10 +93,12 @@ class Stage:
                 settings = NodeSettings(CONFIG, dc, node.name, entered(CONFIG.first_topology(dc)), 0)
                 begin_at_zero(self.stores[node.name])
                 self.cores[node.name] = NodeCore(settings, self.stores[node.name], Random(0), self._now())
+        wall_ms = self._now().wall_ms
+        clocks = ClockReply(int(self.now_s * 1000), wall_ms, wall_ms, True)
         for one in self.cores:
             for other in self.cores:
                 if one != other and one[:2] == other[:2]:
-                    self._step(one, PeerUp(other), Received(other, 1, [MembersReply([])]))
+                    self._step(one, PeerUp(other), Received(other, 1, [MembersReply([]), clocks]))
 
     def do(self, command: str) -> list[str]:
         """Carry out one command; return what it caused."""
