@@ -41,6 +41,11 @@ async def canceled(tasks: Iterable[asyncio.Task[None]]) -> None:
         _, pending = await asyncio.wait(pending, timeout=0.2)
 
 
+async def _close(session: Session, work: asyncio.Task[None]) -> None:
+    """End a session and its work. As a task, unlike a bare `gather`, this logs no error if the node stops first."""
+    await asyncio.gather(canceled([work]), session.close())
+
+
 class Connection:
     """Keeps a session open to one of the comma-separated `urls`, or to a server that these announce."""
 
@@ -136,7 +141,7 @@ class Connection:
             await session.ended.wait()
         finally:
             self._session = None
-            await asyncio.shield(asyncio.gather(canceled([task]), session.close()))
+            await asyncio.shield(_close(session, task))
         first = urlsplit(self._urls[0])
         login, at, _ = first.netloc.rpartition("@")
         self._announced = [f"{first.scheme}://{login}{at}{one.netloc.rpartition('@')[2]}" for one in session.servers]
