@@ -121,7 +121,7 @@ async def test_every_section_opens_on_a_desk_and_on_a_phone(cluster: LocalCluste
             ("nav a", "Nodes", [f"{node} Live" for node in cluster.nodes]),
             ("td a", "us-2", ["Nodes / us-2", "Data center us", "Key index ready", "us-1 alive"]),
             ("nav a", "Replication", ["eu → us Replicating", "us → eu Replicating"]),
-            ("nav a", "Buckets", ["3 buckets", "carts LOCAL_QUORUM"]),
+            ("nav a", "Buckets", ["4 buckets", "carts LOCAL_QUORUM"]),
             ("td a", "default", ["load:", "register"]),
             ("nav a", "Events", ["us-3 started", "us connected to eu"]),
         ):
