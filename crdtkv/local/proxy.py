@@ -53,6 +53,8 @@ class CuttableLink:
             writer.transport.abort()
             return
         self._pipes |= {writer, far_writer}
+        if self._is_cut:  # while the connection was opened
+            self.cut()
         try:
             await asyncio.gather(self._forward(reader, far_writer), self._forward(far_reader, writer))
         finally:
