@@ -10,7 +10,7 @@ from crdtkv.wire.key_range import KeyRange
 from crdtkv.wire.node_messages import ReadRange
 from tests.unit.node.counted_rows import HEAD, Counted, numbered
 from tests.unit.node.several_nodes import CLIENT, GRACE_S
-from tests.unit.node.test_scanning import hold
+from tests.unit.node.test_scanning import entry
 
 ALL = KeyRange((HEAD,))
 KEYS = sorted([*numbered(b"k", 30), b"\0", b"k", b"k\0", b"k\xff", b"\xff\xff"])
@@ -79,8 +79,9 @@ def test_a_range_replaces_a_lost_node_and_fails_without_a_quorum():
 def test_a_range_ignores_entries_on_a_node_that_is_not_their_replica():
     cluster = Counted(5, partitions=16)
     for key in numbered(b"left", 30):
-        if not cluster.parts.kernel.cluster.is_home(cluster.parts.keys.from_peer(HEAD + key).shard):
-            hold(cluster, "eu-1", key.decode(), 1)
+        placed = cluster.parts.keys.from_peer(HEAD + key)
+        if not cluster.parts.kernel.cluster.is_home(placed.shard):
+            cluster.parts.replica.entries.put(placed, entry(key.decode(), 1), None)  # a merge would have it handed over
     cluster.fill([b"z"])
     assert len(cluster.stores["eu-1"].scan_keys(b"k", b"l", 100)) > 3
     assert ranged(cluster, limit=2, level="LOCAL_ALL") == [b"z"]
