@@ -1,7 +1,7 @@
 """`Times`: the range of hybrid times at which the nodes of a data center answer, for checks of expiries.
 
-A node answers by its agreed time: its own clock, that of a witness in any data center, or one that it has kept. A client
-does not know which node has answered a read, so the range covers all of these, also for nodes that are down.
+A node answers by its agreed time: its own clock, that of a witness in any data center, or one that it has kept. A
+client does not know which node has answered a read, so the range covers all of these, also for nodes that are down.
 """
 
 from crdtkv.causality.hybrid_clock import from_wall_ms
