@@ -1,7 +1,10 @@
 """`Tenure`: for how long this node has counted in the quorums of each shard without a break.
 
-Records of operations are not copied to a new replica. So its silence about an operation proves something only if it
-has counted since before the operation began, in quorums of the same size. A restart begins a new tenure.
+Records of operations and fences are not copied to a new replica. So its silence about an operation proves something
+only if it has counted since before the operation began, in quorums of the same size. A restart begins a new tenure.
+
+So does the end of the joint phase in which the node gained the shard: until the old replicas have all heard of that
+phase, they decide without it. During the phase its tenure does no harm, because their majority must be silent as well.
 """
 
 from crdtkv.node.kernel.kernel import Kernel
@@ -15,8 +18,8 @@ class Tenure:
         self._step = kernel.step
         self._epoch = -1
         self._was_quarantined = False
-        #: By shard and replication factor, monotonic.
-        self._since_s: dict[tuple[int, int], float] = {}
+        #: By seat, monotonic.
+        self._since_s: dict[tuple[int, int, bool], float] = {}
 
     def follow(self) -> None:
         """Begin and end tenures; called in every step."""
@@ -24,11 +27,16 @@ class Tenure:
         if self._epoch == cluster.epoch and self._was_quarantined == cluster.is_quarantined:
             return
         self._epoch, self._was_quarantined = cluster.epoch, cluster.is_quarantined
-        served = [(shard, cluster.factor(shard)) for shard in cluster.own_shards() if cluster.serves(shard)]
-        self._since_s = {one: self._since_s.get(one, self._step.now.monotonic_s) for one in served}
+        seats = [self._seat(shard) for shard in cluster.own_shards() if cluster.serves(shard)]
+        self._since_s = {seat: self._since_s.get(seat, self._step.now.monotonic_s) for seat in seats}
 
     def of_ms(self, shard: int) -> int:
         """Return the tenure for a shard that this node serves."""
         self.follow()
         now_s = self._step.now.monotonic_s
-        return int(1000 * (now_s - self._since_s.setdefault((shard, self._cluster.factor(shard)), now_s)))
+        return int(1000 * (now_s - self._since_s.setdefault(self._seat(shard), now_s)))
+
+    def _seat(self, shard: int) -> tuple[int, int, bool]:
+        """Return what stays the same during a tenure: shard, replication factor, and whether this node is joining."""
+        before = self._cluster.replica_set(shard).before
+        return shard, len(before), self._cluster.node not in before

@@ -11,6 +11,7 @@ from crdtkv.crdt.entry import Entry
 from crdtkv.ids import identity_of
 from crdtkv.node.conditional.proposal import Effect, Proposal, proposal_from
 from crdtkv.node.kernel.events import DiskSpace, Received, TopologyChanged
+from crdtkv.ring.topology import JOINT
 from crdtkv.storage import rows
 from crdtkv.storage.memory import MemoryStore
 from crdtkv.wire.client_messages import ErrorReply
@@ -86,6 +87,40 @@ class Paxos(Ring):
         """Let `a` decide a request with the vote of `b`, and die before `b` learns that, or `c` of the proposal."""
         self.interrupt(request, lambda _, to, one: type(one) is Commit or (type(one) is Accept and to == self.c))
         assert self.holders() == [self.a]
+
+
+class UnevenChange(Paxos):
+    """`a` leaves, and `d` takes its place. For 40 s, only `d` has known of the joint phase, and has been cut off."""
+
+    def __init__(self) -> None:
+        self.hides_joint_phase = True
+        super().__init__(4)
+        self.d = self.fallback
+        self.loses = lambda sender, to, _: self.topology.phase == JOINT and self.d in (sender, to)
+        self.change("leave", self.a)
+        self.run(40)
+        assert [name for name, core in self.cores.items() if core.topology.phase == JOINT] == [self.d]
+
+    def proposed(self, proposal: Any) -> list[Any]:
+        news = super().proposed(proposal)
+        is_hidden = self.hides_joint_phase and self.topology.phase == JOINT
+        return [(name, event) for name, event in news if name == self.d or not is_hidden]
+
+    def spread_joint_phase(self) -> None:
+        self.hides_joint_phase = False
+        self.loses = lambda *_: False
+        for name in self.cores:
+            self.handle(name, TopologyChanged(self.topology))
+
+    def complete(self) -> None:
+        self.spread_joint_phase()
+        for _ in range(60):
+            if self.topology.phase:
+                self.run(0.25)
+        assert not self.topology.phase
+
+    def bypass_c_and_d(self) -> None:
+        self.loses = lambda sender, to, _: not {sender, to} <= {self.a, self.b}
 
 
 def value_in(reply: Any) -> bytes | None:
@@ -268,6 +303,44 @@ def test_a_new_replica_inherits_the_votes_of_the_one_it_replaces() -> None:
     cluster.loses = lambda *_: False
     reply = cluster.wait_for(cluster.request("put", b"second", timeout_ms=5000), at=new)
     assert (reply.revision, value_in(reply)) == (0, b"first")
+
+
+def test_a_new_replica_does_not_deny_a_write_that_the_old_ring_decided_after_it_began_to_count() -> None:
+    cluster = UnevenChange()
+    request = cluster.request("put", b"x")
+    cluster.bypass_c_and_d()
+    revision = cluster.send(request).revision
+    assert revision
+    cluster.complete()
+    cluster.loses = lambda _, to, message: type(message) is Prepare and to == cluster.b
+    assert isinstance(cluster.wait_for(retry_of(request), at=cluster.c), ErrorReply)
+    cluster.loses = lambda *_: False
+    assert cluster.wait_for(retry_of(request), at=cluster.c).revision == revision
+
+
+def test_a_new_replica_does_not_admit_an_attempt_that_the_old_ring_fenced_after_it_began_to_count() -> None:
+    cluster = UnevenChange()
+    cluster.bypass_c_and_d()
+    held = cluster.send(cluster.request("put", b"holder"))
+    late = cluster.request("put", b"late")
+    assert cluster.wait_for(retry_of(late)).revision == 0
+    assert cluster.wait_for(cluster.request("delete", on=held)).revision
+    cluster.complete()
+    cluster.stop(cluster.b)
+    assert isinstance(cluster.wait_for(late, at=cluster.c), ErrorReply)
+    assert value_in(cluster.wait_for(cluster.request("get"), at=cluster.c)) is None
+
+
+def test_a_new_replica_stands_in_for_one_that_is_down_during_the_joint_phase_and_after_it() -> None:
+    cluster = UnevenChange()
+    cluster.stop(cluster.b)
+    cluster.spread_joint_phase()
+    held = cluster.wait_for(cluster.request("put", b"x"))
+    assert (cluster.topology.phase, value_in(held)) == (JOINT, b"x")
+    cluster.start(cluster.b)
+    cluster.complete()
+    cluster.stop(cluster.b)
+    assert cluster.wait_for(cluster.request("delete", on=held), at=cluster.c).revision
 
 
 def test_revisions_grow_after_a_tombstone_is_collected_and_the_clocks_are_set_back() -> None:
