@@ -38,6 +38,7 @@ from crdtkv.node.kernel.events import (
     TopologyChanged,
 )
 from crdtkv.node.kernel.stats import Stats
+from crdtkv.node.kernel.withdrawals import Withdrawals
 from crdtkv.ring.topology import PeerDatacenter, Topology
 from crdtkv.storage.gauge import Gauge
 from crdtkv.storage.store import Store
@@ -140,10 +141,12 @@ class NodeCore:
         }
         self.admission = Admission(parts.kernel, from_client, parts.gate)
         self._timed = (self.admission, parts.gate, parts.continuity, *parts.scheduled)
+        self._withdrawals = Withdrawals(parts.kernel.step)
         self._dispatch = Dispatch(
             parts.kernel,
             parts.ring,
             self.admission,
+            self._withdrawals,
             parts.load,
             parts.membership,
             parts.service.acknowledge,
@@ -203,12 +206,12 @@ class NodeCore:
                     self._dispatch.received(event)
             elif type(event) is ClientGone:
                 parts.watching.client_gone(event.client)
-                self.admission.forget(event.client)
+                self._withdrawals.clients.add(event.client)
                 parts.conditional_requests.client_gone(event.client)
-                gate.forget(event.client)
                 parts.kernel.step.times.forget(event.client)
             else:
                 self._happened(event)
+        self._withdraw()
         gate.run_due()
         if gate.has_resumed:
             # Keys that were cold here are likely cold at the other replicas: cached keys get messages of their own.
@@ -249,6 +252,17 @@ class NodeCore:
             | self.parts.enrollment.snapshot
             | self.host_status()
         )
+
+    def _withdraw(self) -> None:
+        """Take the requests whose callers have gone out of every queue."""
+        parts, withdrawals = self.parts, self._withdrawals
+        if withdrawals.clients or withdrawals.requests:
+            self.admission.withdraw(withdrawals)
+            parts.gate.withdraw(withdrawals)
+            parts.offers.withdraw(withdrawals)
+            parts.conditional.proposer.withdraw_postponed(withdrawals)
+            parts.rights.withdraw(withdrawals)
+            withdrawals.clear()
 
     def _happened(self, event: Event) -> None:
         match event:

@@ -16,6 +16,7 @@ from crdtkv.node.coordinate.hot_keys import HotKeys
 from crdtkv.node.kernel.calls import MOVED
 from crdtkv.node.kernel.events import Peer, Received
 from crdtkv.node.kernel.kernel import Kernel
+from crdtkv.node.kernel.withdrawals import Withdrawals
 from crdtkv.node.membership.load_meter import LoadMeter
 from crdtkv.node.membership.membership import Membership
 from crdtkv.node.membership.ring_follower import RingFollower
@@ -46,7 +47,7 @@ from crdtkv.wire.conditional_messages import (
     Promise,
 )
 from crdtkv.wire.flat_rows import write_ids
-from crdtkv.wire.messages import Message, Traced
+from crdtkv.wire.messages import Message, Traced, Withdraw
 from crdtkv.wire.node_messages import (
     APPLY_WIDTH,
     ApplyEntries,
@@ -134,6 +135,7 @@ class Dispatch:
         kernel: Kernel,
         ring: RingFollower,
         admission: Admission,
+        withdrawals: Withdrawals,
         load: LoadMeter,
         membership: Membership,
         acknowledge: Callable[[str], None],
@@ -147,6 +149,7 @@ class Dispatch:
         self._calls = kernel.calls
         self._ring = ring
         self._admission = admission
+        self._withdrawals = withdrawals
         self._load = load
         self._membership = membership
         self._acknowledge = acknowledge
@@ -164,20 +167,7 @@ class Dispatch:
         """
         peer, epoch, messages = frame
         if isinstance(peer, int):
-            for message in messages:
-                handler = self._from_client.get(type(message))
-                if isinstance(message, Traced):
-                    self._step.times.trace(peer, message.id, message.parent)
-                elif handler is None:
-                    self._step.stats.count("junk_messages")  # clients may not use the node protocol
-                elif isinstance(message, ADMITTED):
-                    self._hot_keys.asked(peer, message)
-                    self._admission.arrived(peer, message)
-                elif self._step.effects.has_room_for(peer):
-                    self._step.effects.charge(peer, _CHARGES.get(type(message), 0))
-                    handler(peer, message)
-                else:
-                    self._refuse(peer, message)
+            self._of_client(peer, messages)
             return
         if epoch > self._cluster.epoch:
             self._step.effects.refresh_topology = True
@@ -191,6 +181,24 @@ class Dispatch:
             except CrdtkvError as error:
                 self.dropped(error)
         self._acknowledge(peer)
+
+    def _of_client(self, peer: int, messages: list[Message]) -> None:
+        for message in messages:
+            handler = self._from_client.get(type(message))
+            if isinstance(message, Traced):
+                self._step.times.trace(peer, message.id, message.parent)
+            elif isinstance(message, Withdraw):
+                self._withdrawals.requests.setdefault(peer, set()).add(message.id)
+            elif handler is None:
+                self._step.stats.count("junk_messages")  # clients may not use the node protocol
+            elif isinstance(message, ADMITTED):
+                self._hot_keys.asked(peer, message)
+                self._admission.arrived(peer, message)
+            elif self._step.effects.has_room_for(peer):
+                self._step.effects.charge(peer, _CHARGES.get(type(message), 0))
+                handler(peer, message)
+            else:
+                self._refuse(peer, message)
 
     def _from_peer(self, node: str, epoch: int, message: Message) -> None:
         kind = type(message)

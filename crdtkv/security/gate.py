@@ -33,7 +33,7 @@ from crdtkv.wire.client_messages import (
     WatchRequest,
 )
 from crdtkv.wire.conditional_messages import ConditionalRequest
-from crdtkv.wire.messages import Message, Traced
+from crdtkv.wire.messages import Message, Traced, Withdraw
 
 READ, WRITE, ADMIN = "read", "write", "admin"
 #: A frame of which more requests are refused is no mistake: its link is closed.
@@ -99,6 +99,9 @@ class Gate:
                 number = getattr(passed.requests[-1], "id", -1) if passed.requests else -1
                 if number & ~_WRITE_ONLY == message.id:  # type: ignore[union-attr]
                     passed.requests.append(message._replace(id=number))  # type: ignore[call-arg]
+                continue
+            if isinstance(message, Withdraw):
+                passed.requests.extend((message, Withdraw(message.id | _WRITE_ONLY)))
                 continue
             count = len(message.identities) if kind is GetRequest else 1  # type: ignore[union-attr]
             if wait_ms := self._wait_ms(principal.name, count, now_s):

@@ -14,7 +14,7 @@ CONDITIONAL_FROM: Final = 3
 RETRY_WITHIN_MS: Final = 60_000
 #: The longest turn (`node.conditional.line`).
 TURN_MAX_MS: Final = 1_000
-#: The cluster version from which nodes know `WITHDRAW`.
+#: The cluster version from which nodes know `WITHDRAW`, and the message `Withdraw`.
 WITHDRAW_FROM: Final = 4
 GET, PUT, DELETE, WITHDRAW = "get", "put", "delete", "withdraw"
 

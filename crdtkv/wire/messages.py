@@ -153,8 +153,14 @@ class Traced(NamedTuple):
     parent: str
 
 
+class Withdraw(NamedTuple):
+    """Nobody waits for the request `id` of this client any more: if it is still queued, it is refused."""
+
+    id: int
+
+
 Message = (
-    Hello | ReadsVersion | Beat | GoAway | SpreadReads | Traced | GetRequest | MutateRequest | ScanRequest
+    Hello | ReadsVersion | Beat | GoAway | SpreadReads | Traced | Withdraw | GetRequest | MutateRequest | ScanRequest
     | TopologyRequest | StatusRequest | SurveyRequest | QueryRequest | QueryReply
     | RepairRequest | DatacenterRequest | RingRequest | UpgradeRequest | InspectRequest | WaitRequest | BackupRequest
     | EntriesReply | MutateReply | ScanReply | TopologyReply | StatusReply | ErrorReply | WatchRequest | WatchReply
@@ -205,6 +211,7 @@ NUMBERS: dict[type, int] = {
     GoAway: 18,
     SpreadReads: 68,
     Traced: 73,
+    Withdraw: 147,
     ReadReplica: 20,
     ReplicaEntry: 21,
     WriteReplica: 22,

@@ -13,6 +13,7 @@ from crdtkv.client.core.parts import ClientParts
 from crdtkv.client.core.retries import Retries
 from crdtkv.errors import ClosedError, CrdtkvError, Unavailable
 from crdtkv.quorum.level import ConsistencyLevel
+from crdtkv.wire.conditional_messages import WITHDRAW_FROM
 
 
 class Owner(Protocol):
@@ -95,10 +96,12 @@ class RoutedCall(Call):
         self.attempt()
 
     def cancel(self) -> None:
-        """End the call without a result, and give up its place at a window."""
+        """End the call without a result, and give up its place at a window or in the queues of a node."""
         if not self.is_over and self.view is not None:
             for link in self.parts.routing.links.values():
                 link.window.leave(self)
+                if link.window.used and self.view.cluster_version >= WITHDRAW_FROM:
+                    link.withdraw(self)
         self.is_over = True
 
     def attempt(self) -> None:

@@ -28,7 +28,7 @@ from crdtkv.client.core.window import Window
 from crdtkv.errors import CrdtkvError, Overloaded, error_from_wire
 from crdtkv.wire.client_messages import EntriesReply, ErrorReply, GetRequest, MutateReply
 from crdtkv.wire.codec import MAX_INT, check_outgoing
-from crdtkv.wire.messages import GoAway, Hello, Message, SpreadReads, Traced
+from crdtkv.wire.messages import GoAway, Hello, Message, SpreadReads, Traced, Withdraw
 
 #: The most reads in one message; a frame has room for that many keys of the greatest length.
 READS_A_MESSAGE = 4096
@@ -99,6 +99,8 @@ class NodeLink:
         #: The requests that were given up, and that the node has not answered yet.
         self._owed: dict[int, Asker] = {}
         self._on_late_refusal: dict[int, Callable[[], None]] = {}
+        #: The askers whose callers have gone in this step.
+        self._gone: set[object] = set()
         #: The reads of this step by (level, timeout in ms, generation): identities and readers.
         self._reads: dict[tuple[str, int, int | None], tuple[list[object], list[Reader]]] = {}
         self._silence = Silence()
@@ -188,6 +190,12 @@ class NodeLink:
         """Send a request whose answer is of no interest, past the window; nothing is sent if the link is down."""
         if self._is_up:
             self._step.effects.sends.setdefault(self.number, []).append(request)
+
+    def withdraw(self, asker: object) -> None:
+        """Tell the node that nobody waits for the requests of an asker. They stay in flight until it answers."""
+        if not self._gone:
+            self._step.at_end.append(self._send_withdrawals)
+        self._gone.add(asker)
 
     def forget_poll(self, number: int) -> None:
         """Give up a poll; its answer will be ignored."""
@@ -319,6 +327,12 @@ class NodeLink:
             if self._traces:
                 traced = ((number, self._traces.get(reader)) for number, reader in enumerate(readers, first))
                 sends += (Traced(number, parent) for number, parent in traced if parent)
+
+    def _send_withdrawals(self) -> None:
+        gone, self._gone = self._gone, set()
+        for number, asker in (self._owed | self._waiting).items():
+            if asker in gone:
+                self.tell(Withdraw(number))
 
     def _give_places(self) -> None:
         """Update the number of requests in flight, and let waiting requests send."""

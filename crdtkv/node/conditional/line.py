@@ -52,7 +52,7 @@ class Line:
         self.epoch = epoch
         self.is_busy = False
         self.must_settle = False
-        self.postponed: list[Callable[[], None]] = []
+        self.postponed: list[tuple[Requester, Callable[[], None]]] = []
         self.failures = 0
         self.paused_until_s = 0.0
         self._ready: OrderedDict[Claim, None] = OrderedDict()

@@ -25,6 +25,8 @@ from crdtkv.node.handoff.local_copy import LocalCopy
 from crdtkv.node.kernel.cluster_view import Replicas
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import KeyCheck, PlacedKey
+from crdtkv.node.kernel.requester import Requester
+from crdtkv.node.kernel.withdrawals import WITHDRAWN_TEXT, Withdrawals
 from crdtkv.node.replica.entry_limits import disk_is_full
 from crdtkv.node.replica.replica import Replica
 from crdtkv.quorum.level import majority
@@ -106,9 +108,9 @@ class Proposer(RoundOwner):
         if claim is not None:
             claim.deadline_s = 0.0
             if line.remove(claim):
-                self.refuse(claim, ClosedError("the request was withdrawn"))
+                self.refuse(claim, ClosedError(WITHDRAWN_TEXT))
 
-    def postpone(self, key: PlacedKey, resume: Callable[[], None]) -> bool:
+    def postpone(self, key: PlacedKey, requester: Requester, resume: Callable[[], None]) -> bool:
         """Call `resume` when the round of a key has ended; return False if there is none.
 
         Raises:
@@ -120,8 +122,15 @@ class Proposer(RoundOwner):
         if not self._room:
             raise Overloaded("too many writes are waiting for conditional writes: back off and retry")
         self._room -= 1
-        line.postponed.append(resume)
+        line.postponed.append((requester, resume))
         return True
+
+    def withdraw_postponed(self, withdrawals: Withdrawals) -> None:
+        """Drop the postponed writes whose callers have gone."""
+        for line in self._lines.values():
+            kept = [one for one in line.postponed if not withdrawals.ends(one[0])]
+            self._room += len(line.postponed) - len(kept)
+            line.postponed = kept
 
     def settle(self, key: PlacedKey) -> None:
         """Run a round for a key, so that its open proposal is decided or outranked."""
@@ -189,7 +198,7 @@ class Proposer(RoundOwner):
             postponed, line.postponed = line.postponed, []
             self._room += len(postponed)
             self._step.stats.count("guarded_writes_postponed", len(postponed))
-            for resume in postponed:
+            for _, resume in postponed:
                 resume()
 
     def outbid(self, ballot: int) -> None:

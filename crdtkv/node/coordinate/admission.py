@@ -24,6 +24,7 @@ from crdtkv.errors import CrdtkvError, Overloaded
 from crdtkv.node.kernel.events import Peer
 from crdtkv.node.kernel.holdings import FULL_TEXT, LARGE_BYTES
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
+from crdtkv.node.kernel.withdrawals import Withdrawals
 from crdtkv.node.replica.disk_gate import DISK_RETRY_MS, DISK_TEXT, REQUEST_WAIT_S, DiskGate, Need, Work
 from crdtkv.node.replica.keyed_messages import storage_keys_of
 from crdtkv.quorum.level import ONE
@@ -111,9 +112,9 @@ class Admission(Scheduled):
         self._bytes += size
         self._waiting.append((peer, request, units, self._step.now.monotonic_s, size))
 
-    def forget(self, peer: Peer) -> None:
-        """Drop the waiting requests of a client that has disconnected."""
-        kept = [item for item in self._waiting if item[0] != peer]
+    def withdraw(self, withdrawals: Withdrawals) -> None:
+        """Drop the waiting requests whose callers have gone."""
+        kept = [item for item in self._waiting if not withdrawals.drops(item[0], _numbers_of(item[1]))]
         if len(kept) != len(self._waiting):
             self._waiting = deque(kept)
             self._units = sum(item[2] for item in kept)
@@ -162,7 +163,7 @@ class Admission(Scheduled):
         until_s = self._step.now.monotonic_s + REQUEST_WAIT_S
         resume = partial(self._start, peer, request, arrived_s, size)
         refuse = partial(self._refuse, peer, request, DISK_TEXT, DISK_RETRY_MS)
-        self._gate.hold(need, Work(peer, size, until_s, resume, refuse))
+        self._gate.hold(need, Work(peer, size, until_s, resume, refuse, _numbers_of(request)))
 
     def _start_reads(self, peer: Peer, request: GetRequest, arrived_s: float) -> None:
         """Divide reads into runs of keys that must wait and of keys that need not."""
@@ -198,11 +199,16 @@ class Admission(Scheduled):
     def _refuse(self, peer: Peer, request: Any, text: str, retry_after_ms: int) -> None:
         step = self._step
         error = Overloaded(text, retry_after_ms)
-        count = len(request.identities) if isinstance(request, GetRequest) else 1
-        step.stats.count("requests_refused", count)
-        for number in range(request.id, request.id + count):
+        numbers = _numbers_of(request)
+        step.stats.count("requests_refused", len(numbers))
+        for number in numbers:
             step.effects.send(peer, ErrorReply.of(number, error))
             step.times.traces.pop((peer, number), None)
+
+
+def _numbers_of(request: Any) -> range:
+    """Return the ids of the requests in a message."""
+    return range(request.id, request.id + (len(request.identities) if isinstance(request, GetRequest) else 1))
 
 
 def _bytes_of(request: Message) -> int:

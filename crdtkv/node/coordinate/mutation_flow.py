@@ -76,7 +76,7 @@ class MutationFlow:
         rights: Rights,
         elsewhere: Elsewhere,
         bucket_ttls_ms: dict[bytes, int],
-        postpone: Callable[[PlacedKey, Callable[[], None]], bool],
+        postpone: Callable[[PlacedKey, Requester, Callable[[], None]], bool],
     ) -> None:
         self._cluster = kernel.cluster
         self._step = kernel.step
@@ -219,8 +219,8 @@ class MutationFlow:
                 self._offers.wait(mutation)
                 return
             if request.context is not None and mutation.seen is None:
-                if self._postpone(mutation.key, partial(self._resume, mutation)):  # behind a conditional write
-                    return
+                if self._postpone(mutation.key, mutation.requester, partial(self._resume, mutation)):
+                    return  # behind a conditional write
                 self._offers.check_guard(mutation, request.context)
             if mutation.attempt:
                 self._offer(mutation)
@@ -272,15 +272,8 @@ class MutationFlow:
         until_s = requester.started_s + (mutation.deadline_s - requester.started_s) * RIGHTS_SHARE
         if request.begin_by_ms:
             until_s = min(until_s, request.begin_by_ms / 1000)
-        return self._rights.wait(
-            mutation.key,
-            Waiting(
-                amount,
-                until_s,
-                try_again=lambda: self.begin(requester, request),
-                refuse=lambda error: requester.refuse(self._step, error),
-            ),
-        )
+        try_again = partial(self.begin, requester, request)
+        return self._rights.wait(mutation.key, Waiting(requester, amount, until_s, try_again))
 
     def _complete(self, mutation: Mutation, record: Record) -> None:
         """Replicate the entry under the dot of the earlier try."""

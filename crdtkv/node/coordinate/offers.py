@@ -21,6 +21,7 @@ from crdtkv.node.coordinate.settling import Settling
 from crdtkv.node.handoff.local_copy import LocalCopy
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.kernel.keys import PlacedKey
+from crdtkv.node.kernel.withdrawals import Withdrawals
 from crdtkv.node.kernel.write_quorum import WriteQuorum
 from crdtkv.node.quorum_calls.client_write import ClientWrite
 from crdtkv.node.replica.entry_cache import Held
@@ -130,6 +131,14 @@ class Offers(Scheduled):
             raise Overloaded("too many writes are waiting for earlier writes of their keys: back off and retry")
         self._room -= 1
         self._waiting.setdefault(mutation.key.storage_key, []).append(mutation)
+
+    def withdraw(self, withdrawals: Withdrawals) -> None:
+        """Drop the waiting writes whose callers have gone."""
+        for storage_key, mutations in [*self._waiting.items()]:
+            kept = self._waiting[storage_key] = [one for one in mutations if not withdrawals.ends(one.requester)]
+            self._room += len(mutations) - len(kept)
+            if not kept:
+                del self._waiting[storage_key]
 
     def check_guard(self, mutation: Mutation, guard: list[object]) -> None:
         """Check a guard against the entry that a write would be made on now. Raises the errors of `check_guard`."""

@@ -14,6 +14,7 @@ from typing import Final
 from crdtkv.errors import CrdtkvError
 from crdtkv.node.kernel.events import Fetched, Peer
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
+from crdtkv.node.kernel.withdrawals import Withdrawals
 from crdtkv.node.replica.keyed_messages import KEYED, PAGED, keys_of_page, storage_keys_of
 from crdtkv.node.replica.stored_entries import StoredEntries
 from crdtkv.storage import rows
@@ -49,14 +50,24 @@ class Need:
 
 
 class Work:
-    """What the gate holds: it calls `resume`, or `refuse` at `until_s` (monotonic), or neither if the peer is gone."""
+    """What the gate holds: it calls `resume`, or `refuse` at `until_s` (monotonic), or neither if the peer is gone.
 
-    __slots__ = ("peer", "refuse", "resume", "size", "until_s")
+    `numbers` are the ids by which a client can withdraw it.
+    """
+
+    __slots__ = ("numbers", "peer", "refuse", "resume", "size", "until_s")
 
     def __init__(
-        self, peer: Peer | None, size: int, until_s: float, resume: Callable[[], None], refuse: Callable[[], None]
+        self,
+        peer: Peer | None,
+        size: int,
+        until_s: float,
+        resume: Callable[[], None],
+        refuse: Callable[[], None],
+        numbers: range = range(0),
     ) -> None:
         self.peer = peer
+        self.numbers = numbers
         self.size = size
         self.until_s = until_s
         self.resume = resume
@@ -226,12 +237,20 @@ class DiskGate(Scheduled):
 
     def forget(self, peer: Peer) -> None:
         """Drop the messages of a link that has ended, as if they had been lost with it."""
-        gone = [waiter for waiter in self._waiting if waiter.work.peer == peer]
-        if gone:
-            self._waiting = [waiter for waiter in self._waiting if waiter.work.peer != peer]
-            self._has_news = True
-            for waiter in gone:
+        self._drop(lambda work: work.peer == peer)
+
+    def withdraw(self, withdrawals: Withdrawals) -> None:
+        """Drop the requests whose callers have gone."""
+        self._drop(lambda work: work.peer is not None and withdrawals.drops(work.peer, work.numbers))
+
+    def _drop(self, is_gone: Callable[[Work], bool]) -> None:
+        waiting, self._waiting = self._waiting, []
+        for waiter in waiting:
+            if is_gone(waiter.work):
+                self._has_news = True
                 self._leave(waiter)
+            else:
+                self._waiting.append(waiter)
 
     def run_due(self) -> None:
         """Resume the work that can proceed, and refuse what has waited too long."""

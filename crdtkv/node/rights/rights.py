@@ -23,6 +23,7 @@ from crdtkv.errors import ProtocolError
 from crdtkv.ids import Actor, incarnation_of, node_of
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.kernel.keys import KeyCheck, PlacedKey
+from crdtkv.node.kernel.withdrawals import Withdrawals
 from crdtkv.node.quorum_calls.quorum_calls import QuorumCalls
 from crdtkv.node.replica.replica import Replica
 from crdtkv.node.rights.rights_search import Search, Waiting, counter_of
@@ -57,6 +58,11 @@ class Rights(Scheduled):
             self._searches[key.storage_key] = search
         search.add(decrement)
         return True
+
+    def withdraw(self, withdrawals: Withdrawals) -> None:
+        """Drop the decrements whose callers have gone."""
+        for search in self._searches.values():
+            search.waiting = [one for one in search.waiting if not withdrawals.ends(one.requester)]
 
     def run_due(self) -> None:
         """Continue all searches, and end those without decrements; called at the end of every step."""

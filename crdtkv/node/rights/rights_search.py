@@ -18,12 +18,13 @@ from dataclasses import dataclass
 from crdtkv.crdt.bounded_counter import BoundedCounter
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.number import MAX_WHOLE
-from crdtkv.errors import CrdtkvError, InsufficientRights, InsufficientStorage
+from crdtkv.errors import InsufficientRights, InsufficientStorage
 from crdtkv.ids import Actor, incarnation_of, node_of
 from crdtkv.node.kernel.calls import Call
 from crdtkv.node.kernel.effects import SendBus
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import PlacedKey
+from crdtkv.node.kernel.requester import Requester
 from crdtkv.node.quorum_calls.quorum_calls import QuorumCalls
 from crdtkv.node.replica.replica import Replica
 from crdtkv.wire.codec import encode_for_bus
@@ -42,10 +43,10 @@ ROUND_S = 0.25
 class Waiting:
     """A decrement that waits for rights, until `until_s`. `has_read` says that a quorum was read since it arrived."""
 
+    requester: Requester
     amount: int
     until_s: float
     try_again: Callable[[], None]
-    refuse: Callable[[CrdtkvError], None]
     has_read: bool = False
 
 
@@ -152,7 +153,8 @@ class Search(Call):
             is_vain = decrement.amount > counter.value or not has_holders
             if decrement.until_s <= self._step.now.monotonic_s or (is_vain and decrement.has_read):
                 self.waiting.remove(decrement)
-                decrement.refuse(InsufficientRights(decrement.amount, self._available, counter.value))
+                error = InsufficientRights(decrement.amount, self._available, counter.value)
+                decrement.requester.refuse(self._step, error)
             elif is_vain:
                 unread.append(decrement)
         if unread and not self._is_reading:

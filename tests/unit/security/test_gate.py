@@ -30,7 +30,7 @@ from crdtkv.wire.client_messages import (
 )
 from crdtkv.wire.conditional_messages import ConditionalRequest
 from crdtkv.wire.datacenter_messages import GeoWrite
-from crdtkv.wire.messages import Beat, Message, Traced
+from crdtkv.wire.messages import Beat, Message, Traced, Withdraw
 
 ACCESS = {
     "roles": {
@@ -184,6 +184,13 @@ def test_results_of_writes_reach_only_readers_even_if_requests_share_an_id():
     assert [(one.id, one.value) for one in guard.replies(web, replies)] == [(10, None), (10, b"\7"), (10, None)]
     errors = [ErrorReply.of(request.id, InsufficientRights(9, 2, 5)) for request in (hidden, shown)]
     assert [(one.id, one.fields) for one in guard.replies(web, errors)] == [(10, [9, -1, -1]), (10, [9, 2, 5])]
+
+
+def test_a_withdrawal_reaches_the_requests_of_readers_and_of_write_only_users():
+    guard, web = feed_gate(), user("web")
+    requests = [put(key("default", "n", "counter")), put(key("default", "own:n", "counter")), Withdraw(10)]
+    hidden, shown, *withdrawals = guard.passed(web, requests, 0.0).requests
+    assert {one.id for one in withdrawals} == {hidden.id, shown.id}
 
 
 @pytest.mark.parametrize(("type_tag", "value"), [("lww", b"\1"), ("counter", None)])

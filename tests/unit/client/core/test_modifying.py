@@ -8,6 +8,7 @@ from crdtkv.client.core.modifying import Modify
 from crdtkv.client.core.observations import Observations
 from crdtkv.errors import Overloaded
 from crdtkv.wire.conditional_messages import ConditionalReply, ConditionalRequest
+from crdtkv.wire.messages import Withdraw
 
 from .stage import KEY, Stage, topology
 
@@ -38,6 +39,8 @@ def test_a_caller_that_goes_gives_up_its_place_or_its_turn(has_turn):
         stage.answer(node, ConditionalReply(read.id, 0, None))
     stage.cancel(call)
     stage.cancel(call)
+    if not has_turn:
+        assert stage.sent[node].pop() == Withdraw(read.id)
     last = stage.take(node, ConditionalRequest)
     assert (last.operation, last.operation_id, last.attempt, last.turn) == ("withdraw", read.operation_id, 1, read.turn)
 

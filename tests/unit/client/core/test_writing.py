@@ -1,5 +1,7 @@
 """`Write` and its attempts: one operation id, one data center, and no two attempts that could both begin."""
 
+from dataclasses import replace
+
 import pytest
 
 from crdtkv import LINEARIZABLE, LOCAL_QUORUM, InvalidRequest, NoNodeReachable, Overloaded, Unavailable, WriteTimeout
@@ -9,6 +11,7 @@ from crdtkv.client.core.reading import Read
 from crdtkv.client.core.writing import BEGIN_WITHIN_S, Mutation, Write
 from crdtkv.errors import CrdtkvError, InsufficientRights
 from crdtkv.wire.client_messages import GetRequest, MutateReply, MutateRequest
+from crdtkv.wire.messages import Withdraw
 from tests.unit.client.core.stage import KEY, Stage, topology
 
 REPLY = MutateReply(0, 1, "eu-1.00", 5)
@@ -219,11 +222,13 @@ def test_a_write_that_cannot_be_decoded_fails_alone() -> None:
     assert stage.ended[good].id == sent.id
 
 
-def test_a_canceled_write_is_not_tried_again() -> None:
-    stage, write = Stage(), put()
+@pytest.mark.parametrize("version", [3, 4])
+def test_a_canceled_write_is_withdrawn_and_not_tried_again(version: int) -> None:
+    stage, write = Stage(replace(topology(), cluster_version=version)), put()
     stage.begin(write)
-    node, _ = stage.take_any(MutateRequest)
+    node, sent = stage.take_any(MutateRequest)
     stage.cancel(write)
+    assert stage.sent.pop(node, []) == ([Withdraw(sent.id)] if version == 4 else [])
     stage.down(node)
     stage.advance(10.0)
     assert not stage.sent
