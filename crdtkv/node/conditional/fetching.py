@@ -8,13 +8,16 @@ from there and stored at a majority here. If that fails, the client retries, and
 from collections.abc import Callable
 from functools import partial
 
-from crdtkv.errors import CrdtkvError, StorageError, WriteTimeout
+from crdtkv.errors import CrdtkvError, StorageError, Unavailable, WriteTimeout
+from crdtkv.node.conditional.round import tally_for, voters_of
 from crdtkv.node.geo_rpc.applying import Applier
 from crdtkv.node.geo_rpc.bus_link import BusLink
 from crdtkv.node.geo_rpc.remote_calls import RemoteRead
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import KeyCheck, PlacedKey
 from crdtkv.node.kernel.requester import Requester
+from crdtkv.quorum.level import majority
+from crdtkv.quorum.tally import Outcome
 from crdtkv.wire.conditional_messages import ConditionalReply, ConditionalRequest
 from crdtkv.wire.messages import Message
 
@@ -29,6 +32,20 @@ class Fetching:
         self._keys = keys
         self._bus = bus
         self._applier = applier
+
+    def check_majority(self, key: PlacedKey) -> None:
+        """Check that a put of a key could be acknowledged here, before it is forwarded.
+
+        Otherwise each attempt would be applied and yet time out, and a lock would be taken for nobody.
+
+        Raises:
+            Unavailable: this data center serves the key, and too few of its replicas are alive.
+        """
+        if self._cluster.takes_requests(key.shard):
+            homes = self._cluster.homes(key.shard)
+            voters, required = voters_of(self._cluster, homes), majority(len(homes.before))
+            if tally_for(homes, voters).outcome is Outcome.IMPOSSIBLE:
+                raise Unavailable(required, min(len(voters), required - 1))
 
     def answered(
         self,

@@ -137,6 +137,8 @@ class ConditionalRequests:
                 raise InvalidRequest(f"the nodes disagree about which data center decides bucket {name!r}")
             if bucket.elsewhere == "refuse" and not cluster.factor(key.shard):
                 raise InvalidRequest(f"{cluster.datacenter} does not forward bucket {name!r}: connect to {decider}")
+            if request.operation == PUT:  # a delete may free a lock, and is worth an unknown outcome
+                self._fetching.check_majority(key)
             answered = partial(self._fetching.answered, decider, requester, request, deadline_s)
             self._remote.forward_to(decider, requester, request, key.shard, deadline_s, answered)
             return
