@@ -272,8 +272,10 @@ class Proposer(RoundOwner):
 
     def _current_term(self) -> Term:
         if self._epoch != self._cluster.epoch:
-            # Revisions must rise when this data center takes over a bucket from another one.
+            # Revisions must rise when this data center takes over a bucket from another one. A drop records no ballot,
+            # so there only the time orders them: take a new one.
             self._epoch = self._cluster.epoch
+            self.outbid(0 if self._term is None else self._term.ballot)
             self.outbid(max([one.ballot for one in self._cluster.ring.topology.buckets], default=0))
         term = self._term
         if term is None or term.ballot <= self._outbid_by or term.ranks_left < RANKS_MIN:

@@ -112,9 +112,16 @@ def test_a_plain_write_acts_on_the_forwarded_conditional_write_before_it(operati
 
 def test_a_forwarded_write_that_no_majority_here_can_store_has_an_unknown_outcome():
     world = BucketWorld(buckets={BUCKET: {"conditional_datacenter": "eu"}})
+    world.loses = lambda sender, receiver, _: sender == "us-1" and receiver in US
+    assert world.request("us-1", swap_of(world)).code == "write_timeout"
+
+
+def test_a_datacenter_without_a_majority_forwards_no_put():
+    world = BucketWorld(buckets={BUCKET: {"conditional_datacenter": "eu"}})
     world.crash("us-2")
     world.crash("us-3")
-    assert world.request("us-1", swap_of(world)).code == "write_timeout"
+    assert world.request("us-1", swap_of(world)).code == "unavailable"
+    assert world.request("eu-1", swap_of(world)).revision
 
 
 def with_high_ballots_in_eu(**bucket):
@@ -147,6 +154,19 @@ def test_revisions_of_a_key_rise_in_any_datacenter_that_has_its_entry():
     revision = world.request("eu-1", swap_of(world)).revision
     world.settle(1)
     assert world.request("us-1", swap_of(world, read(world, "us-1"))).revision > revision
+
+
+def test_revisions_rise_in_a_bucket_that_is_created_again_with_another_decider():
+    world = BucketWorld(buckets={BUCKET: {"conditional_datacenter": "eu"}})
+    identities = [identity_of("default", "register", str(number)) for number in range(12)]
+    assert all(world.request("us-1", swap_of(world, key=key)).revision for key in identities)
+    world.settle(1)
+    revision = world.request("eu-1", swap_of(world)).revision
+    assert world.change("drop") is None
+    world.complete()
+    assert world.change("create", conditional_datacenter="us") is None
+    world.complete()
+    assert world.request("us-1", swap_of(world)).revision > revision
 
 
 def at_the_end_of_a_move():
