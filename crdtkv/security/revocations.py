@@ -9,6 +9,7 @@ carry heartbeats, so idle ones end too.
 
 Event loops close a connection whose handshake fails without sending the TLS alert, so the peer would see an outage.
 A server therefore first asks for more input, which makes the loop send what is pending, and fails at the next call.
+The peer may hang up before that call, so the refusal is also logged here.
 """
 
 import contextlib
@@ -16,13 +17,17 @@ import logging
 import re
 import ssl
 import time
+from contextvars import ContextVar
 from pathlib import Path
 from typing import Any
 
 from crdtkv.errors import ConfigError
+from crdtkv.logs.log_text import LineRate
 
 REVOKED = "revoked.txt"
 LOOK_EVERY_S = 2.0
+#: The host whose connection is being accepted, if any: the TLS layer has no socket to ask.
+peer_host = ContextVar("peer_host", default="")
 
 log = logging.getLogger("crdtkv.security")
 
@@ -100,7 +105,7 @@ class Revocations:
 
         A revoked certificate causes no TLS alert; a server sends `refusal` to its holder instead.
         """
-        check = self.check
+        check, rate = self.check, LineRate()
 
         class Checked(ssl.SSLObject):
             serial = -1
@@ -119,6 +124,8 @@ class Revocations:
                         raise
                     if is_revoked:
                         super().write(refusal)
+                    elif peer_host.get() and (line := rate.admit(error.verify_message, time.monotonic())):
+                        log.warning("rejected the certificate of %s: %s", peer_host.get(), line)
                     self.refused = error
                     raise ssl.SSLWantReadError from None
 

@@ -11,6 +11,7 @@ from collections.abc import Callable
 
 from crdtkv.links.link import HANDSHAKE_S, Link
 from crdtkv.security.certificates import Certificates
+from crdtkv.security.revocations import peer_host
 from crdtkv.server.client_links import HALF_OPEN_MAX
 
 
@@ -39,6 +40,7 @@ class TlsAccepting:
     async def _shake_hands(self, connection: socket.socket) -> None:
         loop = asyncio.get_running_loop()
         try:
+            peer_host.set(connection.getpeername()[0])
             await loop.connect_accepted_socket(
                 self.make_link, connection, ssl=self.certificates.server, ssl_handshake_timeout=HANDSHAKE_S
             )

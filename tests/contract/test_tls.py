@@ -145,10 +145,11 @@ def test_the_end_of_a_certificate_is_known(directory: Path) -> None:
     assert abs(node_certificates(directory, "eu-1").expires_s - time.time() - 86_400) < 60
 
 
-def test_an_expired_certificate_is_named(directory: Path) -> None:
+def test_an_expired_certificate_is_named(directory: Path, caplog) -> None:
     authority.issue(directory, NODE, -0.01, overwrite=True)
     with pytest.raises(ConfigError, match="expired"):
         node_certificates(directory, "eu-1")
+    assert caplog.records == [], "no peer was rejected"
 
 
 def test_a_certificate_of_another_node_is_refused(directory: Path) -> None:
@@ -233,7 +234,7 @@ def test_every_handshake_is_heard(directory: Path, new_loop: Callable[[], asynci
 
 @pytest.mark.parametrize("new_loop", _loops(), ids=lambda new_loop: new_loop.__module__)
 @pytest.mark.parametrize("reason", ["expired", "revoked", "unknown ca"])
-def test_a_client_is_told_why_its_certificate_is_refused(directory: Path, reason, new_loop) -> None:
+def test_both_sides_report_why_a_certificate_is_refused(directory: Path, reason, new_loop, caplog) -> None:
     own = shutil.copytree(directory, directory.parent / "own")
     if reason == "unknown ca":
         authority.create_authority(own, "shop", renew=True)
@@ -255,6 +256,13 @@ def test_a_client_is_told_why_its_certificate_is_refused(directory: Path, reason
 
     with asyncio.Runner(loop_factory=new_loop) as runner:
         runner.run(main())
+    logged = [record.getMessage() for record in caplog.records if record.name == "crdtkv.security"]
+    if reason == "revoked":
+        assert [line.startswith("rejected the revoked certificate") for line in logged] == [True]
+    else:
+        why = "certificate has expired" if reason == "expired" else "signed certificate in certificate chain"
+        assert [line.startswith("rejected the certificate of 127.0.0.1: ") for line in logged] == [True] * 10
+        assert logged[0].endswith(why)
 
 
 async def test_what_a_client_does_not_read_is_counted(node: Listening, directory: Path) -> None:
