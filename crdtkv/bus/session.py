@@ -92,6 +92,9 @@ class Session(Client):
                     f"{self.address}: the NATS server rejected the credentials ({reason}): check nats.credentials, "
                     "the user and password or token in nats.url, and the server's users"
                 ) from None
+            if self._transport_encrypted and isinstance(error, OSError) and not isinstance(error, TimeoutError):
+                # TLS 1.3 checks a client after its handshake, and the reset usually overtakes the alert.
+                reason = "closed after the TLS handshake: the server probably rejects this certificate; see its log"
             raise ConnectionError(f"{self.address}: {reason}") from None
 
     @property
