@@ -6,6 +6,7 @@ replaced one would become a sibling.
 
 A node never continues an actor in a key that it has forgotten. So such a write has an actor that the backup's entry
 lacks, which tells it without a clock. The first write of a node to a key that was truly concurrent looks the same.
+The exception is the actor of a data center's conditional writes, which is continued at a higher rank.
 """
 
 from bisect import bisect_right
@@ -16,13 +17,19 @@ from crdtkv.client.client import Client
 from crdtkv.client.core.scanning import Page, PartitionScan
 from crdtkv.client.scanning import PAGE_ROWS
 from crdtkv.crdt.entry import Entry
+from crdtkv.ids import node_of
+from crdtkv.node.conditional.proposal import actor_of
 from crdtkv.quorum.level import LOCAL_QUORUM
 from crdtkv.ring.token import TOKEN_BYTES, partition_in, storage_key_of
 
 
 def has_begun_again(present: CausalContext, saved: CausalContext) -> bool:
-    """Return whether a key lacks writes of its backup, and has been written by an actor that the backup lacks."""
-    return not present.descends(saved) and not set(present.actors()) <= set(saved.actors())
+    """Return whether a key lacks writes of its backup, and has a new actor or a later conditional write."""
+    known = set(saved.actors())
+    return not present.descends(saved) and any(
+        actor not in known or (actor == actor_of(node_of(actor)) and present.highest(actor) > saved.highest(actor))
+        for actor in present.actors()
+    )
 
 
 async def begun_again(client: Client, saved: Mapping[bytes, Entry], timeout_s: float) -> set[bytes]:

@@ -5,6 +5,7 @@ import pytest
 from crdtkv.backup.later_writes import has_begun_again
 from crdtkv.causality.context import CausalContext
 from crdtkv.causality.version_vector import VersionVector
+from crdtkv.node.conditional.proposal import actor_of
 
 
 @pytest.mark.parametrize(
@@ -20,3 +21,9 @@ from crdtkv.causality.version_vector import VersionVector
 def test_a_key_is_left_if_a_new_actor_wrote_it_without_the_backup(present, is_left):
     saved = CausalContext(VersionVector({"eu": 2, "us": 2}))
     assert has_begun_again(CausalContext(VersionVector(present)), saved) == is_left
+
+
+@pytest.mark.parametrize(("rank", "is_left"), [(4, False), (5, False), (6, True)])
+def test_a_key_is_left_if_a_later_conditional_write_has_not_seen_the_backup(rank, is_left):
+    saved = CausalContext(VersionVector({actor_of("eu"): 5, "plain": 1}))
+    assert has_begun_again(CausalContext(VersionVector({actor_of("eu"): rank})), saved) == is_left
