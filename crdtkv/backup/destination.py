@@ -103,12 +103,13 @@ class Directory:
 
     def chunks(self, key: str) -> Iterator[bytes]:
         """Yield the content of a file."""
-        with self._explained(key):
-            try:
-                with (self.root / key).open("rb") as file:
-                    yield from iter(lambda: file.read(1 << 20), b"")
-            except FileNotFoundError:
-                raise MissingObject(f"{self.root / key} is missing") from None
+        try:
+            with (self.root / key).open("rb") as file:
+                yield from iter(lambda: file.read(1 << 20), b"")
+        except FileNotFoundError:
+            raise MissingObject(f"{self.root / key} is missing") from None
+        except OSError as error:
+            raise UnreadableObject(f"{self.root / key}: {error.strerror or error}") from None
 
     def delete(self, key: str) -> bool:
         """Delete a file durably: a manifest must not return after its files are gone."""

@@ -208,6 +208,16 @@ def test_a_damaged_manifest_hides_no_other(capsys: pytest.CaptureFixture[str]) -
     assert repository.manifest("latest", lambda _: None).name == "kept"
 
 
+def test_a_manifest_that_the_file_system_cannot_read_hides_no_other(tmp_path: Path) -> None:
+    repository, problems = Repository(Directory(tmp_path)), list[str]()
+    repository.publish("run", manifest_of("good"))
+    (tmp_path / "manifests" / "broken.json").mkdir()
+    assert [one.name for one in repository.finished(problems.append)] == ["good"]
+    assert problems == [f"{tmp_path}/manifests/broken.json: Is a directory"]
+    with pytest.raises(StorageError, match="Is a directory"):
+        repository.sweep()
+
+
 def test_the_latest_backup_is_the_newest_complete_one_unless_one_has_that_name() -> None:
     repository = Repository(Memory())
     for manifest in (manifest_of("z", at_s=1), manifest_of("m", at_s=2), manifest_of("a", at_s=3, is_complete=False)):
