@@ -8,7 +8,7 @@
 | exists otherwise | none; refused if it would put the data into a data center that did not store it |
 
 Nobody has chosen the options of a `default` bucket that the file does not list, nor those of a file's entry that the
-old cluster had overridden.
+old cluster had overridden. Nor those that an interrupted restore has left: the next one completes its change.
 """
 
 from collections.abc import Collection, Mapping
@@ -18,6 +18,7 @@ from crdtkv.client.bucket_description import BucketDescription
 from crdtkv.config.buckets import values_of
 from crdtkv.config.model import BucketConfig, ClusterConfig
 from crdtkv.errors import InvalidRequest
+from crdtkv.ring.catalog import PAUSED
 
 
 class SavedBucket(NamedTuple):
@@ -52,10 +53,10 @@ def plan_buckets(
     live: Mapping[str, BucketDescription],
     config: ClusterConfig,
     stay_dropped: Collection[str],
-    is_new_cluster: bool,
+    may_alter: bool,
     may_relocate: bool,
 ) -> BucketPlan:
-    """Decide about each saved bucket.
+    """Decide about each saved bucket. A restore `may_alter` those of a new cluster, if all its data centers are up.
 
     Raises:
         InvalidRequest: one does not fit the cluster's data centers, or its data would reach an excluded one.
@@ -67,13 +68,13 @@ def plan_buckets(
             plan.notes.append(f"bucket {name} has been dropped: to create it again, pass --bucket {name}")
         elif now is None:
             plan.create[name] = _fitted(name, bucket, config.datacenters, may_relocate)
-        elif differences := {option: value for option, value in bucket.known.items() if value != now.options[option]}:
-            if is_new_cluster and not now.is_managed and (bucket.is_managed or name not in config.buckets):
-                plan.alter[name] = _fitted(name, bucket, config.datacenters, may_relocate)
-                continue
-            plan.notes.append(f"bucket {name} keeps its options; the backup has {_shown(differences)}")
-        if now is not None and not may_relocate:
-            check_confined(name, bucket, now, config.datacenters)
+        elif may_alter and _is_due(name, bucket, now, config, may_relocate):
+            plan.alter[name] = _fitted(name, bucket, config.datacenters, may_relocate)
+        else:
+            if differences := _differences(bucket, now):
+                plan.notes.append(f"bucket {name} keeps its options; the backup has {_shown(differences)}")
+            if not may_relocate:
+                check_confined(name, bucket, now, config.datacenters)
     return plan
 
 
@@ -91,16 +92,53 @@ def check_confined(name: str, saved: SavedBucket, now: BucketDescription, datace
         )
 
 
+def check_not_dropped(
+    names: Collection[str], before: Mapping[str, BucketDescription], after: Mapping[str, BucketDescription]
+) -> None:
+    """Check that buckets have outlasted the restore of their keys.
+
+    Raises:
+        InvalidRequest: one was dropped meanwhile, with the keys that it had by then.
+    """
+    for name in names:
+        if name in before and (name not in after or after[name].generation != before[name].generation):
+            raise InvalidRequest(
+                f"bucket {name!r} was dropped during the restore, and may have some of the backup's keys: "
+                f"drop it again, or repeat the restore with --bucket {name}"
+            )
+
+
+def _is_due(name: str, saved: SavedBucket, now: BucketDescription, config: ClusterConfig, may_relocate: bool) -> bool:
+    """Return whether a bucket of a new cluster has other options that nobody chose, or is halfway to the saved ones."""
+    if name in config.buckets and not saved.is_managed:
+        return False
+    if not now.is_managed:
+        return bool(_differences(saved, now))
+    filed, wanted = config.all_buckets.get(name), _narrowed(saved.options, config.datacenters, may_relocate)
+    if filed is None or (now.generation, now.version) != (0, 1):
+        return False
+    if filed.conditional_datacenter != wanted.conditional_datacenter:
+        return now.options == values_of(wanted) | {"conditional_datacenter": PAUSED}
+    return now.options == values_of(wanted) and bool(now.pending)
+
+
+def _differences(saved: SavedBucket, now: BucketDescription) -> dict[str, Any]:
+    return {option: value for option, value in saved.known.items() if value != now.options[option]}
+
+
+def _narrowed(options: BucketConfig, datacenters: Collection[str], may_relocate: bool) -> BucketConfig:
+    """Return options without the data centers that the cluster lacks, unless none would be left."""
+    present = [one for one in options.datacenters or () if one in datacenters]
+    return options.model_copy(update={"datacenters": present or None}) if present or may_relocate else options
+
+
 def _fitted(name: str, saved: SavedBucket, datacenters: Collection[str], may_relocate: bool) -> dict[str, Any]:
-    """Return the options of a bucket without the data centers that the cluster lacks."""
-    options, named = saved.options, saved.options.datacenters
-    present = [one for one in named or () if one in datacenters]
-    if present or may_relocate:
-        options = options.model_copy(update={"datacenters": present or None})
+    """Return the options that a bucket gets in this cluster."""
+    options = _narrowed(saved.options, datacenters, may_relocate)
     for mistake in options.mistakes(sorted(datacenters)):
         raise InvalidRequest(
             f"bucket {name!r} does not fit this cluster ({mistake}): define it first with `crdtkv bucket`"
-            + (", and pass --allow-relocation" if named and not present and not may_relocate else "")
+            + ("" if any(map(options.placement.includes, datacenters)) else ", and pass --allow-relocation")
         )
     return values_of(options)
 

@@ -8,6 +8,7 @@ import pytest
 
 import crdtkv
 from crdtkv import Bucket
+from crdtkv.config.model import BucketConfig
 from crdtkv.local.cluster import LocalCluster
 from tests.integration import program
 from tests.integration.waiting import eventually, put_all
@@ -92,6 +93,21 @@ async def test_backups_and_restores_go_on_while_a_data_center_is_down(tmp_path: 
             assert "no node of us answers" in (await run("restore", place, "--bucket", "logins")).complaint
             assert (await run("restore", place, "--bucket", "logins", "--allow-incomplete")).code == 0
             assert await kv.bucket("logins").get("ada") == 1
+
+
+async def test_no_bucket_stays_paused_after_an_outage_or_a_repeated_restore(tmp_path: Path) -> None:
+    place, decided = tmp_path / "backups", two_datacenters(1, default=BucketConfig(conditional_datacenter="eu"))
+    async with LocalCluster(decided, tmp_path / "old") as old:
+        assert (await program.run("backup", "create", "--to", place, cwd=old.directory)).code == 0
+    async with LocalCluster(two_datacenters(1), tmp_path / "new") as new, crdtkv.connect(new.config) as kv:
+        restore = partial(program.run, "backup", "restore", place, cwd=new.directory)
+        await new.nodes["us-1"].kill()
+        assert (await restore("--allow-incomplete")).code == 0
+        assert (await kv.describe_bucket("default")).conditional_datacenter is None
+        await new.start_node("us-1")
+        await kv.alter_bucket("default", conditional_datacenter="paused")  # what a killed restore leaves
+        assert (await restore()).code == 0
+        assert (await kv.describe_bucket("default")).conditional_datacenter == "eu"
 
 
 async def test_a_restore_names_accept_loss_if_shards_wait_for_it(tmp_path: Path) -> None:

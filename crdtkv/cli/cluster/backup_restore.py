@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from crdtkv.admin.findings import Statuses, answering
-from crdtkv.backup.bucket_plan import BucketPlan, plan_buckets
+from crdtkv.backup.bucket_plan import BucketPlan, check_not_dropped, plan_buckets
 from crdtkv.backup.restore_progress import RestoreProgress, state_directory
 from crdtkv.backup.restoring import Restore, check_version
 from crdtkv.backup.tally import Tally
@@ -67,7 +67,10 @@ def restore(
 
             async def restore_keys(clients: dict[str, Client]) -> None:
                 work = Restore(clients, placements, tally, cluster.repair.max_mib_per_s, merge)
+                client = clients[datacenters[0]]
+                before = await live_buckets(client, cluster)
                 await work.resume(partial(backup.read, selected, os.fsencode(prefix)), noted)
+                check_not_dropped(selected or backup.buckets, before, await live_buckets(client, cluster))
 
             _run(cluster, datacenters, restore_keys)
     merged = sum(tally.counts[outcome] for outcome in ("written", "unchanged", "superseded"))
@@ -111,8 +114,9 @@ async def _restore_buckets(
     has_catalog = all(client._scope.executor.view.cluster_version >= CATALOG_FROM for client in clients.values())
     if not has_catalog:  # the keys of the others fail
         saved = {name: bucket for name, bucket in saved.items() if name in live}
-    is_new = has_catalog and not disks & backup.disks
-    plan = plan_buckets(saved, live, cluster, dropped - {*selected}, is_new, may_relocate)
+    # A change waits for every data center, so without one it would leave a bucket paused.
+    may_alter = has_catalog and not disks & backup.disks and len(clients) == len(cluster.datacenters)
+    plan = plan_buckets(saved, live, cluster, dropped - {*selected}, may_alter, may_relocate)
     for note in plan.notes:
         complain(note)
     await _carry_out(plan, clients)
@@ -128,6 +132,7 @@ async def _carry_out(plan: BucketPlan, clients: dict[str, Client]) -> None:
     for name, options in plan.alter.items():
         steps = [options]
         if (await client.describe_bucket(name)).conditional_datacenter != options["conditional_datacenter"]:
+            complain(f"pausing the conditional writes of bucket {name}: if this is interrupted, run it again")
             steps.insert(0, options | {"conditional_datacenter": PAUSED})
         for step in steps:
             await client.alter_bucket(name, **step)

@@ -1,10 +1,11 @@
 """What a restore does to buckets: data reaches no data center that it was kept from, and no later change is undone."""
 
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
-from crdtkv.backup.bucket_plan import SavedBucket, plan_buckets
+from crdtkv.backup.bucket_plan import SavedBucket, check_not_dropped, plan_buckets
 from crdtkv.client.bucket_description import BucketDescription
 from crdtkv.config.buckets import values_of
 from crdtkv.config.loader import load
@@ -71,3 +72,33 @@ def test_only_options_that_nobody_chose_for_a_new_cluster_are_altered(name, was_
     saved = BucketConfig(ttl_s=5)
     altered = plan(saved, live(is_managed=False), name, was_managed, is_new=is_new).alter
     assert altered == ({name: values_of(saved)} if is_altered else {})
+
+
+DECIDED = BucketConfig(datacenters=["eu"], conditional_datacenter="eu")
+PAUSED = live(datacenters=["eu"], conditional_datacenter="paused", served_by=["eu", "us"])
+MOVING = replace(live(datacenters=["eu"], served_by=["eu", "us"]), pending=["us is draining"])
+
+
+@pytest.mark.parametrize(("saved", "now"), [(DECIDED, PAUSED), (BucketConfig(datacenters=["eu"]), MOVING)])
+def test_the_change_of_an_interrupted_restore_is_completed(saved, now):
+    assert plan(saved, now, "default") == ({}, {"default": values_of(saved)}, [])
+
+
+@pytest.mark.parametrize(
+    ("saved", "now", "name"),
+    [
+        pytest.param(DECIDED, replace(PAUSED, version=3), "default", id="after the restore"),
+        pytest.param(DECIDED, replace(PAUSED, ttl_s=5.0), "default", id="with other options"),
+        pytest.param(DECIDED, PAUSED, "one", id="when it was created"),
+        pytest.param(BucketConfig(datacenters=["eu"]), PAUSED, "default", id="where a restore would not have"),
+    ],
+)
+def test_a_bucket_that_an_operator_has_paused_stays_so(saved, now, name):
+    assert plan(saved, now, name, may_relocate=True).alter == {}
+
+
+def test_a_bucket_that_was_dropped_during_the_restore_fails_it():
+    check_not_dropped(["one", "missing"], {"one": live(), "other": live()}, {"one": live(ttl_s=5)})
+    for after in ({}, {"one": replace(live(), generation=1)}):
+        with pytest.raises(InvalidRequest, match="'one' was dropped during the restore"):
+            check_not_dropped(["one"], {"one": live()}, after)
