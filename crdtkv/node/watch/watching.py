@@ -113,6 +113,7 @@ class Watching(Scheduled):
         return self._told_bytes < self._step.budget.answer_bytes // 2
 
     def _poll(self, peer: Peer, request: WatchRequest, may_wait_for_disk: bool) -> None:
+        self._note_expired()  # the polls of a watcher that lags never wait
         try:
             poll = self._checked(peer, request)
             cursor = self._cursor(request.cursor)
@@ -197,12 +198,12 @@ class Watching(Scheduled):
             Unavailable: this node does not answer for all of these partitions now.
         """
         prefixes, placements = self._keys.check_prefixes(request.prefixes)
-        # A poll of another generation says nothing about where the present bucket should be watched.
         is_outdated = self._cluster.generation_error(prefixes[0], request.generation) is not None
-        for first in placements:
+        # A client that names generations finds the data center by itself, once it has heard of the bucket.
+        for first in placements if request.generation is None else ():
             layout = self._cluster.shards.layout_of(first)
             has_moved = layout is not None and bool(layout.label)
-            if not is_outdated and not has_moved and not self._cluster.takes_requests(first):
+            if not has_moved and not self._cluster.takes_requests(first):
                 where = ", ".join(self._cluster.holders(first))
                 raise InvalidRequest(
                     f"data center {self._cluster.datacenter} does not store this bucket: watch {where}"

@@ -195,7 +195,8 @@ def test_an_expired_value_is_told_as_readers_see_it(node: OneNode) -> None:
     watcher.catch_up()
     assert not Entry.from_bytes(watcher.told[-1][1] or b"").is_tombstone
     node.wait(6)
-    assert watcher.catch_up() == []  # expiry is no change
+    assert watcher.catch_up() == [identity("k")]  # although none of its polls has waited
+    assert Entry.from_bytes(watcher.told[-1][1] or b"").is_tombstone
     again = Watcher(node)
     again.catch_up()
     assert Entry.from_bytes(again.told[-1][1] or b"").is_tombstone
