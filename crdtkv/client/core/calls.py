@@ -128,8 +128,10 @@ class RoutedCall(Call):
         """The only data center that may carry out the request; None if there are others."""
         return None
 
-    def name_generation(self, unknown: CrdtkvError | None = None) -> int | None:
+    def name_generation(self, unknown: CrdtkvError | None = None, seen: int = 0) -> int | None:
         """Return the generation for the next attempt; it stays the same once an attempt has had an `unknown` outcome.
+
+        It is not below the one that a session has `seen`, so a data center that has missed a drop refuses the request.
 
         Raises:
             CrdtkvError: `unknown`, because that generation was dropped.
@@ -137,7 +139,8 @@ class RoutedCall(Call):
         view = self.view
         assert view is not None
         if unknown is None:
-            self.generation = view.generation_of(self.identity)
+            known = view.generation_of(self.identity)
+            self.generation = None if known is None else max(known, seen)
         elif view.has_dropped(self.identity, self.generation):
             raise unknown
         return self.generation

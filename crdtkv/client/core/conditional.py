@@ -74,7 +74,8 @@ class _Place:
 class ConditionalWrite(RoutedCall):
     """One conditional operation with its retries; the result is `Decided`."""
 
-    __slots__ = ("_attempt", "_began_at", "_condition", "_link", "_observations", "_place", "_timeout", "operation_id")
+    __slots__ = ("_attempt", "_began_at", "_condition", "_link", "_observations", "_place", "_refusal", "_timeout",
+                 "operation_id")  # fmt: skip
 
     prefers_first_replica: ClassVar[bool] = True
     _link: NodeLink
@@ -95,6 +96,8 @@ class ConditionalWrite(RoutedCall):
         self._began_at = 0.0
         #: The error of an operation that stays unknown, None if no attempt may have been applied.
         self._timeout: CrdtkvError | None = None
+        #: The error of the last attempt that was refused.
+        self._refusal: CrdtkvError | None = None
         #: The request that may wait at a node, or has the turn there.
         self._place: _Place | None = None
 
@@ -170,6 +173,7 @@ class ConditionalWrite(RoutedCall):
         if self._timeout is not None and now >= begin_by:
             raise self._timeout  # nodes are about to forget the operation
         left_s = self.deadline_s - now
+        unknown = None if condition.operation == GET else self._timeout
         request = ConditionalRequest(
             link.next_id(),
             self.identity,
@@ -185,7 +189,7 @@ class ConditionalWrite(RoutedCall):
             max(1, link.clock_ms(begin_by)),
             condition.turn,
             condition.turn_ms,
-            self.name_generation(None if condition.operation == GET else self._timeout),
+            self.name_generation(unknown, self._observations.generation_of(self.identity)),
         )
         link.ask(request, self, left_s + GRACE_S, PATIENCE_S * self._attempt)
         assert self.view is not None
@@ -228,11 +232,13 @@ class ConditionalWrite(RoutedCall):
             error = Unsettled(retry_at=0.0)
         elif self._timeout is not None and isinstance(error, Unavailable):
             error = Unsettled(retry_at=0.0)  # the nodes that know the outcome may be back before the deadline
+        elif not isinstance(error, LinkLost):
+            self._refusal = error
         super().failed(error)
 
     def interruption(self) -> CrdtkvError:
         """Return the error for a caller that cannot wait any longer."""
-        return self._unknown(self._timeout) if self.may_be_applied else self.no_answer()
+        return self._unknown(self._timeout) if self.may_be_applied else self._refusal or self.no_answer()
 
     def _unknown(self, error: CrdtkvError | None) -> CrdtkvError:
         required = majority(self.parts.routing.views[0].factor_of(self.identity))

@@ -41,6 +41,10 @@ class Observations:
         if self.seen is not None and self.seen.enter(identity, generation):
             self.seen.read(identity, context)
 
+    def generation_of(self, identity: bytes) -> int:
+        """Return the latest generation of the bucket of a key that the session has seen, else 0."""
+        return 0 if self.seen is None else self.seen.generations.get(identity.partition(b"\0")[0], 0)
+
     def check_room(self, identity: bytes) -> None:
         """Check that a session has room for a key; call before the key is read or written.
 

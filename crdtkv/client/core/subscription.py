@@ -174,6 +174,7 @@ class Subscription(Call):
         self.view = view
         self.partitions = view.ring.partitions
         self.prefixes = prefixes
+        self._bucket = prefixes[0].partition(b"\0")[0].decode()
         self.paging = paging or Paging(PAGE_ROWS, WAIT_S, ANSWER_S)
         self._to_begin = list(parts)
         self._unplaced = (1 << self.partitions) - 1
@@ -291,7 +292,7 @@ class Subscription(Call):
         if self.is_over or self._to_begin:
             return
         if any(view.has_dropped(self.prefixes[0], self.generation) for view in self.parts.routing.views):
-            self.end(error=watched_bucket_dropped(self.prefixes[0].partition(b"\0")[0].decode()))
+            self.end(error=watched_bucket_dropped(self._bucket))
             return
         for node, mask in self._chosen().items():
             others = [group for group in self._groups if group.node == node]
@@ -320,11 +321,16 @@ class Subscription(Call):
         # A watch that is running waits for the data center to which its bucket has moved.
         may_wait = self._has_pages and any(self._factor_in(view) for view in self.parts.routing.views)
         if is_stuck and not is_held and not may_wait:
-            here = self.view.name
-            text = f"data center {here} does not store this bucket, and no data center that does is reachable"
-            self.end(error=InvalidRequest(text))
+            self.end(error=self._refusal())
             return True
         return False
+
+    def _refusal(self) -> CrdtkvError:
+        """Return the error of a watch that no data center can serve."""
+        here = f"data center {self.view.name}"
+        if self._is_behind(self.view):
+            return InvalidRequest(f"{here} has yet to learn that this bucket was created again: retry later")
+        return InvalidRequest(f"{here} does not store this bucket, and no data center that does is reachable")
 
     def _move(self) -> bool:
         """Move to the first other data center that has a replica of every partition; return whether there is one."""
@@ -343,7 +349,7 @@ class Subscription(Call):
     def _can_serve(self, view: DatacenterView) -> bool:
         """Return whether a data center has a linked replica of every partition that is not a learner."""
         usable = {name for name, link in view.linked.items() if link.is_responsive and name not in view.ring.learners}
-        if view.ring.partitions != self.partitions:
+        if view.ring.partitions != self.partitions or self._bucket not in view.buckets:
             return False
         factor = self._factor_in(view)
         return bool(factor) and all(
@@ -352,9 +358,12 @@ class Subscription(Call):
 
     def _factor_in(self, view: DatacenterView) -> int:
         """Return how many replicas the keys have in a data center; 0 also if it has yet to learn their generation."""
+        return 0 if self._is_behind(view) else view.factor_here(self.prefixes)
+
+    def _is_behind(self, view: DatacenterView) -> bool:
+        """Return whether a data center has an earlier generation. If it has none, its nodes are left to refuse."""
         known = view.generation_of(self.prefixes[0])
-        is_behind = known is not None and known < (self.generation or 0)
-        return 0 if is_behind else view.factor_here(self.prefixes)
+        return self._bucket in view.buckets and known is not None and known < (self.generation or 0)
 
     def _refresh_rings(self) -> None:
         """Request the topologies, at most every `REFRESH_S`: a client that only polls sees no frame of a newer epoch.

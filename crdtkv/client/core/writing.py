@@ -172,7 +172,7 @@ class Write(RoutedCall):
             self.operation_id if ring_version is None else attempt_id(self.operation_id, self._attempts, ring_version),
             [*self._tried] or None if self.view is self._tried_in else None,
             max(1, link.clock_ms(now + BEGIN_WITHIN_S)) if self._may_begin else _ONLY_SEARCHED,
-            self.name_generation(self._timeout),
+            self.name_generation(self._timeout, self._observations.generation_of(self.identity)),
         )
         self._sent_at = now
         # Each retry fences the one before, so on slow disks none would end unless they get more and more time.

@@ -2,10 +2,10 @@
 
 import pytest
 
-from crdtkv import LOCAL_QUORUM, ONE, InvalidRequest, StaleReplica, UnknownBucket, WriteTimeout
+from crdtkv import LOCAL_QUORUM, ONE, InvalidRequest, StaleReplica, Unavailable, UnknownBucket, WriteTimeout
 from crdtkv.causality.seen import Seen
 from crdtkv.client.core.conditional import Condition, ConditionalWrite
-from crdtkv.client.core.events import Canceled
+from crdtkv.client.core.events import Canceled, LinkDown
 from crdtkv.client.core.observations import Observations
 from crdtkv.client.core.scanning import PartitionScan
 from crdtkv.client.core.sessions import SessionRead
@@ -98,7 +98,40 @@ def test_a_poll_of_a_dropped_bucket_is_not_sent_to_where_the_new_one_is(world):
     assert world.change("create", datacenters=["us"]) is None
     world.settle(1)
     assert world.request("eu-1", WatchRequest(0, [PREFIX], b"\1", b"", 10, 0, 0)).code == "unavailable"
-    assert world.request("eu-1", WatchRequest(0, [PREFIX], b"\1", b"", 10, 0, 1)).code == "invalid_request"
+    assert world.request("eu-1", WatchRequest(0, [PREFIX], b"\1", b"", 10, 0)).code == "invalid_request"
+
+
+def test_a_watch_finds_a_new_bucket_elsewhere_that_its_client_has_not_heard_of():
+    world = ClientWorld()
+    world.connect()
+    assert world.change("create", datacenters=["us"]) is None
+    world.complete()
+    assert world.put("k", at="us-1")
+    fresh = watch(world)
+    world.settle(3)
+    assert (fresh.error, keys(world, fresh)) == (None, {"k"})
+
+
+def test_a_watch_of_a_later_generation_ends_as_dropped_if_its_client_has_seen_the_bucket_go(world):
+    recreate(world)
+    assert world.change("drop") is None
+    world.complete()
+    world.connect()
+    resumed = watch(world, generation=1)
+    world.settle(4)
+    assert isinstance(resumed.error, UnknownBucket)
+
+
+def test_a_watch_does_not_fail_over_to_a_data_center_that_has_not_heard_of_its_bucket():
+    world = ClientWorld()
+    world.is_cut = True
+    assert world.change("create") is None
+    world.settle(1)
+    home = world.connect()
+    running = watch(world)
+    world.tell(*[LinkDown(link.number, None) for link in home.links.values()])
+    world.settle(4)
+    assert (running.error, running.view) == (None, home)
 
 
 def test_a_new_watch_of_a_client_that_missed_the_drop_follows_the_new_bucket(world):
@@ -173,6 +206,18 @@ def test_a_session_does_not_return_to_a_dropped_generation(world):
     assert world.call(read(session)) is None
     world.connect(["us"])
     assert isinstance(world.call(SessionRead(identity_of(BUCKET, "register", "old"), ONE, 1.0, session)), StaleReplica)
+
+
+@pytest.mark.parametrize("writing", [put, claim])
+def test_a_session_does_not_write_to_a_dropped_generation(world, writing):
+    world.settle(1)
+    world.is_cut = True
+    recreate(world)
+    session = Observations(Seen())
+    assert world.call(read(session)) is None
+    world.connect(["us"])
+    assert isinstance(world.call(writing(session)), Unavailable)
+    assert world.holders("k") == []
 
 
 @pytest.mark.parametrize("knows", [True, False], ids=["the client learns of the drop", "only the nodes know"])
