@@ -183,7 +183,7 @@ def assemble(  # noqa: PLR0915
     configured = [config.description_of(peer, datacenter) for peer in config.peers_of(datacenter)]
     cluster = ClusterView(name, datacenter, HashRing(settings.topology), configured)
     layout = BucketLayout(cluster, store, config)
-    keys = KeyCheck(frozenset(cluster.buckets), cluster.shards)
+    keys = KeyCheck(frozenset(cluster.buckets), cluster.shards, lambda: not cluster.counts or cluster.is_being_filled)
     step = Step(now, config.limits.slow_request_ms / 1000, budget)
     kernel = Kernel(cluster, step, CallTable(random.getrandbits(40), budget.lingering_bytes, step.contain))
     peers = [*cluster.peers]

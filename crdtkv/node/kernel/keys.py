@@ -4,10 +4,11 @@ The part before the key itself (bucket and type) is checked once per combination
 requests share a few combinations.
 """
 
+from collections.abc import Callable
 from typing import Final
 
 from crdtkv.crdt.registry import type_named
-from crdtkv.errors import InvalidKey, InvalidRequest, Overloaded
+from crdtkv.errors import InvalidKey, InvalidRequest, Overloaded, Unavailable
 from crdtkv.ids import MAX_KEY_BYTES, Key, identity_prefix, parse_identity
 from crdtkv.ring.catalog import unknown_bucket
 from crdtkv.ring.shards import Shards
@@ -49,10 +50,12 @@ class _Kind:
 class KeyCheck:
     """Checks identities.
 
-    Clients may only use declared buckets; keys from peers are stored under any valid bucket name.
+    Clients may only use declared buckets; keys from peers are stored under any valid bucket name. A node that
+    `is_catching_up` may have lost its catalog, so it cannot say that a bucket does not exist.
     """
 
-    def __init__(self, buckets: frozenset[str], shards: Shards) -> None:
+    def __init__(self, buckets: frozenset[str], shards: Shards, is_catching_up: Callable[[], bool] = bool) -> None:
+        self._is_catching_up = is_catching_up
         self._buckets = buckets
         self._shards = shards
         self._known: dict[bytes, _Kind] = {}
@@ -72,6 +75,7 @@ class KeyCheck:
 
         Raises:
             InvalidKey, InvalidRequest, UnknownBucket: the key is malformed, or its bucket or type does not exist.
+            Unavailable: this node may have yet to learn of the bucket.
         """
         if type(identity) is not bytes:
             raise InvalidRequest("an identity must be bytes")
@@ -85,7 +89,7 @@ class KeyCheck:
         if kind is None:
             key = parse_identity(identity)
             if key.bucket not in self._buckets:
-                raise unknown_bucket(key.bucket)
+                raise Unavailable(1, 0) if self._is_catching_up() else unknown_bucket(key.bucket)
             if key.bucket.encode() in self._shards.void:
                 raise Overloaded(f"the node is still deleting old entries of bucket {key.bucket!r}: retry")
             type_named(key.type_tag)

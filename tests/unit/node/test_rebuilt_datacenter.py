@@ -15,7 +15,8 @@ from crdtkv.wire.node_messages import MembersReply
 from tests.unit.node.bucket_world import BUCKET, EU, US, BucketWorld
 from tests.unit.node.several_nodes import STEP_S
 
-REFUSED = ("unavailable", "overloaded", "unknown_bucket", "read_timeout")
+REFUSED = ("unavailable", "overloaded", "read_timeout")
+ABSENT = (None, "unknown_bucket")
 
 
 class Rebuilt(BucketWorld):
@@ -49,8 +50,8 @@ class Rebuilt(BucketWorld):
         found, until_s = set(), self.now_s + seconds
         while self.now_s < until_s:
             answers = [self.get("k", at=name, level="ONE") for name in US]
-            found |= {"refused" if one in REFUSED else "absent" if one is None else "found" for one in answers}
-            if not any(one is None or one in REFUSED for one in answers):
+            found |= {"refused" if one in REFUSED else "absent" if one in ABSENT else "found" for one in answers}
+            if not any(one in ABSENT or one in REFUSED for one in answers):
                 break
             self.settle(STEP_S)
         return found
