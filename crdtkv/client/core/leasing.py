@@ -148,6 +148,8 @@ class Acquire(LeaseCall):
         self._pause_s = FIRST_PAUSE_S
         self._attempts = self._lapses = 0
         self._value = b""
+        #: Whether it has written over an unconfirmed lease of its own, and whether the write in flight frees one.
+        self._has_overwritten = self._is_freeing = False
         self._is_abandoned = False
         self._timer: Timer | None = None
         self._renewal: Renew | None = None
@@ -194,15 +196,23 @@ class Acquire(LeaseCall):
             self._keep_soon()
 
     def _attempt(self) -> None:
+        """Write a new lease. One that is unconfirmed again is freed instead: else it would be renewed for nobody."""
+        self._is_freeing = self._has_overwritten and bool(self.claim.writes)
+        self._has_overwritten = not self._is_freeing and (self._has_overwritten or bool(self.claim.writes))
         self._attempts += 1
         self._value = cbor.encode(f"{self.claim.name}-{self._attempts}")
         self._at(max(self._give_up_s, min(self.parts.step.now, self._give_up_s) + ANSWER_S), self._unanswered)
-        self._ask(PUT, self._value)
+        if self._is_freeing:
+            self._ask(DELETE, None)
+        else:
+            self._ask(PUT, self._value)
 
     def _decided(self, decided: Decided) -> None:
         claim, until_s = self.claim, self._sent_s + self.lease.ttl_s
         claim.see(decided)
-        if decided.revision and claim.writes and self.parts.step.now < until_s:
+        if self._is_freeing:
+            self._attempt()
+        elif decided.revision and claim.writes and self.parts.step.now < until_s:
             claim.value, claim.until_s, claim.is_in_doubt = self._value, until_s, False
             self.lease.token = decided.revision
             self.end(True)
@@ -222,7 +232,8 @@ class Acquire(LeaseCall):
             self._wait(None)
 
     def _failed(self, error: CrdtkvError) -> None:
-        self.claim.is_in_doubt |= error.maybe_applied
+        if error.maybe_applied:
+            self.claim.writes, self.claim.is_in_doubt = [], True
         if error.maybe_applied or isinstance(error, RETRIED):
             self._wait(error)
         else:

@@ -218,6 +218,26 @@ def test_writes_of_unknown_outcome_do_not_lock_out_their_own_client():
     assert not stage.is_taken
 
 
+def test_a_waiter_whose_writes_are_applied_but_never_confirmed_lets_others_have_the_lock():
+    stage, taken = Locks(), []
+    stage.begin(call := Acquire(lease_of(timeout_s=0.2)))
+    for _ in range(100):
+        stage.decide()
+        stage.replies = [(node, reply) for node, reply in stage.replies if not reply.revision]
+        stage.reply()
+        stage.advance(0.1)
+        taken.append(stage.is_taken)
+    assert set(taken[50:]) == {True, False}
+    stage.run(2)
+    assert (stage.ended[call], stage.is_taken) == (True, True)
+
+
+def test_a_wait_that_ends_between_two_refusals_reports_them():
+    stage = Locks()
+    stage.refusal = Overloaded("paused")
+    assert isinstance(stage.call(Acquire(lease_of(wait_s=0)), 2), Overloaded)
+
+
 def answer_late(stage, rival=None):
     """Let a write be applied, and its answer arrive when its lease of 0.1 s has ended."""
     stage.decide()
