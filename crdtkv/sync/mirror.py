@@ -13,6 +13,7 @@ import math
 import re
 import time
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator
+from contextlib import suppress
 from typing import Any, TypeVar
 
 from crdtkv.client.arguments import checked_timeout
@@ -27,7 +28,7 @@ from crdtkv.client.keys import Keys
 from crdtkv.client.lock import Lock
 from crdtkv.client.session import Session
 from crdtkv.client.watching import Watch
-from crdtkv.errors import CrdtkvError, InvalidRequest
+from crdtkv.errors import ClosedError, CrdtkvError, InvalidRequest
 from crdtkv.sync.client_thread import ClientThread
 
 #: The most items that a scan gets at a time from the thread of the event loop.
@@ -242,6 +243,21 @@ def _enter(self: Mirror) -> Mirror:
     return self
 
 
+def _exit(self: Mirror, kind: type[BaseException] | None, *raised: object) -> None:
+    """Leave the block of a lock. As in the event loop, a closed client matters only if the lease is left behind."""
+    try:
+        _release(self, Lock.__aexit__, kind, *raised)
+    except CrdtkvError:
+        acquisition = self._of._lease.acquisition
+        if kind is None and (acquisition is None or acquisition.claim.writes or not acquisition.claim.is_intact):
+            raise
+
+
+def _close_watch(self: Mirror) -> None:
+    with suppress(ClosedError):  # the watch has ended with its client
+        self._thread.run(self._plain().aclose())
+
+
 def _next(self: Mirror) -> Any:
     try:
         return self._thread.run(self._plain().__anext__(), math.inf)
@@ -257,7 +273,7 @@ _OVERRIDES: dict[type, dict[str, Any]] = {
         "renew": functools.wraps(Lock.renew)(lambda self: self._thread.run(self._plain().renew(), math.inf)),
         "release": functools.wraps(Lock.release)(lambda self: _release(self, Lock.release)),
         "__enter__": _enter,
-        "__exit__": block_exit(lambda self, *raised: _release(self, Lock.__aexit__, *raised)),
+        "__exit__": block_exit(_exit),
     },
     Client: {
         "close": functools.wraps(Client.close)(lambda self: self._thread.close()),
@@ -266,7 +282,7 @@ _OVERRIDES: dict[type, dict[str, Any]] = {
     },
     Session: {"take": functools.wraps(Session.take)(lambda self, token: _see(self, Session.take, token))},
     Watch: {
-        "close": functools.wraps(Watch.aclose)(lambda self: self._thread.run(self._plain().aclose())),
+        "close": functools.wraps(Watch.aclose)(_close_watch),
         "__enter__": lambda self: self,
         "__exit__": lambda self, *_: self.close(),
         "__iter__": lambda self: self,

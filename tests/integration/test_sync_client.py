@@ -212,3 +212,25 @@ async def test_the_client_thread_of_release_0_2_0_works_with_a_warning(cluster):
             thread.close()
 
     await asyncio.to_thread(use)
+
+
+@pytest.mark.parametrize("block", ["lock", "watch"])
+async def test_a_block_keeps_its_exception_if_it_has_closed_the_client(address: str, block: str) -> None:
+    def use() -> None:
+        with crdtkv.sync.connect(address) as kv, getattr(kv, block)("sync:closed"):
+            kv.close()
+            raise ZeroDivisionError
+
+    with pytest.raises(ZeroDivisionError):
+        await elsewhere(use)
+
+
+async def test_a_closed_client_fails_a_block_only_if_that_leaves_its_lease_behind(address: str) -> None:
+    def use() -> None:
+        with crdtkv.sync.connect(address) as kv, kv.lock("sync:released") as lock:
+            assert lock.release()
+            kv.close()
+        with crdtkv.sync.connect(address) as kv, pytest.raises(crdtkv.ClosedError), kv.lock("sync:left"):
+            kv.close()
+
+    await elsewhere(use)
