@@ -3,8 +3,8 @@
 Two reads whose replicas overlap do not go back in time, because a quorum read returns only when as many replicas as it
 asks hold the result. Both hold within one data center, whichever nodes and clients are involved, and together they give
 read-your-writes and monotonic reads to clients that use only such levels. They hold between data centers, too, if one
-of the two levels counts in each of them. A scan sees as much as a read does, but repairs nothing: a later read need not
-see what a scan has shown.
+of the two levels counts in each of them. A row of a scan or a range is a read like any other, except in a session:
+there the client may add to it what another data center holds, so only that session must see as much later (`sessions`).
 """
 
 from collections.abc import Iterator
@@ -28,7 +28,7 @@ def check(key: KeyHistory) -> Iterator[Violation]:
                 yield Violation("visibility", f"a quorum read misses {write}: {read} {read.context}")
         for earlier in key.results:
             if (
-                earlier.kind != "scan"
+                not (earlier.kind == "scan" and earlier.session)
                 and (earlier.datacenter == read.datacenter or read.level in EVERYWHERE)
                 and earlier.is_before(read)
                 and earlier.reads + read.reads > read.replicas

@@ -6,6 +6,7 @@ from crdtkv.causality.seen import Seen
 from crdtkv.client.core.scanning import PartitionScan
 from crdtkv.node.quorum_calls import replica_service as serving
 from crdtkv.node.quorum_calls import scanning
+from crdtkv.node.quorum_calls.paging import PageCall
 from crdtkv.node.quorum_calls.scanning import Page, ScanCall
 
 from .planting import Bug, replaced, together
@@ -50,6 +51,11 @@ def scan_of_one_replica() -> Any:
     return replaced(ScanCall, "start", wrong)
 
 
+def pages_that_do_not_repair() -> Any:
+    """A page of a scan or a range shows a row that only one replica of its quorum holds, and leaves it so."""
+    return replaced(PageCall, "_differing", lambda self, answers, rows: [])
+
+
 def scan_that_compares_no_page_with_its_session() -> Any:
     """A session does not read separately what it has seen of a page's keys and the page lacks."""
     return replaced(PartitionScan, "_known_in_page", lambda self, end: [])
@@ -72,8 +78,9 @@ def session_token_that_drops_a_key() -> Any:
 BUGS_OF_SCANS: dict[Bug, int] = {
     scan_that_skips_the_row_at_the_end_of_a_page: 150,
     scan_of_one_replica: 150,
+    pages_that_do_not_repair: 20,
     scan_that_compares_no_page_with_its_session: 150,
     session_token_that_drops_a_key: 150,
 }
 #: The class of runs in which they are searched.
-CLASSES_OF_SCANS: dict[Bug, str] = {scan_of_one_replica: "partitions"}
+CLASSES_OF_SCANS: dict[Bug, str] = {scan_of_one_replica: "partitions", pages_that_do_not_repair: "partitions"}

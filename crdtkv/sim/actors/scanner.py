@@ -1,9 +1,8 @@
 """A simulated client's scans: the core of the real client reads all partitions that hold keys of one type.
 
 Every page is recorded as a read of all keys between its two ends. The row of a key must be what a read at that level
-may return; a key without a row counts as read and absent. So the checkers of reads find a key that a scan skips, and an
-acknowledged write that a quorum's page lacks. They do not require that later reads return as much, because a scan
-repairs nothing.
+may return; a key without a row counts as read and absent. So the checkers of reads find a key that a scan skips, an
+acknowledged write that a quorum's page lacks, and a row that is newer than what a later quorum read returns.
 
 This module checks what no read can show: rows outside their page, and pages that do not advance (`scan`).
 """
@@ -110,9 +109,11 @@ class Scanner:
 
     def _found(self, running: _Scan, read: Operation, encoded: bytes | None, page: Page) -> None:
         if running.call.kind == "scan" and running.session == self._recorder.session:
-            # Else the client has entered another session meanwhile: some rows were compared with one, some with the
-            # other, so neither promises the page.
             read.session = running.session
+        elif running.call.kind == "scan":
+            # The client has entered another session meanwhile: some rows were compared with one, some with the other,
+            # so neither promises the page. Nor does a quorum: a session may have read the key in another data center.
+            read.reads = 0
         datacenter = page.view.name
         self._recorder.end(read, "ok", datacenter, running.earliest[datacenter])
         if running.session:

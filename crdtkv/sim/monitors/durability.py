@@ -3,7 +3,7 @@
 - An answer that a node sends before its fsync contains no own dot and no stored entry that is not durable. Nor does a
   write that uses up rights. A message before the fsync acknowledges nothing, except a tentative write.
 - An answer to a client (the dot of its write, or the entry that it has read) is durable on as many home replicas as its
-  consistency level says.
+  consistency level says. So is each row of a quorum's page: no later quorum read can then miss it.
 - `learner-catch-up`: a node whose disk has lost data answers no read that counts, and does not propose to become a
   member again, before it holds what the other replicas held when it started.
 - `ring-epoch`: a node serves no request that came under another ring epoch.
@@ -30,7 +30,16 @@ from crdtkv.sim.world.view import NodeView, WorldView
 from crdtkv.storage import rows
 from crdtkv.wire.attempts import attempt_in, is_guarded, unguarded
 from crdtkv.wire.bulk_messages import CheckHeld, ReadShard
-from crdtkv.wire.client_messages import EntriesReply, GetRequest, InspectRequest, MutateReply, MutateRequest
+from crdtkv.wire.client_messages import (
+    EntriesReply,
+    GetRequest,
+    InspectRequest,
+    MutateReply,
+    MutateRequest,
+    RangeRequest,
+    ScanReply,
+    ScanRequest,
+)
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import (
     DigestRead,
@@ -78,6 +87,8 @@ class DurabilityMonitor(Monitor):
         self._asked: dict[_Asked, tuple[bytes, str]] = {}
         #: In the same way: how many other data centers the node knew at a write.
         self._known: dict[_Asked, int] = {}
+        #: In the same way: the level of a page.
+        self._pages: dict[_Asked, str] = {}
         #: The requests for tentative writes.
         self._tentative: set[_Asked] = set()
         #: The keys and actors of tentative writes, whose dots may be durable at other replicas first.
@@ -135,22 +146,32 @@ class DurabilityMonitor(Monitor):
                     if isinstance(message, ReplicaEntry | DigestReply):
                         self._has_learned(node, peer, message)
             return
+        where = (node.place.node, node.process, peer)
         for message in messages:
             if isinstance(message, MutateReply):
                 dot = (message.actor, message.counter)
                 self._is_elsewhere(node, peer, message, dot)
-                self._is_on_enough_disks(node, peer, message.id, 1, [dot], lambda stored, dot=dot: has(stored, dot))
+                asked = self._asked.get((*where, message.id))
+                self._is_on_enough_disks(node, asked, 1, [dot], lambda stored, dot=dot: has(stored, dot))
             elif isinstance(message, EntriesReply):
                 for number, entry in enumerate(message.entries, message.id):
-                    if isinstance(entry, bytes):
-                        read = parse(entry)
-                        asked = self._asked.get((node.place.node, node.process, peer, number))
-                        if asked is not None and self._collecting.is_gone(asked[0], read):
-                            continue  # it was stored before its collection
-                        dots = [*read.vector.items(), *read.cloud]
-                        self._is_on_enough_disks(
-                            node, peer, number, 0, dots, lambda stored, read=read: descends(stored, read)
-                        )
+                    self._check_read(node, self._asked.get((*where, number)), entry)
+            elif isinstance(message, ScanReply):
+                self._check_page(node, self._pages.get((*where, message.id), "ONE"), message.rows)
+
+    def _check_page(self, node: NodeView, level: str, page: list[Any]) -> None:
+        """Check the rows of a page as reads. At `ONE`, a range may join entries of which each is on one replica."""
+        if nodes_asked_and_awaited(level, self._world.plan.shape.replicas)[0] > 1:
+            for identity, entry in page:
+                self._check_read(node, (identity, level), entry)
+
+    def _check_read(self, node: NodeView, asked: tuple[bytes, str] | None, entry: object) -> None:
+        if asked is None or not isinstance(entry, bytes) or not entry:
+            return
+        read = parse(entry)
+        if not self._collecting.is_gone(asked[0], read):  # else it was stored before its collection
+            dots = [*read.vector.items(), *read.cloud]
+            self._is_on_enough_disks(node, asked, 0, dots, lambda stored: descends(stored, read))
 
     def _is_elsewhere(self, node: NodeView, peer: Peer, message: MutateReply, dot: Dot) -> None:
         """Check that a write is durable in as many other data centers as its level says."""
@@ -220,6 +241,8 @@ class DurabilityMonitor(Monitor):
                 case DigestRead():
                     pairs = zip(message.rows[::2], message.rows[1::2], strict=True)
                     self._compared[*where, message.id] = list(pairs)  # type: ignore[arg-type]
+                case ScanRequest() | RangeRequest():
+                    self._pages[*where, message.id] = message.level
                 case GetRequest():
                     for number, identity in enumerate(message.identities, message.id):
                         assert isinstance(identity, bytes)
@@ -262,10 +285,9 @@ class DurabilityMonitor(Monitor):
             violated("durability", f"{node.place.node} sends {dot} of {identity!r} before its fsync: {what}")
 
     def _is_on_enough_disks(
-        self, node: NodeView, peer: Peer, number: int, side: int, dots: list[Dot], is_there: Any
+        self, node: NodeView, asked: tuple[bytes, str] | None, side: int, dots: list[Dot], is_there: Any
     ) -> None:
         """Check the dots of an answer. Each fallback replica may hold a part of them."""
-        asked = self._asked.get((node.place.node, node.process, peer, number))
         if asked is None or not asked[1]:
             return  # the answer of another node, which was checked when that node sent it
         identity, level = asked

@@ -357,10 +357,17 @@ def test_a_quorum_scan_sees_what_a_quorum_acknowledged_or_a_quorum_read_has_show
     assert broken(put("x", 0, None), get(["x"], 1, {"a": [1]}), scan([], 5, {})) == ["visibility"]
 
 
-def test_a_later_read_need_not_show_what_a_scan_has_which_repairs_nothing() -> None:
+def test_a_later_quorum_read_sees_what_a_quorum_scan_has_shown() -> None:
     write = put("x", 0, None)
-    assert broken(write, scan(["x"], 1, {"a": [1]}), get([], 5, {})) == []
-    assert broken(write, scan(["x"], 1, {"a": [1]}), scan([], 5, {})) == []
+    assert broken(write, scan(["x"], 1, {"a": [1]}), get([], 5, {})) == ["visibility"]
+    assert broken(write, scan(["x"], 1, {"a": [1]}), scan([], 5, {})) == ["visibility"]
+    assert broken(write, scan(["x"], 1, {"a": [1]}, reads=1), get([], 5, {})) == []
+
+
+def test_a_row_that_a_session_may_have_read_elsewhere_binds_only_that_session() -> None:
+    earlier = put("x", 0, None), scan(["x"], 1, {"a": [1]}, session="s")
+    assert broken(*earlier, get([], 5, {})) == []
+    assert broken(*earlier, get([], 5, {}, session="s")) == ["visibility"]
 
 
 def test_a_scan_shows_nothing_that_nobody_wrote() -> None:
