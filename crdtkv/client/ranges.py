@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 
 from crdtkv.client import scanning
 from crdtkv.client.codecs import Codec
+from crdtkv.client.core.scanning import GROWN_PAGE_ROWS
 from crdtkv.client.entry import ValueEntry
 from crdtkv.client.request_executor import RequestExecutor
 from crdtkv.crdt.entry import Entry
@@ -59,7 +60,8 @@ class RangeRead(NamedTuple):
             if not end or (left is not None and (left := left - len(found)) <= 0):
                 return
             keys = keys.after(end)
-            page_rows = min(scanning.PAGE_ROWS, 2 * page_rows)  # a small limit must not crawl through tombstones
+            # A small limit must not crawl through tombstones.
+            page_rows = min(scanning.PAGE_ROWS if found else GROWN_PAGE_ROWS, 2 * page_rows)
 
     async def _by_scan(self, keys: KeyRange, count: int) -> tuple[_Rows, bytes]:
         """Return the first keys of a range, and the last of them if more may follow."""

@@ -18,6 +18,7 @@ from crdtkv.client.entry import ValueEntry
 from crdtkv.client.request_executor import RequestExecutor
 from crdtkv.client.values import shown_key
 from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.visibility import unless_tombstone
 from crdtkv.errors import Unavailable
 from crdtkv.quorum.level import ConsistencyLevel
 from crdtkv.ring.token import partition_at, storage_key_of
@@ -89,7 +90,9 @@ async def by_partition(
         while True:
             ahead = _ahead(limit, count, partitions_read)
             while len(reading) < ahead and (partition := next(unread, None)) is not None:
-                work = _read_partition(executor, partition, extent, behind, level, timeout_s)
+                # Earlier partitions had too few live keys, so they may be full of tombstones.
+                page_rows = PAGE_ROWS if limit is None else min(PAGE_ROWS, limit << partitions_read)
+                work = _read_partition(executor, partition, extent, behind, page_rows, level, timeout_s)
                 reading.append(asyncio.create_task(work))
                 behind = b""
             if not reading:
@@ -120,9 +123,14 @@ def _ahead(limit: int | None, count: int, partitions_read: int) -> int:
 
 
 async def _read_partition(
-    executor: RequestExecutor, partition: int, extent: Extent, after: bytes, level: ConsistencyLevel, timeout_s: float
+    executor: RequestExecutor,
+    partition: int,
+    extent: Extent,
+    after: bytes,
+    page_rows: int,
+    level: ConsistencyLevel,
+    timeout_s: float,
 ) -> _Found:
-    page_rows = PAGE_ROWS if extent.limit is None else min(PAGE_ROWS, extent.limit)
     rows = await executor.scan(partition, extent.prefixes, page_rows, level, timeout_s, after, extent.limit)
     return live(rows)
 
@@ -134,5 +142,5 @@ def key_in(identity: bytes) -> str | bytes:
 
 def live(rows: list[tuple[bytes, bytes]]) -> _Found:
     """Parse the entries of a page, and drop the tombstones."""
-    entries = [(identity, Entry.from_bytes(encoded)) for identity, encoded in rows]
-    return [(identity, entry) for identity, entry in entries if not entry.is_tombstone]
+    entries = [(identity, unless_tombstone(encoded)) for identity, encoded in rows]
+    return [(identity, entry) for identity, entry in entries if entry is not None]

@@ -18,7 +18,7 @@ from crdtkv.encoding import cbor
 OUTLINES_MAX: Final = 4096
 OUTLINE_BYTES_MAX: Final = 512
 #: The encoding of an entry up to the first of the four items of its state, by type.
-_HEADS: Final = {
+VALUE_HEADS: Final = {
     type_tag: cbor.array_head(6) + cbor.encode(FORMAT) + cbor.encode(type_tag) + cbor.array_head(4)
     for type_tag in ("register", "lww")
 }
@@ -40,17 +40,17 @@ class PlainValues:
         Raises:
             ProtocolError: it looks like a plain value, and the parser refuses it.
         """
-        head = _HEADS.get(type_tag)
+        head = VALUE_HEADS.get(type_tag)
         if head is None or not encoded.startswith(head):
             return 0
         try:
             if type_tag == "register":
-                stamp_at = _after_dot(encoded, len(head))
+                stamp_at = after_dot(encoded, len(head))
                 value_at = stamp_at + 9
             else:
                 stamp_at = len(head)
-                value_at = _after_dot(encoded, stamp_at + 9)
-            tail_at = _after_bytes(encoded, value_at)
+                value_at = after_dot(encoded, stamp_at + 9)
+            tail_at = after_bytes(encoded, value_at)
         except IndexError:
             return 0
         timestamp = int.from_bytes(encoded[stamp_at + 1 : stamp_at + 9], "big")
@@ -73,7 +73,7 @@ class PlainValues:
         return True
 
 
-def _after_dot(encoded: bytes, at: int) -> int:
+def after_dot(encoded: bytes, at: int) -> int:
     """Return where an actor and a counter end; the end of the entry if something else is there."""
     first = encoded[at]
     if first == 0x78:
@@ -88,7 +88,7 @@ def _after_dot(encoded: bytes, at: int) -> int:
     return at + 1 + (1 << (first - 0x18)) if first <= 0x1B else len(encoded)
 
 
-def _after_bytes(encoded: bytes, at: int) -> int:
+def after_bytes(encoded: bytes, at: int) -> int:
     """Return where a byte string in its shortest encoding ends; the end of the entry if something else is there."""
     first = encoded[at]
     if 0x40 <= first < 0x58:

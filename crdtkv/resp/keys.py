@@ -7,7 +7,7 @@ from crdtkv.client.client import Client
 from crdtkv.client.keys import Keys as KeysOfTypes
 from crdtkv.client.keys import each_key
 from crdtkv.client.scanning import FEW_KEYS
-from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.visibility import unless_tombstone
 from crdtkv.errors import GuardFailed, InvalidRequest, without_errors
 from crdtkv.ids import MAX_KEY_BYTES, key_bytes, parse_identity
 from crdtkv.resp.arguments import ScanOptions, scan_options, syntax_error
@@ -99,7 +99,7 @@ class Keys:
         return [
             key.key
             for key, encoded in keys
-            if _is_wanted(options, key.type_tag, key.key) and not Entry.from_bytes(encoded).is_tombstone
+            if _is_wanted(options, key.type_tag, key.key) and unless_tombstone(encoded) is not None
         ]
 
 

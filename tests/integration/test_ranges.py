@@ -64,6 +64,18 @@ async def test_a_scan_of_few_keys_needs_no_request_per_partition_and_keeps_ring_
     assert [key async for key, _ in eu.scan(PREFIX, limit=5)] == expected[:5]
 
 
+async def test_a_scan_with_a_small_limit_asks_for_more_after_each_partition_without_live_keys(eu, monkeypatch):
+    read, sizes = scanning._read_partition, []
+
+    def counted(executor, partition, extent, after, page_rows, *more):
+        sizes.append(page_rows)
+        return read(executor, partition, extent, after, page_rows, *more)
+
+    monkeypatch.setattr(scanning, "_read_partition", counted)
+    assert [key async for key, _ in eu.session().scan("ranged:03-", limit=1)] == []
+    assert (sizes[:2], sizes[-1]) == ([1, 2], min(scanning.PAGE_ROWS, 2 ** (len(sizes) - scanning.PARTITIONS_AHEAD)))
+
+
 async def test_invalid_ranges_are_refused(eu):
     for options in ({"start": "b", "end": "a"}, {"limit": 0}, {"reverse": "no"}, {"start": 1}, {"end": "x" * 1025}):
         with pytest.raises((InvalidRequest, InvalidKey)):

@@ -15,6 +15,7 @@ from crdtkv.causality.dot import Dot
 from crdtkv.checking.specification.types import SPECIFICATIONS
 from crdtkv.crdt.entry import Entry, may_expire
 from crdtkv.crdt.registry import TYPES
+from crdtkv.crdt.visibility import is_visible_at, seen_at, unless_tombstone
 from crdtkv.sim.world.shown import values_of
 from tests.laws.histories import History, histories
 from tests.laws.law_book import LawBook
@@ -111,6 +112,16 @@ def from_when_an_entry_is_over_nothing_is_seen_and_right_before_something_is(his
 def the_bytes_of_an_entry_tell_that_it_may_expire(history: History, random: Random) -> None:
     for entry in history.entries:
         assert may_expire(entry.to_bytes()) or not (entry.expiries or entry.has_newer_form)
+
+
+@laws.add
+def the_bytes_of_an_entry_tell_what_a_reader_sees(history: History, random: Random) -> None:
+    for entry in history.entries[-6:]:
+        now = random.choice(moments(entry))
+        seen = entry.at(now)
+        assert seen_at(entry.to_bytes(), now) == seen.to_bytes()
+        assert is_visible_at(entry.to_bytes(), now) is not seen.is_tombstone
+        assert unless_tombstone(seen.to_bytes()) == (None if seen.is_tombstone else seen)
 
 
 @every_type

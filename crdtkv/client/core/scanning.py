@@ -5,7 +5,7 @@ seen something of it that the page should have and lacks; the row is the join of
 """
 
 from functools import lru_cache
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from crdtkv.client.core.calls import Call, Owner, RoutedCall
 from crdtkv.client.core.datacenter import DatacenterView
@@ -13,13 +13,16 @@ from crdtkv.client.core.node_link import GRACE_S, NodeLink
 from crdtkv.client.core.observations import Observations
 from crdtkv.client.core.parts import ClientParts
 from crdtkv.client.core.sessions import SessionRead, context_of
-from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.visibility import unless_tombstone
 from crdtkv.errors import CrdtkvError, InvalidRequest, ReadTimeout
 from crdtkv.quorum.level import ConsistencyLevel
 from crdtkv.quorum.read_call import join
 from crdtkv.ring.token import identity_in, partition_at, storage_key_of
 from crdtkv.wire.client_messages import RangeRequest, ScanReply, ScanRequest
 from crdtkv.wire.key_range import INDEXED_FROM, KeyRange
+
+#: The size up to which pages grow while they lack live keys; nodes send no more.
+GROWN_PAGE_ROWS: Final = 1_000
 
 
 class Page(NamedTuple):
@@ -38,8 +41,8 @@ class Page(NamedTuple):
 class PagedScan(Call):
     """The pages after the storage key `after`, of at most `page_rows` rows each; the result is None.
 
-    With `enough`, the scan ends with the page after which it has at least that many rows that are not tombstones.
-    `timeout_s` is per page.
+    With `enough`, the scan ends with the page after which it has at least that many rows that are not tombstones;
+    until then, each page is twice as large as the one before. `timeout_s` is per page.
     """
 
     _part: Call
@@ -147,13 +150,15 @@ class PagedScan(Call):
             self.end()
         else:
             self._after = end
+            if self._enough:  # a small limit must not crawl through tombstones
+                self.page_rows = min(GROWN_PAGE_ROWS, 2 * self.page_rows)
             self._ask()
 
     def _is_enough(self, rows: list[tuple[bytes, bytes]]) -> bool:
         """Count the rows of a page that are not tombstones; return whether the scan has `enough`."""
         if not self._enough:
             return self._enough == 0
-        self._live_rows += sum(not Entry.from_bytes(encoded).is_tombstone for _, encoded in rows)
+        self._live_rows += sum(unless_tombstone(encoded) is not None for _, encoded in rows)
         return self._live_rows >= self._enough
 
 

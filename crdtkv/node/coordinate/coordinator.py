@@ -16,6 +16,7 @@ from collections.abc import Sequence
 from crdtkv.causality.dot import Dot
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.queries import Query, query_from_wire
+from crdtkv.crdt.visibility import is_visible_at
 from crdtkv.errors import CrdtkvError, InvalidRequest, Overloaded, ReadTimeout, StaleReplica, Unavailable
 from crdtkv.node.coordinate.background_read_repair import BackgroundReadRepair
 from crdtkv.node.coordinate.placing import UNKNOWN, Placing, check_linearizable, deadline_of
@@ -390,9 +391,7 @@ class Coordinator:
 
     def _live_keys(self, rows: list[tuple[bytes, bytes | None]]) -> list[object]:
         now = self._replica.expiry_now
-        return [
-            [identity, b""] for identity, entry in rows if entry and not Entry.from_bytes(entry).at(now).is_tombstone
-        ]
+        return [[identity, b""] for identity, entry in rows if entry and is_visible_at(entry, now)]
 
     def _as_of_now(self, rows: list[tuple[bytes, bytes | None]]) -> list[object]:
         return [[identity, self._replica.as_of_now(entry)] for identity, entry in rows]

@@ -23,6 +23,7 @@ from crdtkv.crdt.entry import Entry, check_head, may_expire
 from crdtkv.crdt.lww_field import DOTTED_FROM
 from crdtkv.crdt.plain_values import PlainValues
 from crdtkv.crdt.registry import CLEARED, EXCLUSIVE, TYPES
+from crdtkv.crdt.visibility import seen_at
 from crdtkv.errors import InsufficientStorage, Overloaded, StaleReplica, Unavailable
 from crdtkv.hashing import DIGEST_BYTES, digest_of
 from crdtkv.ids import Actor, parse_identity, type_in
@@ -128,7 +129,7 @@ class Replica:
         """Return the bytes that a reader sees of an entry now."""
         if encoded is None or not may_expire(encoded):
             return encoded
-        return Entry.from_bytes(encoded).at(self.expiry_now).to_bytes()
+        return seen_at(encoded, self.expiry_now)
 
     def mutate(
         self,

@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from crdtkv.crdt.entry import Entry
 from crdtkv.ids import identity_of, identity_prefix
 from crdtkv.node.kernel.events import DiskSpace, Received, TopologyChanged
 from crdtkv.node.quorum_calls.paging import REPAIRS_MAX
@@ -11,7 +12,7 @@ from crdtkv.ring.token import identity_in
 from crdtkv.wire.client_messages import ErrorReply, RangeRequest, ScanRequest
 from crdtkv.wire.key_range import prefix_end
 from crdtkv.wire.node_messages import ReadReplica, TopologyNews
-from tests.unit.node.several_nodes import CLIENT, Cluster, config
+from tests.unit.node.several_nodes import CLIENT, Cluster, config, is_write
 from tests.unit.node.test_scanning import hold
 from tests.unit.node.two_datacenters import QUIET
 
@@ -109,3 +110,21 @@ def test_a_page_that_cannot_be_repaired_fails_once(cluster, ask):
     ask(cluster, "LOCAL_ALL")
     cluster.run(3)
     assert [(type(answer), answer.code) for answer in cluster.answers] == [(ErrorReply, "read_timeout")]
+
+
+def live(cluster):
+    return [row[0] for row in cluster.answers.pop().rows if not Entry.from_bytes(row[1]).is_tombstone]
+
+
+@pytest.mark.parametrize("changed", [["eu-1"], ["eu-2", "eu-3"]], ids=["the coordinator", "the replicas"])
+def test_a_page_shows_the_newer_of_a_live_and_an_expired_version(cluster, ask, changed):
+    cluster.mutate("put", b"\1", key=key("ended"))
+    cluster.mutate("put", b"\1", key=key("renewed"), ttl_ms=500)
+    cluster.loses = lambda sender, receiver, message: receiver not in changed and is_write(message)
+    cluster.mutate("put", b"\2", key=key("ended"), ttl_ms=500, at=changed[0], level="ONE")
+    cluster.mutate("put", b"\2", key=key("renewed"), ttl_ms=60_000, at=changed[0], level="ONE")
+    cluster.run(0.75)
+    cluster.loses = lambda sender, receiver, message: False
+    assert cluster.stored("eu-1", key("ended")) != cluster.stored("eu-2", key("ended"))
+    ask(cluster)
+    assert live(cluster) == [key("renewed")]

@@ -48,6 +48,16 @@ def test_a_page_begins_behind_the_one_before() -> None:
     assert stage.ended[call] is None
 
 
+def test_pages_grow_while_a_small_limit_meets_only_tombstones() -> None:
+    stage, limits = Stage(), []
+    stage.begin(PartitionScan(PARTITION, (PREFIX,), 1, LOCAL_QUORUM, 1.0, Observations(), enough=1))
+    for number in range(12):
+        node, request = stage.take_any(ScanRequest)
+        limits.append(request.limit)
+        stage.answer(node, ScanReply(request.id, [[KEYS[0], entry(1)]], bytes([number + 1])))
+    assert limits == [1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1000, 1000]
+
+
 def test_a_page_that_does_not_come_in_time_ends_the_scan() -> None:
     stage, call = Stage(), scan(Observations())
     stage.begin(call)

@@ -1,0 +1,74 @@
+"""What a reader sees of an encoded entry, as `Entry.at` defines it; without parsing, for the most common entries.
+
+A page may hold nothing but expired and deleted keys, and parsing an entry costs five times as much as reading it. But
+the bytes suffice if the state is an empty list, or if it is one value of a `register` or an `lww` with a time to live
+of its own: the entry then ends with that expiry. Everything else is parsed.
+"""
+
+from typing import Final
+
+from crdtkv.causality.hybrid_clock import HybridTimestamp
+from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.entry_format import HEADS
+from crdtkv.crdt.plain_values import VALUE_HEADS, after_bytes, after_dot
+from crdtkv.encoding import cbor
+
+_REGISTER: Final = VALUE_HEADS["register"]
+_LWW: Final = VALUE_HEADS["lww"]
+_NO_ITEMS: Final = cbor.encode([])
+_NULL: Final = cbor.encode(None)
+_EMPTY_REGISTER: Final = HEADS["register"] + _NO_ITEMS
+_EMPTY: Final = tuple([head + _NO_ITEMS for head in HEADS.values()])
+#: An empty cloud, and the head of the three items of one expiry.
+_ONE_EXPIRY: Final = _NO_ITEMS + cbor.array_head(3)
+
+
+def seen_at(encoded: bytes, now: HybridTimestamp) -> bytes:
+    """Return the bytes that a reader sees of a stored entry at a hybrid time."""
+    value_at, context_at, expiry_at = _expiring_value(encoded)
+    if not expiry_at:
+        return Entry.from_bytes(encoded).at(now).to_bytes()
+    if int.from_bytes(encoded[-8:], "big") > now:
+        return encoded
+    if encoded.startswith(_REGISTER):
+        return _EMPTY_REGISTER + encoded[context_at:expiry_at] + _NULL
+    return encoded[:value_at] + _NULL + encoded[context_at:]
+
+
+def is_visible_at(encoded: bytes, now: HybridTimestamp) -> bool:
+    """Return whether a reader sees anything of a stored entry at a hybrid time."""
+    if _expiring_value(encoded)[2]:
+        return int.from_bytes(encoded[-8:], "big") > now
+    return not encoded.startswith(_EMPTY) and not Entry.from_bytes(encoded).at(now).is_tombstone
+
+
+def unless_tombstone(encoded: bytes) -> Entry | None:
+    """Return the entry that a reader has received, None if it shows nothing."""
+    if encoded.startswith(_EMPTY):
+        return None
+    entry = Entry.from_bytes(encoded)
+    return None if entry.is_tombstone else entry
+
+
+def _expiring_value(encoded: bytes) -> tuple[int, int, int]:
+    """Return where the value, the context and the expiry of one expiring value begin; zeros for any other entry."""
+    try:
+        if encoded.startswith(_REGISTER):
+            stamp_at = after_dot(encoded, len(_REGISTER))
+            value_at = stamp_at + 9
+        elif encoded.startswith(_LWW):
+            stamp_at = len(_LWW)
+            value_at = after_dot(encoded, stamp_at + 9)
+        else:
+            return 0, 0, 0
+        context_at = after_bytes(encoded, value_at)
+        if encoded[stamp_at] != 0x1B or not 0x80 < encoded[context_at] < 0x98:  # eight bytes; up to 11 actors
+            return 0, 0, 0
+        at = context_at + 1
+        for _ in range((encoded[context_at] - 0x80) // 2):
+            at = after_dot(encoded, at)
+        if encoded.startswith(_ONE_EXPIRY, at) and after_dot(encoded, at + 2) == len(encoded) - 9:
+            return value_at, context_at, at + 1
+    except IndexError:
+        pass
+    return 0, 0, 0
