@@ -1,6 +1,6 @@
 """What a reader sees of an encoded entry, as `Entry.at` defines it; without parsing, for the most common entries.
 
-A page may hold nothing but expired and deleted keys, and parsing an entry costs five times as much as reading it. But
+A page may hold nothing but expired and deleted keys, and parsing an entry costs several times more than reading it. But
 the bytes suffice if the state is an empty list, or if it is one value of a `register` or an `lww` with a time to live
 of its own: the entry then ends with that expiry. Everything else is parsed.
 """

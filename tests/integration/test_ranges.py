@@ -73,7 +73,7 @@ async def test_a_scan_with_a_small_limit_asks_for_more_after_each_partition_with
 
     monkeypatch.setattr(scanning, "_read_partition", counted)
     assert [key async for key, _ in eu.session().scan("ranged:03-", limit=1)] == []
-    assert (sizes[:2], sizes[-1]) == ([1, 2], min(scanning.PAGE_ROWS, 2 ** (len(sizes) - scanning.PARTITIONS_AHEAD)))
+    assert (sizes[:2], sizes[-1]) == ([1, 2], scanning.PAGE_ROWS)
 
 
 async def test_invalid_ranges_are_refused(eu):
