@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from crdtkv.backup.bucket_plan import SavedBucket
-from crdtkv.backup.completeness import Witness, partitions_missing_writes
+from crdtkv.backup.completeness import Witness, moving_placements, partitions_missing_writes
 from crdtkv.backup.repository import LATEST
 from crdtkv.causality.hybrid_clock import from_wall_ms
 from crdtkv.config.buckets import in_force_over
@@ -29,7 +29,7 @@ from crdtkv.ids import DEFAULT_BUCKET, identity_prefix, parse_identity
 from crdtkv.node.handoff.hints import entry_in
 from crdtkv.node.replica.bucket_layout import emptied_in
 from crdtkv.node.replica.placements import placements_in
-from crdtkv.ring.catalog import DRAINING, FILLING, SERVING, Catalog, joined_catalogs
+from crdtkv.ring.catalog import Catalog, joined_catalogs
 from crdtkv.ring.hash_ring import HashRing
 from crdtkv.ring.shards import EVERYWHERE, Placement
 from crdtkv.ring.token import bucket_in, identity_in
@@ -154,14 +154,9 @@ class Backup(NamedTuple):
 
     @property
     def placements(self) -> dict[str, Placement]:
-        """Where the buckets were stored; during a move, only data centers that serve one have all of it."""
-        placements = {bucket: placement for node in self.nodes for bucket, placement in node.placements.items()}
-        for definition in self.catalog:
-            serving = tuple(one.datacenter for one in definition.holdings if one.role == SERVING)
-            is_moving = any(one.role in (FILLING, DRAINING) for one in definition.holdings)
-            if is_moving and serving and definition.name in placements:
-                placements[definition.name] = placements[definition.name]._replace(datacenters=serving)
-        return placements
+        """Where the buckets were stored in full."""
+        noted = {bucket: placement for node in self.nodes for bucket, placement in node.placements.items()}
+        return noted | moving_placements(self.catalog)
 
     @property
     def buckets(self) -> dict[str, SavedBucket]:

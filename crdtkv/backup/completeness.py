@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from crdtkv.quorum.level import majority
+from crdtkv.ring.catalog import DRAINING, FILLING, SERVING, Catalog
 from crdtkv.ring.hash_ring import HashRing
 from crdtkv.ring.shards import Placement
 
@@ -28,6 +29,16 @@ def partitions_missing_writes(copies: Sequence[Witness], placement: Placement) -
         if placement.includes(datacenter)
     ]
     return min(missing, default=copies[0].ring.partitions)
+
+
+def moving_placements(catalog: Catalog) -> dict[str, Placement]:
+    """Return where the buckets are that move between data centers: only those that serve one have all of it."""
+    placements = {}
+    for definition in catalog:
+        serving = [one for one in definition.holdings if one.role == SERVING]
+        if serving and any(one.role in (FILLING, DRAINING) for one in definition.holdings):
+            placements[definition.name] = Placement(tuple(one.datacenter for one in serving), serving[0].factor)
+    return placements
 
 
 def _missing_in(copies: list[Witness], factor: int) -> int:

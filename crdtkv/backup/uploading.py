@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import reduce
 from typing import NamedTuple
 
-from crdtkv.backup.completeness import partitions_missing_writes
+from crdtkv.backup.completeness import moving_placements, partitions_missing_writes
 from crdtkv.backup.manifest import FORMAT_2_FROM, BucketCopy, File, Manifest
 from crdtkv.backup.node_source import NodeFailed, NodeSource
 from crdtkv.backup.repository import FILES, Repository
@@ -22,7 +22,7 @@ from crdtkv.client.for_each import for_each
 from crdtkv.config.buckets import in_force_over
 from crdtkv.config.model import BucketConfig
 from crdtkv.errors import NoNodeReachable, StorageError
-from crdtkv.ring.catalog import SERVING, Definition, definition_in, joined_catalogs
+from crdtkv.ring.catalog import SERVING, Catalog, Definition, definition_in, joined_catalogs
 from crdtkv.ring.shards import EVERYWHERE
 
 #: The most files in transit, each in a temporary file: in all, and from one node.
@@ -120,9 +120,12 @@ class Upload:
     def _manifest(self, may_be_incomplete: bool) -> Manifest:
         working = self._working
         witnesses = [source.witness for source in working]
+        topologies = [witness.ring.topology for witness in witnesses]
+        catalog: Catalog = reduce(joined_catalogs, [topology.buckets for topology in topologies], ())
+        noted = [placement for source in working for placement in source.placements]
         is_complete = bool(working) and not any(
             partitions_missing_writes(witnesses, placement)
-            for placement in {EVERYWHERE, *(placement for source in working for placement in source.placements)}
+            for placement in {EVERYWHERE, *noted, *moving_placements(catalog).values()}
             if any(map(placement.includes, self._datacenters))
         )
         if not is_complete and not (working and may_be_incomplete):
@@ -131,8 +134,6 @@ class Upload:
                 f"the backup would lack acknowledged writes ({causes or 'the ring is changing, or nodes are learners'})"
                 f": run the command again later{', or pass --allow-incomplete' if working else ''}"
             )
-        topologies = [witness.ring.topology for witness in witnesses]
-        catalog = reduce(joined_catalogs, [topology.buckets for topology in topologies])
         return Manifest(
             format=2 if min(topology.cluster_version for topology in topologies) >= FORMAT_2_FROM else 1,
             name=self._name,
@@ -149,9 +150,9 @@ class Upload:
         )
 
     def _includes(self, bucket: BucketConfig, definition: Definition | None) -> bool:
-        """Return whether one of the data centers has all of a bucket; during a move, only those that serve it do."""
+        """Return whether a copied data center has all of a bucket; during a move, only those that serve it do."""
         if definition is None or not definition.is_moved:
-            return any(map(bucket.placement.includes, self._datacenters))
+            return any(bucket.placement.includes(source.copy.datacenter) for source in self._working)
         return any(definition.holding(source.copy.datacenter).role == SERVING for source in self._working)
 
     async def _reserve(self, manifest: Manifest) -> set[str]:

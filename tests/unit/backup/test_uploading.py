@@ -16,17 +16,18 @@ import pytest
 
 from crdtkv.backup.backup_files import backup_in
 from crdtkv.backup.downloading import laid_out
-from crdtkv.backup.node_source import NodeSource
+from crdtkv.backup.node_source import NodeSource, silent_source
 from crdtkv.backup.repository import repository_at
 from crdtkv.backup.uploading import Upload, Uploaded
 from crdtkv.config.access import AccessConfig
+from crdtkv.config.buckets import values_of
 from crdtkv.config.loader import load
 from crdtkv.config.model import BucketConfig
 from crdtkv.encoding import cbor
 from crdtkv.errors import InvalidRequest, NoNodeReachable, StorageError
 from crdtkv.ids import identity_of
 from crdtkv.local.processes import crdtkv_command
-from crdtkv.ring.catalog import Definition
+from crdtkv.ring.catalog import FILLING, SERVING, Definition, Holding, options_of
 from crdtkv.ring.token import storage_key_of
 from crdtkv.security.gate import Gate
 from crdtkv.security.principal import CLIENT, OPERATOR, Principal
@@ -164,6 +165,17 @@ async def test_a_manifest_has_the_buckets_and_disks(
     )
     assert {name: bucket.options for name, bucket in manifest.buckets.items()} == BUCKETS
     assert {node.incarnation for node in manifest.nodes} == {"1" * 16}
+
+
+async def test_a_backup_lacks_the_buckets_that_only_a_silent_data_center_serves(cluster: Cluster) -> None:
+    holdings = Holding("eu", 1, FILLING), Holding("us", 1, SERVING)
+    moving = Definition("moving", 0, options_of(values_of(BucketConfig(datacenters=["eu"])), 2), holdings, True)
+    for node in cluster.nodes:
+        node.store.put(rows.TOPOLOGY, replace(TOPOLOGY, cluster_version=4, buckets=(moving,)).to_json())
+        node.store.commit()
+    sources = [*(NodeSource(node.data.name, node.ask, 0, 1000) for node in cluster.nodes), silent_source("us-1")]
+    made = await Upload(cluster.repository, "one", ["eu", "us"], sources, BUCKETS).run(may_be_incomplete=True)
+    assert (made.manifest.is_complete, made.manifest.omitted_buckets) == (False, ["moving", "orders"])
 
 
 async def test_many_files_are_read_under_a_low_limit_of_open_files(cluster: Cluster) -> None:
