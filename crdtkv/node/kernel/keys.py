@@ -54,7 +54,7 @@ class KeyCheck:
     `is_catching_up` may have lost its catalog, so it cannot say that a bucket does not exist.
     """
 
-    def __init__(self, buckets: frozenset[str], shards: Shards, is_catching_up: Callable[[], bool] = bool) -> None:
+    def __init__(self, buckets: frozenset[str], shards: Shards, is_catching_up: Callable[[], bool]) -> None:
         self._is_catching_up = is_catching_up
         self._buckets = buckets
         self._shards = shards
