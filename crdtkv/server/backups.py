@@ -29,6 +29,7 @@ from crdtkv.server.backup_uploads import ACTIONS, Uploads
 from crdtkv.storage import rows
 from crdtkv.storage.files import PRIVATE_DIRECTORY, sync_directory, write_whole
 from crdtkv.storage.identity import Owner
+from crdtkv.storage.memory import MemoryStore
 from crdtkv.storage.rocks import RocksStore
 from crdtkv.version import shown_version
 from crdtkv.wire.client_messages import BackupRequest, ErrorReply, StatusReply
@@ -133,22 +134,21 @@ class Backups:
             shutil.rmtree(place)
         place.mkdir(mode=PRIVATE_DIRECTORY, parents=True)
         try:
-            about = {"name": name, **self._checkpoint(place / STORE)}
-            write_whole(place / ABOUT, json.dumps(about))
+            about, _ = self._checkpoint(place / STORE)
+            write_whole(place / ABOUT, json.dumps({"name": name, **about}))
             sync_directory(place.parent)
         except (OSError, CrdtkvError):
             shutil.rmtree(place, ignore_errors=True)
             raise
 
-    def _checkpoint(self, copy: Path) -> dict[str, Any]:
-        """Copy the store into a new directory; return a description."""
+    def _checkpoint(self, copy: Path) -> tuple[dict[str, Any], MemoryStore]:
+        """Copy the store into a new directory; return a description, and the copy's topology and placements."""
         if copy.parent.stat().st_dev != self._store.directory.stat().st_dev:
-            # RocksDB would copy everything, and the node would stand still meanwhile.
             raise StorageError(f"{copy.parent}: must be on the same file system as the store: no backup was made")
-        made_at_s = time.time()
-        self._store.checkpoint(copy)
-        _forget_identity(copy)
-        return {
+        made_at_s, excerpt = time.time(), MemoryStore()
+        for row, value in self._store.checkpoint(copy, [rows.IDENTITY], [rows.TOPOLOGY, rows.PLACEMENTS]):
+            excerpt.put(row, value)
+        about = {
             "made_at_s": round(made_at_s, 3),
             "cluster": self._owner.cluster,
             "datacenter": self._owner.datacenter,
@@ -156,12 +156,12 @@ class Backups:
             "version": shown_version(),
             "bytes": sum(file.stat().st_size for file in copy.iterdir()),
         }
+        return about, excerpt
 
     def _lend(self, copy: Path) -> dict[str, Any]:
         """Copy the store for an upload; the description also has what decides whether a backup is complete."""
-        about = self._checkpoint(copy)
-        with contextlib.closing(RocksStore(copy, is_read_only=True)) as store:
-            stored, placements = store.get(rows.TOPOLOGY), placements_in(store)
+        about, excerpt = self._checkpoint(copy)
+        stored, placements = excerpt.get(rows.TOPOLOGY), placements_in(excerpt)
         if stored is None:
             raise StorageError("the node has no ring yet")
         topology = replace(Topology.from_json(stored), datacenters=())  # their NATS URLs may contain passwords
@@ -175,13 +175,3 @@ class Backups:
         shutil.rmtree(place)
         with contextlib.suppress(OSError):  # something else is in it
             place.parent.rmdir()
-
-
-def _forget_identity(copy: Path) -> None:
-    store = RocksStore(copy)
-    try:
-        store.delete(rows.IDENTITY)
-        store.commit()
-        store.sync()
-    finally:
-        store.close()

@@ -1,4 +1,4 @@
-"""The store on RocksDB; no other module imports rocksdict, except for `rocks_options`.
+"""The store on RocksDB; no other module imports rocksdict, except for `rocks_options` and `rocks_checkpoint`.
 
 Rules that follow from measurements (each is pinned by a test in `tests/contract/test_rocks_traps.py`):
 - A batch is written unsynced on the loop, then `flush_wal(True)` in a worker thread makes it durable: rocksdict's
@@ -9,15 +9,18 @@ Rules that follow from measurements (each is pinned by a test in `tests/contract
   records. RocksDB takes a zero-filled tail for damage, so that is cut off first (`wal_tail`).
 - The options are also passed for the default column family: otherwise an existing database ignores them.
 - Every open rewrites a file, so a read-only store is opened through a temporary directory of links.
-- A checkpoint flushes first, which releases the GIL; making it then takes milliseconds, during which it holds the GIL.
+- Making a checkpoint and opening it hold the GIL, for seconds in a large store. So another process does that.
 - Only a `get` of a list releases the GIL. `key_may_exist` reads nothing from the disk, and is trusted only as a hint.
 - A compaction that finds damage raises nothing. Every later write fails with its error instead.
 - A write that RocksDB stalls holds the GIL. So its limits are set far out, and `is_stalled` reports nearer ones.
 """
 
+import json
 import resource
+import subprocess
+import sys
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from time import monotonic
 from typing import Any, cast
@@ -25,7 +28,6 @@ from typing import Any, cast
 from rocksdict import (
     AccessType,
     BottommostLevelCompaction,
-    Checkpoint,
     CompactOptions,
     DBRecoveryMode,
     Options,
@@ -36,7 +38,8 @@ from rocksdict import (
 )
 
 from crdtkv.errors import StorageError
-from crdtkv.storage import blob_policy
+from crdtkv.storage import blob_policy, rocks_checkpoint
+from crdtkv.storage.files import sync_directory
 from crdtkv.storage.read_pace import SLOW_S, ReadPace
 from crdtkv.storage.rocks_errors import in_one_line, is_damage, opening_failed, operation_failed
 from crdtkv.storage.rocks_options import OPEN_FILES_MIN, STALL_BYTES, STALL_MEMTABLES, STALL_TABLES, options_of
@@ -246,19 +249,26 @@ class RocksStore:
         except Exception as error:
             raise operation_failed(f"{self.directory}: fsync failed", error) from None
 
-    def checkpoint(self, directory: Path) -> None:
-        """Make a copy of all commits so far in a new directory; allowed from any thread.
+    def checkpoint(self, directory: Path, without: Sequence[bytes] = (), read: Sequence[bytes] = ()) -> list[Row]:
+        """Copy all commits so far, `without` some rows; blocks, allowed from any thread, and other threads run.
 
-        It shares the files of this store by hard links, so it takes little space until this store replaces them.
+        The directory must be new, and on the store's file system. It shares the files of this store by hard links, so
+        it takes little space until this store replaces them. Returns those of the rows to `read` that the copy has.
 
         Raises:
             StorageError: the copy failed.
         """
         try:
             self._db.flush()
-            Checkpoint(self._db).create_checkpoint(str(directory))
+            # Under a name of its own, because the process may outlive a node that is killed.
+            with tempfile.TemporaryDirectory(dir=directory.parent) as work:
+                copy = Path(work) / "copy"
+                found = _copy_in_a_process(self.directory, copy, without, read)
+                copy.rename(directory)
+            sync_directory(directory.parent)
         except Exception as error:
             raise StorageError(f"{directory}: copying the store failed: {in_one_line(error)}") from None
+        return found
 
     def close(self) -> None:
         """Release the disk; buffered writes are dropped.
@@ -359,6 +369,16 @@ class RocksStore:
             iterator.status()
         except Exception as error:
             raise operation_failed(f"{self.directory}: a scan is incomplete", error) from None
+
+
+def _copy_in_a_process(store: Path, copy: Path, without: Sequence[bytes], read: Sequence[bytes]) -> list[Row]:
+    task = json.dumps([str(store), str(copy), [row.hex() for row in without], [row.hex() for row in read]])
+    command = [sys.executable, "-P", rocks_checkpoint.__file__]
+    done = subprocess.run(command, input=task, capture_output=True, text=True, check=False)  # noqa: S603 - our program
+    if done.returncode:
+        raise OSError(done.stderr or f"its process ended with status {done.returncode}")
+    values = json.loads(done.stdout)
+    return [(row, bytes.fromhex(value)) for row, value in zip(read, values, strict=True) if value is not None]
 
 
 def _sleeps() -> int:
