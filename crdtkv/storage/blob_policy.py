@@ -19,6 +19,8 @@ COMPACTION_BYTES_MAX = 512 * 1024 * 1024
 #: A full compaction needs at least this many dropped bytes, and collects until garbage is below this share.
 DROPPED_BYTES_MIN = 8 * 1024 * 1024
 LEFT_SHARE = 0.1
+#: Up to this much live data, one round rewrites all blob files.
+AT_ONCE_BYTES_MAX = 256 * 1024 * 1024
 
 
 def should_collect(figures: Mapping[str, int], is_collecting: bool) -> bool:
@@ -33,11 +35,17 @@ def should_compact(figures: Mapping[str, int], dropped_bytes: int) -> bool:
 
 
 def share_to_collect(figures: Mapping[str, int], free_bytes: int) -> float:
-    """Return the share of blob files that the next round of a full compaction should rewrite; 0 if it is done."""
+    """Return the share of blob files that the next round of a full compaction should rewrite; 0 if it is done.
+
+    The share applies to every compaction during the round. So a long round must leave out the newest files: merging
+    level 0 would copy them again and again, and fall behind the writes.
+    """
     if figures["blob_garbage_bytes"] <= LEFT_SHARE * figures["blob_bytes"]:
         return 0.0
     live_bytes = figures["blob_bytes"] - figures["blob_garbage_bytes"]
-    return 1.0 if 2 * live_bytes <= free_bytes else COLLECTED_SHARE
+    if 2 * live_bytes > free_bytes:
+        return COLLECTED_SHARE
+    return 1.0 if live_bytes <= AT_ONCE_BYTES_MAX else 0.5
 
 
 def compaction_reserve_bytes(figures: Mapping[str, int]) -> int:

@@ -28,6 +28,11 @@ def options_of(block_cache_mib: int, write_buffer_mib: int, open_files: int) -> 
     options.set_level_zero_stop_writes_trigger(3 * STALL_TABLES)
     options.set_soft_pending_compaction_bytes_limit(4 * STALL_BYTES)
     options.set_hard_pending_compaction_bytes_limit(8 * STALL_BYTES)
+    # One flush and up to three compactions. A compaction that copies blob files can take hours, and another one must
+    # merge the tables of level 0 meanwhile. RocksDB runs more than one only when it is behind.
+    options.set_max_background_jobs(4)
+    # Otherwise the last iterator over replaced files deletes them all, with the GIL.
+    options.set_avoid_unnecessary_blocking_io(True)
     options.set_compression_type(DBCompressionType.lz4())
     # Every put of a new key first looks for it, and searching a memtable costs as much as inserting into it.
     options.set_memtable_whole_key_filtering(True)
