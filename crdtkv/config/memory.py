@@ -11,6 +11,7 @@ MIB: Final = 1024 * 1024
 #: What a busy node takes without caches and memtables, and the part of that which is for buffers and queues.
 BASE_MIB: Final = 160
 BASE_BUFFERS_MIB: Final = 64
+MEMORY_MIB_MIN: Final = 256
 
 #: For each limit: its share of the memory for buffers and queues, the memory that one of its units takes in bytes, and
 #: its ceiling, which also applies without a budget.

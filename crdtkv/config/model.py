@@ -10,7 +10,7 @@ from typing import Annotated, Literal
 from pydantic import AfterValidator, BeforeValidator, Field, model_validator
 
 from crdtkv.config.addresses import check_host, check_monitor_url, check_nats_url, comma_separated
-from crdtkv.config.memory import MemoryBudget, budget_of, ninth_mib
+from crdtkv.config.memory import MEMORY_MIB_MIN, MemoryBudget, budget_of, ninth_mib
 from crdtkv.config.section import Section
 from crdtkv.ids import DEFAULT_BUCKET
 from crdtkv.ring.catalog import PAUSED
@@ -113,9 +113,10 @@ class BucketConfig(Section):
 class StorageConfig(Section):
     """Memory and disk use of each node."""
 
-    memory_mib: int | None = Field(default=None, ge=256)
+    memory_mib: int | None = Field(default=None, ge=MEMORY_MIB_MIN)
     """Resident memory of a node, including the interpreter and RocksDB's indexes and filters. If set, it overrides the
-    next three settings and sizes all buffers and queues. If unset, a node needs about 400, and more under overload."""
+    next three settings and sizes all buffers and queues. If none of the four is set, a node takes half of its cgroup
+    limit. Without a limit, it needs about 400, and more under overload."""
     entry_cache_mib: int = Field(default=32, ge=0)
     """Size of the cache of decoded entries."""
     block_cache_mib: int = Field(default=64, ge=1)

@@ -135,6 +135,8 @@ class LocalCluster:
         home = self.directory / node.name
         # All as arguments, because they override the environment.
         command = crdtkv_command("node", node.name, "--listen", node.host, "--config", path, "--data", home)
+        nodes = sum(len(self.config.datacenters[dc].nodes) for dc in self.datacenters)
+        command += ["--nodes-in-cgroup", str(nodes)]
         if self.config.security.certificates is None:
             command.append("--insecure")
         return Child(node.name, command, home / "node.log")

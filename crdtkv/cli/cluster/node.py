@@ -26,6 +26,7 @@ from crdtkv.errors import ConfigError, CrdtkvError, DamagedStore, InvalidRequest
 from crdtkv.runtime.extras import require
 from crdtkv.security.certificates import Certificates, node_certificates
 from crdtkv.server.allocator import share_arenas
+from crdtkv.server.memory_limit import cgroup_limit_mib, with_budget
 from crdtkv.server.short_collections import THRESHOLDS, ShortCollections
 
 if TYPE_CHECKING:
@@ -63,6 +64,9 @@ def node(
         ),
     ] = False,
     log_format: Annotated[str, typer.Option(help="Log format: 'text' or 'json'.")] = "text",
+    nodes_in_cgroup: Annotated[
+        int, typer.Option(min=1, help="How many nodes share the cgroup memory limit that sets this node's budget.")
+    ] = 1,
 ) -> None:
     """Run one node of the cluster, until SIGTERM or Ctrl-C.
 
@@ -84,6 +88,8 @@ def node(
         logging.getLogger("crdtkv.node").warning(
             "this node is running without TLS or authentication: any process on its network can read and write all data"
         )
+    storage = with_budget(cluster_config.storage, cgroup_limit_mib(), nodes_in_cgroup)
+    cluster_config = cluster_config.model_copy(update={"storage": storage})
     sys.setswitchinterval(0.001)  # the fsync thread gets the interpreter back sooner
     share_arenas()
     gc.callbacks.append(ShortCollections())

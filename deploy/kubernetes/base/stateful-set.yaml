@@ -68,7 +68,7 @@ spec:
             timeoutSeconds: 5
             failureThreshold: 6  # a slow disk is no reason to restart; a loop that hangs for a minute is
           resources:
-            requests: { cpu: 500m, memory: 512Mi }
+            requests: { cpu: 500m, memory: 1Gi }  # a node's memory budget is half of the limit
             limits: { memory: 2Gi }
           securityContext:
             allowPrivilegeEscalation: false
