@@ -15,8 +15,9 @@ import pytest
 
 import crdtkv
 from crdtkv.checking.verdict import judge
+from tests.integration.waiting import eventually
 
-from .deployment import BASE_IMAGES, DATACENTERS, NODES, Deployment, Workload, has_image, run
+from .deployment import BASE_IMAGES, DATACENTERS, NODES, PATIENCE_S, ROOT, Deployment, Workload, has_image, run
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 LEVELS = ("ANY", "ONE", "SLOPPY_QUORUM", "LOCAL_QUORUM", "LOCAL_QUORUM", "LOCAL_ALL")
@@ -291,3 +292,17 @@ async def test_replacing_containers_one_by_one_leaves_no_request_unanswered(depl
             await load.more(50, "eu")
     assert unanswered(load, 10) == [], load.errors
     await assert_good(deployment, load, "rolling")
+
+
+async def test_a_node_takes_half_of_the_memory_of_its_container(deployment: Deployment) -> None:
+    assert "memory budget: 1024 MiB, from the cgroup limit of 2048 MiB" in await deployment.compose("logs", "eu-1")
+
+
+async def test_nats_reloads_as_the_manual_says_and_is_still_restarted_when_it_ends(deployment: Deployment) -> None:
+    reload = "nats-server --signal reload=1"
+    assert f"exec -T nats-$dc {reload}" in (ROOT / "docs" / "deploying.md").read_text()
+    await deployment.compose("exec", "-T", "nats-ap", *reload.split())
+    await eventually(lambda: deployment.compose("logs", "nats-ap"), lambda log: "Reloaded server configuration" in log)
+    restarts = (await deployment.inspect("nats-ap"))["RestartCount"]
+    await run("docker", "exec", "--detach", await deployment.container("nats-ap"), "nats-server", "--signal", "term=1")
+    await eventually(lambda: deployment.inspect("nats-ap"), lambda about: about["RestartCount"] > restarts, PATIENCE_S)
