@@ -14,6 +14,7 @@ import asyncio
 import contextlib
 import json
 import logging
+import os
 import shutil
 import time
 from collections.abc import Callable
@@ -154,7 +155,7 @@ class Backups:
             "datacenter": self._owner.datacenter,
             "node": self._owner.node,
             "version": shown_version(),
-            "bytes": sum(file.stat().st_size for file in copy.iterdir()),
+            "bytes": sum(file.stat().st_size for file in os.scandir(copy)),
         }
         return about, excerpt
 

@@ -51,7 +51,7 @@ def _link_new_files(store: Path, image: Path, linked: set[str]) -> None:
     for name in set(os.listdir(store)) - linked:
         if name.endswith((".sst", ".blob")):
             with contextlib.suppress(FileNotFoundError):
-                os.link(store / name, image / name)
+                os.link(f"{store}/{name}", f"{image}/{name}")  # joining paths takes as long as linking
             linked.add(name)
 
 
