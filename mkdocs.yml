@@ -65,6 +65,7 @@ nav:
       - internals/time.md
       - internals/geo-replication.md
       - internals/buckets.md
+      - internals/models.md
       - simulation.md
       - performance.md
       - scaling.md

@@ -1,0 +1,1 @@
+"""The Spin models of `specs/`. Run by `.ci/run models`."""
