@@ -75,6 +75,15 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
             item.add_marker(pytest.mark.skip(reason="replaces methods of a class, and the classes are compiled"))
 
 
+def pytest_terminal_summary(terminalreporter: Any) -> None:
+    """Append the skipped tests to the file that a CI run checks at its end (`.ci/skips.py`)."""
+    if "CRDTKV_SKIPS" in os.environ and "PYTEST_XDIST_WORKER" not in os.environ:
+        with Path(os.environ["CRDTKV_SKIPS"]).open("a") as file:
+            for report in terminalreporter.stats.get("skipped", []):
+                reason = " ".join(report.longrepr[2].removeprefix("Skipped: ").split())
+                file.write(f"{report.nodeid}\t{reason}\n")
+
+
 def _uses_shared_cluster(item: pytest.Item) -> bool:
     return "shared" in item.fixturenames and not getattr(item.module, "NEEDS_OWN_CLUSTER", False)
 
