@@ -10,5 +10,6 @@ The packages, from the ground up; each imports only from those before it (import
 - `tombstone_gc`: tombstones. `watch`: watches.
 - `ownership`: how shards move when the ring changes.
 - `enrollment`: how a node becomes a member that counts in quorums.
+- `conditional`: conditional writes.
 - `dispatch` routes messages to them, `admin` reports on them, and `core` composes them.
 """

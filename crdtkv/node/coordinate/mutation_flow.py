@@ -4,7 +4,8 @@
     _find      if it is a retry: was an earlier try carried out? (`earlier_tries`)
     _read      if the operation depends on the current state: read a quorum first
     _make      mint the dot, at this node; it may have to wait for tentative writes of the key (`offers`), or for rights
-    _replicate send the entry to the other replicas (`quorum_calls.writing`), and to other data centers (`geo_rpc`)
+    _offer     by default: offer the write to the other replicas, and store it once one has accepted it (`offers`)
+    _replicate otherwise: send the stored entry to them (`quorum_calls.writing`), and to other data centers (`geo_rpc`)
     stored     enough replicas have it on disk: answer the client with its dot (`failed`: with an error)
 
 A write is refused in the phase that detects the error. Before `_make` nothing was written.

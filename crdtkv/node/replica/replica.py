@@ -1,4 +1,4 @@
-"""`Replica`: the only code that changes the entries a node stores (`stored_entries`).
+"""`Replica`: makes writes on the entries that a node stores (`stored_entries`), and merges others into them.
 
 Entries from elsewhere are merged by `merge`. Client writes are made by `mutate`, because they need the store: the dot
 is the next counter of this node's actor *for this key*, read from the stored context, so a dot of a failed write is
