@@ -19,8 +19,9 @@ from crdtkv.crdt.causal import Event as Operation
 from crdtkv.crdt.entry import Entry
 from crdtkv.ids import actor_name, identity_of, parse_identity
 from crdtkv.node.assembly import NodeSettings
+from crdtkv.node.conditional.proposal import proposal_from
 from crdtkv.node.core import NodeCore
-from crdtkv.node.kernel.effects import Effects
+from crdtkv.node.kernel.effects import Effects, Proposal
 from crdtkv.node.kernel.events import (
     BusMessage,
     BusUp,
@@ -33,15 +34,20 @@ from crdtkv.node.kernel.events import (
     Published,
     Received,
     StreamMessage,
+    TopologyChanged,
 )
 from crdtkv.node.repair.spans import span_in
 from crdtkv.node.replica.fence import begin_at_zero
-from crdtkv.ring.token import identity_in
+from crdtkv.ring.token import identity_in, storage_key_of
 from crdtkv.ring.topology import Topology
 from crdtkv.sim.world.expanded import expanded
 from crdtkv.storage.memory import MemoryStore
+from crdtkv.storage.rows import data_row
+from crdtkv.wire.attempts import attempt_id, attempt_in, guard_in, is_guarded
+from crdtkv.wire.bucket_messages import BucketRequest
 from crdtkv.wire.client_messages import GetRequest, MutateRequest
 from crdtkv.wire.codec import decode_frame, encode_frame
+from crdtkv.wire.conditional_messages import RETRY_WITHIN_MS, ConditionalRequest
 from crdtkv.wire.datacenter_messages import BusSender, GeoBatch
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import (
@@ -87,6 +93,7 @@ class Stage:
         self.bus: deque[tuple[str, bytes]] = deque()
         self.cores: dict[str, NodeCore] = {}
         self.published: dict[str, int] = {}
+        self.proposals: dict[str, Proposal] = {}
         self.request = 0
         for dc, dc_config in CONFIG.datacenters.items():
             for node in dc_config.nodes:
@@ -111,13 +118,41 @@ class Stage:
         """Put; `seeing-nothing` hands in the context of a key that was never written."""
         self._ask(node, "put", key, [value.encode()], level, [[], []] if context == "seeing-nothing" else None)
 
+    def do_attempt(self, node: str, key: str, value: str, number: str, *tried: str) -> None:
+        """Make an attempt of a put as today's client does by default; the value serves as the operation id."""
+        self.request += 1
+        request = MutateRequest(self.request, _identity(key), "put", [value.encode()], None, 0, "LOCAL_QUORUM", 5000)
+        operation_id = attempt_id(value.encode().ljust(16), int(number), 0)
+        self._request(node, request._replace(operation_id=operation_id, tried=[*tried] or None))
+
+    def do_claim(self, node: str, key: str, value: str) -> None:
+        """Put if the key is absent."""
+        self.request += 1
+        first_attempt = value.encode().ljust(16), 1, int(self.now_s * 1000) + RETRY_WITHIN_MS
+        write = _identity(key), "put", value.encode(), [], 0, 5000, None, False
+        self._request(node, ConditionalRequest(self.request, *write, *first_attempt))
+
+    def do_bucket(self, node: str, action: str, name: str) -> None:
+        self.request += 1
+        self._request(node, BucketRequest(self.request, action, name, b"{}", node, self.cores[node].topology.epoch))
+
+    def do_agree(self, node: str, *followers: str) -> None:
+        """Accept the topology document that a node has proposed, and tell it to that node and some others."""
+        topology = self.proposals.pop(node).wanted
+        for name in (node, *followers):
+            self._step(name, TopologyChanged(topology))
+
+    def do_stored(self, key: str, *nodes: str) -> None:
+        for node in nodes:
+            entry = self.stores[node].get(data_row(storage_key_of(_identity(key))))
+            self.lines.append(f"{node} stores {_entry(entry)}")
+
     def do_delete(self, node: str, key: str, level: str) -> None:
         self._ask(node, "delete", key, [], level)
 
     def do_get(self, node: str, key: str, level: str) -> None:
         self.request += 1
-        identity = identity_of("default", "register", key)
-        self._step(node, Received(CLIENT, 1, [GetRequest(self.request, [identity], level, 5000)]))
+        self._request(node, GetRequest(self.request, [_identity(key)], level, 5000))
 
     def do_sync(self, node: str) -> None:
         """Let a node's fsync finish."""
@@ -131,8 +166,8 @@ class Stage:
     def do_deliver(self, sender: str, receiver: str) -> None:
         """Deliver everything under way on a link."""
         messages = list(self.links.pop((sender, receiver), []))
-        frame = decode_frame(encode_frame(1, messages))
-        self._step(receiver, Received(sender, 1, frame.messages))
+        epoch = self.cores[sender].topology.epoch
+        self._step(receiver, Received(sender, epoch, decode_frame(encode_frame(epoch, messages)).messages))
 
     def do_drop(self, sender: str, receiver: str) -> None:
         self.links.pop((sender, receiver), None)
@@ -172,7 +207,7 @@ class Stage:
 
     def do_miss(self, node: str, key: str) -> None:
         """Let a node hold an entry that neither stream nor link will carry."""
-        placed = self.cores[node].parts.keys.from_peer(identity_of("default", "register", key))
+        placed = self.cores[node].parts.keys.from_peer(_identity(key))
         event = Operation(Dot(actor_name("eu-9", 0), 1), 1_600_000_000_000 << 16)
         entry = Entry.empty("register").delta("put", [b"Ada"], event, None, None, 0)
         self.cores[node].parts.replica.merge(placed, entry)
@@ -199,8 +234,9 @@ class Stage:
         context: list[object] | None = None,
     ) -> None:
         self.request += 1
-        identity = identity_of("default", "register", key)
-        request = MutateRequest(self.request, identity, operation, arguments, context, 0, level, 5000)
+        self._request(node, MutateRequest(self.request, _identity(key), operation, arguments, context, 0, level, 5000))
+
+    def _request(self, node: str, request: Message) -> None:
         self._step(node, Received(CLIENT, 1, [request]))
 
     def _step(self, node: str, *events: Event) -> None:
@@ -221,6 +257,9 @@ class Stage:
     def _release(self, node: str, effects: Effects) -> None:
         for peer, messages in effects.held.items():
             self._send(node, peer, messages)
+        if effects.held_proposal is not None:
+            self.proposals[node] = effects.held_proposal
+            self.lines.append(f"{node} proposes {_catalog(effects.held_proposal.wanted)}")
         for publish in effects.held_publishes:
             self.stream[node[:2]].append(publish.payload)
             self.published[node] = publish.number
@@ -246,6 +285,32 @@ class Stage:
 
     def _now(self) -> Now:
         return Now(self.now_s, 1_700_000_000_000 + int(self.now_s * 1000))
+
+
+def _identity(key: str) -> bytes:
+    """Return the identity of a register: `key`, or `bucket/key`."""
+    bucket, _, name = key.rpartition("/")
+    return identity_of(bucket or "default", "register", name)
+
+
+def _catalog(topology: Topology) -> str:
+    shown = [f"epoch {topology.epoch}"]
+    for bucket in topology.buckets:
+        stale = " ".join(bucket.holding(topology.datacenter).stale) or "no node"
+        state = "defined" if bucket.options else "dropped"
+        shown.append(f"{bucket.name} is {state}, generation {bucket.generation}; {stale} may have old entries")
+    return ": ".join(shown)
+
+
+def _shown_attempt(name: str, value: object) -> list[str]:
+    """Show a field of the protocols for retries and conditional writes."""
+    if name == "record" and value and is_guarded(value):
+        return [f"offer of attempt {guard_in(value)[0]}"]
+    if name == "operation_id" and attempt_in(value):
+        return [f"for attempt {attempt_in(value)}"]
+    if name == "revision":
+        return ["applied" if value else "not applied"]
+    return [_entry(proposal_from(one).entry) for one in value[1::2]] if name == "proposals" else []
 
 
 def _shown_digests(message: Message) -> str:
@@ -283,6 +348,8 @@ def _shown(message: Message) -> str:
             parts.append(str(value))
         elif name == "supersede_before" and value:
             parts.append("superseding what is older")
+        else:
+            parts += _shown_attempt(name, value)
     return f"{type(message).__name__}({', '.join(parts)})"
 
 
