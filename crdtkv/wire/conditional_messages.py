@@ -122,6 +122,11 @@ class Preempted(NamedTuple):
     ballot: int
 
 
+def is_withdrawal(message: object) -> bool:
+    """Return whether a message withdraws a request. Full queues must let it pass, because it empties them."""
+    return isinstance(message, ConditionalRequest) and message.operation == WITHDRAW
+
+
 def withdrawal_of(request: ConditionalRequest, number: int) -> ConditionalRequest:
     """Return the request with the id `number` that withdraws another one; nodes route both alike."""
     return request._replace(id=number, operation=WITHDRAW, value=None, expected=[], turn_ms=0)

@@ -45,7 +45,8 @@ from crdtkv.wire.messages import Message
 SILENT_S: Final = 1.25
 _CANNOT_PROPOSE: Final = (Unavailable.code, InsufficientStorage.code)
 _KINDS: Final = {GET: "get", PUT: "put_if", DELETE: "delete_if", WITHDRAW: "withdraw"}
-#: Of a client that disconnects, at most so many requests are withdrawn: the last ones.
+#: Of a client that disconnects, at most so many requests are withdrawn: the last ones. So many withdrawals may also
+#: exceed the limit of calls in flight.
 OPEN_MAX: Final = 4096
 
 
@@ -84,8 +85,11 @@ class ConditionalRequests:
             key = self._placing.keys.from_client(request.identity)
             self._cluster.check_generation(key.identity, request.generation)
             self._check(key, request)
-            self._placing.check_load()
-            self._placing.hold_entry(requester, key)
+            if request.operation == WITHDRAW:
+                self._placing.check_load(spare=OPEN_MAX)
+            else:
+                self._placing.check_load()
+                self._placing.hold_entry(requester, key)
             self._place(requester, request, key)
         except CrdtkvError as error:
             requester.refuse(self._step, error)

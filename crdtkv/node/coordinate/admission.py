@@ -37,7 +37,7 @@ from crdtkv.wire.client_messages import (
     ScanRequest,
     WaitRequest,
 )
-from crdtkv.wire.conditional_messages import ConditionalRequest
+from crdtkv.wire.conditional_messages import ConditionalRequest, is_withdrawal
 from crdtkv.wire.messages import Message
 from crdtkv.wire.sizes import weight_of
 
@@ -98,7 +98,8 @@ class Admission(Scheduled):
     def arrived(self, peer: Peer, request: Message) -> None:
         """Queue a request, or refuse it."""
         units = _units_of(request)
-        if self._units >= ALWAYS_UNITS and (self._units >= UNITS_MAX or self.delay_s > QUEUE_MAX_S):
+        is_late = self._units >= ALWAYS_UNITS and self.delay_s > QUEUE_MAX_S and not is_withdrawal(request)
+        if is_late or self._units >= UNITS_MAX:
             retry_after_ms = max(50, round(self.delay_s * 1000))
             self._refuse(peer, request, "the node is overloaded: back off and retry", retry_after_ms)
             return
@@ -163,7 +164,9 @@ class Admission(Scheduled):
         until_s = self._step.now.monotonic_s + REQUEST_WAIT_S
         resume = partial(self._start, peer, request, arrived_s, size)
         refuse = partial(self._refuse, peer, request, DISK_TEXT, DISK_RETRY_MS)
-        self._gate.hold(need, Work(peer, size, until_s, resume, refuse, _numbers_of(request)))
+        # A withdrawal needs no disk. It waits only so that it does not overtake its request.
+        give_up = resume if is_withdrawal(request) else refuse
+        self._gate.hold(need, Work(peer, size, until_s, resume, give_up, _numbers_of(request)))
 
     def _start_reads(self, peer: Peer, request: GetRequest, arrived_s: float) -> None:
         """Divide reads into runs of keys that must wait and of keys that need not."""

@@ -21,7 +21,7 @@ from crdtkv.node.replica.operations import Operations
 from crdtkv.node.replica.stored_entries import StoredEntries
 from crdtkv.quorum.level import ConsistencyLevel, level_named
 from crdtkv.wire.client_messages import MutateRequest, ScanRequest, WaitRequest
-from crdtkv.wire.conditional_messages import ConditionalRequest
+from crdtkv.wire.conditional_messages import ConditionalRequest, is_withdrawal
 
 MAX_LEVELS: Final = 256
 UNKNOWN: Final = "unknown"
@@ -72,13 +72,13 @@ class Placing:
         except CrdtkvError:
             return UNKNOWN
 
-    def check_load(self) -> None:
-        """Check that this node may begin one more call.
+    def check_load(self, spare: int = 0) -> None:
+        """Check that this node may begin one more call, with `spare` ones beyond its limit.
 
         Raises:
             Overloaded: it has too many in flight.
         """
-        if len(self._calls) >= self._calls_max:
+        if len(self._calls) >= self._calls_max + spare:
             raise Overloaded("the node has too many requests in flight: back off and retry")
 
     def hold_entry(self, requester: Requester, key: PlacedKey) -> None:
@@ -130,7 +130,8 @@ class Placing:
         """
         if self._cluster.takes_requests(shard):
             return False
-        self.check_load()
+        if not is_withdrawal(request):
+            self.check_load()
         deadline_s = deadline_of(requester, request.timeout_ms)
         self._remote.forward(requester, request, identity, shard, is_linearizable, deadline_s)
         return True

@@ -33,7 +33,7 @@ from crdtkv.node.quorum_calls.forwarding import Forwardable, begin_by_at, to_clo
 from crdtkv.node.replica.operations import HandedOn, Operations
 from crdtkv.ring.shards import Layout
 from crdtkv.wire.client_messages import MutateRequest, WaitRequest
-from crdtkv.wire.conditional_messages import ConditionalRequest
+from crdtkv.wire.conditional_messages import ConditionalRequest, is_withdrawal
 from crdtkv.wire.datacenter_messages import Probe, Probed
 from crdtkv.wire.messages import Message
 from crdtkv.wire.sizes import weight_of
@@ -138,7 +138,7 @@ class RemoteForwarding(Call):
     ) -> None:
         if not holders or not self._bus.is_up:
             raise Unavailable(1, 0, holders)
-        if self.bytes_in_flight >= self._step.budget.remote_bytes:
+        if self.bytes_in_flight >= self._step.budget.remote_bytes and not is_withdrawal(request):
             raise Overloaded("too many requests are waiting for other data centers: back off and retry")
         if isinstance(request, MutateRequest):
             has_moved = self._has_moved_lately(request.identity.partition(b"\0")[0])

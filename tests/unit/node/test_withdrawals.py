@@ -3,14 +3,17 @@
 import pytest
 
 from crdtkv.crdt.guards import EXISTS, guard_of
+from crdtkv.node.coordinate.admission import ALWAYS_UNITS
 from crdtkv.node.kernel.events import ClientGone, Received
 from crdtkv.wire.client_messages import EntriesReply, GetRequest, MutateRequest
 from crdtkv.wire.conditional_messages import ConditionalReply, Promise, withdrawal_of
 from crdtkv.wire.messages import Withdraw
 from crdtkv.wire.node_messages import RightsRequest
 
+from .bucket_world import BUCKET, BucketWorld
 from .one_node import OneNode
 from .several_nodes import CLIENT, KEY
+from .test_conditional_beside_others import swap_of
 from .test_conditional_writes import Paxos, value_in
 from .test_disk_gate import COLD, HOT, SlowNode, put
 from .test_offers import HITS, K, Offering
@@ -141,3 +144,26 @@ def test_a_decrement_stops_waiting_for_rights(leaving):
     world.step("eu-1", Received("eu-2", world.cores["eu-1"].topology.epoch, held))
     world.settle(1)
     assert world.rights("eu-1") == {"eu-1": 5, "eu-2": 5}
+
+
+@pytest.mark.parametrize("bucket", [{"conditional_datacenter": "eu"}, {"datacenters": ["eu"]}])
+@pytest.mark.parametrize("limit", ["calls", "bytes", "delay"])
+def test_a_withdrawal_passes_the_limits_that_refuse_other_requests(bucket, limit):
+    world = BucketWorld(buckets={BUCKET: bucket})
+    core, read = world.cores["us-1"], swap_of(world)._replace(operation="get", value=None, turn=b"t", turn_ms=1000)
+    assert isinstance(world.request("us-1", read), ConditionalReply)
+    if limit == "calls":
+        core.parts.mutation_flow._placing._calls_max = 0
+    elif limit == "bytes":
+        core.parts.conditional_requests._remote.bytes_in_flight = core.parts.kernel.step.budget.remote_bytes
+    else:
+        core.admission._units, core.admission._rate = ALWAYS_UNITS, 1.0
+    assert world.request("us-1", read).code == "overloaded"
+    assert isinstance(world.request("us-1", withdrawal_of(read, 0)), ConditionalReply)
+
+
+def test_a_withdrawal_passes_a_disk_queue_that_is_full():
+    node, read = SlowNode(), Paxos().request("get", identity=COLD, attempt=2)
+    node.core.parts.gate.waiting_bytes = node.core.parts.kernel.step.budget.disk_wait_bytes
+    assert node.ask(read)[CLIENT][0].code == "overloaded"
+    assert node.ask(withdrawal_of(read, 9))[CLIENT] == [ConditionalReply(9, 0, None)]
