@@ -1,6 +1,5 @@
 """A node's data directory: private, and set aside only for damage."""
 
-import shutil
 import stat
 from pathlib import Path
 
@@ -10,6 +9,7 @@ from crdtkv.config.model import StorageConfig
 from crdtkv.errors import StorageError
 from crdtkv.server.data_directory import mark_damaged, open_store
 from crdtkv.storage import identity, rocks
+from tests.contract.open_copy import copy_of_open
 
 CONFIG = StorageConfig()
 
@@ -96,7 +96,7 @@ def test_a_damaged_log_keeps_the_commits_before_the_damage_under_a_new_incarnati
     for row in (b"before", b"damaged", b"after"):
         store.put(row, b"value")
         store.commit()
-    data = shutil.copytree(tmp_path / "open", tmp_path / "image")
+    data = copy_of_open(tmp_path / "open", tmp_path / "image")
     store.close()
     log = max(data.glob("db/*.log"))
     damaged = log.read_bytes().replace(b"damaged", bytes(7))

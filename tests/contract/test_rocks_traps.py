@@ -5,7 +5,6 @@ A test of the first half of a pair fails when a new version no longer has the tr
 
 import contextlib
 import os
-import shutil
 import subprocess
 import sys
 from collections.abc import Callable
@@ -20,6 +19,7 @@ from crdtkv.storage.identity import Owner
 from crdtkv.storage.rocks import RocksStore
 from crdtkv.storage.rocks_errors import opening_failed, operation_failed
 from crdtkv.storage.rocks_options import OPEN_FILES_MAX, OPEN_FILES_MIN, options_of
+from tests.contract.open_copy import copy_of_open
 
 ROWS = 20_000
 ALL = (b"", b"\xff")
@@ -76,7 +76,7 @@ def crashed(tmp_path: Path) -> Path:
     store = RocksStore(directory)
     fill(store, 2_000, per_commit=2)
     image = tmp_path / "crashed"
-    shutil.copytree(directory, image)
+    copy_of_open(directory, image)
     store.close()
     assert not list(image.glob("*.sst"))
     return image
@@ -205,7 +205,7 @@ def test_the_identity_file_notices_a_missing_log(tmp_path: Path) -> None:
     assert identity.establish(identity.IdentityFile(tmp_path), store, OWNER, 11).incarnation == 11
     fill(store, 10, per_commit=1)
     crashed = tmp_path / "crashed"
-    shutil.copytree(tmp_path / "db", crashed)
+    copy_of_open(tmp_path / "db", crashed)
     store.close()
     only(crashed, "*.log").unlink()
     reopened = RocksStore(crashed)
@@ -439,7 +439,7 @@ def test_a_zero_filled_tail_costs_only_the_unsynced_commit(tmp_path: Path, unsyn
     synced = only(store.directory, "*.log").stat().st_size
     store.put(b"unsynced", b"x" * unsynced_bytes)
     store.commit()
-    image = shutil.copytree(store.directory, tmp_path / "image")
+    image = copy_of_open(store.directory, tmp_path / "image")
     store.close()
     log = only(image, "*.log")
     content = log.read_bytes()

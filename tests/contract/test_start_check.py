@@ -10,6 +10,7 @@ from crdtkv.storage import identity, rows
 from crdtkv.storage.memory import MemoryStore
 from crdtkv.storage.positions import position_of
 from crdtkv.storage.start_check import Marked, StartCheck
+from tests.contract.open_copy import copy_of_open
 from tests.contract.test_node_disk import commit, started
 
 
@@ -34,7 +35,7 @@ def test_a_start_keeps_its_actor_only_with_proof(tmp_path, monkeypatch, end, has
     incarnation = disk.who.incarnation
     disk.outlive(0)
     commit(disk, 1)
-    shutil.copytree(data, tmp_path / "earlier")
+    copy_of_open(data, tmp_path / "earlier")
     commit(disk, 2, is_synced=end != "failed volume")
     recorded = position_of(incarnation, 7, 1 if end == "failed volume" else 2)
     asyncio.run(disk.close(is_sound=end in ("clean", "snapshot")))

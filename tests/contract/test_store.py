@@ -1,6 +1,5 @@
 """The `Store` protocol, kept by every implementation: in memory and on RocksDB."""
 
-import shutil
 import tempfile
 import threading
 from collections.abc import Callable, Iterator
@@ -14,6 +13,7 @@ from hypothesis import strategies as st
 from crdtkv.storage.memory import MemoryStore
 from crdtkv.storage.rocks import RocksStore
 from crdtkv.storage.store import Store, is_whole
+from tests.contract.open_copy import copy_of_open
 from tests.randomness import examples
 
 from .lossy_disk import durable_image, shadow_here
@@ -79,7 +79,7 @@ class RocksDisk:
         if shadow is not None:
             durable_image(store.directory, shadow, image)
         else:
-            shutil.copytree(store.directory, image)
+            copy_of_open(store.directory, image)
         return self._open(image)
 
     def release(self) -> None:

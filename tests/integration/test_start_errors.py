@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import json
-import shutil
 import signal
 import socket
 from collections.abc import AsyncIterator
@@ -21,6 +20,7 @@ from crdtkv.local.nats_server import binary
 from crdtkv.local.ports import free_ports, on_free_ports
 from crdtkv.local.processes import Child, crdtkv_command
 from crdtkv.storage.identity import FILE_NAME, Identity, IdentityFile, Owner, save
+from tests.contract.open_copy import copy_of_open
 
 from . import program
 from .conftest import DATACENTERS
@@ -128,7 +128,7 @@ async def test_a_foreign_directory_is_refused_and_left_alone(
 
 
 async def test_the_directory_of_another_node_is_refused(cluster: LocalCluster, tmp_path: Path) -> None:
-    shutil.copytree(cluster.directory / "eu-2", tmp_path / "copy")
+    copy_of_open(cluster.directory / "eu-2", tmp_path / "copy")
     told = await refused(cluster.directory / "datacenters.yaml", tmp_path / "copy")
     assert "belongs to node 'eu-2', not 'eu-1'" in told
 
