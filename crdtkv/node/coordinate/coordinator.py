@@ -12,6 +12,7 @@ Source: Attiya, Bar-Noy, Dolev, "Sharing Memory Robustly in Message-Passing Syst
 """
 
 from collections.abc import Sequence
+from functools import partial
 
 from crdtkv.causality.dot import Dot
 from crdtkv.crdt.entry import Entry
@@ -162,18 +163,19 @@ class Coordinator:
         except CrdtkvError as error:
             requester.refuse(step, error)
             return
+        deadline_s = deadline_of(requester, request.timeout_ms)
         size = self._quorum_calls.scan(
             PageRequest(request.partition, prefixes, request.after, min(max(request.limit, 1), MAX_PAGE_ROWS)),
             shard,
             required,
-            deadline_of(requester, request.timeout_ms),
+            deadline_s,
             # Rows of a page may not be durable yet: the answer waits for all writes so far.
             then=lambda rows, after: requester.reply(
                 step,
                 ScanReply(request.id, self._as_of_now(rows), after),
                 is_durable=False,
             ),
-            failed=lambda error: requester.refuse(step, error),
+            failed=partial(self._failed, requester, self._cluster.epoch, deadline_s),
         )
         requester.hold(step, size)
 
@@ -203,12 +205,13 @@ class Coordinator:
             requester.refuse(step, error)
             return
         keys = KeyRange(prefixes, request.start, request.stop, request.reverse)
+        deadline_s = deadline_of(requester, request.timeout_ms)
         size = self._quorum_calls.read_range(
             RangePage(keys, min(max(request.limit, 1), MAX_PAGE_ROWS), placements[0]),
             required,
-            deadline_of(requester, request.timeout_ms),
+            deadline_s,
             then=reply,
-            failed=lambda error: requester.refuse(step, error),
+            failed=partial(self._failed, requester, self._cluster.epoch, deadline_s),
         )
         requester.hold(step, size)
 
@@ -235,7 +238,8 @@ class Coordinator:
         self._placing.check_filled(required)
         self._placing.check_load()
         self._placing.hold_entry(requester, key)
-        read = ClientRead(requester, key, level.is_sloppy, required, deadline_of(requester, timeout_ms), query)
+        deadline_s = deadline_of(requester, timeout_ms)
+        read = ClientRead(requester, key, level.is_sloppy, required, deadline_s, self._cluster.epoch, query)
         if level.spans_datacenters:
             self._get_everywhere(read, level)
         elif not self._quorum_calls.digest_reads.add(read, self):
@@ -243,13 +247,12 @@ class Coordinator:
 
     def _get_everywhere(self, read: ClientRead, level: ConsistencyLevel) -> None:
         """Read a key in other data centers, and merge what they hold here; then read it here at the level."""
-        step, requester, key, required = self._step, read.requester, read.key, read.required
+        requester, key, required = read.requester, read.key, read.required
         self._elsewhere.check(key, level)
         if not self._cluster.serves(key.shard):
             raise Unavailable(required, 0)
 
-        def failed(error: CrdtkvError) -> None:
-            requester.refuse(step, error)
+        failed = partial(self._failed, requester, read.epoch, read.deadline_s)
 
         def arrived(entries: list[bytes]) -> None:
             if not self._cluster.serves(key.shard):
@@ -349,11 +352,18 @@ class Coordinator:
             read.required,
             read.deadline_s,
             then=then,
-            failed=lambda error: requester.refuse(step, error),
+            failed=partial(self._failed, requester, read.epoch, read.deadline_s),
             first=answered,
             waits=requester.waits,
             then_large=None if query is None else then_large,
         )
+
+    def _failed(self, requester: Requester, epoch: int, deadline_s: float, error: CrdtkvError) -> None:
+        """Refuse a read. Clients do not retry a timeout, so replace one that a drop or move may have caused."""
+        is_early = self._step.now.monotonic_s < deadline_s
+        if isinstance(error, ReadTimeout) and is_early and epoch != self._cluster.epoch:
+            error = StaleReplica("the ring or a bucket changed during the read: retry")
+        requester.refuse(self._step, error)
 
     def _answer_query(
         self, requester: Requester, key: PlacedKey, query: Query, entry: Entry | None, is_durable: bool

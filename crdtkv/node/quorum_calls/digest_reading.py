@@ -35,13 +35,17 @@ READS_MAX = 1_024
 
 
 class ClientRead(NamedTuple):
-    """The read of one key that this node coordinates; `deadline_s` is monotonic. A `query` is answered from it."""
+    """The read of one key that this node coordinates; `deadline_s` is monotonic. A `query` is answered from it.
+
+    `epoch` is that under which its key was placed.
+    """
 
     requester: Requester
     key: PlacedKey
     is_sloppy: bool
     required: int
     deadline_s: float
+    epoch: int
     query: Query | None = None
 
 

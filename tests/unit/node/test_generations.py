@@ -2,22 +2,24 @@
 
 import pytest
 
-from crdtkv import LOCAL_QUORUM, ONE, InvalidRequest, StaleReplica, Unavailable, UnknownBucket, WriteTimeout
+from crdtkv import LOCAL_ALL, LOCAL_QUORUM, ONE, InvalidRequest, StaleReplica, Unavailable, UnknownBucket, WriteTimeout
 from crdtkv.causality.seen import Seen
 from crdtkv.client.core.conditional import Condition, ConditionalWrite
 from crdtkv.client.core.events import Canceled, LinkDown
 from crdtkv.client.core.observations import Observations
+from crdtkv.client.core.reading import Read
 from crdtkv.client.core.scanning import PartitionScan
 from crdtkv.client.core.sessions import SessionRead
 from crdtkv.client.core.subscription import Subscription
 from crdtkv.client.core.writing import Mutation, Write
 from crdtkv.ids import identity_of, identity_prefix, parse_identity
 from crdtkv.node.kernel.events import Received
+from crdtkv.ring.token import partition_at
 from crdtkv.wire.client_messages import MutateRequest, TopologyReply, WatchRequest
 from crdtkv.wire.conditional_messages import ConditionalRequest
 from tests.unit.node.bucket_world import BUCKET, EU
 from tests.unit.node.client_world import ClientWorld
-from tests.unit.node.several_nodes import CLIENT
+from tests.unit.node.several_nodes import CLIENT, is_write
 
 PREFIX = identity_prefix(BUCKET, "register")
 KEY = identity_of(BUCKET, "register", "k")
@@ -55,6 +57,15 @@ def put(observations=None, level=LOCAL_QUORUM):
 
 def claim(observations=None):
     return ConditionalWrite(KEY, Condition("put", b"\1", []), 5.0, observations or Observations())
+
+
+def get_of_all(world):
+    return Read(KEY, LOCAL_ALL, 5.0)
+
+
+def scan_of_all(world):
+    partition = partition_at(KEY, world.client.routing.views[0].ring.partitions)
+    return PartitionScan(partition, [PREFIX], 10, LOCAL_ALL, 5.0, Observations())
 
 
 def restart(world, names):
@@ -261,3 +272,20 @@ def test_a_conditional_write_that_waits_for_its_turn_ends_with_its_bucket(world)
     world.settle(3)
     assert waiting.answer is not None
     assert world.holders("k") == []
+
+
+@pytest.mark.parametrize("reading", [get_of_all, scan_of_all])
+def test_a_read_whose_repair_meets_a_drop_reports_the_drop(world, reading):
+    held, loses = [], world.loses
+    world.loses = lambda sender, receiver, message: is_write(message) and not held.append((sender, receiver, message))
+    assert world.put("k", level="ONE")
+    held.clear()
+    call = world.begin(reading(world))
+    world.flow()
+    assert held
+    assert world.change("drop") is None
+    world.loses = loses
+    for sender, receiver, message in held:
+        world.step(receiver, Received(sender, world.cores[sender].topology.epoch, [message]))
+    world.settle(1)
+    assert isinstance(call.error, UnknownBucket)
