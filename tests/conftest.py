@@ -77,7 +77,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 def pytest_terminal_summary(terminalreporter: Any) -> None:
     """Append the skipped tests to the file that a CI run checks at its end (`.ci/skips.py`)."""
-    if "CRDTKV_SKIPS" in os.environ and "PYTEST_XDIST_WORKER" not in os.environ:
+    if "CRDTKV_SKIPS" in os.environ and not hasattr(terminalreporter.config, "workerinput"):
         with Path(os.environ["CRDTKV_SKIPS"]).open("a") as file:
             for report in terminalreporter.stats.get("skipped", []):
                 reason = " ".join(report.longrepr[2].removeprefix("Skipped: ").split())
