@@ -316,8 +316,8 @@ async def test_a_directory_that_others_may_read_is_warned_of(tmp_path: Path) -> 
     assert process.stderr is not None
     try:
         async with asyncio.timeout(20):
-            line = await process.stderr.readline()
-        assert b"WARNING" in line
+            while b"WARNING" not in (line := await process.stderr.readline()):
+                assert line, "the node has ended"
         assert b"accessible to group or others (mode 0755): run chmod -R go= " in line
     finally:
         process.kill()
