@@ -65,7 +65,7 @@ def get_of_all(world):
 
 def scan_of_all(world):
     partition = partition_at(KEY, world.client.routing.views[0].ring.partitions)
-    return PartitionScan(partition, [PREFIX], 10, LOCAL_ALL, 5.0, Observations())
+    return PartitionScan(partition, (PREFIX,), 10, LOCAL_ALL, 5.0, Observations())
 
 
 def restart(world, names):
