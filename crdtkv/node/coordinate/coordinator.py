@@ -360,9 +360,10 @@ class Coordinator:
 
     def _failed(self, requester: Requester, epoch: int, deadline_s: float, error: CrdtkvError) -> None:
         """Refuse a read. Clients do not retry a timeout, so replace one that a drop or move may have caused."""
-        is_early = self._step.now.monotonic_s < deadline_s
-        if isinstance(error, ReadTimeout) and is_early and epoch != self._cluster.epoch:
-            error = StaleReplica("the ring or a bucket changed during the read: retry")
+        cluster, is_early = self._cluster, self._step.now.monotonic_s < deadline_s
+        is_purging = not cluster.stale.keys().isdisjoint(cluster.alive)  # such a node refuses repairs
+        if isinstance(error, ReadTimeout) and is_early and (epoch != cluster.epoch or is_purging):
+            error = StaleReplica("the ring or a bucket was changing during the read: retry")
         requester.refuse(self._step, error)
 
     def _answer_query(

@@ -17,7 +17,7 @@ from crdtkv.node.kernel.events import Received
 from crdtkv.ring.token import partition_at
 from crdtkv.wire.client_messages import MutateRequest, TopologyReply, WatchRequest
 from crdtkv.wire.conditional_messages import ConditionalRequest
-from tests.unit.node.bucket_world import BUCKET, EU
+from tests.unit.node.bucket_world import BUCKET, EU, hold_up_purge
 from tests.unit.node.client_world import ClientWorld
 from tests.unit.node.several_nodes import CLIENT, is_write
 
@@ -289,3 +289,18 @@ def test_a_read_whose_repair_meets_a_drop_reports_the_drop(world, reading):
         world.step(receiver, Received(sender, world.cores[sender].topology.epoch, [message]))
     world.settle(1)
     assert isinstance(call.error, UnknownBucket)
+
+
+@pytest.mark.parametrize("reading", [get_of_all, scan_of_all])
+def test_a_read_of_the_new_bucket_waits_for_a_replica_that_is_still_purging(world, reading):
+    go_on = hold_up_purge(world.cores["eu-3"])
+    assert world.change("drop") is None
+    assert world.change("create") is None
+    world.settle(3)
+    assert world.put("k")
+    call = world.begin(reading(world))
+    world.settle(1)
+    assert not call.is_over
+    go_on()
+    world.settle(3)
+    assert (call.is_over, call.error) == (True, None)
