@@ -8,16 +8,14 @@ from there and stored at a majority here. If that fails, the client retries, and
 from collections.abc import Callable
 from functools import partial
 
-from crdtkv.errors import CrdtkvError, StorageError, Unavailable, WriteTimeout
-from crdtkv.node.conditional.round import tally_for, voters_of
+from crdtkv.errors import CrdtkvError, StorageError, WriteTimeout
+from crdtkv.node.conditional.round import lack_of_majority, voters_of
 from crdtkv.node.geo_rpc.applying import Applier
 from crdtkv.node.geo_rpc.bus_link import BusLink
 from crdtkv.node.geo_rpc.remote_calls import RemoteRead
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import KeyCheck, PlacedKey
 from crdtkv.node.kernel.requester import Requester
-from crdtkv.quorum.level import majority
-from crdtkv.quorum.tally import Outcome
 from crdtkv.wire.conditional_messages import ConditionalReply, ConditionalRequest
 from crdtkv.wire.messages import Message
 
@@ -43,9 +41,8 @@ class Fetching:
         """
         if self._cluster.takes_requests(key.shard):
             homes = self._cluster.homes(key.shard)
-            voters, required = voters_of(self._cluster, homes), majority(len(homes.before))
-            if tally_for(homes, voters).outcome is Outcome.IMPOSSIBLE:
-                raise Unavailable(required, min(len(voters), required - 1))
+            if (error := lack_of_majority(homes, voters_of(self._cluster, homes))) is not None:
+                raise error
 
     def answered(
         self,

@@ -20,7 +20,7 @@ from crdtkv.node.conditional.deciders import pause_of
 from crdtkv.node.conditional.deciding import Term
 from crdtkv.node.conditional.line import Claim, Line
 from crdtkv.node.conditional.proposal import BALLOT_MAX, CLOCK_BALLOT_MAX, SEQUENCE_BITS
-from crdtkv.node.conditional.round import Round, RoundOwner, Share, tally_for, voters_of
+from crdtkv.node.conditional.round import Round, RoundOwner, Share, lack_of_majority, voters_of
 from crdtkv.node.handoff.local_copy import LocalCopy
 from crdtkv.node.kernel.cluster_view import Replicas
 from crdtkv.node.kernel.kernel import Kernel
@@ -30,7 +30,6 @@ from crdtkv.node.kernel.withdrawals import WITHDRAWN_TEXT, Withdrawals
 from crdtkv.node.replica.entry_limits import disk_is_full
 from crdtkv.node.replica.replica import Replica
 from crdtkv.quorum.level import majority
-from crdtkv.quorum.tally import Outcome
 from crdtkv.wire.client_messages import ErrorReply
 from crdtkv.wire.conditional_messages import ConditionalReply, ConditionalRequest
 from crdtkv.wire.messages import Message
@@ -251,8 +250,8 @@ class Proposer(RoundOwner):
         voters, required = voters_of(cluster, homes), majority(len(homes.before))
         if cluster.node not in voters or cluster.refuses_reads:
             return Unavailable(required, 0)
-        if tally_for(homes, voters).outcome is Outcome.IMPOSSIBLE:
-            return Unavailable(required, min(len(voters), required - 1))
+        if (error := lack_of_majority(homes, voters)) is not None:
+            return error
         return None if self._replica.entries.has_disk_space else disk_is_full()
 
     def _take(self, line: Line, now_s: float) -> list[Claim]:

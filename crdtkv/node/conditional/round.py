@@ -93,6 +93,14 @@ def voters_of(cluster: ClusterView, homes: Replicas) -> list[str]:
     return [name for name in homes.counted if cluster.is_alive(name) and name not in uncounted]
 
 
+def lack_of_majority(homes: Replicas, voters: Collection[str]) -> Unavailable | None:
+    """Return the refusal if these voters are no majority of the home replicas, else None."""
+    if tally_for(homes, voters).outcome is not Outcome.IMPOSSIBLE:
+        return None
+    required = majority(len(homes.before))
+    return Unavailable(required, min(len(voters), required - 1))
+
+
 class Round(Call):
     """One round in flight. Each phase has a number of its own, so late answers of an earlier one are ignored."""
 
