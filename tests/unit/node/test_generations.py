@@ -209,24 +209,25 @@ def test_a_session_keeps_what_it_sees_of_the_new_bucket_before_its_client_has_he
     assert KEY in session.seen.contexts
 
 
-def test_a_session_does_not_return_to_a_dropped_generation(world):
+def session_ahead_of_us(world):
+    """Return a session that has read the new bucket in eu, and connect to us, which still has the old one."""
     world.settle(1)
     world.is_cut = True
     recreate(world)
     session = Observations(Seen())
     assert world.call(read(session)) is None
     world.connect(["us"])
+    return session
+
+
+def test_a_session_does_not_return_to_a_dropped_generation(world):
+    session = session_ahead_of_us(world)
     assert isinstance(world.call(SessionRead(identity_of(BUCKET, "register", "old"), ONE, 1.0, session)), StaleReplica)
 
 
 @pytest.mark.parametrize("writing", [put, claim])
 def test_a_session_does_not_write_to_a_dropped_generation(world, writing):
-    world.settle(1)
-    world.is_cut = True
-    recreate(world)
-    session = Observations(Seen())
-    assert world.call(read(session)) is None
-    world.connect(["us"])
+    session = session_ahead_of_us(world)
     assert isinstance(world.call(writing(session)), Unavailable)
     assert world.holders("k") == []
 
