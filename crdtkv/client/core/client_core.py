@@ -77,7 +77,7 @@ class ClientCore:
         if link is not None:
             link.received(messages, clock_ahead_s)
             if epoch > link.epoch:
-                self.routing.saw_epoch(link, epoch)
+                self.routing.saw_newer_epoch(link)
         if self._step.at_end or self.timers.next_at <= now:
             self._end_step()
         return effects

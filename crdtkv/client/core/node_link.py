@@ -90,7 +90,8 @@ class NodeLink:
         #: Whether requests can be sent now.
         self.is_open = False
         self._is_up = self._is_leaving = False
-        #: The epoch of the client's topology of the node's data center, the highest possible while the link has none.
+        #: The epoch of the client's topology of the node's data center: the highest possible while the link has none,
+        #: and 0 after a failed request for it.
         self.epoch = MAX_INT
         self._clock_ahead_s = 0.0
         self._last_id = 0

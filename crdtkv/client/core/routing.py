@@ -229,23 +229,23 @@ class Routing:
             for contact in contacts:
                 self.hang_up(contact)
 
-    def saw_epoch(self, link: NodeLink, epoch: int) -> None:
+    def saw_newer_epoch(self, link: NodeLink) -> None:
         """Request the topology again after a frame of an epoch newer than `link.epoch`."""
         view = self._view_of.get(link.number)
-        if view is not None and epoch > view.ring.topology.epoch and link.is_open:
+        if view is not None and link.is_open:
             self.refresh(view, link)
 
     def reopened(self, link: NodeLink) -> None:
         """Request the topology again over a link that is back: its node may have been restarted with other buckets."""
         view = self._view_of.get(link.number)
         if view is not None:
-            link.ask(TopologyRequest(link.next_id()), _TopologyRefresh(self, view, False), TOPOLOGY_TIMEOUT_S)
+            link.ask(TopologyRequest(link.next_id()), _TopologyRefresh(self, view, link, False), TOPOLOGY_TIMEOUT_S)
 
     def refresh(self, view: DatacenterView, link: NodeLink) -> None:
         """Request the topology from a node, unless a request for it is in flight."""
         if not view.is_refreshing:
             view.is_refreshing = True
-            link.ask(TopologyRequest(link.next_id()), _TopologyRefresh(self, view, True), TOPOLOGY_TIMEOUT_S)
+            link.ask(TopologyRequest(link.next_id()), _TopologyRefresh(self, view, link, True), TOPOLOGY_TIMEOUT_S)
 
     def close(self) -> None:
         """Close all links; later requests fail with `ClosedError`."""
@@ -344,9 +344,10 @@ def _after(links: Iterable[NodeLink], skip: int) -> NodeLink | None:
 
 
 class _TopologyRefresh:
-    """A request for the topology. If it fails, the next frame of a newer epoch causes another one."""
+    """A request for the topology. If it fails, the next frame on its link causes another one."""
 
-    def __init__(self, routing: Routing, view: DatacenterView, is_needed: bool) -> None:
+    def __init__(self, routing: Routing, view: DatacenterView, link: NodeLink, is_needed: bool) -> None:
+        self._link = link
         self._is_needed = is_needed
         self._routing = routing
         self._view = view
@@ -362,3 +363,4 @@ class _TopologyRefresh:
 
     def failed(self, _: CrdtkvError) -> None:
         self._view.is_refreshing = False
+        self._link.epoch = 0

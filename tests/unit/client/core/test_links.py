@@ -7,6 +7,7 @@ from crdtkv.client.core.effects import Break, Dial
 from crdtkv.client.core.events import LinkUp, TopologySeen
 from crdtkv.client.core.node_link import LOST_S, READS_A_MESSAGE
 from crdtkv.client.core.reading import Read
+from crdtkv.client.core.routing import TOPOLOGY_TIMEOUT_S
 from crdtkv.client.core.silence import SUSPECT_S, SWEEP_S
 from crdtkv.wire.client_messages import EntriesReply, GetRequest, TopologyRequest
 from crdtkv.wire.messages import GoAway, Hello
@@ -156,3 +157,17 @@ def test_a_link_to_a_given_address_that_is_back_learns_of_a_rebuilt_datacenter()
     request = stage.take("gateway", TopologyRequest)
     stage.receive(contact.number, topology_reply(topology(epoch=2), request.id), epoch=2)
     assert view.ring.topology.epoch == 2
+
+
+def test_a_rebuilt_datacenter_is_learned_although_the_first_answer_is_lost() -> None:
+    stage = Stage(topology(nodes=1, epoch=6))
+    stage.down("eu-1")
+    stage.step(LinkUp(stage.link("eu-1").number, Hello("shop", "eu", "node", "eu-1"), 0.0, True))
+    stage.take("eu-1", TopologyRequest)
+    stage.advance(2 * TOPOLOGY_TIMEOUT_S)
+    stage.sent.clear()
+    stage.answer("eu-1", epoch=2)
+    request = stage.take("eu-1", TopologyRequest)
+    stage.answer("eu-1", topology_reply(topology(nodes=1, epoch=2), request.id), epoch=2)
+    assert stage.core.routing.views[0].ring.topology.epoch == 2
+    assert not stage.sent
