@@ -9,13 +9,12 @@ from typing import Any, NamedTuple
 
 from crdtkv.client import scanning
 from crdtkv.client.codecs import Codec
-from crdtkv.client.core.scanning import GROWN_PAGE_ROWS
 from crdtkv.client.entry import ValueEntry
 from crdtkv.client.request_executor import RequestExecutor
 from crdtkv.crdt.entry import Entry
 from crdtkv.quorum.level import ConsistencyLevel
 from crdtkv.ring.token import identity_in
-from crdtkv.wire.key_range import KeyRange
+from crdtkv.wire.key_range import MAX_PAGE_ROWS, KeyRange
 
 #: The keys that one scan yields in the absence of an index. Up to twice as many entries are in memory.
 UNINDEXED_PAGE_ROWS = 10_000
@@ -47,10 +46,10 @@ class RangeRead(NamedTuple):
 
     async def _pages(self, keys_only: bool) -> AsyncIterator[_Rows]:
         self.executor.host.check_loop()
-        keys, left = self.keys, self.limit
+        keys, left, skips = self.keys, self.limit, False
         page_rows = min(scanning.PAGE_ROWS, left or scanning.PAGE_ROWS)
         while True:
-            page = await self.executor.range_page(keys, page_rows, keys_only, self.level, self.timeout_s)
+            page = await self.executor.range_page(keys, page_rows, keys_only, self.level, self.timeout_s, skips)
             if page is None:
                 found, end = await self._by_scan(keys, min(UNINDEXED_PAGE_ROWS, left or UNINDEXED_PAGE_ROWS))
             else:
@@ -61,7 +60,8 @@ class RangeRead(NamedTuple):
                 return
             keys = keys.after(end)
             # A small limit must not crawl through tombstones.
-            page_rows = min(scanning.PAGE_ROWS if found else GROWN_PAGE_ROWS, 2 * page_rows)
+            skips = not found
+            page_rows = min(scanning.PAGE_ROWS if found else MAX_PAGE_ROWS, 2 * page_rows)
 
     async def _by_scan(self, keys: KeyRange, count: int) -> tuple[_Rows, bytes]:
         """Return the first keys of a range, and the last of them if more may follow."""

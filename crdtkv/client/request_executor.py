@@ -135,14 +135,21 @@ class RequestExecutor:
         )
 
     async def range_page(
-        self, keys: KeyRange, page_rows: int, keys_only: bool, level: ConsistencyLevel, timeout_s: float
+        self,
+        keys: KeyRange,
+        page_rows: int,
+        keys_only: bool,
+        level: ConsistencyLevel,
+        timeout_s: float,
+        skips: bool = False,
     ) -> Page | None:
         """Read the first page of a range; return None if the cluster has no complete index yet.
 
         Raises the errors of `entry`.
         """
         pages: list[Page] = []
-        await self.host.run(RangeScan(keys, keys_only, page_rows, level, timeout_s, self.observations, 0), pages.append)
+        scan = RangeScan(keys, keys_only, page_rows, level, timeout_s, self.observations, 0, skips)
+        await self.host.run(scan, pages.append)
         return pages[0] if pages else None
 
     async def scan(

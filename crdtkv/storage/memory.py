@@ -47,6 +47,13 @@ class MemoryStore:
         buffered = {row: value for row, value in self._buffer.items() if start <= row < stop}
         return overlaid_keys(self._between(start, stop), buffered, reverse)[:limit]
 
+    def first_above(self, start: bytes, stop: bytes, bound: bytes, limit: int, reverse: bool) -> bytes | None:
+        """See `Store.first_above`."""
+        for passed, row in enumerate(self.scan_keys(start, stop, limit + 1, reverse)):
+            if passed == limit or not b"" < (self.get(row) or b"") <= bound:
+                return row
+        return None
+
     def put(self, row: bytes, value: bytes) -> None:
         """Buffer a write."""
         self._buffer[row] = value

@@ -160,6 +160,10 @@ class PatchingStore:
         """See `Store.scan_keys`."""
         return self._store.scan_keys(start, stop, limit, reverse)
 
+    def first_above(self, start: bytes, stop: bytes, bound: bytes, limit: int, reverse: bool) -> bytes | None:
+        """See `Store.first_above`; not for the rows of entries."""
+        return self._store.first_above(start, stop, bound, limit, reverse)
+
     def put(self, row: bytes, value: bytes) -> None:
         """Buffer a write; for entries use `put_entry`."""
         if self.ahead.slots:

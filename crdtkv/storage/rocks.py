@@ -189,15 +189,9 @@ class RocksStore:
         if start >= stop:
             return []
         buffered = {row: value for row, value in self._buffer.items() if start <= row < stop}
-        options = ReadOptions()
-        options.set_iterate_upper_bound(stop)
         found: list[bytes] = []
         try:
-            iterator = self._db.iter(options)
-            if reverse:
-                iterator.seek_for_prev(stop)
-            else:
-                iterator.seek(start)
+            iterator = self._iterator(start, stop, reverse)
             advance = iterator.prev if reverse else iterator.next
             while len(found) < limit + len(buffered) and iterator.valid():
                 row = iterator.key()
@@ -209,6 +203,25 @@ class RocksStore:
         except Exception as error:
             raise operation_failed(f"{self.directory}: a scan is incomplete", error) from None
         return overlaid_keys(found, buffered, reverse)[:limit] if buffered else found
+
+    def first_above(self, start: bytes, stop: bytes, bound: bytes, limit: int, reverse: bool) -> bytes | None:
+        """See `Store.first_above`."""
+        if start >= stop:
+            return None
+        found = [*self._buffer]
+        try:
+            iterator = self._iterator(start, stop, reverse)
+            advance, is_valid, value = iterator.prev if reverse else iterator.next, iterator.valid, iterator.value
+            while is_valid() and limit and b"" < value() <= bound:
+                advance()
+                limit -= 1
+            if is_valid():
+                found.append(iterator.key())
+            iterator.status()
+        except Exception as error:
+            raise operation_failed(f"{self.directory}: a scan is incomplete", error) from None
+        found = [row for row in found if start <= row < stop]
+        return (max(found) if reverse else min(found)) if found else None
 
     def put(self, row: bytes, value: bytes) -> None:
         """Buffer a write."""
@@ -358,17 +371,25 @@ class RocksStore:
         Raises:
             StorageError: the scan is incomplete; `DamagedStore` if the reason is damage.
         """
-        options = ReadOptions()
-        options.set_iterate_upper_bound(stop)
         try:
-            iterator = self._db.iter(options)
-            iterator.seek(start)
+            iterator = self._iterator(start, stop, False)
             while iterator.valid():
                 yield iterator.key(), iterator.value()
                 iterator.next()
             iterator.status()
         except Exception as error:
             raise operation_failed(f"{self.directory}: a scan is incomplete", error) from None
+
+    def _iterator(self, start: bytes, stop: bytes, reverse: bool) -> Any:
+        """Return an iterator at one end of a range. It may pass `start`: rocksdict cannot set a lower bound."""
+        options = ReadOptions()
+        options.set_iterate_upper_bound(stop)
+        iterator = self._db.iter(options)
+        if reverse:
+            iterator.seek_for_prev(stop)
+        else:
+            iterator.seek(start)
+        return iterator
 
 
 def _copy_in_a_process(store: Path, copy: Path, without: Sequence[bytes], read: Sequence[bytes]) -> list[Row]:

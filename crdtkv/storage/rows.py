@@ -4,7 +4,7 @@ cp <partition 4>         the ballot promised for conditional writes, and its own
 ca <identity>            an accepted proposal of a conditional write that the entry has not reached yet
 d <token 8> <identity>   an entry, by storage key: partitions are contiguous ranges
 e <length 2> <storage key> <number 4>   a patch of a large entry (`patching`)
-k <identity>             the key index, for ranges; the value is empty
+k <identity>             the key index, for ranges; the value is empty, or the hybrid time from which nothing is left
 j <partition 2> <identity>   the key index by partition, for scans; the value is empty
 s <shard 8> [<page 2>]   a snapshot of a Merkle tree's leaves, or of a page of its segments (`stored_trees`)
 r <number 8>             the journal of Merkle trees: the differences of one commit

@@ -55,6 +55,16 @@ class Store(Protocol):
         """
         ...
 
+    def first_above(self, start: bytes, stop: bytes, bound: bytes, limit: int, reverse: bool) -> bytes | None:
+        """Return the first row key with `start <= row < stop` whose value is empty or above `bound`, else None.
+
+        After `limit` other rows, or at a buffered write, it may return an earlier key of the range.
+
+        Raises:
+            StorageError: not every row could be read.
+        """
+        ...
+
     def put(self, row: bytes, value: bytes) -> None:
         """Buffer a write."""
         ...

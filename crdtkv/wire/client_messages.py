@@ -93,6 +93,9 @@ class RangeRequest(NamedTuple):
     Answered by `ScanReply`, with rows in the order of the range. Its `next_after` is the storage key at which the page
     ends, or empty if too few replicas have a complete index. With `keys_only`, entries are empty and tombstones are
     omitted.
+
+    With `skips`, the reply has no rows, and `next_after` is the first key that may show a value on some replica: None
+    if there is none, and empty if not every replica has answered in time.
     """
 
     id: int
@@ -105,6 +108,7 @@ class RangeRequest(NamedTuple):
     level: str
     timeout_ms: int
     generation: int | None = None
+    skips: bool | None = None
 
 
 class TopologyRequest(NamedTuple):

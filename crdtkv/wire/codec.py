@@ -56,8 +56,11 @@ def encode_frame(epoch: int, messages: list[Message], version: int = WIRE_VERSIO
 
 
 def _fields_of(message: Any) -> Any:
-    """Leave out a generation that is not named: older nodes reject the field."""
-    return message[:-1] if type(message) in _WITH_GENERATION and message and message[-1] is None else message
+    """Leave out the fields of cluster version 4 that are not used: older nodes reject them."""
+    for _ in range(_NEWER_FIELDS.get(type(message), 0)):
+        if message and message[-1] is None:
+            message = message[:-1]
+    return message
 
 
 def encode_for_bus(*messages: Message) -> bytes:
@@ -192,8 +195,8 @@ class _Spec:
         self.defaults: list[object] = [*message_class._field_defaults.values()]
 
 
-def _ends_with_generation(message_class: Any) -> bool:
-    return bool(message_class._fields[-1] == "generation")
+def _newer_fields(message_class: Any) -> int:
+    return len({"generation", "skips", "skips_at"}.intersection(message_class._fields[-2:]))
 
 
 def _plain_types(hint: Any) -> tuple[type, ...]:
@@ -239,6 +242,6 @@ def _is_plain(items: list[Any], depth: int) -> bool:
     return True
 
 
-_WITH_GENERATION: Final = frozenset([kind for kind in NUMBERS if _ends_with_generation(kind)])
+_NEWER_FIELDS: Final = {kind: _newer_fields(kind) for kind in NUMBERS}
 _SPECS: Final = {number: _Spec(message_class) for message_class, number in NUMBERS.items()}
 _SPEC_OF: Final = {message_class: _SPECS[number] for message_class, number in NUMBERS.items()}

@@ -4,6 +4,10 @@ from typing import Final, NamedTuple
 
 #: The cluster version from which nodes keep a key index and stored Merkle trees, and answer range requests.
 INDEXED_FROM: Final = 3
+#: The cluster version from which the index says when a key ends, and ranges skip keys that have ended.
+SKIPS_FROM: Final = 4
+#: The most rows of a page.
+MAX_PAGE_ROWS: Final = 1_000
 #: Sorts after every identity, because bucket names are ASCII.
 LAST: Final = b"\xff"
 
@@ -20,6 +24,12 @@ class KeyRange(NamedTuple):
         """Return whether an identity is in the range."""
         return self.start <= identity < self.stop and identity.startswith(self.prefixes)
 
+    def first_of(self, identities: list[bytes]) -> bytes | None:
+        """Return the identity that comes first in reading order, None if there is none."""
+        if not identities:
+            return None
+        return max(identities) if self.reverse else min(identities)
+
     def after(self, identity: bytes) -> "KeyRange":
         """Return the part that follows an identity in reading order; all of it for an empty identity."""
         if not identity:
@@ -27,6 +37,14 @@ class KeyRange(NamedTuple):
         if self.reverse:
             return self._replace(stop=min(self.stop, identity))
         return self._replace(start=max(self.start, identity + b"\0"))
+
+    def starting_at(self, identity: bytes) -> "KeyRange":
+        """Return the part from an identity on in reading order; all of it for an empty identity."""
+        if not identity:
+            return self
+        if self.reverse:
+            return self._replace(stop=min(self.stop, identity + b"\0"))
+        return self._replace(start=max(self.start, identity))
 
     def through(self, identity: bytes) -> "KeyRange":
         """Return the part up to and including an identity in reading order; all of it for an empty identity."""

@@ -180,7 +180,8 @@ class ReadPartition(NamedTuple):
 class ReadRange(NamedTuple):
     """Request the first rows of a range (`key_range.KeyRange`) in all shards that the receiver serves.
 
-    Answered by `PartitionRows`, whose `end` is empty if the receiver's index is incomplete.
+    Answered by `PartitionRows`, whose `end` is empty if the receiver's index is incomplete. With `skips_at`, a hybrid
+    time, it has no rows, and `end` is the first key that may show a value then.
     """
 
     id: int
@@ -189,6 +190,7 @@ class ReadRange(NamedTuple):
     stop: bytes
     reverse: bool
     limit: int
+    skips_at: int | None = None
 
 
 class PartitionRows(NamedTuple):

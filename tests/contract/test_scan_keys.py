@@ -1,4 +1,4 @@
-"""`Store.scan_keys` on every implementation."""
+"""`Store.scan_keys` and `Store.first_above` on every implementation."""
 
 from itertools import product
 
@@ -27,4 +27,22 @@ def test_keys_come_in_order_from_either_end_with_buffered_writes(kind, tmp_path)
             expected = [row for row in b"b d e f".split() if start <= row < stop][::step][:limit]
             assert store.scan_keys(start, stop, limit, step < 0) == expected
         store.commit()
+    store.close()
+
+
+@pytest.mark.parametrize("kind", ["memory", "rocks"])
+def test_the_first_row_above_a_bound_is_found_from_either_end(kind, tmp_path):
+    store = MemoryStore() if kind == "memory" else RocksStore(tmp_path)
+    values = {b"b": b"1", b"c": b"5", b"d": b"", b"e": b"2", b"f": b"6", b"g": b"3", b"h": b"3"}
+    for row, value in values.items():
+        store.put(row, value)
+    store.commit()
+    bounds = b"a b c d e f g h i".split()
+    for start, stop, limit, step in product(bounds, bounds, (0, 1, 9), (1, -1)):
+        within = [row for row in values if start <= row < stop][::step]
+        expected = [row for row in within if row in b"df" or within.index(row) == limit]
+        assert store.first_above(start, stop, b"5", limit, step < 0) == next(iter(expected), None)
+    store.put(b"c", b"")
+    store.put(b"gg", b"9")
+    assert [store.first_above(b"a", b"z", b"5", 9, reverse) for reverse in (False, True)] == [b"c", b"gg"]
     store.close()

@@ -8,6 +8,7 @@ from crdtkv.node.quorum_calls import replica_service as serving
 from crdtkv.node.quorum_calls import scanning
 from crdtkv.node.quorum_calls.paging import PageCall
 from crdtkv.node.quorum_calls.scanning import Page, ScanCall
+from crdtkv.node.replica.key_index import KeyIndex
 
 from .planting import Bug, replaced, together
 
@@ -56,6 +57,17 @@ def pages_that_do_not_repair() -> Any:
     return replaced(PageCall, "_differing", lambda self, answers, rows: [])
 
 
+def index_that_keeps_the_end_of_a_rewritten_key() -> Any:
+    """A key that is written again after its deletion or expiry would still be skipped by ranges."""
+    set_end = KeyIndex.set_end
+
+    def wrong(self: KeyIndex, storage_key: bytes, end: int | None) -> None:
+        if end is not None:
+            set_end(self, storage_key, end)
+
+    return replaced(KeyIndex, "set_end", wrong)
+
+
 def scan_that_compares_no_page_with_its_session() -> Any:
     """A session does not read separately what it has seen of a page's keys and the page lacks."""
     return replaced(PartitionScan, "_known_in_page", lambda self, end: [])
@@ -79,6 +91,7 @@ BUGS_OF_SCANS: dict[Bug, int] = {
     scan_that_skips_the_row_at_the_end_of_a_page: 150,
     scan_of_one_replica: 150,
     pages_that_do_not_repair: 20,
+    index_that_keeps_the_end_of_a_rewritten_key: 20,
     scan_that_compares_no_page_with_its_session: 150,
     session_token_that_drops_a_key: 150,
 }

@@ -5,7 +5,7 @@ seen something of it that the page should have and lacks; the row is the join of
 """
 
 from functools import lru_cache
-from typing import Any, Final, NamedTuple
+from typing import Any, NamedTuple
 
 from crdtkv.client.core.calls import Call, Owner, RoutedCall
 from crdtkv.client.core.datacenter import DatacenterView
@@ -19,10 +19,7 @@ from crdtkv.quorum.level import ConsistencyLevel
 from crdtkv.quorum.read_call import join
 from crdtkv.ring.token import identity_in, partition_at, storage_key_of
 from crdtkv.wire.client_messages import RangeRequest, ScanReply, ScanRequest
-from crdtkv.wire.key_range import INDEXED_FROM, KeyRange
-
-#: The size up to which pages grow while they lack live keys; nodes send no more.
-GROWN_PAGE_ROWS: Final = 1_000
+from crdtkv.wire.key_range import INDEXED_FROM, MAX_PAGE_ROWS, SKIPS_FROM, KeyRange
 
 
 class Page(NamedTuple):
@@ -151,7 +148,7 @@ class PagedScan(Call):
         else:
             self._after = end
             if self._enough:  # a small limit must not crawl through tombstones
-                self.page_rows = min(GROWN_PAGE_ROWS, 2 * self.page_rows)
+                self.page_rows = min(MAX_PAGE_ROWS, 2 * self.page_rows)
             self._ask()
 
     def _is_enough(self, rows: list[tuple[bytes, bytes]]) -> bool:
@@ -207,7 +204,11 @@ class PartitionScan(PagedScan):
 
 
 class RangeScan(PagedScan):
-    """The keys of a range. It ends early, without a last page, if the cluster cannot answer from its indexes."""
+    """The keys of a range. It ends early, without a last page, if the cluster cannot answer from its indexes.
+
+    With `skips`, it first moves past the keys that are deleted or expired on every replica. A session does not, because
+    it remembers the deletions that it has seen.
+    """
 
     def __init__(
         self,
@@ -218,23 +219,38 @@ class RangeScan(PagedScan):
         timeout_s: float,
         observations: Observations,
         enough: int | None = None,
+        skips: bool = False,
     ) -> None:
         super().__init__(page_rows, level, timeout_s, observations, b"", enough)
+        self._skips = skips and observations.seen is None
         self.keys = keys
         self._keys_only = keys_only
 
     def begin(self, parts: ClientParts) -> None:
         """Request the first page, unless a node may be too old to understand the request."""
         self.parts = parts
+        self._skips = self._skips and all(view.cluster_version >= SKIPS_FROM for view in parts.routing.views)
         if all(view.cluster_version >= INDEXED_FROM for view in parts.routing.views):
             self._ask()
         else:
             self.end()
 
+    def part_ended(self, part: Call, result: Any, error: CrdtkvError | None) -> None:
+        """Skip for as long as that shortens the range; then read pages."""
+        if not self._skips or self.is_over or error is not None:
+            super().part_ended(part, result, error)
+            return
+        keys, first = self.keys, result.next_after
+        self.keys = keys._replace(stop=keys.start) if first is None else keys.starting_at(identity_in(first))
+        self._skips = first is not None and self.keys != keys
+        self._ask()
+
     def _page_call(self) -> "_PageCall":
         prefixes, start, stop, reverse = self.keys.after(identity_in(self._after))
         level = self.level.to_wire()
         request = RangeRequest(0, [*prefixes], start, stop, reverse, self.page_rows, self._keys_only, level, 0)
+        if self._skips:
+            request = request._replace(skips=True)
         return _PageCall(request, prefixes[0], max(prefixes[0], start), self.level, self.timeout_s, self)
 
     def _sort(self, rows: list[tuple[bytes, bytes]]) -> None:

@@ -30,7 +30,7 @@ from crdtkv.node.quorum_calls.digest_reading import ClientRead, Shown
 from crdtkv.node.quorum_calls.paging import UNINDEXED
 from crdtkv.node.quorum_calls.quorum_calls import QuorumCalls
 from crdtkv.node.quorum_calls.ranging import RangePage
-from crdtkv.node.quorum_calls.scanning import MAX_PAGE_ROWS, PageRequest
+from crdtkv.node.quorum_calls.scanning import PageRequest
 from crdtkv.node.replica.replica import Replica
 from crdtkv.quorum.level import ConsistencyLevel
 from crdtkv.wire.client_messages import (
@@ -44,7 +44,7 @@ from crdtkv.wire.client_messages import (
     ScanRequest,
     WaitRequest,
 )
-from crdtkv.wire.key_range import INDEXED_FROM, KeyRange
+from crdtkv.wire.key_range import INDEXED_FROM, MAX_PAGE_ROWS, KeyRange
 
 #: The largest answer to several reads, in bytes.
 RUN_BYTES = 256 * 1024
@@ -205,15 +205,13 @@ class Coordinator:
             requester.refuse(step, error)
             return
         keys = KeyRange(prefixes, request.start, request.stop, request.reverse)
+        page = RangePage(keys, min(max(request.limit, 1), MAX_PAGE_ROWS), placements[0])
+        if request.skips:
+            self._quorum_calls.skip_range(page, reply)
+            return
         deadline_s = deadline_of(requester, request.timeout_ms)
-        size = self._quorum_calls.read_range(
-            RangePage(keys, min(max(request.limit, 1), MAX_PAGE_ROWS), placements[0]),
-            required,
-            deadline_s,
-            then=reply,
-            failed=partial(self._failed, requester, self._cluster.epoch, deadline_s),
-        )
-        requester.hold(step, size)
+        failed = partial(self._failed, requester, self._cluster.epoch, deadline_s)
+        requester.hold(step, self._quorum_calls.read_range(page, required, deadline_s, reply, failed))
 
     def _get_with_others(
         self,

@@ -14,12 +14,13 @@ from crdtkv.node.quorum_calls.applying import AppliedEntry, ApplyCall
 from crdtkv.node.quorum_calls.client_write import ClientWrite, Writer
 from crdtkv.node.quorum_calls.digest_reading import DigestReads
 from crdtkv.node.quorum_calls.hedging import Hedging
-from crdtkv.node.quorum_calls.paging import ScanThen, Sources
+from crdtkv.node.quorum_calls.paging import UNINDEXED, ScanThen, Sources
 from crdtkv.node.quorum_calls.ranging import RangeCall, RangePage, ReplicaSets
 from crdtkv.node.quorum_calls.reading import Failed, GetCall, Then, ThenEntry
 from crdtkv.node.quorum_calls.replica_selector import ReplicaSelector
 from crdtkv.node.quorum_calls.scanning import PageRequest, ScanCall
 from crdtkv.node.quorum_calls.shared_writing import MESSAGE_BYTES, SharedWrites
+from crdtkv.node.quorum_calls.skipping import SKIP_WAIT_S, SkipCall
 from crdtkv.node.quorum_calls.writing import PutCall
 from crdtkv.node.replica.disk_gate import DiskGate
 from crdtkv.node.replica.replica import Replica
@@ -125,3 +126,11 @@ class QuorumCalls(Scheduled):
         call = RangeCall(self._kernel, self._sources, then, failed)
         call.start(page, self._replica_sets, required, deadline_s)
         return call.size or self._gate.page_bytes(page.limit)
+
+    def skip_range(self, page: RangePage, then: ScanThen) -> None:
+        """Find the first key of a range that has not ended on every replica; `UNINDEXED` if one does not answer."""
+        kernel = self._kernel
+        call = SkipCall(kernel, self._sources, then, lambda _: then([], UNINDEXED))
+        call.now = self._replica.expiry_now
+        deadline_s = kernel.step.now.monotonic_s + SKIP_WAIT_S
+        call.start(page, self._replica_sets, kernel.cluster.factor(page.first_shard), deadline_s)

@@ -16,7 +16,8 @@ from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import KeyCheck, PlacedKey, prefixes_in
 from crdtkv.node.quorum_calls.attempt_service import AttemptService
 from crdtkv.node.quorum_calls.ranging import read_range
-from crdtkv.node.quorum_calls.scanning import MAX_PAGE_ROWS, read_page
+from crdtkv.node.quorum_calls.scanning import read_page
+from crdtkv.node.quorum_calls.skipping import skip_range
 from crdtkv.node.replica.operations import Operations
 from crdtkv.node.replica.replica import Replica
 from crdtkv.ring.token import bucket_in
@@ -24,7 +25,7 @@ from crdtkv.storage.store import Store
 from crdtkv.wire.attempts import unguarded
 from crdtkv.wire.client_messages import EntriesReply, ErrorReply, InspectRequest
 from crdtkv.wire.flat_rows import rows_of, writes_in
-from crdtkv.wire.key_range import KeyRange
+from crdtkv.wire.key_range import MAX_PAGE_ROWS, KeyRange
 from crdtkv.wire.node_messages import (
     ApplyEntries,
     DigestRead,
@@ -235,7 +236,10 @@ class ReplicaService:
     def read_range(self, node: str, request: ReadRange) -> None:
         """Answer with a page of a key range."""
         keys = KeyRange(prefixes_in(request.prefixes), request.start, request.stop, request.reverse)
-        page, end = read_range(self._cluster, self._store, keys, min(max(request.limit, 1), MAX_PAGE_ROWS))
+        if request.skips_at is None:
+            page, end = read_range(self._cluster, self._store, keys, min(max(request.limit, 1), MAX_PAGE_ROWS))
+        else:
+            page, end = skip_range(self._store, keys, request.skips_at)
         answer = PartitionRows(request.id, [[storage_key, entry] for storage_key, entry in page], end)
         self._step.effects.send_when_durable(node, answer)
 

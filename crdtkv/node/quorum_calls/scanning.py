@@ -13,7 +13,6 @@ from crdtkv.storage.short_pages import scan_page
 from crdtkv.storage.store import SCAN_BYTES, Store
 from crdtkv.wire.node_messages import ReadPartition
 
-MAX_PAGE_ROWS = 1_000
 #: A page reads at most this many index rows for each row of its limit, which counts as at least `_SMALL_PAGE_ROWS`.
 INDEX_ROWS_PER_ROW = 32
 _SMALL_PAGE_ROWS = 64

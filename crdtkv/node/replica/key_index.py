@@ -1,8 +1,11 @@
 """`KeyIndex`: the stored keys in key order, so that a range or prefix read skips all other entries.
 
-Entries are stored in hash order. Each one, tombstones included, has two empty index rows: one sorted by identity, for
+Entries are stored in hash order. Each one, tombstones included, has two index rows: one sorted by identity, for
 ranges, and one sorted by partition and then identity, for scans. They are written in the commit that creates the entry
-and deleted in the commit that drops it; an overwrite does not touch them.
+and deleted in the commit that drops it.
+
+The rows are empty, except that the first may hold the *end* of its entry: the time from which a reader sees nothing.
+Ranges skip keys that have ended. A missing end only makes them slower, but a wrong one would hide a value.
 
 Older releases do not maintain these rows, so the index exists only from the cluster version that they refuse to run
 under. Existing entries are then indexed in the background. The position of that backfill is stored with its rows, and
@@ -13,13 +16,14 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
+from crdtkv.causality.hybrid_clock import HybridTimestamp
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.ring.partition_set import mask_of
 from crdtkv.ring.token import TOP_BITS, identity_in, partition_at, partition_in, top_of
 from crdtkv.storage import rows
 from crdtkv.storage.patching import page_rows
 from crdtkv.storage.store import SCAN_BYTES, Store, is_whole
-from crdtkv.wire.key_range import INDEXED_FROM, prefix_end
+from crdtkv.wire.key_range import INDEXED_FROM, SKIPS_FROM, KeyRange, prefix_end
 
 BACKFILL_ROWS: Final = 500
 BACKFILL_PAUSE_S: Final = 0.01
@@ -56,6 +60,14 @@ class KeyIndex(Scheduled):
         if self._until:
             for row in self._rows_of(storage_key):
                 self._store.put(row, b"")
+
+    def set_end(self, storage_key: bytes, end: HybridTimestamp | None) -> None:
+        """Note when an indexed entry ends (None: never), in the store's current batch."""
+        if self._until:
+            value = b""
+            if end is not None and self._cluster.ring.topology.cluster_version >= SKIPS_FROM:
+                value = end.to_bytes(8, "big")
+            self._store.put(rows.KEY_INDEX + identity_in(storage_key), value)
 
     def remove(self, storage_key: bytes) -> None:
         """Remove a dropped entry, in the store's current batch."""
@@ -117,6 +129,17 @@ def is_indexed(store: Store) -> bool:
 def identities_between(store: Store, index: bytes, start: bytes, stop: bytes, limit: int, reverse: bool) -> list[bytes]:
     """Return up to `limit` identities with `start <= identity < stop`; `index` is the row prefix of an index."""
     return [row[len(index) :] for row in store.scan_keys(index + start, index + stop, limit, reverse)]
+
+
+def first_not_ended(store: Store, keys: KeyRange, now: HybridTimestamp, limit: int) -> bytes | None:
+    """Return the first identity of a range that may not have ended, None if there is none; pass at most `limit`."""
+    index, found = rows.KEY_INDEX, []
+    for prefix in keys.prefixes:
+        start, stop = index + max(keys.start, prefix), index + min(keys.stop, prefix_end(prefix))
+        row = store.first_above(start, stop, now.to_bytes(8, "big"), limit // len(keys.prefixes), keys.reverse)
+        if row is not None:
+            found.append(row[len(index) :])
+    return keys.first_of(found)
 
 
 def matching(store: Store, index: bytes, prefixes: tuple[bytes, ...], limit: int) -> list[bytes] | None:

@@ -133,7 +133,7 @@ def keys_in_partition(store: Store, partition: int, prefixes: tuple[bytes, ...],
 
 
 def _of_range(store: Store, request: Any, prefixes: tuple[bytes, ...], limit: int) -> list[bytes]:
-    if not is_indexed(store):
+    if request.skips_at is not None or not is_indexed(store):
         return []
     found: set[bytes] = set()
     for prefix in prefixes:

@@ -168,6 +168,8 @@ class StoredEntries:
             self._stored(storage_key, held)
         else:
             self._put_small(key, before, entry.to_bytes(), expires_at is not None, entry)
+        if expires_at is not None or before.is_noted:
+            self.index.set_end(storage_key, expires_at)
 
     def put_lasting(self, key: PlacedKey, before: Held, encoded: bytes) -> None:
         """Store the bytes of a small entry that never becomes a tombstone by itself, in the place of a small one.
@@ -181,6 +183,7 @@ class StoredEntries:
             self.check_open(key)
         if before.is_noted:
             self.tombstones.forget(key.storage_key)
+            self.index.set_end(key.storage_key, None)
         self._put_small(key, before, encoded, False, None)
 
     def drop(self, shard: int, storage_key: bytes, digest: int) -> None:

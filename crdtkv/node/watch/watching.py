@@ -26,7 +26,7 @@ from crdtkv.node.kernel.events import Peer
 from crdtkv.node.kernel.holdings import FULL_TEXT
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.kernel.keys import KeyCheck
-from crdtkv.node.quorum_calls.scanning import MAX_PAGE_ROWS, read_page
+from crdtkv.node.quorum_calls.scanning import read_page
 from crdtkv.node.replica.disk_gate import WAIT_S, DiskGate, Need, Work
 from crdtkv.node.replica.key_index import partitions_with
 from crdtkv.node.replica.keyed_messages import keys_in_partition
@@ -40,6 +40,7 @@ from crdtkv.ring.token import identity_in, partition_in
 from crdtkv.storage.rows import data_row
 from crdtkv.storage.store import SCAN_BYTES, Store
 from crdtkv.wire.client_messages import ErrorReply, WatchReply, WatchRequest
+from crdtkv.wire.key_range import MAX_PAGE_ROWS
 from crdtkv.wire.sizes import SMALL, weight_of, weight_of_item
 
 MAX_WAIT_MS = 60_000

@@ -146,7 +146,8 @@ class Users:
                 self._growers.check(read, use.type, rows.get(identity))
 
         partition = partition_at(identity, plan.shape.partitions)
-        for scan in (PartitionScan(partition, (prefix,), *asked), RangeScan(KeyRange((prefix,)), False, *asked)):
+        keys = KeyRange((prefix,), reverse=calls.random.random() < 0.5)
+        for scan in (PartitionScan(partition, (prefix,), *asked), RangeScan(keys, False, *asked, skips=asked[0] == 1)):
             calls.begin(use, scan, partial(scanned, {}, set()))
 
     def _write_last(self, read: Call) -> None:

@@ -3,6 +3,7 @@
 A mismatch stays on the disk, so it is enough to check after every start and after every few commits.
 """
 
+from crdtkv.crdt.entry import Entry
 from crdtkv.hashing import entry_digest
 from crdtkv.merkle.forest import MerkleForest, MerkleTree
 from crdtkv.merkle.segments import position_of
@@ -54,6 +55,10 @@ def mismatch(store: Store, shards: Shards) -> str:
     expected |= {b"j" + partition_in(key, shards.partitions).to_bytes(2, "big") + identity_in(key) for key in entries}
     if wrong := (index ^ expected if is_indexed(store) else index - expected):
         return f"the index row {min(wrong)!r} does not match the entries"
+    for key, entry in entries.items():
+        end = store.get(rows.KEY_INDEX + identity_in(key))
+        if end and int.from_bytes(end, "big") != Entry.from_bytes(entry).expires_at:
+            return f"the index has a wrong end for {identity_in(key)!r}"
     if store.get(rows.SUMMARY_BASIS) is None:
         return ""
     count = int.from_bytes(store.get(rows.TOMBSTONE_COUNT) or b"", "big")
