@@ -48,6 +48,17 @@ async def test_a_range_returns_live_keys_in_order(eu, monkeypatch, options, expe
         assert [key async for key in reader.range_keys(prefix=PREFIX, **options)] == expected
 
 
+async def test_a_range_does_not_receive_a_run_of_deleted_keys(eu, monkeypatch):
+    for number in range(20):
+        await eu.put(f"skipped:{number:02}", 0, consistency="LOCAL_ALL")
+        await eu.delete(f"skipped:{number:02}", consistency="LOCAL_ALL")
+    await eu.put("skipped:live", 1)
+    live, received = scanning.live, []
+    monkeypatch.setattr(scanning, "live", lambda rows: received.extend(rows) or live(rows))
+    assert [key async for key, _ in eu.range(prefix="skipped:", limit=1)] == ["skipped:live"]
+    assert len(received) < 20
+
+
 @pytest.mark.interpreted
 @pytest.mark.parametrize("step", [1, -1])
 async def test_a_range_is_right_without_an_index(eu, monkeypatch, step):
