@@ -76,6 +76,14 @@ class ConsistencyLevel:
         """
         return self._count(self.write, replication_factor)
 
+    def reads_wanted(self, replication_factor: int) -> int:
+        """As `read_quorum`, for clients: the factor may have been lowered, and only nodes refuse a level."""
+        return self.read or self.read_quorum(replication_factor)
+
+    def writes_wanted(self, replication_factor: int) -> int:
+        """As `write_quorum`, for clients."""
+        return self.write or self.write_quorum(replication_factor)
+
     def allows_tentative(self, replication_factor: int) -> bool:
         """Return whether a write needs another local replica, and can do without one of them."""
         if self.is_sloppy or self.spans_datacenters or self.write >= replication_factor:

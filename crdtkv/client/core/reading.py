@@ -65,7 +65,7 @@ class Read(RoutedCall):
 
     def no_answer(self) -> CrdtkvError:
         """Return `ReadTimeout` with no answers."""
-        return ReadTimeout(0, self.level.read_quorum(self.parts.routing.views[0].factor_of(self.identity)))
+        return ReadTimeout(0, self.level.reads_wanted(self.parts.routing.views[0].factor_of(self.identity)))
 
     def send_late(self, link: NodeLink, reader: Reader) -> None:
         """Send a request with the time that is left for this read; `reader` gets the answer."""

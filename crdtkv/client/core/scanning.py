@@ -293,7 +293,7 @@ class _PageCall(RoutedCall):
 
     def no_answer(self) -> CrdtkvError:
         """Return `ReadTimeout` with no answers."""
-        return ReadTimeout(0, self.level.read_quorum(self.parts.routing.views[0].factor_of(self._prefix)))
+        return ReadTimeout(0, self.level.reads_wanted(self.parts.routing.views[0].factor_of(self._prefix)))
 
 
 @lru_cache(maxsize=8)

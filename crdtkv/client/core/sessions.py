@@ -115,7 +115,7 @@ class SessionRead(Call):
     def _repeated_level(self) -> ConsistencyLevel:
         """Return `LOCAL_QUORUM` if the level asks fewer replicas or is sloppy, else the level."""
         level, replicas = self.level, self.parts.routing.views[0].factor_of(self.identity)
-        asks_fewer = level.read_quorum(replicas) < LOCAL_QUORUM.read_quorum(replicas)
+        asks_fewer = level.reads_wanted(replicas) < LOCAL_QUORUM.reads_wanted(replicas)
         return LOCAL_QUORUM if asks_fewer or level.is_sloppy else level
 
     def _read(self, level: ConsistencyLevel, timeout_s: float) -> None:

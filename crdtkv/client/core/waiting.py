@@ -93,7 +93,7 @@ class Restore(_Repeatable):
 
     def no_answer(self) -> CrdtkvError:
         """Return `WriteTimeout`: fewer than a majority have confirmed."""
-        return WriteTimeout(0, self.level.write_quorum(self.parts.routing.views[0].factor_of(self.identity)))
+        return WriteTimeout(0, self.level.writes_wanted(self.parts.routing.views[0].factor_of(self.identity)))
 
 
 class RestorePage(_Repeatable):
@@ -111,4 +111,4 @@ class RestorePage(_Repeatable):
 
     def no_answer(self) -> CrdtkvError:
         """Return `WriteTimeout`: fewer than a majority have confirmed."""
-        return WriteTimeout(0, self.level.write_quorum(self.parts.routing.views[0].factor_of(self.identity)))
+        return WriteTimeout(0, self.level.writes_wanted(self.parts.routing.views[0].factor_of(self.identity)))

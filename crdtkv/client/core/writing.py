@@ -232,7 +232,7 @@ class Write(RoutedCall):
             self._tried += (server.name,)
         self._tried_in = self.view
         self._settled_at = self._sent_at + BEGIN_WITHIN_S
-        required = self.level.write_quorum(self.view.factor_of(self.identity))
+        required = self.level.writes_wanted(self.view.factor_of(self.identity))
         self._timeout = error if isinstance(error, WriteTimeout) else WriteTimeout(0, required)
         self._unknown_attempts += 1
         if isinstance(error, NoAnswer):
