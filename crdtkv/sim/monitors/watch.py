@@ -26,7 +26,7 @@ from crdtkv.storage import rows
 from crdtkv.wire.client_messages import WatchReply
 from crdtkv.wire.messages import Message
 
-#: A watcher hears so soon that something has expired, by the clock of the node that it follows.
+#: A watcher hears so soon that something has expired, by the agreed time of the node that it follows.
 TOLD_WITHIN_MS = 5_000
 
 
@@ -112,7 +112,9 @@ class WatchMonitor(Monitor):
         if received is None:
             return False
         if parse(stored).expiries:
-            last, now = parse(received), from_wall_ms(self._world.nodes[node].wall_ms - TOLD_WITHIN_MS)
+            core = self._world.nodes[node].core
+            assert core is not None
+            last, now = parse(received), from_wall_ms(core.parts.kernel.step.now.wall_ms - TOLD_WITHIN_MS)
             # Expired parts are left out of what is sent, and their end is a change.
             return last.seen == parse(stored).seen and last.live(now) == last.live(0)
         last, held = parse(received), parse(stored)
