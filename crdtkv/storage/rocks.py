@@ -48,6 +48,8 @@ from crdtkv.storage.store import SCAN_BYTES, Row, overlaid, overlaid_keys
 from crdtkv.storage.wal_tail import cut_off, zeroed_tail
 
 _MIB = 1024 * 1024
+#: A process that copies the store is killed after this long; 32,000 files take about 10 s.
+COPY_TIMEOUT_S = 300.0
 #: Where threads are not counted separately, the sleeps of others count too.
 _THREAD: int = getattr(resource, "RUSAGE_THREAD", resource.RUSAGE_SELF)
 
@@ -395,7 +397,9 @@ class RocksStore:
 def _copy_in_a_process(store: Path, copy: Path, without: Sequence[bytes], read: Sequence[bytes]) -> list[Row]:
     task = json.dumps([str(store), str(copy), [row.hex() for row in without], [row.hex() for row in read]])
     command = [sys.executable, "-P", rocks_checkpoint.__file__]
-    done = subprocess.run(command, input=task, capture_output=True, text=True, check=False)  # noqa: S603 - our program
+    done = subprocess.run(  # noqa: S603 - our program
+        command, input=task, capture_output=True, text=True, check=False, timeout=COPY_TIMEOUT_S
+    )
     if done.returncode:
         raise OSError(done.stderr or f"its process ended with status {done.returncode}")
     values = json.loads(done.stdout)

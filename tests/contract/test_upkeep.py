@@ -128,3 +128,13 @@ def test_a_checkpoint_of_a_store_that_lacks_a_file_fails_and_leaves_nothing(stor
     with pytest.raises(StorageError, match=r"copying the store failed: .*\.blob"):
         store.checkpoint(tmp_path / "copy")
     assert [path.name for path in tmp_path.iterdir()] == ["db"]
+
+
+@pytest.mark.interpreted
+def test_a_checkpoint_whose_process_hangs_fails_and_leaves_nothing(store, tmp_path, monkeypatch):
+    (tmp_path / "hang.py").write_text("import signal; signal.pause()")
+    monkeypatch.setattr(rocks_checkpoint, "__file__", str(tmp_path / "hang.py"))
+    monkeypatch.setattr("crdtkv.storage.rocks.COPY_TIMEOUT_S", 0.1)
+    with pytest.raises(StorageError, match="timed out"):
+        store.checkpoint(tmp_path / "copy")
+    assert {path.name for path in tmp_path.iterdir()} == {"db", "hang.py"}
