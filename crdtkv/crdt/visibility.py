@@ -11,6 +11,7 @@ from crdtkv.causality.hybrid_clock import HybridTimestamp
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.entry_format import HEADS
 from crdtkv.crdt.plain_values import VALUE_HEADS, after_bytes, after_dot
+from crdtkv.crdt.registry import CLEARED
 from crdtkv.encoding import cbor
 
 _REGISTER: Final = VALUE_HEADS["register"]
@@ -40,6 +41,19 @@ def is_visible_at(encoded: bytes, now: HybridTimestamp) -> bool:
     if _expiring_value(encoded)[2]:
         return int.from_bytes(encoded[-8:], "big") > now
     return not encoded.startswith(_EMPTY) and not Entry.from_bytes(encoded).at(now).is_tombstone
+
+
+def certain_end(entry: Entry) -> HybridTimestamp | None:
+    """Return the time from which an entry shows nothing, even merged with other entries that have ended; else None.
+
+    A value that a deadline of the key ends, or that a winning removal hides, shows again if a merge replaces that.
+    """
+    if entry.deadlines:
+        return None
+    if entry.type_tag in CLEARED:
+        expiries = entry.expiries
+        return max(expiries.values(), default=0) if entry.state.without(frozenset(expiries)).is_blank else None
+    return entry.expires_at
 
 
 def unless_tombstone(encoded: bytes) -> Entry | None:

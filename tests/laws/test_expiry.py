@@ -13,9 +13,10 @@ from hypothesis import strategies as st
 
 from crdtkv.causality.dot import Dot
 from crdtkv.checking.specification.types import SPECIFICATIONS
+from crdtkv.crdt.causal import Event
 from crdtkv.crdt.entry import Entry, may_expire
 from crdtkv.crdt.registry import TYPES
-from crdtkv.crdt.visibility import is_visible_at, seen_at, unless_tombstone
+from crdtkv.crdt.visibility import certain_end, is_visible_at, seen_at, unless_tombstone
 from crdtkv.sim.world.shown import values_of
 from tests.laws.histories import History, histories
 from tests.laws.law_book import LawBook
@@ -148,3 +149,25 @@ def test_a_value_is_a_function_of_the_operations_seen_and_of_time(type_tag: str,
 
 def _shown(entry: Entry) -> Any:
     return values_of(entry.state)
+
+
+@every_expiring_type
+@given(data=st.data())
+def test_entries_that_have_certainly_ended_show_nothing_when_merged(type_tag: str, data: st.DataObject) -> None:
+    history = data.draw(histories(type_tag, is_timed=True))
+    ended = [(end, entry) for entry in history.entries[-12:] if (end := certain_end(entry)) is not None]
+    for (end, entry), (other_end, other) in combinations(ended, 2):
+        assert entry.merge(other).at(max(end, other_end)).is_tombstone
+
+
+def test_an_add_that_a_removal_hides_has_no_certain_end() -> None:
+    def after(entry: Entry, operation: str, actor: str, expires_at: int | None = None) -> Entry:
+        event = Event(Dot(f"{actor}.{'0' * 16}", entry.context.highest(f"{actor}.{'0' * 16}") + 1), 1)
+        return entry.merge(entry.delta(operation, [b"\1"], event, None, expires_at))
+
+    empty = Entry.empty("rwset")
+    removed = after(empty, "remove", "a")
+    hidden, added_for_a_while = removed.merge(after(empty, "add", "b")), after(removed, "add", "a", 5)
+    assert (hidden.expires_at, certain_end(added_for_a_while)) == (0, 5)
+    assert not hidden.merge(added_for_a_while).at(5).is_tombstone
+    assert certain_end(hidden) is None

@@ -4,8 +4,9 @@ Entries are stored in hash order. Each one, tombstones included, has two index r
 ranges, and one sorted by partition and then identity, for scans. They are written in the commit that creates the entry
 and deleted in the commit that drops it.
 
-The rows are empty, except that the first may hold the *end* of its entry: the time from which a reader sees nothing.
-Ranges skip keys that have ended. A missing end only makes them slower, but a wrong one would hide a value.
+The rows are empty, except that the first may hold the *end* of its entry: the time from which it shows nothing
+(`crdt.visibility.certain_end`). Ranges skip keys that have ended. A missing end only makes them slower, but a wrong
+one would hide a value.
 
 Older releases do not maintain these rows, so the index exists only from the cluster version that they refuse to run
 under. Existing entries are then indexed in the background. The position of that backfill is stored with its rows, and

@@ -11,6 +11,7 @@ from crdtkv.causality.context import CausalContext
 from crdtkv.causality.hybrid_clock import wall_ms_of
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.traces import TRACED
+from crdtkv.crdt.visibility import certain_end
 from crdtkv.errors import InsufficientStorage
 from crdtkv.hashing import entry_digest
 from crdtkv.ids import type_in
@@ -169,7 +170,7 @@ class StoredEntries:
         else:
             self._put_small(key, before, entry.to_bytes(), expires_at is not None, entry)
         if expires_at is not None or before.is_noted:
-            self.index.set_end(storage_key, expires_at)
+            self.index.set_end(storage_key, None if expires_at is None else certain_end(entry))
 
     def put_lasting(self, key: PlacedKey, before: Held, encoded: bytes) -> None:
         """Store the bytes of a small entry that never becomes a tombstone by itself, in the place of a small one.

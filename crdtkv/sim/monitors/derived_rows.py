@@ -4,6 +4,7 @@ A mismatch stays on the disk, so it is enough to check after every start and aft
 """
 
 from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.visibility import certain_end
 from crdtkv.hashing import entry_digest
 from crdtkv.merkle.forest import MerkleForest, MerkleTree
 from crdtkv.merkle.segments import position_of
@@ -57,7 +58,7 @@ def mismatch(store: Store, shards: Shards) -> str:
         return f"the index row {min(wrong)!r} does not match the entries"
     for key, entry in entries.items():
         end = store.get(rows.KEY_INDEX + identity_in(key))
-        if end and int.from_bytes(end, "big") != Entry.from_bytes(entry).expires_at:
+        if end and int.from_bytes(end, "big") != certain_end(Entry.from_bytes(entry)):
             return f"the index has a wrong end for {identity_in(key)!r}"
     if store.get(rows.SUMMARY_BASIS) is None:
         return ""

@@ -79,6 +79,13 @@ def test_a_key_that_one_replica_still_shows_is_not_skipped(world, stale):
     assert read(world)[0] == "e"
 
 
+def test_a_key_is_not_skipped_if_a_concurrent_persist_could_bring_it_back(world):
+    write(world, "e")
+    write(world, "e", "set_expiry", ttl_ms=100)
+    world.wait(0.2)
+    assert read(world) == "emwxyz"
+
+
 def test_nothing_is_skipped_without_an_answer_of_every_replica(world):
     world.loses = lambda _, receiver, message: isinstance(message, ReadRange) and message.skips_at is not None
     assert read(world) == "abcdmwxyz"
