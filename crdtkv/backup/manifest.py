@@ -18,8 +18,6 @@ from crdtkv.backup.destination import UnreadableObject
 from crdtkv.config.model import BucketConfig, Name
 
 SHA256 = r"[0-9a-f]{64}"
-#: The cluster version from which manifests have format 2.
-FORMAT_2_FROM = 4
 
 
 class _Part(BaseModel):

@@ -26,7 +26,6 @@ from crdtkv.crdt.merge_outcome import SUPERSEDED, UNCHANGED, WRITTEN, merge_outc
 from crdtkv.errors import CrdtkvError, InvalidKey, InvalidRequest, ProtocolError, UnknownBucket, ValueTooLarge
 from crdtkv.ids import parse_identity
 from crdtkv.ring.shards import Placement, Shards
-from crdtkv.wire.bulk_messages import BULK_FROM
 
 #: The most pages in flight, and the most keys of each that are in flight alone.
 PAGES_AT_ONCE = 4
@@ -141,7 +140,7 @@ class Restore:
         rows: list[object] = [item for key, entry in entries for item in (key, entry.to_bytes())]
         try:
             executors = [client._scope.executor for client in self._holders(identity)]
-            if any(executor.view.cluster_version < BULK_FROM for executor in executors):
+            if not all(executor.view.features.bulk_pages for executor in executors):
                 return [""] * len(entries)
             calls = [executor.host.run(RestorePage(identity, rows, RESTORE_S)) for executor in executors]
             first, *others = [reply.outcomes for reply in await asyncio.gather(*calls)]

@@ -15,7 +15,7 @@ from functools import reduce
 from typing import NamedTuple
 
 from crdtkv.backup.completeness import moving_placements, partitions_missing_writes
-from crdtkv.backup.manifest import FORMAT_2_FROM, BucketCopy, File, Manifest
+from crdtkv.backup.manifest import BucketCopy, File, Manifest
 from crdtkv.backup.node_source import NodeFailed, NodeSource
 from crdtkv.backup.repository import FILES, Repository
 from crdtkv.client.for_each import for_each
@@ -135,7 +135,7 @@ class Upload:
                 f": run the command again later{', or pass --allow-incomplete' if working else ''}"
             )
         return Manifest(
-            format=2 if min(topology.cluster_version for topology in topologies) >= FORMAT_2_FROM else 1,
+            format=2 if all(topology.features.backup_format_2 for topology in topologies) else 1,
             name=self._name,
             cluster=working[0].cluster,
             datacenters=self._datacenters,

@@ -47,9 +47,8 @@ PRUNE: Final = "prune"
 VOID: Final = "void"
 #: Removes the values of a key that has expired altogether. Unlike a delete, it wins against no concurrent write.
 CLEAR: Final = "clear"
-#: A put whose value expires when the one that it replaces would; from the cluster version `KEEP_FROM`.
+#: A put whose value expires when the one that it replaces would (`Features.kept_expiry`).
 KEEP: Final = "keep"
-KEEP_FROM: Final = 4
 #: The operations that only nodes make.
 OF_NODES: Final = frozenset((COVER, PRUNE, VOID, CLEAR, KEEP))
 #: The operations that no type knows.

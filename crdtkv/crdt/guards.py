@@ -30,8 +30,6 @@ from crdtkv.encoding import cbor
 from crdtkv.errors import GuardFailed, InvalidRequest
 from crdtkv.hashing import digest_of
 
-#: The cluster version from which all nodes check guards.
-GUARDED_FROM: Final = 3
 EXISTS: Final = "exists"
 STATE: Final = "state"
 EXPIRY: Final = "expiry"

@@ -19,8 +19,6 @@ from crdtkv.crdt.dotted import Dotted, Payload, survivors
 from crdtkv.crdt.lww import LastWriterWins, Winner
 from crdtkv.errors import InvalidRequest
 
-#: The cluster version from which writes store versions under dots.
-DOTTED_FROM: Final = 3
 _NEVER_WRITTEN: Final = LastWriterWins()
 
 

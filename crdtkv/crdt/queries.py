@@ -34,8 +34,6 @@ from crdtkv.crdt.ranking import is_bound
 from crdtkv.crdt.registry import TYPES, type_named
 from crdtkv.errors import InvalidRequest
 
-#: The cluster version from which all nodes answer queries.
-QUERIED_FROM: Final = 3
 #: The orders of a board (`ranking`): the native one, and that of Redis in both directions.
 HIGHEST_FIRST: Final = 0
 BY_TEXT: Final = 1

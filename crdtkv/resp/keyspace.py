@@ -24,7 +24,7 @@ from crdtkv.crdt.causal import CausalState
 from crdtkv.crdt.deadlines import SET_EXPIRY
 from crdtkv.crdt.dotted import MAX_ELEMENTS
 from crdtkv.crdt.entry import Entry
-from crdtkv.crdt.guards import ANSWER, EXISTS, GUARDED_FROM, guard_of
+from crdtkv.crdt.guards import ANSWER, EXISTS, guard_of
 from crdtkv.crdt.queries import Query
 from crdtkv.encoding import cbor
 from crdtkv.errors import CrdtkvError
@@ -81,7 +81,7 @@ class Keyspace:
     @property
     def has_guards(self) -> bool:
         """Whether the cluster checks guards."""
-        return self._executor.view.cluster_version >= GUARDED_FROM
+        return self._executor.view.features.guards
 
     def level(self, type_tag: str) -> ConsistencyLevel:
         """Return the level for reading, deleting or expiring a type; only registers support `LINEARIZABLE`."""

@@ -19,8 +19,6 @@ from crdtkv.errors import ProtocolError, UnknownBucket
 from crdtkv.ids import DEFAULT_BUCKET, MAX_EPOCH, is_name
 from crdtkv.ring.shards import Placement
 
-#: The cluster version from which a topology document may have a catalog.
-CATALOG_FROM: Final = 3
 #: The roles of a data center. Only a serving one takes requests; all but the first replicate.
 NONE: Final = "none"
 FILLING: Final = "filling"
@@ -33,8 +31,6 @@ GIVEN: Final = 2
 OPTIONS: Final = ("conditional_datacenter", "consistency", "datacenters", "elsewhere", "replication_factor", "ttl_s")
 #: The `conditional_datacenter` of a bucket whose conditional writes no data center decides.
 PAUSED: Final = "paused"
-#: The cluster version from which definitions have a `ballot`.
-BALLOT_FROM: Final = 4
 _FACTOR_MAX: Final = 9
 _BALLOT_BELOW: Final = 1 << 43
 

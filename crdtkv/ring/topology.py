@@ -15,6 +15,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Self
 
 from crdtkv.errors import ProtocolError
+from crdtkv.features import Features, features_of
 from crdtkv.ids import MAX_EPOCH
 from crdtkv.ring.catalog import Catalog, catalog_from, fields_of_catalog
 from crdtkv.ring.token import MAX_PARTITIONS
@@ -178,6 +179,11 @@ class Topology:
         """Return the next topology, in which one node has changed."""
         nodes = tuple(changed if node.name == changed.name else node for node in self.nodes)
         return replace(self, epoch=self.epoch + 1, nodes=nodes)
+
+    @property
+    def features(self) -> Features:
+        """What the cluster version enables."""
+        return features_of(self.cluster_version)
 
     def for_clients(self) -> "Topology":
         """Return the document as clients need it, without changes that are under way."""

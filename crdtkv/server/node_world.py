@@ -10,7 +10,6 @@ from crdtkv.bus.home import HomeBus
 from crdtkv.bus.remotes import RemoteBuses
 from crdtkv.logs.log_text import one_line
 from crdtkv.node.core import NodeCore
-from crdtkv.node.enrollment.continuity import WITNESSED_FROM
 from crdtkv.node.kernel.effects import AckStream, EndedRequest, OperatorEvent, Proposal, Publish, SendBus
 from crdtkv.node.kernel.events import Peer
 from crdtkv.ring.topology import Topology
@@ -90,7 +89,7 @@ class NodeWorld:
     def note_position(self, position: bytes, is_durable: bool) -> None:
         """Record a commit position in the run marker; a durable one also goes to the topology bucket."""
         self.disk.marker.note(position, is_durable)
-        if is_durable and self.core.topology.cluster_version >= WITNESSED_FROM:
+        if is_durable and self.core.topology.features.witnesses:
             self.home.topology.position = position
 
     def follow_topology(self, topology: Topology) -> None:

@@ -2,8 +2,6 @@
 
 from typing import Final, NamedTuple
 
-#: The cluster version from which on they are sent; earlier nodes would ignore them.
-BULK_FROM: Final = 3
 #: The bounds of a page: entries, and their bytes. The entry that reaches the second one is the last.
 PAGE_ROWS: Final = 1_000
 PAGE_BYTES: Final = 512 * 1024

@@ -2,19 +2,16 @@
 
 A client sends them to any node; a node that is no replica forwards the same messages.
 
-From `GENERATIONS_FROM`, a request may name the `generation` of its bucket (`ring.catalog`). A node that has another one
+From cluster version 4, a request may name the `generation` of its bucket (`ring.catalog`). A node that has another one
 refuses it, however long it has been queued or forwarded. None names none, and is left out on the wire.
 """
 
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.queries import Query, answer
 from crdtkv.encoding import cbor
 from crdtkv.errors import CrdtkvError
-
-#: The cluster version from which requests may name a generation.
-GENERATIONS_FROM: Final = 4
 
 
 class GetRequest(NamedTuple):

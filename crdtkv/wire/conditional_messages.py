@@ -8,14 +8,10 @@ from typing import Final, NamedTuple
 from crdtkv.crdt.causal import CausalState
 from crdtkv.crdt.lww import LastWriterWins
 
-#: The cluster version from which nodes take part in conditional writes.
-CONDITIONAL_FROM: Final = 3
 #: No attempt is proposed later than this after the first one; nodes remember operations for twice as long.
 RETRY_WITHIN_MS: Final = 60_000
 #: The longest turn (`node.conditional.line`).
 TURN_MAX_MS: Final = 1_000
-#: The cluster version from which nodes know `WITHDRAW`, and the message `Withdraw`.
-WITHDRAW_FROM: Final = 4
 GET, PUT, DELETE, WITHDRAW = "get", "put", "delete", "withdraw"
 
 

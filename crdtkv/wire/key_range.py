@@ -2,10 +2,6 @@
 
 from typing import Final, NamedTuple
 
-#: The cluster version from which nodes keep a key index and stored Merkle trees, and answer range requests.
-INDEXED_FROM: Final = 3
-#: The cluster version from which the index says when a key ends, and ranges skip keys that have ended.
-SKIPS_FROM: Final = 4
 #: The most rows of a page.
 MAX_PAGE_ROWS: Final = 1_000
 #: Sorts after every identity, because bucket names are ASCII.

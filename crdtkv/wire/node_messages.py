@@ -4,8 +4,6 @@ from typing import NamedTuple
 
 #: How many items of `ApplyEntries.rows` one entry takes.
 APPLY_WIDTH = 4
-#: The cluster version from which nodes tell each other their clocks.
-CLOCKS_FROM = 4
 
 
 class ReadReplica(NamedTuple):

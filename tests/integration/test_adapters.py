@@ -15,6 +15,7 @@ import crdtkv.django
 import crdtkv.starsessions
 from crdtkv.adapters import pickled_cache, shared_clients
 from crdtkv.adapters.shared_clients import shared_client
+from crdtkv.features import features_of
 from crdtkv.version import CLUSTER_VERSION
 
 from .conftest import addresses
@@ -97,7 +98,7 @@ async def test_increments_keep_the_expiry_and_do_not_accumulate_clock_skew(
 
     monkeypatch.setattr(pickled_cache, "time", types.SimpleNamespace(time=lambda: time.time() - 1200))
     if not has_conditions:
-        monkeypatch.setattr("crdtkv.client.core.conditional.CONDITIONAL_FROM", CLUSTER_VERSION + 1)
+        monkeypatch.setattr(features_of(CLUSTER_VERSION), "conditional_writes", False)
     flask.delete("new quota")
     for cache in (django, flask):
         cache.delete("quota")

@@ -9,9 +9,11 @@ import pytest_asyncio
 import crdtkv.sync
 from crdtkv.client import ranges, scanning
 from crdtkv.errors import InvalidKey, InvalidRequest
+from crdtkv.features import features_of
 from crdtkv.ids import identity_of
 from crdtkv.resp.keys import literal_prefix
 from crdtkv.ring.token import partition_at, storage_key_of
+from crdtkv.version import CLUSTER_VERSION
 
 from . import program
 
@@ -59,10 +61,9 @@ async def test_a_range_does_not_receive_a_run_of_deleted_keys(eu, monkeypatch):
     assert len(received) < 20
 
 
-@pytest.mark.interpreted
 @pytest.mark.parametrize("step", [1, -1])
 async def test_a_range_is_right_without_an_index(eu, monkeypatch, step):
-    monkeypatch.setattr("crdtkv.client.core.scanning.INDEXED_FROM", 99)
+    monkeypatch.setattr(features_of(CLUSTER_VERSION), "key_index", False)
     monkeypatch.setattr(ranges, "UNINDEXED_PAGE_ROWS", 4)
     found = eu.range_keys(KEYS[1], KEYS[11], prefix=PREFIX, reverse=step < 0)
     assert [key async for key in found] == KEYS[1:11][::step]

@@ -23,6 +23,7 @@ from crdtkv.config.loader import load
 from crdtkv.config.model import ClusterConfig
 from crdtkv.crdt.entry import Entry
 from crdtkv.errors import ConfigError, InvalidRequest
+from crdtkv.features import features_of
 from crdtkv.ids import identity_of
 from crdtkv.local.cluster import LocalCluster
 from crdtkv.local.ports import on_free_ports
@@ -95,8 +96,8 @@ async def test_a_cluster_of_another_size_gets_everything_back(
 async def test_keys_are_counted_alike_in_pages_and_alone(
     other: LocalCluster, has_pages: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    if not has_pages:
-        monkeypatch.setattr(restoring, "BULK_FROM", CLUSTER_VERSION + 1)  # as in a cluster that is not upgraded yet
+    if not has_pages:  # as in a cluster that is not upgraded yet
+        monkeypatch.setattr(features_of(CLUSTER_VERSION), "bulk_pages", False)
     damaged = Entry.lasting(plain(1).popitem()[1].to_bytes() + b"\0", "register")
     entries = [*(plain(20) | plain(3, "unknown")).items(), (identity_of("default", "register", "damaged"), damaged)]
     async with crdtkv.connect(other.config) as kv:

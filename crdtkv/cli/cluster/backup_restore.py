@@ -24,7 +24,7 @@ from crdtkv.config.model import BucketConfig, ClusterConfig
 from crdtkv.errors import NoNodeReachable
 from crdtkv.operations.buckets import live_buckets, with_live_buckets
 from crdtkv.operations.survey import FOLLOWED_WITHIN_S, LOOK_EVERY_S, connected, in_each
-from crdtkv.ring.catalog import CATALOG_FROM, PAUSED
+from crdtkv.ring.catalog import PAUSED
 
 if TYPE_CHECKING:
     from crdtkv.backup.backup_files import Backup
@@ -111,7 +111,7 @@ async def _restore_buckets(
     nodes = [node for _, _, node in answering(await _statuses(clients))]
     dropped = {name for node in nodes for name, drops in node.get("bucket_generations", {}).items() if drops}
     disks = {node.incarnation for client in clients.values() for node in client.topology.nodes}
-    has_catalog = all(client._scope.executor.view.cluster_version >= CATALOG_FROM for client in clients.values())
+    has_catalog = all(client._scope.executor.view.features.catalog for client in clients.values())
     if not has_catalog:  # the keys of the others fail
         saved = {name: bucket for name, bucket in saved.items() if name in live}
     # A change waits for every data center, so without one it would leave a bucket paused.

@@ -13,7 +13,6 @@ from crdtkv.client.core.parts import ClientParts
 from crdtkv.client.core.retries import Retries
 from crdtkv.errors import ClosedError, CrdtkvError, Unavailable
 from crdtkv.quorum.level import ConsistencyLevel
-from crdtkv.wire.conditional_messages import WITHDRAW_FROM
 
 
 class Owner(Protocol):
@@ -100,7 +99,7 @@ class RoutedCall(Call):
         if not self.is_over and self.view is not None:
             for link in self.parts.routing.links.values():
                 link.window.leave(self)
-                if link.window.used and self.view.cluster_version >= WITHDRAW_FROM:
+                if link.window.used and self.view.features.withdrawals:
                     link.withdraw(self)
         self.is_over = True
 

@@ -17,13 +17,12 @@ from crdtkv.client.core.observations import Observations
 from crdtkv.client.core.parts import ClientParts
 from crdtkv.crdt.entry import Entry
 from crdtkv.errors import CrdtkvError, InvalidRequest, NoNodeReachable, ReadTimeout, Unavailable, WriteTimeout
+from crdtkv.features import version_with
 from crdtkv.quorum.level import LINEARIZABLE, majority
 from crdtkv.wire.attempts import OPERATION_ID_BYTES
 from crdtkv.wire.conditional_messages import (
-    CONDITIONAL_FROM,
     GET,
     RETRY_WITHIN_MS,
-    WITHDRAW_FROM,
     ConditionalReply,
     ConditionalRequest,
     withdrawal_of,
@@ -65,7 +64,7 @@ class _Place:
     def withdraw(self) -> None:
         """Tell the node that nobody waits for the request. Older nodes can only end a turn, by a read without one."""
         request = withdrawal_of(self._request, self._link.next_id())
-        if self._view.cluster_version >= WITHDRAW_FROM:
+        if self._view.features.withdrawals:
             self._link.tell(request)
         elif request.turn:
             self._link.tell(request._replace(operation=GET, operation_id=request.operation_id[::-1], attempt=1))
@@ -142,11 +141,11 @@ class ConditionalWrite(RoutedCall):
                 f"the home data center has not been reached, and conditional writes cannot fail over to {view.name}: "
                 f"retry later, or connect with datacenter={view.name!r}"
             )
-        if view.cluster_version < CONDITIONAL_FROM:
+        if not view.features.conditional_writes:
             self.parts.routing.refresh(view, link)
             raise InvalidRequest(
-                f"conditional writes need cluster version {CONDITIONAL_FROM}: upgrade all nodes, then run "
-                "`crdtkv upgrade`"
+                f"conditional writes need cluster version {version_with('conditional_writes')}: upgrade all nodes, "
+                "then run `crdtkv upgrade`"
             )
         bucket = self.identity.partition(b"\0")[0].decode()
         if bucket in view.with_several_winners:

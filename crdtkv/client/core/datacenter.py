@@ -12,13 +12,13 @@ from typing import Any
 
 from crdtkv.client.core.node_link import NodeLink
 from crdtkv.crdt.registry import EXCLUSIVE
+from crdtkv.features import Features, features_of
 from crdtkv.ids import DEFAULT_BUCKET, parse_identity
 from crdtkv.quorum.level import ConsistencyLevel
 from crdtkv.ring.hash_ring import HashRing
 from crdtkv.ring.shards import EVERYWHERE, Placement
 from crdtkv.ring.topology import Topology
-from crdtkv.version import TENTATIVE_FROM
-from crdtkv.wire.client_messages import GENERATIONS_FROM, TopologyReply
+from crdtkv.wire.client_messages import TopologyReply
 
 #: How long all nodes of a data center must be silent before requests go elsewhere.
 SILENT_S = 2.0
@@ -68,9 +68,14 @@ class DatacenterView:
         self.cluster_version = _version_in(reply, "cluster_version")
         self._ring_version = _version_in(reply, "ring_version")
         generations = {name.encode(): int(one["generation"]) for name, one in described.items()}
-        self._generations = generations if generations and self.cluster_version >= GENERATIONS_FROM else None
+        self._generations = generations if generations and self.features.generations else None
         #: By the beginning of an identity and a level: whether such writes can be tentative.
         self._tentative: dict[tuple[bytes, str], bool] = {}
+
+    @property
+    def features(self) -> Features:
+        """What the cluster version enables."""
+        return features_of(self.cluster_version)
 
     def tentative_under(self, identity: bytes, level: ConsistencyLevel, level_text: str) -> int | None:
         """Return the ring version under which a write can be tentative; None if it cannot be."""
@@ -78,7 +83,7 @@ class DatacenterView:
         can = self._tentative.get((kind, level_text))
         if can is None:
             can = (
-                self.cluster_version >= TENTATIVE_FROM
+                self.features.tentative_writes
                 and parse_identity(identity).type_tag not in EXCLUSIVE
                 and level.allows_tentative(self.factor_here([kind]))
             )

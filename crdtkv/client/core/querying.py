@@ -10,7 +10,7 @@ from crdtkv.client.core.calls import Owner
 from crdtkv.client.core.node_link import GRACE_S, NodeLink, Reader
 from crdtkv.client.core.reading import Read
 from crdtkv.crdt.entry import Entry
-from crdtkv.crdt.queries import QUERIED_FROM, Query
+from crdtkv.crdt.queries import Query
 from crdtkv.errors import CrdtkvError
 from crdtkv.ids import type_in
 from crdtkv.quorum.level import ConsistencyLevel
@@ -39,7 +39,7 @@ class QueryRead(Read):
 
     def send_late(self, link: NodeLink, reader: Reader) -> None:
         """Send the query, or a read of the whole entry if the node may not know queries."""
-        if self.view is None or self.view.cluster_version < QUERIED_FROM:
+        if self.view is None or not self.view.features.queries:
             super().send_late(link, reader)
             return
         left_s = self.deadline_s - self.parts.step.now

@@ -19,7 +19,7 @@ from crdtkv.quorum.level import ConsistencyLevel
 from crdtkv.quorum.read_call import join
 from crdtkv.ring.token import identity_in, partition_at, storage_key_of
 from crdtkv.wire.client_messages import RangeRequest, ScanReply, ScanRequest
-from crdtkv.wire.key_range import INDEXED_FROM, MAX_PAGE_ROWS, SKIPS_FROM, KeyRange
+from crdtkv.wire.key_range import MAX_PAGE_ROWS, KeyRange
 
 
 class Page(NamedTuple):
@@ -229,8 +229,8 @@ class RangeScan(PagedScan):
     def begin(self, parts: ClientParts) -> None:
         """Request the first page, unless a node may be too old to understand the request."""
         self.parts = parts
-        self._skips = self._skips and all(view.cluster_version >= SKIPS_FROM for view in parts.routing.views)
-        if all(view.cluster_version >= INDEXED_FROM for view in parts.routing.views):
+        self._skips = self._skips and all(view.features.range_skips for view in parts.routing.views)
+        if all(view.features.key_index for view in parts.routing.views):
             self._ask()
         else:
             self.end()

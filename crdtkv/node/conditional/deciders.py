@@ -13,7 +13,6 @@ from crdtkv.ring.catalog import PAUSED, definition_in
 from crdtkv.ring.moves import is_paused
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store
-from crdtkv.wire.conditional_messages import CONDITIONAL_FROM
 
 
 def pause_of(cluster: ClusterView, identity: bytes) -> Overloaded | None:
@@ -46,7 +45,7 @@ def keep_deciders(cluster: ClusterView, store: Store) -> None:
         if definition_in(topology.buckets, name) is not None:
             continue
         wanted = bucket.conditional_datacenter
-        is_changed = noted.get(name, wanted) != wanted and topology.cluster_version >= CONDITIONAL_FROM
+        is_changed = noted.get(name, wanted) != wanted and topology.features.conditional_writes
         if is_changed and matching(store, rows.KEY_INDEX, (name.encode() + b"\0",), 0) is None:
             raise ConfigError(
                 f"buckets.{name}.conditional_datacenter: was {noted[name] or 'unset'}, and cannot change by a restart: "

@@ -10,6 +10,7 @@ from functools import partial
 from typing import Final
 
 from crdtkv.errors import CrdtkvError, InsufficientStorage, InvalidRequest, Unavailable, WriteTimeout
+from crdtkv.features import version_with
 from crdtkv.node.conditional.deciders import pause_of
 from crdtkv.node.conditional.fetching import Fetching
 from crdtkv.node.conditional.line import Claim
@@ -29,12 +30,10 @@ from crdtkv.node.replica.operations import ID_BYTES
 from crdtkv.quorum.level import LINEARIZABLE, majority
 from crdtkv.wire.client_messages import ErrorReply
 from crdtkv.wire.conditional_messages import (
-    CONDITIONAL_FROM,
     DELETE,
     GET,
     PUT,
     WITHDRAW,
-    WITHDRAW_FROM,
     ConditionalReply,
     ConditionalRequest,
     withdrawal_of,
@@ -103,17 +102,17 @@ class ConditionalRequests:
     def client_gone(self, client: Peer) -> None:
         """Withdraw the unanswered requests of a client that has disconnected."""
         requests = self._open.pop(client, None)
-        if requests is not None and self._cluster.ring.topology.cluster_version >= WITHDRAW_FROM:
+        if requests is not None and self._cluster.features.withdrawals:
             self._step.arrived_s, self._step.arrived_bytes = self._step.now.monotonic_s, 0
             for requester, withdrawal in requests:
                 if requester.held is not None:
                     self.begin(client, withdrawal)
 
     def _check(self, key: PlacedKey, request: ConditionalRequest) -> None:
-        version = self._cluster.ring.topology.cluster_version
-        if version < CONDITIONAL_FROM:
+        if not self._cluster.features.conditional_writes:
+            needed, version = version_with("conditional_writes"), self._cluster.ring.topology.cluster_version
             raise InvalidRequest(
-                f"conditional writes need cluster version {CONDITIONAL_FROM}, but the cluster is at version {version}: "
+                f"conditional writes need cluster version {needed}, but the cluster is at version {version}: "
                 "upgrade all nodes, then run `crdtkv upgrade`"
             )
         if key.type_tag not in ("register", "lww"):

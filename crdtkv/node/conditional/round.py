@@ -8,7 +8,6 @@ ring epoch and fails with it, so nothing is decided on the votes of replicas tha
 from collections.abc import Collection
 from typing import ClassVar, Final, Protocol
 
-from crdtkv.crdt.deltas import KEEP_FROM
 from crdtkv.errors import CrdtkvError, InvalidRequest, Overloaded, ProtocolError, StorageError, Unavailable
 from crdtkv.node.conditional.acceptor import Acceptor
 from crdtkv.node.conditional.deciding import Decision, Term
@@ -297,7 +296,7 @@ class Round(Call):
     def _decide(self, share: Share) -> Decision | None:
         """Evaluate the requests of a key; return None if this term cannot."""
         findings, term, now_s = share.findings, self._term, self._step.now.monotonic_s
-        may_keep = self._cluster.ring.topology.cluster_version >= KEEP_FROM
+        may_keep = self._cluster.features.kept_expiry
         decision = Decision(share.line.key, findings, self._replica, self._acceptor.actor, term, may_keep)
         elsewhere = ballot_elsewhere(decision.entry.context, self._acceptor.actor)
         if term.ballot <= elsewhere <= BALLOT_MAX:

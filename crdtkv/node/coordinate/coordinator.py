@@ -44,7 +44,7 @@ from crdtkv.wire.client_messages import (
     ScanRequest,
     WaitRequest,
 )
-from crdtkv.wire.key_range import INDEXED_FROM, MAX_PAGE_ROWS, KeyRange
+from crdtkv.wire.key_range import MAX_PAGE_ROWS, KeyRange
 
 #: The largest answer to several reads, in bytes.
 RUN_BYTES = 256 * 1024
@@ -193,7 +193,7 @@ class Coordinator:
             prefixes, placements = placing.keys.check_prefixes(request.prefixes)
             self._cluster.check_generation(prefixes[0], request.generation)
             _check_scan(level, placements)
-            if self._cluster.ring.topology.cluster_version < INDEXED_FROM:
+            if not self._cluster.features.key_index:
                 reply([], UNINDEXED)
                 return
             if placing.forward_elsewhere(requester, request, prefixes[0], placements[0]):

@@ -19,8 +19,6 @@ from crdtkv.storage import positions, rows
 from crdtkv.storage.store import Store
 from crdtkv.wire.node_messages import PositionNotice, PositionRemembered
 
-#: The cluster version from which positions are sent to peers and to the topology bucket.
-WITNESSED_FROM: Final = 3
 ANNOUNCE_EVERY_S: Final = 0.1
 #: The peers per announcement; those with the oldest position come first.
 FANOUT: Final = 4
@@ -130,7 +128,7 @@ class Continuity(Scheduled):
 
     @property
     def _is_witnessed(self) -> bool:
-        return self._run is not None and self._cluster.ring.topology.cluster_version >= WITNESSED_FROM
+        return self._run is not None and self._cluster.features.witnesses
 
     def _peers(self) -> list[str]:
         nodes = self._cluster.ring.topology.nodes

@@ -11,10 +11,11 @@ from typing import NamedTuple
 
 from crdtkv.causality.hybrid_clock import HybridTimestamp
 from crdtkv.crdt.deadlines import SET_EXPIRY
-from crdtkv.crdt.deltas import KEEP_FROM, REPLACED_WHOLE
+from crdtkv.crdt.deltas import REPLACED_WHOLE
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.plain_values import PlainValues
 from crdtkv.errors import CrdtkvError, InsufficientStorage, InvalidRequest
+from crdtkv.features import version_with
 from crdtkv.node.kernel.cluster_view import Replicas
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import PlacedKey
@@ -70,10 +71,10 @@ class Applier:
             InvalidRequest: some nodes of this cluster may be unable to read it.
         """
         version = self._cluster.ring.topology.cluster_version
-        if version >= KEEP_FROM or not entry.has_newer_form:
+        if self._cluster.features.kept_expiry or not entry.has_newer_form:
             return
         is_kept = entry.type_tag in REPLACED_WHOLE and any(one.is_inherited for one in entry.deadlines.values())
-        needed = KEEP_FROM if is_kept else NEEDS_CLUSTER_VERSION[SET_EXPIRY]
+        needed = version_with("kept_expiry") if is_kept else NEEDS_CLUSTER_VERSION[SET_EXPIRY]
         if version < needed:
             what = "a key with an expiry" if entry.deadlines else "a map with these lww fields"
             raise InvalidRequest(f"{what} needs cluster version {needed}: run `crdtkv upgrade` first")

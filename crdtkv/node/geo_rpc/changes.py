@@ -86,7 +86,7 @@ class DatacenterChanges:
             described = DatacenterChange.from_fields(request.name, 1, ADDED, request.nats_url, request.nodes or [])
             peer = PeerDatacenter(described.name, described.nats_url, described.nodes)
             check_added(peer)
-            if "," in peer.nats_url and known.cluster_version < 3:
+            if "," in peer.nats_url and not known.features.several_nats_urls:
                 raise InvalidRequest("several NATS URLs require cluster version 3: run `crdtkv upgrade` first")
             taken = [
                 node.name for node in peer.nodes if known.node(node.name) or self._is_elsewhere(node.name, peer.name)

@@ -12,7 +12,7 @@ from crdtkv.node.geo_rpc.all_nodes import AllNodes
 from crdtkv.node.geo_rpc.bus_link import BusLink
 from crdtkv.node.kernel.agreed_time import Reading, offset_of
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
-from crdtkv.wire.node_messages import CLOCKS_FROM, ClockReply, ClockRequest
+from crdtkv.wire.node_messages import ClockReply, ClockRequest
 
 WITNESSES: Final = 4
 #: Witnesses are asked once in so many gossip intervals, and their readings count for so many of these periods.
@@ -81,7 +81,7 @@ class ClockExchange(Scheduled):
 
     @property
     def _has_witnesses(self) -> bool:
-        return self._cluster.ring.topology.cluster_version >= CLOCKS_FROM and bool(self._nodes.others)
+        return self._cluster.features.agreed_time and bool(self._nodes.others)
 
     def _witnesses(self) -> list[str]:
         cluster = self._cluster

@@ -15,7 +15,6 @@ from crdtkv.quorum.level import ConsistencyLevel
 from crdtkv.ring.hash_ring import HashRing
 from crdtkv.ring.shards import Shards
 from crdtkv.ring.topology import PeerDatacenter
-from crdtkv.version import TENTATIVE_FROM
 
 __all__ = ["ClusterView", "Replicas"]
 
@@ -177,7 +176,7 @@ class ClusterView(ShardMap):
 
     def allows_tentative(self, shard: int, level: ConsistencyLevel) -> bool:
         """Return whether writes to a shard can be tentative at a level."""
-        return self._ring.topology.cluster_version >= TENTATIVE_FROM and level.allows_tentative(self.factor(shard))
+        return self.features.tentative_writes and level.allows_tentative(self.factor(shard))
 
     def counted(self, shard: int, is_sloppy: bool) -> tuple[str, ...]:
         """Return the names of the responsible replicas of a shard that count in quorums, sorted."""

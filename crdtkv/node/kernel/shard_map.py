@@ -21,7 +21,6 @@ from crdtkv.ring.peers import peers_of
 from crdtkv.ring.shards import EVERYWHERE, Layout, Placement, Shards, is_undeclared
 from crdtkv.ring.token import bucket_in
 from crdtkv.ring.topology import FILLING, PeerDatacenter, PeerNode, Topology
-from crdtkv.version import SENT_WHILE_SYNCED
 
 
 class Replicas(NamedTuple):
@@ -174,8 +173,7 @@ class ShardMap:
         self.is_changing = bool(ring.topology.phase)
         #: Whether this data center takes no more writes of clients, because it is about to be removed.
         self.takes_no_writes = ring.topology.is_leaving
-        #: Whether a node sends a write to the other replicas while it still syncs it.
-        self.sends_while_syncing = ring.topology.cluster_version >= SENT_WHILE_SYNCED
+        self.features = ring.topology.features
         mine = ring.topology.node(self.node)
         #: Whether this node has lost data and is catching up; not true of one that has yet to enter the topology.
         self.is_learner = mine is not None and mine.is_learner

@@ -13,6 +13,7 @@ from crdtkv.config import buckets
 from crdtkv.config.loader import checked_options
 from crdtkv.config.model import BucketConfig
 from crdtkv.errors import InvalidRequest
+from crdtkv.features import version_with
 from crdtkv.ids import check_name
 from crdtkv.node.handoff.hints import Hints
 from crdtkv.node.kernel.effects import Proposal
@@ -24,8 +25,6 @@ from crdtkv.node.replica.comparison_marks import GIVE, ComparisonMarks
 from crdtkv.node.replica.held_shards import HeldShards
 from crdtkv.node.replica.placements import placements_in
 from crdtkv.ring.catalog import (
-    BALLOT_FROM,
-    CATALOG_FROM,
     GIVEN,
     SETTLING,
     Catalog,
@@ -94,9 +93,9 @@ class BucketChanges(Scheduled):
         cluster, known = self._cluster, self._cluster.ring.topology
         if (request.node, request.epoch) != (cluster.node, known.epoch):
             return
-        if known.cluster_version < CATALOG_FROM:
+        if not known.features.catalog:
             raise InvalidRequest(
-                f"changing buckets requires cluster version {CATALOG_FROM}: run `crdtkv upgrade` first"
+                f"changing buckets requires cluster version {version_with('catalog')}: run `crdtkv upgrade` first"
             )
         wanted = self._merged((self._defined(request),))
         if wanted is not known:
@@ -194,7 +193,7 @@ class BucketChanges(Scheduled):
                     done.append(definition.with_holding(replace(own, stale=others)))
             elif self._has_finished_round(definition, own):
                 ready = definition.with_holding(replace(own, ready=tuple(sorted([*own.ready, node]))))
-                has_ballot = self._cluster.ring.topology.cluster_version >= BALLOT_FROM
+                has_ballot = self._cluster.features.catalog_ballots
                 done.append(replace(ready, ballot=max(ready.ballot, self._promised())) if has_ballot else ready)
         return tuple(done)
 

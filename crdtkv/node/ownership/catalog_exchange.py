@@ -11,10 +11,11 @@ from dataclasses import replace
 from typing import Final
 
 from crdtkv.errors import ProtocolError
+from crdtkv.features import features_of
 from crdtkv.node.geo_rpc.bus_link import BusLink
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.ownership.newcomers import Newcomers
-from crdtkv.ring.catalog import CATALOG_FROM, Catalog, Definition, catalog_from, fields_of_catalog, joined_catalogs
+from crdtkv.ring.catalog import Catalog, Definition, catalog_from, fields_of_catalog, joined_catalogs
 from crdtkv.wire.bucket_messages import CatalogNews
 
 PAUSE_MIN_S: Final = 0.1
@@ -60,7 +61,7 @@ class CatalogExchange(Scheduled):
     def catch_up_with(self, datacenter: str) -> bool:
         """Return whether this node has the shards of all buckets that a data center has told of; ask it if need be."""
         cluster = self._cluster
-        if cluster.ring.topology.cluster_version < CATALOG_FROM or datacenter in self._too_old:
+        if not cluster.features.catalog or datacenter in self._too_old:
             return True
         if datacenter not in self._needed:
             self._needed.add(datacenter)
@@ -69,8 +70,8 @@ class CatalogExchange(Scheduled):
         return datacenter in self._heard and not self.news and not is_purging
 
     def version_seen(self, datacenter: str, cluster_version: int) -> None:
-        """Note the cluster version of another data center: below `CATALOG_FROM` it does not answer."""
-        if cluster_version < CATALOG_FROM:
+        """Note the cluster version of another data center: without a catalog it does not answer."""
+        if not features_of(cluster_version).catalog:
             self._too_old.add(datacenter)
         else:
             self._too_old.discard(datacenter)
@@ -86,7 +87,7 @@ class CatalogExchange(Scheduled):
         Raises:
             ProtocolError: it is malformed.
         """
-        if self._cluster.ring.topology.cluster_version < CATALOG_FROM:
+        if not self._cluster.features.catalog:
             return
         try:
             fields = json.loads(message.catalog)
@@ -115,7 +116,7 @@ class CatalogExchange(Scheduled):
         self._turn += 1
         for name in [name for name, at_s in self._tell_at.items() if at_s <= now_s]:
             nodes, pause_s = self._bus.nodes_of(name), self._pause_s[name]
-            if nodes and self._cluster.ring.topology.cluster_version >= CATALOG_FROM:
+            if nodes and self._cluster.features.catalog:
                 self._bus.send(nodes[self._turn % len(nodes)], CatalogNews(self._document, False))
             is_heard = name in self._heard and name not in self.newcomers.unchecked
             is_agreed = is_heard and all(self._has(name, one) for one in self._own)

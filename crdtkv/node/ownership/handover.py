@@ -13,7 +13,7 @@ from crdtkv.merkle.forest import LEAVES
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.repair.listening import ListeningCall
 from crdtkv.node.repair.tree_comparison import Digests, TreeComparison, in_messages
-from crdtkv.wire.bulk_messages import BULK_FROM, CheckHeld
+from crdtkv.wire.bulk_messages import CheckHeld
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import DigestReply, EntriesTaken, GiveEntries, LeafReply, LeafRequest
 
@@ -26,7 +26,7 @@ class HandoverCall(ListeningCall):
         self._comparison = comparison
         self._shard = shard
         self._ended = ended
-        self._is_bulk = kernel.cluster.ring.topology.cluster_version >= BULK_FROM
+        self._is_bulk = kernel.cluster.features.bulk_pages
         self._digests: list[Any] = []
         #: By home replica: how many answers it owes.
         self._owed: dict[str, int] = {}

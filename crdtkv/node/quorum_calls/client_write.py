@@ -77,7 +77,7 @@ class ClientWrite:
 
         A write from or to a fallback replica may not: its hint is the only path to an outbox.
         """
-        return is_between_homes and cluster.sends_while_syncing and not self.is_exclusive
+        return is_between_homes and cluster.features.sends_while_syncing and not self.is_exclusive
 
 
 class Writer(Protocol):

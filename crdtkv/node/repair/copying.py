@@ -27,7 +27,7 @@ from crdtkv.node.replica.entry_pages import Arrival, EntryPages
 from crdtkv.node.replica.replica import Replica
 from crdtkv.ring.token import identity_in
 from crdtkv.storage.store import Store
-from crdtkv.wire.bulk_messages import BULK_FROM, PAGE_ROWS, ReadShard
+from crdtkv.wire.bulk_messages import PAGE_ROWS, ReadShard
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import PartitionRows
 
@@ -183,7 +183,7 @@ class Copying:
 
     def begin(self, shards: list[int]) -> None:
         """Copy these shards, if all nodes support it; unfinished ones first."""
-        if self._cluster.ring.topology.cluster_version >= BULK_FROM:
+        if self._cluster.features.bulk_pages:
             # From the last one down: the exchanges that other nodes may begin go up.
             in_order = [shard for shard in shards if shard in self._after] + sorted(shards, reverse=True)
             self._left = {shard: [] for shard in in_order}

@@ -27,7 +27,6 @@ from crdtkv.storage import rows
 from crdtkv.storage.patching import PatchingStore, page_rows
 from crdtkv.storage.short_pages import scan_page
 from crdtkv.storage.store import SCAN_BYTES, is_whole, scan_all
-from crdtkv.wire.key_range import INDEXED_FROM
 from crdtkv.wire.node_messages import ANY_LEAF, READS_SPANS, LeafReply, LeafRequest, RootsReply, RootsRequest
 
 #: The bounds of one request and its answer: rows, bytes of entries.
@@ -123,7 +122,7 @@ class TreeComparison:
     @property
     def uses_spans(self) -> bool:
         """Whether the cluster version allows segments and spans on the wire."""
-        return self._cluster.ring.topology.cluster_version >= INDEXED_FROM
+        return self._cluster.features.key_index
 
     @property
     def is_durable(self) -> bool:

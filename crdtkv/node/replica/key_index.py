@@ -24,7 +24,7 @@ from crdtkv.ring.token import TOP_BITS, identity_in, partition_at, partition_in,
 from crdtkv.storage import rows
 from crdtkv.storage.patching import page_rows
 from crdtkv.storage.store import SCAN_BYTES, Store, is_whole
-from crdtkv.wire.key_range import INDEXED_FROM, SKIPS_FROM, KeyRange, prefix_end
+from crdtkv.wire.key_range import KeyRange, prefix_end
 
 BACKFILL_ROWS: Final = 500
 BACKFILL_PAUSE_S: Final = 0.01
@@ -66,7 +66,7 @@ class KeyIndex(Scheduled):
         """Note when an indexed entry ends (None: never), in the store's current batch."""
         if self._until:
             value = b""
-            if end is not None and self._cluster.ring.topology.cluster_version >= SKIPS_FROM:
+            if end is not None and self._cluster.features.range_skips:
                 value = end.to_bytes(8, "big")
             self._store.put(rows.KEY_INDEX + identity_in(storage_key), value)
 
@@ -115,7 +115,7 @@ class KeyIndex(Scheduled):
     def _is_building(self) -> bool:
         if self._until == _COMPLETE or self.is_paused:
             return False
-        return self._cluster.ring.topology.cluster_version >= INDEXED_FROM
+        return self._cluster.features.key_index
 
     def _rows_of(self, storage_key: bytes) -> list[bytes]:
         identity, partition = identity_in(storage_key), partition_in(storage_key, self._partitions)

@@ -20,7 +20,6 @@ from crdtkv.crdt.causal import Event
 from crdtkv.crdt.conflicts import CONFLICTING, conflict_in
 from crdtkv.crdt.deadlines import COVER
 from crdtkv.crdt.entry import Entry, check_head, may_expire
-from crdtkv.crdt.lww_field import DOTTED_FROM
 from crdtkv.crdt.plain_values import PlainValues
 from crdtkv.crdt.registry import CLEARED, EXCLUSIVE, TYPES
 from crdtkv.crdt.visibility import seen_at
@@ -409,7 +408,7 @@ class Replica:
         # The timestamp right after a touch belongs to the removal of its expired value, which a renewal must beat.
         newest = stored.state.newest() + is_touch
         timestamp = self.clock.tick(wall_ms, above=observed if observed > newest else newest)
-        keeps_losers = stored.type_tag == "map" and self._cluster.ring.topology.cluster_version >= DOTTED_FROM
+        keeps_losers = stored.type_tag == "map" and self._cluster.features.dotted_fields
         return Event(Dot(actor, stored.context.highest(actor) + 1), timestamp, keeps_losers)
 
     def renew_incarnation(self, reason: str) -> None:

@@ -14,7 +14,6 @@ from crdtkv.node.replica.stored_trees import StoredTrees
 from crdtkv.node.replica.tombstones import Tombstones
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store
-from crdtkv.wire.key_range import INDEXED_FROM
 
 #: Summaries of another format are discarded.
 _FORMAT = 2
@@ -49,7 +48,7 @@ class Summaries:
     def save(self) -> None:
         """Add the step's changes to its commit; no entry may be written between this and the commit."""
         if self._count is None:
-            if self._cluster.ring.topology.cluster_version < INDEXED_FROM:
+            if not self._cluster.features.key_index:
                 return
             self._trees.reset()
             self._store.put(rows.SUMMARY_BASIS, self._basis)

@@ -20,8 +20,6 @@ from crdtkv.node.replica.disk_gate import WAIT_S, DiskGate
 from crdtkv.node.replica.replica import Replica
 from crdtkv.ring.token import bucket_in, identity_in
 
-#: The cluster version from which nodes make these operations.
-UPKEEP_FROM: Final = 3
 #: The bounds of a batch: keys, and bytes of entries, which take long to parse if they are collections.
 BATCH: Final = 128
 BATCH_BYTES: Final = 512 * 1024
@@ -61,7 +59,7 @@ class Upkeep:
     @property
     def is_supported(self) -> bool:
         """Whether all nodes understand the operations."""
-        return self._cluster.ring.topology.cluster_version >= UPKEEP_FROM
+        return self._cluster.features.upkeep
 
     @property
     def may_write(self) -> bool:

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from crdtkv.config import model
+from crdtkv.features import version_with
 from crdtkv.ids import identity_of
 from crdtkv.node.kernel.effects import Effects
 from crdtkv.node.kernel.events import Received
@@ -14,7 +15,6 @@ from crdtkv.node.replica.operations import MINUTE_S
 from crdtkv.storage import rows
 from crdtkv.storage.memory import MemoryStore
 from crdtkv.storage.store import scan_all
-from crdtkv.version import SENT_WHILE_SYNCED
 from crdtkv.wire.client_messages import MutateReply, MutateRequest
 from crdtkv.wire.node_messages import ReplicaWritten, WriteReplicas
 from tests.unit.node import several_nodes
@@ -71,7 +71,7 @@ def test_a_write_that_uses_up_rights_is_sent_after_its_fsync() -> None:
 def test_a_write_waits_for_the_fsync_if_nodes_may_go_back_to_a_version_that_notices_no_power_loss(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(model, "CLUSTER_VERSION", SENT_WHILE_SYNCED - 1)
+    monkeypatch.setattr(model, "CLUSTER_VERSION", version_with("sends_while_syncing") - 1)
     node = OneNode()
     key = identity_of("default", "register", "a")
     effects = step(node, CLIENT, MutateRequest(1, key, "put", [b"\x01"], None, 0, "LOCAL_QUORUM", 5000))

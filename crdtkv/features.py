@@ -1,0 +1,57 @@
+"""`Features`: what each cluster version enables.
+
+Whatever an earlier release could not read, or would ignore, waits for a *cluster version*. The topology document names
+that of the cluster (`ring.topology`); an operator raises it when all nodes support it (`crdtkv upgrade`).
+"""
+
+from functools import lru_cache
+from itertools import count
+
+
+class Features:
+    """What nodes and clients may store and send at one cluster version."""
+
+    def __init__(self, version: int) -> None:
+        #: Nodes send a write while they sync it. An earlier release does not notice a power loss, and could then give
+        #: the dot of such a write to another one.
+        self.sends_while_syncing = version >= 2
+
+        #: Clients may ask for tentative writes (`node.write.offers`).
+        self.tentative_writes = version >= 3
+        self.conditional_writes = version >= 3
+        #: Nodes answer queries, and check guards (`crdt.queries`, `crdt.guards`).
+        self.queries = self.guards = version >= 3
+        #: Nodes keep a key index and stored Merkle trees, and answer requests for ranges and spans.
+        self.key_index = version >= 3
+        #: Nodes exchange whole pages of entries (`wire.bulk_messages`).
+        self.bulk_pages = version >= 3
+        #: The topology document may have a bucket catalog, and several NATS URLs for a data center.
+        self.catalog = self.several_nats_urls = version >= 3
+        #: Nodes send their commit positions to their peers and to the topology bucket.
+        self.witnesses = version >= 3
+        #: Nodes remove expired values and prune traces; `lww` fields store their versions under dots.
+        self.upkeep = self.dotted_fields = version >= 3
+
+        #: Nodes tell each other their clocks.
+        self.agreed_time = version >= 4
+        #: Requests may name the generation of their bucket, and may be withdrawn.
+        self.generations = self.withdrawals = version >= 4
+        #: A put may keep the expiry of the value that it replaces, as an inherited deadline.
+        self.kept_expiry = version >= 4
+        #: Bucket definitions have a `ballot`.
+        self.catalog_ballots = version >= 4
+        #: The key index says when a key ends, and ranges skip keys that have ended.
+        self.range_skips = version >= 4
+        #: Backup manifests have format 2.
+        self.backup_format_2 = version >= 4
+
+
+@lru_cache(maxsize=16)
+def features_of(version: int) -> Features:
+    """Return the features of a cluster version."""
+    return Features(version)
+
+
+def version_with(feature: str) -> int:
+    """Return the first cluster version that has a feature, for messages to users."""
+    return next(version for version in count(1) if getattr(features_of(version), feature))
