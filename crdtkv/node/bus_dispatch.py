@@ -144,7 +144,7 @@ class BusDispatch:
         # A status has no entries, so it may be older than a collection of tombstones.
         if not isinstance(message, StatusReply) and parts.bus.refuses(sender):
             parts.kernel.step.stats.count("geo_messages_refused")
-        elif isinstance(message, ADMITTED):
+        elif type(message) in ADMITTED:
             parts.bus.has_forwarded_requests = True
             self._admission.arrived(node, message)
         elif not parts.remote_service.received(node, message):

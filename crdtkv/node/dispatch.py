@@ -21,95 +21,37 @@ from crdtkv.node.membership.load_meter import LoadMeter
 from crdtkv.node.membership.membership import Membership
 from crdtkv.node.membership.ring_follower import RingFollower
 from crdtkv.node.replica.generations import is_stale_write
-from crdtkv.wire.bulk_messages import CheckHeld, FillPage, ReadShard
 from crdtkv.wire.client_messages import (
-    EntriesReply,
     ErrorReply,
-    InspectRequest,
-    MutateReply,
-    QueryReply,
     RepairRequest,
-    ScanReply,
-    StatusReply,
     StatusRequest,
     SurveyRequest,
     TopologyRequest,
     WatchRequest,
-)
-from crdtkv.wire.conditional_messages import (
-    Accept,
-    Acknowledged,
-    Commit,
-    ConditionalReply,
-    Inherit,
-    Preempted,
-    Prepare,
-    Promise,
 )
 from crdtkv.wire.flat_rows import write_ids
 from crdtkv.wire.messages import Message, Traced, Withdraw
 from crdtkv.wire.node_messages import (
     APPLY_WIDTH,
     ApplyEntries,
-    ClockReply,
-    ClockRequest,
-    DigestRead,
-    DigestReply,
-    DropTombstones,
-    EntriesTaken,
-    FindOperation,
-    GiveEntries,
-    HandOff,
-    KeepHint,
-    LeafReply,
-    LeafRequest,
     MembersPush,
     MembersReply,
-    OffersSettled,
-    OperationFound,
-    PartitionRows,
-    PositionNotice,
-    PositionRemembered,
-    ReadPartition,
-    ReadRange,
-    ReadReplica,
     Refusal,
-    ReplicaEntry,
-    ReplicaSuperseded,
     ReplicaWritten,
-    RightsRequest,
-    RootsReply,
     RootsRequest,
-    SegmentsRequest,
-    SettleOffers,
-    TombstonesDropped,
-    TombstonesReply,
-    TombstonesRequest,
     TopologyNews,
-    WriteReplica,
     WriteReplicas,
 )
 from crdtkv.wire.outgoing import CONGESTED
+from crdtkv.wire.table import ANSWER, ANY_EPOCH, LOCAL, NOTICE, READS_ENTRIES, READS_RECORDS, RELIED_ON, kinds_with
 
-_ANSWERS: Final = frozenset(
-    (
-        ReplicaSuperseded, ReplicaEntry, DigestReply, PartitionRows, RootsReply, LeafReply,
-        EntriesTaken, EntriesReply, MutateReply, ScanReply, StatusReply, ErrorReply, TombstonesReply, TombstonesDropped,
-        OperationFound, OffersSettled, QueryReply, ConditionalReply, Promise, Acknowledged, Preempted,
-    )
-)  # fmt: skip
-_FORWARDED: Final = frozenset(ADMITTED)
-#: Requests whose answers another node counts in a quorum, or relies on.
-_COUNTED: Final = frozenset(
-    (
-        ReadReplica, DigestRead, FindOperation, WriteReplica, WriteReplicas, ApplyEntries, KeepHint, HandOff, ReadRange,
-        ReadPartition, GiveEntries, TombstonesRequest, DropTombstones, RightsRequest, RootsRequest, LeafRequest,
-        SettleOffers, ReadShard, CheckHeld, SegmentsRequest, Prepare, Accept, Commit, Inherit, FillPage,
-    )
-)  # fmt: skip
-_OF_ANY_EPOCH: Final = frozenset((PositionNotice, PositionRemembered, ClockRequest, ClockReply))
-#: Requests that only show something to operators, whatever ring the two nodes use.
-_SHOWING: Final = frozenset((StatusRequest, InspectRequest))
+#: The answers that go to their calls as they are.
+_ANSWERS: Final = kinds_with(ANSWER | LOCAL) - {ReplicaWritten, Refusal}
+_NOTICES_OF_ANY_EPOCH: Final = kinds_with(NOTICE | ANY_EPOCH)
+_OF_ANY_EPOCH: Final = kinds_with(ANY_EPOCH)
+_RELIED_ON: Final = kinds_with(RELIED_ON)
+_READS: Final = kinds_with(READS_RECORDS)
+_READS_OF_ENTRIES: Final = kinds_with(READS_ENTRIES)
 #: Bytes charged for a client's request in addition to its answer, because its work exceeds its answer.
 _CHARGES: dict[type, int] = {
     WatchRequest: 64 * 1024,
@@ -118,10 +60,6 @@ _CHARGES: dict[type, int] = {
     TopologyRequest: 16 * 1024,
     RepairRequest: 1024 * 1024,
 }
-#: Requests that a learner refuses. Only a node without the document that made it a learner sends them.
-_READS: Final = frozenset((ReadReplica, DigestRead, FindOperation, SettleOffers, ReadPartition, ReadRange, Prepare))
-#: Refused while other data centers fill this node: it would report keys as absent.
-_READS_OF_ENTRIES: Final = _READS - {FindOperation, SettleOffers}
 
 
 class Dispatch:
@@ -191,7 +129,7 @@ class Dispatch:
                 self._withdrawals.requests.setdefault(peer, set()).add(message.id)
             elif handler is None:
                 self._step.stats.count("junk_messages")  # clients may not use the node protocol
-            elif isinstance(message, ADMITTED):
+            elif type(message) in ADMITTED:
                 self._hot_keys.asked(peer, message)
                 self._admission.arrived(peer, message)
             elif self._step.effects.has_room_for(peer):
@@ -214,14 +152,14 @@ class Dispatch:
             self._ring.received(message)  # type: ignore[arg-type]
         elif kind is MembersReply:
             self._membership.replied(node, message)  # type: ignore[arg-type]
-        elif kind in _OF_ANY_EPOCH:
+        elif kind in _NOTICES_OF_ANY_EPOCH:
             self._from_node[kind](node, message)
         elif kind is Refusal:
             self._step.stats.count("refusals_received")
             call = self._calls.alone(message.id)  # type: ignore[union-attr]
             if call is not None:
                 call.refused(node, message.code)  # type: ignore[union-attr]
-        elif kind in _FORWARDED:
+        elif kind in ADMITTED:
             self._admission.arrived(node, message)
         else:
             self._serve(node, epoch, message)
@@ -236,7 +174,7 @@ class Dispatch:
             self._refuse_node(node, request, "quarantined", [])
         elif kind in _READS and not self._step.has_room_for(node):
             self._refuse_node(node, request, CONGESTED, [])
-        elif epoch != self._cluster.epoch and kind not in _SHOWING:
+        elif epoch != self._cluster.epoch and kind not in _OF_ANY_EPOCH:
             self._step.stats.count("epoch_refusals")
             self._refuse_node(node, request, "wrong_epoch", [self._cluster.epoch])
         elif self._cluster.stale and is_stale_write(self._cluster, node, request):
@@ -268,7 +206,7 @@ class Dispatch:
     def _unserved(self) -> frozenset[type]:
         """The request types this node must refuse now, because other nodes would count, or rely on, its answers."""
         if self._cluster.is_quarantined:
-            return _COUNTED
+            return _RELIED_ON
         if self._cluster.node in self._cluster.ring.learners:
             return _READS
         return _READS_OF_ENTRIES if self._cluster.is_being_filled else frozenset()

@@ -18,7 +18,8 @@ from typing import Any, Final, NamedTuple, get_type_hints
 from crdtkv.encoding import cbor, messagepack
 from crdtkv.errors import InvalidRequest, ProtocolError, ValueTooLarge
 from crdtkv.wire.client_messages import MutateRequest, ScanRequest
-from crdtkv.wire.messages import BUS_VERSION, NUMBERS, WIRE_VERSION, Message
+from crdtkv.wire.messages import BUS_VERSION, WIRE_VERSION, Message
+from crdtkv.wire.table import NUMBERS
 from crdtkv.wire.versions import LEGACY_CLIENT, LEGACY_SCAN, VersionMismatch, legacy_fields
 
 MAX_INT: Final = 2**64 - 1

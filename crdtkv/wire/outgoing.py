@@ -16,93 +16,37 @@ from typing import Any, Final
 
 from crdtkv.errors import CrdtkvError, Overloaded, ProtocolError, ValueTooLarge
 from crdtkv.ring.token import storage_key_of
-from crdtkv.wire.bulk_messages import EntriesRestored, FillPage, RestoreEntries
 from crdtkv.wire.client_messages import (
-    BackupRequest,
     EntriesReply,
     ErrorReply,
     GetRequest,
-    InspectRequest,
-    MutateReply,
-    MutateRequest,
-    QueryReply,
-    QueryRequest,
-    RangeRequest,
-    RepairRequest,
     ScanReply,
-    ScanRequest,
-    StatusReply,
-    StatusRequest,
-    SurveyRequest,
-    TopologyReply,
-    TopologyRequest,
-    WaitRequest,
-    WatchReply,
-    WatchRequest,
 )
 from crdtkv.wire.codec import encode_frame
-from crdtkv.wire.conditional_messages import ConditionalRequest, Promise
-from crdtkv.wire.datacenter_messages import GeoWrite
 from crdtkv.wire.flat_rows import split_writes, write_ids
 from crdtkv.wire.frames import MAX_FRAME_BYTES, TARGET_FRAME_BYTES, framed
 from crdtkv.wire.messages import WIRE_VERSION, Message
 from crdtkv.wire.node_messages import (
-    ApplyEntries,
-    DigestRead,
-    DigestReply,
-    EntriesTaken,
-    GiveEntries,
-    HandOff,
-    KeepHint,
     LeafReply,
     MembersPush,
     MembersReply,
-    OffersSettled,
-    OperationFound,
     PartitionRows,
     Refusal,
-    ReplicaEntry,
-    ReplicaSuperseded,
     ReplicaWritten,
-    RootsReply,
-    TombstonesDropped,
-    TombstonesReply,
-    WriteReplica,
     WriteReplicas,
 )
-from crdtkv.wire.sizes import SMALL, weight_of
+from crdtkv.wire.sizes import SMALL
+from crdtkv.wire.table import ANSWER, CAN_WAIT, FROM_CLIENT, LOCAL, REQUEST, TO_CLIENT, kinds_with, weight_of
 
 NO_BOUND: Final = 1 << 62
 #: The code of a refusal because a link between nodes has no room.
 CONGESTED: Final = "congested"
 
-_ANSWERS_TO_CLIENTS: Final = frozenset(
-    (
-        EntriesReply, MutateReply, ScanReply, WatchReply, StatusReply, TopologyReply, ErrorReply, EntriesRestored,
-        QueryReply,
-    )
-)  # fmt: skip
-_ANSWERS_TO_NODES: Final = frozenset(
-    (
-        ReplicaEntry, DigestReply, ReplicaSuperseded, OperationFound, PartitionRows, RootsReply, LeafReply,
-        EntriesTaken, TombstonesReply, TombstonesDropped, Refusal, OffersSettled, Promise,
-    )
-)  # fmt: skip
-_FROM_CLIENTS: Final = frozenset(
-    (
-        GetRequest, MutateRequest, ScanRequest, WatchRequest, StatusRequest, SurveyRequest, TopologyRequest,
-        RepairRequest, InspectRequest, WaitRequest, GeoWrite, BackupRequest, RangeRequest, RestoreEntries, QueryRequest,
-        ConditionalRequest,
-    )
-)  # fmt: skip
-#: Messages that may be refused for lack of room: requests that were not begun, and answers to reads.
-_CAN_WAIT: Final = frozenset(
-    (
-        EntriesReply, ScanReply, WatchReply, StatusReply, TopologyReply, ReplicaEntry, PartitionRows, LeafReply,
-        OperationFound, GetRequest, MutateRequest, WriteReplica, WriteReplicas, KeepHint, HandOff, FillPage,
-        DigestRead, ApplyEntries, GiveEntries, QueryRequest, QueryReply, OffersSettled, ConditionalRequest, Promise,
-    )
-)  # fmt: skip
+_ANSWERS_TO_CLIENTS: Final = kinds_with(ANSWER | TO_CLIENT)
+#: An acknowledgment of several writes has no id to refuse.
+_ANSWERS_TO_NODES: Final = kinds_with(ANSWER | LOCAL) - {ReplicaWritten}
+_FROM_CLIENTS: Final = kinds_with(REQUEST | FROM_CLIENT)
+_CAN_WAIT: Final = kinds_with(CAN_WAIT)
 
 
 class Outgoing:

@@ -1,77 +1,16 @@
-"""The approximate size of a message on a link, without encoding it.
+"""The approximate size of a message on a link, without encoding it; `table` names the function of each.
 
 Parts that may be large are added up (entries, values, keys, documents); the rest counts as `SMALL`. So messages can be
 divided into frames, and answers limited to a budget, before they are encoded. Only the encoding itself shows whether a
 frame can be sent (`crdtkv.wire.outgoing`).
 """
 
-from collections.abc import Callable
 from typing import Any, Final
 
-from crdtkv.wire.bulk_messages import CheckHeld, EntriesRestored, FillPage, RestoreEntries
-from crdtkv.wire.client_messages import (
-    EntriesReply,
-    GetRequest,
-    MutateRequest,
-    QueryReply,
-    QueryRequest,
-    ScanReply,
-    StatusReply,
-    TopologyReply,
-    WatchReply,
-)
-from crdtkv.wire.conditional_messages import (
-    Accept,
-    Commit,
-    ConditionalReply,
-    ConditionalRequest,
-    Inherit,
-    Prepare,
-    Promise,
-)
 from crdtkv.wire.flat_rows import write_bytes
-from crdtkv.wire.messages import Message
-from crdtkv.wire.node_messages import (
-    ApplyEntries,
-    DigestRead,
-    DigestReply,
-    GiveEntries,
-    HandOff,
-    KeepHint,
-    LeafReply,
-    LeafRequest,
-    MembersPush,
-    MembersReply,
-    OffersSettled,
-    OperationFound,
-    PartitionRows,
-    ReplicaEntry,
-    ReplicaSuperseded,
-    ReplicaWritten,
-    RootsReply,
-    RootsRequest,
-    SegmentsRequest,
-    SettleOffers,
-    TombstonesDropped,
-    TombstonesReply,
-    TombstonesRequest,
-    WriteReplica,
-    WriteReplicas,
-)
 
 #: The size of a message without large parts.
 SMALL: Final = 96
-
-
-def weight_of(message: Message) -> int:
-    """Return the approximate size of a message in bytes."""
-    weigh = _WEIGHERS.get(type(message))
-    if weigh is None:
-        return SMALL
-    try:
-        return weigh(message)
-    except (TypeError, ValueError):  # a malformed message that is forwarded without decoding
-        return _of_fields(message)
 
 
 def weight_of_item(item: object) -> int:
@@ -84,65 +23,99 @@ def weight_of_item(item: object) -> int:
     return 9
 
 
-def _of_entries(message: EntriesReply) -> int:
-    entries = message.entries
-    return SMALL + 5 * len(entries) + sum(map(len, filter(None, entries)))  # type: ignore[arg-type]
-
-
-def _of_pairs(pairs: list[Any]) -> int:
-    return SMALL + sum(len(name) + len(entry or b"") + 11 for name, entry in pairs)
-
-
-def _of_written(message: WriteReplica) -> int:
-    basis = 0 if message.basis is None else weight_of_item(message.basis)
-    return SMALL + len(message.identity) + len(message.entry) + len(message.record) + basis
-
-
-def _of_writes(message: WriteReplicas) -> int:
-    return SMALL + write_bytes(message, SMALL)
-
-
-def _of_operation(message: MutateRequest) -> int:
-    context = 0 if message.context is None else weight_of_item(message.context)
-    return SMALL + len(message.identity) + weight_of_item(message.arguments) + context
-
-
-def _of_fields(message: Message) -> int:
+def of_fields(message: Any) -> int:
+    """Return the size of any message."""
     return SMALL + sum(map(weight_of_item, message))
 
 
-_WEIGHERS: dict[type, Callable[[Any], int]] = {
-    EntriesReply: _of_entries,
-    ScanReply: lambda message: _of_pairs(message.rows),
-    WatchReply: lambda message: _of_pairs(message.rows),
-    PartitionRows: lambda message: _of_pairs(message.rows),
-    LeafReply: lambda message: _of_pairs(message.entries) + weight_of_item(message.wanted),
-    GiveEntries: lambda message: _of_pairs(message.entries),
-    FillPage: lambda message: _of_pairs(message.entries),
-    LeafRequest: lambda message: _of_pairs(message.digests),
-    WriteReplica: _of_written,
-    WriteReplicas: _of_writes,
-    ApplyEntries: lambda message: SMALL + sum(map(weight_of_item, message.rows)),
-    DigestRead: lambda message: SMALL + sum(map(weight_of_item, message.rows)),
-    MutateRequest: _of_operation,
-    GetRequest: lambda message: SMALL + weight_of_item(message.identities),
-    KeepHint: lambda message: SMALL + len(message.identity) + len(message.entry) + len(message.record),
-    HandOff: lambda message: SMALL + len(message.identity) + len(message.entry),
-    ReplicaEntry: lambda message: SMALL + len(message.entry or b""),
-    ReplicaSuperseded: lambda message: SMALL + len(message.entry),
-    OperationFound: lambda message: SMALL + len(message.record) + len(message.entry or b""),
-    StatusReply: lambda message: SMALL + len(message.document),
-    TopologyReply: lambda message: SMALL + sum(map(weight_of_item, message)),
-    ConditionalRequest: lambda message: (
-        SMALL + len(message.identity) + len(message.value or b"") + weight_of_item(message.expected)
-    ),
-    ConditionalReply: lambda message: SMALL + len(message.entry or b""),
-    ReplicaWritten: lambda message: SMALL + 9 * len(message.ids),
-} | dict.fromkeys(
-    (
-        RootsRequest, RootsReply, MembersPush, MembersReply, TombstonesRequest, TombstonesReply, TombstonesDropped,
-        DigestReply, SettleOffers, OffersSettled, CheckHeld, RestoreEntries, EntriesRestored, SegmentsRequest,
-        QueryRequest, QueryReply, Prepare, Promise, Accept, Commit, Inherit,
-    ),
-    _of_fields,
-)  # fmt: skip
+def of_get(message: Any) -> int:
+    """Return the size of a read of several keys."""
+    return SMALL + weight_of_item(message.identities)
+
+
+def of_entry(message: Any) -> int:
+    """Return the size of an answer with one `entry`, or None."""
+    return SMALL + len(message.entry or b"")
+
+
+def of_entries(message: Any) -> int:
+    """Return the size of an answer with several `entries`."""
+    return SMALL + 5 * len(message.entries) + sum(map(len, filter(None, message.entries)))
+
+
+def of_rows(message: Any) -> int:
+    """Return the size of a page of pairs."""
+    return SMALL + _of_pairs(message.rows)
+
+
+def of_flat_rows(message: Any) -> int:
+    """Return the size of a message with flat `rows`."""
+    return SMALL + sum(map(weight_of_item, message.rows))
+
+
+def of_given(message: Any) -> int:
+    """Return the size of a message with pairs in `entries`."""
+    return SMALL + _of_pairs(message.entries)
+
+
+def of_digests(message: Any) -> int:
+    """Return the size of a `LeafRequest`."""
+    return SMALL + _of_pairs(message.digests)
+
+
+def of_leaf(message: Any) -> int:
+    """Return the size of a `LeafReply`."""
+    return SMALL + _of_pairs(message.entries) + weight_of_item(message.wanted)
+
+
+def of_operation(message: Any) -> int:
+    """Return the size of a `MutateRequest`."""
+    return SMALL + len(message.identity) + weight_of_item(message.arguments) + _of_optional(message.context)
+
+
+def of_condition(message: Any) -> int:
+    """Return the size of a `ConditionalRequest`."""
+    return SMALL + len(message.identity) + len(message.value or b"") + weight_of_item(message.expected)
+
+
+def of_write(message: Any) -> int:
+    """Return the size of a `WriteReplica`."""
+    return SMALL + len(message.identity) + len(message.entry) + len(message.record) + _of_optional(message.basis)
+
+
+def of_writes(message: Any) -> int:
+    """Return the size of a `WriteReplicas`."""
+    return SMALL + write_bytes(message, SMALL)
+
+
+def of_hint(message: Any) -> int:
+    """Return the size of a `KeepHint`."""
+    return SMALL + len(message.identity) + len(message.entry) + len(message.record)
+
+
+def of_handoff(message: Any) -> int:
+    """Return the size of a `HandOff`."""
+    return SMALL + len(message.identity) + len(message.entry)
+
+
+def of_found(message: Any) -> int:
+    """Return the size of an `OperationFound`."""
+    return SMALL + len(message.record) + len(message.entry or b"")
+
+
+def of_ids(message: Any) -> int:
+    """Return the size of a `ReplicaWritten`."""
+    return SMALL + 9 * len(message.ids)
+
+
+def of_document(message: Any) -> int:
+    """Return the size of a `StatusReply`."""
+    return SMALL + len(message.document)
+
+
+def _of_pairs(pairs: list[Any]) -> int:
+    return sum([len(name) + len(entry or b"") + 11 for name, entry in pairs])
+
+
+def _of_optional(item: object) -> int:
+    return 0 if item is None else weight_of_item(item)

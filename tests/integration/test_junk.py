@@ -21,8 +21,9 @@ from crdtkv.wire.client_messages import ErrorReply, MutateRequest, ScanRequest
 from crdtkv.wire.codec import decode_frame, encode_frame
 from crdtkv.wire.datacenter_messages import Confirm, GeoBatch, RightsWanted
 from crdtkv.wire.frames import HEARTBEAT, framed
-from crdtkv.wire.messages import NUMBERS, Hello, Message
+from crdtkv.wire.messages import Hello, Message
 from crdtkv.wire.node_messages import ReadPartition, ReadReplica, RightsRequest, WriteReplica
+from crdtkv.wire.table import NUMBERS
 
 from .conftest import FIRST_EPOCH
 from .metrics import figure, node_named, page, samples

@@ -26,20 +26,17 @@ from crdtkv.node.kernel.holdings import FULL_TEXT, LARGE_BYTES
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.kernel.withdrawals import Withdrawals
 from crdtkv.node.replica.disk_gate import DISK_RETRY_MS, DISK_TEXT, REQUEST_WAIT_S, DiskGate, Need, Work
-from crdtkv.node.replica.keyed_messages import storage_keys_of
+from crdtkv.node.replica.requested_keys import storage_keys_of
 from crdtkv.quorum.level import ONE
 from crdtkv.wire.client_messages import (
     ErrorReply,
     GetRequest,
-    MutateRequest,
-    QueryRequest,
     RangeRequest,
     ScanRequest,
-    WaitRequest,
 )
-from crdtkv.wire.conditional_messages import ConditionalRequest, is_withdrawal
+from crdtkv.wire.conditional_messages import is_withdrawal
 from crdtkv.wire.messages import Message
-from crdtkv.wire.sizes import weight_of
+from crdtkv.wire.table import QUEUED, kinds_with, weight_of
 
 #: The cost of one request in units of about ten microseconds; a read that one replica answers is one unit.
 WRITE_UNITS: Final = 20
@@ -60,7 +57,7 @@ UNITS_MAX: Final = 100 * BUDGET_MAX
 FULL_RETRY_MS: Final = 50
 SHORT_KEY_BYTES: Final = 128
 
-ADMITTED: Final = (GetRequest, QueryRequest, MutateRequest, ScanRequest, RangeRequest, WaitRequest, ConditionalRequest)
+ADMITTED: Final = kinds_with(QUEUED)
 _ONE: Final = ONE.to_wire()
 
 

@@ -41,7 +41,7 @@ class Holding:
         peer, epoch, messages = frame
         passed: list[Message] = []
         for message in messages:
-            need = None if isinstance(message, ADMITTED) else self._gate.need_of([message])
+            need = None if type(message) in ADMITTED else self._gate.need_of([message])
             if need is None:
                 passed.append(message)
                 continue
@@ -60,7 +60,7 @@ class Holding:
             messages = decode_frame(event.payload).messages
         except CrdtkvError:
             messages = []  # the handler reports it
-        need = self._gate.need_of([message for message in messages if not isinstance(message, ADMITTED)])
+        need = self._gate.need_of([message for message in messages if type(message) not in ADMITTED])
         if need is None:
             self._from_bus(event)
             return

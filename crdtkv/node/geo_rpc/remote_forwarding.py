@@ -36,7 +36,7 @@ from crdtkv.wire.client_messages import MutateRequest, WaitRequest
 from crdtkv.wire.conditional_messages import ConditionalRequest, is_withdrawal
 from crdtkv.wire.datacenter_messages import Probe, Probed
 from crdtkv.wire.messages import Message
-from crdtkv.wire.sizes import weight_of
+from crdtkv.wire.table import weight_of
 
 #: How long to wait for an answer before a read is sent again.
 ATTEMPT_S = 1.0

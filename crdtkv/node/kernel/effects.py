@@ -12,7 +12,7 @@ from crdtkv.node.kernel.events import Peer
 from crdtkv.ring.topology import Topology
 from crdtkv.wire.client_messages import BackupRequest
 from crdtkv.wire.messages import Message
-from crdtkv.wire.sizes import weight_of
+from crdtkv.wire.table import weight_of
 
 #: The most bytes that a step sends to one peer before it refuses further reads of that peer.
 CLIENT_BYTES_A_STEP: Final = 32 * 1024 * 1024

@@ -15,13 +15,14 @@ from crdtkv.errors import CrdtkvError
 from crdtkv.node.kernel.events import Fetched, Peer
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.kernel.withdrawals import Withdrawals
-from crdtkv.node.replica.keyed_messages import KEYED, PAGED, keys_of_page, storage_keys_of
+from crdtkv.node.replica.requested_keys import PAGED, keys_of_page, storage_keys_of
 from crdtkv.node.replica.stored_entries import StoredEntries
 from crdtkv.storage import rows
 from crdtkv.storage.patching import PatchingStore
 from crdtkv.storage.read_ahead import Slot
 from crdtkv.storage.store import SCAN_BYTES
 from crdtkv.wire.messages import Message
+from crdtkv.wire.table import ROWS, WRITES
 
 #: The bounds on what waits: messages, and rows that are being read or kept. `MemoryBudget` bounds their bytes.
 WAITING_MAX: Final = 4_096
@@ -143,10 +144,10 @@ class DiskGate(Scheduled):
         keys: list[bytes] = []
         writes = False
         for message in messages:
-            keyed = KEYED.get(type(message))
-            if keyed is not None:
-                keys += storage_keys_of(keyed.identities(message))
-                writes = writes or keyed.writes
+            row = ROWS[type(message)]
+            if row.keys is not None:
+                keys += storage_keys_of(row.keys(message))
+                writes = writes or bool(row.traits & WRITES)
             elif type(message) in PAGED and self._gauge.is_slow:
                 need = self.need_of_rows([*map(rows.data_row, keys_of_page(self._store, message, self.page_rows))])
                 if need is not None:

@@ -11,20 +11,13 @@ from typing import Any, Final
 
 from crdtkv.errors import CrdtkvError, ProtocolError
 from crdtkv.node.kernel.cluster_view import ClusterView
-from crdtkv.node.replica.keyed_messages import KEYED, Keyed
 from crdtkv.wire.bucket_messages import Generations
-from crdtkv.wire.conditional_messages import Accept, Commit, Inherit
 from crdtkv.wire.messages import Message
+from crdtkv.wire.table import ROWS, WRITES, kinds_with
 
 #: Stands for a bucket that a node is still emptying; it equals no generation.
 _EMPTYING = 1 << 62
-#: The messages that name keys, with those of conditional writes: a proposal holds a whole entry.
-_NAMING: Final[dict[type, Keyed]] = {
-    **KEYED,
-    Accept: Keyed(lambda message: message.proposals[::2], writes=True),
-    Inherit: Keyed(lambda message: message.proposals[::2], writes=True),
-    Commit: Keyed(lambda message: message.rows[::4], writes=True),
-}
+_WRITES: Final = kinds_with(WRITES)
 
 
 def stamps_for(cluster: ClusterView, message: Message) -> list[Message]:
@@ -50,8 +43,8 @@ def outdated_in(cluster: ClusterView, stamp: Generations | None, message: Messag
 
 def is_stale_write(cluster: ClusterView, node: str, request: Any) -> bool:
     """Return whether a node of this data center writes a bucket whose earlier entries it may still have."""
-    stale, keyed = cluster.stale.get(node), _NAMING.get(type(request))
-    return stale is not None and keyed is not None and keyed.writes and not stale.isdisjoint(_buckets_in(request))
+    stale = cluster.stale.get(node)
+    return stale is not None and type(request) in _WRITES and not stale.isdisjoint(_buckets_in(request))
 
 
 def _generation(cluster: ClusterView, bucket: bytes) -> int:
@@ -60,9 +53,9 @@ def _generation(cluster: ClusterView, bucket: bytes) -> int:
 
 def _buckets_in(message: Message) -> set[bytes]:
     """Return the buckets that a message names; what is malformed is left to its handler."""
-    keyed = _NAMING.get(type(message))
+    keys = ROWS[type(message)].keys
     try:
-        identities: Iterable[object] = keyed.identities(message) if keyed is not None else []
+        identities: Iterable[object] = keys(message) if keys is not None else []
     except CrdtkvError:
         return set()
     return {one.partition(b"\0")[0] for one in identities if type(one) is bytes}

@@ -29,8 +29,8 @@ from crdtkv.node.kernel.keys import KeyCheck
 from crdtkv.node.quorum_calls.scanning import read_page
 from crdtkv.node.replica.disk_gate import WAIT_S, DiskGate, Need, Work
 from crdtkv.node.replica.key_index import partitions_with
-from crdtkv.node.replica.keyed_messages import keys_in_partition
 from crdtkv.node.replica.replica import Replica
+from crdtkv.node.replica.requested_keys import keys_in_partition
 from crdtkv.node.watch.expiry_schedule import ExpirySchedule
 from crdtkv.node.watch.waiting_polls import Poll, WaitingPolls
 from crdtkv.node.watch.watch_cursor import Cursor
@@ -41,7 +41,8 @@ from crdtkv.storage.rows import data_row
 from crdtkv.storage.store import SCAN_BYTES, Store
 from crdtkv.wire.client_messages import ErrorReply, WatchReply, WatchRequest
 from crdtkv.wire.key_range import MAX_PAGE_ROWS
-from crdtkv.wire.sizes import SMALL, weight_of, weight_of_item
+from crdtkv.wire.sizes import SMALL, weight_of_item
+from crdtkv.wire.table import weight_of
 
 MAX_WAIT_MS = 60_000
 #: The most pages of the store, or changes, that one poll reads, so that a watcher of few keys does not block the node.

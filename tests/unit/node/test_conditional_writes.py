@@ -28,7 +28,7 @@ from crdtkv.wire.conditional_messages import (
 )
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import Refusal
-from crdtkv.wire.sizes import weight_of
+from crdtkv.wire.table import weight_of
 
 from .several_nodes import CLIENT, KEY, Ring
 

@@ -46,7 +46,7 @@ from crdtkv.wire.datacenter_messages import (
     GeoWritten,
     RightsWanted,
 )
-from crdtkv.wire.messages import NUMBERS, Message
+from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import (
     ApplyEntries,
     DropTombstones,
@@ -65,6 +65,7 @@ from crdtkv.wire.node_messages import (
     TombstonesRequest,
     TopologyNews,
 )
+from crdtkv.wire.table import NUMBERS
 from tests.damaged import damaged
 from tests.randomness import scaled
 from tests.unit.node.several_nodes import CLIENT, GRACE_S, WALL_MS, Cluster, config

@@ -17,7 +17,6 @@ from crdtkv.node.kernel.events import (
     TopologyChanged,
 )
 from crdtkv.node.replica import disk_gate
-from crdtkv.node.replica.keyed_messages import KEYED
 from crdtkv.ring.partition_set import to_bits
 from crdtkv.ring.token import partition_at, storage_key_of
 from crdtkv.storage import rows
@@ -58,6 +57,7 @@ from crdtkv.wire.node_messages import (
     WriteReplica,
     WriteReplicas,
 )
+from crdtkv.wire.table import ROWS
 
 from .one_node import CLIENT, OneNode, identity, to
 
@@ -309,7 +309,7 @@ def test_waiting_messages_are_lost_with_their_link(node, peer, gone):
 
 @pytest.mark.parametrize("junk", [[], [None], [1, 2, 3], [[]], [[7, 7]], [b""] * 7, [[b"", b""]], ["text"] * 4])
 def test_malformed_rows_name_no_keys(node, junk):
-    for kind in KEYED:
+    for kind in [row.kind for row in ROWS.values() if row.keys]:
         fields = [junk if "list" in str(hint) else b"" for hint in kind.__annotations__.values()]
         assert node.core.parts.gate.need_of([kind(*fields)]) is None
     assert node.core.parts.gate.need_of([ReadPartition(7, 1 << 40, [PREFIX], b"", 10)]) is None

@@ -29,8 +29,9 @@ from crdtkv.wire.codec import (
     encode_frame,
 )
 from crdtkv.wire.frames import framed
-from crdtkv.wire.messages import BUS_VERSION, NUMBERS, WIRE_VERSION, Beat, Message
+from crdtkv.wire.messages import BUS_VERSION, WIRE_VERSION, Beat, Message
 from crdtkv.wire.node_messages import ReplicaEntry
+from crdtkv.wire.table import NUMBERS
 from tests.damaged import others
 from tests.randomness import examples
 

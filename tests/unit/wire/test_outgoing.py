@@ -35,7 +35,7 @@ from crdtkv.wire.node_messages import (
     WriteReplicas,
 )
 from crdtkv.wire.outgoing import CONGESTED, Outgoing, packed
-from crdtkv.wire.sizes import weight_of
+from crdtkv.wire.table import weight_of
 
 MIB = 1024 * 1024
 TOO_LARGE = bytes(MAX_FRAME_BYTES + 1)
