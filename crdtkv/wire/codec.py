@@ -7,7 +7,7 @@ first byte tells which of them it is.
 Incoming bytes are decoded with bounds (`messagepack`, `cbor`), then every message's number, length and
 field types are checked. A message of an unknown number is skipped and counted, because a newer peer may have more; a
 malformed one is an error of the whole frame, because the rest of it cannot be trusted. An older peer may leave out
-fields at the end that have defaults.
+fields at the end that have defaults, and a newer one may add some, which are ignored.
 
 `check_outgoing` makes the same checks before a message is sent, so that a message that no peer could decode fails
 alone.
@@ -18,7 +18,7 @@ from typing import Any, Final, NamedTuple, get_type_hints
 from crdtkv.encoding import cbor, messagepack
 from crdtkv.errors import InvalidRequest, ProtocolError, ValueTooLarge
 from crdtkv.wire.client_messages import MutateRequest, ScanRequest
-from crdtkv.wire.messages import BUS_VERSION, WIRE_VERSION, Message
+from crdtkv.wire.messages import BUS_VERSION, LINK_VERSION, WIRE_VERSION, Message
 from crdtkv.wire.table import NUMBERS
 from crdtkv.wire.versions import LEGACY_CLIENT, LEGACY_SCAN, VersionMismatch, legacy_fields
 
@@ -53,7 +53,7 @@ def encode_frame(epoch: int, messages: list[Message], version: int = WIRE_VERSIO
     if version == LEGACY_CLIENT:
         return cbor.encode([BUS_VERSION, epoch, [[NUMBERS[type(one)], *legacy_fields(one)] for one in messages]])
     numbers = [NUMBERS[type(message)] for message in messages]
-    return messagepack.encode((WIRE_VERSION, epoch, numbers, [_fields_of(message) for message in messages]))
+    return messagepack.encode((LINK_VERSION, epoch, numbers, [_fields_of(message) for message in messages]))
 
 
 def _fields_of(message: Any) -> Any:
@@ -81,7 +81,7 @@ def decode_frame(payload: bytes) -> Frame:
         match messagepack.decode(payload, MAX_ITEMS):
             case [2, epoch, list() as numbers, list() as rows] if len(numbers) == len(rows):
                 return _frame(epoch, numbers, rows)
-            case [int() as version, *_] if version != WIRE_VERSION:
+            case [int() as version, *_] if version != LINK_VERSION:
                 raise _unsupported(version)
     else:
         match cbor.decode(payload, MAX_ITEMS):
@@ -96,7 +96,7 @@ def decode_frame(payload: bytes) -> Frame:
 
 def frame_version(payload: bytes) -> int:
     """Return the wire version of a payload that `decode_frame` accepts."""
-    return WIRE_VERSION if payload[:1] == _FRAME_HEAD else BUS_VERSION
+    return LINK_VERSION if payload[:1] == _FRAME_HEAD else BUS_VERSION
 
 
 def _unsupported(version: int) -> ProtocolError:
@@ -211,6 +211,8 @@ def _message(spec: _Spec, fields: list[Any]) -> Message:
     left_out = len(kinds) - len(fields)
     if 0 < left_out <= len(spec.defaults):
         fields += spec.defaults[-left_out:]
+    elif left_out < 0:
+        del fields[len(kinds) :]
     elif left_out:
         raise _malformed(spec, fields)
     for index, kind in enumerate(kinds):

@@ -99,8 +99,10 @@ from crdtkv.wire.node_messages import (
     WriteReplicas,
 )
 
-#: The newest version of frames: on links whose other side reads it.
-WIRE_VERSION = 2
+#: The version that this release reads. One that reads version 3 ignores unknown fields at the end of a message.
+WIRE_VERSION = 3
+#: The version of the frames on links whose other side reads it.
+LINK_VERSION = 2
 #: The version that every node and client reads: on the bus, and in the first frame of each side of a link.
 BUS_VERSION = 1
 

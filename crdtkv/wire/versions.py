@@ -18,6 +18,7 @@ LEGACY_CLIENT: Final = 0
 #: The message number of a 0.1.0 `ScanRequest`, which has one prefix instead of a list.
 LEGACY_SCAN: Final = 4
 
+_RELEASES: Final = {1: "crdtkv 0.1.0", 2: "crdtkv 0.2.0 or 0.3.0", 3: "crdtkv 0.4.0 or later"}
 _TOPOLOGY_FIELDS: Final = ("cluster", "datacenter", "epoch", "partitions", "replication_factor")
 _NODE_FIELDS: Final = ("name", "host", "port", "zone", "weight", "incarnation", "is_learner")
 _ERROR_FIELD_COUNTS: Final = {"overloaded": 1, "unavailable": 2, "read_timeout": 2, "write_timeout": 2}
@@ -36,7 +37,7 @@ class VersionMismatch(ProtocolError):
         if version is None:
             peer = "an unknown release"
         else:
-            release = {1: "crdtkv 0.1.0", 2: "crdtkv 0.2.0 or later"}.get(version, "another release")
+            release = _RELEASES.get(version, "another release")
             peer = f"{release} (wire version {version})"
         return ProtocolError(f"{self}; the {role} runs crdtkv {VERSION} (wire version {WIRE_VERSION}), its peer {peer}")
 

@@ -20,7 +20,7 @@ from crdtkv.version import VERSION
 from crdtkv.wire.client_messages import EntriesReply, ErrorReply, MutateReply
 from crdtkv.wire.codec import MAX_ITEMS, MAX_MESSAGE_BYTES, Frame, decode_frame, encode_frame
 from crdtkv.wire.frames import HEARTBEAT, MAX_FRAME_BYTES, TARGET_FRAME_BYTES, framed
-from crdtkv.wire.messages import BUS_VERSION, WIRE_VERSION, Beat, Hello, Message, ReadsVersion
+from crdtkv.wire.messages import BUS_VERSION, LINK_VERSION, WIRE_VERSION, Beat, Hello, Message, ReadsVersion
 from crdtkv.wire.node_messages import ReplicaEntry, WriteReplica
 from crdtkv.wire.outgoing import Outgoing, packed
 
@@ -250,19 +250,19 @@ async def test_a_handshake_the_owner_refuses_closes_the_link(listener: Listener,
 
 async def test_another_wire_version_is_refused_with_advice(listener: Listener, raw: Raw) -> None:
     newer = bytearray(frames_for(0, [CLIENT]))
-    assert newer[5] == WIRE_VERSION
+    assert newer[5] == LINK_VERSION
     newer[5] = WIRE_VERSION + 1
     raw.write(bytes(newer))
     assert await raw.ended()
     assert listener.owner.reasons == [
         (
             f"protocol error: wire version {WIRE_VERSION + 1} is not supported: upgrade the older side; "
-            f"the node runs crdtkv {VERSION} (wire version 2), its peer another release (wire version 3)"
+            f"the node runs crdtkv {VERSION} (wire version 3), its peer another release (wire version 4)"
         )
     ]
 
 
-@pytest.mark.parametrize(("reads", "gets"), [(None, BUS_VERSION), (0, BUS_VERSION), (1, 1), (2, 2), (99, WIRE_VERSION)])
+@pytest.mark.parametrize(("reads", "gets"), [(None, BUS_VERSION), (0, BUS_VERSION), (1, 1), (2, 2), (3, 2), (99, 2)])
 async def test_each_side_sends_what_the_other_one_reads(
     listener: Listener, raw: Raw, reads: int | None, gets: int
 ) -> None:

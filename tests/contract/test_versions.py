@@ -30,7 +30,7 @@ def frame(*messages, version=1):
     [
         (frame(HELLO), "crdtkv 0.1.0 (wire version 1)"),
         (frame(HELLO, version=7), "another release (wire version 7)"),
-        (frame(HELLO, [75, 3]) + frame([11, 1, b"{}", "new field"]), "another release (wire version 3)"),
+        (frame(HELLO, [75, 4]) + frame([11, 1, "another type"]), "another release (wire version 4)"),
     ],
     ids=["old node", "unreadable handshake", "unreadable reply"],
 )
@@ -43,7 +43,7 @@ async def test_connect_reports_both_versions(sent, peer):
     async with await asyncio.start_server(node, "127.0.0.1", 0) as server:
         with pytest.raises(ProtocolError) as raised:
             await crdtkv.connect(f"127.0.0.1:{server.sockets[0].getsockname()[1]}", timeout=PATIENCE_S)
-    assert str(raised.value).endswith(f"the client runs crdtkv {VERSION} (wire version 2), its peer {peer}")
+    assert str(raised.value).endswith(f"the client runs crdtkv {VERSION} (wire version 3), its peer {peer}")
 
 
 async def test_a_node_reports_both_versions_to_a_client_whose_request_it_cannot_read():
@@ -51,11 +51,11 @@ async def test_a_node_reports_both_versions_to_a_client_whose_request_it_cannot_
     async with await listening as server, asyncio.timeout(PATIENCE_S):
         reader, writer = await asyncio.open_connection(*server.sockets[0].getsockname())
         with contextlib.closing(writer):
-            writer.write(frame([1, *CLIENT], [75, 3]) + frame([5, 1, "new field"]))
+            writer.write(frame([1, *CLIENT], [75, 4]) + frame([5, "another type"]))
             *_, last = FrameSplitter().feed(await reader.read())
     reason = (
-        "TopologyRequest does not have the fields (int, str); "
-        f"the node runs crdtkv {VERSION} (wire version 2), its peer another release (wire version 3)"
+        "TopologyRequest does not have the fields (str); "
+        f"the node runs crdtkv {VERSION} (wire version 3), its peer another release (wire version 4)"
     )
     assert decode_frame(last).messages == [ErrorReply(0, "protocol_error", [reason])]
 

@@ -23,7 +23,7 @@ async def test_data_and_clients_of_a_release_survive_an_offline_upgrade(cluster,
     exported = keys_in((cluster.directory / "old.jsonl").read_text())
     if version == "0.1.0":
         refusal = await cluster.cli(CURRENT, "scan", exit_code=3)
-        assert f"the client runs crdtkv {VERSION} (wire version 2), its peer crdtkv 0.1.0" in refusal
+        assert f"the client runs crdtkv {VERSION} (wire version 3), its peer crdtkv 0.1.0" in refusal
     else:
         await cluster.program(old, "every_type", "touch:replicated")
         backups = json.loads(await cluster.cli(old, "backup", "create", "old", "--dc", "eu", "--json"))

@@ -29,7 +29,7 @@ from crdtkv.wire.codec import (
     encode_frame,
 )
 from crdtkv.wire.frames import framed
-from crdtkv.wire.messages import BUS_VERSION, WIRE_VERSION, Beat, Message
+from crdtkv.wire.messages import BUS_VERSION, LINK_VERSION, Beat, Message
 from crdtkv.wire.node_messages import ReplicaEntry
 from crdtkv.wire.table import NUMBERS
 from tests.damaged import others
@@ -71,7 +71,7 @@ def plain(message_class: Any) -> Any:
 
 
 ANY_MESSAGE = st.one_of([messages_of(message_class) for message_class in CLASSES])
-VERSIONS = (BUS_VERSION, WIRE_VERSION)
+VERSIONS = (BUS_VERSION, LINK_VERSION)
 every_version = pytest.mark.parametrize("version", VERSIONS)
 every_class = pytest.mark.parametrize("message_class", CLASSES, ids=lambda message_class: message_class.__name__)
 
@@ -128,10 +128,18 @@ def test_a_negative_or_huge_number_is_refused(message_class: Any, version: int) 
 
 @every_version
 @every_class
-def test_a_message_with_a_field_too_few_or_too_many_is_refused(message_class: Any, version: int) -> None:
+def test_unknown_fields_at_the_end_are_ignored(message_class: Any, version: int) -> None:
+    message = plain(message_class)
+    newer = tuple.__new__(message_class, (*message, ["more"], 7))
+    assert decode_frame(encode_frame(1, [newer], version)).messages == [message]
+
+
+@every_version
+@every_class
+def test_a_message_with_a_field_too_few_is_refused(message_class: Any, version: int) -> None:
     fields = tuple(plain(message_class))
     required = len(fields) - len(message_class._field_defaults)
-    for wrong in (fields[: required - 1], (*fields, fields[-1]), ()):
+    for wrong in (fields[: required - 1], ()):
         # A named tuple made past its constructor may have any length, like a message of a careless peer.
         with pytest.raises(ProtocolError, match=message_class.__name__):
             decode_frame(encode_frame(1, [tuple.__new__(message_class, wrong)], version))
@@ -239,7 +247,7 @@ def test_an_epoch_that_is_no_number_is_refused(epoch: Any) -> None:
         decode_frame(cbor.encode([BUS_VERSION, epoch, [[NUMBERS[Beat], 1]]]))
     if epoch != MAX_INT + 1:
         with pytest.raises(ProtocolError):
-            decode_frame(messagepack.encode([WIRE_VERSION, epoch, [NUMBERS[Beat]], [[1]]]))
+            decode_frame(messagepack.encode([LINK_VERSION, epoch, [NUMBERS[Beat]], [[1]]]))
 
 
 @pytest.mark.parametrize(
