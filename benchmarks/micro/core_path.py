@@ -29,9 +29,9 @@ from crdtkv.node.replica.fence import begin_at_zero
 from crdtkv.ring.hash_ring import HashRing
 from crdtkv.ring.token import storage_key_of
 from crdtkv.storage.rocks import RocksStore
-from crdtkv.wire.attempts import attempt_id
 from crdtkv.wire.client_messages import GetRequest, MutateRequest
 from crdtkv.wire.codec import decode_frame, encode_frame
+from crdtkv.wire.compat.attempts import attempt_id
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import MembersReply
 from micro.function_calls import Calls

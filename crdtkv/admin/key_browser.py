@@ -16,6 +16,7 @@ from crdtkv.node.kernel.keys import MAX_PREFIXES
 from crdtkv.ring.token import identity_in
 from crdtkv.security.gate import ADMIN, READ
 from crdtkv.wire.client_messages import GetRequest, RangeRequest, TopologyRequest
+from crdtkv.wire.compat.requests import UNINDEXED
 from crdtkv.wire.key_range import LAST, prefix_end
 from crdtkv.wire.messages import Message
 
@@ -76,7 +77,7 @@ class KeyBrowser:
                 break
             asked, limit = left[:MAX_PREFIXES], PAGE_KEYS - len(keys)
             reply = await self._ask(RangeRequest(0, [*asked], start, LAST, False, limit, False, LEVEL, TIMEOUT_MS))
-            if reply.next_after == b"":
+            if reply.next_after == UNINDEXED:
                 raise NotIndexed(
                     "keys cannot be listed before `crdtkv upgrade`, or while the key indexes are being built"
                 )

@@ -20,6 +20,7 @@ from crdtkv.quorum.level import ConsistencyLevel
 from crdtkv.ring.catalog import OPTIONS, unknown_bucket
 from crdtkv.wire.bucket_messages import BucketRequest
 from crdtkv.wire.client_messages import TopologyReply, TopologyRequest
+from crdtkv.wire.compat.topology import details_in
 from crdtkv.wire.messages import Message
 
 ANSWER_S = 2.0
@@ -152,11 +153,8 @@ def _checked(options: Mapping[str, Any], with_defaults: bool = False) -> dict[st
 
 
 def _parsed(node: str, reply: TopologyReply) -> _Seen | None:
-    for item in reply.elsewhere or ():
-        match item:
-            case ["buckets", bytes() as document]:
-                return _Seen(node, json.loads(reply.document)["epoch"], json.loads(document))
-    return None
+    buckets = details_in(reply).buckets
+    return None if buckets is None else _Seen(node, json.loads(reply.document)["epoch"], buckets)
 
 
 def _decider(name: str, seen: list[_Seen]) -> _Seen:

@@ -40,11 +40,6 @@ ANSWER: Final = "answer"
 PRESENCE: Final = "presence"
 
 
-def is_guard(context: list[Any] | None) -> bool:
-    """Return whether the context of a request is a guard."""
-    return context is not None and len(context) == 3 and type(context[0]) is str
-
-
 def guard_of(probe: str, query: Query | None, found: Any) -> list[Any]:
     """Return the guard of a read.
 

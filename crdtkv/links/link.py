@@ -26,11 +26,11 @@ from crdtkv.links.room import Room
 from crdtkv.security.principal import Principal
 from crdtkv.wire.client_messages import ErrorReply
 from crdtkv.wire.codec import Frame, decode_frame, frame_version
+from crdtkv.wire.compat.versions import LEGACY_CLIENT, VersionMismatch
 from crdtkv.wire.frames import HANDSHAKE_FRAME_BYTES, MAX_FRAME_BYTES, FrameSplitter
 from crdtkv.wire.messages import BUS_VERSION, WIRE_VERSION, Beat, Hello, Message, ReadsVersion
 from crdtkv.wire.outgoing import Outgoing, packed
 from crdtkv.wire.table import weight_of
-from crdtkv.wire.versions import LEGACY_CLIENT, VersionMismatch
 
 HEARTBEAT_S = 0.5
 CLIENT_HEARTBEAT_S = 2.5

@@ -190,10 +190,6 @@ class Topology:
         nodes = [replace(node, next_weight=None, leaves=False, is_lost=False) for node in self.nodes]
         return Topology(self.cluster, self.datacenter, self.epoch, self.partitions, self.replication_factor, (*nodes,))
 
-    def versions_for_clients(self) -> list[object]:
-        """Return the versions that `for_clients` hides from older clients, as `TopologyReply.elsewhere` has them."""
-        return [["ring_version", self.ring_version], ["cluster_version", self.cluster_version]]
-
     def to_json(self) -> bytes:
         """Return the document as it is stored in the KV bucket, readable for operators.
 

@@ -14,7 +14,6 @@ from typing import NamedTuple, cast
 
 from crdtkv.config.access import AccessConfig
 from crdtkv.crdt.deadlines import SET_EXPIRY
-from crdtkv.crdt.guards import is_guard
 from crdtkv.errors import CrdtkvError, Forbidden, InsufficientRights, Overloaded, ProtocolError
 from crdtkv.ids import printable
 from crdtkv.security.principal import CLIENT, OPERATOR, Principal
@@ -32,6 +31,7 @@ from crdtkv.wire.client_messages import (
     WatchReply,
     WatchRequest,
 )
+from crdtkv.wire.compat.requests import guard_in
 from crdtkv.wire.conditional_messages import ConditionalRequest
 from crdtkv.wire.messages import Message, Traced, Withdraw
 
@@ -168,7 +168,7 @@ class Gate:
             if not self._may(user, action, identity):
                 self._forbid(passed, request, action, identity)
                 return
-        if type(request) is MutateRequest and is_guard(request.context) and not self._may(user, READ, request.identity):
+        if type(request) is MutateRequest and guard_in(request) and not self._may(user, READ, request.identity):
             self._forbid(passed, request, READ, request.identity)  # its outcome would tell the value
             return
         if type(request) is MutateRequest and not self._may(user, READ, request.identity) and not _is_touch(request):

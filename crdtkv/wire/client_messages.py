@@ -50,7 +50,7 @@ class MutateRequest(NamedTuple):
     that earlier tries were sent to, if any may have been carried out. The receiver must not begin after `begin_by_ms`
     of its own monotonic clock (0: no limit), because the client then tries another node.
 
-    An attempt id (`attempts`) in the place of `operation_id` asks for a tentative write.
+    An attempt id (`compat.attempts`) in the place of `operation_id` asks for a tentative write.
     """
 
     id: int
@@ -304,9 +304,8 @@ class TopologyReply(NamedTuple):
     The last two are the placement of a bucket (`ring.shards`); an older node leaves them out.
 
     `datacenters` are the names of all data centers of the cluster, `entry_bytes` is the size limit of entries,
-    `elsewhere` are addresses of nodes of the other data centers, as `[[datacenter, [[host, port]…]]…]`; None and 0 from
-    an older node. `elsewhere` ends with `["buckets", JSON]`, `["ring_version", number]` and `["cluster_version",
-    number]`, because that is the one place in this message where 0.2.0 clients skip what they do not know.
+    `elsewhere` has addresses of nodes of the other data centers, and more (`compat.topology`); None and 0 from an older
+    node.
     """
 
     id: int

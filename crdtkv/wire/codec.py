@@ -18,9 +18,9 @@ from typing import Any, Final, NamedTuple, get_type_hints
 from crdtkv.encoding import cbor, messagepack
 from crdtkv.errors import InvalidRequest, ProtocolError, ValueTooLarge
 from crdtkv.wire.client_messages import MutateRequest, ScanRequest
+from crdtkv.wire.compat.versions import LEGACY_CLIENT, LEGACY_SCAN, VersionMismatch, legacy_fields
 from crdtkv.wire.messages import BUS_VERSION, LINK_VERSION, WIRE_VERSION, Message
 from crdtkv.wire.table import NUMBERS
-from crdtkv.wire.versions import LEGACY_CLIENT, LEGACY_SCAN, VersionMismatch, legacy_fields
 
 MAX_INT: Final = 2**64 - 1
 MIN_INT: Final = -(2**63)

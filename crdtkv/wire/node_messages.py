@@ -121,7 +121,7 @@ class KeepHint(NamedTuple):
 class FindOperation(NamedTuple):
     """Request the record of an operation on this key. Answered by `OperationFound`.
 
-    An attempt id (`attempts`) in the place of `operation_id` also fences all earlier attempts.
+    An attempt id (`compat.attempts`) in the place of `operation_id` also fences all earlier attempts.
     """
 
     id: int
@@ -215,7 +215,7 @@ class RootsReply(NamedTuple):
 
     `left` are the shards that were not compared: they did not fit, or have no tree here yet. Of those in `unheld`
     this node is no replica. `is_being_filled` says that the sender's data center lacks entries, which others will give.
-    Releases ignore items of `left` that are no numbers: `READS_SPANS`, and the fingerprint of the sender's buckets.
+    `left` has other items, too (`compat.repair`).
     """
 
     id: int
@@ -223,12 +223,6 @@ class RootsReply(NamedTuple):
     left: list[object]
     unheld: list[object]
     is_being_filled: bool = False
-
-
-#: In `RootsReply.left`: the sender answers `SegmentsRequest`, and `LeafRequest` for `ANY_LEAF`.
-READS_SPANS = "spans"
-#: As `first` and `last` of a `LeafRequest`: all leaves, and the answer may want the rest of the span.
-ANY_LEAF = 256
 
 
 class SegmentsRequest(NamedTuple):
@@ -265,7 +259,7 @@ class LeafReply(NamedTuple):
     """Differences: `entries` that the requester lacks, and the `wanted` keys that it should send.
 
     `entries` are `[[storage key, entry]…]`; a partial delta has its basis as a third item. `is_whole` says that nothing
-    was left out for lack of room. A wanted `[after, end, width]` is a span that the requester should compare next.
+    was left out for lack of room. `wanted` may also have spans (`compat.repair`).
     """
 
     id: int

@@ -14,8 +14,8 @@ from crdtkv.ring.topology import RingNode, Topology
 from crdtkv.version import VERSION
 from crdtkv.wire.client_messages import ErrorReply, MutateReply, ScanRequest, TopologyReply
 from crdtkv.wire.codec import decode_frame, encode_frame
+from crdtkv.wire.compat.versions import LEGACY_CLIENT
 from crdtkv.wire.frames import FrameSplitter, framed
-from crdtkv.wire.versions import LEGACY_CLIENT
 from tests.contract.test_link import CLIENT, NODE, PATIENCE_S, Owner
 
 HELLO = [1, *NODE]

@@ -36,17 +36,17 @@ from crdtkv.node.kernel.events import (
     StreamMessage,
     TopologyChanged,
 )
-from crdtkv.node.repair.spans import span_in
 from crdtkv.node.replica.fence import begin_at_zero
 from crdtkv.ring.token import identity_in, storage_key_of
 from crdtkv.ring.topology import Topology
 from crdtkv.sim.world.expanded import expanded
 from crdtkv.storage.memory import MemoryStore
 from crdtkv.storage.rows import data_row
-from crdtkv.wire.attempts import attempt_id, attempt_in, guard_in, is_guarded
 from crdtkv.wire.bucket_messages import BucketRequest
 from crdtkv.wire.client_messages import GetRequest, MutateRequest
 from crdtkv.wire.codec import decode_frame, encode_frame
+from crdtkv.wire.compat.attempts import Attempt, attempt_id, offer_in
+from crdtkv.wire.compat.repair import wanted_in
 from crdtkv.wire.conditional_messages import RETRY_WITHIN_MS, ConditionalRequest
 from crdtkv.wire.datacenter_messages import BusSender, GeoBatch
 from crdtkv.wire.messages import Message
@@ -304,10 +304,10 @@ def _catalog(topology: Topology) -> str:
 
 def _shown_attempt(name: str, value: object) -> list[str]:
     """Show a field of the protocols for retries and conditional writes."""
-    if name == "record" and value and is_guarded(value):
-        return [f"offer of attempt {guard_in(value)[0]}"]
-    if name == "operation_id" and attempt_in(value):
-        return [f"for attempt {attempt_in(value)}"]
+    if name == "record" and value and offer_in(value):
+        return [f"offer of attempt {offer_in(value).attempt}"]
+    if name == "operation_id" and Attempt(value).number:
+        return [f"for attempt {Attempt(value).number}"]
     if name == "revision":
         return ["applied" if value else "not applied"]
     return [_entry(proposal_from(one).entry) for one in value[1::2]] if name == "proposals" else []
@@ -341,7 +341,8 @@ def _shown(message: Message) -> str:
         elif name == "digests" and not isinstance(message, SegmentsRequest):
             parts += [f"{_key(storage_key)} …" for storage_key, _ in value]
         elif name == "wanted" and value:
-            parts.append("wants " + ", ".join("a span" if span_in(wish) else _key(wish) for wish in value))
+            keys, spans = wanted_in(message)
+            parts.append("wants " + ", ".join([*map(_key, keys), *["a span"] * len(spans)]))
         elif name == "shards":
             parts.append(f"{len(value)} shards")
         elif name in ("code", "fields"):

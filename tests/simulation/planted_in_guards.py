@@ -3,7 +3,7 @@
 from typing import Any
 
 from crdtkv.crdt.entry import Entry
-from crdtkv.crdt.guards import check_guard, is_guard
+from crdtkv.crdt.guards import check_guard
 from crdtkv.node.coordinate.mutation import Mutation
 from crdtkv.node.coordinate.mutation_flow import MutationFlow
 from crdtkv.node.coordinate.offers import Offers
@@ -17,8 +17,8 @@ def guard_without_a_read() -> Any:
     return replaced(
         MutationFlow,
         "_read_first",
-        lambda self, key, request, seen, quorum: (
-            0 if is_guard(request.context) else right(self, key, request, seen, quorum)
+        lambda self, key, request, seen, is_guarded, quorum: (
+            0 if is_guarded else right(self, key, request, seen, False, quorum)
         ),
     )
 
@@ -39,7 +39,7 @@ def guard_failed_by_its_own_write() -> Any:
     return replaced(
         MutationFlow,
         "_find",
-        lambda self, mutation: self._read(mutation) if is_guard(mutation.request.context) else right(self, mutation),
+        lambda self, mutation: self._read(mutation) if mutation.guard else right(self, mutation),
     )
 
 

@@ -19,7 +19,7 @@ from crdtkv.crdt.entry import Entry
 from crdtkv.errors import CrdtkvError, InvalidRequest, NoNodeReachable, ReadTimeout, Unavailable, WriteTimeout
 from crdtkv.features import version_with
 from crdtkv.quorum.level import LINEARIZABLE, majority
-from crdtkv.wire.attempts import OPERATION_ID_BYTES
+from crdtkv.wire.compat.attempts import OPERATION_ID_BYTES
 from crdtkv.wire.conditional_messages import (
     GET,
     RETRY_WITHIN_MS,

@@ -5,10 +5,8 @@ example behind published ports of containers, it keeps the addresses passed to `
 to the nodes behind these.
 """
 
-import json
 import math
 from collections.abc import Iterator, Sequence
-from typing import Any
 
 from crdtkv.client.core.node_link import NodeLink
 from crdtkv.crdt.registry import EXCLUSIVE
@@ -19,6 +17,7 @@ from crdtkv.ring.hash_ring import HashRing
 from crdtkv.ring.shards import EVERYWHERE, Placement
 from crdtkv.ring.topology import Topology
 from crdtkv.wire.client_messages import TopologyReply
+from crdtkv.wire.compat.topology import details_in
 
 #: How long all nodes of a data center must be silent before requests go elsewhere.
 SILENT_S = 2.0
@@ -54,7 +53,8 @@ class DatacenterView:
             for bucket, placement in self.placements.items()
             if 0 < placement.replication_factor < self.ring.replication_factor
         )
-        described = _descriptions_in(reply)
+        details = details_in(reply)
+        described = details.buckets or {}
         #: The buckets whose conditional writes several data centers decide independently.
         self.with_several_winners = frozenset(
             name
@@ -65,8 +65,8 @@ class DatacenterView:
         self.datacenters = frozenset(str(name) for name in reply.datacenters or ())
         self.entry_bytes = reply.entry_bytes
         #: The cluster version; 0 if the node is too old to send it.
-        self.cluster_version = _version_in(reply, "cluster_version")
-        self._ring_version = _version_in(reply, "ring_version")
+        self.cluster_version = details.cluster_version
+        self._ring_version = details.ring_version
         generations = {name.encode(): int(one["generation"]) for name, one in described.items()}
         self._generations = generations if generations and self.features.generations else None
         #: By the beginning of an identity and a level: whether such writes can be tentative.
@@ -176,23 +176,6 @@ class DatacenterView:
 def has_node_at(reply: TopologyReply, addresses: Sequence[tuple[str, int]]) -> bool:
     """Return whether the described data center has a node at one of these addresses."""
     return any((node.host, node.port) in addresses for node in Topology.from_json(reply.document).nodes)
-
-
-def _version_in(reply: TopologyReply, name: str) -> int:
-    for item in reply.elsewhere or []:
-        match item:
-            case [str() as named, int() as version] if named == name:
-                return version
-    return 0
-
-
-def _descriptions_in(reply: TopologyReply) -> dict[str, Any]:
-    """Return the descriptions of the buckets by name; an older node sends none."""
-    for item in reply.elsewhere or []:
-        match item:
-            case ["buckets", bytes() as document]:
-                return dict(json.loads(document))
-    return {}
 
 
 def _placement_in(row: object) -> Placement:

@@ -19,6 +19,7 @@ from crdtkv.client.core.step import Step
 from crdtkv.client.core.timers import Timers
 from crdtkv.errors import CrdtkvError
 from crdtkv.wire.client_messages import TopologyReply, TopologyRequest
+from crdtkv.wire.compat.topology import details_in
 
 #: The most addresses of a data center that are dialed.
 ADDRESSES_MAX = 3
@@ -128,16 +129,13 @@ class Discovery:
     def _heard(self, reply: TopologyReply) -> None:
         """Dial the addresses of data centers that are not known yet."""
         dialed = {contact.address for contact in self._contacts.values()}
-        for item in reply.elsewhere or ():
-            match item:
-                case [str() as name, list() as addresses]:
-                    if self._is_known(name) or self.policy.rank(name, is_first_address=False) is None:
-                        continue
-                    for address in addresses[:ADDRESSES_MAX]:
-                        match address:
-                            case [str() as host, int() as port] if (host, port) not in dialed:
-                                contact = self._routing.dial("", host, port)
-                                self._contacts[contact.number] = contact
+        for name, addresses in details_in(reply).addresses.items():
+            if self._is_known(name) or self.policy.rank(name, is_first_address=False) is None:
+                continue
+            for host, port in addresses[:ADDRESSES_MAX]:
+                if (host, port) not in dialed:
+                    contact = self._routing.dial("", host, port)
+                    self._contacts[contact.number] = contact
 
     def _is_known(self, datacenter: str) -> bool:
         return any(view.name == datacenter for view in self._routing.views)

@@ -19,6 +19,7 @@ from crdtkv.quorum.level import ConsistencyLevel
 from crdtkv.quorum.read_call import join
 from crdtkv.ring.token import identity_in, partition_at, storage_key_of
 from crdtkv.wire.client_messages import RangeRequest, ScanReply, ScanRequest
+from crdtkv.wire.compat.requests import UNINDEXED
 from crdtkv.wire.key_range import MAX_PAGE_ROWS, KeyRange
 
 
@@ -87,7 +88,7 @@ class PagedScan(Call):
             self.end(error=error)
             return
         if isinstance(part, _PageCall):
-            if result.next_after == b"":  # no index
+            if result.next_after == UNINDEXED:
                 self.end()
                 return
             self._reply = result

@@ -3,8 +3,8 @@
 An attempt without an answer may have been applied. So all attempts have one operation id, by which nodes recognize the
 operation (`node.replica.operations`). A retry has the names of the nodes that were tried.
 
-Where the level, the type and the cluster allow it, attempts are *tentative* (`wire.attempts`). The coordinator of a
-retry then fences the earlier attempts at the other replicas, so the client retries at once, without the silent node.
+Where the level, the type and the cluster allow it, attempts are *tentative* (`wire.compat.attempts`). A retry then
+fences the earlier attempts at the other replicas, so the client retries at once, without the silent node.
 
 Otherwise the new coordinator must ask the tried nodes first. No two such attempts could both begin: each has a time, by
 the node's clock, after which the node must not begin it. A retry that is sent earlier has one that has passed: the
@@ -40,8 +40,8 @@ from crdtkv.errors import (
 )
 from crdtkv.ids import parse_identity
 from crdtkv.quorum.level import ConsistencyLevel
-from crdtkv.wire.attempts import OPERATION_ID_BYTES, attempt_id
 from crdtkv.wire.client_messages import MutateReply, MutateRequest
+from crdtkv.wire.compat.attempts import OPERATION_ID_BYTES, attempt_id
 
 #: A node may begin an attempt this long after it was sent.
 BEGIN_WITHIN_S = 1.0

@@ -1,6 +1,5 @@
 """The buckets of a node, as clients and operators see them."""
 
-import json
 from typing import Any
 
 from crdtkv.config.buckets import values_of
@@ -47,11 +46,6 @@ def bucket_descriptions(parts: Parts) -> dict[str, dict[str, Any]]:
             described[name]["options"] = values_of(cluster.buckets[name])
             described[name]["served_by"] = holders if layout.servers is None else [*layout.servers]
     return described
-
-
-def for_clients(parts: Parts) -> list[object]:
-    """Return the descriptions as an item of `TopologyReply.elsewhere`."""
-    return ["buckets", json.dumps(bucket_descriptions(parts)).encode()]
 
 
 def _pending(parts: Parts, definition: Definition) -> list[str]:

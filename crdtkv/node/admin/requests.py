@@ -28,6 +28,7 @@ from crdtkv.wire.client_messages import (
     TopologyRequest,
     UpgradeRequest,
 )
+from crdtkv.wire.compat.topology import Details
 
 #: How many addresses of another data center a client gets.
 ADDRESSES_MAX = 5
@@ -55,10 +56,12 @@ class OperatorRequests:
 
     def _show_topology(self, peer: Peer, request: TopologyRequest) -> None:
         config, cluster = self._config, self._parts.kernel.cluster
-        elsewhere: list[object] = [
-            [name, [[node.host, node.port] for node in described.nodes[:ADDRESSES_MAX]]]
+        addresses = {
+            name: [(node.host, node.port) for node in described.nodes[:ADDRESSES_MAX]]
             for name, described in cluster.peers.items()
-        ]
+        }
+        buckets = bucket_status.bucket_descriptions(self._parts)
+        details = Details(addresses, buckets, cluster.ring_version, cluster.ring.topology.cluster_version)
         reply = TopologyReply(
             request.id,
             # Addresses of NATS servers may contain passwords, and are not for clients.
@@ -66,7 +69,7 @@ class OperatorRequests:
             bucket_status.routed_buckets(cluster),
             [*sorted([cluster.datacenter, *cluster.peers])],
             config.limits.entry_kib * 1024,
-            [*elsewhere, bucket_status.for_clients(self._parts), *cluster.ring.topology.versions_for_clients()],
+            details.to_wire(),
         )
         self._parts.kernel.step.effects.send(peer, reply)
 

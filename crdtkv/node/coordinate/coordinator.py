@@ -27,7 +27,6 @@ from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.kernel.requester import Requester, requester_of
 from crdtkv.node.quorum_calls.digest_reading import ClientRead, Shown
-from crdtkv.node.quorum_calls.paging import UNINDEXED
 from crdtkv.node.quorum_calls.quorum_calls import QuorumCalls
 from crdtkv.node.quorum_calls.ranging import RangePage
 from crdtkv.node.quorum_calls.scanning import PageRequest
@@ -44,6 +43,7 @@ from crdtkv.wire.client_messages import (
     ScanRequest,
     WaitRequest,
 )
+from crdtkv.wire.compat.requests import UNINDEXED
 from crdtkv.wire.key_range import MAX_PAGE_ROWS, KeyRange
 
 #: The largest answer to several reads, in bytes.

@@ -17,7 +17,7 @@ from crdtkv.node.quorum_calls.finding_operations import FindCall
 from crdtkv.node.quorum_calls.quorum_calls import QuorumCalls
 from crdtkv.node.replica.operations import Operations, Record, encoded_record
 from crdtkv.quorum.level import majority
-from crdtkv.wire.attempts import operation_in, ring_version_in
+from crdtkv.wire.compat.attempts import Attempt
 
 #: Called with the record of an earlier try once this node holds its write, or with None if no node has seen it.
 Found = Callable[[Record | None], None]
@@ -42,31 +42,31 @@ class EarlierTries:
         self._attempts = attempts
         self._quorum_calls = quorum_calls
 
-    def check_tentative(self, attempt_id: bytes, key: PlacedKey, is_allowed: bool) -> None:
+    def check_tentative(self, attempt: Attempt, key: PlacedKey, is_allowed: bool) -> None:
         """Check that an attempt can be a tentative write here, now; `is_allowed` says whether its level can.
 
         Raises:
             StaleReplica: it cannot; the client then asks for an ordinary write.
             Overloaded: a later attempt has fenced it.
         """
-        if not is_allowed or key.type_tag in EXCLUSIVE or ring_version_in(attempt_id) != self._cluster.ring_version:
+        if not is_allowed or key.type_tag in EXCLUSIVE or attempt.ring_version != self._cluster.ring_version:
             raise StaleReplica("the client and the node use different rings: retry")
-        self.check_unfenced(attempt_id)
+        self.check_unfenced(attempt)
 
-    def check_unfenced(self, attempt_id: bytes) -> None:
+    def check_unfenced(self, attempt: Attempt) -> None:
         """Check that an attempt may still begin.
 
         Raises:
             Overloaded: a later attempt has fenced it.
         """
-        if self._attempts.is_fenced(attempt_id):
+        if self._attempts.is_fenced(attempt):
             raise Overloaded("a retry has replaced this attempt, which was not applied")
 
-    def note(self, operation_id: bytes, event: Event) -> bytes:
+    def note(self, attempt: Attempt, event: Event) -> bytes:
         """Store the record of an operation that is carried out now; return its bytes, b"" if it has no id."""
-        if not operation_id:
+        if not attempt.id:
             return b""
-        encoded = encoded_record(operation_in(operation_id), event)
+        encoded = encoded_record(attempt.operation_id, event)
         self._operations.note(encoded)
         return encoded
 
@@ -75,7 +75,7 @@ class EarlierTries:
         step, request = self._step, mutation.request
         assert request.tried is not None
         step.stats.count("operations_retried")
-        own = self._attempts.recall(request.operation_id)
+        own = self._attempts.recall(mutation.attempt)
         if isinstance(own, Record) and self._has(mutation.key, own):
             found(own)
             return
@@ -87,10 +87,10 @@ class EarlierTries:
                 self._fetch(mutation, record, found)
 
         FindCall(self._kernel, mutation.key, known, lambda error: mutation.refuse_unread(step, error)).start(
-            request.operation_id,
+            mutation.attempt,
             [name for name in request.tried if isinstance(name, str)],
             own,
-            isinstance(own, Record) or self._attempts.vouches(mutation.key, request.operation_id),
+            isinstance(own, Record) or self._attempts.vouches(mutation.key, mutation.attempt),
             mutation.quorum.responsibles,
             mutation.deadline_s,
         )

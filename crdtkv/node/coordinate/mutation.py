@@ -7,16 +7,28 @@ from crdtkv.node.kernel.requester import Requester
 from crdtkv.node.kernel.step import Step
 from crdtkv.node.kernel.write_quorum import WriteQuorum
 from crdtkv.wire.client_messages import MutateRequest
+from crdtkv.wire.compat.attempts import Attempt
 
 
 class Mutation:
     """The request, its requester, and how it is carried out.
 
-    `read_first` is how many replicas to read before the write, 0 for none; `deadline_s` is monotonic. `attempt` is the
-    number of the attempt if the write is tentative, else 0.
+    `read_first` is how many replicas to read before the write, 0 for none; `deadline_s` is monotonic. `seen` is the
+    causal context that the client has read, and `guard` what must hold instead; a blind write has neither.
     """
 
-    __slots__ = ("attempt", "deadline_s", "key", "quorum", "read_first", "request", "requester", "seen", "ttl_ms")
+    __slots__ = (
+        "attempt",
+        "deadline_s",
+        "guard",
+        "key",
+        "quorum",
+        "read_first",
+        "request",
+        "requester",
+        "seen",
+        "ttl_ms",
+    )
 
     def __init__(
         self,
@@ -24,16 +36,18 @@ class Mutation:
         request: MutateRequest,
         key: PlacedKey,
         seen: CausalContext | None,
+        guard: list[object] | None,
         quorum: WriteQuorum,
         read_first: int,
         ttl_ms: int,
         deadline_s: float,
-        attempt: int,
+        attempt: Attempt,
     ) -> None:
         self.requester = requester
         self.request = request
         self.key = key
         self.seen = seen
+        self.guard = guard
         self.quorum = quorum
         self.read_first = read_first
         self.ttl_ms = ttl_ms

@@ -23,7 +23,6 @@ from crdtkv.crdt.causal import Event
 from crdtkv.crdt.deadlines import SET_EXPIRY
 from crdtkv.crdt.deltas import OF_NODES, REPLACED_WHOLE
 from crdtkv.crdt.entry import Entry
-from crdtkv.crdt.guards import is_guard
 from crdtkv.crdt.outcome import counts, outcome_of
 from crdtkv.crdt.registry import OPERATIONS, TYPES, changes_several
 from crdtkv.encoding import cbor
@@ -54,8 +53,9 @@ from crdtkv.node.rights.rights import Rights
 from crdtkv.node.rights.rights_search import Waiting
 from crdtkv.quorum.level import majority
 from crdtkv.version import NEEDS_CLUSTER_VERSION, SEVERAL_AT_ONCE
-from crdtkv.wire.attempts import attempt_in, guarded, operation_in
 from crdtkv.wire.client_messages import MutateReply, MutateRequest
+from crdtkv.wire.compat.attempts import Attempt, Offered
+from crdtkv.wire.compat.requests import guard_in
 from crdtkv.wire.messages import Message
 
 MAX_TTL_MS: Final = 100 * 365 * 86_400 * 1000
@@ -121,7 +121,8 @@ class MutationFlow:
         placing = self._placing
         key = placing.keys.from_client(request.identity)
         self._cluster.check_generation(key.identity, request.generation)
-        seen = from_client(request.context) if request.context is not None and not is_guard(request.context) else None
+        guard = guard_in(request)
+        seen = from_client(request.context) if request.context is not None and guard is None else None
         quorum = self._cluster.write_quorums.get((key.shard, request.level))
         level = placing.level(request.level) if quorum is None else quorum.level
         check_linearizable(level, key)
@@ -129,20 +130,20 @@ class MutationFlow:
             raise InvalidRequest(
                 f"a bcounter does not support {level}, because fallback replicas have no rights: use ONE"
             )
-        attempt = attempt_in(request.operation_id)
-        if attempt:
+        attempt = Attempt(request.operation_id)
+        if attempt.number:
             is_allowed = quorum.allows_tentative if quorum else self._cluster.allows_tentative(key.shard, level)
-            self._earlier_tries.check_tentative(request.operation_id, key, is_allowed)
+            self._earlier_tries.check_tentative(attempt, key, is_allowed)
         if quorum is None:
             quorum = placing.write_quorum(requester, request, key, level)
             if quorum is None:
                 return None
         placing.check_load()
-        self._check_writable(request)
+        self._check_writable(request, attempt)
         if changes_several(key.type_tag, request.operation, request.arguments):
             self._check_version(SEVERAL_AT_ONCE)
         self._elsewhere.check(key, level)
-        read_first = self._read_first(key, request, seen, quorum)
+        read_first = self._read_first(key, request, seen, guard is not None, quorum)
         if read_first:
             placing.check_filled(read_first)
         placing.hold_entry(requester, key)
@@ -151,6 +152,7 @@ class MutationFlow:
             request,
             key,
             seen,
+            guard,
             quorum,
             read_first,
             self._ttl_ms(key, request),
@@ -219,11 +221,11 @@ class MutationFlow:
             if must_wait:
                 self._offers.wait(mutation)
                 return
-            if request.context is not None and mutation.seen is None:
+            if mutation.guard is not None:
                 if self._postpone(mutation.key, mutation.requester, partial(self._resume, mutation)):
                     return  # behind a conditional write
-                self._offers.check_guard(mutation, request.context)
-            if mutation.attempt:
+                self._offers.check_guard(mutation, mutation.guard)
+            if mutation.attempt.number:
                 self._offer(mutation)
                 return
             before = self._local.entry(mutation.key)[0] if request.operation == "remove" else None
@@ -247,17 +249,17 @@ class MutationFlow:
 
     def _offer(self, mutation: Mutation) -> None:
         """Make a tentative write, and send it to the other replicas."""
-        request = mutation.request
-        self._earlier_tries.check_unfenced(request.operation_id)
+        attempt = mutation.attempt
+        self._earlier_tries.check_unfenced(attempt)
         offer = self._offers.make(mutation)
         made = offer.write
-        offer.record = encoded_record(operation_in(request.operation_id), made.event)
+        offer.record = encoded_record(attempt.operation_id, made.event)
         write = ClientWrite(
             mutation.requester,
             mutation.key,
             made.entry,
             made.event,
-            guarded(offer.record, request.operation_id, offer.builds_on),
+            Offered(offer.record, attempt.number, offer.builds_on).to_wire(),
             self._supersedes_before(mutation, made.event),
             mutation.deadline_s,
             self._outcome(mutation, offer.result, offer.base),
@@ -296,7 +298,7 @@ class MutationFlow:
         made_on: bytes = b"",
         before: Entry | None = None,
     ) -> None:
-        requester, request, key = mutation.requester, mutation.request, mutation.key
+        requester, key = mutation.requester, mutation.key
         quorum, deadline_s = mutation.quorum, mutation.deadline_s
         value = self._outcome(mutation, None, before)
         both = None
@@ -308,7 +310,7 @@ class MutationFlow:
                 lambda names: self._answer(requester, event, value, names),
             )
             self._elsewhere.write(key, entry.to_bytes(), quorum.level, deadline_s, both.elsewhere, both.failed)
-        record = self._earlier_tries.note(request.operation_id, event)
+        record = self._earlier_tries.note(mutation.attempt, event)
         supersede_before = self._supersedes_before(mutation, event)
         write = ClientWrite(requester, key, entry, event, record, supersede_before, deadline_s, value, both, False)
         self._quorum_calls.write(write, quorum, self, part, made_on)
@@ -363,14 +365,14 @@ class MutationFlow:
         number = outcome_of(self._local.state_now(mutation.key, unstored), request.operation, request.arguments)
         return cbor.encode_value(number) if number is not None else None
 
-    def _check_writable(self, request: MutateRequest) -> None:
+    def _check_writable(self, request: MutateRequest, attempt: Attempt) -> None:
         if request.operation in OF_NODES:
             raise InvalidRequest(f"unknown operation {request.operation!r}")
         self._local.check_disk_space()
         if request.operation in NEEDS_CLUSTER_VERSION:
             self._check_version(request.operation)
         has_id = request.tried is not None or request.operation_id != b""
-        if len(request.operation_id) != (ID_BYTES if has_id else 0) and not attempt_in(request.operation_id):
+        if len(request.operation_id) != (ID_BYTES if has_id else 0) and not attempt.number:
             raise InvalidRequest(f"an operation id must be {ID_BYTES} bytes, not {len(request.operation_id)}")
 
     def _check_version(self, operation: str) -> None:
@@ -383,7 +385,7 @@ class MutationFlow:
             )
 
     def _read_first(
-        self, key: PlacedKey, request: MutateRequest, seen: CausalContext | None, quorum: WriteQuorum
+        self, key: PlacedKey, request: MutateRequest, seen: CausalContext | None, is_guarded: bool, quorum: WriteQuorum
     ) -> int:
         """Return how many replicas to read before an operation, 0 for none.
 
@@ -395,8 +397,7 @@ class MutationFlow:
             if quorum.read_required == 1:
                 return 0
             needs_quorum_read = TYPES[key.type_tag].needs_quorum_read(request.operation, request.arguments)
-            needs_quorum_read = needs_quorum_read or request.context is not None  # a guard
-            return quorum.read_required if needs_quorum_read or quorum.level.is_linearizable else 0
+            return quorum.read_required if needs_quorum_read or is_guarded or quorum.level.is_linearizable else 0
         if not self._local.has_seen(key, seen):
             return max(quorum.read_required, majority(self._cluster.factor(key.shard)))
         return quorum.read_required if quorum.level.is_linearizable else 0

@@ -5,7 +5,7 @@ client whose coordinator has died need not wait for it: once all other replicas 
 take effect, and a retry may start afresh (`quorum_calls.finding_operations`).
 
 The writes of a key in one step form a batch, each made on the one before. A replica accepts one only if it has its
-predecessor (`wire.attempts`). Later writes of the key wait until the batch is closed. If no replica is known to have
+predecessor (`Offered.builds_on`). Later writes of the key wait until the batch is closed. If no replica is known to have
 accepted its last write, the batch is *unsettled*, and `settling` finds out what became of it.
 """
 
@@ -108,7 +108,7 @@ class Offers(Scheduled):
         if storage_key not in self._open.batches:
             return False
         is_reserved = storage_key in self._replica.write_actor.reserved
-        if not mutation.attempt:
+        if not mutation.attempt.number:
             return is_reserved and self._step.now.monotonic_s - mutation.requester.started_s < SETTLE_WAIT_S
         pending = self._pending.get(storage_key)
         return not (
@@ -125,7 +125,7 @@ class Offers(Scheduled):
         Raises:
             Overloaded: too many writes wait, or another replica can take this one sooner.
         """
-        if mutation.attempt and self._settling.awaits_links(mutation.key.storage_key):
+        if mutation.attempt.number and self._settling.awaits_links(mutation.key.storage_key):
             raise Overloaded("the node is reconnecting to the other replicas of this key: retry")
         if not self._room:
             raise Overloaded("too many writes are waiting for earlier writes of their keys: back off and retry")
@@ -144,7 +144,7 @@ class Offers(Scheduled):
         """Check a guard against the entry that a write would be made on now. Raises the errors of `check_guard`."""
         key = mutation.key
         # An ordinary write that has stopped waiting for a batch is made on the stored entry.
-        pending = self._pending.get(key.storage_key) if mutation.attempt else None
+        pending = self._pending.get(key.storage_key) if mutation.attempt.number else None
         entry = self._local.entry(key)[0] if pending is None else pending.offers[-1].result
         check_guard(guard, entry or Entry.empty(key.type_tag), self._replica.expiry_now)
 

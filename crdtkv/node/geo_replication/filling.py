@@ -23,13 +23,13 @@ from crdtkv.node.repair.copying import PAGES_IN_FLIGHT, Copying, PageCall, Route
 from crdtkv.node.repair.exchange import Findings
 from crdtkv.node.repair.listening import SILENCE_S, ListeningCall
 from crdtkv.node.repair.shard_pages import page_of
-from crdtkv.node.repair.spans import Span, span_in
 from crdtkv.node.repair.tree_comparison import TreeComparison
 from crdtkv.node.replica.entry_pages import Arrival
 from crdtkv.node.replica.replica import Replica
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store
 from crdtkv.wire.bulk_messages import FillPage, ReadShard
+from crdtkv.wire.compat.repair import Span, wanted_in
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import EntriesTaken, LeafReply, PartitionRows
 
@@ -149,8 +149,8 @@ class Filling(Route):
         call = self._kernel.calls.get(page.id)
         if not isinstance(call, PageCall) or call.shard != page.shard:
             return False
-        rest = span_in(page.wanted[0]) if page.wanted else None
-        call.answered(source, PartitionRows(page.id, page.entries, None if rest is None else rest.after))
+        rest = wanted_in(page).spans
+        call.answered(source, PartitionRows(page.id, page.entries, rest[0].after if rest else None))
         return True
 
     def next_timer(self) -> float | None:

@@ -10,7 +10,7 @@ from crdtkv.node.replica.open_offers import OpenOffers
 from crdtkv.node.replica.operations import HandedOn, Operations, Record, parsed_record
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store
-from crdtkv.wire.attempts import ATTEMPT_ID_BYTES, attempt_in, guard_in, is_first_of_batch, operation_in, unguarded
+from crdtkv.wire.compat.attempts import ATTEMPT_ID_BYTES, Attempt, Offered
 from crdtkv.wire.node_messages import FindOperation, OffersSettled, OperationFound, Refusal, SettleOffers
 
 
@@ -35,46 +35,44 @@ class AttemptService:
         self._store = store
         self._keys = keys
 
-    def recall(self, request_id: bytes) -> Record | HandedOn | None:
-        """Return what this node knows of an operation. Given an attempt id, fence the earlier attempts first."""
-        if attempt_in(request_id):
-            self._fences.fence(operation_in(request_id), attempt_in(request_id))
-        return self._operations.find(operation_in(request_id))
+    def recall(self, attempt: Attempt) -> Record | HandedOn | None:
+        """Return what this node knows of an operation. If the attempt is tentative, fence the earlier ones first."""
+        if attempt.number:
+            self._fences.fence(attempt.operation_id, attempt.number)
+        return self._operations.find(attempt.operation_id)
 
-    def vouches(self, key: PlacedKey, request_id: bytes) -> bool:
+    def vouches(self, key: PlacedKey, attempt: Attempt) -> bool:
         """Return whether an operation of which this node has no record was not carried out through it."""
-        return self._operations.vouches and not self._open.is_in_doubt(key.storage_key, operation_in(request_id))
+        return self._operations.vouches and not self._open.is_in_doubt(key.storage_key, attempt.operation_id)
 
-    def is_fenced(self, attempt_id: bytes) -> bool:
+    def is_fenced(self, attempt: Attempt) -> bool:
         """Return whether a later attempt has fenced this one."""
-        return not self._fences.is_empty and self._fences.refuses(attempt_id, attempt_in(attempt_id))
+        return not self._fences.is_empty and self._fences.refuses(attempt.operation_id, attempt.number)
 
-    def refusal(self, key: PlacedKey, guarded: bytes) -> str:
-        """Return the code with which this node refuses the tentative write of a guarded record; "" if it accepts it.
+    def refusal(self, key: PlacedKey, offer: Offered) -> str:
+        """Return the code with which this node refuses a tentative write; "" if it accepts it.
 
         Raises:
             ProtocolError: the record is malformed.
         """
-        if self._fences.is_empty and is_first_of_batch(guarded):
-            return ""
-        attempt, builds_on = guard_in(guarded)
-        if self._fences.refuses(guarded, attempt):
+        if not self._fences.is_empty and self._fences.refuses(offer.record, offer.attempt):
             self._step.stats.count("offers_fenced")
             return FENCED
-        if not builds_on:
+        if not offer.builds_on:
             return ""
-        record, (entry, _) = parsed_record(unguarded(guarded)), self._local.entry(key)
-        has_it = entry is not None and isinstance(record, Record) and entry.context.vector[record.actor] >= builds_on
-        return "" if has_it else OUT_OF_ORDER
+        record, (entry, _) = parsed_record(offer.record), self._local.entry(key)
+        if entry is not None and isinstance(record, Record) and entry.context.vector[record.actor] >= offer.builds_on:
+            return ""
+        return OUT_OF_ORDER
 
     def find_operation(self, node: str, request: FindOperation) -> None:
         """Answer with the record of an operation, and the entry of its key; refuse if this node cannot know."""
-        key = self._keys.from_peer(request.identity)
-        known = self.recall(request.operation_id)
-        if not isinstance(known, Record) and attempt_in(request.operation_id) and self.is_fenced(request.operation_id):
+        key, attempt = self._keys.from_peer(request.identity), Attempt(request.operation_id)
+        known = self.recall(attempt)
+        if not isinstance(known, Record) and attempt.number and self.is_fenced(attempt):
             self._step.effects.send(node, Refusal(request.id, FENCED, []))  # its offer could only end in doubt
             return
-        if not isinstance(known, Record) and not self.vouches(key, request.operation_id):
+        if not isinstance(known, Record) and not self.vouches(key, attempt):
             self._step.effects.send(node, Refusal(request.id, IN_DOUBT, []))
             return
         record, entry = (known.to_bytes(), self._local.read(key)[0]) if known is not None else (b"", None)
@@ -91,10 +89,11 @@ class AttemptService:
             return
         records: list[object] = []
         for attempt_id in request.attempt_ids:
-            if type(attempt_id) is not bytes or not attempt_in(attempt_id):
+            attempt = Attempt(attempt_id if type(attempt_id) is bytes else b"")
+            if not attempt.number:
                 raise ProtocolError(f"an attempt id must be {ATTEMPT_ID_BYTES} bytes, with a number above 0")
-            self._fences.fence(operation_in(attempt_id), attempt_in(attempt_id) + 1)
-            known = self._operations.find(operation_in(attempt_id))
+            self._fences.fence(attempt.operation_id, attempt.number + 1)
+            known = self._operations.find(attempt.operation_id)
             if isinstance(known, Record):
                 records.append(known.to_bytes())
         is_complete = self._store.get(rows.POWER_LOSS) is None

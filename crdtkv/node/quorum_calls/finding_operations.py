@@ -22,7 +22,7 @@ from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.kernel.responsible import Responsible
 from crdtkv.node.replica.operations import HandedOn, Record, parsed_record
 from crdtkv.quorum.level import majority
-from crdtkv.wire.attempts import attempt_in
+from crdtkv.wire.compat.attempts import Attempt
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import FindOperation, OperationFound
 
@@ -48,23 +48,20 @@ class FindCall(Call):
 
     def start(
         self,
-        operation_id: bytes,
+        attempt: Attempt,
         tried: Sequence[str],
         own: Record | HandedOn | None,
         is_certain: bool,
         responsibles: Sequence[Responsible],
         deadline_s: float,
     ) -> None:
-        """Ask all other nodes that may know the operation; `own` is what this node knows, if that `is_certain`.
-
-        `operation_id` is an attempt id if all attempts are tentative.
-        """
+        """Ask all other nodes that may know the operation; `own` is what this node knows, if that `is_certain`."""
         step = self._step
-        self._operation_id = operation_id
+        self._operation_id = attempt.id
         self._required = majority(self._cluster.factor(self._key.shard))
         self._counted = {responsible.node for responsible in responsibles if responsible.is_counted}
         #: The replicas that may have accepted a tentative attempt; none if the attempts are not tentative.
-        self._homes = set(self._cluster.replicas(self._key.shard) if attempt_in(operation_id) else ())
+        self._homes = set(self._cluster.replicas(self._key.shard) if attempt.number else ())
         self._suspects = set(tried)
         self._strangers: set[str] = set()
         self._asked: set[str] = set()

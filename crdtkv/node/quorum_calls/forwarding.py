@@ -13,8 +13,8 @@ from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.requester import Requester
 from crdtkv.node.quorum_calls.latencies import Latencies
 from crdtkv.node.replica.operations import Operations
-from crdtkv.wire.attempts import operation_in
 from crdtkv.wire.client_messages import GetRequest, MutateRequest, QueryRequest, RangeRequest, ScanRequest
+from crdtkv.wire.compat.attempts import Attempt
 from crdtkv.wire.messages import Message
 
 #: No clock shows more: a wrong clock of a node must not produce a request that cannot be encoded.
@@ -97,7 +97,7 @@ class ForwardCall(Call):
         request = to_clock_of(request, self._cluster.clocks_ahead_s.get(self._target, 0.0))
         if request.operation_id:
             # A coordinator that asks this node about a retry must learn which node may have carried it out.
-            self._operations.note_handed_on(operation_in(request.operation_id), self._target)
+            self._operations.note_handed_on(Attempt(request.operation_id).operation_id, self._target)
         self._step.effects.send_when_durable(self._target, request)
 
 

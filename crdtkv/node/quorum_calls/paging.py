@@ -27,11 +27,10 @@ from crdtkv.node.replica.disk_gate import DiskGate
 from crdtkv.quorum.tally import Outcome, tally_of
 from crdtkv.ring.token import storage_key_of
 from crdtkv.storage.store import Store
+from crdtkv.wire.compat.requests import UNINDEXED
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import PartitionRows, ReadPartition, ReadRange
 
-#: The end of a page that could not be read because an index is incomplete.
-UNINDEXED: Final = b""
 #: A page ends early at this many keys on which its replicas differ.
 REPAIRS_MAX: Final = 64
 

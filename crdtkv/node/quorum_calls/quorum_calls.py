@@ -14,7 +14,7 @@ from crdtkv.node.quorum_calls.applying import AppliedEntry, ApplyCall
 from crdtkv.node.quorum_calls.client_write import ClientWrite, Writer
 from crdtkv.node.quorum_calls.digest_reading import DigestReads
 from crdtkv.node.quorum_calls.hedging import Hedging
-from crdtkv.node.quorum_calls.paging import UNINDEXED, ScanThen, Sources
+from crdtkv.node.quorum_calls.paging import ScanThen, Sources
 from crdtkv.node.quorum_calls.ranging import RangeCall, RangePage, ReplicaSets
 from crdtkv.node.quorum_calls.reading import Failed, GetCall, Then, ThenEntry
 from crdtkv.node.quorum_calls.replica_selector import ReplicaSelector
@@ -27,6 +27,7 @@ from crdtkv.node.replica.replica import Replica
 from crdtkv.node.replica.writes import Part
 from crdtkv.quorum.level import majority
 from crdtkv.storage.store import Store
+from crdtkv.wire.compat.requests import UNINDEXED
 
 
 class QuorumCalls(Scheduled):

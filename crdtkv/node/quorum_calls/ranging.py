@@ -7,12 +7,13 @@ once, and answers from its key index for all shards that it serves.
 from typing import NamedTuple
 
 from crdtkv.node.kernel.cluster_view import ClusterView, Replicas
-from crdtkv.node.quorum_calls.paging import UNINDEXED, Page, PageCall, Rows
+from crdtkv.node.quorum_calls.paging import Page, PageCall, Rows
 from crdtkv.node.replica.key_index import entries_of, identities_between, is_indexed
 from crdtkv.quorum.read_call import join
 from crdtkv.ring.token import identity_in, storage_key_of
 from crdtkv.storage import rows
 from crdtkv.storage.store import SCAN_BYTES, Store
+from crdtkv.wire.compat.requests import UNINDEXED
 from crdtkv.wire.key_range import KeyRange, prefix_end
 from crdtkv.wire.node_messages import ReadRange
 

@@ -22,8 +22,8 @@ from crdtkv.node.replica.operations import Operations
 from crdtkv.node.replica.replica import Replica
 from crdtkv.ring.token import bucket_in
 from crdtkv.storage.store import Store
-from crdtkv.wire.attempts import unguarded
 from crdtkv.wire.client_messages import EntriesReply, ErrorReply, InspectRequest
+from crdtkv.wire.compat.attempts import offer_in
 from crdtkv.wire.flat_rows import rows_of, writes_in
 from crdtkv.wire.key_range import MAX_PAGE_ROWS, KeyRange
 from crdtkv.wire.node_messages import (
@@ -126,8 +126,9 @@ class ReplicaService:
         if not self._is_home(key):
             self._step.effects.send(node, Refusal(request.id, MOVED, []))
             return
-        record = unguarded(request.record)
-        if record != request.record and (code := self._attempts.refusal(key, request.record)):
+        offer = offer_in(request.record)
+        record = request.record if offer is None else offer.record
+        if offer is not None and (code := self._attempts.refusal(key, offer)):
             self._step.effects.send(node, Refusal(request.id, code, []))
             return
         if request.basis is not None and not self._replica.has_seen(
@@ -147,10 +148,11 @@ class ReplicaService:
         for row in writes_in(request):
             try:
                 key = self._keys.from_peer(row.identity)
-                record = unguarded(row.record)
+                offer = offer_in(row.record)
+                record = row.record if offer is None else offer.record
                 if not self._is_home(key):
                     self._step.effects.send(node, Refusal(row.id, MOVED, []))
-                elif record != row.record and (code := self._attempts.refusal(key, row.record)):
+                elif offer is not None and (code := self._attempts.refusal(key, offer)):
                     self._step.effects.send(node, Refusal(row.id, code, []))
                 elif self._replica.adopt(key, row.entry, row.made_on, row.newest):
                     self._operations.note(record)

@@ -16,11 +16,12 @@ from crdtkv.errors import ProtocolError
 from crdtkv.merkle.forest import MerkleForest, MerkleTree
 from crdtkv.merkle.segments import LEAF_WIDTH, POSITIONS, SEGMENT_BYTES, position_of
 from crdtkv.node.kernel.cluster_view import ClusterView
-from crdtkv.node.repair.spans import Span, spans_of
+from crdtkv.node.repair.spans import spans_of
 from crdtkv.ring.shards import Shards
 from crdtkv.ring.token import TOKEN_BYTES
 from crdtkv.storage import rows
 from crdtkv.storage.store import Row
+from crdtkv.wire.compat.repair import Span
 from crdtkv.wire.node_messages import LeafReply, SegmentsRequest
 
 PIECES: Final = 32

@@ -22,12 +22,11 @@ from crdtkv.merkle.forest import LEAVES
 from crdtkv.merkle.segments import LEAF_WIDTH
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.repair.listening import ListeningCall
-from crdtkv.node.repair.spans import FEW_LEAVES, Bookmark, Span, leaf_spans, span_in
+from crdtkv.node.repair.spans import FEW_LEAVES, Bookmark, leaf_spans
 from crdtkv.node.repair.tree_comparison import Item, TreeComparison, in_messages
+from crdtkv.wire.compat.repair import ANY_LEAF, Span, left_in, wanted_in
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import (
-    ANY_LEAF,
-    READS_SPANS,
     EntriesTaken,
     GiveEntries,
     LeafReply,
@@ -232,11 +231,10 @@ class ExchangeCall(ListeningCall):
         asked = self._findings.asked
         self._findings.is_answered, self._findings.is_unfilled = True, reply.is_being_filled
         self._findings.unheld = set(asked).intersection(number for number in reply.unheld if type(number) is int)
-        self._taken_up = set(asked).difference(
-            self._findings.unheld, (number for number in reply.left if type(number) is int)
-        )
-        self._uses_spans = self._findings.reads_pages = self._comparison.uses_spans and READS_SPANS in reply.left
-        if any(type(item) is bytes and item != self._trees.fingerprint for item in reply.left):
+        left = left_in(reply)
+        self._taken_up = set(asked).difference(self._findings.unheld, left.shards)
+        self._uses_spans = self._findings.reads_pages = self._comparison.uses_spans and left.reads_spans
+        if left.fingerprint and left.fingerprint != self._trees.fingerprint:
             self._incomplete.update(asked)
             self._comparison.report_other_buckets(self._findings.peer)
         differing: set[int] = set()
@@ -307,19 +305,15 @@ class ExchangeCall(ListeningCall):
             self._incomplete.add(shard)
         if items and not reply.is_whole and not self._uses_spans:
             self._stop_at(shard, items[-1].storage_key)  # such a node does not say where its answer ends
-        wishes: list[object] = []
-        for wish in reply.wanted:
-            span = span_in(wish)
-            if span is None:
-                wishes.append(wish)
-            else:
-                self._queue(shard, span)
+        wanted = wanted_in(reply)
+        for span in wanted.spans:
+            self._queue(shard, span)
         self._entries_left -= len(items)
         self._bytes_left -= sum([len(item.entry) for item in items])
         if entries:
             self._waiting += 1
             self._channel.take(shard, entries, lambda taken: self._taken(shard, taken))
-        self._give(shard, wishes)
+        self._give(shard, wanted.keys)
 
     def _stop_at(self, shard: int, after: bytes) -> None:
         after = max(after, self._bookmark(shard).after)

@@ -1,4 +1,4 @@
-"""`Span` and `Bookmarks`: the key ranges in which two replicas may differ, and how far exchanges have compared them.
+"""Spans and `Bookmarks`: the key ranges in which two replicas may differ, and how far exchanges have compared them.
 
 An exchange is bounded, but a shard's differences, and even one leaf, are not. So a shard is compared in a *pass* from
 its first key to its last, which may take many exchanges. A bookmark says where the next one continues. The shard counts
@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from crdtkv.merkle.forest import LEAVES
 from crdtkv.merkle.segments import LEAF_WIDTH, boundary
+from crdtkv.wire.compat.repair import Span
 
 #: If more leaves than this differ in a tree without segments, all from the first to the last are one span.
 MANY_LEAVES = LEAVES // 4
@@ -19,28 +20,6 @@ MANY_LEAVES = LEAVES // 4
 FEW_LEAVES = 8
 #: Before any monotonic time.
 NEVER_S = -1e18
-
-
-class Span(NamedTuple):
-    """The storage keys with `after < key <= end`.
-
-    If both nodes may be able to narrow it down by their segments, `width` is its number of positions, else 0.
-    """
-
-    after: bytes
-    end: bytes
-    width: int = 0
-
-    def to_wire(self) -> list[object]:
-        """Return the span as `LeafReply.wanted` has it."""
-        return [self.after, self.end, self.width]
-
-
-def span_in(wish: object) -> Span | None:
-    """Return the span that an item of `LeafReply.wanted` names; None if it is another kind of wish."""
-    if isinstance(wish, list) and [type(item) for item in wish] == [bytes, bytes, int]:
-        return Span(wish[0], wish[1], wish[2])
-    return None
 
 
 def spans_of(partition: int, partitions: int, firsts: list[int], width: int, is_divisible: bool) -> list[Span]:

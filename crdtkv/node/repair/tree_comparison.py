@@ -18,7 +18,7 @@ from crdtkv.merkle.forest import LEAVES, MerkleForest, leaf_range
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import KeyCheck
 from crdtkv.node.repair.compared_trees import ComparedTrees, of_shards
-from crdtkv.node.repair.spans import Bookmarks, Span
+from crdtkv.node.repair.spans import Bookmarks
 from crdtkv.node.replica.entry_pages import EntryPages
 from crdtkv.node.replica.held_shards import HeldShards
 from crdtkv.node.replica.replica import Replica
@@ -27,7 +27,8 @@ from crdtkv.storage import rows
 from crdtkv.storage.patching import PatchingStore, page_rows
 from crdtkv.storage.short_pages import scan_page
 from crdtkv.storage.store import SCAN_BYTES, is_whole, scan_all
-from crdtkv.wire.node_messages import ANY_LEAF, READS_SPANS, LeafReply, LeafRequest, RootsReply, RootsRequest
+from crdtkv.wire.compat.repair import ANY_LEAF, Left, Span
+from crdtkv.wire.node_messages import LeafReply, LeafRequest, RootsReply, RootsRequest
 
 #: The bounds of one request and its answer: rows, bytes of entries.
 ROWS_A_REQUEST = 1_000
@@ -152,7 +153,7 @@ class TreeComparison:
         if len(request.roots) != len(request.shards) * DIGEST_BYTES:
             raise ProtocolError("a root has 16 bytes")
         trees: list[object] = []
-        left: list[object] = []
+        left: list[int] = []
         unheld: list[object] = []
         is_settled = not (self._cluster.is_changing and self._calls.has_outdated)
         for number, shard in enumerate(request.shards):
@@ -167,11 +168,8 @@ class TreeComparison:
                     trees.append([shard, tree.leaf_bytes()])
                 else:
                     left.append(shard)
-        if self.trees.fingerprint:
-            left.append(self.trees.fingerprint)
-        if trees and self.uses_spans:
-            left.append(READS_SPANS)
-        return RootsReply(request.id, trees, left, unheld, self._cluster.is_being_filled)
+        rest = Left(left, self.trees.fingerprint, bool(trees) and self.uses_spans)
+        return RootsReply(request.id, trees, rest.to_wire(), unheld, self._cluster.is_being_filled)
 
     def leaf_reply(self, request: LeafRequest, entry_bytes_max: int) -> LeafReply:
         """Return the entries that the other node lacks, and the keys that this node wants.

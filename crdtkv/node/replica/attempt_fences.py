@@ -13,7 +13,7 @@ from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.replica.operations import KEPT_MINUTES, MINUTE_S
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store, scan_all
-from crdtkv.wire.attempts import OPERATION_ID_BYTES
+from crdtkv.wire.compat.attempts import OPERATION_ID_BYTES
 
 #: Follows the operation id in the name of a doubt.
 _DOUBT: Final = b"?"

@@ -17,7 +17,7 @@ from crdtkv.node.replica.attempt_fences import AttemptFences
 from crdtkv.node.replica.write_actor import WriteActor
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store, scan_all
-from crdtkv.wire.attempts import ATTEMPT_ID_BYTES, operation_in
+from crdtkv.wire.compat.attempts import ATTEMPT_ID_BYTES, Attempt
 
 #: A row is a flat list: identity, actor, topology epoch, names of the targets, and attempt ids of each batch.
 _WIDTH: Final = 5
@@ -79,13 +79,13 @@ class OpenOffers(Scheduled):
         self._step.stats.count("offers_abandoned")
         if not is_outcome_known:
             for attempt in batch.attempt_ids:
-                self._fences.doubt(operation_in(attempt))
+                self._fences.doubt(Attempt(attempt).operation_id)
         self.close(batch)
 
     def is_in_doubt(self, storage_key: bytes, operation_id: bytes) -> bool:
         """Return whether another replica may have accepted an operation from this node, unknown to this node."""
         batch = self.batches.get(storage_key)
-        if batch is not None and operation_id in [operation_in(attempt) for attempt in batch.attempt_ids]:
+        if batch is not None and operation_id in [Attempt(attempt).operation_id for attempt in batch.attempt_ids]:
             return True
         return self._fences.is_in_doubt(operation_id)
 

@@ -24,9 +24,10 @@ from crdtkv.ring.topology import Topology
 from crdtkv.sim.world.host import SimNode
 from crdtkv.sim.world.sim_world import SimWorld
 from crdtkv.sim.world.stored import violated
-from crdtkv.wire.attempts import operation_in
 from crdtkv.wire.client_messages import MutateRequest, ScanReply, TopologyReply
 from crdtkv.wire.codec import decode_frame, encode_frame
+from crdtkv.wire.compat.attempts import Attempt
+from crdtkv.wire.compat.topology import Details
 from crdtkv.wire.conditional_messages import ConditionalRequest
 from crdtkv.wire.messages import Hello, Message
 
@@ -89,7 +90,9 @@ class ClientHost:
                 for name, one in self._world.config.all_buckets.items()
             ]
             reply = TopologyReply(0, document, buckets, [*self._datacenters], 0)
-            reply = reply._replace(elsewhere=[bucket_status.for_clients(core.parts), *topology.versions_for_clients()])
+            described = bucket_status.bucket_descriptions(core.parts)
+            details = Details({}, described, topology.ring_version, topology.cluster_version)
+            reply = reply._replace(elsewhere=details.to_wire())
             contacts = tuple((node, 1) for node in self.given if self._datacenter(node) == datacenter)
             self.step(TopologySeen(datacenter, rank, self._shown(reply), contacts))
 
@@ -192,7 +195,7 @@ class ClientHost:
         self._world.trace.sent(self.name, name, frame)
         for message in messages:
             if isinstance(message, MutateRequest) and message.operation_id:
-                self._world.observer.attempted(operation_in(message.operation_id), node.place.datacenter)
+                self._world.observer.attempted(Attempt(message.operation_id).operation_id, node.place.datacenter)
             elif isinstance(message, ConditionalRequest):  # a lock begins its writes by itself
                 key = parse_identity(message.identity)
                 named = key.type_tag, f"{key.bucket}/{key.key.decode()}"

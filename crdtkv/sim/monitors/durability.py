@@ -28,7 +28,6 @@ from crdtkv.sim.world.expanded import expanded
 from crdtkv.sim.world.stored import descends, has, parse, violated
 from crdtkv.sim.world.view import NodeView, WorldView
 from crdtkv.storage import rows
-from crdtkv.wire.attempts import attempt_in, is_guarded, unguarded
 from crdtkv.wire.bulk_messages import CheckHeld, ReadShard
 from crdtkv.wire.client_messages import (
     EntriesReply,
@@ -40,6 +39,7 @@ from crdtkv.wire.client_messages import (
     ScanReply,
     ScanRequest,
 )
+from crdtkv.wire.compat.attempts import Attempt, offer_in
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import (
     DigestRead,
@@ -233,7 +233,7 @@ class DurabilityMonitor(Monitor):
             match message:
                 case MutateRequest():
                     self._asked[*where, message.id] = (message.identity, message.level)
-                    if attempt_in(message.operation_id):
+                    if Attempt(message.operation_id).number:
                         self._tentative.add((*where, message.id))
                     self._known[*where, message.id] = len(set(self._world.plan.holders).intersection(node.core.peers))
                 case ReadReplica() | WriteReplica() | InspectRequest():
@@ -249,8 +249,8 @@ class DurabilityMonitor(Monitor):
                         self._asked[*where, number] = (identity, message.level)
 
     def _note_offer(self, message: Message) -> None:
-        if isinstance(message, WriteReplica) and is_guarded(message.record):
-            self._offered.add((message.identity, unguarded(message.record)[32:].decode()))
+        if isinstance(message, WriteReplica) and (offer := offer_in(message.record)):
+            self._offered.add((message.identity, offer.record[32:].decode()))
 
     def _leaves_at_once(self, node: NodeView, peer: Peer, message: Message) -> None:
         name = node.place.node

@@ -16,7 +16,7 @@ from crdtkv.sim.world.expanded import expanded
 from crdtkv.sim.world.stored import violated
 from crdtkv.sim.world.view import NodeView, WorldView
 from crdtkv.storage.memory import Batch
-from crdtkv.wire.attempts import is_guarded
+from crdtkv.wire.compat.attempts import offer_in
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import KeepHint, WriteReplica
 
@@ -41,7 +41,7 @@ class Retrying(Monitor):
     def sent(self, node: NodeView, peer: Peer, messages: list[Message]) -> None:
         """Take the operation records in messages, except those of tentative writes, which may come to nothing."""
         for message in expanded(messages):
-            if isinstance(message, WriteReplica | KeepHint) and message.record and not is_guarded(message.record):
+            if isinstance(message, WriteReplica | KeepHint) and message.record and not offer_in(message.record):
                 self._take(message.record)
 
     def durable(self, node: NodeView, batch: Batch) -> None:

@@ -27,8 +27,8 @@ from crdtkv.sim.world.expanded import arrived, expanded
 from crdtkv.sim.world.stored import has, parse, violated
 from crdtkv.sim.world.view import NodeView, WorldView
 from crdtkv.storage import rows
-from crdtkv.wire.attempts import operation_in, unguarded
 from crdtkv.wire.client_messages import MutateRequest
+from crdtkv.wire.compat.attempts import Attempt, offer_in
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import WriteReplica
 
@@ -66,7 +66,7 @@ class Superseding(Monitor):
                     allowed.add((message.identity, message.supersede_before))
                 elif isinstance(message, MutateRequest):
                     self._requested.setdefault((node.place.node, node.process), set()).add(
-                        operation_in(message.operation_id)
+                        Attempt(message.operation_id).operation_id
                     )
 
     def sent(self, node: NodeView, peer: Peer, messages: list[Message]) -> None:
@@ -88,7 +88,8 @@ class Superseding(Monitor):
 
     def _why_not(self, node: NodeView, peer: Peer, message: WriteReplica) -> str:
         """Return why a message must not supersede, "" if it may."""
-        record = unguarded(message.record)
+        offer = offer_in(message.record)
+        record = message.record if offer is None else offer.record
         if not record:
             return "this is no write of a client"
         timestamp, counter = int.from_bytes(record[16:24], "big"), int.from_bytes(record[24:32], "big")

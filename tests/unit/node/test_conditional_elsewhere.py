@@ -10,8 +10,8 @@ from crdtkv.ids import identity_of
 from crdtkv.node.kernel.events import BusDown, Received
 from crdtkv.ring.token import storage_key_of
 from crdtkv.storage import rows
-from crdtkv.wire.attempts import attempt_id
 from crdtkv.wire.client_messages import MutateRequest
+from crdtkv.wire.compat.attempts import attempt_id
 from crdtkv.wire.conditional_messages import RETRY_WITHIN_MS, Commit, ConditionalRequest, writes_in
 
 from .several_nodes import CLIENT

@@ -13,7 +13,8 @@ from crdtkv.node.replica.comparison_marks import GIVE
 from crdtkv.ring.token import storage_key_of
 from crdtkv.storage import rows
 from crdtkv.wire.codec import decode_frame
-from crdtkv.wire.node_messages import ANY_LEAF, LeafRequest, RootsReply, SegmentsRequest
+from crdtkv.wire.compat.repair import ANY_LEAF
+from crdtkv.wire.node_messages import LeafRequest, RootsReply, SegmentsRequest
 from tests.unit.node.counted_rows import HEAD, QUIET, Counted, numbered
 from tests.unit.node.test_scanning import entry
 from tests.unit.node.two_datacenters import World

@@ -11,8 +11,8 @@ from crdtkv.node.coordinate.offers import SETTLE_WAIT_S
 from crdtkv.node.kernel.events import Received
 from crdtkv.security.gate import Gate
 from crdtkv.security.principal import Principal
-from crdtkv.wire.attempts import attempt_id
 from crdtkv.wire.client_messages import MutateRequest
+from crdtkv.wire.compat.attempts import attempt_id
 
 from .several_nodes import CLIENT, Cluster, config, is_write
 

@@ -12,8 +12,8 @@ from crdtkv.node.kernel.group_commit import GroupCommit
 from crdtkv.quorum.level import LOCAL_QUORUM
 from crdtkv.storage import rows
 from crdtkv.storage.memory import MemoryStore
-from crdtkv.wire.attempts import attempt_id
 from crdtkv.wire.client_messages import ErrorReply, MutateReply, MutateRequest, TopologyRequest
+from crdtkv.wire.compat.attempts import attempt_id
 from crdtkv.wire.node_messages import ReplicaWritten
 from tests.unit.node.several_nodes import CLIENT, KEY, Ring, is_write
 

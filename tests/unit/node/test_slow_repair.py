@@ -5,7 +5,8 @@ import pytest
 from crdtkv.ring.token import storage_key_of
 from crdtkv.storage import rows
 from crdtkv.storage.short_pages import FIRST_PIECE_ROWS, scan_page
-from crdtkv.wire.node_messages import ANY_LEAF, LeafRequest
+from crdtkv.wire.compat.repair import ANY_LEAF
+from crdtkv.wire.node_messages import LeafRequest
 from tests.unit.node.counted_rows import HEAD, QUIET, Counted, numbered
 from tests.unit.node.test_disk_gate import COLD, Disk, SlowNode
 from tests.unit.node.test_growing_trees import compare, pair, store

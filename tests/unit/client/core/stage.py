@@ -13,6 +13,7 @@ from crdtkv.errors import CrdtkvError
 from crdtkv.ids import identity_of
 from crdtkv.ring.topology import RingNode, Topology
 from crdtkv.wire.client_messages import ErrorReply, TopologyReply
+from crdtkv.wire.compat.topology import Details
 from crdtkv.wire.messages import Hello, Message
 
 KEY = identity_of("default", "register", "k")
@@ -29,7 +30,7 @@ def topology(datacenter: str = "eu", nodes: int = 3, epoch: int = 1, learners: t
 def topology_reply(ring: Topology, number: int = 0) -> TopologyReply:
     """Return the answer of a node to a `TopologyRequest`."""
     reply = TopologyReply(number, ring.for_clients().to_json(), [["default", "LOCAL_QUORUM"]], ["eu", "us"], 0)
-    return reply._replace(elsewhere=ring.versions_for_clients())
+    return reply._replace(elsewhere=Details({}, None, ring.ring_version, ring.cluster_version).to_wire())
 
 
 class Stage:

@@ -10,8 +10,8 @@ from crdtkv.client.core.observations import Observations
 from crdtkv.client.core.silence import SUSPECT_S, SWEEP_S
 from crdtkv.client.core.writing import Mutation, Write
 from crdtkv.ids import identity_of
-from crdtkv.wire.attempts import attempt_id, attempt_in
 from crdtkv.wire.client_messages import MutateRequest
+from crdtkv.wire.compat.attempts import Attempt, attempt_id
 from tests.unit.client.core.stage import KEY, Stage, topology, topology_reply
 
 RING = replace(topology(), cluster_version=3, ring_version=6)
@@ -53,7 +53,7 @@ def test_a_retry_may_begin_as_soon_as_the_coordinator_is_lost_or_silent(is_kille
     assert retry.begin_by_ms > stage.now * 1000
     stage.refuse(second, retry, Unavailable(2, 1))
     stage.advance(0.05)
-    assert attempt_in(stage.take_any(MutateRequest)[1].operation_id) == 3
+    assert Attempt(stage.take_any(MutateRequest)[1].operation_id).number == 3
 
 
 def test_a_write_that_a_node_cannot_make_tentative_is_repeated_as_an_ordinary_one():
