@@ -94,14 +94,14 @@ def fallback_goes_on_under_its_name() -> Any:
 
 def entry_adopted_whatever_it_was_made_on() -> Any:
     """A replica stores a coordinator's entry unread although it holds another one than the coordinator had."""
-    adopt = Replica.adopt
+    adopt = Replica._adopt
 
     def wrong(self: Replica, key: PlacedKey, encoded: bytes, made_on: bytes, newest: int) -> bool:
         held = self.entries.get(key.storage_key)
         digest = held.digest(key.storage_key) if held is not None else 0
         return adopt(self, key, encoded, digest.to_bytes(DIGEST_BYTES, "big"), newest)
 
-    return replaced(Replica, "adopt", wrong)
+    return replaced(Replica, "_adopt", wrong)
 
 
 def outbox_row_deleted_on_the_first_confirmation() -> Any:

@@ -52,13 +52,13 @@ def former_entries_taken_for_held() -> Any:
 def copied_entry_stored_over_a_write() -> Any:
     """A new replica stores an entry of a page as it is, although a write of the key has arrived before."""
 
-    def wrong(self: Replica, key: Any, encoded: bytes) -> None:
+    def wrong(self: Replica, key: Any, encoded: bytes, *_: Any) -> None:
         self.entries.put(key, Entry.from_replica(encoded, key.type_tag), None)
 
     take = Copying._take
 
     def taking(self: Copying, shard: int, page: Any) -> int:
-        with replaced(Replica, "take", wrong):
+        with replaced(Replica, "receive", wrong):
             return take(self, shard, page)
 
     return replaced(Copying, "_take", taking)

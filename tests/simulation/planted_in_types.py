@@ -124,13 +124,13 @@ def short_time_to_live_takes_the_longer_with_it() -> Any:
 
 def expires_a_little_early() -> Any:
     """A time to live has a tenth of its length."""
-    right: Any = Replica.made
+    right: Any = Replica.prepare
 
     def wrong(self: Replica, *request: Any) -> Any:
         *rest, ttl_ms, before = request if len(request) > 7 else (*request, None)
         return right(self, *rest, ttl_ms // 10 if ttl_ms else 0, before)
 
-    return replaced(Replica, "made", wrong)
+    return replaced(Replica, "prepare", wrong)
 
 
 def counters_not_keyed_by_actor() -> Any:

@@ -158,8 +158,7 @@ class Acceptor:
             proposal = (
                 held.proposal if held is not None and held.proposal.encoded == encoded else proposal_from(encoded)
             )
-            if not self._replica.adopt(key, proposal.entry, made_on, newest):
-                self._replica.take(key, proposal.entry)
+            self._replica.receive(key, proposal.entry, made_on, newest)
             self.learned(key, proposal)
         return Acknowledged(request.id)
 

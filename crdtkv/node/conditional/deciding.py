@@ -149,7 +149,7 @@ class Decision:
         before = Entry(entry.state, context)
         if operation == KEEP:
             before = Entry(entry.state, context, entry.own_expiries, deadlines=entry.deadlines)
-        write, self.entry = replica.made(
+        write, self.entry = replica.prepare(
             self._actor, before, operation, arguments, None, request.observed, ttl_ms if arguments else 0
         )
         self._effects.append(Effect(request.operation_id, rank, write.event.timestamp))

@@ -5,8 +5,8 @@ client whose coordinator has died need not wait for it: once all other replicas 
 take effect, and a retry may start afresh (`quorum_calls.finding_operations`).
 
 The writes of a key in one step form a batch, each made on the one before. A replica accepts one only if it has its
-predecessor (`Offered.builds_on`). Later writes of the key wait until the batch is closed. If no replica is known to have
-accepted its last write, the batch is *unsettled*, and `settling` finds out what became of it.
+predecessor (`Offered.builds_on`). Later writes of the key wait until the batch is closed. If no replica is known to
+have accepted its last write, the batch is *unsettled*, and `settling` finds out what became of it.
 """
 
 from collections import deque
@@ -166,7 +166,7 @@ class Offers(Scheduled):
         stored = base or Entry.empty(key.type_tag)
         actor = pending.batch.actor if pending else replica.write_actor.name_for(key.storage_key, stored.context)
         operation, arguments, seen, ttl_ms = request.operation, request.arguments, mutation.seen, mutation.ttl_ms
-        write, result = replica.made(actor, stored, operation, arguments, seen, request.observed, ttl_ms, before)
+        write, result = replica.prepare(actor, stored, operation, arguments, seen, request.observed, ttl_ms, before)
         if pending is None:
             pending = self._pending[key.storage_key] = _Pending(self._open.open(key, actor, quorum.others), quorum)
         offer = Offer(base, write, result, builds_on, ttl_ms)
@@ -236,18 +236,11 @@ class Offers(Scheduled):
             if not self._cluster.serves(key.shard):
                 return False
             offer = pending.offers[pending.stored]
-            if offer.ttl_ms:
-                replica.entries.windows.writing(key.storage_key, offer.base, offer.write, offer.ttl_ms)
+            is_stale = replica.entries.get(key.storage_key) is not offer.base
             try:
-                if replica.entries.get(key.storage_key) is offer.base:
-                    replica.entries.put(key, offer.result, offer.write.delta)
-                else:
-                    replica.merge(key, offer.write.entry if offer.write.part is None else offer.write.delta)
+                replica.commit(key, offer.base, offer.write, offer.result, offer.ttl_ms, is_stale)
             except InsufficientStorage:
                 return False
-            if offer.ttl_ms:
-                replica.entries.expiring.written(key.storage_key, offer.result, offer.write.event.dot, offer.ttl_ms)
-            replica.send_elsewhere(key)
             self._operations.note(offer.record)
             pending.stored += 1
         return True

@@ -106,9 +106,10 @@ class Applier:
     def _merged(self, arrived: ArrivedEntry, is_home: bool) -> AppliedEntry:
         """Merge an entry here, if this node is a home replica; return what the others must store."""
         key, entry, is_part, plain_at = arrived
-        if not is_home or (plain_at and self._replica.take_over(key, entry.to_bytes(), plain_at)):
+        merged = self._replica.receive_from_elsewhere(key, entry, plain_at) if is_home else None
+        if merged is None:
             return AppliedEntry(key, entry.to_bytes(), b"", 0)
-        result, made_on = self._replica.merge_from_elsewhere(key, entry)
+        result, made_on = merged
         if is_part and not made_on:
             # The other replicas may not have seen the basis.
             result = self._replica.entries.get(key.storage_key) or result

@@ -192,7 +192,9 @@ class LocalCopy:
         if self._fallback_actor is None:
             self._fallback_actor = actor_name(self._cluster.node, self._random.getrandbits(64))
         stored = self._hints.held(key.storage_key) or Entry.empty(key.type_tag)
-        write, merged = self._replica.made(self._fallback_actor, stored, operation, arguments, seen, observed, ttl_ms)
+        write, merged = self._replica.prepare(
+            self._fallback_actor, stored, operation, arguments, seen, observed, ttl_ms
+        )
         self.store_hint(key, responsible.targets, merged, is_unsent=True)
         self._step.stats.count("fallback_writes")
         self._replica.note_made(key, write, stored, operation, arguments, seen, ttl_ms)

@@ -2,7 +2,7 @@
 
 All entries go in one message, and are acknowledged together (`ApplyEntries`). An entry that this node has just merged
 is sent as it is stored now, with the digest of the entry that it was merged into: a replica that holds that very entry
-stores the result unread, as it does with the writes of a coordinator here (`Replica.adopt`).
+stores the result unread, as it does with the writes of a coordinator here (`Replica.receive`).
 """
 
 from collections.abc import Collection, Sequence

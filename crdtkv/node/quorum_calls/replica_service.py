@@ -1,6 +1,6 @@
 """`ReplicaService`: answers requests about this node's own entries and hints.
 
-Every write ends in `Replica.merge` or in a hint. The writes of one frame are acknowledged together, when they are
+Every write ends in `Replica.receive` or in a hint. The writes of one frame are acknowledged together, when they are
 durable.
 """
 
@@ -137,7 +137,8 @@ class ReplicaService:
             self._step.stats.count("deltas_refused")
             self._step.effects.send(node, Refusal(request.id, BEHIND, []))
             return
-        self._merge(node, request.id, key, request.entry, request.supersede_before, record)
+        superseded = self._replica.receive(key, request.entry, supersede_before=request.supersede_before)
+        self._stored(node, request.id, record, superseded)
 
     def write_replicas(self, node: str, request: WriteReplicas) -> None:
         """Store the writes of another node's step; each fails alone.
@@ -154,11 +155,9 @@ class ReplicaService:
                     self._step.effects.send(node, Refusal(row.id, MOVED, []))
                 elif offer is not None and (code := self._attempts.refusal(key, offer)):
                     self._step.effects.send(node, Refusal(row.id, code, []))
-                elif self._replica.adopt(key, row.entry, row.made_on, row.newest):
-                    self._operations.note(record)
-                    self._written.append(row.id)
                 else:
-                    self._merge(node, row.id, key, row.entry, row.supersede_before, record)
+                    superseded = self._replica.receive(key, row.entry, row.made_on, row.newest, row.supersede_before)
+                    self._stored(node, row.id, record, superseded)
             except StorageError:
                 raise
             except CrdtkvError as error:
@@ -177,21 +176,14 @@ class ReplicaService:
             if not self._is_home(key):
                 self._step.effects.send(node, Refusal(request.id, MOVED, []))
                 return
-            if not self._replica.adopt(key, entry, made_on, newest):
-                self._replica.take(key, entry)
+            self._replica.receive(key, entry, made_on, newest)
         self._written.append(request.id)
 
     def _is_home(self, key: PlacedKey) -> bool:
         """Return whether this node is a home replica; the requester may have begun before the ring has changed."""
         return not self._cluster.ring_version or self._cluster.is_home(key.shard)
 
-    def _merge(
-        self, node: str, number: int, key: PlacedKey, encoded: bytes, supersede_before: int, record: bytes
-    ) -> None:
-        superseded = None
-        if supersede_before or self._replica.is_news(key, encoded):
-            entry = Entry.from_replica(encoded, key.type_tag)
-            superseded = self._replica.merge(key, entry, supersede_before)
+    def _stored(self, node: str, number: int, record: bytes, superseded: bytes | None) -> None:
         self._operations.note(record)
         if superseded is None:
             self._written.append(number)

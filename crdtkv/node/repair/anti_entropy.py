@@ -198,7 +198,7 @@ class AntiEntropy(Scheduled):
                 continue
             self._comparison.held.received(key.shard)
             try:
-                self._replica.take(key, item.entry)
+                self._replica.receive(key, item.entry)
             except InsufficientStorage:
                 continue
             merged += 1

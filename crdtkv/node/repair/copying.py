@@ -97,7 +97,7 @@ class LocalRoute(Route):
         new = len(page) - len(rest)
         for key, encoded in rest:
             new += not self._replica.entries.held(key.storage_key).size
-            self._replica.take(key, encoded)
+            self._replica.receive(key, encoded)
         return new
 
 

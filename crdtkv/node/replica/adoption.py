@@ -1,7 +1,7 @@
 """Adoption: whether another replica may store the result of a write or a merge unread.
 
-It may if it holds the entry that the result was made on (`Replica.adopt`), and a merge there would do nothing else. The
-entries are small, because larger ones are sent in parts.
+It may if it holds the entry that the result was made on (`Replica.receive`), and a merge there would do nothing else.
+The entries are small, because larger ones are sent in parts.
 """
 
 from crdtkv.causality.context import CausalContext

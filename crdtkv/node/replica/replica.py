@@ -1,8 +1,11 @@
 """`Replica`: makes writes on the entries that a node stores (`stored_entries`), and merges others into them.
 
-Entries from elsewhere are merged by `merge`. Client writes are made by `mutate`, because they need the store: the dot
-is the next counter of this node's actor *for this key*, read from the stored context, so a dot of a failed write is
-never used again. Data row and outbox row of one write go into the same commit.
+    prepare    mints a dot and makes a write; it stores nothing
+    commit     stores a prepared write with its outbox row and its expiry rows (`mutate` does both)
+    receive    stores the bytes of another replica's entry, unread if it can, else by `merge`
+
+The dot is the next counter of this node's actor *for this key*, read from the stored context, so a dot of a failed
+write is never used again. Whole pages of simple entries take a shorter way (`entry_pages`).
 
 If a message contains a dot of this node's own incarnation that the node does not know, the node has lost data (a disk
 that lost a synced write, a restored copy). It then takes a new incarnation at once; it never skips a counter ahead.
@@ -159,15 +162,29 @@ class Replica:
         before = entries.held(storage_key)
         stored = before.entry or entries.get(storage_key) or Entry.empty(key.type_tag)
         actor = self._write_actor.unreserved_name_for(storage_key, stored.context, self._step.now.wall_ms)
-        write, merged = self.made(actor, stored, operation, arguments, seen, observed, ttl_ms, before)
-        if ttl_ms:
-            entries.windows.writing(storage_key, stored, write, ttl_ms)
-        entries.put(key, merged, write.delta)
-        if ttl_ms:
-            entries.expiring.written(storage_key, merged, write.event.dot, ttl_ms)
-        self.send_elsewhere(key)
+        write, merged = self.prepare(actor, stored, operation, arguments, seen, observed, ttl_ms, before)
+        self.commit(key, stored, write, merged, ttl_ms)
         self.note_made(key, write, stored, operation, arguments, seen, ttl_ms)
         return write
+
+    def commit(
+        self, key: PlacedKey, base: Entry | None, write: Write, result: Entry, ttl_ms: int, is_stale: bool = False
+    ) -> None:
+        """Store the `result` of a write that was prepared on `base`; merge the write if that `is_stale` by now.
+
+        Raises:
+            InsufficientStorage: the disk is almost full; the entry was not written.
+        """
+        entries = self.entries
+        if ttl_ms:
+            entries.windows.writing(key.storage_key, base, write, ttl_ms)
+        if is_stale:
+            self.merge(key, write.entry if write.part is None else write.delta)
+        else:
+            entries.put(key, result, write.delta)
+        if ttl_ms:
+            entries.expiring.written(key.storage_key, result, write.event.dot, ttl_ms)
+        self.send_elsewhere(key)
 
     def note_made(
         self,
@@ -184,7 +201,7 @@ class Replica:
             made = MadeOperation(write.event, self.expiry_now, stored, operation, arguments, seen, ttl_ms)
             self.observer.made(key, made)
 
-    def made(
+    def prepare(
         self,
         actor: Actor,
         stored: Entry,
@@ -305,12 +322,16 @@ class Replica:
             storage_key, incoming.digest(storage_key), self._step.now.monotonic_s
         )
 
-    def merge_from_elsewhere(self, key: PlacedKey, incoming: Entry) -> Merged:
-        """Merge an entry of another data center; return what the other replicas here must merge or may adopt.
+    def receive_from_elsewhere(self, key: PlacedKey, incoming: Entry, plain_at: HybridTimestamp = 0) -> Merged | None:
+        """Store an entry of another data center; return what the other replicas here must merge or may adopt.
+
+        Return None if it was stored unread: a plain value with the timestamp `plain_at`, of a key that is new here.
 
         Raises:
             InsufficientStorage: the disk is almost full; nothing was written.
         """
+        if plain_at and self._store_new(key, incoming.to_bytes(), plain_at):
+            return None
         held, before = self.entries.held(key.storage_key), self.entries.get(key.storage_key)
         self.merge(key, incoming, reports=True)
         after = self.entries.get(key.storage_key)
@@ -321,18 +342,39 @@ class Replica:
             return Merged(incoming, b"")
         return Merged(after, held.digest.to_bytes(DIGEST_BYTES, "big"))
 
-    def adopt(self, key: PlacedKey, encoded: bytes, made_on: bytes, newest: HybridTimestamp) -> bool:
+    def receive(
+        self,
+        key: PlacedKey,
+        encoded: bytes,
+        made_on: bytes = b"",
+        newest: HybridTimestamp = 0,
+        supersede_before: HybridTimestamp = 0,
+    ) -> bytes | None:
+        """Store the bytes of another replica's entry, with as little work as they need; return what `merge` does.
+
+        `made_on` is as in `Write`, and `newest` is then the highest timestamp in the entry.
+
+        Raises:
+            ProtocolError: it is not an entry, or of another type.
+            InsufficientStorage: the disk is almost full; nothing was written.
+        """
+        if made_on and self._adopt(key, encoded, made_on, newest):
+            return None
+        if not supersede_before and (self._store_new(key, encoded) or not self._is_news(key, encoded)):
+            return None
+        return self.merge(key, Entry.from_replica(encoded, key.type_tag), supersede_before)
+
+    def _adopt(self, key: PlacedKey, encoded: bytes, made_on: bytes, newest: HybridTimestamp) -> bool:
         """Store the result of another replica's write if the entry before it is stored here; else return False.
 
         The result of a merge would be the same: merging into the entry before the write gives the entry after it.
-        `newest` is the highest timestamp in it.
 
         Raises:
             ProtocolError: the bytes do not begin like an entry of this type.
             InsufficientStorage: the disk is almost full; nothing was written.
         """
         before, whole_bytes = self.entries.held(key.storage_key), self.limits.small_bytes(key.type_tag)
-        if not made_on or before.digest.to_bytes(DIGEST_BYTES, "big") != made_on:
+        if before.digest.to_bytes(DIGEST_BYTES, "big") != made_on:
             return False
         if before.size > whole_bytes or len(encoded) > whole_bytes or key.type_tag not in TYPES:
             return False
@@ -341,17 +383,7 @@ class Replica:
         self.entries.put_lasting(key, before, encoded)
         return True
 
-    def take(self, key: PlacedKey, encoded: bytes) -> None:
-        """Merge the bytes of another replica's entry, with as little work as they need.
-
-        Raises:
-            ProtocolError: it is not an entry, or of another type.
-            InsufficientStorage: the disk is almost full; nothing was written.
-        """
-        if not self.take_over(key, encoded) and self.is_news(key, encoded):
-            self.merge(key, Entry.from_replica(encoded, key.type_tag))
-
-    def take_over(self, key: PlacedKey, encoded: bytes, plain_at: HybridTimestamp = 0) -> bool:
+    def _store_new(self, key: PlacedKey, encoded: bytes, plain_at: HybridTimestamp = 0) -> bool:
         """Store an entry of another replica as it is, if this node has none of the key; else return False.
 
         A merge would do the same and cost several times as much. Return False also if it would do more: a tombstone, or
@@ -381,7 +413,7 @@ class Replica:
         self.entries.put_lasting(key, before, encoded)
         return True
 
-    def is_news(self, key: PlacedKey, encoded: bytes) -> bool:
+    def _is_news(self, key: PlacedKey, encoded: bytes) -> bool:
         """Return whether an entry may hold anything that is not stored here; cheaper than a merge for a large one.
 
         Raises:
@@ -443,7 +475,7 @@ class Replica:
             return False
         try:
             actor = self._write_actor.name_for(key.storage_key, stored.context)
-            _, after = self.made(actor, stored, "delete", [], None, 0, 0)
+            _, after = self.prepare(actor, stored, "delete", [], None, 0, 0)
             if not after.state.is_blank:
                 return False
             self.mutate(key, "delete", [], None, 0, 0)

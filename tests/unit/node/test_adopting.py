@@ -100,7 +100,7 @@ def check_that_adopting_is_merging(
     monkeypatch: pytest.MonkeyPatch, begin: Callable[[], P], plays: Callable[[P, int, list[str]], None], tags: list[str]
 ) -> None:
     """Play the same with and without adopting; check that all nodes hold the same, and that most writes are adopted."""
-    adopt = Replica.adopt
+    adopt = Replica._adopt
     for seed in range(6):
         adopted: list[bool] = []
 
@@ -108,10 +108,10 @@ def check_that_adopting_is_merging(
             adopted.append(adopt(self, *arguments))
             return adopted[-1]
 
-        monkeypatch.setattr(Replica, "adopt", counted)
+        monkeypatch.setattr(Replica, "_adopt", counted)
         adopting = begin()
         plays(adopting, seed, tags)
-        monkeypatch.setattr(Replica, "adopt", lambda *_: False)
+        monkeypatch.setattr(Replica, "_adopt", lambda *_: False)
         merging = begin()
         plays(merging, seed, tags)
         assert adopting.everything() == merging.everything()
@@ -132,7 +132,7 @@ def test_taking_an_entry_over_comes_to_what_merging_it_comes_to(
     type_tags: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A node that has lost everything is filled by anti-entropy."""
-    take_over = Replica.take_over
+    take_over = Replica._store_new
     taken: list[bool] = []
 
     def filled(seed: int) -> dict[str, object]:
@@ -150,9 +150,9 @@ def test_taking_an_entry_over_comes_to_what_merging_it_comes_to(
         return taken[-1]
 
     for seed in range(4):
-        monkeypatch.setattr(Replica, "take_over", counted)
+        monkeypatch.setattr(Replica, "_store_new", counted)
         taking = filled(seed)
-        monkeypatch.setattr(Replica, "take_over", lambda *_: False)
+        monkeypatch.setattr(Replica, "_store_new", lambda *_: False)
         assert taking == filled(seed)
     assert any(taken)
 

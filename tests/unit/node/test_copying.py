@@ -115,7 +115,7 @@ def test_copying_leaves_what_comparing_and_merging_leave(monkeypatch: pytest.Mon
 
     copied, count = moved()
     monkeypatch.setattr(Copying, "begin", lambda *_: None)
-    monkeypatch.setattr(Replica, "take_over", lambda *_: False)
+    monkeypatch.setattr(Replica, "_store_new", lambda *_: False)
     assert (copied, 0) == moved()
     assert count == 96
     assert copied["clock"] == AT + 1011

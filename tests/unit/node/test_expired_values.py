@@ -125,7 +125,7 @@ def test_a_renewal_by_a_slower_clock_survives_a_concurrent_removal(cluster):
     cluster.mutate("touch", key=LWW, ttl_ms=TTL_S * 1000, at="eu-3")
     parts = cluster.cores["eu-1"].parts
     before = Entry.from_bytes(cluster.stored("eu-1", LWW))
-    renewed = parts.replica.made(parts.replica.actor, before, "touch", [], None, 0, 3_600_000)[1]
+    renewed = parts.replica.prepare(parts.replica.actor, before, "touch", [], None, 0, 3_600_000)[1]
     pass_margin(cluster, TTL_S)
     removed = Entry.from_bytes(cluster.stored("eu-3", LWW))
     assert removed.is_tombstone

@@ -76,7 +76,7 @@ def test_a_conflict_that_the_other_data_center_has_merged_first_is_reported_here
     ]
     replica.merge(key, entries[0])
     assert not replica.conflicts.counts
-    replica.merge_from_elsewhere(key, entries[0].merge(entries[1]))
+    replica.receive_from_elsewhere(key, entries[0].merge(entries[1]))
     assert replica.conflicts.counts == {("default", "register", "siblings"): 1}
 
 

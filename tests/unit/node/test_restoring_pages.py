@@ -42,7 +42,7 @@ def test_a_page_leaves_what_merging_each_entry_leaves(monkeypatch: pytest.Monkey
     entries, paged, single = mixed(5), begun(), begun()
     assert restore(paged, rows_in(entries)) == EntriesRestored(7, ["written"] * 40)
     assert sum(isinstance(message, ApplyEntries) for _, _, message in paged.sent) == 2
-    monkeypatch.setattr(Replica, "take_over", lambda *_: False)
+    monkeypatch.setattr(Replica, "_store_new", lambda *_: False)
     for identity, entry in entries.items():
         single.handle(single.homes[0], Received(CLIENT, 0, [GeoWrite(7, identity, entry.to_bytes(), False, 1000)]))
     assert [derived(paged, name) for name in paged.names] == [derived(single, name) for name in single.names]
