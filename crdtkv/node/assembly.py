@@ -85,7 +85,7 @@ from crdtkv.node.tombstone_gc.expired_values import ExpiredValues
 from crdtkv.node.tombstone_gc.lost_fence import LostFence
 from crdtkv.node.tombstone_gc.pruning import Pruning
 from crdtkv.node.tombstone_gc.stability import Stability
-from crdtkv.node.tombstone_gc.upkeep import Upkeep
+from crdtkv.node.tombstone_gc.upkeep import Rules, Upkeep
 from crdtkv.node.watch.watching import Watching
 from crdtkv.ring.hash_ring import HashRing
 from crdtkv.ring.topology import Topology
@@ -278,6 +278,11 @@ def assemble(  # noqa: PLR0915
         kernel, store, layout, catalog_exchange, marks, held, hints, ring.announce, lambda: acceptor.highest
     )
     upkeep = Upkeep(kernel, replica, keys, gate, quorum_calls, comparison.bookmarks, geo_anti_entropy.bookmarks)
+    rules = (
+        ExpiredValues(kernel, replica, upkeep),
+        ExpiredTraces(kernel, replica, upkeep),
+        Pruning(kernel, replica, upkeep, collection),
+    )
     return Parts(
         kernel=kernel,
         keys=keys,
@@ -361,9 +366,7 @@ def assemble(  # noqa: PLR0915
             AbsentNodes(kernel, membership, config.membership.remove_after_s),
             HintDelivery(kernel, replica, hints, local, anti_entropy, keys, config.handoff, Preread(gate)),
             collection,
-            ExpiredValues(kernel, replica, upkeep),
-            ExpiredTraces(kernel, replica, upkeep),
-            Pruning(kernel, replica, upkeep, collection),
+            Rules(kernel, upkeep, rules),
             LostFence(kernel, all_nodes, fence),
             membership,
             rights,

@@ -11,39 +11,29 @@ from crdtkv.causality.context import CausalContext
 from crdtkv.crdt.deltas import VOID
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.traces import expiring_writes
-from crdtkv.node.kernel.kernel import Kernel, Scheduled
+from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.replica.expiry_windows import Window
 from crdtkv.node.replica.replica import Replica
-from crdtkv.node.tombstone_gc.expired_values import BUSY_PAUSE_S, PAUSE_S
-from crdtkv.node.tombstone_gc.upkeep import BATCH, BATCH_BYTES, Upkeep
+from crdtkv.node.tombstone_gc.upkeep import BATCH, BATCH_BYTES, Rule, Upkeep
 
 
-class ExpiredTraces(Scheduled):
-    """Works off the expiry windows of one node, one batch at a time."""
+class ExpiredTraces(Rule):
+    """Works off the expiry windows of one node."""
 
     def __init__(self, kernel: Kernel, replica: Replica, upkeep: Upkeep) -> None:
-        self._step = kernel.step
-        self._replica = replica
+        super().__init__(kernel, replica, upkeep)
         self._queue = replica.entries.expiring
         self._windows = replica.entries.windows
-        self._upkeep = upkeep
-        self._began_s = kernel.step.now.monotonic_s - PAUSE_S
         self._is_held = False
 
-    def next_timer(self) -> float | None:
-        """Return when a backlog is continued; anything else can wait for any step."""
-        return self._began_s + BUSY_PAUSE_S if self._is_behind and not self._upkeep.is_busy else None
-
-    @property
-    def _is_behind(self) -> bool:
+    def is_behind(self) -> bool:
+        """See `Rule.is_behind`."""
         return self._windows.is_in_pass and not self._is_held
 
-    def run_due(self) -> None:
-        """Begin the next batch, if one is due."""
-        now, queue = self._step.now, self._queue
-        if self._upkeep.is_busy or now.monotonic_s < self._began_s + (BUSY_PAUSE_S if self._is_behind else PAUSE_S):
-            return
-        self._began_s, until_ms = now.monotonic_s, now.wall_ms - queue.margin_ms
+    def begin_batch(self) -> None:
+        """Begin with the windows that are over."""
+        queue = self._queue
+        until_ms = self._step.now.wall_ms - queue.margin_ms
         self._is_held = self._windows.first_ms > until_ms or not self._upkeep.may_write
         if not self._is_held:
             running_ms = queue.running.now_ms

@@ -17,41 +17,32 @@ from typing import Final
 from crdtkv.causality.hybrid_clock import wall_ms_of
 from crdtkv.crdt.traces import TRACED, expiring_actors
 from crdtkv.ids import type_in
-from crdtkv.node.kernel.kernel import Kernel, Scheduled
+from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.replica.expiry_queue import REMOVALS, Reminder
 from crdtkv.node.replica.replica import Replica
-from crdtkv.node.tombstone_gc.upkeep import BATCH, BATCH_BYTES, Upkeep
+from crdtkv.node.tombstone_gc.upkeep import BATCH, BATCH_BYTES, Rule, Upkeep
 from crdtkv.ring.token import identity_in
 
-#: The pause after a full batch, and after any other.
-BUSY_PAUSE_S: Final = 0.025
-PAUSE_S: Final = 1.0
 #: The longest wait for a comparison; each is as long as it has taken so far.
 AGAIN_MAX_MS: Final = 3_600_000
 
 
-class ExpiredValues(Scheduled):
-    """Works off the expiry queue of one node, one batch at a time."""
+class ExpiredValues(Rule):
+    """Works off the expiry queue of one node."""
 
     def __init__(self, kernel: Kernel, replica: Replica, upkeep: Upkeep) -> None:
-        self._step = kernel.step
-        self._replica = replica
+        super().__init__(kernel, replica, upkeep)
         self._queue = replica.entries.expiring
-        self._upkeep = upkeep
-        self._next_at = kernel.step.now.monotonic_s
         self._is_behind = False
         self._queue.is_kept = upkeep.is_supported
 
-    def next_timer(self) -> float | None:
-        """Return when a backlog is continued; anything else can wait for any step."""
-        return self._next_at if self._is_behind and not self._upkeep.is_busy else None
+    def is_behind(self) -> bool:
+        """See `Rule.is_behind`."""
+        return self._is_behind
 
-    def run_due(self) -> None:
-        """Begin the next batch, if one is due."""
-        now = self._step.now
-        if self._upkeep.is_busy or now.monotonic_s < self._next_at:
-            return
-        self._next_at, self._is_behind = now.monotonic_s + PAUSE_S, False
+    def begin_batch(self) -> None:
+        """Begin with the reminders that are due."""
+        now, self._is_behind = self._step.now, False
         self._queue.is_kept = self._upkeep.is_supported
         if self._queue.first_ms and not self._queue.is_empty:
             self._queue.running.save(self._queue.margin_ms)
@@ -59,8 +50,7 @@ class ExpiredValues(Scheduled):
         if self._queue.first_ms > until_ms or not self._upkeep.may_write:
             return
         due = self._queue.due(until_ms, BATCH)
-        if len(due) == BATCH:
-            self._next_at, self._is_behind = now.monotonic_s + BUSY_PAUSE_S, True
+        self._is_behind = len(due) == BATCH
         self._upkeep.begin([one.storage_key for one in due], partial(self._remove, due))
 
     def _remove(self, due: list[Reminder]) -> None:
@@ -69,7 +59,7 @@ class ExpiredValues(Scheduled):
         size_bytes = 0
         for reminder in due:
             if size_bytes >= BATCH_BYTES:
-                self._next_at, self._is_behind = now.monotonic_s + BUSY_PAUSE_S, True
+                self.paused_s, self._is_behind = now.monotonic_s, True
                 break
             size_bytes += self._replica.entries.held(reminder.storage_key).size
             self._queue.remove(reminder)

@@ -20,13 +20,12 @@ from crdtkv.crdt.deltas import PRUNE
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.parts import Parts
 from crdtkv.crdt.traces import lasting_removals, spent_slots
-from crdtkv.node.kernel.kernel import Kernel, Scheduled
+from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.replica.replica import Replica
 from crdtkv.node.tombstone_gc.collection import Collection
 from crdtkv.node.tombstone_gc.round import ROUND_TIMEOUT_S
-from crdtkv.node.tombstone_gc.upkeep import BATCH, BATCH_BYTES, Upkeep
+from crdtkv.node.tombstone_gc.upkeep import BATCH, BATCH_BYTES, Rule, Upkeep
 
-PAUSE_S: Final = 1.0
 #: Pruning sends the whole entry, so it waits until there is a trace for so many visible members or fields.
 MEMBERS_A_TRACE: Final = 16
 #: The most keys whose removals wait. Another one begins to wait at a later change.
@@ -46,30 +45,20 @@ class _Wait:
         self.is_over = False
 
 
-class Pruning(Scheduled):
-    """Works off the traced keys of one node, one batch at a time."""
+class Pruning(Rule):
+    """Works off the traced keys of one node."""
 
     def __init__(self, kernel: Kernel, replica: Replica, upkeep: Upkeep, collection: Collection) -> None:
+        super().__init__(kernel, replica, upkeep)
         self._cluster = kernel.cluster
-        self._step = kernel.step
-        self._replica = replica
         self._traced = replica.entries.traced
-        self._upkeep = upkeep
         self._collection = collection
-        self._next_at = kernel.step.now.monotonic_s
         self._of_epoch = kernel.cluster.epoch
         self._waiting: dict[bytes, _Wait] = {}
 
-    def next_timer(self) -> float | None:
-        """Return None: pruning can wait for any step."""
-        return None
-
-    def run_due(self) -> None:
-        """Advance the waiting removals and begin the next batch, if it is time."""
+    def begin_batch(self) -> None:
+        """Advance the waiting removals, and begin with the keys that have changed a while ago."""
         now_s = self._step.now.monotonic_s
-        if now_s < self._next_at or self._upkeep.is_busy:
-            return
-        self._next_at = now_s + PAUSE_S
         if not self._upkeep.may_write:
             return
         self._advance(now_s)

@@ -1,17 +1,19 @@
 """`Upkeep`: makes the operations by which a node frees space of its own accord, one batch at a time.
 
 Equal contexts must mean equal bytes, so no replica may drop anything silently. It makes an operation with a dot, which
-replicates like any other. `expired_values`, `expired_traces` and `pruning` decide which.
+replicates like any other. Three rules decide which: `expired_values`, `expired_traces` and `pruning`. `Rules` runs them
+in turn.
 """
 
-from collections.abc import Callable
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
 from crdtkv.causality.context import CausalContext
 from crdtkv.errors import CrdtkvError
 from crdtkv.node.kernel.cluster_view import Replicas
-from crdtkv.node.kernel.kernel import Kernel
+from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.kernel.keys import KeyCheck
 from crdtkv.node.quorum_calls.applying import AppliedEntry
 from crdtkv.node.quorum_calls.quorum_calls import QuorumCalls
@@ -24,6 +26,9 @@ from crdtkv.ring.token import bucket_in, identity_in
 BATCH: Final = 128
 BATCH_BYTES: Final = 512 * 1024
 APPLY_TIMEOUT_S: Final = 5.0
+#: The pause of a rule that has a backlog, and of any other.
+BUSY_PAUSE_S: Final = 0.025
+PAUSE_S: Final = 1.0
 
 
 class Upkeep:
@@ -112,3 +117,44 @@ class Upkeep:
     def _failed(self, error: CrdtkvError) -> None:
         """Go on: hints and anti-entropy deliver the entries."""
         self._finished()
+
+
+class Rule(ABC):
+    """One reason for operations: it knows the keys that are due, the proof that each needs, and the operation."""
+
+    def __init__(self, kernel: Kernel, replica: Replica, upkeep: Upkeep) -> None:
+        self._step = kernel.step
+        self._replica = replica
+        self._upkeep = upkeep
+        #: When its pause began, monotonic.
+        self.paused_s = kernel.step.now.monotonic_s - PAUSE_S
+
+    def is_behind(self) -> bool:
+        """Return whether keys are due that the last batch had no room for."""
+        return False
+
+    @abstractmethod
+    def begin_batch(self) -> None:
+        """Pass the keys that are due, if any, to `Upkeep.begin`."""
+
+
+class Rules(Scheduled):
+    """Gives each rule its turn after its pause, while no batch is unfinished."""
+
+    def __init__(self, kernel: Kernel, upkeep: Upkeep, rules: Sequence[Rule]) -> None:
+        self._step = kernel.step
+        self._upkeep = upkeep
+        self._rules = rules
+
+    def next_timer(self) -> float | None:
+        """Return when a backlog is continued; anything else can wait for any step."""
+        due = [rule.paused_s + BUSY_PAUSE_S for rule in self._rules if rule.is_behind()]
+        return min(due) if due and not self._upkeep.is_busy else None
+
+    def run_due(self) -> None:
+        """Begin the batches that are due."""
+        now_s = self._step.now.monotonic_s
+        for rule in self._rules:
+            if not self._upkeep.is_busy and now_s >= rule.paused_s + (BUSY_PAUSE_S if rule.is_behind() else PAUSE_S):
+                rule.paused_s = now_s
+                rule.begin_batch()
