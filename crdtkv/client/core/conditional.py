@@ -8,18 +8,17 @@ An attempt that is given up, or whose caller has gone, is withdrawn, so that no 
 
 from typing import Any, ClassVar, NamedTuple
 
-from crdtkv.client.core.calls import Owner, RoutedCall
+from crdtkv.client.core.calls import Owner
 from crdtkv.client.core.datacenter import DatacenterView
 from crdtkv.client.core.effects import SeveralWinners
 from crdtkv.client.core.failures import LinkLost, NoAnswer, Unsettled
 from crdtkv.client.core.node_link import GRACE_S, NodeLink
 from crdtkv.client.core.observations import Observations
-from crdtkv.client.core.parts import ClientParts
+from crdtkv.client.core.operation import OperationCall, leaves_unknown
 from crdtkv.crdt.entry import Entry
 from crdtkv.errors import CrdtkvError, InvalidRequest, NoNodeReachable, ReadTimeout, Unavailable, WriteTimeout
 from crdtkv.features import version_with
 from crdtkv.quorum.level import LINEARIZABLE, majority
-from crdtkv.wire.compat.attempts import OPERATION_ID_BYTES
 from crdtkv.wire.conditional_messages import (
     GET,
     RETRY_WITHIN_MS,
@@ -70,14 +69,12 @@ class _Place:
             self._link.tell(request._replace(operation=GET, operation_id=request.operation_id[::-1], attempt=1))
 
 
-class ConditionalWrite(RoutedCall):
+class ConditionalWrite(OperationCall):
     """One conditional operation with its retries; the result is `Decided`."""
 
-    __slots__ = ("_attempt", "_began_at", "_condition", "_link", "_observations", "_place", "_refusal", "_timeout",
-                 "operation_id")  # fmt: skip
+    __slots__ = ("_attempt", "_began_at", "_condition", "_place", "_refusal")
 
     prefers_first_replica: ClassVar[bool] = True
-    _link: NodeLink
 
     def __init__(
         self,
@@ -87,14 +84,10 @@ class ConditionalWrite(RoutedCall):
         observations: Observations,
         owner: Owner | None = None,
     ) -> None:
-        super().__init__(identity, LINEARIZABLE, timeout_s, owner)
+        super().__init__(identity, LINEARIZABLE, timeout_s, observations, owner)
         self._condition = condition
-        self._observations = observations
-        self.operation_id = b""
         self._attempt = 1
         self._began_at = 0.0
-        #: The error of an operation that stays unknown, None if no attempt may have been applied.
-        self._timeout: CrdtkvError | None = None
         #: The error of the last attempt that was refused.
         self._refusal: CrdtkvError | None = None
         #: The request that may wait at a node, or has the turn there.
@@ -114,17 +107,6 @@ class ConditionalWrite(RoutedCall):
     def may_be_applied(self) -> bool:
         """Whether an attempt is in flight or of unknown outcome; for a call that has not ended."""
         return self._place is not None or self._timeout is not None
-
-    def begin(self, parts: ClientParts) -> None:
-        """Draw the operation id and send; in a session, only if the session has room for the key."""
-        self.parts = parts
-        self.operation_id = parts.random.randbytes(OPERATION_ID_BYTES)
-        try:
-            self._observations.check_room(self.identity)
-        except InvalidRequest as error:
-            self.end(error=error)
-            return
-        super().begin(parts)
 
     def cancel(self) -> None:
         """End the call, and give up its place or its turn."""
@@ -156,13 +138,6 @@ class ConditionalWrite(RoutedCall):
             link.window.wait(self, self.deadline_s)
         else:
             self._send_now()
-
-    def placed(self) -> None:
-        """Send the attempt: the window of the link has room."""
-        try:
-            self._send_now()
-        except CrdtkvError as error:
-            self.failed(error)
 
     def _send_now(self) -> None:
         link, now, condition = self._link, self.parts.step.now, self._condition
@@ -225,7 +200,7 @@ class ConditionalWrite(RoutedCall):
         if error is self._timeout:
             self.end(error=error)
             return
-        if isinstance(error, (NoAnswer, WriteTimeout)) or (isinstance(error, LinkLost) and error.was_sent):
+        if leaves_unknown(error):
             self._attempt += 1
             self._timeout = self._unknown(error)
             error = Unsettled(retry_at=0.0)
@@ -248,7 +223,3 @@ class ConditionalWrite(RoutedCall):
     def no_answer(self) -> CrdtkvError:
         """Return `NoNodeReachable`: no node has accepted the request."""
         return NoNodeReachable("no node accepted the conditional write before the deadline: it was not applied")
-
-    def verdict(self, error: CrdtkvError) -> CrdtkvError:
-        """Return the timeout if an earlier attempt may have been applied, else `error`."""
-        return error if error.maybe_applied or self._timeout is None else self._timeout

@@ -1,7 +1,7 @@
 """`Write`: one operation, retried until its outcome is known, and applied at most once.
 
 An attempt without an answer may have been applied. So all attempts have one operation id, by which nodes recognize the
-operation (`node.replica.operations`). A retry has the names of the nodes that were tried.
+operation (`node.attempts.operations`). A retry has the names of the nodes that were tried.
 
 Where the level, the type and the cluster allow it, attempts are *tentative* (`wire.compat.attempts`). A retry then
 fences the earlier attempts at the other replicas, so the client retries at once, without the silent node.
@@ -22,16 +22,15 @@ client has given up; when all such attempts are refused, the client knows that n
 
 from typing import Any, NamedTuple
 
-from crdtkv.client.core.calls import RoutedCall
 from crdtkv.client.core.datacenter import DatacenterView
-from crdtkv.client.core.failures import LinkLost, NoAnswer, Unsettled
+from crdtkv.client.core.failures import NoAnswer, Unsettled
 from crdtkv.client.core.node_link import GRACE_S, NodeLink
 from crdtkv.client.core.observations import Observations
+from crdtkv.client.core.operation import OperationCall, leaves_unknown
 from crdtkv.client.core.parts import ClientParts
 from crdtkv.crdt.registry import REPEATABLE
 from crdtkv.errors import (
     CrdtkvError,
-    InvalidRequest,
     NoNodeReachable,
     Overloaded,
     StaleReplica,
@@ -41,7 +40,7 @@ from crdtkv.errors import (
 from crdtkv.ids import parse_identity
 from crdtkv.quorum.level import ConsistencyLevel
 from crdtkv.wire.client_messages import MutateReply, MutateRequest
-from crdtkv.wire.compat.attempts import OPERATION_ID_BYTES, attempt_id
+from crdtkv.wire.compat.attempts import attempt_id
 
 #: A node may begin an attempt this long after it was sent.
 BEGIN_WITHIN_S = 1.0
@@ -60,19 +59,17 @@ class Mutation(NamedTuple):
     ttl_ms: int | None = None
 
 
-class Write(RoutedCall):
+class Write(OperationCall):
     """One write with its retries; the result is the `MutateReply`, with the dot and the timestamp of the write."""
 
-    __slots__ = ("_attempts", "_began_at", "_link", "_may_be_tentative", "_may_begin", "_mutation", "_observations",
-                 "_observed", "_ring_version", "_sent_at", "_settled_at", "_timeout", "_tried", "_tried_in",
-                 "_unknown_attempts", "operation_id")  # fmt: skip
+    __slots__ = ("_attempts", "_began_at", "_may_be_tentative", "_may_begin", "_mutation", "_observed",
+                 "_ring_version", "_sent_at", "_settled_at", "_tried", "_tried_in", "_unknown_attempts")  # fmt: skip
 
     _began_at: float
     #: The time of the last attempt, and whether it may begin the operation.
     _sent_at: float
     _may_begin: bool
     _observed: int
-    _link: NodeLink
 
     def __init__(
         self,
@@ -82,16 +79,11 @@ class Write(RoutedCall):
         timeout_s: float,
         observations: Observations,
     ) -> None:
-        super().__init__(identity, level, timeout_s)
+        super().__init__(identity, level, timeout_s, observations)
         self._mutation = mutation
-        self._observations = observations
-        #: The operation id, set by `begin`.
-        self.operation_id = b""
         #: The nodes that may have applied the write, and their data center.
         self._tried: tuple[str, ...] = ()
         self._tried_in: DatacenterView | None = None
-        #: The error of a write that stays unknown, None if no attempt may have been applied.
-        self._timeout: WriteTimeout | None = None
         #: No node begins an attempt of unknown outcome after this.
         self._settled_at = 0.0
         self._unknown_attempts = self._attempts = 0
@@ -105,16 +97,9 @@ class Write(RoutedCall):
         return self._mutation.operation
 
     def begin(self, parts: ClientParts) -> None:
-        """Draw the operation id and send; in a session, only if the session has room for the key."""
-        self.parts = parts
-        self.operation_id = parts.random.randbytes(OPERATION_ID_BYTES)
+        """Begin the first attempt."""
         self._began_at = parts.step.now
         self._observed = self._observations.newest
-        try:
-            self._observations.check_room(self.identity)
-        except InvalidRequest as error:
-            self.end(error=error)
-            return
         super().begin(parts)
 
     def send(self, link: NodeLink) -> None:
@@ -141,13 +126,6 @@ class Write(RoutedCall):
     @property
     def _is_repeatable(self) -> bool:
         return self._mutation.operation in REPEATABLE.get(parse_identity(self.identity).type_tag, ())
-
-    def placed(self) -> None:
-        """Send the attempt: the window of the link has room."""
-        try:
-            self._send_now()
-        except CrdtkvError as error:
-            self.failed(error)
 
     def _send_now(self) -> None:
         link, now = self._link, self.parts.step.now
@@ -204,7 +182,7 @@ class Write(RoutedCall):
             return
         if isinstance(error, StaleReplica):
             self._may_be_tentative = False  # the node may use another ring
-        is_unknown = isinstance(error, (NoAnswer, WriteTimeout)) or (isinstance(error, LinkLost) and error.was_sent)
+        is_unknown = leaves_unknown(error)
         if is_unknown and self._may_begin:
             self._note_unknown(error)
             error = Unsettled(retry_at=0.0)  # other nodes may know the outcome
@@ -216,10 +194,6 @@ class Write(RoutedCall):
     def no_answer(self) -> CrdtkvError:
         """Return `NoNodeReachable`: no node has accepted the write."""
         return NoNodeReachable("no node accepted the write before the deadline: it was not applied")
-
-    def verdict(self, error: CrdtkvError) -> CrdtkvError:
-        """Return `WriteTimeout` if an earlier attempt may have been applied, else `error`."""
-        return error if error.maybe_applied or self._timeout is None else self._timeout
 
     def _note_unknown(self, error: CrdtkvError) -> None:
         """Note that the last attempt may have been applied, or may begin until `BEGIN_WITHIN_S` after it was sent."""
