@@ -106,28 +106,28 @@ inline store() {
 #define IS_OPEN(a) (attempt[a].coordinator == n && (attempt[a].phase == OFFERED || attempt[a].phase == UNSETTLED))
 #define HAS_OPEN_OFFER (IS_OPEN(1) || IS_OPEN(2) || IS_OPEN(ATTEMPTS))
 
-/* IN_DOUBT: a coordinator cannot deny an operation that it has offered (replica/open_offers.py, is_in_doubt). */
+/* IN_DOUBT: a coordinator cannot deny an operation that it has offered (attempts/open_offers.py, is_in_doubt). */
 #ifndef NO_IN_DOUBT
 #define IS_IN_DOUBT (HAS_OPEN_OFFER || N.has_doubt)
 #else
 #define IS_IN_DOUBT false
 #endif
 
-/* FORGETFUL: after a power loss, a node denies nothing while clients may retry (replica/operations.py, vouches). */
+/* FORGETFUL: after a power loss, a node denies nothing while clients may retry (attempts/operations.py, vouches). */
 #ifndef NO_FORGETFUL
 #define REMEMBERS (!N.has_lost_power)
 #else
 #define REMEMBERS true
 #endif
 
-/* FENCED_START: a node does not begin a fenced attempt (coordinate/earlier_tries.py, check_unfenced). */
+/* FENCED_START: a node does not begin a fenced attempt (attempts/earlier_tries.py, check_unfenced). */
 #ifndef NO_FENCED_START
 #define MAY_BEGIN (!K.is_expired && (!K.is_tentative || N.fence <= k))
 #else
 #define MAY_BEGIN (!K.is_expired)
 #endif
 
-/* FENCED_OFFER: a replica does not accept a fenced attempt (quorum_calls/attempt_service.py, refusal). */
+/* FENCED_OFFER: a replica does not accept a fenced attempt (attempts/attempt_service.py, refusal). */
 #ifndef NO_FENCED_OFFER
 #define MAY_ACCEPT (N.fence <= k)
 #else
@@ -137,7 +137,7 @@ inline store() {
 /* Answer a search, also this node's own. As `AttemptService.find_operation`. */
 inline recall() {
 #ifndef NO_SEARCH_FENCE
-    /* SEARCH_FENCE: a tentative retry fences the earlier attempts (quorum_calls/attempt_service.py, recall). */
+    /* SEARCH_FENCE: a tentative retry fences the earlier attempts (attempts/attempt_service.py, recall). */
     FENCE_BEFORE((K.is_tentative -> k : 0));
 #endif
     if
@@ -149,7 +149,7 @@ inline recall() {
 
 inline accept() {
 #ifndef NO_RECORD
-    /* RECORD: a replica stores the operation's record with the write (quorum_calls/replica_service.py, _merge). */
+    /* RECORD: a replica stores the operation's record with the write (write/replica_writes.py, _merge). */
     N.has_record = true;
 #endif
     store()
@@ -158,7 +158,7 @@ inline accept() {
 /* As `AttemptService.settle_offers`. */
 inline settle() {
 #ifndef NO_SETTLE_FENCE
-    /* SETTLE_FENCE: settling fences the offers that are in transit (quorum_calls/attempt_service.py, settle_offers). */
+    /* SETTLE_FENCE: settling fences the offers that are in transit (attempts/attempt_service.py, settle_offers). */
     FENCE_BEFORE(k + 1);
 #endif
     K.is_found = K.is_found || N.has_record;
@@ -169,14 +169,14 @@ inline settle() {
 
 #define MOVE(a, next) attempt[a].phase = next; attempt[a].answers = 0; attempt[a].is_found = false
 
-/* ALL_BUT_ONE: one home replica may be silent, also of four (quorum_calls/finding_operations.py, _progress). */
+/* ALL_BUT_ONE: one home replica may be silent, also of four (attempts/finding_operations.py, _progress). */
 #ifndef NO_ALL_BUT_ONE
 #define IS_FENCED_OFF (K.is_tentative && !SEVERAL(HOMES(K.ring) & ~K.answers))
 #else
 #define IS_FENCED_OFF K.is_tentative
 #endif
 
-/* ASK_TRIED: otherwise every earlier coordinator must answer (quorum_calls/finding_operations.py, _progress). */
+/* ASK_TRIED: otherwise every earlier coordinator must answer (attempts/finding_operations.py, _progress). */
 #ifndef NO_ASK_TRIED
 #define TRIED_DENY ((K.tried & ~K.answers) == 0)
 #else
@@ -192,7 +192,7 @@ inline make() {
     if
     :: K.is_tentative ->
         MOVE(k, OFFERED); K.was_offered = true;
-        /* TENTATIVE: the coordinator stores a write only after another replica has (coordinate/offers.py, accepted). */
+        /* TENTATIVE: the coordinator stores a write only after another replica has (write/offers.py, accepted). */
 #ifdef NO_TENTATIVE
         store()
 #endif
@@ -309,7 +309,7 @@ active [ATTEMPTS * 4] proctype participant() {
     :: d_step {
         LEADS(UNSETTLED) ->
 #ifndef NO_LASTING_DOUBT
-        /* LASTING_DOUBT: a coordinator that gives up settling stays in doubt (replica/open_offers.py, give_up). */
+        /* LASTING_DOUBT: a coordinator that gives up settling stays in doubt (attempts/open_offers.py, give_up). */
         N.has_doubt = true;
 #endif
         MOVE(k, ENDED)
@@ -325,14 +325,14 @@ inline crash(loses_power) {
         if
         :: attempt[i].coordinator != n
 #ifndef NO_NOTE
-        /* NOTE: a restart finds the offers noted, and settles them (replica/open_offers.py, _load). */
+        /* NOTE: a restart finds the offers noted, and settles them (attempts/open_offers.py, _load). */
         :: IS_OPEN(i) && !loses_power -> MOVE(i, UNSETTLED)
 #endif
         :: IS_OPEN(i) || attempt[i].phase == SEARCHING || attempt[i].phase == READY -> MOVE(i, ENDED)
         :: else
         fi
     }
-    /* DURABLE_FENCE: a fence is stored before anyone relies on it (replica/attempt_fences.py, fence). */
+    /* DURABLE_FENCE: a fence is stored before anyone relies on it (attempts/attempt_fences.py, fence). */
 #ifdef NO_DURABLE_FENCE
     N.fence = 0;
 #endif

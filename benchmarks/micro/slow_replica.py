@@ -54,7 +54,7 @@ def without(cluster: SimCluster, has_preference: bool, has_hedging: bool) -> Non
                 lambda nodes, _, name=name: sorted(nodes, key=lambda one: (one != name, draw()))  # type: ignore[misc]
             )
         if not has_hedging:
-            node.core.parts.quorum_calls._hedging.wait_s = lambda _, __: LONGEST_S  # type: ignore[method-assign, assignment]
+            node.core.parts.quorum_calls.hedging.wait_s = lambda _, __: LONGEST_S  # type: ignore[method-assign, assignment]
 
 
 def slow_down(cluster: SimCluster, how: str, began_s: float, seconds: float) -> None:

@@ -5,11 +5,11 @@ The packages, from the ground up; each imports only from those before it (import
 - `kernel`: events, effects, the step, calls.
 - `replica`: the stored entries. `membership`: which nodes are up, and the ring.
 - `repair`: anti-entropy. `handoff`: hinted handoff.
-- `quorum_calls`: requests to several replicas. `rights`: the rights of bounded counters.
-- `coordinate`: clients' requests. `geo_replication`, `geo_rpc`: other data centers.
-- `tombstone_gc`: tombstones. `watch`: watches.
-- `ownership`: how shards move when the ring changes.
+- `quorum_calls`: reads a key from a quorum, or stores entries on one.
+- `attempts`: retries.
+- `geo_rpc`: requests to other data centers. `rights`: the rights of bounded counters.
+- `geo_replication`: their streams. `tombstone_gc`: collection. `ownership`: how shards move when the ring changes.
+- `requests`: admits and routes the requests of clients, for `read`, `write`, `conditional` and `watch`.
 - `enrollment`: how a node becomes a member that counts in quorums.
-- `conditional`: conditional writes.
 - `dispatch` routes messages to them, `admin` reports on them, and `core` composes them.
 """

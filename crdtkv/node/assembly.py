@@ -5,22 +5,21 @@ from random import Random
 
 from crdtkv.config.model import ClusterConfig
 from crdtkv.merkle.forest import MerkleForest
+from crdtkv.node.attempts.attempt_fences import AttemptFences
+from crdtkv.node.attempts.attempt_service import AttemptService
+from crdtkv.node.attempts.earlier_tries import EarlierTries
+from crdtkv.node.attempts.open_offers import OpenOffers
+from crdtkv.node.attempts.operations import Operations
 from crdtkv.node.conditional.acceptor import Acceptor
 from crdtkv.node.conditional.fetching import Fetching
 from crdtkv.node.conditional.handover import Handover
 from crdtkv.node.conditional.proposer import Proposer
 from crdtkv.node.conditional.requests import ConditionalRequests
 from crdtkv.node.conditional.service import ConditionalService
-from crdtkv.node.coordinate.background_read_repair import BackgroundReadRepair
-from crdtkv.node.coordinate.coordinator import Coordinator
-from crdtkv.node.coordinate.earlier_tries import EarlierTries
-from crdtkv.node.coordinate.hot_keys import HotKeys
-from crdtkv.node.coordinate.mutation_flow import MutationFlow
-from crdtkv.node.coordinate.offers import Offers
-from crdtkv.node.coordinate.placing import Placing
 from crdtkv.node.enrollment.continuity import Continuity
 from crdtkv.node.enrollment.enrollment import Disk, Enrollment
 from crdtkv.node.enrollment.lost_shards import LostShards
+from crdtkv.node.enrollment.power_loss import PowerLoss
 from crdtkv.node.geo_replication.anti_entropy import GeoAntiEntropy
 from crdtkv.node.geo_replication.lost_outboxes import LostOutboxes
 from crdtkv.node.geo_replication.replication import ENVELOPE_BYTES, GeoReplication
@@ -29,7 +28,7 @@ from crdtkv.node.geo_rpc.applying import Applier
 from crdtkv.node.geo_rpc.bus_link import BusLink
 from crdtkv.node.geo_rpc.changes import DatacenterChanges
 from crdtkv.node.geo_rpc.clock_exchange import ClockExchange
-from crdtkv.node.geo_rpc.remote_calls import Elsewhere
+from crdtkv.node.geo_rpc.remote_calls import RemoteQuorums
 from crdtkv.node.geo_rpc.remote_forwarding import RemoteForwarding
 from crdtkv.node.geo_rpc.remote_service import RemoteService
 from crdtkv.node.geo_rpc.restoring import Restoring
@@ -54,15 +53,16 @@ from crdtkv.node.ownership.newcomers import Newcomers
 from crdtkv.node.ownership.purge import Purge
 from crdtkv.node.ownership.ring_requests import RingRequests
 from crdtkv.node.ownership.takeover import Takeover
-from crdtkv.node.quorum_calls.attempt_service import AttemptService
 from crdtkv.node.quorum_calls.quorum_calls import QuorumCalls
 from crdtkv.node.quorum_calls.replica_selector import ReplicaSelector
-from crdtkv.node.quorum_calls.replica_service import ReplicaService
+from crdtkv.node.read.background_read_repair import BackgroundReadRepair
+from crdtkv.node.read.coordinator import Coordinator
+from crdtkv.node.read.digest_reading import DigestReads
+from crdtkv.node.read.pages import Pages
+from crdtkv.node.read.replica_reads import ReplicaReads
 from crdtkv.node.repair.anti_entropy import AntiEntropy
-from crdtkv.node.repair.power_loss import PowerLoss
 from crdtkv.node.repair.shard_pages import ShardPages
 from crdtkv.node.repair.tree_comparison import TreeComparison
-from crdtkv.node.replica.attempt_fences import AttemptFences
 from crdtkv.node.replica.bucket_layout import BucketLayout
 from crdtkv.node.replica.comparison_marks import ComparisonMarks
 from crdtkv.node.replica.declarations import follow_declarations
@@ -71,13 +71,13 @@ from crdtkv.node.replica.entry_limits import EntryLimits
 from crdtkv.node.replica.fence import Fence
 from crdtkv.node.replica.held_shards import HeldShards
 from crdtkv.node.replica.key_index import KeyIndex
-from crdtkv.node.replica.open_offers import OpenOffers
-from crdtkv.node.replica.operations import Operations
 from crdtkv.node.replica.outbox import Outbox
 from crdtkv.node.replica.preread import Preread
 from crdtkv.node.replica.replica import Replica
 from crdtkv.node.replica.stored_entries import StoredEntries
 from crdtkv.node.replica.summaries import Summaries
+from crdtkv.node.requests.hot_keys import HotKeys
+from crdtkv.node.requests.router import RequestRouter
 from crdtkv.node.rights.rights import Rights
 from crdtkv.node.tombstone_gc.collection import Collection
 from crdtkv.node.tombstone_gc.expired_traces import ExpiredTraces
@@ -87,6 +87,10 @@ from crdtkv.node.tombstone_gc.pruning import Pruning
 from crdtkv.node.tombstone_gc.stability import Stability
 from crdtkv.node.tombstone_gc.upkeep import Rules, Upkeep
 from crdtkv.node.watch.watching import Watching
+from crdtkv.node.write.mutation_flow import MutationFlow
+from crdtkv.node.write.offers import Offers
+from crdtkv.node.write.replica_writes import ReplicaWrites
+from crdtkv.node.write.shared_writing import SharedWrites
 from crdtkv.ring.hash_ring import HashRing
 from crdtkv.ring.topology import Topology
 from crdtkv.storage.gauge import Gauge
@@ -134,7 +138,9 @@ class Parts:
     membership: Membership
     selector: ReplicaSelector
     quorum_calls: QuorumCalls
-    service: ReplicaService
+    digest_reads: DigestReads
+    replica_reads: ReplicaReads
+    replica_writes: ReplicaWrites
     attempts: AttemptService
     offers: Offers
     bus: BusLink
@@ -245,7 +251,9 @@ def assemble(  # noqa: PLR0915
         enrollment.remembered,
     )
     selector = ReplicaSelector(kernel, random, membership.load_of)
-    quorum_calls = QuorumCalls(kernel, replica, local, store, gate, selector)
+    quorum_calls = QuorumCalls(kernel, local, selector)
+    digest_reads = DigestReads(kernel, local, selector, quorum_calls.hedging)
+    shared_writes = SharedWrites(kernel, replica, local)
     applier = Applier(kernel, replica, quorum_calls)
     remote_service = RemoteService(kernel, bus, keys, applier, quorum_calls, calls_max)
     entry_bytes_max = config.limits.message_bytes - ENVELOPE_BYTES
@@ -262,9 +270,9 @@ def assemble(  # noqa: PLR0915
     rights = Rights(kernel, replica, keys, quorum_calls)
     takeover = Takeover(kernel, anti_entropy, marks)
     cleanup = Cleanup(kernel, replica, comparison, held, rights, outbox, hints)
-    elsewhere = Elsewhere(kernel, bus)
+    elsewhere = RemoteQuorums(kernel, bus)
     remote_forwarding = RemoteForwarding(kernel, bus, operations)
-    placing = Placing(kernel, keys, selector, operations, remote_forwarding, entries, calls_max)
+    router = RequestRouter(kernel, keys, selector, operations, remote_forwarding, entries, calls_max)
     acceptor = Acceptor(kernel, store, replica, keys, operations, attempt_fences)
     proposer = Proposer(kernel, replica, local, keys, acceptor, random, calls_max)
     conditional = ConditionalService(kernel, acceptor, proposer, random)
@@ -299,7 +307,9 @@ def assemble(  # noqa: PLR0915
         membership=membership,
         selector=selector,
         quorum_calls=quorum_calls,
-        service=ReplicaService(kernel, replica, local, operations, attempts, store, keys),
+        digest_reads=digest_reads,
+        replica_reads=ReplicaReads(kernel, local, store, keys),
+        replica_writes=ReplicaWrites(kernel, replica, local, operations, attempts, keys),
         attempts=attempts,
         offers=offers,
         bus=bus,
@@ -314,16 +324,19 @@ def assemble(  # noqa: PLR0915
         coordinator=Coordinator(
             kernel,
             replica,
-            placing,
+            router,
             quorum_calls,
+            digest_reads,
+            Pages(kernel, store, gate, quorum_calls),
             elsewhere,
             BackgroundReadRepair(kernel, keys, quorum_calls, random, config.repair.read_share, calls_max),
         ),
         mutation_flow=MutationFlow(
             kernel,
-            placing,
+            router,
             local,
             quorum_calls,
+            shared_writes,
             EarlierTries(kernel, local, operations, attempts, quorum_calls),
             offers,
             rights,
@@ -333,7 +346,7 @@ def assemble(  # noqa: PLR0915
         ),
         conditional=conditional,
         conditional_requests=ConditionalRequests(
-            kernel, placing, local, remote_forwarding, proposer, Fetching(kernel, keys, bus, applier)
+            kernel, router, local, remote_forwarding, proposer, Fetching(kernel, keys, bus, applier)
         ),
         handover=Handover(kernel, acceptor),
         hot_keys=HotKeys(kernel.step, keys),
@@ -353,7 +366,8 @@ def assemble(  # noqa: PLR0915
             clocks,
             offers,
             # Early: what the requests of this step have begun is sent before a replica can be found lost.
-            quorum_calls,
+            digest_reads,
+            shared_writes,
             conditional,
             enrollment,
             PowerLoss(kernel, store, anti_entropy, operations),
@@ -371,7 +385,8 @@ def assemble(  # noqa: PLR0915
             membership,
             rights,
             # Again, for the writes that have begun since.
-            quorum_calls,
+            digest_reads,
+            shared_writes,
             geo_anti_entropy,
             geo,
             watching,

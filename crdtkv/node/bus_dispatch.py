@@ -8,7 +8,6 @@ from crdtkv.config.model import ClusterConfig
 from crdtkv.errors import CrdtkvError, InsufficientStorage, StorageError
 from crdtkv.node.admin.status import without_keys
 from crdtkv.node.assembly import Parts
-from crdtkv.node.coordinate.admission import ADMITTED, Admission
 from crdtkv.node.kernel.events import (
     BusDown,
     BusMessage,
@@ -22,6 +21,7 @@ from crdtkv.node.kernel.events import (
     StreamMessage,
 )
 from crdtkv.node.replica.generations import outdated_in
+from crdtkv.node.requests.admission import ADMITTED, Admission
 from crdtkv.wire.bucket_messages import CatalogNews, Generations
 from crdtkv.wire.client_messages import (
     EntriesReply,

@@ -16,8 +16,6 @@ from crdtkv.node.admin.requests import OperatorRequests
 from crdtkv.node.admin.status import Health, health_of, status_of
 from crdtkv.node.assembly import NodeSettings, assemble
 from crdtkv.node.bus_dispatch import BusDispatch
-from crdtkv.node.coordinate.admission import Admission
-from crdtkv.node.coordinate.holding import Holding
 from crdtkv.node.dispatch import Dispatch
 from crdtkv.node.kernel.effects import Effects
 from crdtkv.node.kernel.events import (
@@ -39,6 +37,8 @@ from crdtkv.node.kernel.events import (
 )
 from crdtkv.node.kernel.stats import Stats
 from crdtkv.node.kernel.withdrawals import Withdrawals
+from crdtkv.node.requests.admission import Admission
+from crdtkv.node.requests.disk_waits import DiskWaits
 from crdtkv.ring.topology import PeerDatacenter, Topology
 from crdtkv.storage.gauge import Gauge
 from crdtkv.storage.store import Store
@@ -104,26 +104,26 @@ class NodeCore:
             RangeRequest: parts.coordinator.read_range,
             WatchRequest: parts.watching.poll,
             **operator.handlers,
-            InspectRequest: parts.service.inspect,
+            InspectRequest: parts.replica_reads.inspect,
             WaitRequest: parts.coordinator.wait,
             GeoWrite: parts.remote_service.restore,
             RestoreEntries: parts.restoring.restore,
         }
         from_node: dict[type, Callable[[str, Any], None]] = {
-            ReadReplica: parts.service.read_replica,
-            DigestRead: parts.service.compare,
-            WriteReplica: parts.service.write_replica,
-            WriteReplicas: parts.service.write_replicas,
-            ApplyEntries: parts.service.apply_entries,
-            KeepHint: parts.service.keep_hint,
+            ReadReplica: parts.replica_reads.read_replica,
+            DigestRead: parts.replica_reads.compare,
+            WriteReplica: parts.replica_writes.write_replica,
+            WriteReplicas: parts.replica_writes.write_replicas,
+            ApplyEntries: parts.replica_writes.apply_entries,
+            KeepHint: parts.replica_writes.keep_hint,
             FindOperation: parts.attempts.find_operation,
             SettleOffers: parts.attempts.settle_offers,
             **parts.conditional.handlers,
-            HandOff: parts.service.hand_off,
-            ReadRange: parts.service.read_range,
-            ReadPartition: parts.service.read_partition,
+            HandOff: parts.replica_writes.hand_off,
+            ReadRange: parts.replica_reads.read_range,
+            ReadPartition: parts.replica_reads.read_partition,
             StatusRequest: operator.handlers[StatusRequest],
-            InspectRequest: parts.service.inspect,
+            InspectRequest: parts.replica_reads.inspect,
             RootsRequest: parts.anti_entropy.asked,
             LeafRequest: parts.anti_entropy.asked,
             SegmentsRequest: parts.anti_entropy.asked,
@@ -149,14 +149,14 @@ class NodeCore:
             self._withdrawals,
             parts.load,
             parts.membership,
-            parts.service.acknowledge,
+            parts.replica_writes.acknowledge,
             parts.hot_keys,
             parts.handover,
             from_client,
             from_node,
         )
         self._bus = BusDispatch(parts, settings.config, self.admission, self.status, self._dispatch.dropped)
-        self._holding = Holding(parts.kernel.step, parts.gate, self._dispatch.received, self._bus.handle)
+        self._disk_waits = DiskWaits(parts.kernel.step, parts.gate, self._dispatch.received, self._bus.handle)
 
     @property
     def topology(self) -> Topology:
@@ -201,7 +201,7 @@ class NodeCore:
         for event in events:
             if type(event) is Received:
                 if gate.is_active:
-                    self._holding.received(event)
+                    self._disk_waits.received(event)
                 else:
                     self._dispatch.received(event)
             elif type(event) is ClientGone:
@@ -215,7 +215,7 @@ class NodeCore:
         gate.run_due()
         if gate.has_resumed:
             # Keys that were cold here are likely cold at the other replicas: cached keys get messages of their own.
-            parts.quorum_calls.digest_reads.run_due()
+            parts.digest_reads.run_due()
         self.admission.run_due()
         parts.kernel.calls.fire(now.monotonic_s)
         if effects.new_incarnation is not None:
@@ -291,6 +291,6 @@ class NodeCore:
                 self.parts.replica.entries.index.is_paused = not is_sufficient
                 self.parts.load.disk_used_percent = used_percent
             case StreamMessage() | BusMessage() if self.parts.gate.is_active:
-                self._holding.from_elsewhere(event)
+                self._disk_waits.from_elsewhere(event)
             case _:
                 self._bus.handle(event)

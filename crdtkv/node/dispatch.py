@@ -11,8 +11,6 @@ from typing import Any, Final
 from crdtkv.errors import CrdtkvError, InsufficientStorage, Overloaded, StorageError, Unavailable
 from crdtkv.logs.log_text import LineRate
 from crdtkv.node.conditional.handover import Handover
-from crdtkv.node.coordinate.admission import ADMITTED, Admission
-from crdtkv.node.coordinate.hot_keys import HotKeys
 from crdtkv.node.kernel.calls import MOVED
 from crdtkv.node.kernel.events import Peer, Received
 from crdtkv.node.kernel.kernel import Kernel
@@ -21,6 +19,8 @@ from crdtkv.node.membership.load_meter import LoadMeter
 from crdtkv.node.membership.membership import Membership
 from crdtkv.node.membership.ring_follower import RingFollower
 from crdtkv.node.replica.generations import is_stale_write
+from crdtkv.node.requests.admission import ADMITTED, Admission
+from crdtkv.node.requests.hot_keys import HotKeys
 from crdtkv.wire.client_messages import (
     ErrorReply,
     RepairRequest,

@@ -90,7 +90,7 @@ class Accept(NamedTuple):
 class Commit(NamedTuple):
     """Merge the entries of decided proposals. Answered by `Acknowledged`.
 
-    `rows` are `[identity, proposal, made_on, newest, identity…]`; the last two are as in `ApplyEntries`.
+    `rows` are `[identity, proposal, base_digest, newest, identity…]`; the last two are as in `ApplyEntries`.
     """
 
     id: int

@@ -1,7 +1,7 @@
 """Flat row lists in messages, and the row layout of `WriteReplicas`, which no other module knows.
 
-A row is `id, identity, entry, supersede_before, record, made_on, newest`. Rows are concatenated into one list because
-that decodes faster than a list of lists.
+A row is `id, identity, entry, supersede_before, record, base_digest, newest`. Rows are concatenated into one list
+because that decodes faster than a list of lists.
 """
 
 from collections.abc import Iterator
@@ -17,10 +17,10 @@ WRITE_WIDTH: Final = len(_WRITE_TYPES)
 class WriteRow:
     """One write of a `WriteReplicas`."""
 
-    __slots__ = ("entry", "id", "identity", "made_on", "newest", "record", "supersede_before")
+    __slots__ = ("base_digest", "entry", "id", "identity", "newest", "record", "supersede_before")
 
     def __init__(self, row: tuple[Any, ...]) -> None:
-        self.id, self.identity, self.entry, self.supersede_before, self.record, self.made_on, self.newest = row
+        self.id, self.identity, self.entry, self.supersede_before, self.record, self.base_digest, self.newest = row
 
 
 def append_write(
@@ -30,11 +30,11 @@ def append_write(
     entry: bytes,
     supersede_before: int,
     record: bytes,
-    made_on: bytes,
+    base_digest: bytes,
     newest: int,
 ) -> None:
     """Append one write to the rows of a message."""
-    rows.extend((number, identity, entry, supersede_before, record, made_on, newest))
+    rows.extend((number, identity, entry, supersede_before, record, base_digest, newest))
 
 
 def writes_in(message: WriteReplicas) -> list[WriteRow]:

@@ -57,7 +57,7 @@ class WriteReplica(NamedTuple):
 
     With `basis`, a causal context, the entry is a partial delta: a replica that has not seen all of the basis refuses
     with `behind`, and then gets the whole entry. `record` is the operation record of the write
-    (`node.replica.operations.Record`); the replica keeps it for a while.
+    (`node.attempts.operations.Record`); the replica keeps it for a while.
     """
 
     id: int
@@ -71,19 +71,19 @@ class WriteReplica(NamedTuple):
 class WriteReplicas(NamedTuple):
     """The writes of one step; `flat_rows` builds and reads the rows.
 
-    Each is answered as a `WriteReplica` is. `made_on` (16 bytes) is the digest of the entry that the coordinator had
-    before, zeros for none; `entry` is what it has now, and `newest` the highest timestamp in it. So a replica that has
-    the same entry as the coordinator had may store this one unread.
+    Each is answered as a `WriteReplica` is. `base_digest` (16 bytes) is the digest of the entry that the coordinator
+    had before, zeros for none; `entry` is what it has now, and `newest` the highest timestamp in it. So a replica that
+    has the same entry as the coordinator had may store this one unread.
     """
 
     rows: list[object]
 
 
 class ApplyEntries(NamedTuple):
-    """Merge entries of another data center: `rows` is `[identity, entry, made_on, newest, identity, …]`.
+    """Merge entries of another data center: `rows` is `[identity, entry, base_digest, newest, identity, …]`.
 
-    Answered by `ReplicaWritten` when all of them are durable, or by a `Refusal`. `made_on` and `newest` are as in
-    `WriteReplicas`; `made_on` is b"" if the entry must be merged.
+    Answered by `ReplicaWritten` when all of them are durable, or by a `Refusal`. `base_digest` and `newest` are as in
+    `WriteReplicas`; `base_digest` is b"" if the entry must be merged.
     """
 
     id: int

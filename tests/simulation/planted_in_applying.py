@@ -3,8 +3,8 @@
 from typing import Any
 
 from crdtkv.node.quorum_calls.applying import ApplyCall
-from crdtkv.node.quorum_calls.replica_service import ReplicaService
 from crdtkv.node.replica import replica
+from crdtkv.node.write.replica_writes import ReplicaWrites
 from crdtkv.wire.node_messages import APPLY_WIDTH, ApplyEntries
 
 from .planting import Bug, replaced
@@ -22,12 +22,12 @@ def applied_when_one_node_has_it() -> Any:
 
 def replica_that_applies_the_first_entry_only() -> Any:
     """A replica acknowledges all entries of a message, and stores one."""
-    apply = ReplicaService.apply_entries
+    apply = ReplicaWrites.apply_entries
 
-    def wrong(self: ReplicaService, node: str, request: ApplyEntries) -> None:
+    def wrong(self: ReplicaWrites, node: str, request: ApplyEntries) -> None:
         apply(self, node, request._replace(rows=request.rows[:APPLY_WIDTH]))
 
-    return replaced(ReplicaService, "apply_entries", wrong)
+    return replaced(ReplicaWrites, "apply_entries", wrong)
 
 
 def results_adopted_whatever_was_merged() -> Any:

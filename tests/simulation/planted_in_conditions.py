@@ -5,7 +5,7 @@ from typing import Any
 from crdtkv.node.conditional.acceptor import Acceptor
 from crdtkv.node.conditional.deciding import Decision
 from crdtkv.node.conditional.findings import Findings
-from crdtkv.node.conditional.line import Claim
+from crdtkv.node.conditional.line import QueuedRequest
 from crdtkv.node.conditional.round import Round
 from crdtkv.node.conditional.service import ConditionalService
 from crdtkv.quorum.tally import tally_of
@@ -43,7 +43,7 @@ def earlier_attempt_not_recognized() -> Any:
 def denied_attempt_left_alive() -> Any:
     """A retry reports a failed condition, while its first attempt may still be proposed or recovered."""
     return together(
-        replaced(Claim, "may_be_proposed", property(lambda self: False)),
+        replaced(QueuedRequest, "may_be_proposed", property(lambda self: False)),
         replaced(Findings, "is_fenced", lambda self, operation_id: False),
     )
 

@@ -4,9 +4,9 @@ from typing import Any
 
 from crdtkv.crdt.entry import Entry
 from crdtkv.node.handoff.local_copy import LocalCopy
-from crdtkv.node.quorum_calls import replica_service
-from crdtkv.node.quorum_calls.digest_reading import DigestReadCall, DigestReads
-from crdtkv.node.quorum_calls.replica_service import ReplicaService
+from crdtkv.node.read import replica_reads
+from crdtkv.node.read.digest_reading import DigestReadCall, DigestReads
+from crdtkv.node.read.replica_reads import ReplicaReads
 from crdtkv.wire.node_messages import DigestRead, DigestReply
 
 from .planting import Bug, replaced
@@ -24,14 +24,14 @@ def digest_read_that_needs_one_answer_less() -> Any:
 
 def replica_that_finds_no_difference() -> Any:
     """A replica answers that it holds all entries as the coordinator does."""
-    return replaced(replica_service, "DigestReply", lambda number, _: DigestReply(number, []))
+    return replaced(replica_reads, "DigestReply", lambda number, _: DigestReply(number, []))
 
 
 def digest_of_what_is_not_durable() -> Any:
     """A replica compares entries that could still be lost."""
-    compare = ReplicaService.compare
+    compare = ReplicaReads.compare
 
-    def wrong(self: ReplicaService, node: str, request: DigestRead) -> None:
+    def wrong(self: ReplicaReads, node: str, request: DigestRead) -> None:
         entry = LocalCopy.entry
 
         def durable(local: LocalCopy, key: Any) -> tuple[Entry | None, bool]:
@@ -40,7 +40,7 @@ def digest_of_what_is_not_durable() -> Any:
         with replaced(LocalCopy, "entry", durable):
             compare(self, node, request)
 
-    return replaced(ReplicaService, "compare", wrong)
+    return replaced(ReplicaReads, "compare", wrong)
 
 
 def digest_read_that_shows_all() -> Any:

@@ -4,9 +4,9 @@ from typing import Any
 
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.guards import check_guard
-from crdtkv.node.coordinate.mutation import Mutation
-from crdtkv.node.coordinate.mutation_flow import MutationFlow
-from crdtkv.node.coordinate.offers import Offers
+from crdtkv.node.write.mutation import Mutation
+from crdtkv.node.write.mutation_flow import MutationFlow
+from crdtkv.node.write.offers import Offers
 
 from .planting import Bug, replaced
 

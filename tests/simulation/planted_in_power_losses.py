@@ -2,9 +2,9 @@
 
 from typing import Any
 
-from crdtkv.node.quorum_calls.client_write import ClientWrite
-from crdtkv.node.replica.operations import Operations
+from crdtkv.node.attempts.operations import Operations
 from crdtkv.node.replica.write_actor import WriteActor
+from crdtkv.node.write.client_write import ClientWrite
 
 from .planting import Bug, replaced
 

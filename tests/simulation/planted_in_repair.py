@@ -4,7 +4,6 @@ from typing import Any
 
 from crdtkv.crdt.entry import Entry
 from crdtkv.hashing import DIGEST_BYTES
-from crdtkv.node.coordinate import mutation_flow
 from crdtkv.node.enrollment.enrollment import Enrollment
 from crdtkv.node.handoff.hint_delivery import _Delivery
 from crdtkv.node.handoff.local_copy import LocalCopy
@@ -12,6 +11,7 @@ from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.quorum_calls import read_repair
 from crdtkv.node.replica.outbox import Outbox
 from crdtkv.node.replica.replica import Replica
+from crdtkv.node.write import mutation_flow
 from crdtkv.storage import identity
 from crdtkv.wire.node_messages import WriteReplica
 
@@ -96,7 +96,7 @@ def entry_adopted_whatever_it_was_made_on() -> Any:
     """A replica stores a coordinator's entry unread although it holds another one than the coordinator had."""
     adopt = Replica._adopt
 
-    def wrong(self: Replica, key: PlacedKey, encoded: bytes, made_on: bytes, newest: int) -> bool:
+    def wrong(self: Replica, key: PlacedKey, encoded: bytes, base_digest: bytes, newest: int) -> bool:
         held = self.entries.get(key.storage_key)
         digest = held.digest(key.storage_key) if held is not None else 0
         return adopt(self, key, encoded, digest.to_bytes(DIGEST_BYTES, "big"), newest)

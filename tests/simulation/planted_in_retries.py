@@ -3,12 +3,12 @@
 from typing import Any
 
 from crdtkv.causality.seen import Seen
-from crdtkv.node.coordinate.mutation import Mutation
-from crdtkv.node.coordinate.mutation_flow import MutationFlow
-from crdtkv.node.coordinate.offers import Offer, Offers
-from crdtkv.node.quorum_calls.attempt_service import AttemptService
-from crdtkv.node.replica.open_offers import OpenOffers
-from crdtkv.node.replica.operations import Operations, Record
+from crdtkv.node.attempts.attempt_service import AttemptService
+from crdtkv.node.attempts.open_offers import OpenOffers
+from crdtkv.node.attempts.operations import Operations, Record
+from crdtkv.node.write.mutation import Mutation
+from crdtkv.node.write.mutation_flow import MutationFlow
+from crdtkv.node.write.offers import Offer, Offers
 
 from .planting import replaced
 

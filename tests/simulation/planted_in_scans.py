@@ -4,10 +4,10 @@ from typing import Any
 
 from crdtkv.causality.seen import Seen
 from crdtkv.client.core.scanning import PartitionScan
-from crdtkv.node.quorum_calls import replica_service as serving
-from crdtkv.node.quorum_calls import scanning
-from crdtkv.node.quorum_calls.paging import PageCall
-from crdtkv.node.quorum_calls.scanning import Page, ScanCall
+from crdtkv.node.read import replica_reads as serving
+from crdtkv.node.read import scanning
+from crdtkv.node.read.paging import PageCall
+from crdtkv.node.read.scanning import Page, ScanCall
 from crdtkv.node.replica.key_index import KeyIndex
 
 from .planting import Bug, replaced, together

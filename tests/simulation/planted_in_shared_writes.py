@@ -3,8 +3,8 @@
 from collections.abc import Collection, Iterable, Sequence
 from typing import Any
 
-from crdtkv.node.quorum_calls import shared_writing
-from crdtkv.node.quorum_calls.writing import PutCall
+from crdtkv.node.write import shared_writing
+from crdtkv.node.write.writing import PutCall
 from crdtkv.quorum.tally import Joint, Tally, tally_of
 
 from .planting import Bug, replaced
@@ -21,12 +21,12 @@ def shared_call_that_needs_one_answer_less() -> Any:
 
 def divided_write_counts_silent_replicas() -> Any:
     """When a call is divided, each write counts the replicas that were sent it, whether they have answered or not."""
-    go_on = PutCall.go_on
+    resume = PutCall.resume
 
     def wrong(self: PutCall, number: int, stored: Sequence[str], waiting: Collection[str], *others: Any) -> None:
-        go_on(self, number, [*stored, *waiting], waiting, *others)
+        resume(self, number, [*stored, *waiting], waiting, *others)
 
-    return replaced(PutCall, "go_on", wrong)
+    return replaced(PutCall, "resume", wrong)
 
 
 #: Bug: within how many seeds it must be found.

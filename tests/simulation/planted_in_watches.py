@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from crdtkv.node.kernel.effects import Effects
-from crdtkv.node.quorum_calls.scanning import read_page
+from crdtkv.node.read.scanning import read_page
 from crdtkv.node.replica.change_log import ChangeLog
 from crdtkv.node.replica.replica import Replica
 from crdtkv.node.watch import watching

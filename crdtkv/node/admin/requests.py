@@ -12,7 +12,7 @@ from crdtkv.node.assembly import Parts
 from crdtkv.node.kernel.events import (
     Peer,
 )
-from crdtkv.node.quorum_calls.replica_service import inspected
+from crdtkv.node.read.replica_reads import inspected
 from crdtkv.node.replica.comparison_marks import GIVE
 from crdtkv.wire.bucket_messages import BucketRequest
 from crdtkv.wire.client_messages import (

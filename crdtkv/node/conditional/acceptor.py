@@ -13,6 +13,8 @@ from crdtkv.causality.dot import Dot
 from crdtkv.crdt.causal import Event
 from crdtkv.errors import Overloaded, ProtocolError, Unavailable
 from crdtkv.hashing import DIGEST_BYTES
+from crdtkv.node.attempts.attempt_fences import AttemptFences
+from crdtkv.node.attempts.operations import ID_BYTES, Operations, Record, encoded_record
 from crdtkv.node.conditional.deciders import keep_deciders
 from crdtkv.node.conditional.proposal import (
     BALLOT_MAX,
@@ -27,9 +29,7 @@ from crdtkv.node.conditional.tenure import Tenure
 from crdtkv.node.kernel.calls import FENCED, IN_DOUBT
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import KeyCheck, PlacedKey
-from crdtkv.node.replica.attempt_fences import AttemptFences
 from crdtkv.node.replica.entry_limits import disk_is_full
-from crdtkv.node.replica.operations import ID_BYTES, Operations, Record, encoded_record
 from crdtkv.node.replica.replica import Replica
 from crdtkv.ring.token import partition_in
 from crdtkv.storage import rows
@@ -150,7 +150,7 @@ class Acceptor:
         Raises:
             ProtocolError, Unavailable, InsufficientStorage: one was not stored; those before it were.
         """
-        for identity, encoded, made_on, newest in rows_of(request.rows, _COMMIT_TYPES):
+        for identity, encoded, base_digest, newest in rows_of(request.rows, _COMMIT_TYPES):
             key = self._keys.from_peer(identity)
             if not self._cluster.is_home(key.shard):
                 raise Unavailable(1, 0)
@@ -158,7 +158,7 @@ class Acceptor:
             proposal = (
                 held.proposal if held is not None and held.proposal.encoded == encoded else proposal_from(encoded)
             )
-            self._replica.receive(key, proposal.entry, made_on, newest)
+            self._replica.receive(key, proposal.entry, base_digest, newest)
             self.learned(key, proposal)
         return Acknowledged(request.id)
 

@@ -16,7 +16,7 @@ from crdtkv.errors import ValueTooLarge
 from crdtkv.hashing import DIGEST_BYTES
 from crdtkv.ids import Actor
 from crdtkv.node.conditional.findings import Findings
-from crdtkv.node.conditional.line import Claim
+from crdtkv.node.conditional.line import QueuedRequest
 from crdtkv.node.conditional.proposal import SEQUENCE_BITS, Effect, Proposal, at_position, covering
 from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.replica.adoption import may_adopt_write
@@ -74,11 +74,11 @@ class Decision:
             self.base, self._effects = unfinished.rank, [*unfinished.effects]
         self.has_room = len(self._effects) < EFFECTS_MAX
         self._must_propose = not findings.is_settled
-        self.answers: list[tuple[Claim, ConditionalReply | ErrorReply]] = []
-        self.writers: list[Claim] = []
+        self.answers: list[tuple[QueuedRequest, ConditionalReply | ErrorReply]] = []
+        self.writers: list[QueuedRequest] = []
         self.proposal: Proposal | None = None
 
-    def evaluate(self, claim: Claim) -> None:
+    def evaluate(self, claim: QueuedRequest) -> None:
         """Carry out a request that no earlier state contains, unless it has an effect already.
 
         Raises:
@@ -135,7 +135,7 @@ class Decision:
                 return effect
         return self._findings.effect_of(operation_id)
 
-    def _write(self, claim: Claim, shown: Entry) -> int:
+    def _write(self, claim: QueuedRequest, shown: Entry) -> int:
         """Replace the entry; return the rank of the write."""
         request, replica, ttl_ms = claim.request, self._replica, claim.ttl_ms
         operation, arguments = request.operation, _arguments_of(request)

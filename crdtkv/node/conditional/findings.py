@@ -5,10 +5,10 @@ from typing import Final
 from crdtkv.crdt.entry import Entry
 from crdtkv.errors import ProtocolError
 from crdtkv.ids import Actor
+from crdtkv.node.attempts.operations import Record, parsed_record
 from crdtkv.node.conditional.proposal import Effect, Proposal, proposal_from
 from crdtkv.node.kernel.calls import FENCED
 from crdtkv.node.kernel.keys import PlacedKey
-from crdtkv.node.replica.operations import Record, parsed_record
 from crdtkv.wire.conditional_messages import RETRY_WITHIN_MS, ConditionalRequest
 
 #: A tenure must exceed an operation's age by this factor, because the two are measured by different clocks.

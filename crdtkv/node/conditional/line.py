@@ -1,4 +1,4 @@
-"""`Line`: the requests for one key that wait at its proposer; `Claim`: one of them.
+"""`KeyQueue`: the requests for one key that wait at its proposer; `QueuedRequest`: one of them.
 
 One round at a time takes all requests that have arrived. Read-modify-write loops would then waste all attempts but one,
 and the fastest client would always win. So they take *turns*: a round admits one of them, in the order of arrival, and
@@ -19,7 +19,7 @@ from crdtkv.wire.conditional_messages import GET, TURN_MAX_MS, ConditionalReques
 CLAIMS_A_ROUND: Final = 64
 
 
-class Claim:
+class QueuedRequest:
     """A checked request; `deadline_s` is monotonic, and a `ttl_ms` of 0 means never. A withdrawn one has expired.
 
     `was_proposed` says that a proposal with its write has left this node.
@@ -40,7 +40,7 @@ class Claim:
         return self.request.operation != GET and (self.was_proposed or self.request.attempt > 1)
 
 
-class Line:
+class KeyQueue:
     """The waiting requests of a key. After `failures` failed rounds in a row, the next begins at `paused_until_s`.
 
     A line that `must_settle` gets a round even without requests. `epoch` is that under which `key` was placed.
@@ -55,16 +55,16 @@ class Line:
         self.postponed: list[tuple[Requester, Callable[[], None]]] = []
         self.failures = 0
         self.paused_until_s = 0.0
-        self._ready: OrderedDict[Claim, None] = OrderedDict()
-        self._waiting_for_turn: OrderedDict[Claim, None] = OrderedDict()
+        self._ready: OrderedDict[QueuedRequest, None] = OrderedDict()
+        self._waiting_for_turn: OrderedDict[QueuedRequest, None] = OrderedDict()
         self._turn = b""
         self.turn_ends_s = 0.0
 
-    def add(self, claim: Claim) -> None:
+    def add(self, claim: QueuedRequest) -> None:
         """Queue a request."""
         self._queue_of(claim)[claim] = None
 
-    def remove(self, claim: Claim) -> bool:
+    def remove(self, claim: QueuedRequest) -> bool:
         """Remove a request; return False if it is not queued here, as during its round."""
         queue = self._ready if claim in self._ready else self._waiting_for_turn
         if claim not in queue:
@@ -77,27 +77,27 @@ class Line:
         if turn == self._turn:
             self._turn, self.turn_ends_s = b"", 0.0
 
-    def put_back(self, claims: list[Claim]) -> None:
+    def put_back(self, claims: list[QueuedRequest]) -> None:
         """Queue requests that were taken and not answered, in their old places."""
         for claim in reversed(claims):
             self.add(claim)
             self._queue_of(claim).move_to_end(claim, last=False)
 
-    def take(self, now_s: float) -> list[Claim]:
+    def take(self, now_s: float) -> list[QueuedRequest]:
         """Remove the requests of the next round."""
         taken = [self._ready.popitem(last=False)[0] for _ in range(min(len(self._ready), CLAIMS_A_ROUND))]
         if self._waiting_for_turn and (now_s >= self.turn_ends_s or any(self._ends_turn(one) for one in taken)):
             taken.append(self._waiting_for_turn.popitem(last=False)[0])
         return taken
 
-    def take_all(self) -> list[Claim]:
+    def take_all(self) -> list[QueuedRequest]:
         """Remove all requests."""
         taken = [*self._ready, *self._waiting_for_turn]
         self._ready.clear()
         self._waiting_for_turn.clear()
         return taken
 
-    def answered(self, claim: Claim, is_applied: bool, now_s: float) -> None:
+    def answered(self, claim: QueuedRequest, is_applied: bool, now_s: float) -> None:
         """End or begin a turn, as the answer to a request requires."""
         request = claim.request
         if self._ends_turn(claim):
@@ -105,10 +105,10 @@ class Line:
         elif request.turn_ms and not is_applied and now_s < claim.deadline_s:
             self._turn, self.turn_ends_s = request.turn, now_s + min(request.turn_ms, TURN_MAX_MS) / 1000
 
-    def _ends_turn(self, claim: Claim) -> bool:
+    def _ends_turn(self, claim: QueuedRequest) -> bool:
         request = claim.request
         return bool(self._turn) and request.turn == self._turn and (request.operation != GET or not request.turn_ms)
 
-    def _queue_of(self, claim: Claim) -> "OrderedDict[Claim, None]":
+    def _queue_of(self, claim: QueuedRequest) -> "OrderedDict[QueuedRequest, None]":
         request = claim.request
         return self._waiting_for_turn if request.turn_ms and request.turn != self._turn else self._ready

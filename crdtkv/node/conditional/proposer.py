@@ -18,9 +18,9 @@ from crdtkv.errors import ClosedError, CrdtkvError, Overloaded, Unavailable, Wri
 from crdtkv.node.conditional.acceptor import Acceptor
 from crdtkv.node.conditional.deciders import pause_of
 from crdtkv.node.conditional.deciding import Term
-from crdtkv.node.conditional.line import Claim, Line
+from crdtkv.node.conditional.line import KeyQueue, QueuedRequest
 from crdtkv.node.conditional.proposal import BALLOT_MAX, CLOCK_BALLOT_MAX, SEQUENCE_BITS
-from crdtkv.node.conditional.round import Round, RoundOwner, Share, lack_of_majority, voters_of
+from crdtkv.node.conditional.round import Round, RoundKey, RoundOwner, lack_of_majority, voters_of
 from crdtkv.node.handoff.local_copy import LocalCopy
 from crdtkv.node.kernel.cluster_view import Replicas
 from crdtkv.node.kernel.kernel import Kernel
@@ -73,10 +73,10 @@ class Proposer(RoundOwner):
         self._outbid_by = 0
         self._epoch = -1
         #: By storage key: all lines, and those that may be able to begin a round.
-        self._lines: dict[bytes, Line] = {}
-        self._due: dict[bytes, Line] = {}
+        self._lines: dict[bytes, KeyQueue] = {}
+        self._due: dict[bytes, KeyQueue] = {}
         #: The requests that are not answered yet, by operation id and attempt.
-        self._claims: dict[tuple[bytes, int], Claim] = {}
+        self._claims: dict[tuple[bytes, int], QueuedRequest] = {}
         #: A heap of the times at which to look at lines again.
         self._alarms: list[tuple[float, bytes]] = []
         #: This node's own answers, each with the commit that it waits for and the number of its call.
@@ -87,7 +87,7 @@ class Proposer(RoundOwner):
         """Whether a round may go on by this node's next fsync."""
         return bool(self._syncing)
 
-    def add(self, key: PlacedKey, claim: Claim) -> None:
+    def add(self, key: PlacedKey, claim: QueuedRequest) -> None:
         """Queue a request, or refuse it if too many wait or are undecided."""
         if not self._room or self._waiting_bytes + self._acceptor.open_bytes >= self._step.budget.proposal_bytes:
             claim.requester.refuse(
@@ -156,7 +156,7 @@ class Proposer(RoundOwner):
         if not self._due:
             return
         due, self._due = self._due, {}
-        groups: dict[Replicas, list[Line]] = {}
+        groups: dict[Replicas, list[KeyQueue]] = {}
         for line in due.values():
             if not line.is_busy:
                 if line.epoch != self._cluster.epoch:  # its bucket may have another placement by now
@@ -165,7 +165,7 @@ class Proposer(RoundOwner):
         for homes, lines in groups.items():
             self._begin(homes, lines, now_s)
 
-    def answer(self, line: Line, claim: Claim, answer: ConditionalReply | ErrorReply) -> None:
+    def answer(self, line: KeyQueue, claim: QueuedRequest, answer: ConditionalReply | ErrorReply) -> None:
         """See `RoundOwner`."""
         self._ended(claim)
         self._step.effects.send(claim.requester.peer, answer)
@@ -175,13 +175,13 @@ class Proposer(RoundOwner):
             claim.requester.ended(self._step, "ok")
             line.answered(claim, answer.revision > 0, self._step.now.monotonic_s)
 
-    def refuse(self, claim: Claim, error: CrdtkvError) -> None:
+    def refuse(self, claim: QueuedRequest, error: CrdtkvError) -> None:
         """See `RoundOwner`."""
         self._ended(claim)
         required = majority(self._cluster.ring.replication_factor)
         claim.requester.refuse(self._step, WriteTimeout(0, required) if claim.was_proposed else error)
 
-    def release(self, share: Share, has_failed: bool) -> None:
+    def release(self, share: RoundKey, has_failed: bool) -> None:
         """See `RoundOwner`."""
         line = share.line
         line.is_busy = False
@@ -208,14 +208,14 @@ class Proposer(RoundOwner):
         """See `RoundOwner`."""
         self._syncing.append((self._commits.covering, number, answer))
 
-    def _line_of(self, key: PlacedKey) -> Line:
+    def _line_of(self, key: PlacedKey) -> KeyQueue:
         line = self._lines.get(key.storage_key)
         if line is None:
-            line = self._lines[key.storage_key] = Line(key, self._cluster.epoch)
+            line = self._lines[key.storage_key] = KeyQueue(key, self._cluster.epoch)
         self._due[key.storage_key] = line
         return line
 
-    def _follow(self, line: Line) -> None:
+    def _follow(self, line: KeyQueue) -> None:
         """Place a key under the present epoch; refuse its requests if this data center has stopped deciding."""
         line.key, line.epoch = self._keys.from_peer(line.key.identity), self._cluster.epoch
         pause = pause_of(self._cluster, line.key.identity)
@@ -223,9 +223,9 @@ class Proposer(RoundOwner):
             for claim in line.take_all():
                 self.refuse(claim, pause)
 
-    def _begin(self, homes: Replicas, lines: list[Line], now_s: float) -> None:
+    def _begin(self, homes: Replicas, lines: list[KeyQueue], now_s: float) -> None:
         obstacle = self._obstacle(homes)
-        shares: list[Share] = []
+        shares: list[RoundKey] = []
         for line in lines:
             if obstacle is not None:
                 for claim in line.take_all():
@@ -235,7 +235,7 @@ class Proposer(RoundOwner):
                 heapq.heappush(self._alarms, (line.paused_until_s, line.key.storage_key))
             elif (claims := self._take(line, now_s)) or line.must_settle:
                 line.is_busy, line.must_settle = True, False
-                shares.append(Share(line, claims))
+                shares.append(RoundKey(line, claims))
             elif now_s < line.turn_ends_s:
                 heapq.heappush(self._alarms, (line.turn_ends_s, line.key.storage_key))
             else:
@@ -254,10 +254,10 @@ class Proposer(RoundOwner):
             return error
         return None if self._replica.entries.has_disk_space else disk_is_full()
 
-    def _take(self, line: Line, now_s: float) -> list[Claim]:
+    def _take(self, line: KeyQueue, now_s: float) -> list[QueuedRequest]:
         """Return the requests of a line's next round; refuse those whose time is up, or whose bucket was dropped."""
         while taken := line.take(now_s):
-            valid: list[Claim] = []
+            valid: list[QueuedRequest] = []
             for claim in taken:
                 if claim.deadline_s <= now_s:
                     self.refuse(claim, Overloaded("the conditional write expired before it was proposed: retry"))
@@ -284,7 +284,7 @@ class Proposer(RoundOwner):
             self._step.stats.count("ballots_taken")
         return term
 
-    def _ended(self, claim: Claim) -> None:
+    def _ended(self, claim: QueuedRequest) -> None:
         self._claims.pop((claim.request.operation_id, claim.request.attempt), None)
         self._room += 1
         self._waiting_bytes -= len(claim.request.value or b"")

@@ -11,13 +11,13 @@ from typing import Final
 
 from crdtkv.errors import CrdtkvError, InsufficientStorage, InvalidRequest, Unavailable, WriteTimeout
 from crdtkv.features import version_with
+from crdtkv.node.attempts.forwarding import begin_by_at
+from crdtkv.node.attempts.operations import ID_BYTES
 from crdtkv.node.conditional.deciders import pause_of
 from crdtkv.node.conditional.fetching import Fetching
-from crdtkv.node.conditional.line import Claim
+from crdtkv.node.conditional.line import QueuedRequest
 from crdtkv.node.conditional.proposer import Proposer
 from crdtkv.node.conditional.round import voters_of
-from crdtkv.node.coordinate.mutation_flow import MAX_TTL_MS
-from crdtkv.node.coordinate.placing import UNKNOWN, Placing, deadline_of
 from crdtkv.node.geo_rpc.remote_forwarding import RemoteForwarding
 from crdtkv.node.handoff.local_copy import LocalCopy
 from crdtkv.node.kernel.calls import Call
@@ -25,8 +25,8 @@ from crdtkv.node.kernel.events import Peer
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.kernel.requester import Requester, requester_of
-from crdtkv.node.quorum_calls.forwarding import begin_by_at
-from crdtkv.node.replica.operations import ID_BYTES
+from crdtkv.node.requests.router import UNKNOWN, RequestRouter, deadline_of
+from crdtkv.node.write.mutation_flow import MAX_TTL_MS
 from crdtkv.quorum.level import LINEARIZABLE, majority
 from crdtkv.wire.client_messages import ErrorReply
 from crdtkv.wire.conditional_messages import (
@@ -55,7 +55,7 @@ class ConditionalRequests:
     def __init__(
         self,
         kernel: Kernel,
-        placing: Placing,
+        router: RequestRouter,
         local: LocalCopy,
         remote: RemoteForwarding,
         proposer: Proposer,
@@ -64,7 +64,7 @@ class ConditionalRequests:
         self._kernel = kernel
         self._cluster = kernel.cluster
         self._step = kernel.step
-        self._placing = placing
+        self._router = router
         self._local = local
         self._remote = remote
         self._proposer = proposer
@@ -81,14 +81,14 @@ class ConditionalRequests:
         if self._step.arrived_bytes:
             requester.hold(self._step, self._step.arrived_bytes)
         try:
-            key = self._placing.keys.from_client(request.identity)
+            key = self._router.keys.from_client(request.identity)
             self._cluster.check_generation(key.identity, request.generation)
             self._check(key, request)
             if request.operation == WITHDRAW:
-                self._placing.check_load(spare=OPEN_MAX)
+                self._router.check_load(spare=OPEN_MAX)
             else:
-                self._placing.check_load()
-                self._placing.hold_entry(requester, key)
+                self._router.check_load()
+                self._router.hold_entry(requester, key)
             self._place(requester, request, key)
         except CrdtkvError as error:
             requester.refuse(self._step, error)
@@ -145,7 +145,7 @@ class ConditionalRequests:
             answered = partial(self._fetching.answered, decider, requester, request, deadline_s)
             self._remote.forward_to(decider, requester, request, key.shard, deadline_s, answered)
             return
-        if self._placing.forward_elsewhere(requester, request, key.identity, key.shard, is_linearizable=True):
+        if self._router.forward_elsewhere(requester, request, key.identity, key.shard, is_linearizable=True):
             return
         voters = voters_of(cluster, cluster.replica_set(key.shard))
         if isinstance(peer, str) and peer not in cluster.peer_of:
@@ -154,9 +154,9 @@ class ConditionalRequests:
             first = voters.index(cluster.node) if cluster.node in voters else (request.attempt - 1) % len(voters)
             voters = voters[first:] + voters[:first]
         ttl_ms = int(bucket.ttl_s * 1000) if request.ttl_ms is None else request.ttl_ms
-        self._hand_to(voters, key, Claim(requester, request, ttl_ms, deadline_s))
+        self._hand_to(voters, key, QueuedRequest(requester, request, ttl_ms, deadline_s))
 
-    def _hand_to(self, proposers: list[str], key: PlacedKey, claim: Claim) -> None:
+    def _hand_to(self, proposers: list[str], key: PlacedKey, claim: QueuedRequest) -> None:
         """Give a request to the first of these nodes, and to the next if that one cannot propose."""
         required = majority(self._cluster.factor(key.shard))
         if not proposers:
@@ -170,10 +170,10 @@ class ConditionalRequests:
             otherwise = partial(self._hand_on, proposers[1:], key, claim) if len(proposers) > 1 else None
             _Forward(self._kernel, self._heard_s, claim, proposers[0], required, otherwise).start()
 
-    def _hand_on(self, proposers: list[str], key: PlacedKey, claim: Claim) -> None:
+    def _hand_on(self, proposers: list[str], key: PlacedKey, claim: QueuedRequest) -> None:
         """Go on after a refusal. The bucket may have been dropped, moved or paused meanwhile."""
         try:
-            key = self._placing.keys.from_client(key.identity)
+            key = self._router.keys.from_client(key.identity)
             if (pause := pause_of(self._cluster, key.identity)) is not None:
                 raise pause
         except CrdtkvError as error:
@@ -192,7 +192,7 @@ class _Forward(Call):
         self,
         kernel: Kernel,
         heard_s: dict[str, float],
-        claim: Claim,
+        claim: QueuedRequest,
         target: str,
         required: int,
         otherwise: Callable[[], None] | None,

@@ -12,7 +12,7 @@ from crdtkv.errors import CrdtkvError, InvalidRequest, Overloaded, ProtocolError
 from crdtkv.node.conditional.acceptor import Acceptor
 from crdtkv.node.conditional.deciding import Decision, Term
 from crdtkv.node.conditional.findings import Findings
-from crdtkv.node.conditional.line import Claim, Line
+from crdtkv.node.conditional.line import KeyQueue, QueuedRequest
 from crdtkv.node.conditional.proposal import BALLOT_MAX, MESSAGE_BYTES, ballot_elsewhere, ballot_of
 from crdtkv.node.handoff.local_copy import LocalCopy
 from crdtkv.node.kernel.calls import Call
@@ -43,14 +43,14 @@ _PREPARING, _ACCEPTING, _COMMITTING, _ANSWERED = range(4)
 _PROMISE_WIDTH: Final = 4
 
 
-class Share:
+class RoundKey:
     """One key in a round; `claims` are its requests that are not answered yet."""
 
     __slots__ = ("claims", "decision", "findings", "line")
 
     findings: Findings
 
-    def __init__(self, line: Line, claims: list[Claim]) -> None:
+    def __init__(self, line: KeyQueue, claims: list[QueuedRequest]) -> None:
         self.line = line
         self.claims = claims
         self.decision: Decision | None = None
@@ -59,15 +59,15 @@ class Share:
 class RoundOwner(Protocol):
     """The proposer, as its rounds see it."""
 
-    def answer(self, line: Line, claim: Claim, answer: ConditionalReply | ErrorReply) -> None:
+    def answer(self, line: KeyQueue, claim: QueuedRequest, answer: ConditionalReply | ErrorReply) -> None:
         """Answer a request."""
         ...
 
-    def refuse(self, claim: Claim, error: CrdtkvError) -> None:
+    def refuse(self, claim: QueuedRequest, error: CrdtkvError) -> None:
         """Answer that a request was not carried out, or that this is unknown if it was proposed."""
         ...
 
-    def release(self, share: Share, has_failed: bool) -> None:
+    def release(self, share: RoundKey, has_failed: bool) -> None:
         """Take back a key with its unanswered requests."""
         ...
 
@@ -114,7 +114,7 @@ class Round(Call):
         owner: RoundOwner,
         term: Term,
         homes: Replicas,
-        shares: list[Share],
+        shares: list[RoundKey],
     ) -> None:
         self._cluster = kernel.cluster
         self._step = kernel.step
@@ -260,7 +260,7 @@ class Round(Call):
     def _has_unknown_fates(self) -> bool:
         return any(not self._is_fate_known(share.findings, claim) for share in self._shares for claim in share.claims)
 
-    def _is_fate_known(self, findings: Findings, claim: Claim) -> bool:
+    def _is_fate_known(self, findings: Findings, claim: QueuedRequest) -> bool:
         """Return whether the latest state certainly contains the write of a request, or certainly does not."""
         request = claim.request
         if request.operation == GET or findings.effect_of(request.operation_id) is not None:
@@ -293,7 +293,7 @@ class Round(Call):
                 claim.was_proposed = True
         self._ask(request, answer, False)
 
-    def _decide(self, share: Share) -> Decision | None:
+    def _decide(self, share: RoundKey) -> Decision | None:
         """Evaluate the requests of a key; return None if this term cannot."""
         findings, term, now_s = share.findings, self._term, self._step.now.monotonic_s
         may_keep = self._cluster.features.kept_expiry
@@ -319,7 +319,7 @@ class Round(Call):
                 decision.evaluate(claim)
         return decision
 
-    def _refuse(self, share: Share, claims: list[Claim], error: CrdtkvError) -> None:
+    def _refuse(self, share: RoundKey, claims: list[QueuedRequest], error: CrdtkvError) -> None:
         for claim in claims:
             share.claims.remove(claim)
             self._owner.refuse(claim, error)
@@ -344,7 +344,7 @@ class Round(Call):
         # Only this node has outbox rows for the entries, so no other may hold them before those are durable.
         self._ask(Commit(self._number, rows), Acknowledged(self._number), False, not is_shipped)
 
-    def _answer(self, share: Share) -> None:
+    def _answer(self, share: RoundKey) -> None:
         for claim, answer in share.decision.answers if share.decision is not None else []:
             share.claims.remove(claim)
             self._owner.answer(share.line, claim, answer)

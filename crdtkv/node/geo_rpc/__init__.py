@@ -5,6 +5,5 @@
 - `remote_calls`: writes and reads that wait for other data centers. `remote_service` answers them.
 - `remote_forwarding`: requests of clients for buckets that this data center does not hold.
 
-Invariant: an answer to another data center leaves only when what it says is durable at enough replicas here. Imported
-by `coordinate`, `geo_replication`, `tombstone_gc` and the core.
+Invariant: an answer to another data center leaves only when what it says is durable at enough replicas here.
 """

@@ -109,8 +109,8 @@ class Applier:
         merged = self._replica.receive_from_elsewhere(key, entry, plain_at) if is_home else None
         if merged is None:
             return AppliedEntry(key, entry.to_bytes(), b"", 0)
-        result, made_on = merged
-        if is_part and not made_on:
+        result, base_digest = merged
+        if is_part and not base_digest:
             # The other replicas may not have seen the basis.
             result = self._replica.entries.get(key.storage_key) or result
-        return AppliedEntry(key, result.to_bytes(), made_on, result.state.newest())
+        return AppliedEntry(key, result.to_bytes(), base_digest, result.state.newest())

@@ -164,7 +164,7 @@ class RemoteRead(RemoteCall):
         return True
 
 
-class Elsewhere:
+class RemoteQuorums:
     """Begins the calls of one node to other data centers."""
 
     def __init__(self, kernel: Kernel, bus: BusLink) -> None:

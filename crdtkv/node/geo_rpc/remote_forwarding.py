@@ -25,12 +25,12 @@ from typing import NamedTuple
 
 from crdtkv.crdt.registry import REPEATABLE
 from crdtkv.errors import CrdtkvError, InvalidRequest, Overloaded, ReadTimeout, Unavailable, WriteTimeout
+from crdtkv.node.attempts.forwarding import Forwardable, begin_by_at, to_clock_of
+from crdtkv.node.attempts.operations import HandedOn, Operations
 from crdtkv.node.geo_rpc.bus_link import BusLink
 from crdtkv.node.kernel.calls import Call
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.requester import Requester
-from crdtkv.node.quorum_calls.forwarding import Forwardable, begin_by_at, to_clock_of
-from crdtkv.node.replica.operations import HandedOn, Operations
 from crdtkv.ring.shards import Layout
 from crdtkv.wire.client_messages import MutateRequest, WaitRequest
 from crdtkv.wire.conditional_messages import ConditionalRequest, is_withdrawal

@@ -20,11 +20,11 @@ from crdtkv.wire.node_messages import ApplyEntries, ReplicaWritten
 
 
 class AppliedEntry(NamedTuple):
-    """An entry for the home replicas. `made_on` is as in `Write`, `newest` the highest timestamp in the entry."""
+    """An entry for the home replicas. `base_digest` is as in `Write`, `newest` the highest timestamp in the entry."""
 
     key: PlacedKey
     entry: bytes
-    made_on: bytes
+    base_digest: bytes
     newest: HybridTimestamp
 
 
@@ -48,7 +48,7 @@ class ApplyCall(StoreCall):
         cluster = self._cluster
         self._keys = [entry.key for entry in entries]
         self._rows = [
-            item for key, entry, made_on, newest in entries for item in (key.identity, entry, made_on, newest)
+            item for key, entry, base_digest, newest in entries for item in (key.identity, entry, base_digest, newest)
         ]
         alive = [name for name in homes.nodes if cluster.is_alive(name)]
         self._is_held_here = cluster.node in homes.nodes

@@ -62,7 +62,7 @@ class AskingCall(Call, Generic[Quorum]):
         """Send the request to a replica."""
 
     @abstractmethod
-    def go_on(self, spare: str | None) -> None:
+    def resume(self, spare: str | None) -> None:
         """Continue after the loss of a replica, with `spare` in its place if there is one."""
 
     @abstractmethod
@@ -76,7 +76,7 @@ class AskingCall(Call, Generic[Quorum]):
             self._selector.latencies.unanswered(replica, max(LOST_S, self._step.now.monotonic_s - asked_at))
         spare = self._read.fail(replica)
         if self.is_asking:
-            self.go_on(spare)
+            self.resume(spare)
 
     def timer(self, purpose: str) -> None:
         """Fail at the deadline, or hedge."""

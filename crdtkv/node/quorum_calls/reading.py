@@ -148,7 +148,7 @@ class GetCall(AskingCall[ReadCall]):
             self._read.answer(replica, None if entry is None or self._is_for_write else entry.to_bytes())
             self._counted(replica)
 
-    def go_on(self, spare: str | None) -> None:
+    def resume(self, spare: str | None) -> None:
         """Continue after the failure of a replica, with `spare` in its place if there is one."""
         if self._read.outcome is Outcome.REACHED:
             self._conclude()
@@ -228,7 +228,7 @@ class GetCall(AskingCall[ReadCall]):
         self._repair.end()
         self._repair = None
         self._step.stats.count("read_repairs_refused")
-        self.go_on(self._read.retract(replica))
+        self.resume(self._read.retract(replica))
 
     def _finish(self) -> None:
         self._end()

@@ -1,14 +1,16 @@
-"""The data that this node stores, and the only code that changes it.
+"""The data that this node stores. Begin with `replica`.
 
 It mints the dots of this node's own writes, merges entries from elsewhere, and puts a write, its outbox row, its
 tombstone note and its place in the Merkle trees into one commit.
 
-- `replica`: what becomes of an operation, and of an entry from elsewhere.
-- `stored_entries`: the entries, with `commits`, `entry_cache`, `recent_deltas`, `entry_limits`, `change_log`.
-- `entry_pages`: the same for whole pages of simple entries.
-- `write_actor`: the actor under which this node mints dots. `operations`: the records of clients' operations.
-- `outbox`: the rows that other data centers have not confirmed. `tombstones`: the time of each tombstone.
+- `replica`: what becomes of an operation (`writes`, `write_actor`), and of an entry from elsewhere (`adoption`,
+  `conflicts`). `entry_pages`: the same for whole pages of simple entries. `write_observer`: reports to the simulator.
+- `stored_entries`: the entries, with `commits`, `entry_cache`, `recent_deltas`, `entry_limits` and `change_log`.
+- Derived from them: `key_index`, `stored_trees`, `summaries`, `tombstones`, `traced_keys`, and for expiry
+  `expiry_queue`, `expiry_windows` and `running_time`.
+- What is stored here: `bucket_layout`, `placements`, `declarations`, `generations`, `held_shards`, `intact`.
+- For other data centers: `outbox`, `comparison_marks`, `fence`.
+- For slow disks: `disk_gate`, with `requested_keys` and `preread`.
 
-Invariant: a dot is used once; a result is either durable, or marked as not durable yet. All rooms above import it; it
-depends on no other node.
+Invariant: a dot is used once; a result is either durable, or marked as not durable yet. It depends on no other node.
 """

@@ -234,14 +234,14 @@ class Replica:
             part = Part(delta.to_bytes(), stored.context.to_wire())
         # The whole of a small entry also repairs receivers that have missed earlier writes.
         entry = merged if is_partial else delta
-        made_on = b""
+        base_digest = b""
         if (
             before is not None
             and entry is merged
             and may_adopt_write(before, merged, self.limits.small_bytes(merged.type_tag), seen, event.timestamp)
         ):
-            made_on = before.digest.to_bytes(DIGEST_BYTES, "big")
-        return Write(entry, event, delta, part, made_on), merged
+            base_digest = before.digest.to_bytes(DIGEST_BYTES, "big")
+        return Write(entry, event, delta, part, base_digest), merged
 
     def check_time(self, stored: Entry, ttl_ms: int) -> None:
         """Check that this node's time may decide what an operation does.
@@ -346,25 +346,25 @@ class Replica:
         self,
         key: PlacedKey,
         encoded: bytes,
-        made_on: bytes = b"",
+        base_digest: bytes = b"",
         newest: HybridTimestamp = 0,
         supersede_before: HybridTimestamp = 0,
     ) -> bytes | None:
         """Store the bytes of another replica's entry, with as little work as they need; return what `merge` does.
 
-        `made_on` is as in `Write`, and `newest` is then the highest timestamp in the entry.
+        `base_digest` is as in `Write`, and `newest` is then the highest timestamp in the entry.
 
         Raises:
             ProtocolError: it is not an entry, or of another type.
             InsufficientStorage: the disk is almost full; nothing was written.
         """
-        if made_on and self._adopt(key, encoded, made_on, newest):
+        if base_digest and self._adopt(key, encoded, base_digest, newest):
             return None
         if not supersede_before and (self._store_new(key, encoded) or not self._is_news(key, encoded)):
             return None
         return self.merge(key, Entry.from_replica(encoded, key.type_tag), supersede_before)
 
-    def _adopt(self, key: PlacedKey, encoded: bytes, made_on: bytes, newest: HybridTimestamp) -> bool:
+    def _adopt(self, key: PlacedKey, encoded: bytes, base_digest: bytes, newest: HybridTimestamp) -> bool:
         """Store the result of another replica's write if the entry before it is stored here; else return False.
 
         The result of a merge would be the same: merging into the entry before the write gives the entry after it.
@@ -374,7 +374,7 @@ class Replica:
             InsufficientStorage: the disk is almost full; nothing was written.
         """
         before, whole_bytes = self.entries.held(key.storage_key), self.limits.small_bytes(key.type_tag)
-        if before.digest.to_bytes(DIGEST_BYTES, "big") != made_on:
+        if before.digest.to_bytes(DIGEST_BYTES, "big") != base_digest:
             return False
         if before.size > whole_bytes or len(encoded) > whole_bytes or key.type_tag not in TYPES:
             return False

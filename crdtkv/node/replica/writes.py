@@ -18,22 +18,22 @@ class Write:
     """A write that this node coordinated: the entry for the other replicas, and its dot and timestamp.
 
     Any replica may merge `entry`; if that is large, `part` is sent first. `delta` is what the operation changed. If
-    `made_on` is not empty, it is the digest of the entry before the write (zeros: none), and `entry` is the stored
+    `base_digest` is not empty, it is the digest of the entry before the write (zeros: none), and `entry` is the stored
     entry after it.
     """
 
-    __slots__ = ("delta", "entry", "event", "made_on", "part")
+    __slots__ = ("base_digest", "delta", "entry", "event", "part")
 
-    def __init__(self, entry: Entry, event: Event, delta: Entry, part: Part | None, made_on: bytes) -> None:
+    def __init__(self, entry: Entry, event: Event, delta: Entry, part: Part | None, base_digest: bytes) -> None:
         self.entry = entry
         self.event = event
         self.delta = delta
         self.part = part
-        self.made_on = made_on
+        self.base_digest = base_digest
 
 
 class Merged(NamedTuple):
-    """The result of a merge: the entry for the other replicas, and what lets them adopt it (`Write.made_on`)."""
+    """The result of a merge: the entry for the other replicas, and what lets them adopt it (`Write.base_digest`)."""
 
     entry: Entry
-    made_on: bytes
+    base_digest: bytes

@@ -26,7 +26,7 @@ from crdtkv.node.kernel.events import Peer
 from crdtkv.node.kernel.holdings import FULL_TEXT
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.kernel.keys import KeyCheck
-from crdtkv.node.quorum_calls.scanning import read_page
+from crdtkv.node.read.scanning import read_page
 from crdtkv.node.replica.disk_gate import WAIT_S, DiskGate, Need, Work
 from crdtkv.node.replica.key_index import partitions_with
 from crdtkv.node.replica.replica import Replica

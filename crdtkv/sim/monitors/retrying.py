@@ -8,8 +8,8 @@ several; `completed` then records them in the history.
 from crdtkv.checking.history import Dot, Operation
 from crdtkv.crdt.registry import REPEATABLE
 from crdtkv.ids import node_of
+from crdtkv.node.attempts.operations import records_in
 from crdtkv.node.kernel.events import Peer
-from crdtkv.node.replica.operations import records_in
 from crdtkv.sim.monitors.monitor import Monitor
 from crdtkv.sim.plan.bucket_changes import CHANGING_BUCKET, drops_in
 from crdtkv.sim.world.expanded import expanded

@@ -1,4 +1,4 @@
-"""The byte strings that identify an attempt at a tentative write (`node.coordinate.offers`).
+"""The byte strings that identify an attempt at a tentative write (`node.write.offers`).
 
 An *attempt id* takes the place of the operation id in a request. It is the operation id, the number of the attempt, and
 the ring version under which this and all earlier attempts are made.

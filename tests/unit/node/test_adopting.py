@@ -165,8 +165,8 @@ def written(key: str, value: bytes, counter: int, before: Entry | None = None) -
     return entry, digest_of(at, before.to_bytes()) if before is not None else NOTHING
 
 
-def row(number: int, key: str, entry: Entry, made_on: bytes) -> list[object]:
-    return [number, identity(key), entry.to_bytes(), 0, b"", made_on, entry.state.newest()]
+def row(number: int, key: str, entry: Entry, base_digest: bytes) -> list[object]:
+    return [number, identity(key), entry.to_bytes(), 0, b"", base_digest, entry.state.newest()]
 
 
 def held(node: OneNode, key: str) -> bytes | None:

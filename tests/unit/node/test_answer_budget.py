@@ -7,9 +7,9 @@ import pytest
 from crdtkv.causality.dot import Dot
 from crdtkv.crdt.causal import Event
 from crdtkv.crdt.entry import Entry
-from crdtkv.node.coordinate.coordinator import RUN_BYTES
 from crdtkv.node.kernel.effects import CLIENT_BYTES_A_STEP
 from crdtkv.node.kernel.events import Received
+from crdtkv.node.read.coordinator import RUN_BYTES
 from crdtkv.wire.client_messages import (
     EntriesReply,
     ErrorReply,

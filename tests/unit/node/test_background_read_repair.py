@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from crdtkv.node.coordinate.background_read_repair import AT_ONCE_MAX, PAUSE_S, TIMEOUT_S
+from crdtkv.node.read.background_read_repair import AT_ONCE_MAX, PAUSE_S, TIMEOUT_S
 from crdtkv.wire.client_messages import EntriesReply
 from crdtkv.wire.node_messages import ReadReplica, ReplicaEntry, WriteReplica
 from tests.unit.node.one_node import CLIENT, OneNode, identity, to

@@ -6,7 +6,7 @@ import pytest
 
 from crdtkv.crdt.entry import Entry
 from crdtkv.node.kernel.events import PeerDown, Received
-from crdtkv.node.quorum_calls.digest_reading import READS_MAX
+from crdtkv.node.read.digest_reading import READS_MAX
 from crdtkv.ring.token import storage_key_of
 from crdtkv.wire.client_messages import EntriesReply, ErrorReply, GetRequest
 from crdtkv.wire.messages import Message

@@ -7,8 +7,8 @@ from crdtkv.crdt.guards import ANSWER, EXISTS, EXPIRY, HISTORY, PRESENCE, RAISES
 from crdtkv.crdt.hll import HyperLogLog
 from crdtkv.crdt.queries import Query
 from crdtkv.ids import identity_of
-from crdtkv.node.coordinate.offers import SETTLE_WAIT_S
 from crdtkv.node.kernel.events import Received
+from crdtkv.node.write.offers import SETTLE_WAIT_S
 from crdtkv.security.gate import Gate
 from crdtkv.security.principal import Principal
 from crdtkv.wire.client_messages import MutateRequest

@@ -4,8 +4,8 @@ from random import Random
 
 import pytest
 
-from crdtkv.node.coordinate.hot_keys import COUNTED_MAX, PERIOD_S, SPREAD_READS_PER_S, HotKeys
 from crdtkv.node.kernel.events import Received
+from crdtkv.node.requests.hot_keys import COUNTED_MAX, PERIOD_S, SPREAD_READS_PER_S, HotKeys
 from crdtkv.wire.client_messages import GetRequest, MutateRequest
 from crdtkv.wire.messages import SpreadReads
 from tests.unit.node.one_node import CLIENT, OneNode, identity

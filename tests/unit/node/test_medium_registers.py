@@ -21,7 +21,7 @@ def test_a_register_of_up_to_16_kib_is_adopted_and_read_by_digest(size, is_small
     for last in (b"a", b"b"):
         cluster.mutate("put", value(size, last))
     sent = [row for _, _, message in cluster.sent if isinstance(message, WriteReplicas) for row in writes_in(message)]
-    assert [bool(row.made_on) for row in sent] == [is_small] * 4
+    assert [bool(row.base_digest) for row in sent] == [is_small] * 4
     cluster.sent.clear()
     assert cluster.read().state.versions[0].value == value(size, b"b")
     assert ("ReadReplica" not in {type(message).__name__ for _, _, message in cluster.sent}) == is_small

@@ -3,7 +3,15 @@
 from random import Random
 
 from crdtkv.ids import actor_name
-from crdtkv.node.replica.operations import DROPPED_AT_ONCE, ID_BYTES, KEPT_MINUTES, MINUTE_S, Operations, Record, _Index
+from crdtkv.node.attempts.operations import (
+    DROPPED_AT_ONCE,
+    ID_BYTES,
+    KEPT_MINUTES,
+    MINUTE_S,
+    Operations,
+    Record,
+    _Index,
+)
 from crdtkv.storage import rows
 from tests.unit.node.one_node import OneNode
 
@@ -21,7 +29,7 @@ def noted(node: OneNode, *records: Record) -> None:
 
 
 def operations_of(node: OneNode) -> Operations:
-    return node.core.parts.service._operations
+    return node.core.parts.replica_writes._operations
 
 
 def started_again(node: OneNode) -> Operations:

@@ -7,7 +7,7 @@ import pytest
 from crdtkv.crdt.entry import Entry
 from crdtkv.ids import identity_of, identity_prefix
 from crdtkv.node.kernel.events import DiskSpace, Received, TopologyChanged
-from crdtkv.node.quorum_calls.paging import REPAIRS_MAX
+from crdtkv.node.read.paging import REPAIRS_MAX
 from crdtkv.ring.token import identity_in
 from crdtkv.wire.client_messages import ErrorReply, RangeRequest, ScanRequest
 from crdtkv.wire.key_range import prefix_end

@@ -9,9 +9,9 @@ import pytest
 from crdtkv.config import model
 from crdtkv.features import version_with
 from crdtkv.ids import identity_of
+from crdtkv.node.attempts.operations import MINUTE_S
 from crdtkv.node.kernel.effects import Effects
 from crdtkv.node.kernel.events import Received
-from crdtkv.node.replica.operations import MINUTE_S
 from crdtkv.storage import rows
 from crdtkv.storage.memory import MemoryStore
 from crdtkv.storage.store import scan_all

@@ -83,13 +83,13 @@ def test_a_hedged_read_still_needs_all_answers_its_level_asks_for() -> None:
 
 def test_a_read_that_may_not_hedge_waits_and_may_later() -> None:
     node = OneNode()
-    while node.core.parts.quorum_calls._hedging.spend():
+    while node.core.parts.quorum_calls.hedging.spend():
         pass
     node.get("k")
     assert to(node.wait(LONGEST_S + TICK_S), DigestRead) == {}
     assert node.counters == {"hedges_withheld": 1}
     for _ in range(20):
-        node.core.parts.quorum_calls._hedging.earn()
+        node.core.parts.quorum_calls.hedging.earn()
     assert len(to(node.wait(LONGEST_S + 2 * TICK_S), DigestRead)) == 1
 
 

@@ -8,8 +8,8 @@ import pytest
 from crdtkv.crdt.entry import Entry
 from crdtkv.ids import identity_of
 from crdtkv.node.kernel.events import Durable, PeerDown, Received
-from crdtkv.node.quorum_calls import quorum_calls, shared_writing
-from crdtkv.node.quorum_calls.client_write import ClientWrite
+from crdtkv.node.write import shared_writing
+from crdtkv.node.write.client_write import ClientWrite
 from crdtkv.wire.client_messages import ErrorReply, MutateReply, MutateRequest
 from crdtkv.wire.flat_rows import WRITE_WIDTH
 from crdtkv.wire.messages import Message
@@ -248,7 +248,7 @@ def test_sharing_a_call_comes_to_what_single_calls_come_to(monkeypatch: pytest.M
         play_together(together, seed)
         assert any(isinstance(message, WriteReplicas) for _, _, message in together.sent)
         with monkeypatch.context() as patched:
-            patched.setattr(quorum_calls, "MESSAGE_BYTES", 0)
+            patched.setattr(shared_writing, "MESSAGE_BYTES", 0)
             alone = Playing()
             play_together(alone, seed)
         assert not any(isinstance(message, WriteReplicas) for _, _, message in alone.sent)

@@ -6,7 +6,7 @@ from crdtkv.causality.seen import Seen
 from crdtkv.client.core.observations import Observations
 from crdtkv.client.core.scanning import RangeScan
 from crdtkv.ids import identity_of, identity_prefix, parse_identity
-from crdtkv.node.quorum_calls import skipping
+from crdtkv.node.read import skipping
 from crdtkv.quorum.level import LOCAL_QUORUM
 from crdtkv.sim.monitors.derived_rows import mismatch
 from crdtkv.storage import rows

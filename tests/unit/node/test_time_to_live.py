@@ -9,7 +9,7 @@ from crdtkv.config.model import ClusterConfig
 from crdtkv.crdt.entry import Entry
 from crdtkv.errors import InvalidRequest
 from crdtkv.ids import identity_of
-from crdtkv.node.coordinate.mutation_flow import MAX_TTL_MS
+from crdtkv.node.write.mutation_flow import MAX_TTL_MS
 from crdtkv.storage import rows
 from crdtkv.wire.client_messages import ErrorReply
 from tests.unit.node.several_nodes import GRACE_S, KEY, STEP_S, Cluster, config

@@ -3,8 +3,8 @@
 import pytest
 
 from crdtkv.crdt.guards import EXISTS, guard_of
-from crdtkv.node.coordinate.admission import ALWAYS_UNITS
 from crdtkv.node.kernel.events import ClientGone, Received
+from crdtkv.node.requests.admission import ALWAYS_UNITS
 from crdtkv.wire.client_messages import EntriesReply, GetRequest, MutateRequest
 from crdtkv.wire.conditional_messages import ConditionalReply, Promise, withdrawal_of
 from crdtkv.wire.messages import Withdraw
@@ -153,7 +153,7 @@ def test_a_withdrawal_passes_the_limits_that_refuse_other_requests(bucket, limit
     core, read = world.cores["us-1"], swap_of(world)._replace(operation="get", value=None, turn=b"t", turn_ms=1000)
     assert isinstance(world.request("us-1", read), ConditionalReply)
     if limit == "calls":
-        core.parts.mutation_flow._placing._calls_max = 0
+        core.parts.mutation_flow._router._calls_max = 0
     elif limit == "bytes":
         core.parts.conditional_requests._remote.bytes_in_flight = core.parts.kernel.step.budget.remote_bytes
     else:

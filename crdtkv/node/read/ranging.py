@@ -7,7 +7,7 @@ once, and answers from its key index for all shards that it serves.
 from typing import NamedTuple
 
 from crdtkv.node.kernel.cluster_view import ClusterView, Replicas
-from crdtkv.node.quorum_calls.paging import Page, PageCall, Rows
+from crdtkv.node.read.paging import Page, PageCall, Rows
 from crdtkv.node.replica.key_index import entries_of, identities_between, is_indexed
 from crdtkv.quorum.read_call import join
 from crdtkv.ring.token import identity_in, storage_key_of

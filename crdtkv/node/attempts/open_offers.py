@@ -1,6 +1,6 @@
 """`OpenOffers`: the keys of which other replicas may hold a write of this node that its own store lacks.
 
-A key has at most one `Batch`: the tentative writes that were offered in one step (`node.coordinate.offers`). Until the
+A key has at most one `Batch`: the tentative writes that were offered in one step (`node.write.offers`). Until the
 batch is closed, its dots are reserved, and this node cannot say whether its operations were carried out.
 
 The batches of a step are noted in one row, without their values, before the offers leave. A restart therefore knows
@@ -11,9 +11,9 @@ from typing import Any, Final
 
 from crdtkv.encoding import messagepack
 from crdtkv.ids import Actor
+from crdtkv.node.attempts.attempt_fences import AttemptFences
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.kernel.keys import KeyCheck, PlacedKey
-from crdtkv.node.replica.attempt_fences import AttemptFences
 from crdtkv.node.replica.write_actor import WriteActor
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store, scan_all

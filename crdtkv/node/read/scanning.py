@@ -3,7 +3,7 @@
 from typing import NamedTuple
 
 from crdtkv.node.kernel.cluster_view import Replicas
-from crdtkv.node.quorum_calls.paging import Page, PageCall, Rows
+from crdtkv.node.read.paging import Page, PageCall, Rows
 from crdtkv.node.replica.key_index import entries_of, matching
 from crdtkv.quorum.read_call import join
 from crdtkv.ring.token import TOKEN_BYTES, identity_in, storage_key_of, token_in

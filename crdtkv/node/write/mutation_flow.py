@@ -1,11 +1,11 @@
 """`MutationFlow`: the phases of a write, in their order.
 
-    begin      check the request, place it on the ring, or forward it (`placing`)
+    begin      check the request, place it on the ring, or forward it (`router`)
     _find      if it is a retry: was an earlier try carried out? (`earlier_tries`)
     _read      if the operation depends on the current state: read a quorum first
     _make      mint the dot, at this node; it may have to wait for tentative writes of the key (`offers`), or for rights
     _offer     by default: offer the write to the other replicas, and store it once one has accepted it (`offers`)
-    _replicate otherwise: send the stored entry to them (`quorum_calls.writing`), and to other data centers (`geo_rpc`)
+    _replicate otherwise: send the stored entry to them (`write.writing`), and to other data centers (`geo_rpc`)
     stored     enough replicas have it on disk: answer the client with its dot (`failed`: with an error)
 
 A write is refused in the phase that detects the error. Before `_make` nothing was written.
@@ -33,24 +33,25 @@ from crdtkv.errors import (
     Overloaded,
     Unavailable,
 )
-from crdtkv.node.coordinate.earlier_tries import EarlierTries
-from crdtkv.node.coordinate.mutation import Mutation
-from crdtkv.node.coordinate.offers import Offers
-from crdtkv.node.coordinate.placing import UNKNOWN, Placing, check_linearizable, deadline_of
-from crdtkv.node.coordinate.spanning_write import SpanningWrite
-from crdtkv.node.geo_rpc.remote_calls import Elsewhere
+from crdtkv.node.attempts.earlier_tries import EarlierTries, Search
+from crdtkv.node.attempts.operations import ID_BYTES, Record, encoded_record
+from crdtkv.node.geo_rpc.remote_calls import RemoteQuorums
 from crdtkv.node.handoff.local_copy import LocalCopy
 from crdtkv.node.kernel.events import Peer
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.kernel.requester import Requester, reply_all, requester_of
 from crdtkv.node.kernel.write_quorum import WriteQuorum
-from crdtkv.node.quorum_calls.client_write import ClientWrite
 from crdtkv.node.quorum_calls.quorum_calls import QuorumCalls
-from crdtkv.node.replica.operations import ID_BYTES, Record, encoded_record
 from crdtkv.node.replica.writes import Part
+from crdtkv.node.requests.router import UNKNOWN, RequestRouter, check_linearizable, deadline_of
 from crdtkv.node.rights.rights import Rights
 from crdtkv.node.rights.rights_search import Waiting
+from crdtkv.node.write.client_write import ClientWrite
+from crdtkv.node.write.mutation import Mutation
+from crdtkv.node.write.offers import Offers
+from crdtkv.node.write.shared_writing import SharedWrites
+from crdtkv.node.write.spanning_write import SpanningWrite
 from crdtkv.quorum.level import majority
 from crdtkv.version import NEEDS_CLUSTER_VERSION, SEVERAL_AT_ONCE
 from crdtkv.wire.client_messages import MutateReply, MutateRequest
@@ -69,21 +70,23 @@ class MutationFlow:
     def __init__(
         self,
         kernel: Kernel,
-        placing: Placing,
+        router: RequestRouter,
         local: LocalCopy,
         quorum_calls: QuorumCalls,
+        replication: SharedWrites,
         earlier_tries: EarlierTries,
         offers: Offers,
         rights: Rights,
-        elsewhere: Elsewhere,
+        elsewhere: RemoteQuorums,
         bucket_ttls_ms: dict[bytes, int],
         postpone: Callable[[PlacedKey, Requester, Callable[[], None]], bool],
     ) -> None:
         self._cluster = kernel.cluster
         self._step = kernel.step
-        self._placing = placing
+        self._router = router
         self._local = local
         self._quorum_calls = quorum_calls
+        self._replication = replication
         self._earlier_tries = earlier_tries
         self._offers = offers
         offers.resume = self._resume
@@ -95,7 +98,7 @@ class MutationFlow:
     def mutate(self, peer: Peer, request: MutateRequest) -> None:
         """Carry out an operation of a client."""
         kind = request.operation if request.operation in OPERATIONS else UNKNOWN
-        level = self._placing.label(request.level)
+        level = self._router.label(request.level)
         requester = requester_of(self._step, peer, request.id, kind, level, request.identity)
         if self._step.arrived_bytes:
             requester.hold(self._step, self._step.arrived_bytes)
@@ -118,13 +121,13 @@ class MutationFlow:
 
     def _placed(self, requester: Requester, request: MutateRequest) -> Mutation | None:
         """Return the checked operation, None if it was forwarded."""
-        placing = self._placing
-        key = placing.keys.from_client(request.identity)
+        router = self._router
+        key = router.keys.from_client(request.identity)
         self._cluster.check_generation(key.identity, request.generation)
         guard = guard_in(request)
         seen = from_client(request.context) if request.context is not None and guard is None else None
         quorum = self._cluster.write_quorums.get((key.shard, request.level))
-        level = placing.level(request.level) if quorum is None else quorum.level
+        level = router.level(request.level) if quorum is None else quorum.level
         check_linearizable(level, key)
         if level.is_sloppy and key.type_tag == BoundedCounter.type_tag:
             raise InvalidRequest(
@@ -135,18 +138,18 @@ class MutationFlow:
             is_allowed = quorum.allows_tentative if quorum else self._cluster.allows_tentative(key.shard, level)
             self._earlier_tries.check_tentative(attempt, key, is_allowed)
         if quorum is None:
-            quorum = placing.write_quorum(requester, request, key, level)
+            quorum = router.write_quorum(requester, request, key, level)
             if quorum is None:
                 return None
-        placing.check_load()
+        router.check_load()
         self._check_writable(request, attempt)
         if changes_several(key.type_tag, request.operation, request.arguments):
             self._check_version(SEVERAL_AT_ONCE)
         self._elsewhere.check(key, level)
         read_first = self._read_first(key, request, seen, guard is not None, quorum)
         if read_first:
-            placing.check_filled(read_first)
-        placing.hold_entry(requester, key)
+            router.check_filled(read_first)
+        router.hold_entry(requester, key)
         return Mutation(
             requester,
             request,
@@ -162,10 +165,18 @@ class MutationFlow:
 
     def _find(self, mutation: Mutation) -> None:
         """Complete an earlier try, if there was one."""
-        self._earlier_tries.find(
-            mutation,
-            lambda record: self._read(mutation) if record is None else self._complete(mutation, record),
+        search = Search(
+            mutation.key,
+            mutation.attempt,
+            [name for name in mutation.request.tried or () if isinstance(name, str)],
+            mutation.quorum.responsibles,
+            mutation.deadline_s,
+            applied=partial(self._complete, mutation),
+            never_applied=partial(self._read, mutation),
+            unknown=partial(mutation.refuse_unread, self._step),
+            failed=partial(mutation.refuse, self._step),
         )
+        self._earlier_tries.find(search)
 
     def _read(self, mutation: Mutation) -> None:
         """Read first, if the operation needs it."""
@@ -178,7 +189,11 @@ class MutationFlow:
             mutation.read_first = required
 
         def read(entry: bytes | None, _: bool) -> None:
-            if self._earlier_tries.merged(mutation, entry):
+            try:
+                self._local.merge_read(key, entry, mutation.quorum.responsibles)
+            except CrdtkvError as error:
+                mutation.refuse(self._step, error)
+            else:
                 self._make(mutation)
 
         self._quorum_calls.read(
@@ -245,7 +260,7 @@ class MutationFlow:
         except CrdtkvError as error:
             mutation.refuse(step, error)
             return
-        self._replicate(mutation, write.event, write.entry, write.part, write.made_on, before)
+        self._replicate(mutation, write.event, write.entry, write.part, write.base_digest, before)
 
     def _offer(self, mutation: Mutation) -> None:
         """Make a tentative write, and send it to the other replicas."""
@@ -267,7 +282,7 @@ class MutationFlow:
             True,
         )
         offer.sent = write
-        self._quorum_calls.write(write, mutation.quorum, self, made.part, made.made_on)
+        self._replication.send(write, mutation.quorum, self, made.part, made.base_digest)
 
     def _waits_for_rights(self, mutation: Mutation, amount: int) -> bool:
         """Queue a decrement until rights arrive, or most of its timeout has passed; return False if too many wait."""
@@ -295,7 +310,7 @@ class MutationFlow:
         event: Event,
         entry: Entry,
         part: Part | None = None,
-        made_on: bytes = b"",
+        base_digest: bytes = b"",
         before: Entry | None = None,
     ) -> None:
         requester, key = mutation.requester, mutation.key
@@ -313,7 +328,7 @@ class MutationFlow:
         record = self._earlier_tries.note(mutation.attempt, event)
         supersede_before = self._supersedes_before(mutation, event)
         write = ClientWrite(requester, key, entry, event, record, supersede_before, deadline_s, value, both, False)
-        self._quorum_calls.write(write, quorum, self, part, made_on)
+        self._replication.send(write, quorum, self, part, base_digest)
 
     def accepted(self, writes: Sequence[ClientWrite], numbers: list[int], missed: Sequence[str]) -> bool:
         """See `Writer.accepted`."""

@@ -1,7 +1,7 @@
 """`Coordinator`: handles the reads, queries and scans of clients (`mutation_flow` handles the writes).
 
 Every request takes the same steps: check it, place it on the ring, forward it if other nodes answer for the key
-(`placing`), refuse it if the level cannot be met or the node is full, and only then begin a call.
+(`router`), refuse it if the level cannot be met or the node is full, and only then begin a call.
 
 `LINEARIZABLE` is the protocol of Attiya, Bar-Noy and Dolev. A write first reads a majority, which gives it a timestamp
 above all that was written before, then writes to a majority. A read returns only a value that a majority holds, after a
@@ -19,18 +19,19 @@ from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.queries import Query, query_from_wire
 from crdtkv.crdt.visibility import is_visible_at
 from crdtkv.errors import CrdtkvError, InvalidRequest, Overloaded, ReadTimeout, StaleReplica, Unavailable
-from crdtkv.node.coordinate.background_read_repair import BackgroundReadRepair
-from crdtkv.node.coordinate.placing import UNKNOWN, Placing, check_linearizable, deadline_of
-from crdtkv.node.geo_rpc.remote_calls import Elsewhere
+from crdtkv.node.geo_rpc.remote_calls import RemoteQuorums
 from crdtkv.node.kernel.events import Peer
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.kernel.requester import Requester, requester_of
-from crdtkv.node.quorum_calls.digest_reading import ClientRead, Shown
 from crdtkv.node.quorum_calls.quorum_calls import QuorumCalls
-from crdtkv.node.quorum_calls.ranging import RangePage
-from crdtkv.node.quorum_calls.scanning import PageRequest
+from crdtkv.node.read.background_read_repair import BackgroundReadRepair
+from crdtkv.node.read.digest_reading import ClientRead, DigestReads, Shown
+from crdtkv.node.read.pages import Pages
+from crdtkv.node.read.ranging import RangePage
+from crdtkv.node.read.scanning import PageRequest
 from crdtkv.node.replica.replica import Replica
+from crdtkv.node.requests.router import UNKNOWN, RequestRouter, check_linearizable, deadline_of
 from crdtkv.quorum.level import ConsistencyLevel
 from crdtkv.wire.client_messages import (
     EntriesReply,
@@ -57,16 +58,20 @@ class Coordinator:
         self,
         kernel: Kernel,
         replica: Replica,
-        placing: Placing,
+        router: RequestRouter,
         quorum_calls: QuorumCalls,
-        elsewhere: Elsewhere,
+        digest_reads: DigestReads,
+        pages: Pages,
+        elsewhere: RemoteQuorums,
         background: BackgroundReadRepair,
     ) -> None:
         self._cluster = kernel.cluster
         self._step = kernel.step
         self._replica = replica
-        self._placing = placing
+        self._router = router
         self._quorum_calls = quorum_calls
+        self._digest_reads = digest_reads
+        self._pages = pages
         self._elsewhere = elsewhere
         self._background = background
 
@@ -75,7 +80,7 @@ class Coordinator:
         step = self._step
         first_id, identities, level_text, timeout_ms, generation = request
         try:
-            level = self._placing.level(level_text)
+            level = self._router.level(level_text)
         except CrdtkvError as error:
             for number in range(first_id, first_id + len(identities)):
                 requester_of(step, peer, number, "get", UNKNOWN, b"").refuse(step, error)
@@ -88,7 +93,7 @@ class Coordinator:
         for number, identity in enumerate(identities, first_id):
             requester: Requester | None = None
             try:
-                key = self._placing.keys.from_client(identity)
+                key = self._router.keys.from_client(identity)
                 self._cluster.check_generation(key.identity, generation)
                 if not has_room:
                     raise Overloaded("too much data was requested at once: read the pending responses, then retry")
@@ -123,10 +128,10 @@ class Coordinator:
     def query(self, peer: Peer, request: QueryRequest) -> None:
         """Read a key as `get` does, and answer with the result of a query in place of the entry."""
         step, cluster, entries = self._step, self._cluster, self._replica.entries
-        requester = requester_of(step, peer, request.id, "get", self._placing.label(request.level), request.identity)
+        requester = requester_of(step, peer, request.id, "get", self._router.label(request.level), request.identity)
         try:
-            level = self._placing.level(request.level)
-            key = self._placing.keys.from_client(request.identity)
+            level = self._router.level(request.level)
+            key = self._router.keys.from_client(request.identity)
             cluster.check_generation(key.identity, request.generation)
             query = query_from_wire(key.type_tag, request.query)
             factor = cluster.factor(key.shard)
@@ -143,28 +148,28 @@ class Coordinator:
 
     def scan(self, peer: Peer, request: ScanRequest) -> None:
         """Answer with one page of one partition."""
-        step, placing, ring = self._step, self._placing, self._cluster.ring
-        requester = requester_of(step, peer, request.id, "scan", placing.label(request.level), b"")
+        step, router, ring = self._step, self._router, self._cluster.ring
+        requester = requester_of(step, peer, request.id, "scan", router.label(request.level), b"")
         try:
-            level = placing.level(request.level)
-            prefixes, placements = placing.keys.check_prefixes(request.prefixes)
+            level = router.level(request.level)
+            prefixes, placements = router.keys.check_prefixes(request.prefixes)
             self._cluster.check_generation(prefixes[0], request.generation)
             shard = placements[0] + request.partition
             if request.partition >= ring.partitions:
                 raise InvalidRequest(f"the partition must be less than {ring.partitions}, not {request.partition}")
             _check_scan(level, placements)
-            if placing.forward_elsewhere(requester, request, prefixes[0], shard):
+            if router.forward_elsewhere(requester, request, prefixes[0], shard):
                 return
             required = level.read_quorum(self._cluster.factor(shard))
-            if placing.forward(requester, request, shard, level, required):
+            if router.forward(requester, request, shard, level, required):
                 return
-            placing.check_filled(required)
-            placing.check_room_for_page()
+            router.check_filled(required)
+            router.check_room_for_page()
         except CrdtkvError as error:
             requester.refuse(step, error)
             return
         deadline_s = deadline_of(requester, request.timeout_ms)
-        size = self._quorum_calls.scan(
+        size = self._pages.scan(
             PageRequest(request.partition, prefixes, request.after, min(max(request.limit, 1), MAX_PAGE_ROWS)),
             shard,
             required,
@@ -181,37 +186,37 @@ class Coordinator:
 
     def read_range(self, peer: Peer, request: RangeRequest) -> None:
         """Answer with one page of a key range."""
-        step, placing = self._step, self._placing
-        requester = requester_of(step, peer, request.id, "scan", placing.label(request.level), b"")
+        step, router = self._step, self._router
+        requester = requester_of(step, peer, request.id, "scan", router.label(request.level), b"")
 
         def reply(found: list[tuple[bytes, bytes | None]], end: bytes | None) -> None:
             shown = self._live_keys(found) if request.keys_only else self._as_of_now(found)
             requester.reply(step, ScanReply(request.id, shown, end), is_durable=False)
 
         try:
-            level = placing.level(request.level)
-            prefixes, placements = placing.keys.check_prefixes(request.prefixes)
+            level = router.level(request.level)
+            prefixes, placements = router.keys.check_prefixes(request.prefixes)
             self._cluster.check_generation(prefixes[0], request.generation)
             _check_scan(level, placements)
             if not self._cluster.features.key_index:
                 reply([], UNINDEXED)
                 return
-            if placing.forward_elsewhere(requester, request, prefixes[0], placements[0]):
+            if router.forward_elsewhere(requester, request, prefixes[0], placements[0]):
                 return
             required = level.read_quorum(self._cluster.factor(placements[0]))
-            placing.check_filled(required)
-            placing.check_room_for_page()
+            router.check_filled(required)
+            router.check_room_for_page()
         except CrdtkvError as error:
             requester.refuse(step, error)
             return
         keys = KeyRange(prefixes, request.start, request.stop, request.reverse)
         page = RangePage(keys, min(max(request.limit, 1), MAX_PAGE_ROWS), placements[0])
         if request.skips:
-            self._quorum_calls.skip_range(page, reply)
+            self._pages.skip_range(page, self._replica.expiry_now, reply)
             return
         deadline_s = deadline_of(requester, request.timeout_ms)
         failed = partial(self._failed, requester, self._cluster.epoch, deadline_s)
-        requester.hold(step, self._quorum_calls.read_range(page, required, deadline_s, reply, failed))
+        requester.hold(step, self._pages.read_range(page, required, deadline_s, reply, failed))
 
     def _get_with_others(
         self,
@@ -229,18 +234,18 @@ class Coordinator:
                 if query is None
                 else QueryRequest(requester.id, key.identity, query.to_wire(), level.to_wire(), timeout_ms)
             )
-            if self._placing.forward_elsewhere(
+            if self._router.forward_elsewhere(
                 requester, request, key.identity, key.shard, level.is_linearizable
-            ) or self._placing.forward(requester, request, key.shard, level, required):
+            ) or self._router.forward(requester, request, key.shard, level, required):
                 return
-        self._placing.check_filled(required)
-        self._placing.check_load()
-        self._placing.hold_entry(requester, key)
+        self._router.check_filled(required)
+        self._router.check_load()
+        self._router.hold_entry(requester, key)
         deadline_s = deadline_of(requester, timeout_ms)
         read = ClientRead(requester, key, level.is_sloppy, required, deadline_s, self._cluster.epoch, query)
         if level.spans_datacenters:
             self._get_everywhere(read, level)
-        elif not self._quorum_calls.digest_reads.add(read, self):
+        elif not self._digest_reads.add(read, self):
             self.read_in_full(read)
 
     def _get_everywhere(self, read: ClientRead, level: ConsistencyLevel) -> None:
@@ -289,13 +294,13 @@ class Coordinator:
                 self._elsewhere.write_in(key, encoded, others, deadline_s, stored, failed)
 
         try:
-            key = self._placing.keys.from_client(request.identity)
-            if self._placing.forward_elsewhere(requester, request, key.identity, key.shard):
+            key = self._router.keys.from_client(request.identity)
+            if self._router.forward_elsewhere(requester, request, key.identity, key.shard):
                 return
             dot = Dot(request.actor, request.counter)
             others = self._elsewhere.check_names(key, request.datacenters)
-            self._placing.check_load()
-            self._placing.hold_entry(requester, key)
+            self._router.check_load()
+            self._router.hold_entry(requester, key)
         except CrdtkvError as error:
             failed(error)
             return

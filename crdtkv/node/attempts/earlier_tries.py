@@ -3,24 +3,40 @@
 If it was, that write is completed under its own dot; it is never carried out twice.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from typing import NamedTuple
 
 from crdtkv.crdt.causal import Event
 from crdtkv.crdt.registry import EXCLUSIVE
 from crdtkv.errors import CrdtkvError, Overloaded, StaleReplica, Unavailable
-from crdtkv.node.coordinate.mutation import Mutation
+from crdtkv.node.attempts.attempt_service import AttemptService
+from crdtkv.node.attempts.finding_operations import FindCall
+from crdtkv.node.attempts.operations import Operations, Record, encoded_record
 from crdtkv.node.handoff.local_copy import LocalCopy
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import PlacedKey
-from crdtkv.node.quorum_calls.attempt_service import AttemptService
-from crdtkv.node.quorum_calls.finding_operations import FindCall
+from crdtkv.node.kernel.responsible import Responsible
 from crdtkv.node.quorum_calls.quorum_calls import QuorumCalls
-from crdtkv.node.replica.operations import Operations, Record, encoded_record
 from crdtkv.quorum.level import majority
 from crdtkv.wire.compat.attempts import Attempt
 
-#: Called with the record of an earlier try once this node holds its write, or with None if no node has seen it.
-Found = Callable[[Record | None], None]
+
+class Search(NamedTuple):
+    """A retry, the nodes that were `tried`, and the callbacks of which one gets the answer.
+
+    `applied` gets the record once this node holds the write. The outcome is `unknown` if too few nodes answer; the
+    search has `failed` if the write was carried out, and this node cannot get or store it.
+    """
+
+    key: PlacedKey
+    attempt: Attempt
+    tried: list[str]
+    responsibles: Sequence[Responsible]
+    deadline_s: float
+    applied: Callable[[Record], None]
+    never_applied: Callable[[], None]
+    unknown: Callable[[CrdtkvError], None]
+    failed: Callable[[CrdtkvError], None]
 
 
 class EarlierTries:
@@ -70,64 +86,51 @@ class EarlierTries:
         self._operations.note(encoded)
         return encoded
 
-    def find(self, mutation: Mutation, found: Found) -> None:
-        """Search an earlier try of a mutation; if the result is uncertain, answer the client with an error."""
-        step, request = self._step, mutation.request
-        assert request.tried is not None
-        step.stats.count("operations_retried")
-        own = self._attempts.recall(mutation.attempt)
-        if isinstance(own, Record) and self._has(mutation.key, own):
-            found(own)
+    def find(self, search: Search) -> None:
+        """Search an earlier try, here and then at the other nodes."""
+        key, attempt = search.key, search.attempt
+        self._step.stats.count("operations_retried")
+        own = self._attempts.recall(attempt)
+        if isinstance(own, Record) and self._has(key, own):
+            search.applied(own)
             return
 
         def known(record: Record | None, entry: bytes | None) -> None:
             if record is None:
-                found(None)
-            elif self.merged(mutation, entry):
-                self._fetch(mutation, record, found)
+                search.never_applied()
+            elif self._merged(search, entry):
+                self._fetch(search, record)
 
-        FindCall(self._kernel, mutation.key, known, lambda error: mutation.refuse_unread(step, error)).start(
-            mutation.attempt,
-            [name for name in request.tried if isinstance(name, str)],
-            own,
-            isinstance(own, Record) or self._attempts.vouches(mutation.key, mutation.attempt),
-            mutation.quorum.responsibles,
-            mutation.deadline_s,
-        )
+        is_certain = isinstance(own, Record) or self._attempts.vouches(key, attempt)
+        call = FindCall(self._kernel, key, known, search.unknown)
+        call.start(attempt, search.tried, own, is_certain, search.responsibles, search.deadline_s)
 
-    def merged(self, mutation: Mutation, entry: bytes | None) -> bool:
-        """Merge an entry of other replicas into this node's; if that fails, answer the client and return False."""
+    def _merged(self, search: Search, entry: bytes | None) -> bool:
+        """Merge an entry of other replicas into this node's; if that fails, end the search and return False."""
         try:
-            self._local.merge_read(mutation.key, entry, mutation.quorum.responsibles)
+            self._local.merge_read(search.key, entry, search.responsibles)
         except CrdtkvError as error:
-            mutation.refuse(self._step, error)
+            search.failed(error)
             return False
         return True
 
-    def _fetch(self, mutation: Mutation, record: Record, found: Found) -> None:
+    def _fetch(self, search: Search, record: Record) -> None:
         """Read a write that was carried out to this node, if a majority can be read and has it."""
-        step, key = self._step, mutation.key
+        key = search.key
         if self._has(key, record):
-            found(record)
+            search.applied(record)
             return
         required = majority(self._cluster.factor(key.shard))
 
         def read(entry: bytes | None, _: bool) -> None:
-            if not self.merged(mutation, entry):
+            if not self._merged(search, entry):
                 return
             if self._has(key, record):
-                found(record)
+                search.applied(record)
             else:
-                mutation.refuse(step, Unavailable(required, required - 1))
+                search.failed(Unavailable(required, required - 1))
 
-        self._quorum_calls.read(
-            key,
-            mutation.quorum.responsibles,
-            required,
-            mutation.deadline_s,
-            read,
-            lambda error: mutation.refuse_unread(step, error),
-        )
+        self._quorum_calls.read(key, search.responsibles, required, search.deadline_s, read, search.unknown)
 
     def _has(self, key: PlacedKey, record: Record) -> bool:
         """Return whether this node holds an entry that has seen a write."""

@@ -1,16 +1,16 @@
 """`PowerLoss`: what a node does after a start that may follow a power loss.
 
-A node sends a write to other replicas while it still syncs it (`quorum_calls.shared_writing`). So after a power loss
+A node sends a write to other replicas while it still syncs it (`write.shared_writing`). So after a power loss
 others may hold writes of this node that its disk has lost; it counted in none of their quorums. The node compares all
 shards with the others, which brings these writes back, and puts them into its outbox again (`replica.replica`). For a
-minute it cannot say that an operation is unknown (`replica.operations`).
+minute it cannot say that an operation is unknown (`attempts.operations`).
 
 The note of the power loss stays on the disk until all of that is done. `WriteActor` prevents that a dot is used twice.
 """
 
+from crdtkv.node.attempts.operations import Operations
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.repair.anti_entropy import AntiEntropy
-from crdtkv.node.replica.operations import Operations
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store
 

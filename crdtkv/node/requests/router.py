@@ -1,4 +1,4 @@
-"""`Placing`: the first two phases of every client request: check it, and place it on the ring.
+"""`RequestRouter`: the first two phases of every client request: check it, and place it on the ring.
 
 A node that does not answer for a key forwards the request to one that does; to another data center, if this one does
 not hold the bucket.
@@ -8,6 +8,8 @@ from typing import Final
 
 from crdtkv.crdt.register import Register
 from crdtkv.errors import CrdtkvError, InvalidRequest, Overloaded, Unavailable
+from crdtkv.node.attempts.forwarding import Forwardable, ForwardCall
+from crdtkv.node.attempts.operations import Operations
 from crdtkv.node.geo_rpc.remote_forwarding import RemoteForwarding
 from crdtkv.node.kernel.calls import MAX_TIMEOUT_MS
 from crdtkv.node.kernel.holdings import FULL_TEXT, LARGE_BYTES
@@ -15,9 +17,7 @@ from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import KeyCheck, PlacedKey
 from crdtkv.node.kernel.requester import Requester
 from crdtkv.node.kernel.write_quorum import WriteQuorum
-from crdtkv.node.quorum_calls.forwarding import Forwardable, ForwardCall
 from crdtkv.node.quorum_calls.replica_selector import ReplicaSelector
-from crdtkv.node.replica.operations import Operations
 from crdtkv.node.replica.stored_entries import StoredEntries
 from crdtkv.quorum.level import ConsistencyLevel, level_named
 from crdtkv.wire.client_messages import MutateRequest, ScanRequest, WaitRequest
@@ -27,7 +27,7 @@ MAX_LEVELS: Final = 256
 UNKNOWN: Final = "unknown"
 
 
-class Placing:
+class RequestRouter:
     """The common checks of all client requests at one node."""
 
     def __init__(

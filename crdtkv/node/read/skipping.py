@@ -8,8 +8,8 @@ replica names its first key that may not have ended, and the earliest of these i
 from typing import Final
 
 from crdtkv.causality.hybrid_clock import HybridTimestamp
-from crdtkv.node.quorum_calls.paging import Page, Rows
-from crdtkv.node.quorum_calls.ranging import RangeCall
+from crdtkv.node.read.paging import Page, Rows
+from crdtkv.node.read.ranging import RangeCall
 from crdtkv.node.replica.key_index import first_not_ended, is_indexed
 from crdtkv.ring.token import identity_in, storage_key_of
 from crdtkv.storage.store import Store

@@ -9,8 +9,8 @@ The same table marks operations that are *in doubt*: this node offered them and 
 from collections import deque
 from typing import Final
 
+from crdtkv.node.attempts.operations import KEPT_MINUTES, MINUTE_S
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
-from crdtkv.node.replica.operations import KEPT_MINUTES, MINUTE_S
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store, scan_all
 from crdtkv.wire.compat.attempts import OPERATION_ID_BYTES

@@ -8,11 +8,11 @@ take longer than the answer of one replica.
 from collections.abc import Sequence
 
 from crdtkv.errors import CrdtkvError, ReadTimeout, Unavailable, WriteTimeout
+from crdtkv.node.attempts.operations import Operations
 from crdtkv.node.kernel.calls import Call
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.requester import Requester
 from crdtkv.node.quorum_calls.latencies import Latencies
-from crdtkv.node.replica.operations import Operations
 from crdtkv.wire.client_messages import GetRequest, MutateRequest, QueryRequest, RangeRequest, ScanRequest
 from crdtkv.wire.compat.attempts import Attempt
 from crdtkv.wire.messages import Message

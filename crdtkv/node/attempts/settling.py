@@ -11,11 +11,11 @@ from typing import ClassVar, Final
 
 from crdtkv.crdt.entry import Entry
 from crdtkv.errors import CrdtkvError, StorageError
+from crdtkv.node.attempts.open_offers import Batch, OpenOffers
+from crdtkv.node.attempts.operations import Operations
 from crdtkv.node.handoff.local_copy import LocalCopy
 from crdtkv.node.kernel.calls import Call
 from crdtkv.node.kernel.kernel import Kernel
-from crdtkv.node.replica.open_offers import Batch, OpenOffers
-from crdtkv.node.replica.operations import Operations
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import OffersSettled, SettleOffers
 

@@ -1,4 +1,4 @@
-"""`Holding`: passes incoming events through the `DiskGate`, and tells the sender if the gate refuses one.
+"""`DiskWaits`: passes incoming events through the `DiskGate`, and tells the sender if the gate refuses one.
 
 Requests that `Admission` queues are gated when it begins them, not here.
 """
@@ -8,11 +8,11 @@ from functools import partial
 from typing import Any
 
 from crdtkv.errors import CrdtkvError, Overloaded
-from crdtkv.node.coordinate.admission import ADMITTED
 from crdtkv.node.kernel.effects import AckStream
 from crdtkv.node.kernel.events import BusMessage, Event, Peer, Received, StreamMessage
 from crdtkv.node.kernel.step import Step
 from crdtkv.node.replica.disk_gate import DISK_RETRY_MS, DISK_TEXT, WAIT_S, DiskGate, Work
+from crdtkv.node.requests.admission import ADMITTED
 from crdtkv.wire.client_messages import ErrorReply
 from crdtkv.wire.codec import decode_frame
 from crdtkv.wire.flat_rows import write_ids
@@ -21,7 +21,7 @@ from crdtkv.wire.node_messages import LeafReply, Refusal, WriteReplicas
 from crdtkv.wire.sizes import weight_of_item
 
 
-class Holding:
+class DiskWaits:
     """`from_link` and `from_bus` handle the events that have passed the gate."""
 
     def __init__(

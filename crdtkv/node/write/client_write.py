@@ -27,7 +27,7 @@ class RemotePart(Protocol):
 class ClientWrite:
     """The entry that other replicas must merge, the dot and timestamp of the write (`event`), and who waits for it.
 
-    `record` is what replicas store of the operation (`node.replica.operations`), b"" if it has no id. They drop
+    `record` is what replicas store of the operation (`node.attempts.operations`), b"" if it has no id. They drop
     versions older than `supersede_before`; 0 stands for none. `value` is the number that the operation has produced, as
     CBOR. `remote` is set if the write waits for other data centers, too. If it `is_tentative`, this node does not
     store it before another replica has, and `record` is an offer (`wire.compat.attempts`).

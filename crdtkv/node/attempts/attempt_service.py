@@ -1,13 +1,13 @@
 """`AttemptService`: what this node knows and promises about attempts at operations."""
 
 from crdtkv.errors import ProtocolError
+from crdtkv.node.attempts.attempt_fences import AttemptFences
+from crdtkv.node.attempts.open_offers import OpenOffers
+from crdtkv.node.attempts.operations import HandedOn, Operations, Record, parsed_record
 from crdtkv.node.handoff.local_copy import LocalCopy
 from crdtkv.node.kernel.calls import FENCED, IN_DOUBT, OUT_OF_ORDER
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import KeyCheck, PlacedKey
-from crdtkv.node.replica.attempt_fences import AttemptFences
-from crdtkv.node.replica.open_offers import OpenOffers
-from crdtkv.node.replica.operations import HandedOn, Operations, Record, parsed_record
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store
 from crdtkv.wire.compat.attempts import ATTEMPT_ID_BYTES, Attempt, Offered

@@ -8,7 +8,7 @@ answer in time, the call is *divided*: each write continues under its number as 
 So there is one place for hints, repeated messages and errors.
 
 The message leaves at the end of the step, while this node still syncs the writes; their clients are answered only when
-they are durable here, too. So a power loss may take writes that other replicas have (`repair.power_loss`). Only an
+they are durable here, too. So a power loss may take writes that other replicas have (`enrollment.power_loss`). Only an
 exclusive write waits for the fsync (`ClientWrite`).
 
 Tentative writes share calls of their own. This node stores them at the first answer, and counts once it has synced
@@ -23,11 +23,12 @@ from typing import ClassVar
 from crdtkv.node.handoff.local_copy import LocalCopy
 from crdtkv.node.kernel.calls import WRITE_BYTES, Call
 from crdtkv.node.kernel.effects import Wait
-from crdtkv.node.kernel.kernel import Kernel
+from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.kernel.write_quorum import WriteQuorum
-from crdtkv.node.quorum_calls.client_write import ClientWrite, Writer
-from crdtkv.node.quorum_calls.writing import SHARED, PutCall
 from crdtkv.node.replica.replica import Replica
+from crdtkv.node.replica.writes import Part
+from crdtkv.node.write.client_write import ClientWrite, Writer
+from crdtkv.node.write.writing import SHARED, PutCall
 from crdtkv.quorum.tally import Outcome, tally_of
 from crdtkv.wire.flat_rows import append_write
 from crdtkv.wire.frames import TARGET_FRAME_BYTES
@@ -40,7 +41,7 @@ from crdtkv.wire.sizes import SMALL
 MESSAGE_BYTES = TARGET_FRAME_BYTES // 2
 
 
-class SharedWrites:
+class SharedWrites(Scheduled):
     """The shared calls of one node."""
 
     def __init__(self, kernel: Kernel, replica: Replica, local: LocalCopy) -> None:
@@ -50,21 +51,31 @@ class SharedWrites:
         #: The calls of this step.
         self._open: dict[tuple[WriteQuorum, bool], SharedPutCall] = {}
 
-    def add(self, write: ClientWrite, quorum: WriteQuorum, writer: Writer, made_on: bytes) -> None:
-        """Add a write to those of this step; `made_on` is as in `node.replica.replica.Write`.
+    def send(
+        self, write: ClientWrite, quorum: WriteQuorum, writer: Writer, part: Part | None, base_digest: bytes
+    ) -> None:
+        """Store a write on its other replicas; `writer` answers the client. `Write` describes `part` and `base_digest`.
 
-        This node's store must hold the entry unless it is tentative, and all replicas must be home replicas.
+        This node's store must hold the entry unless it is tentative. A large one, or one with a fallback replica, gets
+        a call of its own.
         """
+        if part is not None or quorum.has_fallbacks or write.entry.size >= MESSAGE_BYTES:
+            PutCall(self._kernel, self._replica, self._local, write, quorum, writer).start(part)
+            return
         for target in () if write.is_tentative else quorum.own.targets:
             self._local.add_hint_ref(write.key, target)
         kind = (quorum, write.is_tentative)
         call = self._open.get(kind)
         if call is None or call.is_sent:
             call = self._open[kind] = SharedPutCall(self._kernel, self._replica, self._local, quorum, writer)
-        call.add(write, made_on)
+        call.add(write, base_digest)
         if call.size >= MESSAGE_BYTES:
             del self._open[kind]
             call.begin()
+
+    def next_timer(self) -> float | None:
+        """Return None: the deadlines are in the table of calls."""
+        return None
 
     def run_due(self) -> None:
         """Send the writes of this step."""
@@ -112,14 +123,14 @@ class SharedPutCall(Call):
         """The storage keys of all writes."""
         return [write.key.storage_key for write in self._writes]
 
-    def add(self, write: ClientWrite, made_on: bytes) -> None:
+    def add(self, write: ClientWrite, base_digest: bytes) -> None:
         """Add a write to the message."""
         number = self._calls.add(self)
         identity, entry = write.key.identity, write.entry.to_bytes()
         self._numbers.append(number)
         self._writes.append(write)
         newest = write.entry.state.newest()
-        append_write(self._rows, number, identity, entry, write.supersede_before, write.record, made_on, newest)
+        append_write(self._rows, number, identity, entry, write.supersede_before, write.record, base_digest, newest)
         self._is_awaited = self._is_awaited or write.supersede_before > 0
         self._is_held = self._is_held or not write.may_precede_fsync(self._kernel.cluster)
         self.size += SMALL + len(identity) + len(entry)
@@ -193,7 +204,7 @@ class SharedPutCall(Call):
             else:
                 call = PutCall(self._kernel, self._replica, self._local, write, self._quorum, self._writer)
                 self._calls.replace(number, call)
-                call.go_on(number, stored, self._waiting, self._is_settled, self._is_offered, self._started_s)
+                call.resume(number, stored, self._waiting, self._is_settled, self._is_offered, self._started_s)
         return self._numbers
 
     def _progress(self) -> None:

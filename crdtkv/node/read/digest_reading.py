@@ -19,7 +19,7 @@ from crdtkv.crdt.queries import Query
 from crdtkv.errors import ProtocolError
 from crdtkv.node.handoff.local_copy import LocalCopy
 from crdtkv.node.kernel.calls import TRANSIENT_REFUSALS
-from crdtkv.node.kernel.kernel import Kernel
+from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.kernel.requester import Requester
 from crdtkv.node.quorum_calls.asking import AskingCall
@@ -69,7 +69,7 @@ class Reader(Protocol):
         ...
 
 
-class DigestReads:
+class DigestReads(Scheduled):
     """The digest reads of one node."""
 
     def __init__(self, kernel: Kernel, local: LocalCopy, selector: ReplicaSelector, hedging: Hedging) -> None:
@@ -101,6 +101,10 @@ class DigestReads:
             self._begin(replicas, read.required, call)
             del self._open[replicas, read.required]
         return True
+
+    def next_timer(self) -> float | None:
+        """Return None: the deadlines are in the table of calls."""
+        return None
 
     def run_due(self) -> None:
         """Send the reads of this step."""
@@ -175,7 +179,7 @@ class DigestReadCall(AskingCall[ReadQuorum]):
             self._asked_at.pop(replica, None)
         self.lost(replica)
 
-    def go_on(self, spare: str | None) -> None:
+    def resume(self, spare: str | None) -> None:
         """Ask a spare replica; without one, read all keys in full."""
         if spare is not None:
             self.ask(spare)

@@ -16,11 +16,11 @@ from collections.abc import Callable, Sequence
 
 from crdtkv.crdt.entry import Entry
 from crdtkv.errors import CrdtkvError, Unavailable
+from crdtkv.node.attempts.operations import HandedOn, Record, parsed_record
 from crdtkv.node.kernel.calls import Call
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.kernel.responsible import Responsible
-from crdtkv.node.replica.operations import HandedOn, Record, parsed_record
 from crdtkv.quorum.level import majority
 from crdtkv.wire.compat.attempts import Attempt
 from crdtkv.wire.messages import Message
@@ -63,7 +63,7 @@ class FindCall(Call):
         #: The replicas that may have accepted a tentative attempt; none if the attempts are not tentative.
         self._homes = set(self._cluster.replicas(self._key.shard) if attempt.number else ())
         self._suspects = set(tried)
-        self._strangers: set[str] = set()
+        self._denied: set[str] = set()
         self._asked: set[str] = set()
         self._number = self._calls.add(self)
         self._calls.set_timer(self._number, step.now.monotonic_s + PATIENCE_S, "patience")
@@ -105,22 +105,22 @@ class FindCall(Call):
         if isinstance(known, Record):
             self._known = known
             return
-        self._strangers.add(node)
+        self._denied.add(node)
         if known is not None:
             self._ask(set(known.nodes) - self._suspects)
             self._suspects.update(known.nodes)
 
     def _ask(self, nodes: set[str]) -> None:
-        for name in sorted((nodes & self._cluster.alive) - self._asked - self._strangers - {self._cluster.node}):
+        for name in sorted((nodes & self._cluster.alive) - self._asked - self._denied - {self._cluster.node}):
             self._asked.add(name)
             # This node counts as fenced only once its own fence is durable.
             request = FindOperation(self._number, self._key.identity, self._operation_id)
             self._step.answer(name, request, is_durable=not self._homes)
 
     def _progress(self) -> None:
-        strangers = len(self._strangers & self._counted)
-        is_fenced = bool(self._homes) and len(self._homes - self._strangers) <= 1
-        is_unknown = strangers >= self._required and (is_fenced or self._suspects <= self._strangers)
+        denied = len(self._denied & self._counted)
+        is_fenced = bool(self._homes) and len(self._homes - self._denied) <= 1
+        is_unknown = denied >= self._required and (is_fenced or self._suspects <= self._denied)
         is_settled = is_unknown or self._known is not None
         if self._asked and ((self._is_patient and not is_fenced) or not is_settled):
             return
@@ -128,4 +128,4 @@ class FindCall(Call):
         if is_settled:
             self._then(self._known, None)
         else:
-            self._failed(Unavailable(self._required, strangers))
+            self._failed(Unavailable(self._required, denied))

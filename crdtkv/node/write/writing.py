@@ -22,11 +22,11 @@ from crdtkv.node.handoff.local_copy import LocalCopy
 from crdtkv.node.kernel.calls import BEHIND, WRITE_BYTES
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.write_quorum import WriteQuorum
-from crdtkv.node.quorum_calls.client_write import ClientWrite, Writer
 from crdtkv.node.quorum_calls.storing import StoreCall
 from crdtkv.node.replica.recent_deltas import Change
 from crdtkv.node.replica.replica import Replica
 from crdtkv.node.replica.writes import Part
+from crdtkv.node.write.client_write import ClientWrite, Writer
 from crdtkv.quorum.tally import tally_of
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import KeepHint, ReplicaSuperseded, ReplicaWritten, WriteReplica
@@ -101,7 +101,7 @@ class PutCall(StoreCall):
                 self._send(name, self._whole())
         self.progress()
 
-    def go_on(
+    def resume(
         self,
         number: int,
         stored: Sequence[str],

@@ -1,0 +1,9 @@
+"""The gets, queries, scans and ranges of clients. Begin with `coordinator`.
+
+- `digest_reading`: compares the keys of a step by their digests; a key that differs is read in full (`quorum_calls`).
+- `background_read_repair`: compares other replicas after reads that one replica has answered.
+- `pages`: begins the call of one page (`paging`), for `scanning`, `ranging` or `skipping`.
+- `replica_reads`: the side of the other replicas.
+
+Invariant: a quorum read returns only what a quorum has on disk.
+"""

@@ -1,0 +1,14 @@
+"""The writes of clients, other than conditional ones. Begin with `mutation_flow`.
+
+    Write                                                      Protocol
+    needs two local replicas or more, and can spare one;       tentative (`offers`): stored here only after another
+      from cluster version 3, if the client asks for it        replica has accepted it
+    `ONE`, `LOCAL_ALL`, sloppy and remote levels; `bcounter`   stored here first, then replicated
+    `LINEARIZABLE`, or with a guard                            one of these two, after a quorum read
+
+- `mutation_flow`: the phases of one `mutation`. `spanning_write`: the end of one that waits for other data centers.
+- `shared_writing`: sends the writes of a step (`client_write`) as one call, until one of them fares differently.
+- `writing`: the call of one write, with refusals and hints. `replica_writes`: the side of the other replicas.
+
+Invariant: a refused write has written nothing, or its error says that it may have.
+"""
