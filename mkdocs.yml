@@ -59,6 +59,7 @@ nav:
       - internals/write-path.md
       - internals/conditional-writes.md
       - internals/read-path.md
+      - internals/gateway.md
       - internals/repair.md
       - internals/recovery.md
       - internals/membership.md
