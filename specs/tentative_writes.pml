@@ -149,7 +149,7 @@ inline recall() {
 
 inline accept() {
 #ifndef NO_RECORD
-    /* RECORD: a replica stores the operation's record with the write (write/replica_writes.py, _merge). */
+    /* RECORD: a replica stores the operation's record with the write (write/replica_writes.py, _stored). */
     N.has_record = true;
 #endif
     store()
