@@ -11,6 +11,7 @@ from crdtkv.client.value_ref import BucketScope
 from crdtkv.crdt.entry import Entry
 from crdtkv.encoding import cbor
 from crdtkv.errors import error_from_wire
+from crdtkv.features import features_of
 from crdtkv.node.kernel.events import Received
 from crdtkv.quorum.level import level_named
 from crdtkv.resp.commands import Commands
@@ -35,7 +36,7 @@ class Gateway:
     def __init__(self, cluster=None, random=None):
         self.cluster, self._random = cluster or Cluster(config(limits={"entry_kib": 1024})), random
         self.default, self.observations = "LOCAL_QUORUM", Observations()
-        self.view = SimpleNamespace(cluster_version=3, entry_bytes=2**20)
+        self.view = SimpleNamespace(cluster_version=3, features=features_of(3), entry_bytes=2**20)
         self.host, self.kv = self, Bucket(BucketScope(self, "default", None))
         #: A command that runs before the next write.
         self.before_write = None

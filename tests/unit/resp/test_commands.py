@@ -3,6 +3,7 @@
 import pytest
 
 from crdtkv.crdt.dotted import MAX_ELEMENTS
+from crdtkv.features import features_of
 
 from .in_memory import Gateway
 
@@ -138,7 +139,7 @@ async def test_a_write_between_the_read_and_the_write_of_a_command_counts(before
 
 async def test_below_cluster_version_3_collections_are_changed_one_by_one():
     redis = Gateway()
-    redis.view.cluster_version = 2
+    redis.view.cluster_version, redis.view.features = 2, features_of(2)
     for command, count in (("HSET h a 1 b 2", 2), ("HDEL h a b c", 2), ("ZADD z 1 a 2 b", 2), ("ZREM z a b", 2)):
         assert await redis(command) == [f":{count}"]
     assert await redis("EXISTS h z") == [":0"]
