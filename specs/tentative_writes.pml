@@ -242,7 +242,7 @@ inline send_attempt() {
 inline give_verdict() {
     find_unknown();
 #ifndef NO_VERDICT
-    /* VERDICT: the caller gets a refusal only if every attempt was refused (../client/core/writing.py, verdict). */
+    /* VERDICT: the caller gets a refusal only if every attempt was refused (../client/core/operation.py, verdict). */
     is_refused = !unknown;
 #else
     is_refused = true;
