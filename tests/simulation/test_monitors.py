@@ -213,6 +213,18 @@ def test_a_finished_comparison_vouches_only_for_the_nodes_own_writes():
         stage.monitors.committing(stage.node, cleared)
 
 
+def test_a_finished_comparison_need_not_bring_back_a_collected_tombstone():
+    stage, cleared = Stage(datacenters=2), {rows.compare_row("us"): None}
+    stage.begin_write()
+    stage.store(b"mark", rows.compare_row("us"))
+    stage.store(TOMBSTONE)
+    with violates("outbox"):
+        stage.monitors.committing(stage.node, cleared)
+    stage.store(TOMBSTONE, at=stage.homes[1])
+    stage.store(None, at=stage.homes[1])
+    stage.monitors.committing(stage.node, cleared)
+
+
 def test_the_dot_of_a_superseding_write_may_be_in_the_basis_of_a_delta():
     stage = Stage()
     delta = stage.begin_write()._replace(entry=CONCURRENT.to_bytes())

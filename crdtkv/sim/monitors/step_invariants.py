@@ -10,7 +10,9 @@
 - Placement: a node stores an entry only if it is a home replica of the key.
 - `stream-ack`: a stream message is acknowledged only when a majority of the home replicas has all of it durably, or
   when it was sent under a fence that the node refuses.
-- `hint-delivery`: a hint is deleted only when its target has the entry of the hint durably, or all of it was collected.
+- `hint-delivery`: a hint is deleted only when its target has the entry of the hint durably.
+
+`outbox`, `stream-ack` and `hint-delivery` exempt a collected tombstone, which a replica does not store again.
 """
 
 import cbor2
@@ -125,11 +127,8 @@ class StepInvariants(Monitor):
             return
         for identity, entry in entries:
             self._world.count("applied_entries_checked")
-            if is_changing(identity) or self._collecting.is_gone(identity, parse(entry)):
-                continue  # a replica does not store a tombstone again that it has just collected
-            if not self._homes.majority_has(
-                node.place.datacenter, rows.data_row(storage_key_of(identity)), parse(entry)
-            ):
+            data_row = rows.data_row(storage_key_of(identity))
+            if not is_changing(identity) and self._lacks(node.place.datacenter, data_row, parse(entry)):
                 violated("stream-ack", f"{node.place.node} acknowledged {identity!r}, which no majority has")
 
     def committing(self, node: NodeView, batch: Batch) -> None:
@@ -178,7 +177,7 @@ class StepInvariants(Monitor):
         if own is None:
             return
         for peer in self._holders(node):
-            if not _is_marked(node, batch, peer) and not self._homes.majority_has(peer, row, own):
+            if not _is_marked(node, batch, peer) and self._lacks(peer, row, own):
                 violated(
                     "outbox", f"{node.place.node} drops the outbox row of {row!r} {own.vector}, which {peer} lacks"
                 )
@@ -204,8 +203,13 @@ class StepInvariants(Monitor):
             cluster = node.core.parts.kernel.cluster
             if not cluster.is_home(cluster.shards.shard_of(rows.storage_key_in(row))):
                 continue  # the node that took the shard over has set a mark of its own
-            if not self._homes.majority_has(peer, row, own):
+            if self._lacks(peer, row, own):
                 violated("outbox", f"{node.place.node} has compared all with {peer}, which lacks {row!r} {own.vector}")
+
+    def _lacks(self, datacenter: str, row: bytes, wanted: Stored) -> bool:
+        """Tell whether a data center needs an entry and no majority has it. Nobody needs a collected tombstone."""
+        is_collected = self._collecting.is_gone(identity_in(rows.storage_key_in(row)), wanted)
+        return not is_collected and not self._homes.majority_has(datacenter, row, wanted)
 
     def _own(self, node: NodeView, row: bytes, value: bytes | None) -> Stored | None:
         """Return an entry that has seen all writes of a node that its entry has seen; None if it has written none."""
