@@ -55,6 +55,9 @@ PASSED_OVER_MAX: Final = 1_000
 #: The most units that may wait, whatever the estimated delay.
 UNITS_MAX: Final = 100 * BUDGET_MAX
 FULL_RETRY_MS: Final = 50
+#: The longest retry delay of a full queue. One stalled step makes the estimate seconds long, and a client that is told
+#: to wait beyond its deadline gives up without trying another replica.
+RETRY_MAX_S: Final = 2 * QUEUE_MAX_S
 SHORT_KEY_BYTES: Final = 128
 
 ADMITTED: Final = kinds_with(QUEUED)
@@ -97,7 +100,7 @@ class Admission(Scheduled):
         units = _units_of(request)
         is_late = self._units >= ALWAYS_UNITS and self.delay_s > QUEUE_MAX_S and not is_withdrawal(request)
         if is_late or self._units >= UNITS_MAX:
-            retry_after_ms = max(50, round(self.delay_s * 1000))
+            retry_after_ms = max(FULL_RETRY_MS, round(min(self.delay_s, RETRY_MAX_S) * 1000))
             self._refuse(peer, request, "the node is overloaded: back off and retry", retry_after_ms)
             return
         size = _bytes_of(request)

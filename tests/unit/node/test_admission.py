@@ -1,5 +1,11 @@
 """Which requests a node begins in a step, which wait, and which it refuses."""
 
+from random import Random
+
+from crdtkv.client.connecting import DEFAULT_TIMEOUT_S
+from crdtkv.client.core.retries import Retries
+from crdtkv.client.core.retry_budget import RetryBudget
+from crdtkv.errors import Overloaded, error_from_wire
 from crdtkv.ids import identity_of
 from crdtkv.node.kernel.events import Now, Received
 from crdtkv.node.requests.admission import BUDGET_MAX, QUEUE_MAX_S, STEP_LONG_S, UNITS_MAX, WRITE_UNITS
@@ -85,6 +91,22 @@ def test_requests_that_would_wait_too_long_are_refused_on_arrival_and_told_for_h
     assert [message.id for message in refused] == list(range(90_000, 90_005))
     assert {message.code for message in refused} == {"overloaded"}
     assert all(message.fields[1] > QUEUE_MAX_S * 1000 for message in refused)  # type: ignore[operator]
+
+
+def test_a_stalled_step_does_not_make_a_client_give_up_before_it_has_tried_every_replica() -> None:
+    overload = Overload()
+    overload.step(writes(1, 5 * STEP))
+    overload.step([], took_s=2.0)
+    [refusal] = [message for message in overload.step(writes(90_000, 1), took_s=2.0) if message[0] == 90_000]
+    error = error_from_wire(refusal.code, refusal.fields)
+    assert isinstance(error, Overloaded)
+    retries, now_s, skipped = Retries(), 0.0, []
+    for _ in range(3):
+        wait_s = retries.wait_s(error, now_s, DEFAULT_TIMEOUT_S, 3, RetryBudget(), Random(0))
+        assert wait_s is not None
+        now_s += wait_s
+        skipped.append(retries.skip(3))
+    assert skipped == [1, 2, 0]
 
 
 def test_what_was_not_refused_is_carried_out() -> None:
