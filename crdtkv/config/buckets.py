@@ -65,8 +65,8 @@ def altered(
     _check_datacenters(wanted, current, datacenters)
     before = definition_in(catalog, name) or _first(name, 0, current, 0, datacenters)
     _check_handover(before, wanted.conditional_datacenter, datacenters)
-    values, known = values_of(wanted), before.values
-    changed = options_of({key: value for key, value in values.items() if value != known[key]}, before.version + 1)
+    known = {option.name: option.text for option in before.options}
+    changed = [one for one in options_of(values_of(wanted), before.version + 1) if one.text != known[one.name]]
     options = {option.name: option for option in (*before.options, *changed)}
     return before.joined(replace(before, options=tuple(options.values())))
 

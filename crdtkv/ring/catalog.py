@@ -101,8 +101,15 @@ class Definition:
 
     @property
     def values(self) -> dict[str, Any]:
-        """The options by name, as in `datacenters.yaml`."""
-        return {option.name: json.loads(option.text) for option in self.options}
+        """The options in force by name, as in `datacenters.yaml`.
+
+        Concurrent changes can name a deciding data center and move the bucket away from it. It is then paused.
+        """
+        values = {option.name: json.loads(option.text) for option in self.options}
+        holders = values.get("datacenters")
+        if holders and values.get("conditional_datacenter") not in (None, *holders):
+            values["conditional_datacenter"] = PAUSED
+        return values
 
     @property
     def placement(self) -> Placement:

@@ -94,3 +94,23 @@ def test_a_restart_cannot_change_the_decider_of_a_bucket_with_entries():
     world.settle(1)
     with pytest.raises(ConfigError, match="was unset, and cannot change by a restart"):
         restart("us")
+
+
+@pytest.mark.parametrize(("changes", "decider"), [({}, "us"), ({"datacenters": ["eu", "us"]}, "eu")])
+def test_a_bucket_that_moves_away_from_a_concurrently_named_decider_is_paused(changes, decider):
+    world = world_with("us")
+    assert decide_in(world, "paused") is None
+    world.complete()
+    world.is_cut = True
+    assert decide_in(world, "eu", at="eu-1") is None
+    assert world.change("alter", at="us-1", datacenters=["us"]) is None
+    assert claim(world, "eu-1", b"first") == [b"first"]
+    world.is_cut = False
+    world.complete()
+    assert ["paused" in claim(world, at, b"early") for at in ("eu-1", "us-1")] == [True, True]
+    assert world.change("alter", **changes) is None
+    world.complete()
+    assert "paused" in claim(world, "eu-1", b"early")
+    assert decide_in(world, decider) is None
+    world.complete()
+    assert claim(world, "eu-1", b"second") == [b"first"]
