@@ -1,7 +1,8 @@
 """Paged reads: `PartitionScan` reads one partition in ring order, and `RangeScan` a key range in key order.
 
 Each page is added to the effects when it is complete. In a session, the scan reads a key separately if the session has
-seen something of it that the page should have and lacks; the row is the join of both.
+seen something of it that the page should have and lacks; the row is the join of both, unless the bucket was dropped and
+created again in between.
 """
 
 from functools import lru_cache
@@ -102,7 +103,8 @@ class PagedScan(Call):
             ]
         elif isinstance(part, SessionRead):
             # Another data center may have answered, which lacks what the page has.
-            known = (self._found.get(part.identity), result)
+            is_dropped = (part.generation or 0) > (self._generation or 0)
+            known = (None if is_dropped else self._found.get(part.identity), result)
             self._found[part.identity] = join([entry for entry in known if entry is not None])
         if self._missing:
             read = SessionRead(self._missing.pop(), self.level, self.timeout_s, self._observations, self)

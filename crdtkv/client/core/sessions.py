@@ -55,6 +55,11 @@ class SessionRead(Call):
         """The data center of the last attempt."""
         return self._reading.view
 
+    @property
+    def generation(self) -> int | None:
+        """The generation that the last attempt has named."""
+        return self._reading.generation
+
     def begin(self, parts: ClientParts) -> None:
         """Read at the requested level, if the session has room for the key."""
         self.parts = parts
@@ -79,8 +84,8 @@ class SessionRead(Call):
                 self.end(error=error)
             return
         context = parsed(CausalContext.from_wire, result.context) if type(result) is QueryReply else context_of(result)
-        if self._observations.is_shown(self.identity, context, self._reading.generation):
-            self._observations.read(self.identity, context, self._reading.generation)
+        if self._observations.is_shown(self.identity, context, self.generation):
+            self._observations.read(self.identity, context, self.generation)
             self.end(result)
         elif self.is_repeated:
             pause_s = self._pause_s * self.parts.random.uniform(0.5, 1.0)

@@ -3,7 +3,8 @@
 Keys do not show their generation (`ring.catalog`), so messages are checked instead. A frame for another data center
 states the generations of the buckets that it names. Within a data center, nodes refuse requests of another epoch; but
 a frame gets its epoch when it leaves, which may be after a drop. So writes of a bucket are also refused from nodes that
-have not yet declared, in the topology document, that they are rid of its earlier entries.
+have not yet declared, in the topology document, that they are rid of its earlier entries. Such a node claims no
+generation for the entries that it sends to another data center: a call from before the drop may be repeating them.
 """
 
 from collections.abc import Iterable
@@ -13,7 +14,7 @@ from crdtkv.errors import CrdtkvError, ProtocolError
 from crdtkv.node.kernel.cluster_view import ClusterView
 from crdtkv.wire.bucket_messages import Generations
 from crdtkv.wire.messages import Message
-from crdtkv.wire.table import ROWS, WRITES, kinds_with
+from crdtkv.wire.table import FORWARDED, ROWS, WRITES, kinds_with
 
 #: Stands for a bucket that a node is still emptying; it equals no generation.
 _EMPTYING = 1 << 62
@@ -24,7 +25,9 @@ def stamps_for(cluster: ClusterView, message: Message) -> list[Message]:
     """Return what precedes a message in a frame for another data center: its generations, unless all are 0."""
     if not cluster.generations and not cluster.shards.void:
         return []
-    named = [(bucket, _generation(cluster, bucket)) for bucket in sorted(_buckets_in(message))]
+    is_stale = ROWS[type(message)].route != FORWARDED and is_stale_write(cluster, cluster.node, message)
+    stale = cluster.stale[cluster.node] if is_stale else set()
+    named = [(one, _EMPTYING if one in stale else _generation(cluster, one)) for one in sorted(_buckets_in(message))]
     rows: list[object] = [[bucket, generation] for bucket, generation in named if generation]
     return [Generations(rows)] if rows else []
 

@@ -3,6 +3,7 @@
 import pytest
 
 from crdtkv import LOCAL_ALL, LOCAL_QUORUM, ONE, InvalidRequest, StaleReplica, Unavailable, UnknownBucket, WriteTimeout
+from crdtkv.causality.dot import Dot
 from crdtkv.causality.seen import Seen
 from crdtkv.client.core.conditional import Condition, ConditionalWrite
 from crdtkv.client.core.events import Canceled, LinkDown
@@ -12,12 +13,13 @@ from crdtkv.client.core.scanning import PartitionScan
 from crdtkv.client.core.sessions import SessionRead
 from crdtkv.client.core.subscription import Subscription
 from crdtkv.client.core.writing import Mutation, Write
+from crdtkv.crdt.entry import Entry
 from crdtkv.ids import identity_of, identity_prefix, parse_identity
 from crdtkv.node.kernel.events import Received
 from crdtkv.ring.token import partition_at
-from crdtkv.wire.client_messages import MutateRequest, TopologyReply, WatchRequest
+from crdtkv.wire.client_messages import GetRequest, MutateRequest, TopologyReply, WatchRequest
 from crdtkv.wire.conditional_messages import ConditionalRequest
-from tests.unit.node.bucket_world import BUCKET, EU, hold_up_purge
+from tests.unit.node.bucket_world import BUCKET, EU, US, hold_up_purge
 from tests.unit.node.client_world import ClientWorld
 from tests.unit.node.several_nodes import CLIENT, is_write
 
@@ -305,3 +307,33 @@ def test_a_read_of_the_new_bucket_waits_for_a_replica_that_is_still_purging(worl
     go_on()
     world.settle(3)
     assert (call.is_over, call.error) == (True, None)
+
+
+def test_a_remote_write_that_is_repeated_after_a_drop_does_not_arrive_in_the_new_bucket(world):
+    world.is_cut = True
+    request = MutateRequest(99, KEY, "put", [b"\1"], None, 0, "EACH_QUORUM", 8000)
+    world.expect(request.id)
+    world.step("eu-1", Received(CLIENT, 0, [request]))
+    world.flow()
+    assert world.holders("k") == EU
+    assert world.change("drop", at="us-1") is None
+    assert world.change("create", at="us-1") is None
+    assert world.change("alter", at="us-1", datacenters=["us"]) is None
+    world.settle(0.5)
+    world.is_cut = False
+    world.unheard.update(US)  # us goes on taking eu for a holder
+    world.settle(10)
+    assert world.holders("k") == []
+
+
+def test_a_session_does_not_join_a_page_of_the_dropped_bucket_with_a_read_of_the_new_one(world):
+    session = Observations(Seen())
+    assert world.put("k", level="LOCAL_ALL", value=7)
+    session.seen.written(KEY, Dot("us-1.00000000000000bb", 1), 0)
+    world.holds = lambda message: isinstance(message, GetRequest)
+    call = world.begin(PartitionScan(0, (PREFIX,), 10, ONE, 5.0, session))
+    recreate(world)
+    assert world.put("k", at="eu-2", level="LOCAL_ALL", value=8)
+    world.release()
+    assert world.finish(call) is None
+    assert Entry.from_bytes(dict(world.rows[call])[KEY]) == world.get("k")
