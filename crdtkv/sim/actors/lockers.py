@@ -60,11 +60,15 @@ class Lockers:
         self._world.scheduler.after(outcome.use.argument, partial(self._leave, acquire, outcome.use))
 
     def _check_alone(self, access: Access) -> None:
-        """Check that no other lease lasts longer than the clocks explain."""
+        """Check that no other lease lasts longer than the clocks explain.
+
+        If each data center decides for itself, a holder elsewhere may have superseded that lease.
+        """
         at_s = self._world.now + 2 * self._world.clock_error_s(0) + 0.01
         for lease, other in self._granted if self._calls.keeps_decisions else ():
             is_same = other.outcome.generation == access.outcome.generation and other.order == access.order != ""
-            if is_same and lease.is_held(at_s):
+            is_contested = self._calls.bucket.contested_s.get(lease.identity, 0.0) > other.outcome.began
+            if is_same and lease.is_held(at_s) and not (is_contested and None in access.outcome.deciders):
                 violated("lock", f"{access.swap} takes the lock, which {other.swap} holds")
 
     def _leave(self, acquire: Acquire, use: Call) -> None:

@@ -35,6 +35,7 @@ class SharedBucket(Protocol):
     """What `monitors.changing_bucket` knows."""
 
     generations: dict[str, set[int]]
+    contested_s: dict[bytes, float]
 
     @property
     def definition(self) -> Definition | None:

@@ -16,7 +16,7 @@ from crdtkv.causality.context import CausalContext
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import HybridTimestamp
 from crdtkv.node.kernel.effects import Effects
-from crdtkv.node.kernel.events import Event
+from crdtkv.node.kernel.events import Event, Received
 from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.replica.write_observer import MadeOperation
 from crdtkv.ring.catalog import Definition, definition_in, options_of
@@ -33,6 +33,7 @@ from crdtkv.sim.world.stored import parse, violated
 from crdtkv.sim.world.view import NodeView, WorldView
 from crdtkv.storage import rows
 from crdtkv.storage.memory import Batch
+from crdtkv.wire.conditional_messages import ConditionalRequest
 
 
 class ChangingBucket(Monitor):
@@ -44,6 +45,8 @@ class ChangingBucket(Monitor):
         self._emptied = rows.EMPTIED_RANGE[0] + self._name.encode()
         #: By member: the generations in which a node has written it; several if its client has retried.
         self.generations: dict[str, set[int]] = {}
+        #: By identity: when a conditional write last tried to supersede the decisions of two data centers at once.
+        self.contested_s: dict[bytes, float] = {}
         self._adopted: dict[Definition, None] = {}
         self._in_use: dict[Definition, None] = {}
         #: By node: its topology, and the generation that it would have after a power loss.
@@ -55,8 +58,11 @@ class ChangingBucket(Monitor):
             self._in_use[Definition(self._name, 0, options)] = None
 
     def stepped(self, node: NodeView, events: list[Event], effects: Effects) -> None:
-        """Note the definition that a node uses."""
+        """Note the definition that a node uses, and contested keys."""
         assert node.core is not None
+        for message in (one for event in events if isinstance(event, Received) for one in event.messages):
+            if isinstance(message, ConditionalRequest) and len({*message.expected[::2]}) > 1:
+                self.contested_s[message.identity] = self._world.now
         topology = node.core.topology
         if self._topology_of.get(node.place.node) is not topology:
             self._topology_of[node.place.node] = topology
