@@ -106,8 +106,8 @@ class Definition:
         Concurrent changes can name a deciding data center and move the bucket away from it. It is then paused.
         """
         values = {option.name: json.loads(option.text) for option in self.options}
-        holders = values.get("datacenters")
-        if holders and values.get("conditional_datacenter") not in (None, *holders):
+        holders, decider = values.get("datacenters"), values.get("conditional_datacenter")
+        if holders and decider is not None and decider not in holders:
             values["conditional_datacenter"] = PAUSED
         return values
 
