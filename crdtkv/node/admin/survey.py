@@ -84,8 +84,7 @@ class _Question(Call):
         read: Callable[[Message], Any],
         then: Callable[[dict[str, Any]], None],
     ) -> None:
-        self._cluster = kernel.cluster
-        self._calls = kernel.calls
+        super().__init__(kernel)
         self._now_s = kernel.step.now.monotonic_s
         self._nodes = nodes
         self._request = request
@@ -93,16 +92,15 @@ class _Question(Call):
         self._then = then
         self._found: dict[str, Any] = {}
         self._waiting: set[str] = set()
-        self._number = 0
 
     def ask(self, own: object, elsewhere: Collection[str]) -> None:
         """Ask the nodes of this data center, and these of others; `own` is the answer of this node."""
-        self._number = self._calls.add(self)
+        self.enter()
         self._found = {self._cluster.node: own, **dict.fromkeys(self._nodes.here), **dict.fromkeys(elsewhere)}
         self._waiting = {*elsewhere, *filter(self._cluster.is_alive, self._nodes.here)}
         for node in sorted(self._waiting):
-            self._nodes.send(node, self._request(self._number))
-        self._calls.set_timer(self._number, self._now_s + ANSWER_S, "deadline")
+            self._nodes.send(node, self._request(self.number))
+        self.set_timer(self._now_s + ANSWER_S, "deadline")
         self._end_if_done()
 
     def answered(self, replica: str, message: Message) -> None:
@@ -122,9 +120,9 @@ class _Question(Call):
         self._end_if_done()
 
     def _end_if_done(self) -> None:
-        if not self._waiting and self._number:
-            self._calls.end(self._number)
-            self._number = 0
+        if not self._waiting and self.number:
+            self.end()
+            self.number = 0
             self._then(self._found)
 
 

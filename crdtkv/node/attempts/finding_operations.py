@@ -37,9 +37,7 @@ class FindCall(Call):
     """One search in flight."""
 
     def __init__(self, kernel: Kernel, key: PlacedKey, then: Found, failed: Callable[[CrdtkvError], None]) -> None:
-        self._cluster = kernel.cluster
-        self._step = kernel.step
-        self._calls = kernel.calls
+        super().__init__(kernel)
         self._key = key
         self._then = then
         self._failed = failed
@@ -65,9 +63,9 @@ class FindCall(Call):
         self._suspects = set(tried)
         self._denied: set[str] = set()
         self._asked: set[str] = set()
-        self._number = self._calls.add(self)
-        self._calls.set_timer(self._number, step.now.monotonic_s + PATIENCE_S, "patience")
-        self._calls.set_timer(self._number, deadline_s, "deadline")
+        self.enter()
+        self.set_timer(step.now.monotonic_s + PATIENCE_S, "patience")
+        self.set_timer(deadline_s, "deadline")
         if is_certain:
             self._take(self._cluster.node, own)
         self._ask(self._counted | self._suspects | self._homes)
@@ -82,7 +80,7 @@ class FindCall(Call):
         if isinstance(known, Record) and message.entry is not None:
             entry = Entry.from_replica(message.entry, self._key.type_tag)
             if known.dot in entry.context:
-                self._calls.end(self._number)
+                self.end()
                 self._then(known, message.entry)
                 return
         self._take(replica, known)
@@ -114,7 +112,7 @@ class FindCall(Call):
         for name in sorted((nodes & self._cluster.alive) - self._asked - self._denied - {self._cluster.node}):
             self._asked.add(name)
             # This node counts as fenced only once its own fence is durable.
-            request = FindOperation(self._number, self._key.identity, self._operation_id)
+            request = FindOperation(self.number, self._key.identity, self._operation_id)
             self._step.answer(name, request, is_durable=not self._homes)
 
     def _progress(self) -> None:
@@ -124,7 +122,7 @@ class FindCall(Call):
         is_settled = is_unknown or self._known is not None
         if self._asked and ((self._is_patient and not is_fenced) or not is_settled):
             return
-        self._calls.end(self._number)
+        self.end()
         if is_settled:
             self._then(self._known, None)
         else:

@@ -35,9 +35,7 @@ class ForwardCall(Call):
         request: Forwardable,
         required: int,
     ) -> None:
-        self._cluster = kernel.cluster
-        self._step = kernel.step
-        self._calls = kernel.calls
+        super().__init__(kernel)
         self._operations = operations
         self._latencies = latencies
         self._is_measured = required == 1 and isinstance(request, GetRequest)
@@ -45,7 +43,6 @@ class ForwardCall(Call):
         self._request = request
         self._required = required
         self._target = ""
-        self._number = 0
 
     def start(self, replicas: Sequence[str], deadline_s: float) -> None:
         """Send the request to the first of these nodes that is alive."""
@@ -53,15 +50,14 @@ class ForwardCall(Call):
         if not self._left:
             self._requester.refuse(self._step, Unavailable(self._required, 0))
             return
-        self._number = self._calls.add(self)
-        self._calls.set_timer(self._number, deadline_s, "deadline")
+        self.enter(deadline_s)
         self._send()
 
     def answered(self, replica: str, message: Message) -> None:
         """Pass on the answer to the requester."""
         if replica != self._target:
             return
-        self._calls.end(self._number)
+        self.end()
         if self._is_measured:
             self._latencies.answered(replica, self._step.now.monotonic_s - self._sent_at)
         self._requester.pass_on(self._step, replica, self._sent_at, message)
@@ -79,7 +75,7 @@ class ForwardCall(Call):
 
     def timer(self, purpose: str) -> None:
         """Fail the request at its deadline."""
-        self._calls.end(self._number)
+        self.end()
         if not isinstance(self._request, MutateRequest):
             self._latencies.unanswered(self._target, self._step.now.monotonic_s - self._sent_at)
         error: CrdtkvError = ReadTimeout(0, self._required)
@@ -90,7 +86,7 @@ class ForwardCall(Call):
     def _send(self) -> None:
         self._target = self._left.pop(0)
         self._sent_at = self._step.now.monotonic_s
-        request = self._request._replace(id=self._number)
+        request = self._request._replace(id=self.number)
         if not isinstance(request, MutateRequest):
             self._step.effects.send(self._target, request)
             return

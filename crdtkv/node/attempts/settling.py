@@ -123,15 +123,14 @@ class SettleCall(Call):
     is_background: ClassVar[bool] = True
 
     def __init__(self, kernel: Kernel, batch: Batch, settling: Settling) -> None:
-        self._calls = kernel.calls
+        super().__init__(kernel)
         self._batch = batch
         self._settling = settling
         self._waiting = set(batch.targets)
         self._answers: list[OffersSettled] = []
-        self._number = kernel.calls.add(self)
-        kernel.calls.set_timer(self._number, kernel.step.now.monotonic_s + CALL_TIMEOUT_S, "deadline")
+        self.enter(kernel.step.now.monotonic_s + CALL_TIMEOUT_S)
         for name in batch.targets:
-            kernel.step.effects.send(name, SettleOffers(self._number, batch.key.identity, [*batch.attempt_ids]))
+            kernel.step.effects.send(name, SettleOffers(self.number, batch.key.identity, [*batch.attempt_ids]))
 
     @property
     def storage_keys(self) -> Collection[bytes]:
@@ -154,7 +153,3 @@ class SettleCall(Call):
     def timer(self, purpose: str) -> None:
         """Fail at the deadline."""
         self._settling.failed(self._batch)
-
-    def end(self) -> None:
-        """Leave the table of calls."""
-        self._calls.end(self._number)

@@ -48,8 +48,7 @@ class _HandoverCall(Call):
     is_background: ClassVar[bool] = True
 
     def __init__(self, kernel: Kernel, acceptor: Acceptor, node: str, then: Callable[[], None]) -> None:
-        self._step = kernel.step
-        self._calls = kernel.calls
+        super().__init__(kernel)
         self._acceptor = acceptor
         self._node = node
         self.then = then
@@ -58,7 +57,6 @@ class _HandoverCall(Call):
         self.has_failed = False
         acceptor.follow()
         self._left = [key for key, held in acceptor.open.items() if node in kernel.cluster.replicas(held.key.shard)]
-        self._number = 0
 
     def send(self) -> None:
         """Send the next page."""
@@ -69,16 +67,16 @@ class _HandoverCall(Call):
             if held is not None:
                 proposals += (held.key.identity, held.proposal.encoded)
                 size += len(held.proposal.encoded)
-        self._number = self._calls.add(self)
-        self._calls.set_timer(self._number, self._step.now.monotonic_s + PAGE_S, "page")
+        self.enter()
+        self.set_timer(self._step.now.monotonic_s + PAGE_S, "page")
         self._step.stats.count("proposals_handed_over", len(proposals) // 2)
-        self._step.effects.send_when_durable(self._node, Inherit(self._number, self._acceptor.highest, proposals))
+        self._step.effects.send_when_durable(self._node, Inherit(self.number, self._acceptor.highest, proposals))
 
     def answered(self, replica: str, message: Message) -> None:
         """Go on after a page."""
         if replica != self._node or not isinstance(message, Acknowledged):
             return
-        self._calls.end(self._number)
+        self.end()
         if self._left:
             self.send()
         else:
@@ -92,5 +90,5 @@ class _HandoverCall(Call):
 
     def timer(self, purpose: str) -> None:
         """Fail; the receiver repeats its comparison."""
-        self._calls.end(self._number)
+        self.end()
         self.has_failed = True

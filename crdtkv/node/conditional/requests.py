@@ -197,9 +197,7 @@ class _Forward(Call):
         required: int,
         otherwise: Callable[[], None] | None,
     ) -> None:
-        self._cluster = kernel.cluster
-        self._step = kernel.step
-        self._calls = kernel.calls
+        super().__init__(kernel)
         self._heard_s = heard_s
         self._claim = claim
         self._requester = claim.requester
@@ -207,22 +205,20 @@ class _Forward(Call):
         self._target = target
         self._required = required
         self._sent_s = kernel.step.now.monotonic_s
-        self._number = 0
 
     def start(self) -> None:
         """Send the request."""
         request = self._claim.request
-        self._number = self._calls.add(self)
-        self._calls.set_timer(self._number, self._claim.deadline_s, "deadline")
-        self._calls.set_timer(self._number, self._sent_s + SILENT_S * request.attempt, "silence")
+        self.enter(self._claim.deadline_s)
+        self.set_timer(self._sent_s + SILENT_S * request.attempt, "silence")
         begin_by_ms = begin_by_at(request.begin_by_ms, self._cluster.clocks_ahead_s.get(self._target, 0.0))
-        self._step.effects.send(self._target, request._replace(id=self._number, begin_by_ms=begin_by_ms))
+        self._step.effects.send(self._target, request._replace(id=self.number, begin_by_ms=begin_by_ms))
 
     def answered(self, replica: str, message: Message) -> None:
         """Pass on the answer, unless another node may do better."""
         if replica != self._target:
             return
-        self._calls.end(self._number)
+        self.end()
         self._heard_s[replica] = self._step.now.monotonic_s
         if self._otherwise is not None and isinstance(message, ErrorReply) and message.code in _CANNOT_PROPOSE:
             self._otherwise()
@@ -238,7 +234,7 @@ class _Forward(Call):
         """Fail at the deadline, or if the proposer is silent."""
         silent_at_s = self._heard_s.get(self._target, 0.0) + SILENT_S
         if purpose == "silence" and silent_at_s > self._step.now.monotonic_s:
-            self._calls.set_timer(self._number, silent_at_s, purpose)
+            self.set_timer(silent_at_s, purpose)
             return
-        self._calls.end(self._number)
+        self.end()
         self._requester.refuse(self._step, WriteTimeout(0, self._required))

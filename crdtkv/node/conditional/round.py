@@ -116,9 +116,7 @@ class Round(Call):
         homes: Replicas,
         shares: list[RoundKey],
     ) -> None:
-        self._cluster = kernel.cluster
-        self._step = kernel.step
-        self._calls = kernel.calls
+        super().__init__(kernel)
         self._replica = replica
         self._local = local
         self._acceptor = acceptor
@@ -128,7 +126,6 @@ class Round(Call):
         self._shares = shares
         self._epoch = kernel.cluster.epoch
         self._timeout_s = min(PHASE_MAX_S, PHASE_S * (1 + max([share.line.failures for share in shares])))
-        self._number = 0
         self._phase = _PREPARING
         self._tally = tally_for(homes, ())
         self._waiting: set[str] = set()
@@ -149,7 +146,7 @@ class Round(Call):
             attempts = b"".join([write.operation_id + write.attempt.to_bytes(4, "big") for write in writes])
             rows += (key.identity, self._acceptor.digest_of(key), attempts)
         self._begin(_PREPARING, voters_of(self._cluster, self._homes))
-        request = Prepare(self._number, self._term.ballot, self._term.owner, rows)
+        request = Prepare(self.number, self._term.ballot, self._term.owner, rows)
         try:
             answer, is_durable = self._acceptor.prepare(request)
         except (ProtocolError, Unavailable):  # the ballots are out of range, or a key has left this node
@@ -187,11 +184,12 @@ class Round(Call):
             self._end()
 
     def _begin(self, phase: int, nodes: list[str]) -> None:
-        self._calls.end(self._number)
-        self._phase, self._number = phase, self._calls.add(self)
+        self.end()
+        self._phase = phase
+        self.enter()
         self._waiting = set(nodes)
         self._tally = tally_for(self._homes, voters_of(self._cluster, self._homes))
-        self._calls.set_timer(self._number, self._step.now.monotonic_s + self._timeout_s, "phase")
+        self.set_timer(self._step.now.monotonic_s + self._timeout_s, "phase")
 
     def _ask(self, request: Message, own: Message, is_durable: bool, sends_at_once: bool = True) -> None:
         """Send the request of a phase to the other replicas, unless this one has refused it."""
@@ -206,7 +204,7 @@ class Round(Call):
         if is_durable:
             self.answered(me, own)
         else:
-            self._owner.answer_when_durable(self._number, own)
+            self._owner.answer_when_durable(self.number, own)
 
     def _took(self, replica: str, message: Message) -> bool:
         """Add a promise to the findings; keys for which it had no room leave the round."""
@@ -255,7 +253,7 @@ class Round(Call):
             self._accept()
         elif not self._waits_for_stragglers:
             self._waits_for_stragglers = True
-            self._calls.set_timer(self._number, self._step.now.monotonic_s + STRAGGLERS_S, "stragglers")
+            self.set_timer(self._step.now.monotonic_s + STRAGGLERS_S, "stragglers")
 
     def _has_unknown_fates(self) -> bool:
         return any(not self._is_fate_known(share.findings, claim) for share in self._shares for claim in share.claims)
@@ -285,7 +283,7 @@ class Round(Call):
             self._end()
             return
         self._begin(_ACCEPTING, voters_of(self._cluster, self._homes))
-        request = Accept(self._number, self._term.owner, proposals)
+        request = Accept(self.number, self._term.owner, proposals)
         answer = self._acceptor.accept(request)
         for share in self._shares if isinstance(answer, Acknowledged) else []:
             assert share.decision is not None
@@ -342,7 +340,7 @@ class Round(Call):
         self._begin(_COMMITTING, [name for name in self._homes.nodes if cluster.is_alive(name)])
         self._hint([name for name in self._homes.nodes if name not in self._waiting])
         # Only this node has outbox rows for the entries, so no other may hold them before those are durable.
-        self._ask(Commit(self._number, rows), Acknowledged(self._number), False, not is_shipped)
+        self._ask(Commit(self.number, rows), Acknowledged(self.number), False, not is_shipped)
 
     def _answer(self, share: RoundKey) -> None:
         for claim, answer in share.decision.answers if share.decision is not None else []:
@@ -359,7 +357,7 @@ class Round(Call):
 
     def _end(self) -> None:
         """End the round; requests that it has not answered wait for another one."""
-        self._calls.end(self._number)
+        self.end()
         self._hint(sorted(self._waiting))
         self._waiting = set()
         for share in self._shares if self._phase != _ANSWERED else []:

@@ -28,12 +28,12 @@ class ConditionalService(Scheduled):
 
     def __init__(self, kernel: Kernel, acceptor: Acceptor, proposer: Proposer, random: Random) -> None:
         self._step = kernel.step
-        self._calls = kernel.calls
         self.acceptor = acceptor
         self.proposer = proposer
         self._random = random
         self._sweep_at_s = 0.0
-        self._in_flight = 0
+        self._undecided = _Undecided(kernel, acceptor)
+        self._has_overdue = False
 
     @property
     def handlers(self) -> dict[type, Callable[[str, Any], None]]:
@@ -43,14 +43,14 @@ class ConditionalService(Scheduled):
     def next_timer(self) -> float | None:
         """Return when the proposer has work, or open proposals are looked at."""
         at_s = self.proposer.next_timer()
-        if not self.acceptor.open and not self._in_flight:
+        if not self.acceptor.open and not self._has_overdue:
             return at_s
         return self._sweep_at_s if at_s is None else min(at_s, self._sweep_at_s)
 
     def run_due(self) -> None:
         """Settle overdue proposals, and begin the rounds of this step."""
         self.acceptor.follow()
-        if (self.acceptor.open or self._in_flight) and self._step.now.monotonic_s >= self._sweep_at_s:
+        if (self.acceptor.open or self._has_overdue) and self._step.now.monotonic_s >= self._sweep_at_s:
             self._sweep(self._step.now.monotonic_s)
         self.proposer.run_due()
 
@@ -60,8 +60,10 @@ class ConditionalService(Scheduled):
         for held in self._random.sample(overdue, min(len(overdue), SWEEP_KEYS)):
             if not self.acceptor.close_if_reached(held):
                 self.proposer.settle(held.key)
-        self._calls.end(self._in_flight)
-        self._in_flight = self._calls.add(_Undecided(self.acceptor)) if overdue else 0
+        self._undecided.end()
+        self._has_overdue = bool(overdue)
+        if overdue:
+            self._undecided.enter()
 
     def _prepare(self, node: str, request: Prepare) -> None:
         answer, is_durable = self.acceptor.prepare(request)
@@ -82,7 +84,8 @@ class _Undecided(Call):
 
     is_background: ClassVar[bool] = True
 
-    def __init__(self, acceptor: Acceptor) -> None:
+    def __init__(self, kernel: Kernel, acceptor: Acceptor) -> None:
+        super().__init__(kernel)
         self._acceptor = acceptor
 
     @property
@@ -92,9 +95,3 @@ class _Undecided(Call):
 
     def answered(self, replica: str, message: Message) -> None:
         """Ignore a stray answer."""
-
-    def lost(self, replica: str) -> None:
-        """Ignore a lost replica."""
-
-    def timer(self, purpose: str) -> None:
-        """Ignore a timer: none is set."""

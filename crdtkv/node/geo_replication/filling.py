@@ -64,7 +64,7 @@ class _PassOnCall(ListeningCall):
 
     def fail(self) -> None:
         """End the call."""
-        self._calls.end(self.number)
+        self.end()
         self._ended()
 
 

@@ -30,8 +30,7 @@ class RemoteCall(Call):
     """One request; it ends when `needed` data centers have answered, or at the deadline."""
 
     def __init__(self, kernel: Kernel, bus: BusLink, key: PlacedKey, ended: Ended) -> None:
-        self._step = kernel.step
-        self._calls = kernel.calls
+        super().__init__(kernel)
         self._bus = bus
         self._liveness = kernel.cluster.remote_liveness
         self._key = key
@@ -43,7 +42,6 @@ class RemoteCall(Call):
         self._asked: dict[str, list[str]] = {}
         self._answered: list[str] = []
         self._pause_s = ATTEMPT_S
-        self._number = 0
 
     @property
     def storage_keys(self) -> Collection[bytes]:
@@ -52,10 +50,10 @@ class RemoteCall(Call):
 
     def begin(self, datacenters: Sequence[str], needed: int, deadline_s: float) -> None:
         """Ask one node of each data center."""
-        self._number = self._calls.add(self)
+        self.enter()
         self._needed, self._deadline_s = needed, deadline_s
         self._asked = {datacenter: [] for datacenter in datacenters}
-        self._calls.set_timer(self._number, self._step.now.monotonic_s + CHECK_S, "check")
+        self.set_timer(self._step.now.monotonic_s + CHECK_S, "check")
         self.timer("again")
 
     def answered(self, replica: str, message: Message) -> None:
@@ -71,9 +69,6 @@ class RemoteCall(Call):
         if len(self._answered) >= self._needed:
             self._end()
 
-    def lost(self, replica: str) -> None:
-        """Ignore a lost node of this data center."""
-
     def timer(self, purpose: str) -> None:
         """Ask the next node of each data center that has not answered, or end at the deadline."""
         now_s = self._step.now.monotonic_s
@@ -85,11 +80,11 @@ class RemoteCall(Call):
                 if asked and self._liveness.is_suspected(datacenter, asked[-1]):
                     self._ask(datacenter, may_repeat=False)
             if now_s < self._check_until_s:
-                self._calls.set_timer(self._number, now_s + CHECK_S, "check")
+                self.set_timer(now_s + CHECK_S, "check")
         else:
             for datacenter in self._asked:
                 self._ask(datacenter, may_repeat=True)
-            self._calls.set_timer(self._number, min(now_s + self._pause_s, self._deadline_s), "again")
+            self.set_timer(min(now_s + self._pause_s, self._deadline_s), "again")
             self._pause_s *= 2
 
     def _ask(self, datacenter: str, may_repeat: bool) -> None:
@@ -105,8 +100,8 @@ class RemoteCall(Call):
             lowest = min(ranks.values())
             best = [node for node, rank in ranks.items() if rank == lowest]
             # The call number spreads the load.
-            asked.append(best[self._number % len(best)])
-            self._bus.send(asked[-1], self.request(self._number, self._left_ms()))
+            asked.append(best[self.number % len(best)])
+            self._bus.send(asked[-1], self.request(self.number, self._left_ms()))
 
     @abstractmethod
     def request(self, number: int, timeout_ms: int) -> Message:
@@ -120,7 +115,7 @@ class RemoteCall(Call):
         return max(1, int((self._deadline_s - self._step.now.monotonic_s) * 1000))
 
     def _end(self) -> None:
-        self._calls.end(self._number)
+        self.end()
         self._ended(self._answered, [*self._asked])
 
 

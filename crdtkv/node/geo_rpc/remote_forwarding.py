@@ -73,15 +73,12 @@ class RemoteForwarding(Call):
     """
 
     def __init__(self, kernel: Kernel, bus: BusLink, operations: Operations) -> None:
+        super().__init__(kernel)
         self._kernel = kernel
-        self._cluster = kernel.cluster
-        self._step = kernel.step
-        self._calls = kernel.calls
         self._bus = bus
         self._operations = operations
         self._contacts: dict[str, _Contact] = {}
         self._waiting: list[_RemoteForward] = []
-        self._number = 0
         self.bytes_in_flight = 0
         #: By moved bucket: its layout, and when a request was first forwarded under that.
         self._layouts: dict[bytes, tuple[Layout, float]] = {}
@@ -155,8 +152,8 @@ class RemoteForwarding(Call):
             forward.send(contact)
             return
         self._waiting.append(forward)
-        if not self._number:
-            self._number = self._calls.add(self)
+        if not self.number:
+            self.enter()
             self.timer("probe")
 
     def answered(self, replica: str, message: Message) -> None:
@@ -168,20 +165,17 @@ class RemoteForwarding(Call):
             self._contacts[self._bus.datacenter_of(replica)] = _Contact(replica, now_s, now_s)
             self._serve_waiting()
 
-    def lost(self, replica: str) -> None:
-        """Ignore a lost node of this data center."""
-
     def timer(self, purpose: str) -> None:
         """Probe again, as long as requests wait."""
         self._serve_waiting()
         if not self._waiting:
-            self._calls.end(self._number)
-            self._number = 0
+            self.end()
+            self.number = 0
             return
         for datacenter in sorted({name for forward in self._waiting for name in forward.candidates}):
             for node in self._bus.nodes_of(datacenter):
-                self._bus.send(node, Probe(self._number))
-        self._calls.set_timer(self._number, self._step.now.monotonic_s + PROBE_EVERY_S, "probe")
+                self._bus.send(node, Probe(self.number))
+        self.set_timer(self._step.now.monotonic_s + PROBE_EVERY_S, "probe")
 
     def heard(self, node: str) -> None:
         """Note that a node has answered a request."""
@@ -264,8 +258,7 @@ class _RemoteForward(Call):
         deadline_s: float,
         answered: Answered,
     ) -> None:
-        self._step = kernel.step
-        self._calls = kernel.calls
+        super().__init__(kernel)
         self._forwarding = forwarding
         self._answered = answered
         self._requester = requester
@@ -274,7 +267,6 @@ class _RemoteForward(Call):
         self._began_s = kernel.step.now.monotonic_s
         self._deadline_s = deadline_s
         self._targets: set[str] = set()
-        self._number = 0
         self._size = weight_of(request)
         self.is_over = False
 
@@ -286,12 +278,12 @@ class _RemoteForward(Call):
 
     def begin(self) -> None:
         """Send the request as soon as a node is known that answers."""
-        self._number = self._calls.add(self)
+        self.enter()
         self._forwarding.bytes_in_flight += self._size
         is_write = isinstance(self._request, (MutateRequest, ConditionalRequest))
         search_until_s = min(self._deadline_s, self._began_s + PROBE_WITHIN_S) if is_write else self._deadline_s
-        self._calls.set_timer(self._number, search_until_s, "search")
-        self._calls.set_timer(self._number, self._deadline_s, "deadline")
+        self.set_timer(search_until_s, "search")
+        self.set_timer(self._deadline_s, "deadline")
         self._forwarding.search(self)
 
     def send(self, node: str) -> None:
@@ -299,11 +291,11 @@ class _RemoteForward(Call):
         now_s = self._step.now.monotonic_s
         self._targets.add(node)
         left_ms = max(1, int((self._deadline_s - now_s) * 1000))
-        self._forwarding.send(node, self._request._replace(id=self._number, timeout_ms=left_ms))
+        self._forwarding.send(node, self._request._replace(id=self.number, timeout_ms=left_ms))
         if isinstance(self._request, ConditionalRequest):
-            self._calls.set_timer(self._number, now_s + SILENT_S * self._request.attempt, "silence")
+            self.set_timer(now_s + SILENT_S * self._request.attempt, "silence")
         elif not isinstance(self._request, MutateRequest):
-            self._calls.set_timer(self._number, now_s + ATTEMPT_S, "again")
+            self.set_timer(now_s + ATTEMPT_S, "again")
 
     def answered(self, replica: str, message: Message) -> None:
         """Pass on the answer."""
@@ -313,23 +305,20 @@ class _RemoteForward(Call):
         self._forwarding.heard(replica)
         self._answered(replica, self._began_s, message)
 
-    def lost(self, replica: str) -> None:
-        """Ignore a lost node of this data center."""
-
     def timer(self, purpose: str) -> None:
         """Send a read again; fail at the deadline, or when no node has answered in time."""
         silent_at_s = max([self._forwarding.heard_s(node) for node in self._targets], default=0.0) + SILENT_S
         if purpose == "again":
             self._forwarding.search(self)
         elif purpose == "silence" and silent_at_s > self._step.now.monotonic_s:
-            self._calls.set_timer(self._number, silent_at_s, purpose)
+            self.set_timer(silent_at_s, purpose)
         elif purpose != "search" or not self._targets:
             self._end()
             self._requester.refuse(self._step, self._failure())
 
     def _end(self) -> None:
         self.is_over = True
-        self._calls.end(self._number)
+        self.end()
         self._forwarding.bytes_in_flight -= self._size
 
     def _failure(self) -> CrdtkvError:

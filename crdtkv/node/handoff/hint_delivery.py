@@ -132,9 +132,8 @@ class HintDelivery(Scheduled):
             return 0
         self._under_way += 1
         delivery = _Delivery(self._kernel, self, hint)
-        number = delivery.number = self._calls.add(delivery)
-        self._calls.set_timer(number, self._step.now.monotonic_s + DELIVERY_TIMEOUT_S, "deadline")
-        identity = identity_in(hint.storage_key)
+        delivery.enter(self._step.now.monotonic_s + DELIVERY_TIMEOUT_S)
+        number, identity = delivery.number, identity_in(hint.storage_key)
         message: Message = WriteReplica(number, identity, encoded, 0)
         recent = self._replica.entries.changed_lately(hint.storage_key) if hint.entry is None else None
         if hint.is_unsent:
@@ -172,10 +171,9 @@ class _Delivery(Call):
     is_background: ClassVar[bool] = True
 
     def __init__(self, kernel: Kernel, deliveries: HintDelivery, hint: Hint) -> None:
-        self._calls = kernel.calls
+        super().__init__(kernel)
         self._deliveries = deliveries
         self._hint = hint
-        self.number = 0
 
     def answered(self, replica: str, message: Message) -> None:
         """End the delivery when the target has acknowledged it."""
@@ -197,5 +195,5 @@ class _Delivery(Call):
         self._end(is_taken=False)
 
     def _end(self, is_taken: bool) -> None:
-        self._calls.end(self.number)
+        self.end()
         self._deliveries.ended(self._hint, is_taken)

@@ -6,13 +6,17 @@ The table ignores the tick of a call that has ended, and schedules no step for a
 """
 
 import heapq
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Iterable, Sequence
-from typing import ClassVar, Protocol
+from typing import TYPE_CHECKING, ClassVar
 
 from crdtkv.errors import CrdtkvError
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import ReplicaWritten
 from crdtkv.wire.outgoing import CONGESTED
+
+if TYPE_CHECKING:
+    from crdtkv.node.kernel.kernel import Kernel
 
 TICK_S = 0.001
 #: The longest timeout of a request.
@@ -37,8 +41,8 @@ FENCED = "fenced"
 IN_DOUBT = "in_doubt"
 
 
-class Call(Protocol):
-    """One request in flight."""
+class Call(ABC):
+    """One request in flight. Its messages carry `number`, which it has from `enter` on; their answers repeat it."""
 
     #: Whether the result depends on which replicas form a quorum.
     counts_replicas: ClassVar[bool] = False
@@ -47,18 +51,38 @@ class Call(Protocol):
     #: Whether several requests share the call until something happens to one of them alone.
     is_shared: ClassVar[bool] = False
 
+    def __init__(self, kernel: "Kernel") -> None:
+        self._cluster = kernel.cluster
+        self._step = kernel.step
+        self._calls = kernel.calls
+        self.number = 0
+
     @property
     def storage_keys(self) -> Collection[bytes]:
         """The storage keys whose entries the call carries."""
         return ()
 
+    def enter(self, deadline_s: float | None = None) -> None:
+        """Enter the table under a new number; a deadline sets the timer `deadline`."""
+        self.number = self._calls.add(self)
+        if deadline_s is not None:
+            self.set_timer(deadline_s, "deadline")
+
+    def set_timer(self, at_s: float, purpose: str) -> None:
+        """Have `timer` called at a monotonic time, unless the call has ended by then."""
+        self._calls.set_timer(self.number, at_s, purpose)
+
+    def end(self) -> None:
+        """Leave the table: later answers and timers are ignored."""
+        self._calls.end(self.number)
+
+    @abstractmethod
     def answered(self, replica: str, message: Message) -> None:
         """Handle a replica's answer."""
-        ...
 
     def lost(self, replica: str) -> None:
-        """Handle that a replica refused, or that its link broke."""
-        ...
+        """Handle that a replica refused, or that its link broke. By default the call goes on."""
+        return
 
     def divide(self) -> Sequence[int]:
         """Continue each request of a shared call as a call of its own; return their numbers."""
@@ -69,8 +93,8 @@ class Call(Protocol):
         self.lost(replica)
 
     def timer(self, purpose: str) -> None:
-        """Handle that a time set with `CallTable.set_timer` has come."""
-        ...
+        """Handle that the time of a timer has come. By default the call ends."""
+        self.end()
 
 
 def _raise(error: CrdtkvError) -> None:

@@ -84,5 +84,5 @@ class HandoverCall(ListeningCall):
 
     def _end(self, is_whole: bool) -> None:
         self._owed = {}
-        self._calls.end(self.number)
+        self.end()
         self._ended(is_whole)

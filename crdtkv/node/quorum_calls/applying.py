@@ -71,7 +71,7 @@ class ApplyCall(StoreCall):
 
     def send_to(self, replica: str) -> None:
         """Send all entries."""
-        self._step.effects.send_when_durable(replica, ApplyEntries(self._number, self._rows))
+        self._step.effects.send_when_durable(replica, ApplyEntries(self.number, self._rows))
 
     def remember(self, replica: str) -> None:
         """Store a hint for each entry."""

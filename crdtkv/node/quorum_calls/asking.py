@@ -30,12 +30,9 @@ class AskingCall(Call, Generic[Quorum]):
     _replicas: Collection[str]
 
     def __init__(self, kernel: Kernel, selector: ReplicaSelector, hedging: Hedging) -> None:
-        self._cluster = kernel.cluster
-        self._step = kernel.step
-        self._calls = kernel.calls
+        super().__init__(kernel)
         self._selector = selector
         self._hedging = hedging
-        self._number = 0
         self._asked_at: dict[str, float] = {}
         #: The answers of replicas, for the description of a request.
         self.waits: list[Wait] = []
@@ -43,12 +40,12 @@ class AskingCall(Call, Generic[Quorum]):
     def begin(self, replicas: Collection[str], read: Quorum, deadline_s: float) -> None:
         """Ask the first replicas; the call must be in the table."""
         self._replicas, self._read = replicas, read
-        self._calls.set_timer(self._number, deadline_s, "deadline")
+        self.set_timer(deadline_s, "deadline")
         if read.has_spares:
             self._hedging.earn()
             self._waits_since = self._step.now.monotonic_s
             # Most reads have ended by then. Only for the others the time to wait is computed.
-            self._calls.set_timer(self._number, self._waits_since + SHORTEST_S, "hedge")
+            self.set_timer(self._waits_since + SHORTEST_S, "hedge")
         for name in read.to_ask:
             self.ask(name)
 
@@ -116,4 +113,4 @@ class AskingCall(Call, Generic[Quorum]):
             else:
                 step.stats.count("hedges_withheld")
         if self._read.has_spares:
-            self._calls.set_timer(self._number, self._waits_since + wait_s, "hedge")
+            self.set_timer(self._waits_since + wait_s, "hedge")

@@ -112,9 +112,9 @@ class LargeRepairCall(RepairCall):
         elif tries < len(_CHANGES_BY_TRY):
             change = local.changed_lately(key, _CHANGES_BY_TRY[tries])
         if change is None or not change.makes_up(self._result.context):
-            whole = WriteReplica(self._number, key.identity, self._result.to_bytes(), 0)
+            whole = WriteReplica(self.number, key.identity, self._result.to_bytes(), 0)
             self._step.answer(replica, whole, self._is_durable)
             return
         self._tries[replica] = tries + 1
-        message = WriteReplica(self._number, key.identity, change.delta.to_bytes(), 0, [*change.basis.to_wire()])
+        message = WriteReplica(self.number, key.identity, change.delta.to_bytes(), 0, [*change.basis.to_wire()])
         self._step.answer(replica, message, local.entry(key)[1])

@@ -40,9 +40,7 @@ class RepairCall(Call):
         refused_by: Callable[[str], None],
         then: Callable[[], None],
     ) -> None:
-        self._cluster = kernel.cluster
-        self._step = kernel.step
-        self._calls = kernel.calls
+        super().__init__(kernel)
         self._local = local
         self._key = key
         self._responsibles = responsibles
@@ -50,7 +48,7 @@ class RepairCall(Call):
         self._repaired = repaired
         self._refused_by = refused_by
         self._then = then
-        self._number = kernel.calls.add(self)
+        self.enter()
 
     @property
     def storage_keys(self) -> Collection[bytes]:
@@ -80,15 +78,11 @@ class RepairCall(Call):
             if replica == self._cluster.node:
                 continue
             if responsible.is_home:
-                step.answer(replica, WriteReplica(self._number, self._key.identity, merged, 0), is_durable)
+                step.answer(replica, WriteReplica(self.number, self._key.identity, merged, 0), is_durable)
             else:
-                hint = KeepHint(self._number, responsible.targets[0], self._key.identity, merged, is_unsent)
+                hint = KeepHint(self.number, responsible.targets[0], self._key.identity, merged, is_unsent)
                 step.answer(replica, hint, is_durable)
         self._progress()
-
-    def end(self) -> None:
-        """Remove the call from the table."""
-        self._calls.end(self._number)
 
     def answered(self, replica: str, message: Message) -> None:
         """Count the acknowledgement of a replica."""
@@ -100,9 +94,6 @@ class RepairCall(Call):
         """Report a replica that refused or is lost, if it still counts."""
         if self._tally.is_open(replica):
             self._refused_by(replica)
-
-    def timer(self, purpose: str) -> None:
-        """Do nothing: the call sets no timer, because the read has the deadline."""
 
     def _holds(self, replica: str) -> None:
         self._tally.ok(replica)

@@ -81,7 +81,7 @@ class GetCall(AskingCall[ReadCall]):
         if len(self._responsibles) < required or (joint is not None and not joint.is_possible(self._responsibles)):
             self._failed(Unavailable(required, len(self._responsibles)))
             return
-        self._number = self._calls.add(self)
+        self.enter()
         order = self._selector.ordered(tuple(self._responsibles), required)
         if first:
             order.sort(key=lambda name: name not in first)
@@ -121,7 +121,7 @@ class GetCall(AskingCall[ReadCall]):
             self.lost(replica)
         elif replica in self._asked_at:
             if not self._again:
-                self._calls.set_timer(self._number, self._step.now.monotonic_s + AGAIN_S, "again")
+                self.set_timer(self._step.now.monotonic_s + AGAIN_S, "again")
             self._again.append(replica)
 
     def timer(self, purpose: str) -> None:
@@ -139,9 +139,9 @@ class GetCall(AskingCall[ReadCall]):
         step = self._step
         if replica != self._cluster.node:
             self._asked_at[replica] = step.now.monotonic_s
-            step.effects.send(replica, ReadReplica(self._number, self._key.identity, self._own_seen))
+            step.effects.send(replica, ReadReplica(self.number, self._key.identity, self._own_seen))
         elif self._large is not None:
-            self.answered(replica, ReplicaEntry(self._number, None, True))
+            self.answered(replica, ReplicaEntry(self.number, None, True))
         else:
             entry, is_durable = self._local.entry(self._key)
             self._is_durable = self._is_durable and is_durable
@@ -239,6 +239,6 @@ class GetCall(AskingCall[ReadCall]):
             self._then(self._merged if large is None else large.to_bytes(), self._is_durable)
 
     def _end(self) -> None:
-        self._calls.end(self._number)
+        self.end()
         if self._repair is not None:
             self._repair.end()

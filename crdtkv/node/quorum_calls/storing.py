@@ -31,13 +31,10 @@ class StoreCall(Call):
     _may_be_answered = False
 
     def __init__(self, kernel: Kernel, then: Then, failed: Failed) -> None:
-        self._cluster = kernel.cluster
-        self._step = kernel.step
-        self._calls = kernel.calls
+        super().__init__(kernel)
         self._then = then
         self._failed = failed
         self._is_settled = False
-        self._number = 0
         self._waiting: set[str] = set()
         self._again: list[str] = []
         self._started_s = kernel.step.now.monotonic_s
@@ -47,8 +44,7 @@ class StoreCall(Call):
     def begin(self, tally: Tally, deadline_s: float) -> None:
         """Enter the table of calls."""
         self._tally = tally
-        self._number = self._calls.add(self)
-        self._calls.set_timer(self._number, deadline_s, "deadline")
+        self.enter(deadline_s)
 
     @abstractmethod
     def send_to(self, replica: str) -> None:
@@ -82,7 +78,7 @@ class StoreCall(Call):
         elif replica in self._waiting:
             self._may_be_answered = True
             if not self._again:
-                self._calls.set_timer(self._number, self._step.now.monotonic_s + AGAIN_S, "again")
+                self.set_timer(self._step.now.monotonic_s + AGAIN_S, "again")
             self._again.append(replica)
 
     def timer(self, purpose: str) -> None:
@@ -97,7 +93,7 @@ class StoreCall(Call):
             self.remember(replica)
             self.waits.append(Wait("write", replica, self._started_s, self._step.now.monotonic_s, is_answered=False))
         self._settle_as_failed()
-        self._calls.end(self._number)
+        self.end()
 
     def progress(self) -> None:
         """Settle if the outcome is known, and end if no further answer matters."""
@@ -108,7 +104,7 @@ class StoreCall(Call):
         elif outcome is Outcome.IMPOSSIBLE:
             self._settle_as_failed()
         if self._is_settled and not (self._waiting and self._may_be_answered):
-            self._calls.end(self._number)
+            self.end()
 
     def _settle_as_failed(self) -> None:
         if not self._is_settled:

@@ -128,7 +128,7 @@ class DigestReadCall(AskingCall[ReadQuorum]):
         self._different: set[int] = set()
         #: The replicas that have answered, this node first.
         self._answered: list[str] = []
-        self._number = self._calls.add(self)
+        self.enter()
 
     @property
     def is_full(self) -> bool:
@@ -154,7 +154,7 @@ class DigestReadCall(AskingCall[ReadQuorum]):
             self._answered.append(replica)
             return
         self._asked_at[replica] = self._step.now.monotonic_s
-        self._step.effects.send(replica, DigestRead(self._number, self._rows))
+        self._step.effects.send(replica, DigestRead(self.number, self._rows))
 
     def answered(self, replica: str, message: Message) -> None:
         """Note which entries a replica holds differently.
@@ -194,7 +194,7 @@ class DigestReadCall(AskingCall[ReadQuorum]):
     def _conclude(self) -> None:
         """Show the entries that enough replicas hold, and read the others in full."""
         self.wait_no_more()
-        self._calls.end(self._number)
+        self.end()
         self._calls.batched -= len(self._results) - 1
         if self._results[0].read.requester.is_described(self._step) or self._step.times.traces:
             for result in self._results:

@@ -57,9 +57,7 @@ class PageCall(Call):
     counts_replicas: ClassVar[bool] = True
 
     def __init__(self, kernel: Kernel, sources: Sources, then: ScanThen, failed: Failed) -> None:
-        self._cluster = kernel.cluster
-        self._step = kernel.step
-        self._calls = kernel.calls
+        super().__init__(kernel)
         self._sources = sources
         self._then = then
         self._failed = failed
@@ -67,7 +65,6 @@ class PageCall(Call):
         self._overload: Overloaded | None = None
         #: The size of the pages that it holds.
         self.size = 0
-        self._number = 0
 
     @abstractmethod
     def replica_sets(self) -> list[Replicas]:
@@ -111,9 +108,8 @@ class PageCall(Call):
         if not self._is_possible():
             self._failed(Unavailable(self._required, self._fewest_among(self._usable)))
             return
-        self._number = self._calls.add(self)
-        self._calls.set_timer(self._number, self._deadline_s, "deadline")
-        self._request = self.request(self._number)
+        self.enter(self._deadline_s)
+        self._request = self.request(self.number)
         self._ask()
 
     def answered(self, replica: str, message: Message) -> None:
@@ -130,7 +126,7 @@ class PageCall(Call):
         if self._is_possible():
             self._ask()
         elif self._lacks_index:
-            self._calls.end(self._number)
+            self.end()
             self._then([], UNINDEXED)
         else:
             self._too_late()
@@ -143,7 +139,7 @@ class PageCall(Call):
             self.lost(replica)
         elif not self._restarted() and self._is_open(replica):
             if not self._again:
-                self._calls.set_timer(self._number, self._step.now.monotonic_s + AGAIN_S, "again")
+                self.set_timer(self._step.now.monotonic_s + AGAIN_S, "again")
             self._again.append(replica)
             self._ask()
 
@@ -162,7 +158,7 @@ class PageCall(Call):
         cluster, first = self._cluster, self._first_shard
         if self._epoch == cluster.epoch:
             return False
-        self._calls.end(self._number)
+        self.end()
         is_in_place = cluster.shards.first_of(self._bucket) == first and cluster.takes_requests(first)
         if is_in_place and cluster.factor(first) == self._factor:
             self._start_asking()
@@ -198,7 +194,7 @@ class PageCall(Call):
                     if name != me:
                         self._step.effects.send(name, self._request)
         if not was_asked and me in self._pages:
-            own = partial(self._answer_own, self._number)
+            own = partial(self._answer_own, self.number)
             self._sources.gate.serve_own(self._request, partial(own, True), partial(own, False))
 
     def _answer_own(self, number: int, may_read: bool) -> None:
@@ -220,7 +216,7 @@ class PageCall(Call):
         self._pages[replica] = page
         answers = self._answers()
         if all(self._is_quorum(homes, answers) for homes in self._homes):
-            self._calls.end(self._number)
+            self.end()
             self._conclude(answers)
 
     def _conclude(self, answers: dict[str, Page]) -> None:
@@ -257,7 +253,7 @@ class PageCall(Call):
         return found
 
     def _too_late(self) -> None:
-        self._calls.end(self._number)
+        self.end()
         self._failed(self._overload or ReadTimeout(self._fewest_among(self._answers()), self._required))
 
 

@@ -132,7 +132,7 @@ class PageCall(ListeningCall):
         self._end("")
 
     def _end(self, result: PartitionRows | str) -> None:
-        self._calls.end(self.number)
+        self.end()
         self._ended(self, result)
 
 

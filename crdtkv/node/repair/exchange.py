@@ -295,7 +295,7 @@ class ExchangeCall(ListeningCall):
     def _pause(self) -> None:
         self._is_pausing, self._entries_at_pause = True, self._entries_left
         self._waiting += 1
-        self._calls.set_timer(self.number, self._step.now.monotonic_s + PAGE_PAUSE_S, "page")
+        self.set_timer(self._step.now.monotonic_s + PAGE_PAUSE_S, "page")
 
     def _mend(self, reply: LeafReply) -> None:
         shard, items = reply.shard, [Item.from_wire(item) for item in reply.entries]
@@ -378,5 +378,5 @@ class ExchangeCall(ListeningCall):
     def _end(self) -> None:
         if not self._has_ended:
             self._has_ended = True
-            self._calls.end(self.number)
+            self.end()
             self._ended(self._findings)

@@ -16,14 +16,12 @@ class ListeningCall(Call):
     is_background: ClassVar[bool] = True
 
     def __init__(self, kernel: Kernel) -> None:
-        self._step = kernel.step
-        self._calls = kernel.calls
+        super().__init__(kernel)
         self._heard_at = kernel.step.now.monotonic_s
-        self.number = 0
 
     def listen(self) -> None:
         """Begin the call."""
-        self.number = self._calls.add(self)
+        self.enter()
         self._set_timer()
 
     def timer(self, purpose: str) -> None:
@@ -38,4 +36,4 @@ class ListeningCall(Call):
         """End the call without a result."""
 
     def _set_timer(self) -> None:
-        self._calls.set_timer(self.number, self._heard_at + SILENCE_S, "silence")
+        self.set_timer(self._heard_at + SILENCE_S, "silence")

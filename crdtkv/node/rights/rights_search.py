@@ -64,15 +64,13 @@ class Search(Call):
         datacenters_of: Callable[[Actor], Sequence[str]],
         quorum_calls: QuorumCalls,
     ) -> None:
-        self._cluster = kernel.cluster
-        self._step = kernel.step
-        self._calls = kernel.calls
+        super().__init__(kernel)
         self._replica = replica
         self._key = key
         self._datacenters_of = datacenters_of
         self._quorum_calls = quorum_calls
         self.waiting: list[Waiting] = []
-        self._number = kernel.calls.add(self)
+        self.enter()
         #: The owners that were asked in this round, and the nodes that have not answered yet.
         self._asked: set[Actor] = set()
         self._owing: set[str] = set()
@@ -87,10 +85,6 @@ class Search(Call):
         self.waiting.append(decrement)
         self._wake_at(decrement.until_s)
         self._is_woken = True
-
-    def end(self) -> None:
-        """Remove the search from the table of calls."""
-        self._calls.end(self._number)
 
     def wanted(self) -> int:
         """Return how many rights this node needs for its waiting decrements, without those above the value."""
@@ -191,7 +185,7 @@ class Search(Call):
         step.stats.count("rights_requested")
         if self._is_here(owner):
             self._owing.add(node_of(owner))
-            step.effects.send(node_of(owner), RightsRequest(self._number, identity, shortage, me))
+            step.effects.send(node_of(owner), RightsRequest(self.number, identity, shortage, me))
             self._pause(HERE_S)
             return
         payload = encode_for_bus(RightsWanted(identity, shortage, me))
@@ -225,7 +219,7 @@ class Search(Call):
         self._wake_at(self._next_at)
 
     def _wake_at(self, at_s: float) -> None:
-        self._calls.set_timer(self._number, at_s, "look")
+        self.set_timer(at_s, "look")
 
 
 def counter_of(replica: Replica, storage_key: bytes) -> BoundedCounter:

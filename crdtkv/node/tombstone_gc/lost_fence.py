@@ -22,22 +22,18 @@ ROUND_S = 2.0
 PAUSE_S = 0.1
 
 
-class LostFence(Scheduled, Call):
-    """The search of one node; a call in flight while it lasts."""
-
-    is_background: ClassVar[bool] = True
+class LostFence(Scheduled):
+    """The search of one node."""
 
     def __init__(self, kernel: Kernel, nodes: AllNodes, fence: Fence) -> None:
+        self._kernel = kernel
         self._step = kernel.step
-        self._calls = kernel.calls
         self._nodes = nodes
         self._fence = fence
-        self._number = 0
+        self._round = _Round(kernel)
         self._next_at = 0.0
         self._round_ends_at = 0.0
         self._pause_s = PAUSE_S
-        #: By node: its answer in this round.
-        self._answers: dict[str, int | None] = {}
 
     def next_timer(self) -> float | None:
         """Return when to ask again; None if the fence is known."""
@@ -49,48 +45,48 @@ class LostFence(Scheduled, Call):
             return
         now_s = self._step.now.monotonic_s
         others = self._nodes.others
-        if self._answers.keys() >= set(others) or now_s >= self._round_ends_at:
+        if self._round.answers.keys() >= set(others) or now_s >= self._round_ends_at:
             self._look()
-            self._end_round()
+            self._round.end()
+            self._round = _Round(self._kernel)  # what is found out later must come from later answers
         if self._fence.is_known:
             self._next_at, self._pause_s = 0.0, PAUSE_S
             return
         if now_s < self._next_at:
             return
-        if not self._number:
-            self._number = self._calls.add(self)
+        if not self._round.number:
+            self._round.enter()
             self._round_ends_at = now_s + ROUND_S
-        request = TombstonesRequest(self._number, 0, [], [])
+        request = TombstonesRequest(self._round.number, 0, [], [])
         for node in others:
-            if node not in self._answers:
+            if node not in self._round.answers:
                 self._nodes.send(node, request)
         self._next_at = min(now_s + self._pause_s, self._round_ends_at)
         self._pause_s = min(2 * self._pause_s, ROUND_S)
 
-    def answered(self, replica: str, message: Message) -> None:
-        """Note the answer of a node."""
-        if isinstance(message, TombstonesReply) and (message.fence is None or message.fence < NUMBER_MAX):
-            self._answers[replica] = message.fence
-
-    def lost(self, replica: str) -> None:
-        """Ignore a lost node; it is asked again."""
-
-    def timer(self, purpose: str) -> None:
-        """Ignore timers; there are none."""
-
-    def _end_round(self) -> None:
-        """Forget the answers: what is found out later must come from later ones."""
-        if self._number:
-            self._calls.end(self._number)
-        self._number, self._answers = 0, {}
-
     def _look(self) -> None:
         """Take the highest fence that was told, or begin at 0 if there is none."""
-        told = [number for number in self._answers.values() if number is not None]
+        told = [number for number in self._round.answers.values() if number is not None]
         highest = max(told, default=0)
-        by_datacenter = self._nodes.by_datacenter(self._answers)
+        by_datacenter = self._nodes.by_datacenter(self._round.answers)
         # If all have answered, and nobody has what this node has heard of, that was no fence.
         if len(by_datacenter) == len(self._nodes.datacenters) - 1 or (told and highest >= self._fence.at_least):
             self._fence.set(highest)
         elif not told and not self._fence.at_least:
             self._fence.without.update(by_datacenter)
+
+
+class _Round(Call):
+    """One round of the search. A lost node is asked again."""
+
+    is_background: ClassVar[bool] = True
+
+    def __init__(self, kernel: Kernel) -> None:
+        super().__init__(kernel)
+        #: By node: its fence.
+        self.answers: dict[str, int | None] = {}
+
+    def answered(self, replica: str, message: Message) -> None:
+        """Note the answer of a node."""
+        if isinstance(message, TombstonesReply) and (message.fence is None or message.fence < NUMBER_MAX):
+            self.answers[replica] = message.fence

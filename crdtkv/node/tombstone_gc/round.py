@@ -51,16 +51,14 @@ class CollectionRound(Call):
         may_drop: Callable[[bytes], bool],
         ended: Callable[[list[Question], Answers], None],
     ) -> None:
+        super().__init__(kernel)
         self._node = kernel.cluster.node
-        self._step = kernel.step
-        self._calls = kernel.calls
         self._nodes = nodes
         self._fence = fence
         self._questions = questions
         self._may_drop = may_drop
         self._ended = ended
         self._others = nodes.others
-        self._number = 0
         self._waiting: set[str] = set()
         #: By node: the keys that are settled there, those that are settled or agreed to, and its fence.
         self._settled: dict[str, frozenset[bytes]] = {}
@@ -75,12 +73,11 @@ class CollectionRound(Call):
         self._settled[self._node] = frozenset(settled)
         self._agreed[self._node] = frozenset(settled + agreed)
         self._fences[self._node] = self._fence.number
-        self._number = self._calls.add(self)
-        self._calls.set_timer(self._number, self._step.now.monotonic_s + ROUND_TIMEOUT_S, "deadline")
+        self.enter(self._step.now.monotonic_s + ROUND_TIMEOUT_S)
         asked: list[object] = [list(one) for one in self._questions if one.storage_key in self._agreed[self._node]]
         if not asked and not self._nodes.elsewhere:
             self._others = []  # there is nothing to ask them
-        request = TombstonesRequest(self._number, self._fence.number, [self._node, *self._others], asked)
+        request = TombstonesRequest(self.number, self._fence.number, [self._node, *self._others], asked)
         self._waiting = set(self._others)
         for node in self._others:
             self._nodes.send(node, request)
@@ -131,10 +128,10 @@ class CollectionRound(Call):
             return
         self._waiting = set(stage)
         for node in stage:
-            self._nodes.send(node, DropTombstones(self._number, [list(one) for one in self._to_drop]))
+            self._nodes.send(node, DropTombstones(self.number, [list(one) for one in self._to_drop]))
 
     def _end(self) -> None:
-        self._calls.end(self._number)
+        self.end()
         nothing: frozenset[bytes] = frozenset()
         to_drop = frozenset(question.storage_key for question in self._to_drop)
         dropped = to_drop.intersection(*(self._dropped.get(node, nothing) for node in self._others))

@@ -92,12 +92,11 @@ class SharedPutCall(Call):
     is_shared: ClassVar[bool] = True
 
     def __init__(self, kernel: Kernel, replica: Replica, local: LocalCopy, quorum: WriteQuorum, writer: Writer) -> None:
+        super().__init__(kernel)
         self._kernel = kernel
         self._replica = replica
         self._local = local
         self._node = kernel.cluster.node
-        self._step = kernel.step
-        self._calls = kernel.calls
         self._quorum = quorum
         self._writer = writer
         self._numbers: list[int] = []

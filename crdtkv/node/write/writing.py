@@ -94,7 +94,7 @@ class PutCall(StoreCall):
             self._waiting.add(name)
             if not is_home:
                 entry = write.entry.to_bytes()
-                self._send(name, KeepHint(self._number, targets[0], write.key.identity, entry, is_unsent, write.record))
+                self._send(name, KeepHint(self.number, targets[0], write.key.identity, entry, is_unsent, write.record))
             elif part is not None:
                 self._send(name, self._message(part.entry, [*part.basis]))
             else:
@@ -116,7 +116,7 @@ class PutCall(StoreCall):
         and `started_s` when the replicas were asked.
         """
         quorum = self._quorum
-        self._number = number
+        self.number = number
         self._tally = tally_of(quorum.counted, quorum.required, quorum.joint)
         for name in stored:
             self._tally.ok(name)
@@ -133,9 +133,9 @@ class PutCall(StoreCall):
         self._linger()
 
     def _linger(self) -> None:
-        if self._is_settled and self._calls.get(self._number) is self:
+        if self._is_settled and self._calls.get(self.number) is self:
             sent = [len(message.entry) for message in self._messages.values()]
-            self._calls.linger(self._number, WRITE_BYTES + (max(sent) if sent else self._write.entry.size))
+            self._calls.linger(self.number, WRITE_BYTES + (max(sent) if sent else self._write.entry.size))
 
     def answered(self, replica: str, message: Message) -> None:
         """Count the answer of a replica; merge the entry of one that superseded older versions."""
@@ -147,7 +147,7 @@ class PutCall(StoreCall):
             return
         if self._is_offered:
             self._is_offered = False
-            if not self._writer.accepted([self._write], [self._number], self._missed):
+            if not self._writer.accepted([self._write], [self.number], self._missed):
                 self._tally.fail(self._cluster.node)
         if isinstance(message, ReplicaSuperseded):
             self._learn(message.entry)
@@ -192,7 +192,7 @@ class PutCall(StoreCall):
 
     def _message(self, entry: bytes, basis: list[object] | None) -> WriteReplica:
         write = self._write
-        return WriteReplica(self._number, write.key.identity, entry, write.supersede_before, basis, write.record)
+        return WriteReplica(self.number, write.key.identity, entry, write.supersede_before, basis, write.record)
 
     def _has_more_for(self, replica: str) -> bool:
         """Extend the message for a replica that has not seen its basis: the recent changes, then the whole entry."""
