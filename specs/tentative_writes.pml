@@ -203,7 +203,7 @@ inline make() {
 /* The offers have failed or timed out. */
 inline miss_answers() {
 #ifndef NO_TIMEOUT
-    /* TIMEOUT: a failed offer is reported as unknown, never as refused (quorum_calls/storing.py, _settle_as_failed). */
+    /* TIMEOUT: a failed offer is reported as unknown, never as refused (quorum_calls/replicating.py, _settle_as_failed). */
     MOVE(k, UNSETTLED)
 #else
     MOVE(k, REFUSED)

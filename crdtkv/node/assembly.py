@@ -90,7 +90,7 @@ from crdtkv.node.watch.watching import Watching
 from crdtkv.node.write.mutation_flow import MutationFlow
 from crdtkv.node.write.offers import Offers
 from crdtkv.node.write.replica_writes import ReplicaWrites
-from crdtkv.node.write.shared_writing import SharedWrites
+from crdtkv.node.write.replication import Replication
 from crdtkv.ring.hash_ring import HashRing
 from crdtkv.ring.topology import Topology
 from crdtkv.storage.gauge import Gauge
@@ -253,7 +253,7 @@ def assemble(  # noqa: PLR0915
     selector = ReplicaSelector(kernel, random, membership.load_of)
     quorum_calls = QuorumCalls(kernel, local, selector)
     digest_reads = DigestReads(kernel, local, selector, quorum_calls.hedging)
-    shared_writes = SharedWrites(kernel, replica, local)
+    replication = Replication(kernel, replica, local)
     applier = Applier(kernel, replica, quorum_calls)
     remote_service = RemoteService(kernel, bus, keys, applier, quorum_calls, calls_max)
     entry_bytes_max = config.limits.message_bytes - ENVELOPE_BYTES
@@ -336,7 +336,7 @@ def assemble(  # noqa: PLR0915
             router,
             local,
             quorum_calls,
-            shared_writes,
+            replication,
             EarlierTries(kernel, local, operations, attempts, quorum_calls),
             offers,
             rights,
@@ -367,7 +367,7 @@ def assemble(  # noqa: PLR0915
             offers,
             # Early: what the requests of this step have begun is sent before a replica can be found lost.
             digest_reads,
-            shared_writes,
+            replication,
             conditional,
             enrollment,
             PowerLoss(kernel, store, anti_entropy, operations),
@@ -386,7 +386,7 @@ def assemble(  # noqa: PLR0915
             rights,
             # Again, for the writes that have begun since.
             digest_reads,
-            shared_writes,
+            replication,
             geo_anti_entropy,
             geo,
             watching,

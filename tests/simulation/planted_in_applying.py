@@ -12,12 +12,12 @@ from .planting import Bug, replaced
 
 def applied_when_one_node_has_it() -> Any:
     """A message is confirmed when this node alone has its entries."""
-    start = ApplyCall.start
+    init = ApplyCall.__init__
 
-    def wrong(self: ApplyCall, entries: Any, homes: Any, required: int, deadline_s: float) -> None:
-        start(self, entries, homes, 1, deadline_s)
+    def wrong(self: ApplyCall, kernel: Any, local: Any, homes: Any, required: int, *others: Any) -> None:
+        init(self, kernel, local, homes, 1, *others)
 
-    return replaced(ApplyCall, "start", wrong)
+    return replaced(ApplyCall, "__init__", wrong)
 
 
 def replica_that_applies_the_first_entry_only() -> Any:

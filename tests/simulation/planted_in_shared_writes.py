@@ -3,8 +3,8 @@
 from collections.abc import Collection, Iterable, Sequence
 from typing import Any
 
-from crdtkv.node.write import shared_writing
-from crdtkv.node.write.writing import PutCall
+from crdtkv.node.write import replication
+from crdtkv.node.write.replication import PutCall
 from crdtkv.quorum.tally import Joint, Tally, tally_of
 
 from .planting import Bug, replaced
@@ -16,7 +16,7 @@ def shared_call_that_needs_one_answer_less() -> Any:
     def wrong(replicas: Iterable[str], required: int, joint: Joint | None) -> Tally:
         return tally_of(replicas, required - 1, joint)
 
-    return replaced(shared_writing, "tally_of", wrong)
+    return replaced(replication, "tally_of", wrong)
 
 
 def divided_write_counts_silent_replicas() -> Any:

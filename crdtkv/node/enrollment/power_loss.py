@@ -1,6 +1,6 @@
 """`PowerLoss`: what a node does after a start that may follow a power loss.
 
-A node sends a write to other replicas while it still syncs it (`write.shared_writing`). So after a power loss
+A node sends a write to other replicas while it still syncs it (`write.replication`). So after a power loss
 others may hold writes of this node that its disk has lost; it counted in none of their quorums. The node compares all
 shards with the others, which brings these writes back, and puts them into its outbox again (`replica.replica`). For a
 minute it cannot say that an operation is unknown (`attempts.operations`).

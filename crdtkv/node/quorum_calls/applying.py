@@ -5,15 +5,16 @@ is sent as it is stored now, with the digest of the entry that it was merged int
 stores the result unread, as it does with the writes of a coordinator here (`Replica.receive`).
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from crdtkv.causality.hybrid_clock import HybridTimestamp
+from crdtkv.errors import CrdtkvError
 from crdtkv.node.handoff.local_copy import LocalCopy
 from crdtkv.node.kernel.cluster_view import Replicas
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import PlacedKey
-from crdtkv.node.quorum_calls.storing import Failed, StoreCall, Then
+from crdtkv.node.quorum_calls.replicating import Failed, ReplicateCall, Then
 from crdtkv.quorum.tally import tally_of
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import ApplyEntries, ReplicaWritten
@@ -28,36 +29,38 @@ class AppliedEntry(NamedTuple):
     newest: HybridTimestamp
 
 
-class ApplyCall(StoreCall):
+class ApplyCall(ReplicateCall):
     """The entries of one message for the same home replicas, in flight."""
 
-    def __init__(self, kernel: Kernel, local: LocalCopy, then: Then, failed: Failed) -> None:
-        super().__init__(kernel, then, failed)
-        self._local = local
-        self._is_held_here = False
-        self._keys: Sequence[PlacedKey] = ()
+    def __init__(
+        self, kernel: Kernel, local: LocalCopy, homes: Replicas, required: int, then: Then, failed: Failed
+    ) -> None:
+        cluster = kernel.cluster
+        alive = [name for name in homes.nodes if cluster.is_alive(name)]
+        counted = [name for name in alive if name in homes.counted and name not in cluster.uncounted]
+        super().__init__(kernel, local, tally_of(counted, required, homes.joint(required)), cluster.node in homes.nodes)
+        self._homes = homes
+        self._then = then
+        self._failed = failed
+        self._keys: list[PlacedKey] = []
         self._rows: list[object] = []
 
-    @property
-    def storage_keys(self) -> Collection[bytes]:
-        """The storage keys of the entries."""
-        return [key.storage_key for key in self._keys]
+    def keys(self) -> list[PlacedKey]:
+        """Return the keys of the entries."""
+        return self._keys
 
-    def start(self, entries: Sequence[AppliedEntry], homes: Replicas, required: int, deadline_s: float) -> None:
+    def start(self, entries: Sequence[AppliedEntry], deadline_s: float) -> None:
         """Send the entries to all home replicas that are alive; this node has stored them if it is one of them."""
         cluster = self._cluster
         self._keys = [entry.key for entry in entries]
         self._rows = [
             item for key, entry, base_digest, newest in entries for item in (key.identity, entry, base_digest, newest)
         ]
-        alive = [name for name in homes.nodes if cluster.is_alive(name)]
-        self._is_held_here = cluster.node in homes.nodes
-        counted = [name for name in alive if name in homes.counted and name not in cluster.uncounted]
-        self.begin(tally_of(counted, required, homes.joint(required)), deadline_s)
-        for name in homes.nodes:
+        self.enter(deadline_s)
+        for name in self._homes.nodes:
             if name == cluster.node:
                 self._tally.ok(name)
-            elif name in alive:
+            elif cluster.is_alive(name):
                 self._waiting.add(name)
                 self.send_to(name)
             else:
@@ -73,8 +76,10 @@ class ApplyCall(StoreCall):
         """Send all entries."""
         self._step.effects.send_when_durable(replica, ApplyEntries(self.number, self._rows))
 
-    def remember(self, replica: str) -> None:
-        """Store a hint for each entry."""
-        if self._is_held_here:
-            for key in self._keys:
-                self._local.add_hint_ref(key, replica)
+    def succeeded(self) -> None:
+        """Call `then`."""
+        self._then()
+
+    def failed(self, error: CrdtkvError) -> None:
+        """Call `failed`."""
+        self._failed(error)

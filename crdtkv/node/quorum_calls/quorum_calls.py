@@ -66,4 +66,4 @@ class QuorumCalls:
         """Store entries of another data center on `required` (a majority) of the home replicas that they share."""
         if required is None:
             required = majority(len(homes.before))
-        ApplyCall(self._kernel, self._local, then, failed).start(entries, homes, required, deadline_s)
+        ApplyCall(self._kernel, self._local, homes, required, then, failed).start(entries, deadline_s)

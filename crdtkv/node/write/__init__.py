@@ -7,8 +7,8 @@
     `LINEARIZABLE`, or with a guard                            one of these two, after a quorum read
 
 - `mutation_flow`: the phases of one `mutation`. `spanning_write`: the end of one that waits for other data centers.
-- `shared_writing`: sends the writes of a step (`client_write`) as one call, until one of them fares differently.
-- `writing`: the call of one write, with refusals and hints. `replica_writes`: the side of the other replicas.
+- `replication`: sends the writes of a step (`client_write`) as one call, until one of them fares differently.
+- `replica_writes`: the side of the other replicas.
 
 Invariant: a refused write has written nothing, or its error says that it may have.
 """

@@ -5,7 +5,7 @@
     _read      if the operation depends on the current state: read a quorum first
     _make      mint the dot, at this node; it may have to wait for tentative writes of the key (`offers`), or for rights
     _offer     by default: offer the write to the other replicas, and store it once one has accepted it (`offers`)
-    _replicate otherwise: send the stored entry to them (`write.writing`), and to other data centers (`geo_rpc`)
+    _replicate otherwise: send the stored entry to them (`replication`), and to other data centers (`geo_rpc`)
     stored     enough replicas have it on disk: answer the client with its dot (`failed`: with an error)
 
 A write is refused in the phase that detects the error. Before `_make` nothing was written.
@@ -50,7 +50,7 @@ from crdtkv.node.rights.rights_search import Waiting
 from crdtkv.node.write.client_write import ClientWrite
 from crdtkv.node.write.mutation import Mutation
 from crdtkv.node.write.offers import Offers
-from crdtkv.node.write.shared_writing import SharedWrites
+from crdtkv.node.write.replication import Replication
 from crdtkv.node.write.spanning_write import SpanningWrite
 from crdtkv.quorum.level import majority
 from crdtkv.version import NEEDS_CLUSTER_VERSION, SEVERAL_AT_ONCE
@@ -73,7 +73,7 @@ class MutationFlow:
         router: RequestRouter,
         local: LocalCopy,
         quorum_calls: QuorumCalls,
-        replication: SharedWrites,
+        replication: Replication,
         earlier_tries: EarlierTries,
         offers: Offers,
         rights: Rights,

@@ -8,7 +8,7 @@ import pytest
 from crdtkv.crdt.entry import Entry
 from crdtkv.ids import identity_of
 from crdtkv.node.kernel.events import Durable, PeerDown, Received
-from crdtkv.node.write import shared_writing
+from crdtkv.node.write import replication
 from crdtkv.node.write.client_write import ClientWrite
 from crdtkv.wire.client_messages import ErrorReply, MutateReply, MutateRequest
 from crdtkv.wire.flat_rows import WRITE_WIDTH
@@ -211,7 +211,7 @@ def test_a_write_with_a_context_leaves_no_call_behind_when_its_client_was_answer
 @pytest.mark.interpreted
 def test_a_message_takes_only_so_many_bytes(monkeypatch: pytest.MonkeyPatch) -> None:
     node = OneNode()
-    monkeypatch.setattr(shared_writing, "MESSAGE_BYTES", 500)
+    monkeypatch.setattr(replication, "MESSAGE_BYTES", 500)
     sent = node.step(Received(CLIENT, 1, [put(number, str(number)) for number in range(20)]))
     rows = [message.rows for message in sent["eu-2"] if isinstance(message, WriteReplicas)]
     assert len(rows) > 3
@@ -248,7 +248,7 @@ def test_sharing_a_call_comes_to_what_single_calls_come_to(monkeypatch: pytest.M
         play_together(together, seed)
         assert any(isinstance(message, WriteReplicas) for _, _, message in together.sent)
         with monkeypatch.context() as patched:
-            patched.setattr(shared_writing, "MESSAGE_BYTES", 0)
+            patched.setattr(replication, "MESSAGE_BYTES", 0)
             alone = Playing()
             play_together(alone, seed)
         assert not any(isinstance(message, WriteReplicas) for _, _, message in alone.sent)

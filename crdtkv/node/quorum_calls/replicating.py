@@ -1,63 +1,82 @@
-"""`StoreCall`: a request that waits until enough replicas have stored something.
+"""`ReplicateCall`: a batch of entries on its way to their replicas, until enough of those have stored it.
 
 A replica that is about to follow a new ring epoch, or to enroll, sends a transient refusal: it is asked again. One that
 is lost, or does not answer before the deadline, is remembered by hints, if this node holds the entries itself.
 """
 
 from abc import abstractmethod
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import ClassVar
 
 from crdtkv.errors import CrdtkvError, WriteTimeout
+from crdtkv.node.handoff.local_copy import LocalCopy
 from crdtkv.node.kernel.calls import AGAIN_S, TRANSIENT_REFUSALS, Call
 from crdtkv.node.kernel.effects import Wait
 from crdtkv.node.kernel.kernel import Kernel
+from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.quorum.tally import Outcome, Tally
 
 Then = Callable[[], None]
 Failed = Callable[[CrdtkvError], None]
 
 
-class StoreCall(Call):
-    """One request in flight. `then` is called when enough nodes have stored the entries, `failed` if they cannot.
+class ReplicateCall(Call):
+    """One batch in flight. It settles once, by `succeeded` or `failed`.
 
-    This node counts at once, so all that `then` sends must wait until this node's own commit is durable.
+    This node counts at once, so all that `succeeded` sends must wait until this node's own commit is durable.
     """
 
     counts_replicas: ClassVar[bool] = True
 
-    _tally: Tally
-    #: Whether the answers of further replicas matter after `then` was called.
-    _may_be_answered = False
-
-    def __init__(self, kernel: Kernel, then: Then, failed: Failed) -> None:
+    def __init__(self, kernel: Kernel, local: LocalCopy, tally: Tally, is_held_here: bool) -> None:
         super().__init__(kernel)
-        self._then = then
-        self._failed = failed
+        self._local = local
+        self._tally = tally
+        self._is_held_here = is_held_here
         self._is_settled = False
+        #: Whether the answers of further replicas matter after the call has settled.
+        self._may_be_answered = False
         self._waiting: set[str] = set()
         self._again: list[str] = []
         self._started_s = kernel.step.now.monotonic_s
         #: The answers of replicas, for the description of a request.
         self.waits: list[Wait] = []
 
-    def begin(self, tally: Tally, deadline_s: float) -> None:
-        """Enter the table of calls."""
-        self._tally = tally
-        self.enter(deadline_s)
+    @property
+    def storage_keys(self) -> Collection[bytes]:
+        """The storage keys of the entries."""
+        return [key.storage_key for key in self.keys()]
+
+    @abstractmethod
+    def keys(self) -> list[PlacedKey]:
+        """Return the keys of the entries."""
 
     @abstractmethod
     def send_to(self, replica: str) -> None:
         """Send the request to a replica, or send it again."""
 
     @abstractmethod
+    def succeeded(self) -> None:
+        """Report that enough replicas have stored the entries."""
+
+    @abstractmethod
+    def failed(self, error: CrdtkvError) -> None:
+        """Report that they have not, and cannot any more."""
+
+    def linger(self) -> None:
+        """Note that the call has settled, and still waits for replicas."""
+        return
+
     def remember(self, replica: str) -> None:
         """Store hints for a replica that may lack the entries."""
+        if self._is_held_here:
+            for key in self.keys():
+                self._local.add_hint_ref(key, replica)
 
-    def stored(self, replica: str) -> None:
+    def stored(self, replica: str, requests: int = 1) -> None:
         """Count a replica that has stored the entries."""
         now_s = self._step.now.monotonic_s
-        self._step.stats.replica_rpc("write", now_s - self._started_s)
+        self._step.stats.replica_rpc("write", now_s - self._started_s, requests)
         self.waits.append(Wait("write", replica, self._started_s, now_s))
         self._waiting.discard(replica)
         self._tally.ok(replica)
@@ -100,13 +119,15 @@ class StoreCall(Call):
         outcome = self._tally.outcome
         if outcome is Outcome.REACHED and not self._is_settled:
             self._is_settled = True
-            self._then()
+            self.succeeded()
         elif outcome is Outcome.IMPOSSIBLE:
             self._settle_as_failed()
-        if self._is_settled and not (self._waiting and self._may_be_answered):
+        if self._is_settled and self._waiting and self._may_be_answered:
+            self.linger()
+        elif self._is_settled:
             self.end()
 
     def _settle_as_failed(self) -> None:
         if not self._is_settled:
             self._is_settled = True
-            self._failed(WriteTimeout(self._tally.received, self._tally.required))
+            self.failed(WriteTimeout(self._tally.received, self._tally.required))
