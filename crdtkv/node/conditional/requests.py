@@ -9,9 +9,9 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from crdtkv.errors import CrdtkvError, InsufficientStorage, InvalidRequest, Unavailable, WriteTimeout
+from crdtkv.errors import CrdtkvError, InsufficientStorage, InvalidRequest, Unavailable
 from crdtkv.features import version_with
-from crdtkv.node.attempts.forwarding import begin_by_at
+from crdtkv.node.attempts.forwarding import ForwardCall, begin_by_at
 from crdtkv.node.attempts.operations import ID_BYTES
 from crdtkv.node.conditional.deciders import pause_of
 from crdtkv.node.conditional.fetching import Fetching
@@ -20,7 +20,6 @@ from crdtkv.node.conditional.proposer import Proposer
 from crdtkv.node.conditional.round import voters_of
 from crdtkv.node.geo_rpc.remote_forwarding import RemoteForwarding
 from crdtkv.node.handoff.local_copy import LocalCopy
-from crdtkv.node.kernel.calls import Call
 from crdtkv.node.kernel.events import Peer
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import PlacedKey
@@ -168,7 +167,8 @@ class ConditionalRequests:
             self._proposer.add(key, claim)
         else:
             otherwise = partial(self._hand_on, proposers[1:], key, claim) if len(proposers) > 1 else None
-            _Forward(self._kernel, self._heard_s, claim, proposers[0], required, otherwise).start()
+            call = _Forward(self._kernel, claim.requester, proposers[0], required, self._heard_s, otherwise)
+            call.start(claim.request, claim.deadline_s)
 
     def _hand_on(self, proposers: list[str], key: PlacedKey, claim: QueuedRequest) -> None:
         """Go on after a refusal. The bucket may have been dropped, moved or paused meanwhile."""
@@ -182,7 +182,7 @@ class ConditionalRequests:
             self._hand_to(proposers, key, claim)
 
 
-class _Forward(Call):
+class _Forward(ForwardCall):
     """A request at its proposer. If that node cannot propose it, `otherwise` goes on.
 
     One without an answer is never sent again: the client retries it as a new attempt.
@@ -191,50 +191,35 @@ class _Forward(Call):
     def __init__(
         self,
         kernel: Kernel,
-        heard_s: dict[str, float],
-        claim: QueuedRequest,
+        requester: Requester,
         target: str,
         required: int,
+        heard_s: dict[str, float],
         otherwise: Callable[[], None] | None,
     ) -> None:
-        super().__init__(kernel)
+        super().__init__(kernel, requester, target, required)
         self._heard_s = heard_s
-        self._claim = claim
-        self._requester = claim.requester
         self._otherwise = otherwise
-        self._target = target
-        self._required = required
-        self._sent_s = kernel.step.now.monotonic_s
 
-    def start(self) -> None:
+    def start(self, request: ConditionalRequest, deadline_s: float) -> None:
         """Send the request."""
-        request = self._claim.request
-        self.enter(self._claim.deadline_s)
+        self.enter(deadline_s)
         self.set_timer(self._sent_s + SILENT_S * request.attempt, "silence")
         begin_by_ms = begin_by_at(request.begin_by_ms, self._cluster.clocks_ahead_s.get(self._target, 0.0))
         self._step.effects.send(self._target, request._replace(id=self.number, begin_by_ms=begin_by_ms))
 
-    def answered(self, replica: str, message: Message) -> None:
-        """Pass on the answer, unless another node may do better."""
-        if replica != self._target:
-            return
-        self.end()
-        self._heard_s[replica] = self._step.now.monotonic_s
-        if self._otherwise is not None and isinstance(message, ErrorReply) and message.code in _CANNOT_PROPOSE:
+    def pass_on(self, answer: Message) -> None:
+        """Answer the requester, unless another node may do better."""
+        self._heard_s[self._target] = self._step.now.monotonic_s
+        if self._otherwise is not None and isinstance(answer, ErrorReply) and answer.code in _CANNOT_PROPOSE:
             self._otherwise()
         else:
-            self._requester.pass_on(self._step, replica, self._sent_s, message)
-
-    def lost(self, replica: str) -> None:
-        """Fail with the proposer."""
-        if replica == self._target:
-            self.timer("deadline")
+            super().pass_on(answer)
 
     def timer(self, purpose: str) -> None:
         """Fail at the deadline, or if the proposer is silent."""
         silent_at_s = self._heard_s.get(self._target, 0.0) + SILENT_S
         if purpose == "silence" and silent_at_s > self._step.now.monotonic_s:
             self.set_timer(silent_at_s, purpose)
-            return
-        self.end()
-        self._requester.refuse(self._step, WriteTimeout(0, self._required))
+        else:
+            super().timer(purpose)

@@ -8,7 +8,7 @@ from typing import Final
 
 from crdtkv.crdt.register import Register
 from crdtkv.errors import CrdtkvError, InvalidRequest, Overloaded, Unavailable
-from crdtkv.node.attempts.forwarding import Forwardable, ForwardCall
+from crdtkv.node.attempts.forwarding import Forwardable, ForwardedRead, ForwardedWrite
 from crdtkv.node.attempts.operations import Operations
 from crdtkv.node.geo_rpc.remote_forwarding import RemoteForwarding
 from crdtkv.node.kernel.calls import MAX_TIMEOUT_MS
@@ -165,8 +165,16 @@ class RequestRouter:
             # A forwarded request is not forwarded again: the rings of the two nodes differ until both use one epoch.
             raise Unavailable(required, 0)
         self.check_load()
-        call = ForwardCall(self._kernel, self._selector.latencies, self._operations, requester, request, required)
-        call.start(nodes, deadline_of(requester, request.timeout_ms))
+        nodes, deadline_s = (
+            [name for name in nodes if name in cluster.alive],
+            deadline_of(requester, request.timeout_ms),
+        )
+        if not nodes:
+            requester.refuse(self._step, Unavailable(required, 0))
+        elif isinstance(request, MutateRequest):
+            ForwardedWrite(self._kernel, requester, nodes[0], required).start(request, self._operations, deadline_s)
+        else:
+            ForwardedRead(self._kernel, requester, request, nodes, required, self._selector.latencies).start(deadline_s)
         return True
 
     def write_quorum(
