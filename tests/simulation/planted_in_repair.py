@@ -50,7 +50,7 @@ def learner_promoted_one_partition_early() -> Any:
     learn = Enrollment._learn
 
     def wrong(self: Enrollment) -> None:
-        if self._learning_from is not None and sum(self._anti_entropy.full_comparisons.values()) <= 1:
+        if self._comparisons.since is not None and sum(self._anti_entropy.full_comparisons.values()) <= 1:
             self._enter(is_learner=False)
         else:
             learn(self)
@@ -63,8 +63,8 @@ def learner_promoted_after_the_first_peer() -> Any:
     learn = Enrollment._learn
 
     def wrong(self: Enrollment) -> None:
-        peers = self._learning_from
-        if peers is not None and len(peers) > 1 and len(self._anti_entropy.full_comparisons) < len(peers):
+        peers = self._comparisons.peers
+        if self._comparisons.since is not None and len(peers) > 1 and len(self._comparisons.left) < len(peers):
             self._enter(is_learner=False)
         else:
             learn(self)

@@ -34,6 +34,7 @@ from crdtkv.node.kernel.effects import Proposal
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.membership.member import Member
 from crdtkv.node.repair.anti_entropy import AntiEntropy
+from crdtkv.node.repair.comparisons import Comparisons
 from crdtkv.node.replica.comparison_marks import EXCHANGE, ComparisonMarks
 from crdtkv.node.replica.fence import Fence
 from crdtkv.node.replica.replica import Replica
@@ -87,7 +88,7 @@ class Enrollment(Scheduled):
         self._was_entered = self._known_incarnation() == self._incarnation
         self._usurped_at: list[float] = []
         self._propose_at = 0.0
-        self._learning_from: list[str] | None = None
+        self._comparisons = Comparisons(anti_entropy)
         self._was_learner = False
         self._epoch = kernel.cluster.epoch
         self._is_replacement = disk.is_replacement
@@ -134,7 +135,7 @@ class Enrollment(Scheduled):
         self._incarnation = f"{incarnation:016x}"
         self._is_replacement = True
         self._was_entered = False
-        self._learning_from = None
+        self._comparisons.forget()
         self._judge()
 
     def next_timer(self) -> float | None:
@@ -217,14 +218,11 @@ class Enrollment(Scheduled):
         peers = self._anti_entropy.peers
         if not peers or not self._cluster.ring.learners.isdisjoint(peers):
             self._learned_from_learners = True
-        if self._learning_from != peers:
-            self._learning_from = peers
-            for peer in peers:
-                self._anti_entropy.begin_full_comparison(peer)
+        if self._comparisons.require(peers):
             self._anti_entropy.copy_first(self._anti_entropy.own)
         elif self.lost.shards:
             self.lost.search()
-        elif not self._anti_entropy.full_comparisons:
+        elif not self._comparisons.left:
             if self._learned_from_learners or not self._anti_entropy.unfilled.isdisjoint(peers):
                 self._learned_from_learners = False
                 self._marks.set_all(EXCHANGE)

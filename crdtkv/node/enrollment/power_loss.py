@@ -11,6 +11,7 @@ The note of the power loss stays on the disk until all of that is done. `WriteAc
 from crdtkv.node.attempts.operations import Operations
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.repair.anti_entropy import AntiEntropy
+from crdtkv.node.repair.comparisons import Comparisons
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store
 
@@ -24,8 +25,7 @@ class PowerLoss(Scheduled):
         self._anti_entropy = anti_entropy
         self._operations = operations
         self._is_noted = store.get(rows.POWER_LOSS) is not None
-        #: The nodes with which a comparison was begun.
-        self._peers: list[str] = []
+        self._comparisons = Comparisons(anti_entropy)
 
     def next_timer(self) -> float | None:
         """Return when work is due; the ends of comparisons are events."""
@@ -35,14 +35,10 @@ class PowerLoss(Scheduled):
         """Begin the comparisons, and forget the power loss when all have ended."""
         if not self._is_noted:
             return
-        peers = self._anti_entropy.peers
-        if peers != self._peers:
-            self._peers = peers
-            for peer in peers:
-                self._anti_entropy.begin_full_comparison(peer)
+        self._comparisons.require(self._anti_entropy.peers)
         if not self._operations.vouches:
             return
-        if not self._anti_entropy.full_comparisons:
+        if not self._comparisons.left:
             self._is_noted = False
             self._store.delete(rows.POWER_LOSS)
         elif self._store.get(rows.POWER_LOSS) != rows.IS_PAST:

@@ -12,6 +12,7 @@ nodes that gain shards compare themselves with all other data centers, too, afte
 from crdtkv.node.kernel.effects import Proposal
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.repair.anti_entropy import AntiEntropy
+from crdtkv.node.repair.comparisons import Comparisons
 from crdtkv.node.replica.comparison_marks import GIVE, ComparisonMarks
 from crdtkv.node.replica.intact import without_intact_replica
 from crdtkv.ring.changes import with_ready
@@ -28,9 +29,7 @@ class Takeover(Scheduled):
         self._step = kernel.step
         self._anti_entropy = anti_entropy
         self._marks = marks
-        #: The step of the change for which the comparisons were begun, and the nodes that they are with.
-        self._began_for: int | None = None
-        self._peers: list[str] = []
+        self._comparisons = Comparisons(anti_entropy)
         self._propose_at = 0.0
 
     @property
@@ -45,8 +44,7 @@ class Takeover(Scheduled):
     @property
     def waits_for(self) -> list[str]:
         """The nodes with which this one has still to compare shards."""
-        left = self._anti_entropy.full_comparisons
-        return [peer for peer in self._peers if peer in left] if self.is_due else []
+        return self._comparisons.left if self.is_due else []
 
     @property
     def _may_lack_entries(self) -> bool:
@@ -61,18 +59,15 @@ class Takeover(Scheduled):
     def run_due(self) -> None:
         """Begin the comparisons of a phase; when they are done, enter this node as ready."""
         if not self._cluster.is_changing:
-            self._began_for = None
+            self._comparisons.forget()
             return
         if not self.is_due or not self._cluster.counts:
             return
         topology, now_s = self._cluster.ring.topology, self._step.now.monotonic_s
         absent = [node.name for node in topology.nodes if node.is_absent]
         peers = [peer for peer in self._anti_entropy.peers if peer not in absent]
-        if (self._began_for, self._peers) != (topology.ring_version, peers):
-            self._began_for, self._peers = topology.ring_version, peers
+        if self._comparisons.require(peers, since=topology.ring_version):
             self._propose_at = 0.0
-            for peer in peers:
-                self._anti_entropy.begin_full_comparison(peer)
             self._anti_entropy.copy_first(self._gained() if topology.phase == FILLING else [])
         elif not self.waits_for and now_s >= self._propose_at and not self._may_lack_entries:
             self._propose_at = now_s + PROPOSE_EVERY_S

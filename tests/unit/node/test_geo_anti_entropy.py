@@ -251,7 +251,8 @@ def test_the_loss_of_an_outbox_marks_all_other_data_centers() -> None:
 def test_a_node_that_learned_from_learners_is_marked_for_an_exchange() -> None:
     world = World()
     enrollment = world.cores["eu-1"].parts.enrollment
-    enrollment._learning_from = world.cores["eu-1"].parts.anti_entropy.peers
+    enrollment._comparisons.since = 0
+    enrollment._comparisons.peers = world.cores["eu-1"].parts.anti_entropy.peers
     enrollment._learned_from_learners = True
     enrollment._learn()
     assert marked(world, "eu-1") == EXCHANGE
