@@ -45,6 +45,7 @@ from crdtkv.node.membership.load_meter import LoadMeter
 from crdtkv.node.membership.membership import Membership
 from crdtkv.node.membership.ring_follower import RingFollower
 from crdtkv.node.ownership.absent_nodes import AbsentNodes
+from crdtkv.node.ownership.bootstrap import Bootstrap
 from crdtkv.node.ownership.bucket_changes import BucketChanges
 from crdtkv.node.ownership.bucket_follower import BucketFollower
 from crdtkv.node.ownership.catalog_exchange import CatalogExchange
@@ -52,7 +53,6 @@ from crdtkv.node.ownership.cleanup import Cleanup
 from crdtkv.node.ownership.newcomers import Newcomers
 from crdtkv.node.ownership.purge import Purge
 from crdtkv.node.ownership.ring_requests import RingRequests
-from crdtkv.node.ownership.takeover import Takeover
 from crdtkv.node.quorum_calls.quorum_calls import QuorumCalls
 from crdtkv.node.quorum_calls.replica_selector import ReplicaSelector
 from crdtkv.node.read.background_read_repair import BackgroundReadRepair
@@ -164,7 +164,7 @@ class Parts:
     collection: Collection
     continuity: Continuity
     enrollment: Enrollment
-    takeover: Takeover
+    bootstrap: Bootstrap
     cleanup: Cleanup
     ring_requests: RingRequests
     catalog_exchange: CatalogExchange
@@ -268,7 +268,7 @@ def assemble(  # noqa: PLR0915
     clocks = ClockExchange(kernel, bus, all_nodes, config.gossip.interval_s)
     collection = Collection(kernel, replica, stability, fence, keys, bus, config.collection)
     rights = Rights(kernel, replica, keys, quorum_calls)
-    takeover = Takeover(kernel, anti_entropy, marks)
+    bootstrap = Bootstrap(kernel, anti_entropy, marks)
     cleanup = Cleanup(kernel, replica, comparison, held, rights, outbox, hints)
     elsewhere = RemoteQuorums(kernel, bus)
     remote_forwarding = RemoteForwarding(kernel, bus, operations)
@@ -356,7 +356,7 @@ def assemble(  # noqa: PLR0915
         collection=collection,
         continuity=continuity,
         enrollment=enrollment,
-        takeover=takeover,
+        bootstrap=bootstrap,
         cleanup=cleanup,
         ring_requests=RingRequests(kernel),
         catalog_exchange=catalog_exchange,
@@ -372,7 +372,7 @@ def assemble(  # noqa: PLR0915
             enrollment,
             PowerLoss(kernel, store, anti_entropy, operations),
             anti_entropy,
-            takeover,
+            bootstrap,
             cleanup,
             Purge(kernel, replica, store, buckets),
             bucket_changes,

@@ -4,8 +4,8 @@ from typing import Any
 
 from crdtkv.crdt.entry import Entry
 from crdtkv.node.kernel.cluster_view import ClusterView, Replicas
+from crdtkv.node.ownership.bootstrap import Bootstrap
 from crdtkv.node.ownership.handover import HandoverCall
-from crdtkv.node.ownership.takeover import Takeover
 from crdtkv.node.repair.copying import Copying
 from crdtkv.node.repair.shard_pages import ShardPages
 from crdtkv.node.replica.replica import Replica
@@ -31,7 +31,7 @@ def pending_replica_counted() -> Any:
 
 def ring_taken_over_without_comparing() -> Any:
     """A node that gains shards is ready at once."""
-    return replaced(Takeover, "waits_for", property(lambda self: []))
+    return replaced(Bootstrap, "waits_for", property(lambda self: []))
 
 
 def shard_dropped_before_the_handover() -> Any:

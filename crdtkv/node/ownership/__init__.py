@@ -1,6 +1,6 @@
 """Changes of the ring: which nodes hold a shard, and how its entries move (`ring.changes` has the phases).
 
-- `takeover`: a node that gains shards compares them with the others, in each phase.
+- `bootstrap`: a node that gains shards compares them with the others, in each phase.
 - `cleanup`: a node that no longer holds shards gives away what only it has, and drops their entries (`handover`).
 - `ring_requests`: the requests of operators.
 - `absent_nodes`: the share of a node that stays down is taken over, until it is up again.

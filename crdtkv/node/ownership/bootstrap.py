@@ -1,4 +1,4 @@
-"""`Takeover`: the part of a node that gains shards in a change of the ring.
+"""`Bootstrap`: the part of a node that gains shards in a change of the ring.
 
 In each phase it compares all shards that it shares with each other node, once from the beginning of the phase on
 (`repair.anti_entropy`): so it is filled, and knows that all others have entered the phase. Then it enters itself as
@@ -21,7 +21,7 @@ from crdtkv.ring.topology import FILLING, JOINT
 PROPOSE_EVERY_S = 1.0
 
 
-class Takeover(Scheduled):
+class Bootstrap(Scheduled):
     """What one node has done in the present phase."""
 
     def __init__(self, kernel: Kernel, anti_entropy: AntiEntropy, marks: ComparisonMarks) -> None:
