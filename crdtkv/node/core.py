@@ -134,8 +134,8 @@ class NodeCore:
             TombstonesRequest: parts.collection.asked,
             DropTombstones: parts.collection.drop,
             RightsRequest: parts.rights.asked,
-            PositionNotice: parts.continuity.received,
-            PositionRemembered: parts.continuity.received,
+            PositionNotice: parts.enrollment.position_received,
+            PositionRemembered: parts.enrollment.position_received,
             ClockRequest: parts.clocks.received,
             ClockReply: parts.clocks.received,
         }
@@ -283,7 +283,7 @@ class NodeCore:
                 self.parts.gate.forget(node)
                 self.parts.membership.peer_down(node)
             case PositionRecorded(position):
-                self.parts.continuity.check("the topology bucket", position)
+                self.parts.enrollment.position_recorded(position)
             case TopologyChanged(topology):
                 self.parts.ring.follow(topology)
             case DiskSpace(is_sufficient, used_percent):

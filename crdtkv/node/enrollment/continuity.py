@@ -9,7 +9,6 @@ After an unproven start (`storage.start_check`) the node stays out of quorums un
 again. Their writes are announced at once, so a peer that holds one also holds its position.
 """
 
-from collections.abc import Callable
 from typing import Final
 
 from crdtkv.errors import DamagedStore, ProtocolError
@@ -41,8 +40,6 @@ class Continuity(Scheduled):
         #: The commit last announced to each peer whose memory has been checked.
         self._announced: dict[str, int] = {}
         self._received: dict[str, bytes] = {}
-        #: Called with the new incarnation when the disk turns out to be outdated.
-        self.on_renewal: Callable[[int], None] = lambda _: None
         now, alive_at = kernel.step.now, store.get(rows.ALIVE_AT)
         self._is_past_grace = alive_at is not None and now.wall_ms - int.from_bytes(alive_at, "big") >= grace_s * 1000
         positions.archive_last_run(store)
@@ -93,7 +90,6 @@ class Continuity(Scheduled):
         if self._is_past_grace:
             raise DamagedStore(f"{reason}, and collection.gc_grace_s has passed since it was made")
         self._replica.renew_incarnation(reason)
-        self.on_renewal(self._replica.incarnation)
 
     def next_timer(self) -> float | None:
         """Return when the next announcement is due."""

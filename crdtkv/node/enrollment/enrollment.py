@@ -41,6 +41,7 @@ from crdtkv.node.replica.replica import Replica
 from crdtkv.ring.changes import not_ready
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store
+from crdtkv.wire.node_messages import PositionNotice, PositionRemembered
 
 PROPOSE_EVERY_S = 1.0
 HEARSAY_S = 2.0
@@ -72,7 +73,6 @@ class Enrollment(Scheduled):
         lost: LostShards,
     ) -> None:
         self._continuity = continuity
-        continuity.on_renewal = self.new_incarnation
         self.lost = lost
         self._cluster = kernel.cluster
         self._step = kernel.step
@@ -129,6 +129,20 @@ class Enrollment(Scheduled):
                 self.new_incarnation(self._replica.incarnation)
         self._waits_until = None
         self._judge()
+
+    def position_received(self, node: str, message: PositionNotice | PositionRemembered) -> None:
+        """Handle a peer's message as `Continuity.received` does; quarantine this node at once if its disk is old."""
+        self._continuity.received(node, message)
+        self._follow_incarnation()
+
+    def position_recorded(self, position: bytes) -> None:
+        """Check the position that the topology bucket has of this disk, in the same way."""
+        self._continuity.check("the topology bucket", position)
+        self._follow_incarnation()
+
+    def _follow_incarnation(self) -> None:
+        if self._incarnation != f"{self._replica.incarnation:016x}":
+            self.new_incarnation(self._replica.incarnation)
 
     def new_incarnation(self, incarnation: int) -> None:
         """Take another incarnation, because this node has lost data."""
@@ -226,7 +240,7 @@ class Enrollment(Scheduled):
             if self._learned_from_learners or not self._anti_entropy.unfilled.isdisjoint(peers):
                 self._learned_from_learners = False
                 self._marks.set_all(EXCHANGE)
-                self._cluster.is_being_filled = self._marks.lacks_entries(self._cluster.sharing)
+                self._marks.tell(self._cluster)
             self._enter(is_learner=False)
 
     def _enter(self, is_learner: bool) -> None:

@@ -102,7 +102,7 @@ class GeoAntiEntropy(Scheduled):
         for datacenter in peers:
             if datacenter not in self._pairs:
                 self._pairs[datacenter] = _Pair(self, datacenter, nodes[datacenter])
-        self._cluster.is_being_filled = self.marks.lacks_entries(self._cluster.sharing)
+        self.marks.tell(self._cluster)
 
     @property
     def snapshot(self) -> dict[str, dict[str, object]]:
@@ -132,7 +132,7 @@ class GeoAntiEntropy(Scheduled):
             self.filling.run_due()
             for pair in self._pairs.values():
                 pair.run_due()
-            self._cluster.is_being_filled = self.marks.lacks_entries(self._cluster.sharing)
+            self.marks.tell(self._cluster)
 
     def received(self, sender: str, message: Message) -> None:
         """Handle a message of a node of another data center.

@@ -47,7 +47,7 @@ class DatacenterChanges:
         known = self._cluster.ring.topology
         if request.change == "fill":
             self._marks.set_all(EXCHANGE)
-            self._cluster.is_being_filled = self._marks.lacks_entries(self._cluster.sharing)
+            self._marks.tell(self._cluster)
             return
         wanted = self._wanted(known, request)
         if wanted is not known:

@@ -12,6 +12,7 @@ with, because any of them may hold the only copy.
 
 from collections.abc import Iterable, Sequence
 
+from crdtkv.node.kernel.cluster_view import ClusterView
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store
 
@@ -71,6 +72,10 @@ class ComparisonMarks:
         if not self._not_given_by:
             return False
         return any(holders and self._not_given_by.issuperset(holders) for holders in sharing)
+
+    def tell(self, cluster: ClusterView) -> None:
+        """Let the view of the cluster know whether this data center is being filled."""
+        cluster.is_being_filled = self.lacks_entries(cluster.sharing)
 
     def filled_by(self, datacenter: str) -> None:
         """Note that this data center holds all that a majority of the replicas in another one held."""

@@ -89,7 +89,6 @@ class MutationFlow:
         self._replication = replication
         self._earlier_tries = earlier_tries
         self._offers = offers
-        offers.resume = self._resume
         self._rights = rights
         self._elsewhere = elsewhere
         self._bucket_ttls_ms = bucket_ttls_ms
@@ -234,7 +233,7 @@ class MutationFlow:
             if self._cluster.takes_no_writes:
                 raise Unavailable(quorum.required, 0)
             if must_wait:
-                self._offers.wait(mutation)
+                self._offers.wait(mutation, self._resume)
                 return
             if mutation.guard is not None:
                 if self._postpone(mutation.key, mutation.requester, partial(self._resume, mutation)):

@@ -11,7 +11,7 @@ have accepted its last write, the batch is *unsettled*, and `settling` finds out
 
 from collections import deque
 from collections.abc import Callable, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.guards import check_guard
@@ -68,6 +68,13 @@ class _Pending:
         self.stored = 0
 
 
+class _Waiter(NamedTuple):
+    """A write that waits for a batch of its key, and what continues it."""
+
+    mutation: Mutation
+    resume: Callable[[Mutation], None]
+
+
 class Offers(Scheduled):
     """The tentative writes of one coordinator, and the writes that wait for them; at most `waiting_max` do."""
 
@@ -89,13 +96,11 @@ class Offers(Scheduled):
         self._open = open_offers
         self._settling = Settling(kernel, local, operations, open_offers, self._wake)
         self._pending: dict[bytes, _Pending] = {}
-        self._waiting: dict[bytes, list[Mutation]] = {}
+        self._waiting: dict[bytes, list[_Waiter]] = {}
         self._room = waiting_max
         self._check_at_s = 0.0
         #: Commits that store accepted writes and are not durable yet, each with the numbers of the writes' calls.
         self._syncing: deque[tuple[int, list[int]]] = deque()
-        #: Continues a write that has waited; set by `MutationFlow`.
-        self.resume: Callable[[Mutation], None] | None = None
 
     @property
     def awaits_commit(self) -> bool:
@@ -119,7 +124,7 @@ class Offers(Scheduled):
             and self._replica.entries.get(storage_key) is pending.offers[0].base
         )
 
-    def wait(self, mutation: Mutation) -> None:
+    def wait(self, mutation: Mutation, resume: Callable[[Mutation], None]) -> None:
         """Resume a write when the batch of its key is closed.
 
         Raises:
@@ -130,13 +135,13 @@ class Offers(Scheduled):
         if not self._room:
             raise Overloaded("too many writes are waiting for earlier writes of their keys: back off and retry")
         self._room -= 1
-        self._waiting.setdefault(mutation.key.storage_key, []).append(mutation)
+        self._waiting.setdefault(mutation.key.storage_key, []).append(_Waiter(mutation, resume))
 
     def withdraw(self, withdrawals: Withdrawals) -> None:
         """Drop the waiting writes whose callers have gone."""
-        for storage_key, mutations in [*self._waiting.items()]:
-            kept = self._waiting[storage_key] = [one for one in mutations if not withdrawals.ends(one.requester)]
-            self._room += len(mutations) - len(kept)
+        for storage_key, waiters in [*self._waiting.items()]:
+            kept = self._waiting[storage_key] = [one for one in waiters if not withdrawals.ends(one.mutation.requester)]
+            self._room += len(waiters) - len(kept)
             if not kept:
                 del self._waiting[storage_key]
 
@@ -222,11 +227,11 @@ class Offers(Scheduled):
             return
         self._check_at_s = now_s + CHECK_EVERY_S
         self._settling.run()
-        for storage_key, mutations in [*self._waiting.items()]:
+        for storage_key, waiters in [*self._waiting.items()]:
             if storage_key in self._pending:
-                if any(one.is_expired(now_s) or not self.must_wait(one) for one in mutations):
+                if any(one.is_expired(now_s) or not self.must_wait(one) for one, _ in waiters):
                     self._wake(storage_key)  # the others wait again
-            elif now_s - mutations[0].requester.started_s >= SETTLE_WAIT_S:
+            elif now_s - waiters[0].mutation.requester.started_s >= SETTLE_WAIT_S:
                 self._settling.give_up(storage_key)
 
     def _store(self, pending: _Pending, count: int) -> bool:
@@ -257,11 +262,10 @@ class Offers(Scheduled):
             self._check_at_s = 0.0
 
     def _wake(self, storage_key: bytes) -> None:
-        mutations = self._waiting.pop(storage_key, [])
-        self._room += len(mutations)
-        assert self.resume is not None
-        for mutation in mutations:
-            self.resume(mutation)
+        waiters = self._waiting.pop(storage_key, [])
+        self._room += len(waiters)
+        for mutation, resume in waiters:
+            resume(mutation)
 
     def _held(self, key: PlacedKey, entry: Entry) -> Held:
         """Return how a replica holds an entry once it has accepted it."""
