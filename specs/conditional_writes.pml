@@ -410,7 +410,7 @@ inline compare() {
     skip
 }
 
-/* INHERIT_FIRST: the comparison waits for the handover (conditional/handover.py, defers). */
+/* INHERIT_FIRST: the comparison waits for the handover (conditional/inheritance.py, defers). */
 #ifndef NO_INHERIT_FIRST
 #define BEGIN_HANDOVER inherit()
 #define END_HANDOVER compare()

@@ -64,7 +64,7 @@ def altered(
     wanted = current.model_copy(update=changes)
     _check_datacenters(wanted, current, datacenters)
     before = definition_in(catalog, name) or _first(name, 0, current, 0, datacenters)
-    _check_handover(before, wanted.conditional_datacenter, datacenters)
+    _check_decider(before, wanted.conditional_datacenter, datacenters)
     known = {option.name: option.text for option in before.options}
     changed = [one for one in options_of(values_of(wanted), before.version + 1) if one.text != known[one.name]]
     options = {option.name: option for option in (*before.options, *changed)}
@@ -95,7 +95,7 @@ def _first(name: str, generation: int, bucket: BucketConfig, version: int, datac
     return Definition(name, generation, options_of(values_of(bucket), version), holdings)
 
 
-def _check_handover(before: Definition, decider: str | None, datacenters: Collection[str]) -> None:
+def _check_decider(before: Definition, decider: str | None, datacenters: Collection[str]) -> None:
     """Let another data center decide only after a pause, in whose move all have stopped and given their entries."""
     if decider in (before.decider, PAUSED):
         return

@@ -12,7 +12,7 @@ from crdtkv.node.attempts.open_offers import OpenOffers
 from crdtkv.node.attempts.operations import Operations
 from crdtkv.node.conditional.acceptor import Acceptor
 from crdtkv.node.conditional.fetching import Fetching
-from crdtkv.node.conditional.handover import Handover
+from crdtkv.node.conditional.inheritance import Inheritance
 from crdtkv.node.conditional.proposer import Proposer
 from crdtkv.node.conditional.requests import ConditionalRequests
 from crdtkv.node.conditional.service import ConditionalService
@@ -68,7 +68,7 @@ from crdtkv.node.replica.comparison_marks import ComparisonMarks
 from crdtkv.node.replica.declarations import follow_declarations
 from crdtkv.node.replica.disk_gate import DiskGate
 from crdtkv.node.replica.entry_limits import EntryLimits
-from crdtkv.node.replica.fence import Fence
+from crdtkv.node.replica.fence import CollectionFence
 from crdtkv.node.replica.held_shards import HeldShards
 from crdtkv.node.replica.key_index import KeyIndex
 from crdtkv.node.replica.outbox import Outbox
@@ -156,11 +156,11 @@ class Parts:
     mutation_flow: MutationFlow
     conditional: ConditionalService
     conditional_requests: ConditionalRequests
-    handover: Handover
+    inheritance: Inheritance
     hot_keys: HotKeys
     geo: GeoReplication
     geo_anti_entropy: GeoAntiEntropy
-    fence: Fence
+    fence: CollectionFence
     collection: Collection
     continuity: Continuity
     enrollment: Enrollment
@@ -222,7 +222,7 @@ def assemble(  # noqa: PLR0915
     open_offers = OpenOffers(kernel, store, keys, replica.write_actor, attempt_fences)
     attempts = AttemptService(kernel, local, operations, attempt_fences, open_offers, store, keys)
     offers = Offers(kernel, replica, local, operations, open_offers, calls_max)
-    fence = Fence(store, bool(peers))
+    fence = CollectionFence(store, bool(peers))
     bus = BusLink(kernel, fence)
     catalog_exchange = CatalogExchange(kernel, bus, newcomers)
     has_catalog = catalog_exchange.catch_up_with
@@ -348,7 +348,7 @@ def assemble(  # noqa: PLR0915
         conditional_requests=ConditionalRequests(
             kernel, router, local, remote_forwarding, proposer, Fetching(kernel, keys, bus, applier)
         ),
-        handover=Handover(kernel, acceptor),
+        inheritance=Inheritance(kernel, acceptor),
         hot_keys=HotKeys(kernel.step, keys),
         geo=geo,
         geo_anti_entropy=geo_anti_entropy,

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from crdtkv.errors import CrdtkvError, InsufficientStorage, Overloaded, StorageError, Unavailable
 from crdtkv.logs.log_text import LineRate
-from crdtkv.node.conditional.handover import Handover
+from crdtkv.node.conditional.inheritance import Inheritance
 from crdtkv.node.kernel.calls import MOVED
 from crdtkv.node.kernel.events import Peer, Received
 from crdtkv.node.kernel.kernel import Kernel
@@ -78,7 +78,7 @@ class Dispatch:
         membership: Membership,
         acknowledge: Callable[[str], None],
         hot_keys: HotKeys,
-        handover: Handover,
+        inheritance: Inheritance,
         from_client: Mapping[type, Callable[[Peer, Any], None]],
         from_node: Mapping[type, Callable[[str, Any], None]],
     ) -> None:
@@ -92,7 +92,7 @@ class Dispatch:
         self._membership = membership
         self._acknowledge = acknowledge
         self._hot_keys = hot_keys
-        self._handover = handover
+        self._inheritance = inheritance
         self._from_client = from_client
         self._from_node = from_node
         self._dropped_lines = LineRate()
@@ -179,7 +179,7 @@ class Dispatch:
             self._refuse_node(node, request, "wrong_epoch", [self._cluster.epoch])
         elif self._cluster.stale and is_stale_write(self._cluster, node, request):
             self._refuse_node(node, request, MOVED, [])
-        elif kind is not RootsRequest or not self._handover.defers(node, partial(self._serve, node, epoch, request)):
+        elif kind is not RootsRequest or not self._inheritance.defers(node, partial(self._serve, node, epoch, request)):
             self._load.served += len(request.rows) // APPLY_WIDTH if kind is ApplyEntries else len(_numbers_in(request))
             try:
                 handler(node, request)

@@ -10,7 +10,7 @@ from crdtkv.crdt.lww import LastWriterWins
 
 #: No attempt is proposed later than this after the first one; nodes remember operations for twice as long.
 RETRY_WITHIN_MS: Final = 60_000
-#: The longest turn (`node.conditional.line`).
+#: The longest turn (`node.conditional.key_queue`).
 TURN_MAX_MS: Final = 1_000
 GET, PUT, DELETE, WITHDRAW = "get", "put", "delete", "withdraw"
 

@@ -4,7 +4,7 @@ from typing import Any
 
 from crdtkv.node.geo_rpc.all_nodes import AllNodes
 from crdtkv.node.handoff.hints import Hints
-from crdtkv.node.replica.fence import Fence
+from crdtkv.node.replica.fence import CollectionFence
 from crdtkv.node.replica.replica import Replica
 from crdtkv.node.tombstone_gc import collector
 from crdtkv.node.tombstone_gc.collector import Collector
@@ -81,7 +81,7 @@ def collection_in_one_datacenter_alone() -> Any:
 
 def collection_without_fences() -> Any:
     """Tombstones go when all nodes have agreed; old messages in streams are still applied."""
-    return replaced(Fence, "refuses", lambda self, sent_under: False)
+    return replaced(CollectionFence, "refuses", lambda self, sent_under: False)
 
 
 def collection_with_fences_too_close() -> Any:
@@ -92,10 +92,10 @@ def collection_with_fences_too_close() -> Any:
 def fence_of_a_lost_disk_begins_anew() -> Any:
     """A node that has lost its disk applies all messages, until it hears of the fence."""
 
-    def wrong(self: Fence, at_least: int = 0) -> None:
+    def wrong(self: CollectionFence, at_least: int = 0) -> None:
         self.set(0)
 
-    return replaced(Fence, "lose", wrong)
+    return replaced(CollectionFence, "lose", wrong)
 
 
 #: Bug: within how many seeds it must be found.

@@ -1,8 +1,8 @@
 """`Modify`: a read, then conditional writes until one is applied, in turn with other callers.
 
 The caller's function runs outside the core, so each request is a call of its own, and `then` makes the next one. They
-share one deadline and one turn (`node.conditional.line`). A caller that gives up cancels its last call, even if that
-has ended, and so passes the turn on.
+share one deadline and one turn (`node.conditional.key_queue`). A caller that gives up cancels its last call, even if
+that has ended, and so passes the turn on.
 """
 
 from typing import Final

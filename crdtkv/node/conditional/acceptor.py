@@ -204,10 +204,10 @@ class Acceptor:
 
     def close_if_reached(self, held: OpenProposal) -> bool:
         """Drop a proposal that the entry has reached without a commit; return whether it did."""
-        position = self._position(held.key)
-        if position < held.proposal.rank:
+        entry_rank = self._entry_rank(held.key)
+        if entry_rank < held.proposal.rank:
             return False
-        self._close(held, position, [])
+        self._close(held, entry_rank, [])
         return True
 
     def _served(self, identity: bytes) -> PlacedKey:
@@ -249,13 +249,13 @@ class Acceptor:
                 traces += (operation_id, IN_DOUBT)
         return traces
 
-    def _position(self, key: PlacedKey) -> int:
+    def _entry_rank(self, key: PlacedKey) -> int:
         entry = self._replica.entries.get(key.storage_key)
         return 0 if entry is None else entry.context.highest(self.actor)
 
     def _rank_held(self, key: PlacedKey) -> int:
         held = self.open.get(key.storage_key)
-        return max(self._position(key), 0 if held is None else held.proposal.rank)
+        return max(self._entry_rank(key), 0 if held is None else held.proposal.rank)
 
     def _is_news(self, key: PlacedKey, proposal: Proposal) -> bool:
         return proposal.rank > self._rank_held(key)
@@ -268,11 +268,11 @@ class Acceptor:
         self.open_bytes += len(proposal.encoded)
         self._store.put(rows.proposal_row(key.identity), proposal.encoded)
 
-    def _close(self, held: OpenProposal, position: int, carried: Sequence[Effect]) -> None:
-        """Drop a proposal for a state that builds on `position`, and has the `carried` effects besides."""
+    def _close(self, held: OpenProposal, entry_rank: int, carried: Sequence[Effect]) -> None:
+        """Drop a proposal for a state that builds on `entry_rank`, and has the `carried` effects besides."""
         for effect in held.proposal.effects:
             if effect not in carried:
-                is_decided = held.proposal.is_in(effect, position)
+                is_decided = held.proposal.is_in(effect, entry_rank)
                 if is_decided:
                     self._note(effect)
                 elif is_decided is None:

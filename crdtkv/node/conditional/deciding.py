@@ -16,8 +16,8 @@ from crdtkv.errors import ValueTooLarge
 from crdtkv.hashing import DIGEST_BYTES
 from crdtkv.ids import Actor
 from crdtkv.node.conditional.findings import Findings
-from crdtkv.node.conditional.line import QueuedRequest
-from crdtkv.node.conditional.proposal import SEQUENCE_BITS, Effect, Proposal, at_position, covering
+from crdtkv.node.conditional.key_queue import QueuedRequest
+from crdtkv.node.conditional.proposal import SEQUENCE_BITS, Effect, Proposal, at_rank, covering
 from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.replica.adoption import may_adopt_write
 from crdtkv.node.replica.replica import Replica
@@ -66,7 +66,7 @@ class Decision:
         self._term = term
         self._may_keep = may_keep
         self.entry = findings.entry or Entry.empty(key.type_tag)
-        self.base = findings.position
+        self.base = findings.entry_rank
         self._effects: list[Effect] = []
         unfinished = findings.unfinished
         if unfinished is not None:
@@ -78,15 +78,15 @@ class Decision:
         self.writers: list[QueuedRequest] = []
         self.proposal: Proposal | None = None
 
-    def evaluate(self, claim: QueuedRequest) -> None:
+    def evaluate(self, queued: QueuedRequest) -> None:
         """Carry out a request that no earlier state contains, unless it has an effect already.
 
         Raises:
             Overloaded: the node's time is not confirmed yet.
         """
-        request = claim.request
+        request = queued.request
         self._replica.check_time(self.entry, 0)
-        self._must_propose = self._must_propose or claim.may_be_proposed
+        self._must_propose = self._must_propose or queued.may_be_proposed
         effect = None if request.operation == GET else self._effect_of(request.operation_id)
         shown = self.entry.at(self._replica.expiry_now)
         answer: ConditionalReply | ErrorReply
@@ -97,16 +97,16 @@ class Decision:
             answer = ConditionalReply(request.id, 0, shown.to_bytes() if shown.context else None)
         else:
             try:
-                rank = self._write(claim, shown)
+                rank = self._write(queued, shown)
                 answer = ConditionalReply(request.id, rank, self.entry.at(self._replica.expiry_now).to_bytes())
             except ValueTooLarge as error:
                 answer = ErrorReply.of(request.id, error)
-        self.answers.append((claim, answer))
+        self.answers.append((queued, answer))
 
     def finish(self) -> Proposal | None:
         """Return the proposal, None if the answers are valid without one."""
         if self._must_propose and not self.writers:
-            self.entry = at_position(self.entry, self._actor, self._term.next_rank())
+            self.entry = at_rank(self.entry, self._actor, self._term.next_rank())
         if self._must_propose or self.writers:
             rank = self.entry.context.highest(self._actor)
             self.proposal = Proposal(rank, self.base, self._effects, self.entry.to_bytes())
@@ -120,9 +120,7 @@ class Decision:
         """
         replica, key, findings = self._replica, self.key, self._findings
         before = replica.entries.held(key.storage_key)
-        if findings.is_settled and replica.entries.get(key.storage_key) is findings.own:
-            # The entry was made on the stored one and has no other new dots than ranks, so it is the merge.
-            replica.entries.put(key, self.entry, None)
+        if findings.is_settled and replica.commit_decided(key, findings.own, self.entry):
             if may_adopt_write(before, self.entry, replica.limits.small_bytes(key.type_tag), EMPTY, 0):
                 return before.digest.to_bytes(DIGEST_BYTES, "big")
         else:
@@ -135,9 +133,9 @@ class Decision:
                 return effect
         return self._findings.effect_of(operation_id)
 
-    def _write(self, claim: QueuedRequest, shown: Entry) -> int:
+    def _write(self, queued: QueuedRequest, shown: Entry) -> int:
         """Replace the entry; return the rank of the write."""
-        request, replica, ttl_ms = claim.request, self._replica, claim.ttl_ms
+        request, replica, ttl_ms = queued.request, self._replica, queued.ttl_ms
         operation, arguments = request.operation, _arguments_of(request)
         if request.keeps_ttl and request.expected and arguments and self._may_keep:
             operation, ttl_ms = KEEP, 0
@@ -153,7 +151,7 @@ class Decision:
             self._actor, before, operation, arguments, None, request.observed, ttl_ms if arguments else 0
         )
         self._effects.append(Effect(request.operation_id, rank, write.event.timestamp))
-        self.writers.append(claim)
+        self.writers.append(queued)
         return rank
 
     def _after(self, request: ConditionalRequest, effect: Effect, shown: Entry) -> Entry:

@@ -52,8 +52,8 @@ class Findings:
         self._tenures_ms[node] = tenure_ms
 
     @property
-    def position(self) -> int:
-        """The position of the merged entries."""
+    def entry_rank(self) -> int:
+        """The rank of the merged entries."""
         return 0 if self.entry is None else self.entry.context.highest(self._actor)
 
     @property
@@ -61,7 +61,7 @@ class Findings:
         """The highest proposal beyond the entries. It may have been decided, so the next one must build on it."""
         highest: Proposal | None = None
         for proposal in self._held.values():
-            if proposal.rank > (self.position if highest is None else highest.rank):
+            if proposal.rank > (self.entry_rank if highest is None else highest.rank):
                 highest = proposal
         return highest
 
@@ -100,7 +100,7 @@ class Findings:
     def _is_in_latest(self, proposal: Proposal, effect: Effect) -> bool | None:
         unfinished = self.unfinished
         if unfinished is None:
-            return proposal.is_in(effect, self.position)
+            return proposal.is_in(effect, self.entry_rank)
         return effect in unfinished.effects or proposal.is_in(effect, unfinished.base)
 
     def _add_trace(self, node: str, operation_id: object, trace: object) -> None:

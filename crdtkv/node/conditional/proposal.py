@@ -2,7 +2,7 @@
 
 All conditional writes of a data center have one actor, and the counter of a dot is a *rank*: a ballot, followed by a
 number that the ballot's owner counts up. The context of a proposed entry covers every rank up to its own. So the
-*position* of an entry, the highest counter of that actor, says which proposals it has passed, and an acceptor needs no
+*rank* of an entry, the highest counter of that actor, says which proposals it has passed, and an acceptor needs no
 state for a key whose last proposal is merged. Ranks never begin anew, even if the key's tombstone is collected.
 """
 
@@ -37,7 +37,7 @@ class Effect(NamedTuple):
 
 
 class Proposal:
-    """The encoded `entry` at position `rank`, made on the state at position `base`.
+    """The encoded `entry` of this `rank`, made on the state whose rank is `base`.
 
     `effects` are its writes, and those of the undecided proposals on which it builds.
     """
@@ -56,11 +56,11 @@ class Proposal:
             encoded = b"".join([*parts, entry])
         self.encoded = encoded
 
-    def is_in(self, effect: Effect, position: int) -> bool | None:
-        """Return whether one of the effects is part of the state at a position; None if that cannot be told."""
-        if position in (self.rank, effect.counter):
+    def is_in(self, effect: Effect, entry_rank: int) -> bool | None:
+        """Return whether one of the effects is part of the state at a rank; None if that cannot be told."""
+        if entry_rank in (self.rank, effect.counter):
             return True
-        return None if effect.counter < position else False
+        return None if effect.counter < entry_rank else False
 
 
 def proposal_from(encoded: bytes) -> Proposal:
@@ -101,8 +101,8 @@ def covering(context: CausalContext, actor: Actor, rank: int) -> CausalContext:
     return context.merge(CausalContext(VersionVector({actor: rank})))
 
 
-def at_position(entry: Entry, actor: Actor, rank: int) -> Entry:
-    """Return an entry with the same values and expiries at a later position."""
+def at_rank(entry: Entry, actor: Actor, rank: int) -> Entry:
+    """Return an entry with the same values and expiries at a later rank."""
     fields = cbor.decode_own(entry.to_bytes())
     fields[3:5] = covering(entry.context, actor, rank).to_wire()
     return Entry.from_bytes(cbor.encode(fields))

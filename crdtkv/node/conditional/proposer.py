@@ -18,7 +18,7 @@ from crdtkv.errors import ClosedError, CrdtkvError, Overloaded, Unavailable, Wri
 from crdtkv.node.conditional.acceptor import Acceptor
 from crdtkv.node.conditional.deciders import pause_of
 from crdtkv.node.conditional.deciding import Term
-from crdtkv.node.conditional.line import KeyQueue, QueuedRequest
+from crdtkv.node.conditional.key_queue import KeyQueue, QueuedRequest
 from crdtkv.node.conditional.proposal import BALLOT_MAX, CLOCK_BALLOT_MAX, SEQUENCE_BITS
 from crdtkv.node.conditional.round import Round, RoundKey, RoundOwner, lack_of_majority, voters_of
 from crdtkv.node.handoff.local_copy import LocalCopy
@@ -45,7 +45,7 @@ RANKS_MIN: Final = 1 << (SEQUENCE_BITS - 3)
 
 
 class Proposer(RoundOwner):
-    """The conditional writes that one node proposes; at most `claims_max` wait."""
+    """The conditional writes that one node proposes; at most `requests_max` wait."""
 
     def __init__(
         self,
@@ -55,7 +55,7 @@ class Proposer(RoundOwner):
         keys: KeyCheck,
         acceptor: Acceptor,
         random: Random,
-        claims_max: int,
+        requests_max: int,
     ) -> None:
         self._kernel = kernel
         self._cluster = kernel.cluster
@@ -67,17 +67,17 @@ class Proposer(RoundOwner):
         self._keys = keys
         self._acceptor = acceptor
         self._random = random
-        self._room = claims_max
+        self._room = requests_max
         self._waiting_bytes = 0
         self._term: Term | None = None
         self._outbid_by = 0
         self._epoch = -1
-        #: By storage key: all lines, and those that may be able to begin a round.
-        self._lines: dict[bytes, KeyQueue] = {}
+        #: By storage key: all queues, and those that may be able to begin a round.
+        self._queues: dict[bytes, KeyQueue] = {}
         self._due: dict[bytes, KeyQueue] = {}
         #: The requests that are not answered yet, by operation id and attempt.
-        self._claims: dict[tuple[bytes, int], QueuedRequest] = {}
-        #: A heap of the times at which to look at lines again.
+        self._requests: dict[tuple[bytes, int], QueuedRequest] = {}
+        #: A heap of the times at which to look at queues again.
         self._alarms: list[tuple[float, bytes]] = []
         #: This node's own answers, each with the commit that it waits for and the number of its call.
         self._syncing: deque[tuple[int, int, Message]] = deque()
@@ -87,27 +87,27 @@ class Proposer(RoundOwner):
         """Whether a round may go on by this node's next fsync."""
         return bool(self._syncing)
 
-    def add(self, key: PlacedKey, claim: QueuedRequest) -> None:
+    def add(self, key: PlacedKey, queued: QueuedRequest) -> None:
         """Queue a request, or refuse it if too many wait or are undecided."""
         if not self._room or self._waiting_bytes + self._acceptor.open_bytes >= self._step.budget.proposal_bytes:
-            claim.requester.refuse(
+            queued.requester.refuse(
                 self._step, Overloaded("too many conditional writes are waiting: back off and retry")
             )
             return
         self._room -= 1
-        self._waiting_bytes += len(claim.request.value or b"")
-        self._claims[claim.request.operation_id, claim.request.attempt] = claim
-        self._line_of(key).add(claim)
+        self._waiting_bytes += len(queued.request.value or b"")
+        self._requests[queued.request.operation_id, queued.request.attempt] = queued
+        self._queue_of(key).add(queued)
 
     def withdraw(self, key: PlacedKey, withdrawal: ConditionalRequest) -> None:
-        """Take a request out of its line, and end its turn. One that is in a round gets no turn and no other round."""
-        line = self._line_of(key)
-        line.end_turn(withdrawal.turn)
-        claim = self._claims.get((withdrawal.operation_id, withdrawal.attempt))
-        if claim is not None:
-            claim.deadline_s = 0.0
-            if line.remove(claim):
-                self.refuse(claim, ClosedError(WITHDRAWN_TEXT))
+        """Take a request out of its queue, and end its turn. One that is in a round gets no turn and no other round."""
+        queue = self._queue_of(key)
+        queue.end_turn(withdrawal.turn)
+        queued = self._requests.get((withdrawal.operation_id, withdrawal.attempt))
+        if queued is not None:
+            queued.deadline_s = 0.0
+            if queue.remove(queued):
+                self.refuse(queued, ClosedError(WITHDRAWN_TEXT))
 
     def postpone(self, key: PlacedKey, requester: Requester, resume: Callable[[], None]) -> bool:
         """Call `resume` when the round of a key has ended; return False if there is none.
@@ -115,28 +115,28 @@ class Proposer(RoundOwner):
         Raises:
             Overloaded: too many writes wait.
         """
-        line = self._lines.get(key.storage_key)
-        if line is None or not line.is_busy:
+        queue = self._queues.get(key.storage_key)
+        if queue is None or not queue.is_busy:
             return False
         if not self._room:
             raise Overloaded("too many writes are waiting for conditional writes: back off and retry")
         self._room -= 1
-        line.postponed.append((requester, resume))
+        queue.postponed.append((requester, resume))
         return True
 
     def withdraw_postponed(self, withdrawals: Withdrawals) -> None:
         """Drop the postponed writes whose callers have gone."""
-        for line in self._lines.values():
-            kept = [one for one in line.postponed if not withdrawals.ends(one[0])]
-            self._room += len(line.postponed) - len(kept)
-            line.postponed = kept
+        for queue in self._queues.values():
+            kept = [one for one in queue.postponed if not withdrawals.ends(one[0])]
+            self._room += len(queue.postponed) - len(kept)
+            queue.postponed = kept
 
     def settle(self, key: PlacedKey) -> None:
         """Run a round for a key, so that its open proposal is decided or outranked."""
-        self._line_of(key).must_settle = True
+        self._queue_of(key).must_settle = True
 
     def next_timer(self) -> float | None:
-        """Return when a line is looked at."""
+        """Return when a queue is looked at."""
         if self._due:
             return self._step.now.monotonic_s
         return self._alarms[0][0] if self._alarms else None
@@ -151,50 +151,50 @@ class Proposer(RoundOwner):
         now_s = self._step.now.monotonic_s
         while self._alarms and self._alarms[0][0] <= now_s:
             storage_key = heapq.heappop(self._alarms)[1]
-            if storage_key in self._lines:
-                self._due[storage_key] = self._lines[storage_key]
+            if storage_key in self._queues:
+                self._due[storage_key] = self._queues[storage_key]
         if not self._due:
             return
         due, self._due = self._due, {}
         groups: dict[Replicas, list[KeyQueue]] = {}
-        for line in due.values():
-            if not line.is_busy:
-                if line.epoch != self._cluster.epoch:  # its bucket may have another placement by now
-                    self._follow(line)
-                groups.setdefault(self._cluster.homes(line.key.shard), []).append(line)
-        for homes, lines in groups.items():
-            self._begin(homes, lines, now_s)
+        for queue in due.values():
+            if not queue.is_busy:
+                if queue.epoch != self._cluster.epoch:  # its bucket may have another placement by now
+                    self._follow(queue)
+                groups.setdefault(self._cluster.homes(queue.key.shard), []).append(queue)
+        for homes, queues in groups.items():
+            self._begin(homes, queues, now_s)
 
-    def answer(self, line: KeyQueue, claim: QueuedRequest, answer: ConditionalReply | ErrorReply) -> None:
+    def answer(self, queue: KeyQueue, queued: QueuedRequest, answer: ConditionalReply | ErrorReply) -> None:
         """See `RoundOwner`."""
-        self._ended(claim)
-        self._step.effects.send(claim.requester.peer, answer)
+        self._ended(queued)
+        self._step.effects.send(queued.requester.peer, answer)
         if isinstance(answer, ErrorReply):
-            claim.requester.ended(self._step, answer.code)
+            queued.requester.ended(self._step, answer.code)
         else:
-            claim.requester.ended(self._step, "ok")
-            line.answered(claim, answer.revision > 0, self._step.now.monotonic_s)
+            queued.requester.ended(self._step, "ok")
+            queue.answered(queued, answer.revision > 0, self._step.now.monotonic_s)
 
-    def refuse(self, claim: QueuedRequest, error: CrdtkvError) -> None:
+    def refuse(self, queued: QueuedRequest, error: CrdtkvError) -> None:
         """See `RoundOwner`."""
-        self._ended(claim)
+        self._ended(queued)
         required = majority(self._cluster.ring.replication_factor)
-        claim.requester.refuse(self._step, WriteTimeout(0, required) if claim.was_proposed else error)
+        queued.requester.refuse(self._step, WriteTimeout(0, required) if queued.was_proposed else error)
 
-    def release(self, share: RoundKey, has_failed: bool) -> None:
+    def release(self, round_key: RoundKey, has_failed: bool) -> None:
         """See `RoundOwner`."""
-        line = share.line
-        line.is_busy = False
-        line.put_back(share.claims)
-        line.failures = min(line.failures + 1, 16) if has_failed else 0
+        queue = round_key.queue
+        queue.is_busy = False
+        queue.put_back(round_key.requests)
+        queue.failures = min(queue.failures + 1, 16) if has_failed else 0
         if has_failed:
             self._step.stats.count("conditional_rounds_failed")
-            pause_s = self._random.random() * min(PAUSE_MAX_S, PAUSE_S * (1 << line.failures) / 2)
-            line.paused_until_s = self._step.now.monotonic_s + pause_s
-        self._due[line.key.storage_key] = line
-        if line.postponed:
-            line.paused_until_s = max(line.paused_until_s, self._step.now.monotonic_s + YIELD_S)
-            postponed, line.postponed = line.postponed, []
+            pause_s = self._random.random() * min(PAUSE_MAX_S, PAUSE_S * (1 << queue.failures) / 2)
+            queue.paused_until_s = self._step.now.monotonic_s + pause_s
+        self._due[queue.key.storage_key] = queue
+        if queue.postponed:
+            queue.paused_until_s = max(queue.paused_until_s, self._step.now.monotonic_s + YIELD_S)
+            postponed, queue.postponed = queue.postponed, []
             self._room += len(postponed)
             self._step.stats.count("guarded_writes_postponed", len(postponed))
             for _, resume in postponed:
@@ -208,40 +208,40 @@ class Proposer(RoundOwner):
         """See `RoundOwner`."""
         self._syncing.append((self._commits.covering, number, answer))
 
-    def _line_of(self, key: PlacedKey) -> KeyQueue:
-        line = self._lines.get(key.storage_key)
-        if line is None:
-            line = self._lines[key.storage_key] = KeyQueue(key, self._cluster.epoch)
-        self._due[key.storage_key] = line
-        return line
+    def _queue_of(self, key: PlacedKey) -> KeyQueue:
+        queue = self._queues.get(key.storage_key)
+        if queue is None:
+            queue = self._queues[key.storage_key] = KeyQueue(key, self._cluster.epoch)
+        self._due[key.storage_key] = queue
+        return queue
 
-    def _follow(self, line: KeyQueue) -> None:
+    def _follow(self, queue: KeyQueue) -> None:
         """Place a key under the present epoch; refuse its requests if this data center has stopped deciding."""
-        line.key, line.epoch = self._keys.from_peer(line.key.identity), self._cluster.epoch
-        pause = pause_of(self._cluster, line.key.identity)
+        queue.key, queue.epoch = self._keys.from_peer(queue.key.identity), self._cluster.epoch
+        pause = pause_of(self._cluster, queue.key.identity)
         if pause is not None:
-            for claim in line.take_all():
-                self.refuse(claim, pause)
+            for queued in queue.take_all():
+                self.refuse(queued, pause)
 
-    def _begin(self, homes: Replicas, lines: list[KeyQueue], now_s: float) -> None:
+    def _begin(self, homes: Replicas, queues: list[KeyQueue], now_s: float) -> None:
         obstacle = self._obstacle(homes)
-        shares: list[RoundKey] = []
-        for line in lines:
+        round_keys: list[RoundKey] = []
+        for queue in queues:
             if obstacle is not None:
-                for claim in line.take_all():
-                    self.refuse(claim, obstacle)
-                del self._lines[line.key.storage_key]
-            elif now_s < line.paused_until_s:
-                heapq.heappush(self._alarms, (line.paused_until_s, line.key.storage_key))
-            elif (claims := self._take(line, now_s)) or line.must_settle:
-                line.is_busy, line.must_settle = True, False
-                shares.append(RoundKey(line, claims))
-            elif now_s < line.turn_ends_s:
-                heapq.heappush(self._alarms, (line.turn_ends_s, line.key.storage_key))
+                for queued in queue.take_all():
+                    self.refuse(queued, obstacle)
+                del self._queues[queue.key.storage_key]
+            elif now_s < queue.paused_until_s:
+                heapq.heappush(self._alarms, (queue.paused_until_s, queue.key.storage_key))
+            elif (requests := self._take(queue, now_s)) or queue.must_settle:
+                queue.is_busy, queue.must_settle = True, False
+                round_keys.append(RoundKey(queue, requests))
+            elif now_s < queue.turn_ends_s:
+                heapq.heappush(self._alarms, (queue.turn_ends_s, queue.key.storage_key))
             else:
-                del self._lines[line.key.storage_key]
-        for at in range(0, len(shares), KEYS_A_ROUND):
-            some, term = shares[at : at + KEYS_A_ROUND], self._current_term()
+                del self._queues[queue.key.storage_key]
+        for at in range(0, len(round_keys), KEYS_A_ROUND):
+            some, term = round_keys[at : at + KEYS_A_ROUND], self._current_term()
             Round(self._kernel, self._replica, self._local, self._acceptor, self, term, homes, some).start()
 
     def _obstacle(self, homes: Replicas) -> CrdtkvError | None:
@@ -254,17 +254,17 @@ class Proposer(RoundOwner):
             return error
         return None if self._replica.entries.has_disk_space else disk_is_full()
 
-    def _take(self, line: KeyQueue, now_s: float) -> list[QueuedRequest]:
-        """Return the requests of a line's next round; refuse those whose time is up, or whose bucket was dropped."""
-        while taken := line.take(now_s):
+    def _take(self, queue: KeyQueue, now_s: float) -> list[QueuedRequest]:
+        """Return the requests of a queue's next round; refuse those whose time is up, or whose bucket was dropped."""
+        while taken := queue.take(now_s):
             valid: list[QueuedRequest] = []
-            for claim in taken:
-                if claim.deadline_s <= now_s:
-                    self.refuse(claim, Overloaded("the conditional write expired before it was proposed: retry"))
-                elif error := self._cluster.generation_error(line.key.identity, claim.request.generation):
-                    self.refuse(claim, error)
+            for queued in taken:
+                if queued.deadline_s <= now_s:
+                    self.refuse(queued, Overloaded("the conditional write expired before it was proposed: retry"))
+                elif error := self._cluster.generation_error(queue.key.identity, queued.request.generation):
+                    self.refuse(queued, error)
                 else:
-                    valid.append(claim)
+                    valid.append(queued)
             if valid:
                 return valid
         return []
@@ -284,7 +284,7 @@ class Proposer(RoundOwner):
             self._step.stats.count("ballots_taken")
         return term
 
-    def _ended(self, claim: QueuedRequest) -> None:
-        self._claims.pop((claim.request.operation_id, claim.request.attempt), None)
+    def _ended(self, queued: QueuedRequest) -> None:
+        self._requests.pop((queued.request.operation_id, queued.request.attempt), None)
         self._room += 1
-        self._waiting_bytes -= len(claim.request.value or b"")
+        self._waiting_bytes -= len(queued.request.value or b"")

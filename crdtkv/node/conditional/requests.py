@@ -15,7 +15,7 @@ from crdtkv.node.attempts.forwarding import ForwardCall, begin_by_at
 from crdtkv.node.attempts.operations import ID_BYTES
 from crdtkv.node.conditional.deciders import pause_of
 from crdtkv.node.conditional.fetching import Fetching
-from crdtkv.node.conditional.line import QueuedRequest
+from crdtkv.node.conditional.key_queue import QueuedRequest
 from crdtkv.node.conditional.proposer import Proposer
 from crdtkv.node.conditional.round import voters_of
 from crdtkv.node.geo_rpc.remote_forwarding import RemoteForwarding
@@ -155,31 +155,31 @@ class ConditionalRequests:
         ttl_ms = int(bucket.ttl_s * 1000) if request.ttl_ms is None else request.ttl_ms
         self._hand_to(voters, key, QueuedRequest(requester, request, ttl_ms, deadline_s))
 
-    def _hand_to(self, proposers: list[str], key: PlacedKey, claim: QueuedRequest) -> None:
+    def _hand_to(self, proposers: list[str], key: PlacedKey, queued: QueuedRequest) -> None:
         """Give a request to the first of these nodes, and to the next if that one cannot propose."""
         required = majority(self._cluster.factor(key.shard))
         if not proposers:
-            claim.requester.refuse(self._step, Unavailable(required, 0))
-        elif proposers[0] == self._cluster.node and claim.request.operation == WITHDRAW:
-            self._proposer.withdraw(key, claim.request)
-            claim.requester.reply(self._step, ConditionalReply(claim.request.id, 0, None), is_durable=True)
+            queued.requester.refuse(self._step, Unavailable(required, 0))
+        elif proposers[0] == self._cluster.node and queued.request.operation == WITHDRAW:
+            self._proposer.withdraw(key, queued.request)
+            queued.requester.reply(self._step, ConditionalReply(queued.request.id, 0, None), is_durable=True)
         elif proposers[0] == self._cluster.node:
-            self._proposer.add(key, claim)
+            self._proposer.add(key, queued)
         else:
-            otherwise = partial(self._hand_on, proposers[1:], key, claim) if len(proposers) > 1 else None
-            call = _Forward(self._kernel, claim.requester, proposers[0], required, self._heard_s, otherwise)
-            call.start(claim.request, claim.deadline_s)
+            otherwise = partial(self._hand_on, proposers[1:], key, queued) if len(proposers) > 1 else None
+            call = _Forward(self._kernel, queued.requester, proposers[0], required, self._heard_s, otherwise)
+            call.start(queued.request, queued.deadline_s)
 
-    def _hand_on(self, proposers: list[str], key: PlacedKey, claim: QueuedRequest) -> None:
+    def _hand_on(self, proposers: list[str], key: PlacedKey, queued: QueuedRequest) -> None:
         """Go on after a refusal. The bucket may have been dropped, moved or paused meanwhile."""
         try:
             key = self._router.keys.from_client(key.identity)
             if (pause := pause_of(self._cluster, key.identity)) is not None:
                 raise pause
         except CrdtkvError as error:
-            claim.requester.refuse(self._step, error)
+            queued.requester.refuse(self._step, error)
         else:
-            self._hand_to(proposers, key, claim)
+            self._hand_to(proposers, key, queued)
 
 
 class _Forward(ForwardCall):

@@ -12,7 +12,7 @@ from crdtkv.errors import CrdtkvError, InvalidRequest, Overloaded, ProtocolError
 from crdtkv.node.conditional.acceptor import Acceptor
 from crdtkv.node.conditional.deciding import Decision, Term
 from crdtkv.node.conditional.findings import Findings
-from crdtkv.node.conditional.line import KeyQueue, QueuedRequest
+from crdtkv.node.conditional.key_queue import KeyQueue, QueuedRequest
 from crdtkv.node.conditional.proposal import BALLOT_MAX, MESSAGE_BYTES, ballot_elsewhere, ballot_of
 from crdtkv.node.handoff.local_copy import LocalCopy
 from crdtkv.node.kernel.calls import Call
@@ -44,30 +44,30 @@ _PROMISE_WIDTH: Final = 4
 
 
 class RoundKey:
-    """One key in a round; `claims` are its requests that are not answered yet."""
+    """One key in a round; `requests` are its requests that are not answered yet."""
 
-    __slots__ = ("claims", "decision", "findings", "line")
+    __slots__ = ("decision", "findings", "queue", "requests")
 
     findings: Findings
 
-    def __init__(self, line: KeyQueue, claims: list[QueuedRequest]) -> None:
-        self.line = line
-        self.claims = claims
+    def __init__(self, queue: KeyQueue, requests: list[QueuedRequest]) -> None:
+        self.queue = queue
+        self.requests = requests
         self.decision: Decision | None = None
 
 
 class RoundOwner(Protocol):
     """The proposer, as its rounds see it."""
 
-    def answer(self, line: KeyQueue, claim: QueuedRequest, answer: ConditionalReply | ErrorReply) -> None:
+    def answer(self, queue: KeyQueue, queued: QueuedRequest, answer: ConditionalReply | ErrorReply) -> None:
         """Answer a request."""
         ...
 
-    def refuse(self, claim: QueuedRequest, error: CrdtkvError) -> None:
+    def refuse(self, queued: QueuedRequest, error: CrdtkvError) -> None:
         """Answer that a request was not carried out, or that this is unknown if it was proposed."""
         ...
 
-    def release(self, share: RoundKey, has_failed: bool) -> None:
+    def release(self, round_key: RoundKey, has_failed: bool) -> None:
         """Take back a key with its unanswered requests."""
         ...
 
@@ -114,7 +114,7 @@ class Round(Call):
         owner: RoundOwner,
         term: Term,
         homes: Replicas,
-        shares: list[RoundKey],
+        round_keys: list[RoundKey],
     ) -> None:
         super().__init__(kernel)
         self._replica = replica
@@ -123,9 +123,9 @@ class Round(Call):
         self._owner = owner
         self._term = term
         self._homes = homes
-        self._shares = shares
+        self._round_keys = round_keys
         self._epoch = kernel.cluster.epoch
-        self._timeout_s = min(PHASE_MAX_S, PHASE_S * (1 + max([share.line.failures for share in shares])))
+        self._timeout_s = min(PHASE_MAX_S, PHASE_S * (1 + max([round_key.queue.failures for round_key in round_keys])))
         self._phase = _PREPARING
         self._tally = tally_for(homes, ())
         self._waiting: set[str] = set()
@@ -134,15 +134,15 @@ class Round(Call):
     @property
     def storage_keys(self) -> Collection[bytes]:
         """The keys of the round."""
-        return [share.line.key.storage_key for share in self._shares]
+        return [round_key.queue.key.storage_key for round_key in self._round_keys]
 
     def start(self) -> None:
         """Begin the first phase."""
         rows: list[object] = []
-        for share in self._shares:
-            key = share.line.key
-            share.findings = Findings(key, self._acceptor.actor, self._replica.entries.get(key.storage_key))
-            writes = [claim.request for claim in share.claims if claim.request.operation != GET]
+        for round_key in self._round_keys:
+            key = round_key.queue.key
+            round_key.findings = Findings(key, self._acceptor.actor, self._replica.entries.get(key.storage_key))
+            writes = [queued.request for queued in round_key.requests if queued.request.operation != GET]
             attempts = b"".join([write.operation_id + write.attempt.to_bytes(4, "big") for write in writes])
             rows += (key.identity, self._acceptor.digest_of(key), attempts)
         self._begin(_PREPARING, voters_of(self._cluster, self._homes))
@@ -212,17 +212,17 @@ class Round(Call):
             return False
         self._keep(len(message.rows) // _PROMISE_WIDTH)
         try:
-            for index, share in enumerate(self._shares):
-                share.findings.add(replica, message.rows[index * _PROMISE_WIDTH : (index + 1) * _PROMISE_WIDTH])
+            for index, round_key in enumerate(self._round_keys):
+                round_key.findings.add(replica, message.rows[index * _PROMISE_WIDTH : (index + 1) * _PROMISE_WIDTH])
         except ProtocolError:
             self._step.stats.count("junk_messages")
             return False
         return True
 
     def _keep(self, count: int) -> None:
-        for share in self._shares[count:]:
-            self._owner.release(share, False)
-        del self._shares[count:]
+        for round_key in self._round_keys[count:]:
+            self._owner.release(round_key, False)
+        del self._round_keys[count:]
 
     def _progress(self, is_patient: bool = True) -> None:
         cluster = self._cluster
@@ -243,8 +243,8 @@ class Round(Call):
         if self._phase == _ACCEPTING:
             self._commit()
         elif self._phase == _COMMITTING:
-            for share in self._shares:
-                self._answer(share)
+            for round_key in self._round_keys:
+                self._answer(round_key)
             self._phase = _ANSWERED
             self._progress()
         elif self._cluster.node in self._waiting:
@@ -256,11 +256,15 @@ class Round(Call):
             self.set_timer(self._step.now.monotonic_s + STRAGGLERS_S, "stragglers")
 
     def _has_unknown_fates(self) -> bool:
-        return any(not self._is_fate_known(share.findings, claim) for share in self._shares for claim in share.claims)
+        return any(
+            not self._is_fate_known(round_key.findings, queued)
+            for round_key in self._round_keys
+            for queued in round_key.requests
+        )
 
-    def _is_fate_known(self, findings: Findings, claim: QueuedRequest) -> bool:
+    def _is_fate_known(self, findings: Findings, queued: QueuedRequest) -> bool:
         """Return whether the latest state certainly contains the write of a request, or certainly does not."""
-        request = claim.request
+        request = queued.request
         if request.operation == GET or findings.effect_of(request.operation_id) is not None:
             return True
         deniers = findings.deniers(request, self._step.now.monotonic_s)
@@ -270,64 +274,66 @@ class Round(Call):
         """Decide what to propose for each key, and answer at once for those that need no proposal."""
         proposals: list[object] = []
         size = 0
-        for share in [*self._shares]:
-            decision = self._decide(share) if size < MESSAGE_BYTES else None
+        for round_key in [*self._round_keys]:
+            decision = self._decide(round_key) if size < MESSAGE_BYTES else None
             proposal = None if decision is None else decision.finish()
             if proposal is None:
-                self._shares.remove(share)
-                self._answer(share)
+                self._round_keys.remove(round_key)
+                self._answer(round_key)
             else:
-                proposals += (share.line.key.identity, proposal.encoded)
+                proposals += (round_key.queue.key.identity, proposal.encoded)
                 size += len(proposal.encoded)
-        if not self._shares:
+        if not self._round_keys:
             self._end()
             return
         self._begin(_ACCEPTING, voters_of(self._cluster, self._homes))
         request = Accept(self.number, self._term.owner, proposals)
         answer = self._acceptor.accept(request)
-        for share in self._shares if isinstance(answer, Acknowledged) else []:
-            assert share.decision is not None
-            for claim in share.decision.writers:
-                claim.was_proposed = True
+        for round_key in self._round_keys if isinstance(answer, Acknowledged) else []:
+            assert round_key.decision is not None
+            for queued in round_key.decision.writers:
+                queued.was_proposed = True
         self._ask(request, answer, False)
 
-    def _decide(self, share: RoundKey) -> Decision | None:
+    def _decide(self, round_key: RoundKey) -> Decision | None:
         """Evaluate the requests of a key; return None if this term cannot."""
-        findings, term, now_s = share.findings, self._term, self._step.now.monotonic_s
+        findings, term, now_s = round_key.findings, self._term, self._step.now.monotonic_s
         may_keep = self._cluster.features.kept_expiry
-        decision = Decision(share.line.key, findings, self._replica, self._acceptor.actor, term, may_keep)
+        decision = Decision(round_key.queue.key, findings, self._replica, self._acceptor.actor, term, may_keep)
         elsewhere = ballot_elsewhere(decision.entry.context, self._acceptor.actor)
         if term.ballot <= elsewhere <= BALLOT_MAX:
             self._owner.outbid(elsewhere)  # revisions must rise also after a data center that was lost
             return None
-        if decision.base > term.last_rank or term.ranks_left <= len(share.claims):
+        if decision.base > term.last_rank or term.ranks_left <= len(round_key.requests):
             if ballot_of(decision.base) > max(BALLOT_MAX, term.ballot):
-                self._refuse(share, [*share.claims], InvalidRequest("the key's causal context is out of range"))
+                self._refuse(
+                    round_key, [*round_key.requests], InvalidRequest("the key's causal context is out of range")
+                )
             else:
                 self._owner.outbid(max(term.ballot, ballot_of(decision.base)))
             return None
-        share.decision = decision
+        round_key.decision = decision
         if findings.unfinished is not None:
             self._step.stats.count("proposals_recovered")
-        for claim in [*share.claims] if decision.has_room else []:
-            is_late = claim.request.begin_by_ms < now_s * 1000 or findings.is_fenced(claim.request.operation_id)
-            if is_late or not self._is_fate_known(findings, claim):
-                self._refuse(share, [claim], Overloaded("the replicas of the key have just changed: retry"))
+        for queued in [*round_key.requests] if decision.has_room else []:
+            is_late = queued.request.begin_by_ms < now_s * 1000 or findings.is_fenced(queued.request.operation_id)
+            if is_late or not self._is_fate_known(findings, queued):
+                self._refuse(round_key, [queued], Overloaded("the replicas of the key have just changed: retry"))
             else:
-                decision.evaluate(claim)
+                decision.evaluate(queued)
         return decision
 
-    def _refuse(self, share: RoundKey, claims: list[QueuedRequest], error: CrdtkvError) -> None:
-        for claim in claims:
-            share.claims.remove(claim)
-            self._owner.refuse(claim, error)
+    def _refuse(self, round_key: RoundKey, requests: list[QueuedRequest], error: CrdtkvError) -> None:
+        for queued in requests:
+            round_key.requests.remove(queued)
+            self._owner.refuse(queued, error)
 
     def _commit(self) -> None:
         """Store the decided entries here, then at the other home replicas."""
         cluster, is_shipped = self._cluster, False
         rows: list[object] = []
-        for share in self._shares:
-            decision, key = share.decision, share.line.key
+        for round_key in self._round_keys:
+            decision, key = round_key.decision, round_key.queue.key
             assert decision is not None
             assert decision.proposal is not None
             if not cluster.serves(key.shard):
@@ -336,30 +342,30 @@ class Round(Call):
             self._replica.send_elsewhere(key)
             self._acceptor.learned(key, decision.proposal)
             is_shipped = is_shipped or bool(cluster.holders(key.shard))
-        self._step.stats.count("proposals_decided", len(self._shares))
+        self._step.stats.count("proposals_decided", len(self._round_keys))
         self._begin(_COMMITTING, [name for name in self._homes.nodes if cluster.is_alive(name)])
         self._hint([name for name in self._homes.nodes if name not in self._waiting])
         # Only this node has outbox rows for the entries, so no other may hold them before those are durable.
         self._ask(Commit(self.number, rows), Acknowledged(self.number), False, not is_shipped)
 
-    def _answer(self, share: RoundKey) -> None:
-        for claim, answer in share.decision.answers if share.decision is not None else []:
-            share.claims.remove(claim)
-            self._owner.answer(share.line, claim, answer)
-        self._owner.release(share, False)
+    def _answer(self, round_key: RoundKey) -> None:
+        for queued, answer in round_key.decision.answers if round_key.decision is not None else []:
+            round_key.requests.remove(queued)
+            self._owner.answer(round_key.queue, queued, answer)
+        self._owner.release(round_key, False)
 
     def _hint(self, nodes: list[str]) -> None:
         """Note that replicas have missed the commit."""
         for node in nodes if self._phase >= _COMMITTING else []:
-            for share in self._shares:
-                if node != self._cluster.node and node in self._cluster.replicas(share.line.key.shard):
-                    self._local.add_hint_ref(share.line.key, node)
+            for round_key in self._round_keys:
+                if node != self._cluster.node and node in self._cluster.replicas(round_key.queue.key.shard):
+                    self._local.add_hint_ref(round_key.queue.key, node)
 
     def _end(self) -> None:
         """End the round; requests that it has not answered wait for another one."""
         self.end()
         self._hint(sorted(self._waiting))
         self._waiting = set()
-        for share in self._shares if self._phase != _ANSWERED else []:
-            self._owner.release(share, True)
-        self._shares = []
+        for round_key in self._round_keys if self._phase != _ANSWERED else []:
+            self._owner.release(round_key, True)
+        self._round_keys = []

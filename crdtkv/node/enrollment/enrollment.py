@@ -36,7 +36,7 @@ from crdtkv.node.membership.member import Member
 from crdtkv.node.repair.anti_entropy import AntiEntropy
 from crdtkv.node.repair.comparisons import Comparisons
 from crdtkv.node.replica.comparison_marks import EXCHANGE, ComparisonMarks
-from crdtkv.node.replica.fence import Fence
+from crdtkv.node.replica.fence import CollectionFence
 from crdtkv.node.replica.replica import Replica
 from crdtkv.ring.changes import not_ready
 from crdtkv.storage import rows
@@ -66,7 +66,7 @@ class Enrollment(Scheduled):
         store: Store,
         anti_entropy: AntiEntropy,
         marks: ComparisonMarks,
-        fence: Fence,
+        fence: CollectionFence,
         disk: Disk,
         address: tuple[str, int],
         continuity: Continuity,

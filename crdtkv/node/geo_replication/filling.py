@@ -19,7 +19,7 @@ from crdtkv.crdt.plain_values import PlainValues
 from crdtkv.node.geo_rpc.bus_link import BusLink
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.repair.anti_entropy import AntiEntropy
-from crdtkv.node.repair.copying import PAGES_IN_FLIGHT, Copying, PageCall, Route
+from crdtkv.node.repair.copying import PAGES_IN_FLIGHT, CopyCall, Copying, Route
 from crdtkv.node.repair.exchange import Findings
 from crdtkv.node.repair.listening import SILENCE_S, ListeningCall
 from crdtkv.node.repair.shard_pages import page_of
@@ -147,7 +147,7 @@ class Filling(Route):
             CrdtkvError: it is malformed.
         """
         call = self._kernel.calls.get(page.id)
-        if not isinstance(call, PageCall) or call.shard != page.shard:
+        if not isinstance(call, CopyCall) or call.shard != page.shard:
             return False
         rest = wanted_in(page).spans
         call.answered(source, PartitionRows(page.id, page.entries, rest[0].after if rest else None))

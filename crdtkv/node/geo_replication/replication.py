@@ -23,7 +23,7 @@ from crdtkv.node.kernel.cluster_view import ClusterView, Replicas
 from crdtkv.node.kernel.effects import AckStream, Publish, SendBus
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.kernel.keys import KeyCheck
-from crdtkv.node.replica.fence import Fence
+from crdtkv.node.replica.fence import CollectionFence
 from crdtkv.node.replica.generations import outdated_in, stamps_for
 from crdtkv.node.replica.outbox import Outbox
 from crdtkv.node.replica.preread import Preread
@@ -53,7 +53,7 @@ class GeoReplication(Scheduled):
         kernel: Kernel,
         replica: Replica,
         outbox: Outbox,
-        fence: Fence,
+        fence: CollectionFence,
         store: Store,
         keys: KeyCheck,
         applier: Applier,

@@ -7,7 +7,7 @@ of their sender, and what is older than a collection of tombstones is refused (`
 from crdtkv.errors import ProtocolError
 from crdtkv.node.kernel.effects import SendBus
 from crdtkv.node.kernel.kernel import Kernel
-from crdtkv.node.replica.fence import Fence
+from crdtkv.node.replica.fence import CollectionFence
 from crdtkv.node.replica.generations import stamps_for
 from crdtkv.wire.codec import encode_for_bus
 from crdtkv.wire.datacenter_messages import BusSender, Probe
@@ -20,7 +20,7 @@ BYTES_A_STEP = 8 * 1024 * 1024
 class BusLink:
     """The link of one node to the nodes of the other data centers (`ClusterView.peers`)."""
 
-    def __init__(self, kernel: Kernel, fence: Fence) -> None:
+    def __init__(self, kernel: Kernel, fence: CollectionFence) -> None:
         self._cluster = kernel.cluster
         self._fence = fence
         self._step = kernel.step

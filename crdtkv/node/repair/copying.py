@@ -101,11 +101,11 @@ class LocalRoute(Route):
         return new
 
 
-class PageCall(ListeningCall):
+class CopyCall(ListeningCall):
     """One request for a page. `ended` is called once: with the page, or with the code of a refusal ("": silence)."""
 
     def __init__(
-        self, kernel: Kernel, shard: int, source: str, ended: Callable[["PageCall", PartitionRows | str], None]
+        self, kernel: Kernel, shard: int, source: str, ended: Callable[["CopyCall", PartitionRows | str], None]
     ) -> None:
         super().__init__(kernel)
         self.shard = shard
@@ -210,7 +210,7 @@ class Copying:
                 continue
             self._in_flight.add(shard)
             after = self._after.get(shard, b"")
-            call = PageCall(self._kernel, shard, source, self._ended)
+            call = CopyCall(self._kernel, shard, source, self._ended)
             call.listen()
             limit = self._page_rows if after or self._was_new else min(self._page_rows, FIRST_PAGE_ROWS)
             self._route.ask(source, ReadShard(call.number, shard, after, limit))
@@ -220,7 +220,7 @@ class Copying:
         sources = [name for name in self._route.sources(shard) if name not in failed]
         return sources[(shard + self._refusals) % len(sources)] if sources else None
 
-    def _ended(self, call: PageCall, result: PartitionRows | str) -> None:
+    def _ended(self, call: CopyCall, result: PartitionRows | str) -> None:
         """Store a page, or note that its source has failed.
 
         Raises:

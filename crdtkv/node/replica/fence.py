@@ -1,4 +1,4 @@
-"""`Fence`: the number by which a node refuses messages of other data centers from before a collection of tombstones.
+"""`CollectionFence`: the number by which a node refuses remote messages from before a collection of tombstones.
 
 A stream may deliver a message again long after all have applied it: when its consumer was lost, or when a publisher's
 connection comes back. Its entries may be older than a tombstone that was collected since, and would bring back what was
@@ -44,7 +44,7 @@ def begin_at_zero(store: Store) -> None:
         store.sync()
 
 
-class Fence:
+class CollectionFence:
     """The fence of one node; `is_known` is False while it searches."""
 
     def __init__(self, store: Store, has_peers: bool) -> None:

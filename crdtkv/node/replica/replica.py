@@ -1,7 +1,8 @@
 """`Replica`: makes writes on the entries that a node stores (`stored_entries`), and merges others into them.
 
     prepare    mints a dot and makes a write; it stores nothing
-    commit     stores a prepared write with its outbox row and its expiry rows (`mutate` does both)
+    commit     stores a prepared write with its outbox row and its expiry rows (`mutate` does both);
+               `commit_decided` stores the result of conditional writes
     receive    stores the bytes of another replica's entry, unread if it can, else by `merge`
 
 The dot is the next counter of this node's actor *for this key*, read from the stored context, so a dot of a failed
@@ -185,6 +186,17 @@ class Replica:
         if ttl_ms:
             entries.expiring.written(key.storage_key, result, write.event.dot, ttl_ms)
         self.send_elsewhere(key)
+
+    def commit_decided(self, key: PlacedKey, base: Entry | None, decided: Entry) -> bool:
+        """Store an entry that was decided on `base`, unless that is stale by now; return whether it was stored.
+
+        Raises:
+            InsufficientStorage: the disk is almost full; the entry was not written.
+        """
+        is_current = self.entries.get(key.storage_key) is base
+        if is_current:
+            self.entries.put(key, decided, None)  # it has no other new dots than ranks, so it is the merge
+        return is_current
 
     def note_made(
         self,

@@ -12,7 +12,7 @@ from crdtkv.node.geo_rpc.all_nodes import AllNodes
 from crdtkv.node.geo_rpc.bus_link import BusLink
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.kernel.keys import KeyCheck
-from crdtkv.node.replica.fence import Fence
+from crdtkv.node.replica.fence import CollectionFence
 from crdtkv.node.replica.replica import Replica
 from crdtkv.node.tombstone_gc.collector import Collector
 from crdtkv.node.tombstone_gc.round import CollectionRound
@@ -29,7 +29,7 @@ class Collection(Scheduled):
         kernel: Kernel,
         replica: Replica,
         stability: Stability,
-        fence: Fence,
+        fence: CollectionFence,
         keys: KeyCheck,
         bus: BusLink,
         config: CollectionConfig,

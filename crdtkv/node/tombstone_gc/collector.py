@@ -23,7 +23,7 @@ from crdtkv.config.model import CollectionConfig
 from crdtkv.node.geo_rpc.all_nodes import AllNodes
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import KeyCheck
-from crdtkv.node.replica.fence import Fence
+from crdtkv.node.replica.fence import CollectionFence
 from crdtkv.node.replica.replica import Replica
 from crdtkv.node.tombstone_gc.round import Answers, CollectionRound
 from crdtkv.node.tombstone_gc.stability import AGREEMENTS_MAX, Question, Stability
@@ -61,7 +61,7 @@ class Collector:
         kernel: Kernel,
         replica: Replica,
         stability: Stability,
-        fence: Fence,
+        fence: CollectionFence,
         keys: KeyCheck,
         nodes: AllNodes,
         config: CollectionConfig,

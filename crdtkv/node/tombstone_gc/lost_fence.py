@@ -13,7 +13,7 @@ from typing import ClassVar
 from crdtkv.node.geo_rpc.all_nodes import AllNodes
 from crdtkv.node.kernel.calls import Call
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
-from crdtkv.node.replica.fence import NUMBER_MAX, Fence
+from crdtkv.node.replica.fence import NUMBER_MAX, CollectionFence
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import TombstonesReply, TombstonesRequest
 
@@ -25,7 +25,7 @@ PAUSE_S = 0.1
 class LostFence(Scheduled):
     """The search of one node."""
 
-    def __init__(self, kernel: Kernel, nodes: AllNodes, fence: Fence) -> None:
+    def __init__(self, kernel: Kernel, nodes: AllNodes, fence: CollectionFence) -> None:
         self._kernel = kernel
         self._step = kernel.step
         self._nodes = nodes

@@ -10,7 +10,7 @@ from typing import ClassVar, NamedTuple
 from crdtkv.node.geo_rpc.all_nodes import AllNodes
 from crdtkv.node.kernel.calls import Call
 from crdtkv.node.kernel.kernel import Kernel
-from crdtkv.node.replica.fence import Fence
+from crdtkv.node.replica.fence import CollectionFence
 from crdtkv.node.tombstone_gc.stability import Question
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import DropTombstones, TombstonesDropped, TombstonesReply, TombstonesRequest
@@ -46,7 +46,7 @@ class CollectionRound(Call):
         self,
         kernel: Kernel,
         nodes: AllNodes,
-        fence: Fence,
+        fence: CollectionFence,
         questions: list[Question],
         may_drop: Callable[[bytes], bool],
         ended: Callable[[list[Question], Answers], None],

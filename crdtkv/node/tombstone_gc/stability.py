@@ -37,7 +37,7 @@ from crdtkv.errors import ProtocolError
 from crdtkv.hashing import DIGEST_BYTES
 from crdtkv.node.handoff.hints import Hints
 from crdtkv.node.kernel.kernel import Kernel
-from crdtkv.node.replica.fence import Fence
+from crdtkv.node.replica.fence import CollectionFence
 from crdtkv.node.replica.outbox import Outbox
 from crdtkv.node.replica.replica import Replica
 from crdtkv.node.replica.tombstones import Noted
@@ -67,7 +67,7 @@ class Stability:
         replica: Replica,
         hints: Hints,
         outbox: Outbox,
-        fence: Fence,
+        fence: CollectionFence,
         gc_grace_s: float,
     ) -> None:
         self._cluster = kernel.cluster

@@ -186,7 +186,7 @@ class Offers(Scheduled):
         closed: list[bytes] = []
         for write in writes:
             pending = self._pending.get(write.key.storage_key)
-            count = _position(pending, write) + 1
+            count = _index(pending, write) + 1
             if pending is None or not count or not self._store(pending, count):
                 is_stored = is_stored and self._has(write)
                 self.failed(write)
@@ -207,10 +207,10 @@ class Offers(Scheduled):
     def failed(self, write: ClientWrite) -> None:
         """Note that this node will not learn from the call of a write that it was accepted."""
         pending = self._pending.get(write.key.storage_key)
-        position = _position(pending, write)
-        if pending is not None and position >= 0:
-            pending.offers[position].is_failed = True
-            for offer in pending.offers[position + 1 :]:
+        index = _index(pending, write)
+        if pending is not None and index >= 0:
+            pending.offers[index].is_failed = True
+            for offer in pending.offers[index + 1 :]:
                 offer.sent.is_stranded = True
             self._end_if_failed(pending)
 
@@ -273,10 +273,10 @@ class Offers(Scheduled):
         return Held(entry.size, digest, None, False, entry)
 
 
-def _position(pending: _Pending | None, write: ClientWrite) -> int:
-    """Return the position of a write in a batch; -1 if it is stored already, or belongs to an earlier batch."""
+def _index(pending: _Pending | None, write: ClientWrite) -> int:
+    """Return the index of a write in a batch; -1 if it is stored already, or belongs to an earlier batch."""
     if pending is not None:
-        for position in range(pending.stored, len(pending.offers)):
-            if pending.offers[position].write.event is write.event:
-                return position
+        for index in range(pending.stored, len(pending.offers)):
+            if pending.offers[index].write.event is write.event:
+                return index
     return -1

@@ -9,7 +9,7 @@ from crdtkv.crdt.register import Register
 from crdtkv.encoding import cbor
 from crdtkv.ids import actor_name, identity_of
 from crdtkv.node.kernel.events import BusDown, BusMessage, BusUp, Received, StreamMessage
-from crdtkv.node.replica.fence import Fence
+from crdtkv.node.replica.fence import CollectionFence
 from crdtkv.node.tombstone_gc.collector import FENCES
 from crdtkv.ring.token import storage_key_of
 from crdtkv.storage import rows
@@ -312,13 +312,13 @@ def test_a_data_center_that_is_added_gets_nothing_from_before_a_collection_while
 
 def test_a_fence_is_raised_once_by_the_first_other_data_center() -> None:
     store = MemoryStore()
-    Fence(store, has_peers=True).set(5)
-    alone = Fence(store, has_peers=False)
-    assert alone.number == Fence(store, has_peers=False).number == 5
+    CollectionFence(store, has_peers=True).set(5)
+    alone = CollectionFence(store, has_peers=False)
+    assert alone.number == CollectionFence(store, has_peers=False).number == 5
     alone.heard(9)
     assert alone.is_known
     alone.follow(["us"])
-    assert alone.number == Fence(store, has_peers=True).number == 8
+    assert alone.number == CollectionFence(store, has_peers=True).number == 8
     assert alone.refuses(6), "a node may have had the next fence already"
 
 
@@ -340,7 +340,7 @@ def test_new_nodes_search_until_the_other_data_center_answers_and_apply_its_mess
 
 
 def test_a_data_center_that_has_answered_is_trusted_while_another_one_is_not_there_yet() -> None:
-    fence = Fence(MemoryStore(), has_peers=True)
+    fence = CollectionFence(MemoryStore(), has_peers=True)
     assert not fence.applies("us")
     fence.without.add("us")
     assert fence.applies("us")

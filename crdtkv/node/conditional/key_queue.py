@@ -16,7 +16,7 @@ from crdtkv.node.kernel.requester import Requester
 from crdtkv.wire.conditional_messages import GET, TURN_MAX_MS, ConditionalRequest
 
 #: The most requests of one key in a round.
-CLAIMS_A_ROUND: Final = 64
+REQUESTS_A_ROUND: Final = 64
 
 
 class QueuedRequest:
@@ -43,7 +43,7 @@ class QueuedRequest:
 class KeyQueue:
     """The waiting requests of a key. After `failures` failed rounds in a row, the next begins at `paused_until_s`.
 
-    A line that `must_settle` gets a round even without requests. `epoch` is that under which `key` was placed.
+    A queue that `must_settle` gets a round even without requests. `epoch` is that under which `key` was placed.
     `postponed` are the guarded writes that wait for the round in flight.
     """
 
@@ -60,16 +60,16 @@ class KeyQueue:
         self._turn = b""
         self.turn_ends_s = 0.0
 
-    def add(self, claim: QueuedRequest) -> None:
+    def add(self, queued: QueuedRequest) -> None:
         """Queue a request."""
-        self._queue_of(claim)[claim] = None
+        self._queue_of(queued)[queued] = None
 
-    def remove(self, claim: QueuedRequest) -> bool:
+    def remove(self, queued: QueuedRequest) -> bool:
         """Remove a request; return False if it is not queued here, as during its round."""
-        queue = self._ready if claim in self._ready else self._waiting_for_turn
-        if claim not in queue:
+        waiting = self._ready if queued in self._ready else self._waiting_for_turn
+        if queued not in waiting:
             return False
-        del queue[claim]
+        del waiting[queued]
         return True
 
     def end_turn(self, turn: bytes) -> None:
@@ -77,15 +77,15 @@ class KeyQueue:
         if turn == self._turn:
             self._turn, self.turn_ends_s = b"", 0.0
 
-    def put_back(self, claims: list[QueuedRequest]) -> None:
+    def put_back(self, requests: list[QueuedRequest]) -> None:
         """Queue requests that were taken and not answered, in their old places."""
-        for claim in reversed(claims):
-            self.add(claim)
-            self._queue_of(claim).move_to_end(claim, last=False)
+        for queued in reversed(requests):
+            self.add(queued)
+            self._queue_of(queued).move_to_end(queued, last=False)
 
     def take(self, now_s: float) -> list[QueuedRequest]:
         """Remove the requests of the next round."""
-        taken = [self._ready.popitem(last=False)[0] for _ in range(min(len(self._ready), CLAIMS_A_ROUND))]
+        taken = [self._ready.popitem(last=False)[0] for _ in range(min(len(self._ready), REQUESTS_A_ROUND))]
         if self._waiting_for_turn and (now_s >= self.turn_ends_s or any(self._ends_turn(one) for one in taken)):
             taken.append(self._waiting_for_turn.popitem(last=False)[0])
         return taken
@@ -97,18 +97,18 @@ class KeyQueue:
         self._waiting_for_turn.clear()
         return taken
 
-    def answered(self, claim: QueuedRequest, is_applied: bool, now_s: float) -> None:
+    def answered(self, queued: QueuedRequest, is_applied: bool, now_s: float) -> None:
         """End or begin a turn, as the answer to a request requires."""
-        request = claim.request
-        if self._ends_turn(claim):
+        request = queued.request
+        if self._ends_turn(queued):
             self.end_turn(request.turn)
-        elif request.turn_ms and not is_applied and now_s < claim.deadline_s:
+        elif request.turn_ms and not is_applied and now_s < queued.deadline_s:
             self._turn, self.turn_ends_s = request.turn, now_s + min(request.turn_ms, TURN_MAX_MS) / 1000
 
-    def _ends_turn(self, claim: QueuedRequest) -> bool:
-        request = claim.request
+    def _ends_turn(self, queued: QueuedRequest) -> bool:
+        request = queued.request
         return bool(self._turn) and request.turn == self._turn and (request.operation != GET or not request.turn_ms)
 
-    def _queue_of(self, claim: QueuedRequest) -> "OrderedDict[QueuedRequest, None]":
-        request = claim.request
+    def _queue_of(self, queued: QueuedRequest) -> "OrderedDict[QueuedRequest, None]":
+        request = queued.request
         return self._waiting_for_turn if request.turn_ms and request.turn != self._turn else self._ready

@@ -1,7 +1,7 @@
-"""`Handover`: passes this node's promises and open proposals to a node that replaces a disk or gains shards.
+"""`Inheritance`: passes this node's promises and open proposals to a node that replaces a disk or gains shards.
 
 Such a node counts only after it has compared its entries with every other replica. A replica answers that comparison
-only after the handover, in the same epoch. So whatever a majority of the former replicas has promised or accepted has
+only after that, in the same epoch. So whatever a majority of the former replicas has promised or accepted has
 reached the new one first: as a proposal, or in the entry if it was committed meanwhile.
 """
 
@@ -19,31 +19,31 @@ PAGE_KEYS: Final = 1_000
 PAGE_S: Final = 2.0
 
 
-class Handover:
-    """The handovers of one node."""
+class Inheritance:
+    """What one node passes on."""
 
     def __init__(self, kernel: Kernel, acceptor: Acceptor) -> None:
         self._kernel = kernel
         self._cluster = kernel.cluster
         self._acceptor = acceptor
-        #: By node: its last handover.
-        self._calls: dict[str, _HandoverCall] = {}
+        #: By node: its last call.
+        self._calls: dict[str, _InheritCall] = {}
 
     def defers(self, node: str, then: Callable[[], None]) -> bool:
-        """Return whether a node's comparison must wait; if so, `then` is called when the handover succeeds."""
+        """Return whether a node's comparison must wait; if so, `then` is called when it has been told all."""
         cluster = self._cluster
         if not self._acceptor.highest or (node not in cluster.ring.learners and node not in cluster.movers):
             return False
         call = self._calls.get(node)
         if call is None or call.epoch != cluster.epoch or call.has_failed:
-            call = self._calls[node] = _HandoverCall(self._kernel, self._acceptor, node, then)
+            call = self._calls[node] = _InheritCall(self._kernel, self._acceptor, node, then)
             call.send()
         call.then = then
         return not call.is_done
 
 
-class _HandoverCall(Call):
-    """One handover, page by page."""
+class _InheritCall(Call):
+    """One inheritance, page by page."""
 
     is_background: ClassVar[bool] = True
 
