@@ -4,8 +4,14 @@ Whatever an earlier release could not read, or would ignore, waits for a *cluste
 that of the cluster (`ring.topology`); an operator raises it when all nodes support it (`crdtkv upgrade`).
 """
 
+from collections.abc import Mapping
 from functools import lru_cache
 from itertools import count
+from typing import Final
+
+SEVERAL_AT_ONCE: Final = "a change of several fields or scores"
+#: The operations that the first cluster version did not have, and the one that brought each.
+NEEDS_CLUSTER_VERSION: Final[Mapping[str, int]] = {"touch": 2, SEVERAL_AT_ONCE: 3, "set_expiry": 3}
 
 
 class Features:

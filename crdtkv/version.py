@@ -3,7 +3,6 @@
 `features` says what each cluster version enables.
 """
 
-from collections.abc import Mapping
 from typing import Final
 
 from crdtkv import hashing
@@ -11,9 +10,6 @@ from crdtkv import hashing
 VERSION = "0.4.0"
 #: The newest cluster version that this package supports. New clusters begin with it.
 CLUSTER_VERSION: Final = 4
-SEVERAL_AT_ONCE: Final = "a change of several fields or scores"
-#: The operations that the first cluster version did not have, and the one that brought each.
-NEEDS_CLUSTER_VERSION: Final[Mapping[str, int]] = {"touch": 2, SEVERAL_AT_ONCE: 3, "set_expiry": 3}
 #: `compiled` if the modules that decide are compiled (`make wheel`), `interpreted` if Python runs their source.
 BUILD = "interpreted" if hashing.__file__.endswith((".py", ".pyc")) else "compiled"
 

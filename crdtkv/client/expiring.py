@@ -13,7 +13,7 @@ from crdtkv.crdt.parts import Parts
 from crdtkv.crdt.registry import TYPES
 from crdtkv.encoding import cbor
 from crdtkv.errors import InvalidRequest
-from crdtkv.version import NEEDS_CLUSTER_VERSION
+from crdtkv.features import NEEDS_CLUSTER_VERSION
 
 
 class Expiring:

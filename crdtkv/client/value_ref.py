@@ -15,9 +15,9 @@ from crdtkv.crdt.map import Field, Map
 from crdtkv.crdt.queries import Query
 from crdtkv.crdt.registry import is_of_several
 from crdtkv.errors import InvalidRequest, ProtocolError
+from crdtkv.features import NEEDS_CLUSTER_VERSION, SEVERAL_AT_ONCE
 from crdtkv.ids import check_name, identity_prefix, key_bytes
 from crdtkv.quorum.level import ConsistencyLevel
-from crdtkv.version import NEEDS_CLUSTER_VERSION, SEVERAL_AT_ONCE
 from crdtkv.wire.client_messages import MutateReply
 
 Level = ConsistencyLevel | str | None

@@ -8,8 +8,9 @@ import typer
 from crdtkv.cli.options import CONFIG, ConfigFile
 from crdtkv.cli.output import say
 from crdtkv.config.loader import load
+from crdtkv.features import NEEDS_CLUSTER_VERSION
 from crdtkv.operations.upgrade import raise_version
-from crdtkv.version import CLUSTER_VERSION, NEEDS_CLUSTER_VERSION
+from crdtkv.version import CLUSTER_VERSION
 
 
 def register(app: typer.Typer) -> None:

@@ -15,14 +15,13 @@ from crdtkv.crdt.deltas import REPLACED_WHOLE
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.plain_values import PlainValues
 from crdtkv.errors import CrdtkvError, InsufficientStorage, InvalidRequest
-from crdtkv.features import version_with
+from crdtkv.features import NEEDS_CLUSTER_VERSION, version_with
 from crdtkv.node.kernel.cluster_view import Replicas
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.quorum_calls.applying import AppliedEntry
 from crdtkv.node.quorum_calls.quorum_calls import QuorumCalls
 from crdtkv.node.replica.replica import Replica
-from crdtkv.version import NEEDS_CLUSTER_VERSION
 
 APPLY_TIMEOUT_S = 5.0
 

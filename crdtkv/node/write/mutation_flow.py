@@ -33,6 +33,7 @@ from crdtkv.errors import (
     Overloaded,
     Unavailable,
 )
+from crdtkv.features import NEEDS_CLUSTER_VERSION, SEVERAL_AT_ONCE
 from crdtkv.node.attempts.earlier_tries import EarlierTries, Search
 from crdtkv.node.attempts.operations import ID_BYTES, Record, encoded_record
 from crdtkv.node.geo_rpc.remote_calls import RemoteQuorums
@@ -53,7 +54,6 @@ from crdtkv.node.write.offers import Offers
 from crdtkv.node.write.replication import Replication
 from crdtkv.node.write.spanning_write import SpanningWrite
 from crdtkv.quorum.level import majority
-from crdtkv.version import NEEDS_CLUSTER_VERSION, SEVERAL_AT_ONCE
 from crdtkv.wire.client_messages import MutateReply, MutateRequest
 from crdtkv.wire.compat.attempts import Attempt, Offered
 from crdtkv.wire.compat.requests import guard_in
