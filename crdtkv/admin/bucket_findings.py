@@ -42,7 +42,9 @@ def disagreements(answers: Answers) -> Iterator[str]:
 def differences_from(configured: Mapping[str, BucketConfig], answers: Answers) -> Iterator[str]:
     """Yield a line for each bucket of a configuration file that no node has as the file says."""
     nodes = _buckets_by_node(answers)
-    for name, bucket in configured.items() if nodes else ():
+    if not nodes:
+        return
+    for name, bucket in configured.items():
         wanted = values_of(bucket)
         found = [buckets[name] for buckets in nodes.values() if name in buckets]
         if not found:

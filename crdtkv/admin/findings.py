@@ -143,7 +143,8 @@ def _silent(statuses: Statuses) -> Iterator[str]:
         silent = [name for name, node in nodes.items() if node is None]
         if silent and len(silent) == len(nodes):
             yield f"no node in {dc} responds: check its hosts and the network"
-        for name in silent if len(silent) < len(nodes) else ():
+            continue
+        for name in silent:
             is_linked = any(name in node.get("peers_up", ()) for node in nodes.values() if node is not None)
             problem = "hangs: it is connected but does not respond" if is_linked else "is down or unreachable"
             yield (

@@ -198,9 +198,10 @@ class Map(Parts[Field, CausalState]):
 
     def _at_end(self, path: list[object]) -> CausalState:
         state: CausalState = self
-        for field in path_of(path) if path else []:
-            assert isinstance(state, Map)
-            state = state._at(field)
+        if path:
+            for field in path_of(path):
+                assert isinstance(state, Map)
+                state = state._at(field)
         return state
 
     def _deleted(self, context: CausalContext, event: Event, seen: CausalContext | None, new: list[Dot]) -> Delta:

@@ -210,9 +210,10 @@ class MerkleForest:
     def _take_digests(self, shard: int) -> None:
         """Compute the digests of changed large entries, and update a shard's trees."""
         pending = self._pending.pop(shard, None)
-        for storage_key, known in pending.items() if pending else ():
-            self._replace(shard, storage_key, known ^ _digest(storage_key, self.read(storage_key)))
-            self._note_pending(shard, storage_key, None)
+        if pending:
+            for storage_key, known in pending.items():
+                self._replace(shard, storage_key, known ^ _digest(storage_key, self.read(storage_key)))
+                self._note_pending(shard, storage_key, None)
 
     def _replace(self, shard: int, storage_key: bytes, difference: int) -> None:
         position = position_of(storage_key, self.partitions)

@@ -185,13 +185,17 @@ class Strings:
         life = Lifetime(_checked(ttl_s), b"KEEPTTL" in flags)
         if b"NX" in flags:
             old = await self._create(key, value, life.ttl_s, b"GET" in flags)
-            return old if b"GET" in flags else OK if old is None else None
-        async with self._keyspace.turn(key):
+            is_set = old is None
+        else:
             must_exist = b"XX" in flags
-            old = await self._swap(
-                key, lambda old: None if must_exist and old is None else value, life, b"GET" not in flags
-            )
-        return old if b"GET" in flags else None if must_exist and old is None else OK
+            async with self._keyspace.turn(key):
+                old = await self._swap(
+                    key, lambda old: None if must_exist and old is None else value, life, b"GET" not in flags
+                )
+            is_set = old is not None or not must_exist
+        if b"GET" in flags:
+            return old
+        return OK if is_set else None
 
     async def _setex(self, unit: bytes, arguments: Arguments) -> Reply:
         key, duration, value = arguments

@@ -134,9 +134,11 @@ def layout_of(definition: Definition, topology: Topology, datacenters: Collectio
 
 def unfinished(definition: Definition, datacenters: Collection[str]) -> list[str]:
     """Return what remains to be done until a bucket is stored as defined, one line for each data center."""
+    if not definition.is_moved:
+        return []
     wanted, placed = definition.placement, definition.placed
     lines: list[str] = []
-    for name in _members(definition, datacenters) if definition.is_moved else []:
+    for name in _members(definition, datacenters):
         holding = definition.holding(name)
         if holding.placed != placed:
             lines.append(f"{name} has not begun the move")

@@ -388,11 +388,12 @@ class Subscription(Call):
         }
         chosen: dict[str, list[int]] = {}
         factor = self._factor_in(self.view)
-        for partition in each_in(self._unplaced) if factor else ():
-            replicas = [name for name in ring.replicas_of(partition, factor) if name in linked]
-            if replicas:
-                # `max` returns the first of equals: the first replica that is not suspected, else the first one.
-                chosen.setdefault(max(replicas, key=linked.__getitem__), []).append(partition)
+        if factor:
+            for partition in each_in(self._unplaced):
+                replicas = [name for name in ring.replicas_of(partition, factor) if name in linked]
+                if replicas:
+                    # `max` returns the first of equals: the first replica that is not suspected, else the first one.
+                    chosen.setdefault(max(replicas, key=linked.__getitem__), []).append(partition)
         return {node: mask_of(partitions) for node, partitions in chosen.items()}
 
     def _begin_group(self, node: str, mask: int, cursor: bytes) -> None:

@@ -289,10 +289,11 @@ class Round(Call):
         self._begin(_ACCEPTING, voters_of(self._cluster, self._homes))
         request = Accept(self.number, self._term.owner, proposals)
         answer = self._acceptor.accept(request)
-        for round_key in self._round_keys if isinstance(answer, Acknowledged) else []:
-            assert round_key.decision is not None
-            for queued in round_key.decision.writers:
-                queued.was_proposed = True
+        if isinstance(answer, Acknowledged):
+            for round_key in self._round_keys:
+                assert round_key.decision is not None
+                for queued in round_key.decision.writers:
+                    queued.was_proposed = True
         self._ask(request, answer, False)
 
     def _decide(self, round_key: RoundKey) -> Decision | None:
@@ -315,12 +316,13 @@ class Round(Call):
         round_key.decision = decision
         if findings.unfinished is not None:
             self._step.stats.count("proposals_recovered")
-        for queued in [*round_key.requests] if decision.has_room else []:
-            is_late = queued.request.begin_by_ms < now_s * 1000 or findings.is_fenced(queued.request.operation_id)
-            if is_late or not self._is_fate_known(findings, queued):
-                self._refuse(round_key, [queued], Overloaded("the replicas of the key have just changed: retry"))
-            else:
-                decision.evaluate(queued)
+        if decision.has_room:
+            for queued in [*round_key.requests]:
+                is_late = queued.request.begin_by_ms < now_s * 1000 or findings.is_fenced(queued.request.operation_id)
+                if is_late or not self._is_fate_known(findings, queued):
+                    self._refuse(round_key, [queued], Overloaded("the replicas of the key have just changed: retry"))
+                else:
+                    decision.evaluate(queued)
         return decision
 
     def _refuse(self, round_key: RoundKey, requests: list[QueuedRequest], error: CrdtkvError) -> None:
@@ -349,23 +351,26 @@ class Round(Call):
         self._ask(Commit(self.number, rows), Acknowledged(self.number), False, not is_shipped)
 
     def _answer(self, round_key: RoundKey) -> None:
-        for queued, answer in round_key.decision.answers if round_key.decision is not None else []:
-            round_key.requests.remove(queued)
-            self._owner.answer(round_key.queue, queued, answer)
+        if round_key.decision is not None:
+            for queued, answer in round_key.decision.answers:
+                round_key.requests.remove(queued)
+                self._owner.answer(round_key.queue, queued, answer)
         self._owner.release(round_key, False)
 
     def _hint(self, nodes: list[str]) -> None:
         """Note that replicas have missed the commit."""
-        for node in nodes if self._phase >= _COMMITTING else []:
-            for round_key in self._round_keys:
-                if node != self._cluster.node and node in self._cluster.replicas(round_key.queue.key.shard):
-                    self._local.add_hint_ref(round_key.queue.key, node)
+        if self._phase >= _COMMITTING:
+            for node in nodes:
+                for round_key in self._round_keys:
+                    if node != self._cluster.node and node in self._cluster.replicas(round_key.queue.key.shard):
+                        self._local.add_hint_ref(round_key.queue.key, node)
 
     def _end(self) -> None:
         """End the round; requests that it has not answered wait for another one."""
         self.end()
         self._hint(sorted(self._waiting))
         self._waiting = set()
-        for round_key in self._round_keys if self._phase != _ANSWERED else []:
-            self._owner.release(round_key, True)
+        if self._phase != _ANSWERED:
+            for round_key in self._round_keys:
+                self._owner.release(round_key, True)
         self._round_keys = []

@@ -98,7 +98,9 @@ class AbsentNodes(Scheduled):
         reached = sum(map(self._cluster.is_alive, holding))
         if 2 * reached <= len(holding):
             raise InvalidRequest(f"this node reaches {reached} of {len(holding)} nodes: no majority")
-        for placement in self._cluster.placements.values() if absent else ():
+        if not absent:
+            return
+        for placement in self._cluster.placements.values():
             for partition in range(before.partitions):
                 replicas = before.replicas_of(partition, placement.replication_factor)
                 left = len(replicas) - len(set(replicas).intersection(absent))

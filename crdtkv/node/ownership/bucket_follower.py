@@ -80,5 +80,6 @@ class BucketFollower:
             listener()
 
     def _drop_hints(self, buckets: frozenset[bytes]) -> None:
-        for hint in self._hints.of_buckets(buckets) if buckets else []:
-            self._hints.delivered(hint)
+        if buckets:
+            for hint in self._hints.of_buckets(buckets):
+                self._hints.delivered(hint)

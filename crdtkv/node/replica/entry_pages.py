@@ -52,8 +52,9 @@ class EntryPages:
         replica, entries = self._replica, self._entries
         if not entries.has_disk_space:
             raise disk_is_full()
-        for key, _ in page if self._cluster.closed else []:
-            entries.check_open(key)
+        if self._cluster.closed:
+            for key, _ in page:
+                entries.check_open(key)
         present, known_until = self._present([key.storage_key for key, _ in page])
         actor, small_bytes = replica.write_actor, replica.limits.small_bytes("register")
         new: list[Row] = []

@@ -119,9 +119,10 @@ class Watching(Scheduled):
         try:
             poll = self._checked(peer, request)
             cursor = self._cursor(request.cursor)
-            for bucket in _buckets_of(poll) if self._dropped_at else ():
-                if cursor.since < self._dropped_at.get(bucket, 0):
-                    raise watched_bucket_dropped(bucket.decode())
+            if self._dropped_at:
+                for bucket in _buckets_of(poll):
+                    if cursor.since < self._dropped_at.get(bucket, 0):
+                        raise watched_bucket_dropped(bucket.decode())
         except CrdtkvError as error:
             self._refuse(peer, request.id, error)
             return
@@ -202,14 +203,15 @@ class Watching(Scheduled):
         prefixes, placements = self._keys.check_prefixes(request.prefixes)
         is_outdated = self._cluster.generation_error(prefixes[0], request.generation) is not None
         # A client that names generations finds the data center by itself, once it has heard of the bucket.
-        for first in placements if request.generation is None else ():
-            layout = self._cluster.shards.layout_of(first)
-            has_moved = layout is not None and bool(layout.label)
-            if not has_moved and not self._cluster.takes_requests(first):
-                where = ", ".join(self._cluster.holders(first))
-                raise InvalidRequest(
-                    f"data center {self._cluster.datacenter} does not store this bucket: watch {where}"
-                )
+        if request.generation is None:
+            for first in placements:
+                layout = self._cluster.shards.layout_of(first)
+                has_moved = layout is not None and bool(layout.label)
+                if not has_moved and not self._cluster.takes_requests(first):
+                    where = ", ".join(self._cluster.holders(first))
+                    raise InvalidRequest(
+                        f"data center {self._cluster.datacenter} does not store this bucket: watch {where}"
+                    )
         mask = from_bits(request.partitions, self._cluster.ring.partitions)
         if mask & ~self._served(placements) or is_outdated:
             raise Unavailable(1, 0)

@@ -196,12 +196,14 @@ class Offers(Scheduled):
                 closed.append(write.key.storage_key)
             else:
                 self._end_if_failed(pending)
-            for target in missed if missed and self._has(write) else ():
-                self._local.add_hint_ref(write.key, target)
+            if missed and self._has(write):
+                for target in missed:
+                    self._local.add_hint_ref(write.key, target)
         if is_stored:
             self._syncing.append((self._replica.entries.commits.covering, numbers))
-        for storage_key in closed if self._waiting else ():
-            self._wake(storage_key)
+        if self._waiting:
+            for storage_key in closed:
+                self._wake(storage_key)
         return is_stored
 
     def failed(self, write: ClientWrite) -> None:

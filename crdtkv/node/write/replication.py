@@ -280,8 +280,9 @@ class PutCall(ReplicateCall):
             if name == self._cluster.node:
                 if not self._is_offered:
                     self._tally.ok(name)
-                    for target in targets if is_home else ():
-                        self._local.add_hint_ref(self._key, target)
+                    if is_home:
+                        for target in targets:
+                            self._local.add_hint_ref(self._key, target)
                 continue
             self._waiting.add(name)
             if not is_home:
