@@ -26,6 +26,7 @@ from crdtkv.sim.world.disk import SimDisk
 from crdtkv.sim.world.host import SimNode
 from crdtkv.sim.world.nats import SimNats
 from crdtkv.storage import identity
+from crdtkv.storage.start_check import StartCheck
 from crdtkv.wire.codec import decode_frame, encode_frame
 from crdtkv.wire.datacenter_messages import Confirm, GeoBatch
 
@@ -66,6 +67,8 @@ def counter_skipped_instead_of_a_new_incarnation() -> Any:
     return together(
         replaced(identity, "establish", wrong),
         replaced(Replica, "renew_incarnation", lambda self, reason: None),
+        replaced(identity, "outlive", lambda record, store, owner, who, *_: who),
+        replaced(StartCheck, "conclude", lambda self, store, who, *_: who),
     )
 
 
