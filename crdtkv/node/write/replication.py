@@ -54,6 +54,7 @@ MESSAGE_BYTES = TARGET_FRAME_BYTES // 2
 SHARED = "shared"
 #: No offer is sent again after this long, so that none outlives the fences against it.
 OFFERED_FOR_S = 30.0
+_SENT = WriteReplicas([])
 
 
 class Replication(Scheduled):
@@ -113,7 +114,7 @@ class SharedPutCall(ReplicateCall):
         self._writer = writer
         self._numbers: list[int] = []
         self._writes: list[ClientWrite] = []
-        self._rows: list[object] = []
+        self._message = WriteReplicas([])
         #: The approximate size of the message in bytes.
         self.size = SMALL
         self.is_sent = False
@@ -132,8 +133,8 @@ class SharedPutCall(ReplicateCall):
         identity, entry = write.key.identity, write.entry.to_bytes()
         self._numbers.append(number)
         self._writes.append(write)
-        newest = write.entry.state.newest()
-        append_write(self._rows, number, identity, entry, write.supersede_before, write.record, base_digest, newest)
+        rows, newest = self._message.rows, write.entry.state.newest()
+        append_write(rows, number, identity, entry, write.supersede_before, write.record, base_digest, newest)
         self._may_be_answered = self._may_be_answered or write.supersede_before > 0
         self._is_held = self._is_held or not write.may_precede_fsync(self._cluster)
         self.size += SMALL + len(identity) + len(entry)
@@ -147,7 +148,7 @@ class SharedPutCall(ReplicateCall):
             if responsible.node != self._cluster.node:
                 self._waiting.add(responsible.node)
                 self.send_to(responsible.node)
-        self._rows = []
+        self._message = _SENT
         self.set_timer(min([write.deadline_s for write in self._writes]), SHARED)
         self._is_offered = self._writes[0].is_tentative
         if not self._is_offered:
@@ -157,9 +158,9 @@ class SharedPutCall(ReplicateCall):
     def send_to(self, replica: str) -> None:
         """Send all writes; that happens once, because a refusal divides the call."""
         if self._is_held:
-            self._step.effects.send_all_when_durable(replica, [WriteReplicas(self._rows)], self.size)
+            self._step.effects.send_all_when_durable(replica, [self._message], self.size)
         else:
-            self._step.effects.send_all(replica, [WriteReplicas(self._rows)], self.size)
+            self._step.effects.send_all(replica, [self._message], self.size)
 
     def answered(self, replica: str, message: Message) -> None:
         """Count a replica that has stored all writes; if it names only some, divide the call."""
