@@ -66,7 +66,10 @@ def altered(
     before = definition_in(catalog, name) or _first(name, 0, current, 0, datacenters)
     _check_decider(before, wanted.conditional_datacenter, datacenters)
     known = {option.name: option.text for option in before.options}
-    changed = [one for one in options_of(values_of(wanted), before.version + 1) if one.text != known[one.name]]
+    # A new placement makes a pause explicit that the old one has implied (`Definition.values`).
+    named = {*changes, "conditional_datacenter"} if "datacenters" in changes else {*changes}
+    values = {option: value for option, value in values_of(wanted).items() if option in named}
+    changed = [one for one in options_of(values, before.version + 1) if one.text != known[one.name]]
     options = {option.name: option for option in (*before.options, *changed)}
     return before.joined(replace(before, options=tuple(options.values())))
 
@@ -110,7 +113,9 @@ def _check_decider(before: Definition, decider: str | None, datacenters: Collect
 
 def _check_datacenters(wanted: BucketConfig, current: BucketConfig, datacenters: Collection[str]) -> None:
     """Check only what changes: a data center that is named already may have been removed since."""
-    named = (wanted.datacenters, wanted.conditional_datacenter)
-    if named != (current.datacenters, current.conditional_datacenter):
+    if (wanted.datacenters, wanted.conditional_datacenter) != (current.datacenters, current.conditional_datacenter):
+        left = [name for name in wanted.datacenters or () if name in datacenters]
+        if left and wanted.datacenters == current.datacenters:
+            wanted = wanted.model_copy(update={"datacenters": left})
         for mistake in wanted.mistakes(sorted(datacenters)):
             raise InvalidRequest(mistake.replace(": ", " ", 1))

@@ -11,7 +11,7 @@ from crdtkv.config.model import BucketConfig
 from crdtkv.errors import InvalidRequest, ProtocolError
 from crdtkv.ring import changes
 from crdtkv.ring.agreement import document_to_write
-from crdtkv.ring.catalog import Definition, catalog_from, fields_of_catalog
+from crdtkv.ring.catalog import Definition, catalog_from, fields_of_catalog, options_of
 from crdtkv.ring.moves import merged, with_factors_changing
 from crdtkv.ring.topology import Topology
 from tests.unit.node.several_nodes import config
@@ -100,3 +100,20 @@ def test_the_echo_of_a_holding_does_not_erase_what_only_its_data_center_knows():
     recreated = merged(FIRST, (DEFINITIONS[-1],), {}, DATACENTERS)
     echoed = merged(recreated, (recreated.buckets[0].public(),), {}, DATACENTERS)
     assert echoed.buckets[0].holding("eu").stale == ("eu-1", "eu-2", "eu-3")
+
+
+def test_a_bucket_whose_decider_was_removed_can_be_paused():
+    current = BucketConfig(datacenters=["eu", "us"], conditional_datacenter="us")
+    catalog = (buckets.created((), {}, "orders", current, DATACENTERS),)
+    paused = buckets.altered(catalog, "orders", current, {"conditional_datacenter": "paused"}, ["eu"])
+    assert (paused.decider, paused.placement.datacenters) == ("paused", ("eu", "us"))
+
+
+def test_a_change_of_another_option_does_not_undo_the_end_of_an_implied_pause():
+    stranded = Definition("orders", 0, CREATED.options).joined(altered(datacenters=["eu"]))
+    stranded = stranded.joined(replace(stranded, options=options_of({"conditional_datacenter": "us"}, 2)))
+    assert stranded.decider == "paused"
+    current = BucketConfig(**stranded.values)
+    shortened = buckets.altered((stranded,), "orders", current, {"ttl_s": 60.0}, DATACENTERS)
+    resumed = stranded.joined(replace(stranded, options=options_of({"conditional_datacenter": "eu"}, 3)))
+    assert resumed.joined(shortened).decider == "eu"
