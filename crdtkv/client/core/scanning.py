@@ -1,8 +1,8 @@
 """Paged reads: `PartitionScan` reads one partition in ring order, and `RangeScan` a key range in key order.
 
 Each page is added to the effects when it is complete. In a session, the scan reads a key separately if the session has
-seen something of it that the page should have and lacks; the row is the join of both, unless the bucket was dropped and
-created again in between.
+seen something of it that the page should have and lacks; the row is the join of both. If the bucket was dropped and
+created again in between, the page is read again.
 """
 
 from functools import lru_cache
@@ -102,9 +102,11 @@ class PagedScan(Call):
                 if not self._observations.is_shown(identity, context_of(self._found.get(identity)), part.generation)
             ]
         elif isinstance(part, SessionRead):
+            if self._generation is not None and (part.generation or 0) > self._generation:
+                self._ask()
+                return
             # Another data center may have answered, which lacks what the page has.
-            is_dropped = (part.generation or 0) > (self._generation or 0)
-            known = (None if is_dropped else self._found.get(part.identity), result)
+            known = (self._found.get(part.identity), result)
             self._found[part.identity] = join([entry for entry in known if entry is not None])
         if self._missing:
             read = SessionRead(self._missing.pop(), self.level, self.timeout_s, self._observations, self)
@@ -115,8 +117,9 @@ class PagedScan(Call):
 
     def _ask(self) -> None:
         self._asked_at = self.parts.step.now
-        self._part = self._page_call()
-        self._part.begin(self.parts)
+        self._part = call = self._page_call()
+        call.seen_generation = self._observations.generation_of(call.prefix)
+        call.begin(self.parts)
 
     def _page_call(self) -> "_PageCall":
         """Return the request for the next page."""
@@ -279,13 +282,16 @@ class _PageCall(RoutedCall):
     ) -> None:
         super().__init__(routed_as, level, timeout_s, owner)
         self._request = request
-        self._prefix = prefix
+        self.prefix = prefix
+        #: The page is not taken from an earlier generation of the bucket, which its session has left.
+        self.seen_generation = 0
 
     def send(self, link: NodeLink) -> None:
         """Request the page; the window of the link does not apply."""
         left_s = self.deadline_s - self.parts.step.now
         assert self.view is not None
-        self.generation = self.view.generation_of(self._prefix)
+        known = self.view.generation_of(self.prefix)
+        self.generation = None if known is None else max(known, self.seen_generation)
         timeout_ms = max(1, int(left_s * 1000))
         fresh = self._request._replace(id=link.next_id(), timeout_ms=timeout_ms, generation=self.generation)
         link.ask(fresh, self, left_s + GRACE_S, patience_s=0.0)
@@ -296,7 +302,7 @@ class _PageCall(RoutedCall):
 
     def no_answer(self) -> CrdtkvError:
         """Return `ReadTimeout` with no answers."""
-        return ReadTimeout(0, self.level.reads_wanted(self.parts.routing.views[0].factor_of(self._prefix)))
+        return ReadTimeout(0, self.level.reads_wanted(self.parts.routing.views[0].factor_of(self.prefix)))
 
 
 @lru_cache(maxsize=8)

@@ -115,7 +115,7 @@ class Coordinator:
                     requester.reply(step, EntriesReply(number, [entry]), is_durable=False)
                 else:
                     requester = requester_of(step, peer, number, "get", level.name, key.identity)
-                    self._get_with_others(requester, key, level, required, timeout_ms)
+                    self._get_with_others(requester, key, level, required, timeout_ms, generation)
             except CrdtkvError as error:
                 if requester is not None:
                     requester.release(step)
@@ -142,7 +142,7 @@ class Coordinator:
                 self._answer_query(requester, key, query, entry, entries.commits.is_durable(key.storage_key))
                 self._background.answered([key.identity], 0, 1)
             else:
-                self._get_with_others(requester, key, level, required, request.timeout_ms, query)
+                self._get_with_others(requester, key, level, required, request.timeout_ms, request.generation, query)
         except CrdtkvError as error:
             requester.refuse(step, error)
 
@@ -150,6 +150,12 @@ class Coordinator:
         """Answer with one page of one partition."""
         step, router, ring = self._step, self._router, self._cluster.ring
         requester = requester_of(step, peer, request.id, "scan", router.label(request.level), b"")
+
+        def reply(found: list[tuple[bytes, bytes | None]], after: bytes | None) -> None:
+            if not self._refuses_dropped(requester, prefixes[0], request.generation):
+                # Rows of a page may not be durable yet: the answer waits for all writes so far.
+                requester.reply(step, ScanReply(request.id, self._as_of_now(found), after), is_durable=False)
+
         try:
             level = router.level(request.level)
             prefixes, placements = router.keys.check_prefixes(request.prefixes)
@@ -174,12 +180,7 @@ class Coordinator:
             shard,
             required,
             deadline_s,
-            # Rows of a page may not be durable yet: the answer waits for all writes so far.
-            then=lambda rows, after: requester.reply(
-                step,
-                ScanReply(request.id, self._as_of_now(rows), after),
-                is_durable=False,
-            ),
+            then=reply,
             failed=partial(self._failed, requester, self._cluster.epoch, deadline_s),
         )
         requester.hold(step, size)
@@ -190,8 +191,9 @@ class Coordinator:
         requester = requester_of(step, peer, request.id, "scan", router.label(request.level), b"")
 
         def reply(found: list[tuple[bytes, bytes | None]], end: bytes | None) -> None:
-            shown = self._live_keys(found) if request.keys_only else self._as_of_now(found)
-            requester.reply(step, ScanReply(request.id, shown, end), is_durable=False)
+            if not self._refuses_dropped(requester, prefixes[0], request.generation):
+                shown = self._live_keys(found) if request.keys_only else self._as_of_now(found)
+                requester.reply(step, ScanReply(request.id, shown, end), is_durable=False)
 
         try:
             level = router.level(request.level)
@@ -225,14 +227,15 @@ class Coordinator:
         level: ConsistencyLevel,
         required: int,
         timeout_ms: int,
+        generation: int | None,
         query: Query | None = None,
     ) -> None:
         check_linearizable(level, key)
         if not self._cluster.serves(key.shard) or self._cluster.is_bypassed(key.shard):
             request = (
-                GetRequest(requester.id, [key.identity], level.to_wire(), timeout_ms)
+                GetRequest(requester.id, [key.identity], level.to_wire(), timeout_ms, generation)
                 if query is None
-                else QueryRequest(requester.id, key.identity, query.to_wire(), level.to_wire(), timeout_ms)
+                else QueryRequest(requester.id, key.identity, query.to_wire(), level.to_wire(), timeout_ms, generation)
             )
             if self._router.forward_elsewhere(
                 requester, request, key.identity, key.shard, level.is_linearizable
@@ -242,7 +245,7 @@ class Coordinator:
         self._router.check_load()
         self._router.hold_entry(requester, key)
         deadline_s = deadline_of(requester, timeout_ms)
-        read = ClientRead(requester, key, level.is_sloppy, required, deadline_s, self._cluster.epoch, query)
+        read = ClientRead(requester, key, level.is_sloppy, required, deadline_s, self._cluster.epoch, generation, query)
         if level.spans_datacenters:
             self._get_everywhere(read, level)
         elif not self._digest_reads.add(read, self):
@@ -262,6 +265,7 @@ class Coordinator:
                 failed(Unavailable(required, 0))  # the quorum read here would miss what only this node merges
                 return
             try:
+                self._cluster.check_generation(key.identity, read.generation)
                 for encoded in entries:
                     if encoded != self._replica.entries.read(key.storage_key)[0]:
                         self._replica.merge(key, Entry.from_peer(encoded, key.type_tag))
@@ -341,13 +345,14 @@ class Coordinator:
 
         def then_large(entry: Entry | None, is_durable: bool) -> None:
             assert query is not None
-            self._answer_query(requester, key, query, entry, is_durable)
+            if not self._refuses_dropped(requester, key.identity, read.generation):
+                self._answer_query(requester, key, query, entry, is_durable)
 
         def then(encoded: bytes | None, is_durable: bool) -> None:
-            if query is None:
-                requester.reply(step, EntriesReply(requester.id, [self._replica.as_of_now(encoded)]), is_durable)
-            else:
+            if query is not None:
                 then_large(None if encoded is None else Entry.from_bytes(encoded), is_durable)
+            elif not self._refuses_dropped(requester, key.identity, read.generation):
+                requester.reply(step, EntriesReply(requester.id, [self._replica.as_of_now(encoded)]), is_durable)
 
         self._quorum_calls.read(
             key,
@@ -360,6 +365,13 @@ class Coordinator:
             waits=requester.waits,
             then_large=None if query is None else then_large,
         )
+
+    def _refuses_dropped(self, requester: Requester, identity: bytes, generation: int | None) -> bool:
+        """Refuse a read whose bucket was dropped meanwhile: replicas may have answered from the next one."""
+        error = self._cluster.generation_error(identity, generation)
+        if error is not None:
+            requester.refuse(self._step, error)
+        return error is not None
 
     def _failed(self, requester: Requester, epoch: int, deadline_s: float, error: CrdtkvError) -> None:
         """Refuse a read. Clients do not retry a timeout, so replace one that a drop or move may have caused."""

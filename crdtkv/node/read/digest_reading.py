@@ -37,7 +37,7 @@ READS_MAX = 1_024
 class ClientRead(NamedTuple):
     """The read of one key that this node coordinates; `deadline_s` is monotonic. A `query` is answered from it.
 
-    `epoch` is that under which its key was placed.
+    `epoch` is that under which its key was placed, `generation` that of its bucket, if the client has named one.
     """
 
     requester: Requester
@@ -46,6 +46,7 @@ class ClientRead(NamedTuple):
     required: int
     deadline_s: float
     epoch: int
+    generation: int | None
     query: Query | None = None
 
 

@@ -9,7 +9,7 @@ from crdtkv.client.core.conditional import Condition, ConditionalWrite
 from crdtkv.client.core.events import Canceled, LinkDown
 from crdtkv.client.core.observations import Observations
 from crdtkv.client.core.reading import Read
-from crdtkv.client.core.scanning import PartitionScan
+from crdtkv.client.core.scanning import PartitionScan, RangeScan
 from crdtkv.client.core.sessions import SessionRead
 from crdtkv.client.core.subscription import Subscription
 from crdtkv.client.core.writing import Mutation, Write
@@ -18,7 +18,11 @@ from crdtkv.ids import identity_of, identity_prefix, parse_identity
 from crdtkv.node.kernel.events import Received
 from crdtkv.ring.token import partition_at
 from crdtkv.wire.client_messages import GetRequest, MutateRequest, TopologyReply, WatchRequest
+from crdtkv.wire.codec import decode_frame
 from crdtkv.wire.conditional_messages import ConditionalRequest
+from crdtkv.wire.datacenter_messages import GeoEntry
+from crdtkv.wire.key_range import KeyRange
+from crdtkv.wire.node_messages import DigestRead, ReadReplica
 from tests.unit.node.bucket_world import BUCKET, EU, US, hold_up_purge
 from tests.unit.node.client_world import ClientWorld
 from tests.unit.node.several_nodes import CLIENT, is_write
@@ -337,3 +341,68 @@ def test_a_session_does_not_join_a_page_of_the_dropped_bucket_with_a_read_of_the
     world.release()
     assert world.finish(call) is None
     assert Entry.from_bytes(dict(world.rows[call])[KEY]) == world.get("k")
+
+
+def whole_range(session):
+    return RangeScan(KeyRange((PREFIX,)), False, 10, ONE, 2.0, session)
+
+
+@pytest.mark.parametrize("reading", [scan, whole_range])
+def test_a_session_does_not_scan_a_dropped_generation(world, reading):
+    assert isinstance(world.call(reading(session_ahead_of_us(world))), Unavailable)
+
+
+def asked_of_generation_0(world, level):
+    outcome = world.expect(99)
+    world.step("eu-1", Received(CLIENT, 0, [GetRequest(99, [KEY], level, 8000, 0)]))
+    world.flow()
+    return outcome
+
+
+def test_a_forwarded_read_is_not_answered_from_a_later_generation():
+    world = ClientWorld(buckets={BUCKET: {"datacenters": ["us"]}})
+    assert world.get("k") is None
+    world.is_cut = True
+    outcome = asked_of_generation_0(world, "ONE")
+    for at in ("eu-1", "us-1"):
+        assert world.change("drop", at=at) is None
+        assert world.change("create", at=at, datacenters=["us"]) is None
+    world.settle(0.5)
+    world.is_cut = False
+    world.settle(9)
+    assert outcome.answer.code == StaleReplica.code
+
+
+def test_a_read_whose_replicas_are_asked_after_a_drop_is_not_answered_from_the_new_bucket(world):
+    held, loses = [], world.loses
+    world.loses = lambda *frame: isinstance(frame[2], (ReadReplica, DigestRead)) and not held.append(frame)
+    outcome = asked_of_generation_0(world, "LOCAL_QUORUM")
+    assert world.change("drop") is None
+    assert world.change("create") is None
+    world.settle(0.5)
+    assert world.put("k", at="eu-2")
+    world.loses = loses
+    for sender, receiver, message in held:
+        world.step(receiver, Received(sender, world.cores[sender].topology.epoch, [message]))
+    world.settle(8)
+    assert outcome.answer.code == StaleReplica.code
+
+
+def test_a_read_whose_remote_answer_arrives_after_a_drop_is_not_answered_from_the_new_bucket(world):
+    held, deliver = [], world.deliver_bus
+
+    def hold_entries(index):
+        if isinstance(decode_frame(world.bus[index][1]).messages[-1], GeoEntry):
+            held.append(world.bus.pop(index))
+        else:
+            deliver(index)
+
+    world.deliver_bus = hold_entries
+    outcome = asked_of_generation_0(world, "EACH_QUORUM")
+    assert world.change("drop") is None
+    assert world.change("create") is None
+    world.settle(1)
+    world.deliver_bus = deliver
+    world.bus += held
+    world.settle(8)
+    assert outcome.answer.code == StaleReplica.code
