@@ -226,6 +226,7 @@ class NodeCore:
             except CrdtkvError as error:
                 parts.kernel.step.contain(error)
         if effects.new_incarnation is not None:
+            parts.enrollment.follow_incarnation()  # a scheduled part may have found the loss
             parts.membership.new_incarnation(effects.new_incarnation)
         parts.bus.take_answers()
         parts.summaries.save()

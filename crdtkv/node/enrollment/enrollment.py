@@ -133,14 +133,15 @@ class Enrollment(Scheduled):
     def position_received(self, node: str, message: PositionNotice | PositionRemembered) -> None:
         """Handle a peer's message as `Continuity.received` does; quarantine this node at once if its disk is old."""
         self._continuity.received(node, message)
-        self._follow_incarnation()
+        self.follow_incarnation()
 
     def position_recorded(self, position: bytes) -> None:
         """Check the position that the topology bucket has of this disk, in the same way."""
         self._continuity.check("the topology bucket", position)
-        self._follow_incarnation()
+        self.follow_incarnation()
 
-    def _follow_incarnation(self) -> None:
+    def follow_incarnation(self) -> None:
+        """Begin anew if the replica has taken another incarnation."""
         if self._incarnation != f"{self._replica.incarnation:016x}":
             self.new_incarnation(self._replica.incarnation)
 
