@@ -1,8 +1,8 @@
 """`Inheritance`: passes this node's promises and open proposals to a node that replaces a disk or gains shards.
 
 Such a node counts only after it has compared its entries with every other replica. A replica answers that comparison
-only after that, in the same epoch. So whatever a majority of the former replicas has promised or accepted has
-reached the new one first: as a proposal, or in the entry if it was committed meanwhile.
+only when it has passed them on, in the same epoch. So whatever a majority of the former replicas has promised or
+accepted has reached the new one first: as a proposal, or in the entry if it was committed meanwhile.
 """
 
 from collections.abc import Callable

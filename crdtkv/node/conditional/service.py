@@ -1,7 +1,7 @@
 """`ConditionalService`: answers the proposers of other nodes, and sees to it that no proposal stays open.
 
 A proposer that fails leaves proposals behind. Any replica that has held one for a while runs a round for its key, which
-decides or outranks it. Meanwhile the service counts as a request in flight for the key, so that no tombstone is
+decides or outranks it. Meanwhile `_Undecided` stands for it in the table of calls, so that no tombstone is
 collected which the proposal's entry could undo.
 """
 

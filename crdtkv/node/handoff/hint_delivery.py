@@ -49,7 +49,6 @@ class HintDelivery(Scheduled):
         self._kernel = kernel
         self._cluster = kernel.cluster
         self._step = kernel.step
-        self._calls = kernel.calls
         self._replica = replica
         self._hints = hints
         self._local = local

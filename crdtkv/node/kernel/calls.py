@@ -42,7 +42,7 @@ IN_DOUBT = "in_doubt"
 
 
 class Call(ABC):
-    """One request in flight. Its messages carry `number`, which it has from `enter` on; their answers repeat it."""
+    """One request in flight. Its messages carry `number`, its place in the table, and their answers repeat it."""
 
     #: Whether the result depends on which replicas form a quorum.
     counts_replicas: ClassVar[bool] = False

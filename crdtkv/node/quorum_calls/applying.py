@@ -77,9 +77,9 @@ class ApplyCall(ReplicateCall):
         self._step.effects.send_when_durable(replica, ApplyEntries(self.number, self._rows))
 
     def succeeded(self) -> None:
-        """Call `then`."""
+        """Tell the caller."""
         self._then()
 
     def failed(self, error: CrdtkvError) -> None:
-        """Call `failed`."""
+        """Give the caller the error."""
         self._failed(error)

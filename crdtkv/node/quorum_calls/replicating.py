@@ -23,7 +23,7 @@ Failed = Callable[[CrdtkvError], None]
 class ReplicateCall(Call):
     """One batch in flight. It settles once, by `succeeded` or `failed`.
 
-    This node counts at once, so all that `succeeded` sends must wait until this node's own commit is durable.
+    This node may count before its fsync. Then all that `succeeded` sends must wait until its own commit is durable.
     """
 
     counts_replicas: ClassVar[bool] = True

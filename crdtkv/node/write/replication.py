@@ -3,12 +3,13 @@
 Most writes of a step that go to the same replicas end together: each replica stores all of them, and says so in one
 message. So they share one message and one call, with one tally and one deadline (`SharedPutCall`). If a replica refuses
 a write, drops older versions on its own, is lost, or does not answer in time, the call is *divided*: each write
-continues under its number as a `PutCall`, from where it stands. Only that has hints, repeated messages and errors. A
-home replica that is absent, or lost on the way, gets a hint (`node.kernel.responsible` defines at which node).
+continues under its number as a `PutCall`, from where it stands. Only that repeats messages and reports errors. A large
+write, a partial one, or one with a fallback replica is a `PutCall` from the start. A home replica that is absent, or
+lost on the way, gets a hint (`node.kernel.responsible` defines at which node).
 
-The message leaves at the end of the step, while this node still syncs the writes; their clients are answered only when
-they are durable here, too. So a power loss may take writes that other replicas have (`enrollment.power_loss`). Only an
-exclusive write waits for the fsync (`ClientWrite`).
+A shared message leaves at the end of the step, while this node still syncs the writes; their clients are answered only
+when they are durable here, too. So a power loss may take writes that other replicas have (`enrollment.power_loss`).
+Only an exclusive write waits for the fsync (`ClientWrite`).
 
 Tentative writes share calls of their own. This node stores them at the first answer, and counts once it has synced
 them, unless the other replicas have formed the quorum by then.
@@ -78,8 +79,9 @@ class Replication(Scheduled):
         if part is not None or quorum.has_fallbacks or write.entry.size >= MESSAGE_BYTES:
             PutCall(self._kernel, self._replica, self._local, write, quorum, writer).start(part)
             return
-        for target in () if write.is_tentative else quorum.own.targets:
-            self._local.add_hint_ref(write.key, target)
+        if not write.is_tentative:
+            for target in quorum.own.targets:
+                self._local.add_hint_ref(write.key, target)
         kind = (quorum, write.is_tentative)
         call = self._open.get(kind)
         if call is None or call.is_sent:
@@ -119,7 +121,7 @@ class SharedPutCall(ReplicateCall):
         self.size = SMALL
         self.is_sent = False
         #: Whether the message waits until the writes are durable here.
-        self._is_held = False
+        self._awaits_fsync = False
         #: Whether the writes are tentative, and no replica has stored them yet.
         self._is_offered = False
 
@@ -136,7 +138,7 @@ class SharedPutCall(ReplicateCall):
         rows, newest = self._message.rows, write.entry.state.newest()
         append_write(rows, number, identity, entry, write.supersede_before, write.record, base_digest, newest)
         self._may_be_answered = self._may_be_answered or write.supersede_before > 0
-        self._is_held = self._is_held or not write.may_precede_fsync(self._cluster)
+        self._awaits_fsync = self._awaits_fsync or not write.may_precede_fsync(self._cluster)
         self.size += SMALL + len(identity) + len(entry)
 
     def begin(self) -> None:
@@ -157,7 +159,7 @@ class SharedPutCall(ReplicateCall):
 
     def send_to(self, replica: str) -> None:
         """Send all writes; that happens once, because a refusal divides the call."""
-        if self._is_held:
+        if self._awaits_fsync:
             self._step.effects.send_all_when_durable(replica, [self._message], self.size)
         else:
             self._step.effects.send_all(replica, [self._message], self.size)
@@ -217,7 +219,7 @@ class SharedPutCall(ReplicateCall):
         self._writer.stored(self._writes)
 
     def failed(self, error: CrdtkvError) -> None:
-        """Fail all writes."""
+        """Fail all writes. The call is divided before a replica fails, so only an impossible quorum leads here."""
         for write in self._writes:
             self._writer.failed(write, error)
 
