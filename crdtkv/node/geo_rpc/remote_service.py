@@ -125,10 +125,12 @@ class RemoteService:
 
     def _read(self, sender: str, request: GeoRead) -> None:
         key = self._keys.from_peer(request.identity)
+        generation = self._cluster.generation_of(key.identity)
 
         def answer(entry: bytes | None, _: bool) -> None:
-            # The bus holds it until it is durable.
-            self._bus.send(sender, GeoEntry(request.id, entry, True))
+            # After a drop, replicas may have answered from the next bucket. The bus holds it until it is durable.
+            is_read = generation == self._cluster.generation_of(key.identity)
+            self._bus.send(sender, GeoEntry(request.id, entry if is_read else None, is_read))
 
         def refuse(_: CrdtkvError) -> None:
             self._bus.send(sender, GeoEntry(request.id, None, False))

@@ -136,11 +136,15 @@ class ShardMap:
         self._holders = {}
         self._forget_replicas()
 
+    def generation_of(self, identity: bytes) -> int:
+        """Return the generation of the bucket of a key or prefix."""
+        return self.generations.get(identity.partition(b"\0")[0], 0)
+
     def generation_error(self, identity: bytes, generation: int | None) -> CrdtkvError | None:
         """Return the refusal of a request that names another generation of its bucket than this node has, else None."""
         if generation is None:
             return None
-        own = self.generations.get(identity.partition(b"\0")[0], 0)
+        own = self.generation_of(identity)
         if generation < own:
             return StaleReplica("the bucket was dropped and created again since the request was made: retry")
         return Unavailable(1, 0) if generation > own else None

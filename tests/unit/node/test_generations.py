@@ -2,7 +2,17 @@
 
 import pytest
 
-from crdtkv import LOCAL_ALL, LOCAL_QUORUM, ONE, InvalidRequest, StaleReplica, Unavailable, UnknownBucket, WriteTimeout
+from crdtkv import (
+    LOCAL_ALL,
+    LOCAL_QUORUM,
+    ONE,
+    InvalidRequest,
+    ReadTimeout,
+    StaleReplica,
+    Unavailable,
+    UnknownBucket,
+    WriteTimeout,
+)
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.seen import Seen
 from crdtkv.client.core.conditional import Condition, ConditionalWrite
@@ -406,3 +416,20 @@ def test_a_read_whose_remote_answer_arrives_after_a_drop_is_not_answered_from_th
     world.bus += held
     world.settle(8)
     assert outcome.answer.code == StaleReplica.code
+
+
+def test_another_data_center_does_not_answer_a_read_from_a_later_generation(world):
+    held, loses = [], world.loses
+    world.loses = lambda *frame: frame[0] in US and isinstance(frame[2], ReadReplica) and not held.append(frame)
+    world.unheard.update(EU)  # eu stays in the old generation
+    outcome = asked_of_generation_0(world, "EACH_QUORUM")
+    assert world.change("drop", at="us-1") is None
+    assert world.change("create", at="us-1") is None
+    world.settle(0.5)
+    assert world.put("k", at=next(name for name in US if name not in [frame[0] for frame in held]))
+    world.loses = loses
+    for sender, receiver, message in held:
+        world.step(receiver, Received(sender, world.cores[sender].topology.epoch, [message]))
+    world.settle(8)
+    assert outcome.answer.code == ReadTimeout.code
+    assert world.holders("k") == US
