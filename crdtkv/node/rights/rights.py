@@ -52,11 +52,9 @@ class Rights(Scheduled):
             return False
         search = self._searches.get(key.storage_key)
         if search is None:
-            search = Search(
-                self._kernel, self._replica, key, lambda owner: self._datacenters_of(key, owner), self._quorum_calls
-            )
+            search = Search(self._kernel, self._replica, key, self._datacenters_of, self._quorum_calls)
             self._searches[key.storage_key] = search
-        search.add(decrement)
+        search.add(key, decrement)
         return True
 
     def withdraw(self, withdrawals: Withdrawals) -> None:

@@ -61,7 +61,7 @@ class Search(Call):
         kernel: Kernel,
         replica: Replica,
         key: PlacedKey,
-        datacenters_of: Callable[[Actor], Sequence[str]],
+        datacenters_of: Callable[[PlacedKey, Actor], Sequence[str]],
         quorum_calls: QuorumCalls,
     ) -> None:
         super().__init__(kernel)
@@ -80,8 +80,9 @@ class Search(Call):
         self._seen: Entry | None = None
         self._had = 0
 
-    def add(self, decrement: Waiting) -> None:
-        """Add a decrement."""
+    def add(self, key: PlacedKey, decrement: Waiting) -> None:
+        """Add a decrement, with the key as it is placed now: under an older placement it would be tried for ever."""
+        self._key = key
         self.waiting.append(decrement)
         self._wake_at(decrement.until_s)
         self._is_woken = True
@@ -189,14 +190,14 @@ class Search(Call):
             self._pause(HERE_S)
             return
         payload = encode_for_bus(RightsWanted(identity, shortage, me))
-        step.effects.held_bus += [SendBus(dc, node_of(owner), payload) for dc in self._datacenters_of(owner)]
-        self._cluster.remote_liveness.watched.update(self._datacenters_of(owner))
+        step.effects.held_bus += [SendBus(dc, node_of(owner), payload) for dc in self._datacenters_of(self._key, owner)]
+        self._cluster.remote_liveness.watched.update(self._datacenters_of(self._key, owner))
         self._pause(ELSEWHERE_S)
 
     def _holders(self) -> list[Actor]:
         """Return the other owners of rights that can be asked, in the order of asking."""
         counter, me = self._counter, incarnation_of(self._replica.actor)
-        holders = [owner for owner in counter.holders() if owner != me and self._datacenters_of(owner)]
+        holders = [owner for owner in counter.holders() if owner != me and self._datacenters_of(self._key, owner)]
         return sorted(
             holders, key=lambda owner: (not self._is_here(owner), self._is_suspected(owner), -counter.rights_of(owner))
         )
@@ -206,7 +207,7 @@ class Search(Call):
         return self._cluster.remote_liveness.is_suspected(self._cluster.peer_of.get(node, ""), node)
 
     def _is_here(self, owner: Actor) -> bool:
-        return self._datacenters_of(owner) == [self._cluster.datacenter]
+        return self._datacenters_of(self._key, owner) == [self._cluster.datacenter]
 
     def _learn(self, encoded: bytes | None) -> None:
         if encoded is None or not self._cluster.serves(self._key.shard):

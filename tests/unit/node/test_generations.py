@@ -1,5 +1,7 @@
 """Watches, sessions and writes in flight when their bucket is dropped and created again, or moves."""
 
+from copy import copy
+
 import pytest
 
 from crdtkv import (
@@ -32,7 +34,7 @@ from crdtkv.wire.codec import decode_frame
 from crdtkv.wire.conditional_messages import ConditionalRequest
 from crdtkv.wire.datacenter_messages import GeoEntry
 from crdtkv.wire.key_range import KeyRange
-from crdtkv.wire.node_messages import DigestRead, ReadReplica
+from crdtkv.wire.node_messages import DigestRead, ReadReplica, RightsRequest
 from tests.unit.node.bucket_world import BUCKET, EU, US, hold_up_purge
 from tests.unit.node.client_world import ClientWorld
 from tests.unit.node.several_nodes import CLIENT, is_write
@@ -433,3 +435,26 @@ def test_another_data_center_does_not_answer_a_read_from_a_later_generation(worl
     world.settle(8)
     assert outcome.answer.code == ReadTimeout.code
     assert world.holders("k") == US
+
+
+@pytest.mark.interpreted
+def test_a_decrement_that_waits_under_a_shard_which_the_node_has_lost_is_tried_again_once(world):
+    stock = identity_of(BUCKET, "bcounter", "stock")
+    world.request("eu-2", MutateRequest(0, stock, "increment", [10], None, 0, "LOCAL_ALL", 1000))
+    world.loses = lambda sender, receiver, message: isinstance(message, RightsRequest)
+    outcome = world.expect(99)
+    world.step("eu-1", Received(CLIENT, 0, [MutateRequest(99, stock, "decrement", [1], None, 0, "ONE", 4000)]))
+    parts = world.cores["eu-1"].parts
+    [search] = parts.rights._searches.values()
+    search._key = copy(search._key)
+    search._key.shard = parts.kernel.cluster.shards.first_void
+    added, add = [], search.add
+
+    def add_once(*arguments):
+        assert not added
+        added.append(add(*arguments))
+
+    search.add = add_once
+    world.loses = lambda sender, receiver, message: False
+    world.settle(3)
+    assert (len(added), repr(outcome)) == (1, "ok")
