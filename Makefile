@@ -5,29 +5,33 @@ BIN := $(VENV)/bin
 DIST ?= dist
 NIGHT_MINUTES ?= 120
 PYTEST := $(BIN)/python -m pytest -n auto
+PURE_TESTS := tests/simulation tests/laws tests/fuzz tests/scenarios
 CORE_TESTS := tests/laws tests/contract tests/fuzz tests/scenarios tests/unit
 
-.PHONY: demo test test-integration test-pure check docs bench wheel release lock night clean
+.PHONY: demo test test-long test-integration test-pure check docs bench wheel release lock night clean
 
 demo: $(VENV)/.for-node            ## start a cluster of two data centers, cut and heal its links, kill a node
 	$(BIN)/crdtkv demo --secure
 
 # Tests start hundreds of processes, which must not each compile the package.
-test test-integration test-pure night: export PYTHONDONTWRITEBYTECODE :=
+test test-long test-integration test-pure night: export PYTHONDONTWRITEBYTECODE :=
 # The integration tests often wait. The pure tests, which depend on no timing, use that time at the lowest priority.
 test: $(VENV)/.for-test            ## run the fast, deterministic tests, or pytest with PYTEST_ARGS
 ifdef PYTEST_ARGS
 	$(PYTEST) $(PYTEST_ARGS)
 else
-	$(PYTEST) --durations=10 tests/contract tests/unit; first=$$?; \
+	$(PYTEST) --durations=10 -m 'not long' tests/contract tests/unit; first=$$?; \
 	  $(MAKE) --no-print-directory --jobs=2 --keep-going test-integration test-pure && exit $$first
 endif
+
+test-long: $(VENV)/.for-test       ## run the tests without a cluster that are too long for `make test`
+	$(PYTEST) --durations=10 -m long tests/contract tests/unit $(PURE_TESTS)
 
 test-integration: $(VENV)/.for-test
 	$(PYTEST) --durations=10 tests/integration
 
 test-pure: $(VENV)/.for-test
-	output=$$(nice -n 19 $(PYTEST) --durations=10 tests/simulation tests/laws tests/fuzz tests/scenarios 2>&1); \
+	output=$$(nice -n 19 $(PYTEST) --durations=10 -m 'not long' $(PURE_TESTS) 2>&1); \
 	  status=$$?; printf '\n%s\n' "$$output"; exit $$status
 
 check: $(VENV)/.for-dev            ## style, types, import rules

@@ -91,6 +91,7 @@ def test_the_encoding_laws_hold(type_tag: str, data: st.DataObject) -> None:
     laws.check(data.draw(histories(type_tag, data.draw(st.booleans()))))
 
 
+@pytest.mark.long
 @every_type
 @examples(15)
 @given(data=st.data())
@@ -104,6 +105,7 @@ def test_a_damaged_entry_is_refused_or_is_another_canonical_one(type_tag: str, d
         assert fresh(parsed).to_bytes() == encoded
 
 
+@pytest.mark.long
 @every_type
 @examples(40)
 @given(data=st.data())

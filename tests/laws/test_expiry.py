@@ -125,6 +125,7 @@ def the_bytes_of_an_entry_tell_what_a_reader_sees(history: History, random: Rand
         assert unless_tombstone(seen.to_bytes()) == (None if seen.is_tombstone else seen)
 
 
+@pytest.mark.long
 @every_type
 @examples(30)
 @given(data=st.data())
@@ -135,6 +136,7 @@ def test_the_expiry_laws_hold(type_tag: str, data: st.DataObject) -> None:
         expiring_laws.check(history)
 
 
+@pytest.mark.long
 @every_expiring_type
 @examples(100)
 @given(data=st.data())
@@ -151,6 +153,7 @@ def _shown(entry: Entry) -> Any:
     return values_of(entry.state)
 
 
+@pytest.mark.long
 @every_expiring_type
 @given(data=st.data())
 def test_entries_that_have_certainly_ended_show_nothing_when_merged(type_tag: str, data: st.DataObject) -> None:

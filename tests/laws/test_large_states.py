@@ -75,6 +75,7 @@ def test_a_state_in_chunks_reads_as_the_one_that_was_parsed_from_its_bytes(type_
             assert frozenset(entry.state.dots()) == frozenset(parsed.state.dots())
 
 
+@pytest.mark.long
 @types_of_parts
 @examples(60)
 @given(data=st.data())

@@ -106,6 +106,7 @@ def replicas_that_merge_each_other_in_any_order_hold_the_same_bytes(history: His
     assert len({replica.entry.to_bytes() for replica in history.replicas}) == 1
 
 
+@pytest.mark.long
 @every_type
 @examples(50)
 @given(data=st.data())
@@ -113,6 +114,7 @@ def test_the_merge_laws_hold(type_tag: str, data: st.DataObject) -> None:
     laws.check(data.draw(histories(type_tag, data.draw(st.booleans()))))
 
 
+@pytest.mark.long
 @every_type
 @examples(50)
 @given(data=DATA)

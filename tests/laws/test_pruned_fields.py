@@ -31,6 +31,7 @@ CALLS = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", CALLS)
 @examples(150)
 @given(data=st.data())

@@ -20,6 +20,7 @@ def is_as_specified(entry: Entry, history: History, now: int = 0) -> bool:
     return repr(values_of(entry.at(now).state)) == expected(entry.type_tag, seen, history.operations, now)
 
 
+@pytest.mark.long
 @every_type
 @examples(200)
 @given(data=st.data())

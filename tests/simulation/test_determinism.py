@@ -4,6 +4,8 @@ import os
 import subprocess
 import sys
 
+import pytest
+
 from crdtkv.sim.runs.runner import run_seed
 
 RUNS = [(3, ""), (17, "disks"), (18, "fallbacks")]
@@ -18,6 +20,7 @@ def digests(hash_seed):
     return subprocess.check_output([sys.executable, "-c", PROGRAM], env=environment, text=True).split()
 
 
+@pytest.mark.long
 def test_a_trace_depends_only_on_its_seed():
     here = [run_seed(*run).digest for run in reversed(RUNS)][::-1]
     assert digests("4711") == here

@@ -1,5 +1,7 @@
 """A data center that is away for most of an hour, while streams are lost and refuse messages, and outboxes overflow."""
 
+import pytest
+
 from crdtkv.sim.plan.incidents import Incident
 from crdtkv.sim.runs.runner import run_plan
 
@@ -8,6 +10,7 @@ from .scripts import call, script
 HOUR_S = 3600.0
 
 
+@pytest.mark.long
 def test_nothing_is_lost_and_all_replicas_converge():
     writes = [
         call(minute * 60, "increment", 1, type="counter", key=f"k{minute % 7}", datacenter=datacenter)

@@ -66,6 +66,7 @@ DETECTED = [
 ]
 
 
+@pytest.mark.long
 @pytest.mark.interpreted
 @pytest.mark.parametrize(("bug", "plan", "invariant"), DETECTED, ids=[bug.__name__ for bug, *_ in DETECTED])
 def test_a_script_fails_only_with_its_bug(bug, plan, invariant):

@@ -32,6 +32,7 @@ def test_the_script_passes_without_a_bug():
     assert run_plan(PLAN).failure is None
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("bug", BUGS, ids=lambda bug: bug.__name__)
 def test_a_bug_can_be_planted(bug):
     with bug():

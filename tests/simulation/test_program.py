@@ -45,6 +45,7 @@ def test_a_trace_reads_like_the_protocol(run):
         assert part in text
 
 
+@pytest.mark.long
 def test_many_runs_over_two_processes_end_in_their_sum_and_what_they_reached():
     command = [sys.executable, "-m", "crdtkv.sim", "--seeds", "2..4", "--jobs", "2", "--coverage"]
     output = subprocess.check_output(command, text=True)

@@ -34,6 +34,7 @@ def report_in_a_process_of_its_own(hash_seed: str, seed: str = "7") -> str:
     return subprocess.run(command, env=environment, check=True, capture_output=True, text=True).stdout
 
 
+@pytest.mark.long
 def test_the_same_seed_gives_the_same_report_under_different_hash_seeds() -> None:
     assert report_in_a_process_of_its_own("0") == report_in_a_process_of_its_own("4711")
 
@@ -64,6 +65,7 @@ def test_links_that_lose_every_twentieth_message_delay_that_little(nodes: int) -
     assert figures.silent_max_s <= 5.0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("nodes", [3, 5, 12])
 def test_no_node_is_taken_for_down_in_ten_minutes_of_bad_links(nodes: int) -> None:
     run = GossipRun(nodes, 0, dataclasses.replace(BAD_LINKS, seconds=600), GossipSettings())
@@ -71,6 +73,7 @@ def test_no_node_is_taken_for_down_in_ten_minutes_of_bad_links(nodes: int) -> No
     assert (run.opinions.false_suspicions, run.opinions.false_alarms) == (0, 0)
 
 
+@pytest.mark.long
 def test_no_node_is_taken_for_down_in_two_minutes_of_fifty_nodes_on_bad_links() -> None:
     run = GossipRun(50, 0, dataclasses.replace(BAD_LINKS, seconds=120), GossipSettings())
     run.execute_quietly()

@@ -13,6 +13,7 @@ from crdtkv.sim.runs.runner import run_plan, run_seed
 from .scripts import call, script
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("seed", "fault_class"), list(enumerate(("", *CLASSES))))
 def test_every_invariant_holds_in_each_fault_class(seed, fault_class):
     """Any seed must pass. These are fixed only to keep the suite deterministic; `make night` draws fresh ones."""
@@ -20,6 +21,7 @@ def test_every_invariant_holds_in_each_fault_class(seed, fault_class):
     assert verdict.failure is None, str(verdict)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(2))
 def test_in_a_perfect_world_every_call_succeeds(seed: int) -> None:
     plan = Plan.draw(seed)
@@ -60,6 +62,7 @@ def test_a_plan_survives_being_stored() -> None:
             assert Plan.from_json(plan.to_json()) == plan
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fault_class", CLASSES)
 def test_most_lives_of_a_class_have_its_kinds_of_faults(fault_class: str) -> None:
     focus = CLASSES[fault_class]

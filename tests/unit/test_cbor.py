@@ -367,6 +367,7 @@ NESTINGS = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("nesting", NESTINGS.values(), ids=NESTINGS)
 def test_a_value_nested_100_000_deep_is_refused_without_a_crash(nesting: str) -> None:
     program = f"""

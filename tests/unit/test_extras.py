@@ -15,6 +15,7 @@ def test_the_clients_and_the_program_need_no_extra() -> None:
     assert program("--help").returncode == 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("verb", "extra"),
     [

@@ -178,6 +178,7 @@ async def test_a_backup_lacks_the_buckets_that_only_a_silent_data_center_serves(
     assert (made.manifest.is_complete, made.manifest.omitted_buckets) == (False, ["moving", "orders"])
 
 
+@pytest.mark.long
 async def test_many_files_are_read_under_a_low_limit_of_open_files(cluster: Cluster) -> None:
     for node in cluster.nodes:
         node.store._db.set_options({"blob_file_size": "1024"})

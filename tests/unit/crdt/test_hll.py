@@ -51,6 +51,7 @@ def test_a_few_elements_are_counted_exactly() -> None:
     assert repr(added(b"\x01", b"\x02").state) == "hll(2)"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("size", "sketches"), [(10, 30), (1_000, 30), (10_000, 30), (100_000, 12)])
 def test_the_error_is_as_stated(size: int, sketches: int) -> None:
     errors = [count(added(*elements(size, series))) / size - 1 for series in range(sketches)]

@@ -118,6 +118,7 @@ def check_that_adopting_is_merging(
         assert adopted.count(True) >= 10, "most writes find the entry that they were made on"
 
 
+@pytest.mark.long
 @pytest.mark.interpreted
 @every_mixture
 def test_adopting_an_entry_comes_to_what_merging_it_comes_to(
@@ -126,6 +127,7 @@ def test_adopting_an_entry_comes_to_what_merging_it_comes_to(
     check_that_adopting_is_merging(monkeypatch, Playing, play, type_tags)
 
 
+@pytest.mark.long
 @pytest.mark.interpreted
 @every_mixture
 def test_taking_an_entry_over_comes_to_what_merging_it_comes_to(

@@ -178,6 +178,7 @@ def play(cluster: Receiving, seed: int, type_tags: list[str]) -> None:
         cluster.now_s += random.choice((0.0, 0.0, 0.3))
 
 
+@pytest.mark.long
 @pytest.mark.interpreted
 @every_mixture
 def test_adopting_what_another_data_center_sent_comes_to_what_merging_it_comes_to(

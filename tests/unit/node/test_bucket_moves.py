@@ -153,6 +153,7 @@ def chaos(seed, rounds=40):
     return world
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 def test_random_changes_and_failures_leave_each_key_exactly_where_it_belongs(seed):
     chaos(seed)

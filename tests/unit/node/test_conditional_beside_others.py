@@ -44,6 +44,7 @@ def expires_at_s(world, at, key=KEY):
     return end and (wall_ms_of(end) - WALL_MS) / 1000
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("type_tag", ["register", "lww"])
 @pytest.mark.parametrize(("before_s", "after_s"), [(100, 0), (0, 100), (100, 50), (50, 100)])
 @pytest.mark.parametrize("is_deadline", [False, True])

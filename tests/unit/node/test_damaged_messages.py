@@ -290,6 +290,7 @@ def of_another_node(cluster: Cluster, random: Random, number: int) -> list[Messa
     ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(scaled(4)))
 def test_no_damaged_message_stops_a_node(seed: int) -> None:
     cluster = Damaging(seed)

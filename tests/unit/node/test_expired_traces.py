@@ -27,6 +27,7 @@ EXPIRING = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", EXPIRING)
 def test_a_collection_whose_members_expire_levels_off(kind):
     cluster, (type_tag, write) = nodes(), EXPIRING[kind]

@@ -195,6 +195,7 @@ def counted(result: Any, reads: list[int]) -> Any:
     return result
 
 
+@pytest.mark.long
 def test_partitions_that_did_not_fit_come_first_in_the_next_exchange() -> None:
     sections: dict[str, Any] = {"partitions": 64}
     world = World(geo=SOON, **sections)

@@ -64,6 +64,7 @@ def test_removed_members_leave_nothing_behind(kind):
     assert values_of(cluster.read(key).state) == before
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", ["board", "rwset", "lww fields"])
 def test_a_collection_that_never_rests_levels_off_in_two_data_centers(kind):
     type_tag, write, removal = KINDS[kind]

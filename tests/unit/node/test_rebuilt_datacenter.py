@@ -80,6 +80,7 @@ def after(history):
     return world
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("history", HISTORIES)
 def test_a_rebuilt_data_center_never_reports_a_key_as_absent(history):
     world = after(history)

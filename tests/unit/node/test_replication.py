@@ -239,6 +239,7 @@ def play_together(cluster: Playing, seed: int) -> None:
     cluster.run(3)
 
 
+@pytest.mark.long
 @pytest.mark.interpreted
 def test_sharing_a_call_comes_to_what_single_calls_come_to(monkeypatch: pytest.MonkeyPatch) -> None:
     # All writes wait for the fsync, so that both ways send the messages of a step in the same order.

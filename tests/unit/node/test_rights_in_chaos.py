@@ -123,6 +123,7 @@ def _is_certain_no(outcome: Outcome) -> bool:
     )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(scaled(40)))
 def test_whatever_happens_no_more_is_decremented_than_there_was(seed: int) -> None:
     chaos = Chaos(seed)
@@ -148,6 +149,7 @@ def test_whatever_happens_no_more_is_decremented_than_there_was(seed: int) -> No
     assert world.counted("incarnations_renewed") == 0
 
 
+@pytest.mark.long
 def test_the_runs_reach_what_they_are_for() -> None:
     chaos = [Chaos(seed) for seed in range(10)]
     for one in chaos:

@@ -39,6 +39,7 @@ def most_read(cluster, name):
     return counts
 
 
+@pytest.mark.long
 @pytest.mark.interpreted
 @pytest.mark.parametrize("slow", ["eu-1", "eu-2"], ids=["asking", "asked"])
 @pytest.mark.parametrize("missed", [60, 1200], ids=["many short spans", "one long span"])

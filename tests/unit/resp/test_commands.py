@@ -31,6 +31,7 @@ async def test_a_linearizable_gateway_handles_the_other_types_under_a_key(comman
     assert await redis("GET k") == [then]
 
 
+@pytest.mark.long
 async def test_commands_for_hashes_take_more_fields_than_one_request():
     redis = Gateway()
     await redis("HINCRBY h 0 5")

@@ -14,6 +14,7 @@ pytestmark = [pytest.mark.asyncio, pytest.mark.interpreted]
 NEW, EXPIRING = "INCRBY {} 10", "INCRBY {0} 9; INCR {0}; EXPIRE {0} 900"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "case",
     [
@@ -40,6 +41,7 @@ async def test_two_commands_have_the_outcomes_of_their_two_orders(case):
     assert found.keys() == await serial_outcomes(redis, *case), found
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("before", ["", NEW])
 @pytest.mark.parametrize("command", ["INCRBYFLOAT {} 100", "GETSET {} 100"])
 async def test_increments_and_an_expiry_during_two_pauses_count_once(before, command):

@@ -167,6 +167,7 @@ def test_a_heavier_node_keeps_the_points_it_had() -> None:
     assert len(light) == VNODES_PER_WEIGHT
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", ["0", "1", "4711"])
 def test_every_process_computes_the_same_ring(seed: str) -> None:
     program = "from test_hash_ring import RING\nfor walk in RING.walks:\n    print(*walk)\n"

@@ -81,6 +81,7 @@ def test_every_message_of_the_protocol_has_a_number_of_its_own() -> None:
     assert len(set(NUMBERS.values())) == len(CLASSES)
 
 
+@pytest.mark.long
 @every_class
 @examples(25)
 @given(data=st.data())
