@@ -20,7 +20,7 @@ from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import HybridTimestamp
 from crdtkv.crdt.causal import CausalState, Event
 from crdtkv.crdt.deadlines import NO_DEADLINES, Deadlines, covered_by, deadline_of
-from crdtkv.crdt.deltas import OF_ENTRIES, Operation, Timed, delta_of, in_use
+from crdtkv.crdt.deltas import OF_ENTRIES, REPLACED_WHOLE, Operation, Timed, delta_of, in_use
 from crdtkv.crdt.entry_format import BUNDLE, FORMAT, HEADS, check_head, may_expire, parsed
 from crdtkv.crdt.expiries import (
     NEVER,
@@ -31,6 +31,7 @@ from crdtkv.crdt.expiries import (
     expired_by,
     expiries_from_wire,
     expiries_of,
+    once_covered,
     with_deadline,
 )
 from crdtkv.crdt.map import Map
@@ -198,7 +199,10 @@ class Entry:
             state = state.for_readers()
         if state is self.state and not self.deadlines:
             return self
-        return Entry(state, self.context, expiries_of(state, self.expiries))
+        expiries = self.expiries
+        if self.deadlines and self.type_tag in REPLACED_WHOLE and not self.is_past_deadline(now):
+            expiries = once_covered(state, expiries, self.deadlines)
+        return Entry(state, self.context, expiries_of(state, expiries))
 
     def merge(self, other: "Entry") -> "Entry":
         """Return the join of two entries of one key; either may be older, newer or concurrent.

@@ -10,7 +10,15 @@ from typing import Final
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import HybridTimestamp
 from crdtkv.crdt.causal import CausalState
-from crdtkv.crdt.deadlines import DEADLINES, NO_DEADLINES, Deadlines, covered_by, deadline_of
+from crdtkv.crdt.deadlines import (
+    DEADLINES,
+    NO_DEADLINES,
+    Deadlines,
+    covered_by,
+    covered_by_any,
+    deadline_of,
+    is_overruled,
+)
 from crdtkv.crdt.dotted import Payload
 from crdtkv.crdt.parts import Parts
 from crdtkv.encoding import cbor
@@ -42,6 +50,15 @@ def with_deadline(state: CausalState, expiries: Expiries, deadlines: Deadlines) 
         return expiries
     covered = covered_by(deadlines)
     return {**expiries, **{dot: min(deadline, expiries.get(dot, deadline)) for dot in state.dots() if dot in covered}}
+
+
+def once_covered(state: CausalState, expiries: Expiries, deadlines: Deadlines) -> Expiries:
+    """Return when single values expire after the `cover` that is due: a kept one takes the deadline that was set."""
+    deadline = deadline_of(deadlines)
+    if deadline is None or not is_overruled(deadlines):
+        return expiries
+    kept = covered_by_any(deadlines.values())
+    return {**expiries, **{dot: min(deadline, expiries.get(dot, deadline)) for dot in state.dots() if dot in kept}}
 
 
 def joined_expiries(

@@ -221,3 +221,16 @@ def test_a_request_that_comes_back_from_its_proposer_after_a_drop_is_refused():
     world.settle(0.5)
     assert not isinstance(outcome.answer, ConditionalReply)
     assert (outcome.answer.code, world.counted("refusals_unanswered")) == ("unknown_bucket", 0)
+
+
+@pytest.mark.parametrize("type_tag", ["register", "lww"])
+def test_a_reader_sees_a_concurrent_expiry_on_a_kept_value_before_it_is_covered(type_tag):
+    def after(entry, actor, operation, arguments, expires_at=None):
+        event = Event(Dot(actor, entry.context.highest(actor) + 1), 10)
+        return entry.merge(entry.delta(operation, arguments, event, None, expires_at, 10))
+
+    first = after(Entry.empty(type_tag), "a", "put", [b"\1"])
+    both = after(first, "a", KEEP, [b"\2"]).merge(after(first, "b", "set_expiry", [], 100))
+    assert both.needs_cover(10)
+    assert both.at(10).expires_at == after(both, "b", COVER, []).at(10).expires_at == 100
+    assert both.at(100).expires_at is None, "no replica has covered it in time"
