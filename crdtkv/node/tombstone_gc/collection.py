@@ -146,7 +146,10 @@ class Collection(Scheduled):
         settled: list[object] = []
         agreed: list[object] = []
         if questions:
-            nodes, _ = self._concerned(questions)
+            concerned = self._concerned(questions)
+            if concerned is None:
+                return
+            nodes, _ = concerned
             # Nobody may be left out, also not by a collector with an older configuration or ring.
             if {name for name in request.nodes if isinstance(name, str)}.issuperset(nodes.others):
                 now_settled, now_agreed = self._stability.judge(questions)
@@ -162,15 +165,20 @@ class Collection(Scheduled):
         """
         questions = parsed_questions(request.tombstones)
         settled, _ = self._stability.judge(questions)
-        collector = self._concerned(questions)[1] if settled else None
-        for storage_key in settled:
-            if collector is not None and self._replica.entries.get(storage_key) is not None:
-                self._replica.drop(storage_key)
-                collector.dropped(storage_key)
+        if settled:
+            concerned = self._concerned(questions)
+            if concerned is None:
+                return
+            for storage_key in settled:
+                if self._replica.entries.get(storage_key) is not None:
+                    self._replica.drop(storage_key)
+                    concerned[1].dropped(storage_key)
         self._nodes.send(node, TombstonesDropped(request.id, list(settled)))
 
-    def _concerned(self, questions: list[Question]) -> tuple[AllNodes, Collector]:
+    def _concerned(self, questions: list[Question]) -> tuple[AllNodes, Collector] | None:
         """Return the nodes of the data centers that hold the keys of one request, and their collector here.
+
+        Return None if a move explains that there are none: nodes follow it at different times, and ask again.
 
         Raises:
             ProtocolError: not the same data centers hold all of them, or not this one.
@@ -179,7 +187,7 @@ class Collection(Scheduled):
         found = {shards.placement_of(shards.shard_of(question.storage_key)) for question in questions}
         datacenters = {frozenset(placement.datacenters) for placement in found if placement is not None}
         concerned = self._collectors.get(datacenters.pop()) if len(datacenters) == 1 else None
-        if concerned is None:
+        if concerned is None and not self._cluster.ring.topology.buckets:
             raise ProtocolError("tombstones of one request are held by the same data centers, and by this one")
         return concerned
 

@@ -27,14 +27,14 @@ from crdtkv.client.core.subscription import Subscription
 from crdtkv.client.core.writing import Mutation, Write
 from crdtkv.crdt.entry import Entry
 from crdtkv.ids import identity_of, identity_prefix, parse_identity
-from crdtkv.node.kernel.events import Received
-from crdtkv.ring.token import partition_at
+from crdtkv.node.kernel.events import BusMessage, Received
+from crdtkv.ring.token import partition_at, storage_key_of
 from crdtkv.wire.client_messages import GetRequest, MutateRequest, TopologyReply, WatchRequest
-from crdtkv.wire.codec import decode_frame
+from crdtkv.wire.codec import decode_frame, encode_for_bus
 from crdtkv.wire.conditional_messages import ConditionalRequest
-from crdtkv.wire.datacenter_messages import GeoEntry
+from crdtkv.wire.datacenter_messages import BusSender, GeoEntry
 from crdtkv.wire.key_range import KeyRange
-from crdtkv.wire.node_messages import DigestRead, ReadReplica, RightsRequest
+from crdtkv.wire.node_messages import DigestRead, ReadReplica, RightsRequest, TombstonesRequest
 from tests.unit.node.bucket_world import BUCKET, EU, US, hold_up_purge
 from tests.unit.node.client_world import ClientWorld
 from tests.unit.node.several_nodes import CLIENT, is_write
@@ -458,3 +458,13 @@ def test_a_decrement_that_waits_under_a_shard_which_the_node_has_lost_is_tried_a
     world.loses = lambda sender, receiver, message: False
     world.settle(3)
     assert (len(added), repr(outcome)) == (1, "ok")
+
+
+def test_a_question_about_a_tombstone_that_has_moved_away_is_not_reported_as_malformed(world):
+    assert world.change("alter", datacenters=["us"]) is None
+    world.complete()
+    request = TombstonesRequest(1, 0, [*EU, *US], [[storage_key_of(KEY), bytes(16), 0]])
+    world.notes.clear()
+    world.step("eu-1", BusMessage(encode_for_bus(BusSender("us-1", 0), request), "us"))
+    world.flow()
+    assert (world.notes, world.counted("junk_messages")) == ([], 0)
