@@ -80,6 +80,8 @@ class Replica:
         if store.get(rows.POWER_LOSS) == rows.IS_NEW:
             self._write_actor.power_lost(1 + random.getrandbits(32), kernel.step.now.wall_ms)
             store.put(rows.POWER_LOSS, rows.IS_RECENT)
+        if store.get(rows.ALIVE_AT) is None:
+            self.note_alive()
         self._collected_until = int.from_bytes(store.get(rows.COLLECTED_UNTIL) or b"", "big")
         self.clock = HybridClock(limits.clock_drift_max_s * 1000, self._collected_until)
         self.conflicts = Conflicts(kernel.step)
