@@ -4,7 +4,8 @@
   home replica of every data center has exactly these bytes durably, or nothing, or an entry that has seen all of it (a
   write that arrived between the last answer and the deletion), and no node holds a hint for the key, unless that refers
   to such a newer entry. From then on the tombstone counts as *collected*.
-- `no-resurrection`: no replica shows anything again that a collected tombstone had seen.
+- `no-resurrection`: no replica shows anything again that a collected tombstone had seen, unless every node has
+  lost its disk: then nobody knows the fence, and a stream that has survived is applied from its beginning.
 - `handover`: a former replica deletes an entry only after all current home replicas have stored it durably.
 
 A later read lacks the context of the tombstone, which breaks no promise. So before a history is checked, `completed`
@@ -47,6 +48,11 @@ class Collecting(Monitor):
         self._dropping: dict[str, set[bytes]] = {}
         #: By node: the rows that it deletes in this step because other nodes hold them.
         self._cleaned: dict[str, set[bytes]] = {}
+        self._forgetful: set[str] = set()
+
+    def lost_data(self, node: NodeView, reason: str) -> None:
+        """Note a node that has forgotten what was collected."""
+        self._forgetful.add(node.place.node)
 
     def stepping(self, node: NodeView, events: list[Event]) -> None:
         """Forget what the last step has dropped."""
@@ -115,7 +121,7 @@ class Collecting(Monitor):
         for collected in self._collected[row].values():
             # Values that had expired by then may return: readers do not see them, and they are collected again.
             back = [dot for dot in stored.live(collected.now) if has(collected.stored, dot)]
-            if back:
+            if back and not self._forgetful.issuperset(self._world.nodes):
                 violated(
                     "no-resurrection", f"{node.place.node} {row!r}: {back} came back after its tombstone was collected"
                 )
