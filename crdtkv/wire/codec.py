@@ -20,7 +20,7 @@ from crdtkv.errors import InvalidRequest, ProtocolError, ValueTooLarge
 from crdtkv.wire.client_messages import MutateRequest, ScanRequest
 from crdtkv.wire.compat.versions import LEGACY_CLIENT, LEGACY_SCAN, VersionMismatch, legacy_fields
 from crdtkv.wire.messages import BUS_VERSION, LINK_VERSION, WIRE_VERSION, Message
-from crdtkv.wire.table import NUMBERS
+from crdtkv.wire.table import NUMBERS, ROWS
 
 MAX_INT: Final = 2**64 - 1
 MIN_INT: Final = -(2**63)
@@ -196,10 +196,6 @@ class _Spec:
         self.defaults: list[object] = [*message_class._field_defaults.values()]
 
 
-def _newer_fields(message_class: Any) -> int:
-    return len({"generation", "skips", "skips_at"}.intersection(message_class._fields[-2:]))
-
-
 def _plain_types(hint: Any) -> tuple[type, ...]:
     members = getattr(hint, "__args__", ()) if getattr(hint, "__origin__", None) is not list else ()
     return tuple(getattr(member, "__origin__", member) for member in members or (hint,))
@@ -245,6 +241,6 @@ def _is_plain(items: list[Any], depth: int) -> bool:
     return True
 
 
-_NEWER_FIELDS: Final = {kind: _newer_fields(kind) for kind in NUMBERS}
+_NEWER_FIELDS: Final = {kind: row.newer for kind, row in ROWS.items() if row.newer}
 _SPECS: Final = {number: _Spec(message_class) for message_class, number in NUMBERS.items()}
 _SPEC_OF: Final = {message_class: _SPECS[number] for message_class, number in NUMBERS.items()}

@@ -133,7 +133,10 @@ CAN_WAIT: Final = 1 << 13
 
 
 class Row(NamedTuple):
-    """One message. Without `size` it is small; `keys` lists the identities of the stored entries that it uses."""
+    """One message. Without `size` it is small; `keys` lists the identities of the stored entries that it uses.
+
+    The last `newer` fields came with cluster version 4. Older nodes reject them, so they are left out when unused.
+    """
 
     number: int
     kind: type
@@ -141,6 +144,7 @@ class Row(NamedTuple):
     traits: int
     size: Callable[[Any], int] | None = None
     keys: Callable[[Any], Iterable[object]] | None = None
+    newer: int = 0
 
 
 #: By protocol. Numbers are never reused; earlier releases had 4, 24, 36, 37, 50 and 51.
@@ -157,13 +161,15 @@ TABLE: Final[dict[str, list[Row]]] = {
         Row(118, Generations, REMOTE, NOTICE),
     ],
     "Client requests": [
-        Row(2, GetRequest, FORWARDED, REQUEST | QUEUED | CAN_WAIT, sizes.of_get, keys.of_get),
-        Row(90, QueryRequest, FORWARDED, REQUEST | QUEUED | CAN_WAIT, sizes.of_fields, keys.of_one),
-        Row(3, MutateRequest, FORWARDED, REQUEST | QUEUED | WRITES | CAN_WAIT, sizes.of_operation, keys.of_one),
-        Row(69, ScanRequest, FORWARDED, REQUEST | QUEUED),
-        Row(78, RangeRequest, FORWARDED, REQUEST | QUEUED),
+        Row(2, GetRequest, FORWARDED, REQUEST | QUEUED | CAN_WAIT, sizes.of_get, keys.of_get, newer=1),
+        Row(90, QueryRequest, FORWARDED, REQUEST | QUEUED | CAN_WAIT, sizes.of_fields, keys.of_one, newer=1),
+        Row(
+            3, MutateRequest, FORWARDED, REQUEST | QUEUED | WRITES | CAN_WAIT, sizes.of_operation, keys.of_one, newer=1
+        ),
+        Row(69, ScanRequest, FORWARDED, REQUEST | QUEUED, newer=1),
+        Row(78, RangeRequest, FORWARDED, REQUEST | QUEUED, newer=2),
         Row(61, WaitRequest, FROM_CLIENT | REMOTE, REQUEST | QUEUED, keys=keys.of_one),
-        Row(15, WatchRequest, FROM_CLIENT, REQUEST),
+        Row(15, WatchRequest, FROM_CLIENT, REQUEST, newer=1),
         Row(5, TopologyRequest, FROM_CLIENT, REQUEST),
         Row(7, EntriesReply, RETURNED, ANSWER | CAN_WAIT, sizes.of_entries),
         Row(91, QueryReply, RETURNED, ANSWER | CAN_WAIT, sizes.of_fields),
@@ -189,7 +195,7 @@ TABLE: Final[dict[str, list[Row]]] = {
         Row(47, DigestRead, LOCAL, REQUEST | READS_ENTRIES | CAN_WAIT, sizes.of_flat_rows, keys.in_rows(2)),
         Row(20, ReadReplica, LOCAL, REQUEST | READS_ENTRIES, keys=keys.of_one),
         Row(70, ReadPartition, LOCAL, REQUEST | READS_ENTRIES),
-        Row(79, ReadRange, LOCAL, REQUEST | READS_ENTRIES),
+        Row(79, ReadRange, LOCAL, REQUEST | READS_ENTRIES, newer=1),
         Row(48, DigestReply, LOCAL, ANSWER, sizes.of_fields),
         Row(21, ReplicaEntry, LOCAL, ANSWER | CAN_WAIT, sizes.of_entry),
         Row(25, PartitionRows, LOCAL, ANSWER | CAN_WAIT, sizes.of_rows),
@@ -218,7 +224,15 @@ TABLE: Final[dict[str, list[Row]]] = {
         Row(98, OffersSettled, LOCAL, ANSWER | CAN_WAIT, sizes.of_fields),
     ],
     "Conditional writes": [
-        Row(100, ConditionalRequest, FORWARDED, REQUEST | QUEUED | WRITES | CAN_WAIT, sizes.of_condition, keys.of_one),
+        Row(
+            100,
+            ConditionalRequest,
+            FORWARDED,
+            REQUEST | QUEUED | WRITES | CAN_WAIT,
+            sizes.of_condition,
+            keys.of_one,
+            newer=1,
+        ),
         Row(101, ConditionalReply, RETURNED, ANSWER, sizes.of_entry),
         Row(102, Prepare, LOCAL, REQUEST | READS_ENTRIES, sizes.of_fields, keys.in_rows(3)),
         Row(104, Accept, LOCAL, REQUEST | RELIED_ON | WRITES, sizes.of_fields, keys.of_proposals),
