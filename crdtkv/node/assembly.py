@@ -208,7 +208,7 @@ def assemble(  # noqa: PLR0915
         config.storage.sized.entry_cache_mib,
         min(config.limits.watch_log_keys, budget.watch_log_keys),
     )
-    held = HeldShards(cluster, store)
+    held = HeldShards(cluster, store, summaries.regrouped)
     replica = Replica(kernel, store, entries, held, outbox, settings.incarnation, random, config.limits)
     gate = DiskGate(kernel, store, entries)
     operations = Operations(kernel, store)

@@ -4,6 +4,8 @@ They are those of this node under the present ring, and those that it held befor
 (`ownership.cleanup`). They are stored in the same commit as the topology document, so a restart forgets none.
 """
 
+from collections.abc import Iterable
+
 from crdtkv.encoding import cbor
 from crdtkv.node.kernel.cluster_view import ClusterView
 from crdtkv.node.replica.placements import placements_in
@@ -15,7 +17,8 @@ from crdtkv.storage.store import Store
 class HeldShards:
     """The shards of one disk; `leftover` are those of which this node is no home replica any more."""
 
-    def __init__(self, cluster: ClusterView, store: Store) -> None:
+    def __init__(self, cluster: ClusterView, store: Store, regrouped: Iterable[tuple[int, int]] = ()) -> None:
+        """Load the shards; `regrouped` are the arguments of `regroup` for what has changed since the last run."""
         self._cluster = cluster
         self._store = store
         stored = store.get(rows.HELD_SHARDS)
@@ -23,6 +26,8 @@ class HeldShards:
         self.leftover: list[int] = []
         #: The leftover shards that have received an entry since their cleanup may have begun.
         self._refilled: set[int] = set()
+        for before, after in regrouped:
+            self.regroup(before, after)
         self.follow()
         # The configuration may have changed, and with it the shards of the entries that wait for the cleanup.
         partitions = {cluster.shards.partition_of(shard) for shard in self.leftover}

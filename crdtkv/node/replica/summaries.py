@@ -32,6 +32,13 @@ class Summaries:
         #: The stored tombstone count; None until summaries are stored.
         self._count: int | None = None
         stored = store.get(rows.SUMMARY_BASIS)
+        before: dict[str, int] = {} if stored is None else json.loads(stored)[1]
+        #: The first shards, then and now, of the buckets with entries here that have changed while the node was down.
+        self.regrouped = [
+            (before[name], first)
+            for name, first in first_shards.items()
+            if before.get(name, first) != first and matching(store, rows.KEY_INDEX, (name.encode() + b"\0",), 0) is None
+        ]
         if stored is not None and _still_holds(store, stored, incarnation, first_shards) and self._trees.load():
             self._count = int.from_bytes(store.get(rows.TOMBSTONE_COUNT) or b"", "big")
             store.put(rows.SUMMARY_BASIS, self._basis)

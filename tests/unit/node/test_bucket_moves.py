@@ -6,6 +6,7 @@ import pytest
 
 from crdtkv.crdt.entry import Entry
 from crdtkv.ids import identity_of
+from crdtkv.wire.bulk_messages import CheckHeld
 from crdtkv.wire.client_messages import MutateRequest
 from tests.unit.node.bucket_world import BUCKET, EU, US, BucketWorld
 from tests.unit.node.several_nodes import GRACE_S
@@ -157,3 +158,20 @@ def chaos(seed, rounds=40):
 @pytest.mark.parametrize("seed", range(3))
 def test_random_changes_and_failures_leave_each_key_exactly_where_it_belongs(seed):
     chaos(seed)
+
+
+def test_a_former_replica_gives_its_copy_up_although_it_was_down_when_the_bucket_got_other_shards():
+    world = BucketWorld(buckets={BUCKET: {}})
+    assert world.put("k", level="ALL")
+    keeper, _, away = world.cores["eu-1"].parts.kernel.cluster.ring.replicas_of(0, 3)
+    world.loses = lambda sender, receiver, message: sender == away and isinstance(message, CheckHeld)
+    assert world.change("alter", at=keeper, replication_factor=1) is None
+    world.settle(5)
+    assert world.cores[away].parts.cleanup.shards_left
+    world.crash(away)
+    world.loses = lambda sender, receiver, message: False
+    assert world.change("alter", at=keeper, conditional_datacenter="paused") is None
+    world.start(away)
+    world.complete()
+    world.settle(5)
+    assert [name for name in world.holders("k") if name in EU] == [keeper]
