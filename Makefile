@@ -24,11 +24,12 @@ else
 	  $(MAKE) --no-print-directory --jobs=2 --keep-going test-integration test-pure && exit $$first
 endif
 
-test-long: $(VENV)/.for-test       ## run the tests without a cluster that are too long for `make test`
-	$(PYTEST) --durations=10 -m long tests/contract tests/unit $(PURE_TESTS)
+test-long: $(VENV)/.for-test       ## run the tests that are too long for `make test`
+	$(PYTEST) --durations=10 -m long tests/unit $(PURE_TESTS); first=$$?; \
+	  $(PYTEST) --durations=10 -m long tests/integration && exit $$first
 
 test-integration: $(VENV)/.for-test
-	$(PYTEST) --durations=10 tests/integration
+	$(PYTEST) --durations=10 -m 'not long' tests/integration
 
 test-pure: $(VENV)/.for-test
 	output=$$(nice -n 19 $(PYTEST) --durations=10 -m 'not long' $(PURE_TESTS) 2>&1); \

@@ -61,7 +61,7 @@ def what_stays_together(nodeid: str) -> str:
 def pytest_configure(config: pytest.Config) -> None:
     """Name the markers."""
     config.addinivalue_line("markers", "interpreted: replaces methods, which a compiled class does not allow")
-    config.addinivalue_line("markers", "long: needs seconds of CPU; `make test-long` runs it, and `make test` does not")
+    config.addinivalue_line("markers", "long: takes long; `make test-long` runs it, and `make test` does not")
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -27,6 +27,7 @@ def mutated(random: Random, data: bytes, other: bytes) -> bytes:
     return data
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", TARGETS)
 def test_damaged_input_is_accepted_or_refused(name: str) -> None:
     seeds, random = TARGETS[name].seeds, generator()

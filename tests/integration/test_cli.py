@@ -257,6 +257,7 @@ KINDS = {
 }
 
 
+@pytest.mark.long
 async def test_bench_runs_the_workloads_of_ycsb(run: Run, eu: Client) -> None:
     bench = await run(
         "bench", "--workload", ",".join(KINDS), "--operations", "200", "--workers", "4", "--records", "300",

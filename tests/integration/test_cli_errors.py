@@ -210,6 +210,7 @@ async def test_what_is_stored_is_shown_as_text_and_nothing_else(run: Run, eu: Cl
     assert "default/register/[/x]:key:: token" in (await run("ring", "--key", "[/x]:key:")).out
 
 
+@pytest.mark.long
 async def test_output_that_nobody_takes_is_one_line_or_none(cluster: LocalCluster, eu: Client) -> None:
     await eu.put("taken", "grüße")
     arguments = crdtkv_command("get", "taken", "--config", cluster.directory / "datacenters.yaml")

@@ -123,6 +123,7 @@ async def test_an_export_comes_back_exactly_in_another_bucket(run: Run, tmp_path
     assert sorted(again.read_bytes().split(b"\n")) == sorted(file.read_bytes().split(b"\n"))
 
 
+@pytest.mark.long
 async def test_importing_twice_changes_nothing(run: Run, tmp_path: Path, eu: Client, us: Client) -> None:
     file = tmp_path / "records"
     file.write_text("".join(json.dumps({"key": f"twice:{n}", "value": {"n": n}}) + "\n" for n in range(500)))
@@ -192,6 +193,7 @@ async def test_of_a_key_that_comes_twice_the_last_line_is_imported_and_a_second_
     assert await found() == before
 
 
+@pytest.mark.long
 async def test_an_export_that_fails_leaves_the_last_one(
     run: Run, tmp_path: Path, cluster: LocalCluster, eu: Client
 ) -> None:
@@ -335,6 +337,7 @@ async def test_what_was_imported_in_one_data_center_is_exported_in_the_other(
     assert sorted(records(tmp_path / "there"), key=lambda record: record["value"]) == records(file)
 
 
+@pytest.mark.long
 async def test_an_export_under_load_holds_every_key_that_was_there_before(run: Run, tmp_path: Path, eu: Client) -> None:
     for first in range(0, 1_000, 50):  # a slow machine refuses some of a larger burst
         await asyncio.gather(*[eu.put(f"steady:{number}", number) for number in range(first, first + 50)])

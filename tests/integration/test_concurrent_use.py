@@ -35,6 +35,7 @@ async def cuttable(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Pa
     await process.communicate()
 
 
+@pytest.mark.long
 async def test_concurrent_use_of_every_type_comes_to_what_the_example_says(cuttable: Path) -> None:
     process = await asyncio.create_subprocess_exec(sys.executable, EXAMPLE, cwd=cuttable, stdout=PIPE, stderr=STDOUT)
     out, _ = await process.communicate()

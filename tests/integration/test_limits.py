@@ -189,6 +189,7 @@ async def test_http_connections_that_ask_nothing_give_way_to_those_that_do(small
         stranger.close()
 
 
+@pytest.mark.long
 async def test_an_http_connection_that_never_ends_its_request_is_closed(small: LocalCluster) -> None:
     slow = await Stranger.at(small, "eu-2", http=True)
     slow.writer.write(b"GET /healthz HTTP/1.1\r\n")

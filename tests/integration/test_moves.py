@@ -93,6 +93,7 @@ async def test_a_client_whose_home_is_away_at_connect_goes_there_when_it_is_back
         await eventually(where, lambda name: name == "eu")
 
 
+@pytest.mark.long
 async def test_a_whole_data_center_killed_under_load_loses_no_acknowledged_write(cluster: LocalCluster) -> None:
     acknowledged: dict[str, int] = {}
     unknown = 0

@@ -33,6 +33,7 @@ async def test_a_killed_node_loses_nothing_that_was_acknowledged_and_tells_what_
             assert value in (None, f"value {worker} {number}")
 
 
+@pytest.mark.long
 async def test_all_nodes_of_a_data_center_killed_at_once_lose_nothing_that_was_acknowledged(
     cluster: LocalCluster, eu: Client, us: Client
 ) -> None:

@@ -41,6 +41,7 @@ class Gateway:
         return await self._host.run(call)
 
 
+@pytest.mark.long
 async def test_the_increment_comes_first_or_last(eu: Client) -> None:
     found = await paused_outcomes([Gateway(eu), Gateway(eu)], "", "INCR {}", "INCRBYFLOAT {} 100")
     assert found.keys() == {(":1", "101", "101", ":-1", False), (":101", "100", "101", ":-1", False)}, found

@@ -159,6 +159,7 @@ async def test_links_of_a_denied_user_are_closed_and_he_does_not_get_in_again(se
     secure.allow()
 
 
+@pytest.mark.long
 async def test_all_certificates_are_exchanged_under_load_and_no_request_fails(secure: Secure, operator: Client) -> None:
     config, directory = secure.cluster.config, secure.certificates
     loaded = {name: child.log_file.read_text().count("loaded new") for name, child in secure.cluster.nodes.items()}

@@ -267,6 +267,7 @@ async def test_a_nats_server_that_wants_a_token_is_told_at_once_and_without_secr
         assert "not-it" not in outcome.err
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("own_server", ["token"], indirect=True)
 async def test_a_node_that_knows_its_ring_serves_although_nats_does_not_let_it_in(own_server: Path) -> None:
     document = load(own_server).model_dump(mode="json")

@@ -84,6 +84,7 @@ def a_cut_or_extended_entry_is_refused(history: History, random: Random) -> None
         Entry.from_peer(encoded + b"\0", history.type_tag)
 
 
+@pytest.mark.long
 @every_type
 @examples(40)
 @given(data=st.data())

@@ -41,6 +41,7 @@ def moments(entry: Entry) -> list[int]:
     return sorted({0, 2**63 - 1, *(at + more for at in entry.expiries.values() for more in (-1, 0, 1))})
 
 
+@pytest.mark.long
 @every_expiring_type
 @examples(30)
 @given(data=st.data())

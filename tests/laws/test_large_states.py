@@ -45,6 +45,7 @@ def again(entry: Entry) -> Entry:
     return Entry.from_peer(entry.to_bytes(), entry.type_tag)
 
 
+@pytest.mark.long
 @types_of_parts
 @examples(60)
 @given(data=st.data(), told_by_few=st.sampled_from((0, 4, 256)))
@@ -61,6 +62,7 @@ def test_what_is_merged_in_chunks_has_the_bytes_of_what_is_merged_without(
     assert set(chunked_bytes) == {plain}
 
 
+@pytest.mark.long
 @types_of_parts
 @examples(60)
 @given(data=st.data())
@@ -108,6 +110,7 @@ def large_set(size: int) -> Entry:
     return Entry.empty("set").delta("add", elements, Event(Dot("a.1", 1), 1))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("operation", "element"), [("add", -1), ("add", 4_000), ("add", 10_000), ("remove", 0), ("remove", 9_999)]
 )

@@ -81,6 +81,7 @@ def _check_at(
             assert not flat or first == ranks[flat[0]]
 
 
+@pytest.mark.long
 @types_of_parts
 @examples(45)
 @given(data=st.data())

@@ -31,6 +31,7 @@ def test_a_value_is_a_function_of_the_operations_seen(type_tag: str, data: st.Da
         assert entry.is_tombstone == (values_of(entry.state) == [])
 
 
+@pytest.mark.long
 @every_type
 @examples(50)
 @given(data=st.data())

@@ -64,6 +64,7 @@ OVERRULED = script(
 )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("bug", "plan", "invariant"),
     [

@@ -113,6 +113,7 @@ def test_the_bytes_that_are_counted_are_those_of_a_message_that_a_node_reads(
     assert _parsed(message.rows) == rows
 
 
+@pytest.mark.long
 def test_with_fewer_slots_than_nodes_some_nodes_hold_nothing_and_more_partitions_help() -> None:
     few, many = (scale_ring.measure(300, partitions, 0) for partitions in (64, 1024))
     assert few.without_data >= 300 - 64 * 3

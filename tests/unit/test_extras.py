@@ -9,6 +9,7 @@ from crdtkv.runtime.extras import require
 from tests.without_extras import program, without_extras
 
 
+@pytest.mark.long
 def test_the_clients_and_the_program_need_no_extra() -> None:
     done = without_extras("import crdtkv, crdtkv.sync")
     assert (done.returncode, done.stderr) == (0, "")

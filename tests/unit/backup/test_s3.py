@@ -120,6 +120,7 @@ def bucket(store):
     return s3.S3("bucket", "")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "fault",
     [

@@ -107,6 +107,7 @@ def tables_of(made: Uploaded, node: int) -> dict[str, str]:
     return {file.name: file.sha256 for file in files[:-1]}
 
 
+@pytest.mark.long
 async def test_a_second_backup_adds_only_new_files_even_if_a_new_disk_repeats_their_names(cluster: Cluster) -> None:
     first = await cluster.upload("first")
     replaced = cluster.nodes[0]

@@ -304,6 +304,7 @@ def test_several_mistakes_are_several_lines_in_the_order_of_the_model() -> None:
     ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "text",
     [

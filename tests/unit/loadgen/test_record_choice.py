@@ -75,6 +75,7 @@ def test_zipfian_ranks_that_grew_are_those_of_that_many() -> None:
     assert [grown.rank(ours) for _ in range(1_000)] == [whole.rank(theirs) for _ in range(1_000)]
 
 
+@pytest.mark.long
 def test_scrambled_zipfian_has_the_shares_of_the_scattered_ranks() -> None:
     count, head = 1_000, 100_000
     expected = [0.0] * count
@@ -93,6 +94,7 @@ def test_scrambled_zipfian_has_the_shares_of_the_scattered_ranks() -> None:
     assert len(seen) > 0.9 * count
 
 
+@pytest.mark.long
 def test_scrambled_zipfian_stays_with_its_records_when_others_are_inserted() -> None:
     choice = ScrambledZipfian(100)
     assert drawn(choice, 100) == drawn(choice, 5_000)

@@ -3,6 +3,8 @@
 import subprocess
 import sys
 
+import pytest
+
 from crdtkv.local.ports import BLOCK, free_ports
 
 _PROGRAM = f"from crdtkv.local.ports import free_ports; print(*free_ports({3 * BLOCK}), flush=True); input()"
@@ -14,6 +16,7 @@ def test_no_port_is_given_out_twice_though_nobody_listens_on_it() -> None:
     assert set(ports).isdisjoint(free_ports(3 * BLOCK))
 
 
+@pytest.mark.long
 def test_processes_that_live_at_one_time_have_no_block_in_common() -> None:
     blocks = {port // BLOCK for port in free_ports(3 * BLOCK)}
     others = [

@@ -3,9 +3,12 @@
 import subprocess
 from pathlib import Path
 
+import pytest
+
 from crdtkv.local.processes import crdtkv_command
 
 
+@pytest.mark.long
 def test_files_in_the_present_directory_take_the_place_of_no_module(tmp_path: Path) -> None:
     """People begin in a directory of their own, and may have a `secrets.py` in it."""
     for module in ("secrets", "queue", "typer"):

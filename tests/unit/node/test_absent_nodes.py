@@ -88,6 +88,7 @@ def test_a_change_waits_while_another_node_is_down_for_a_short_time() -> None:
     assert weights(ring)[first] == 0
 
 
+@pytest.mark.long
 def test_without_the_setting_a_node_keeps_its_place() -> None:
     ring = Ring(gossip=SOON["gossip"])
     ring.stop(ring.names[0])
@@ -119,6 +120,7 @@ def test_a_learner_waits_for_a_node_that_is_down_until_an_operator_says_that_it_
     assert not ring.topology.node(wiped).is_learner  # type: ignore[union-attr]
 
 
+@pytest.mark.long
 def test_a_node_comes_back_while_another_one_has_been_down_for_long() -> None:
     ring = Ring(**SOON)
     first, second = ring.homes[:2]

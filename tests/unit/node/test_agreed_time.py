@@ -36,6 +36,7 @@ def is_about_clocks(sender, receiver, message):
     return isinstance(message, ClockRequest | ClockReply)
 
 
+@pytest.mark.long
 @either_way
 @two_or_more
 @pytest.mark.parametrize("fault", ["jump", "start"])
@@ -93,6 +94,7 @@ def test_a_single_node_follows_only_a_jump_that_lasts():
     assert error_ms(cluster, "eu-1") == HOUR_S * 1000
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("nodes", "drift"), [(3, 0.05), (3, -0.05), (2, 0.05)])
 def test_a_drifting_clock_is_overruled(nodes, drift):
     cluster = cluster_of(nodes)

@@ -70,6 +70,7 @@ def restart_eu_with_us_in_its_file(world):
     world.settle(5)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_recreated", [False, True])
 def test_a_data_center_that_is_only_configured_drops_nothing_until_the_others_do(is_recreated):
     world = BucketWorld(buckets=CONFIGURED, is_us_added=False)

@@ -32,6 +32,7 @@ def moved_under_load(world, **options):
     return sorted(written)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("before", "after", "holders"), [(["eu"], None, NAMES), (None, ["us"], US), (["eu"], ["us"], US)]
 )
@@ -43,6 +44,7 @@ def test_a_bucket_moves_between_data_centers(before, after, holders):
     assert not any(core.status()["outbox_rows"] for core in world.cores.values())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("before", "after"), [(1, 3), (None, 1), (2, None)])
 def test_the_replication_factor_changes_in_every_data_center(before, after):
     world = BucketWorld(buckets={BUCKET: {"replication_factor": before}})
@@ -74,6 +76,7 @@ def test_a_move_waits_for_a_node_that_has_the_only_copy():
     assert world.holders("k") == US
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("action", ["alter", "create"])
 def test_data_centers_that_each_claim_a_bucket_keep_the_writes_of_both(action):
     world = BucketWorld(buckets={BUCKET: {}} if action == "alter" else {})
@@ -99,6 +102,7 @@ def test_data_centers_that_each_give_a_bucket_away_do_not_both_delete_it():
     assert world.holders("k") == US
 
 
+@pytest.mark.long
 def test_a_key_that_was_deleted_after_a_move_stays_deleted_when_the_bucket_returns():
     world = BucketWorld(buckets={BUCKET: {}})
     world.put("k")

@@ -35,6 +35,7 @@ def claim(world, key):
     world.flow()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", [Accept, Commit, Inherit])
 def test_a_proposal_that_gets_its_epoch_after_a_drop_is_refused(kind):
     world = BucketWorld(buckets=CONFIGURED)
@@ -103,6 +104,7 @@ def test_no_catalog_drops_the_default_bucket():
         catalog_from(fields_of_catalog((Definition("default", 1),)))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("before", [["eu"], None])
 def test_a_bucket_does_not_move_to_a_data_center_that_is_being_removed(before):
     world = BucketWorld(buckets={BUCKET: {"datacenters": before}})

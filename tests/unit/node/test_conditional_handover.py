@@ -41,6 +41,7 @@ def test_a_direct_change_is_refused(before, after):
     assert decide_in(world, before) is None
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("before", "after"), [("eu", "us"), (None, "us"), ("eu", None)])
 def test_the_next_decider_waits_for_a_datacenter_that_is_cut_off_and_sees_its_decisions(before, after):
     world = world_with(before)
@@ -96,6 +97,7 @@ def test_a_restart_cannot_change_the_decider_of_a_bucket_with_entries():
         restart("us")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("changes", "decider"), [({}, "us"), ({"datacenters": ["eu", "us"]}, "eu")])
 def test_a_bucket_that_moves_away_from_a_concurrently_named_decider_is_paused(changes, decider):
     world = world_with("us")

@@ -50,6 +50,7 @@ def test_a_replica_that_dies_while_it_is_repaired_is_done_without(cluster: Clust
     assert isinstance(cluster.answers.pop(), EntriesReply)
 
 
+@pytest.mark.long
 def test_it_does_not_compare_again_and_again_what_it_cannot_store() -> None:
     cluster = Cluster(config(3, partitions=64, repair={"interval_s": 1}))
     keys = [identity_of("default", "register", f"k{number}") for number in range(100)]

@@ -202,6 +202,7 @@ def scan(session):
     return PartitionScan(0, (PREFIX,), 10, ONE, 2.0, session)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_resumed", [False, True])
 @pytest.mark.parametrize("reading", [read, scan])
 @pytest.mark.parametrize("writing", [put, claim])
@@ -250,6 +251,7 @@ def test_a_session_does_not_write_to_a_dropped_generation(world, writing):
     assert world.holders("k") == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("knows", [True, False], ids=["the client learns of the drop", "only the nodes know"])
 @pytest.mark.parametrize("writing", [put, lambda: put(level=ONE), claim], ids=["tentative", "at ONE", "conditional"])
 def test_a_write_of_unknown_outcome_is_not_repeated_in_the_new_bucket(world, writing, knows):

@@ -138,6 +138,7 @@ def test_a_session_compares_everything_at_once_and_clears_the_mark(kind: bytes) 
     assert len(held(world, "us-2")) == 500
 
 
+@pytest.mark.long
 def test_a_session_does_not_end_before_the_partitions_that_did_not_fit_into_an_exchange() -> None:
     sections: dict[str, Any] = {"partitions": 64}
     world = World(repair=OFTEN, **sections)
@@ -377,6 +378,7 @@ def test_a_full_disk_takes_nothing_and_the_session_goes_on_when_there_is_room() 
     assert are_equal(world)
 
 
+@pytest.mark.long
 def test_large_entries_travel_as_differences_where_their_basis_is_there(monkeypatch: pytest.MonkeyPatch) -> None:
     world = World(geo=SOON, limits={"whole_entry_bytes": 64}, repair=OFTEN)
     tags = identity_of("default", "set", "tags")
@@ -411,6 +413,7 @@ def test_large_entries_travel_as_differences_where_their_basis_is_there(monkeypa
     assert len(Entry.from_bytes(entries[0]).state.members) == 60  # type: ignore[attr-defined]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "messages",
     [

@@ -59,6 +59,7 @@ def uses_new_forms(messages):
     )
 
 
+@pytest.mark.long
 def test_ten_differences_cost_no_more_among_ten_times_the_keys_whichever_tree_is_deeper():
     cluster, one, other = pair()
     reads = {}
@@ -79,6 +80,7 @@ def test_ten_differences_cost_no_more_among_ten_times_the_keys_whichever_tree_is
     assert cluster.counted("merkle_trees_corrected") == 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("settings", [(100, 100), (100, 0.1), (0.1, 100), (0.1, 0.1)])
 @pytest.mark.parametrize("arrives", [True, False])
 def test_a_write_in_flight_makes_no_node_read_entries(settings, arrives):

@@ -179,6 +179,7 @@ def test_watches_leave_room_for_reads_and_are_answered_in_later_steps(filled: On
     assert [client for one in (sent, *later) for client in to(one, WatchReply)] == [*range(2, 31)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("size", "writes"), [(LARGE, 40), (10, BUDGET.calls + 1)], ids=["alone", "shared"])
 def test_a_silent_replica_gets_hints_and_does_not_hold_up_writes(node: OneNode, size: int, writes: int) -> None:
     calls = node.core.parts.kernel.calls

@@ -51,6 +51,7 @@ def scanned(cluster: Cluster, limit: int) -> dict[bytes, list[bytes]]:
     return found
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("limit", [1, 2, 3, 500])
 @pytest.mark.parametrize("held", HELD.values(), ids=HELD)
 @pytest.mark.parametrize("older", [False, True], ids=["others hold nothing", "others hold an older value"])

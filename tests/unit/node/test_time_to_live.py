@@ -124,6 +124,7 @@ def test_each_of_two_siblings_lives_its_own_time(cluster: Cluster) -> None:
     assert [dot.counter for dot in entry.state.dots()] == [read.counter + 1]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("type_tag", "old", "new", "expected"),
     [

@@ -137,6 +137,7 @@ def written_to_a_majority(buckets):
     return ring, first, second, third
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("buckets", "unaware"),
     [

@@ -324,6 +324,7 @@ def test_that_a_client_without_polls_has_gone_is_no_news(node: OneNode) -> None:
     assert node.step(ClientGone(77)) == {}
 
 
+@pytest.mark.long
 def test_what_is_remembered_of_answered_polls_does_not_grow(node: OneNode) -> None:
     watcher = Watcher(node)
     watcher.catch_up()
@@ -523,6 +524,7 @@ def test_nothing_is_told_that_could_still_be_lost(node: OneNode) -> None:
 # All of it at random.
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(scaled(40)))
 def test_whatever_happens_a_watcher_ends_with_what_is_stored(seed: int) -> None:
     node, random = OneNode(), Random(seed)

@@ -41,6 +41,7 @@ async def test_commands_for_hashes_take_more_fields_than_one_request():
     assert await redis("HLEN h") == [":0"]
 
 
+@pytest.mark.long
 async def test_commands_for_sorted_sets_take_more_members_than_one_request():
     redis = Gateway()
     assert await redis("ZADD z " + " ".join(f"{name} {name}" for name in MANY)) == [f":{len(MANY)}"]
@@ -98,6 +99,7 @@ async def test_a_counter_that_is_incremented_while_it_is_overwritten_does_not_co
     assert await redis("GET k") == ["$-1"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("before", "command", "between", "answer", "read", "left"),
     [

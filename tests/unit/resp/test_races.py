@@ -34,11 +34,13 @@ async def races(start, command):
         yield answer, value
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("start", [0, 10])
 async def test_each_increment_counts_once_beside_incrbyfloat(start):
     assert {value async for _, value in races(start, "INCRBYFLOAT {} 100")} == {str(start + 103)}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("start", [0, 10])
 async def test_getset_resets_a_counter_without_losing_or_repeating_an_increment(start):
     found = {(0 if old == "$-1" else int(old), int(value)) async for old, value in races(start, "GETSET {} 0")}

@@ -4,6 +4,7 @@ Streams lose, repeat and delay messages, publishes fail with and without effect,
 outboxes overflow. Only rows that the other data centers have confirmed may be deleted.
 """
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -150,6 +151,7 @@ FAILURES = ["sync", "lose", "forget_confirmation", "republish", "republish", "co
 STEPS = st.lists(st.tuples(st.sampled_from(ACTS + FAILURES), st.integers(0, 11)), min_size=10, max_size=60)
 
 
+@pytest.mark.long
 @examples(500)
 @given(STEPS, st.sampled_from([100, 2]))
 def test_when_all_is_quiet_every_data_center_has_every_last_write(steps: list[tuple[str, int]], rows_max: int) -> None:
