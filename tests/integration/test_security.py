@@ -14,7 +14,7 @@ import pytest_asyncio
 import yaml
 
 import crdtkv
-from crdtkv import Client, Forbidden
+from crdtkv import Client, Forbidden, WriteTimeout
 from crdtkv.cli.observe.doctor import expiring_users
 from crdtkv.config.loader import load
 from crdtkv.local.certificates import USER, with_certificates
@@ -76,10 +76,11 @@ async def every_node_allows(kv: Client) -> None:
 
     async def is_allowed() -> bool:
         try:
-            # Read first: a write that one node allows and whose retry another one forbids has an unknown outcome.
-            _ = [key async for key, _ in kv.scan("user:")]  # partitions of all nodes
+            # A write goes to the first replica of its key, so these reach all nodes; a scan may ask only one.
+            for number in range(64):
+                await kv.put(f"feed:probe-{number}", 1)
             await kv.put("user:1", 1)
-        except Forbidden:
+        except (Forbidden, WriteTimeout):  # the outcome is unknown if one node allows a write and another its retry
             return False
         return True
 
