@@ -8,28 +8,28 @@ PYTEST := $(BIN)/python -m pytest -n auto
 PURE_TESTS := tests/simulation tests/laws tests/fuzz tests/scenarios
 CORE_TESTS := tests/laws tests/contract tests/fuzz tests/scenarios tests/unit
 
-.PHONY: demo test test-long test-integration test-pure check docs bench wheel release lock night clean
+.PHONY: demo test test-long test-timed test-pure check docs bench wheel release lock night clean
 
 demo: $(VENV)/.for-node            ## start a cluster of two data centers, cut and heal its links, kill a node
 	$(BIN)/crdtkv demo --secure
 
 # Tests start hundreds of processes, which must not each compile the package.
-test test-long test-integration test-pure night: export PYTHONDONTWRITEBYTECODE :=
-# The integration tests often wait. The pure tests, which depend on no timing, use that time at the lowest priority.
+test test-long test-timed test-pure night: export PYTHONDONTWRITEBYTECODE :=
+# Tests on sockets and processes often wait. The pure tests, which depend on no timing, use that time at the lowest priority.
 test: $(VENV)/.for-test            ## run the fast, deterministic tests, or pytest with PYTEST_ARGS
 ifdef PYTEST_ARGS
 	$(PYTEST) $(PYTEST_ARGS)
 else
-	$(PYTEST) --durations=10 -m 'not long' tests/contract tests/unit; first=$$?; \
-	  $(MAKE) --no-print-directory --jobs=2 --keep-going test-integration test-pure && exit $$first
+	$(MAKE) --no-print-directory --jobs=2 --keep-going test-timed test-pure
 endif
 
 test-long: $(VENV)/.for-test       ## run the tests that are too long for `make test`
 	$(PYTEST) --durations=10 -m long tests/unit $(PURE_TESTS); first=$$?; \
 	  $(PYTEST) --durations=10 -m long tests/integration && exit $$first
 
-test-integration: $(VENV)/.for-test
-	$(PYTEST) --durations=10 -m 'not long' tests/integration
+test-timed: $(VENV)/.for-test
+	$(PYTEST) --durations=10 -m 'not long' tests/contract tests/unit; first=$$?; \
+	  $(PYTEST) --durations=10 -m 'not long' tests/integration && exit $$first
 
 test-pure: $(VENV)/.for-test
 	output=$$(nice -n 19 $(PYTEST) --durations=10 -m 'not long' $(PURE_TESTS) 2>&1); \

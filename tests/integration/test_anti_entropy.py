@@ -41,6 +41,7 @@ async def test_a_replica_is_filled_without_anybody_reading(cluster: LocalCluster
     await eventually(lambda: held_by(cluster, "eu-2", values), lambda held: held == set(values))
 
 
+@pytest.mark.long
 async def test_a_node_that_hangs_is_found_down_gets_no_requests_and_comes_back(
     cluster: LocalCluster, eu: Client
 ) -> None:

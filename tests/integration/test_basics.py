@@ -383,6 +383,7 @@ async def test_types_and_buckets_do_not_share_keys(eu: Client) -> None:
 # Many keys, and scans.
 
 
+@pytest.mark.long
 async def test_a_scan_goes_on_where_an_earlier_one_ended(eu: Client) -> None:
     await put_all(eu, {f"pages:{number}": number for number in range(300)})
     await eu.delete("pages:7")
@@ -439,6 +440,7 @@ async def test_a_scan_meets_every_key_of_its_prefix_once_and_no_other(eu: Client
     assert [key async for key, _ in bucket.scan("nothing")] == []
 
 
+@pytest.mark.long
 async def test_the_keys_of_a_prefix_are_deleted_and_no_others(eu: Client) -> None:
     bucket = eu.bucket("packages")
     await put_all(bucket, {f"doomed:{number}": number for number in range(600)})

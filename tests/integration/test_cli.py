@@ -34,6 +34,7 @@ async def test_a_value_is_written_and_read(run: Run) -> None:
     assert get == Outcome(0, '{"born": 1815, "name": "Ada"}\n', "")
 
 
+@pytest.mark.long
 async def test_the_program_without_extras_speaks_to_a_cluster(cluster: LocalCluster) -> None:
     for arguments, out in ((("put", "light:1", "7"), "wrote light:1\n"), (("get", "light:1"), "7\n")):
         done = await asyncio.to_thread(without_extras.program, *arguments, cwd=cluster.directory)

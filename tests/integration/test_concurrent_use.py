@@ -46,6 +46,7 @@ async def test_concurrent_use_of_every_type_comes_to_what_the_example_says(cutta
     assert told.count("healed     both see") == told.count("cut apart  eu") == 15
 
 
+@pytest.mark.long
 async def test_cuts_are_asked_for_by_name_and_end_with_the_cluster(cuttable: Path) -> None:
     assert (await program.run("cut", "eu", "us", cwd=cuttable)).out == "eu and us are disconnected\n"
     assert (await program.run("put", "k", "1", "--dc", "eu", cwd=cuttable)).code == 0

@@ -79,6 +79,7 @@ async def test_a_task_that_is_canceled_at_any_point_leaves_the_lock_free(eu):
     await eventually(partial(are_free, eu, names), bool)
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
 async def test_an_interrupt_at_any_line_of_a_synchronous_block_leaves_the_lock_free(cluster, eu):
     def is_interrupted(lock, lines):

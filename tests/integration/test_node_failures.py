@@ -15,6 +15,7 @@ pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.usefixtures
 NEEDS_OWN_CLUSTER = True
 
 
+@pytest.mark.long
 async def test_a_killed_node_loses_nothing_that_was_acknowledged_and_tells_what_may_have_happened(
     cluster: LocalCluster, eu: Client, us: Client
 ) -> None:

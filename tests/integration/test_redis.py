@@ -313,6 +313,7 @@ async def test_a_client_that_stops_sending_still_gets_its_answers(redis: Redis) 
         assert (await wire.reader.read()).endswith(b"\0\r\n:1\r\n")
 
 
+@pytest.mark.long
 async def test_a_drop_disconnects_subscribers_and_they_can_subscribe_again(cluster: LocalCluster, eu: Client) -> None:
     await eu.create_bucket("r-dropped")
     async with gateway(cluster, "--bucket", "r-dropped") as port, asyncio.timeout(PATIENCE_S):
