@@ -76,9 +76,9 @@ async def every_node_allows(kv: Client) -> None:
 
     async def is_allowed() -> bool:
         try:
-            # A write goes to the first replica of its key, so these reach all nodes; a scan may ask only one.
+            # An increment goes to the first replica of its key, so these reach all nodes; a scan may ask only one.
             for number in range(64):
-                await kv.put(f"feed:probe-{number}", 1)
+                await kv.counter(f"feed:probe-{number}").increment()
             await kv.put("user:1", 1)
         except (Forbidden, WriteTimeout):  # the outcome is unknown if one node allows a write and another its retry
             return False
