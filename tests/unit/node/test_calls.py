@@ -7,6 +7,9 @@ from hypothesis import strategies as st
 from crdtkv.node.kernel.calls import TICK_S, CallTable
 from crdtkv.wire.messages import Message
 
+# A compiled table takes only compiled calls.
+pytestmark = pytest.mark.interpreted
+
 
 class Listener:
     """A call that records its events; on "again" it sets another timer, on "end" it ends `to_end`."""
