@@ -72,11 +72,11 @@ typedef Round {
     byte votes;             /* the replicas that have answered in this phase */
     mtype answer;           /* valid once the round is decided: APPLIED, or DENIED if the condition has failed */
 
-    /* What the promises show (conditional/findings.py) */
+    /* What the promises show (conditional/deciding.py) */
     byte position, held[4], deniers;
     bool is_recorded, is_unsettled;
 
-    /* The proposal (conditional/proposal.py) */
+    /* The proposal (conditional/acceptor.py) */
     byte base;              /* the rank on which it builds */
     byte effect;            /* the rank of the operation's write, if it makes or carries one */
     byte lineage            /* only for the properties: the ranks from which it descends, and its own */
@@ -222,7 +222,7 @@ inline hold(node, p) {
 #define REFUSES(who) false
 #endif
 
-/* TENURE: a replica can deny only an operation that began during its tenure (conditional/findings.py, deniers). */
+/* TENURE: a replica can deny only an operation that began during its tenure (conditional/deciding.py, deniers). */
 #ifndef NO_TENURE
 #define CAN_DENY (N.has_tenure && N.record != DOUBT)
 #else
@@ -287,7 +287,7 @@ inline start(who, era) {
 inline examine() {
     unfinished = 0;
 #ifndef NO_RECOVERY
-    /* RECOVERY: build on the highest proposal beyond the entries (conditional/findings.py, unfinished). */
+    /* RECOVERY: build on the highest proposal beyond the entries (conditional/deciding.py, unfinished). */
     for (i : A .. D) { unfinished = (R.held[i] > MAX(unfinished, R.position) -> R.held[i] : unfinished) }
 #endif
     is_applied = R.is_recorded;

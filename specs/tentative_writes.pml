@@ -169,14 +169,14 @@ inline settle() {
 
 #define MOVE(a, next) attempt[a].phase = next; attempt[a].answers = 0; attempt[a].is_found = false
 
-/* ALL_BUT_ONE: one home replica may be silent, also of four (attempts/finding_operations.py, _progress). */
+/* ALL_BUT_ONE: one home replica may be silent, also of four (attempts/earlier_tries.py, _progress). */
 #ifndef NO_ALL_BUT_ONE
 #define IS_FENCED_OFF (K.is_tentative && !SEVERAL(HOMES(K.ring) & ~K.answers))
 #else
 #define IS_FENCED_OFF K.is_tentative
 #endif
 
-/* ASK_TRIED: otherwise every earlier coordinator must answer (attempts/finding_operations.py, _progress). */
+/* ASK_TRIED: otherwise every earlier coordinator must answer (attempts/earlier_tries.py, _progress). */
 #ifndef NO_ASK_TRIED
 #define TRIED_DENY ((K.tried & ~K.answers) == 0)
 #else

@@ -16,7 +16,7 @@ Run: python benchmarks slow_replica [--seconds 20] [--reads-per-s 500] [--seed 1
 import argparse
 from random import Random
 
-from crdtkv.node.quorum_calls.hedging import LONGEST_S
+from crdtkv.node.quorum_calls.asking import LONGEST_S
 from crdtkv.sim.actors.client_host import LINKED_WITHIN_S
 from crdtkv.sim.cluster import SimCluster
 from crdtkv.sim.plan.plan import Plan

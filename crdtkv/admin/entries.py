@@ -62,7 +62,7 @@ def siblings_in(entry: Entry) -> list[dict[str, Any]]:
 
 
 def holdings_in(found: dict[str, Any]) -> dict[str, Any]:
-    """Return what the nodes hold of a key, given the document of a survey (`node.admin.survey`).
+    """Return what the nodes hold of a key, given the document of a survey (`node.admin.requests`).
 
     `nodes` are rows of data center, node, the entry's bytes (None: no answer) and digest; `entries` has each distinct
     entry once. An entry that is too large for a survey, or none, has neither digest nor description.

@@ -20,7 +20,7 @@ from crdtkv.node.kernel.effects import OperatorEvent
 #: The wait before the first survey: until a node is linked, the others would look down.
 FIRST_S = 5.0
 
-#: Returns the document of a survey (`node.admin.survey`).
+#: Returns the document of a survey (`node.admin.requests`).
 Survey = Callable[[bytes], Awaitable[bytes]]
 
 log = logging.getLogger("crdtkv.node")

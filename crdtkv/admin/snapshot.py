@@ -1,4 +1,4 @@
-"""`Snapshot`: the checked result of one survey of the cluster (`node.admin.survey`)."""
+"""`Snapshot`: the checked result of one survey of the cluster (`node.admin.requests`)."""
 
 import json
 from typing import NamedTuple

@@ -27,8 +27,7 @@ from crdtkv.crdt.plain_values import PlainValues
 from crdtkv.errors import ConfigError, StorageError
 from crdtkv.ids import DEFAULT_BUCKET, identity_prefix, parse_identity
 from crdtkv.node.handoff.hints import entry_in
-from crdtkv.node.replica.bucket_layout import emptied_in
-from crdtkv.node.replica.placements import placements_in
+from crdtkv.node.replica.bucket_layout import emptied_in, placements_in
 from crdtkv.ring.catalog import Catalog, joined_catalogs
 from crdtkv.ring.hash_ring import HashRing
 from crdtkv.ring.shards import EVERYWHERE, Placement

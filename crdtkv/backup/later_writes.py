@@ -18,7 +18,7 @@ from crdtkv.client.core.scanning import Page, PartitionScan
 from crdtkv.client.scanning import PAGE_ROWS
 from crdtkv.crdt.entry import Entry
 from crdtkv.ids import node_of
-from crdtkv.node.conditional.proposal import actor_of
+from crdtkv.node.conditional.acceptor import actor_of
 from crdtkv.quorum.level import LOCAL_QUORUM
 from crdtkv.ring.token import TOKEN_BYTES, partition_in, storage_key_of
 

@@ -32,7 +32,7 @@ _Bucket = dict[str, Any]
 
 
 class _Seen(NamedTuple):
-    """What one node has reported (`node.admin.bucket_status`)."""
+    """What one node has reported (`node.admin.status`)."""
 
     node: str
     epoch: int

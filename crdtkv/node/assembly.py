@@ -11,10 +11,9 @@ from crdtkv.node.attempts.earlier_tries import EarlierTries
 from crdtkv.node.attempts.open_offers import OpenOffers
 from crdtkv.node.attempts.operations import Operations
 from crdtkv.node.conditional.acceptor import Acceptor
-from crdtkv.node.conditional.fetching import Fetching
 from crdtkv.node.conditional.inheritance import Inheritance
 from crdtkv.node.conditional.proposer import Proposer
-from crdtkv.node.conditional.requests import ConditionalRequests
+from crdtkv.node.conditional.requests import ConditionalRequests, Fetching
 from crdtkv.node.conditional.service import ConditionalService
 from crdtkv.node.enrollment.continuity import Continuity
 from crdtkv.node.enrollment.enrollment import Disk, Enrollment
@@ -23,9 +22,8 @@ from crdtkv.node.enrollment.power_loss import PowerLoss
 from crdtkv.node.geo_replication.anti_entropy import GeoAntiEntropy
 from crdtkv.node.geo_replication.lost_outboxes import LostOutboxes
 from crdtkv.node.geo_replication.replication import ENVELOPE_BYTES, GeoReplication
-from crdtkv.node.geo_rpc.all_nodes import AllNodes
 from crdtkv.node.geo_rpc.applying import Applier
-from crdtkv.node.geo_rpc.bus_link import BusLink
+from crdtkv.node.geo_rpc.bus_link import AllNodes, BusLink
 from crdtkv.node.geo_rpc.changes import DatacenterChanges
 from crdtkv.node.geo_rpc.clock_exchange import ClockExchange
 from crdtkv.node.geo_rpc.remote_calls import RemoteQuorums
@@ -47,11 +45,9 @@ from crdtkv.node.membership.ring_follower import RingFollower
 from crdtkv.node.ownership.absent_nodes import AbsentNodes
 from crdtkv.node.ownership.bootstrap import Bootstrap
 from crdtkv.node.ownership.bucket_changes import BucketChanges
-from crdtkv.node.ownership.bucket_follower import BucketFollower
-from crdtkv.node.ownership.catalog_exchange import CatalogExchange
+from crdtkv.node.ownership.bucket_follower import BucketFollower, Purge, follow_declarations
+from crdtkv.node.ownership.catalog_exchange import CatalogExchange, Newcomers
 from crdtkv.node.ownership.cleanup import Cleanup
-from crdtkv.node.ownership.newcomers import Newcomers
-from crdtkv.node.ownership.purge import Purge
 from crdtkv.node.ownership.ring_requests import RingRequests
 from crdtkv.node.quorum_calls.quorum_calls import QuorumCalls
 from crdtkv.node.quorum_calls.replica_selector import ReplicaSelector
@@ -65,14 +61,12 @@ from crdtkv.node.repair.shard_pages import ShardPages
 from crdtkv.node.repair.tree_comparison import TreeComparison
 from crdtkv.node.replica.bucket_layout import BucketLayout
 from crdtkv.node.replica.comparison_marks import ComparisonMarks
-from crdtkv.node.replica.declarations import follow_declarations
-from crdtkv.node.replica.disk_gate import DiskGate
+from crdtkv.node.replica.disk_gate import DiskGate, Preread
 from crdtkv.node.replica.entry_limits import EntryLimits
 from crdtkv.node.replica.fence import CollectionFence
 from crdtkv.node.replica.held_shards import HeldShards
 from crdtkv.node.replica.key_index import KeyIndex
 from crdtkv.node.replica.outbox import Outbox
-from crdtkv.node.replica.preread import Preread
 from crdtkv.node.replica.replica import Replica
 from crdtkv.node.replica.stored_entries import StoredEntries
 from crdtkv.node.replica.summaries import Summaries
@@ -80,12 +74,9 @@ from crdtkv.node.requests.hot_keys import HotKeys
 from crdtkv.node.requests.router import RequestRouter
 from crdtkv.node.rights.rights import Rights
 from crdtkv.node.tombstone_gc.collection import Collection
-from crdtkv.node.tombstone_gc.expired_traces import ExpiredTraces
-from crdtkv.node.tombstone_gc.expired_values import ExpiredValues
 from crdtkv.node.tombstone_gc.lost_fence import LostFence
-from crdtkv.node.tombstone_gc.pruning import Pruning
 from crdtkv.node.tombstone_gc.stability import Stability
-from crdtkv.node.tombstone_gc.upkeep import Rules, Upkeep
+from crdtkv.node.tombstone_gc.upkeep import ExpiredTraces, ExpiredValues, Pruning, Rules, Upkeep
 from crdtkv.node.watch.watching import Watching
 from crdtkv.node.write.mutation_flow import MutationFlow
 from crdtkv.node.write.offers import Offers

@@ -35,8 +35,8 @@ from crdtkv.node.kernel.events import (
     StreamMessage,
     TopologyChanged,
 )
+from crdtkv.node.kernel.requester import Withdrawals
 from crdtkv.node.kernel.stats import Stats
-from crdtkv.node.kernel.withdrawals import Withdrawals
 from crdtkv.node.requests.admission import Admission
 from crdtkv.node.requests.disk_waits import DiskWaits
 from crdtkv.ring.topology import PeerDatacenter, Topology
@@ -219,7 +219,7 @@ class NodeCore:
         self.admission.run_due()
         parts.kernel.calls.fire(now.monotonic_s)
         if effects.new_incarnation is not None:
-            parts.enrollment.new_incarnation(effects.new_incarnation)
+            parts.enrollment.follow_incarnation()
         for part in parts.scheduled:
             try:
                 part.run_due()

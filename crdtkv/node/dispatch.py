@@ -14,7 +14,7 @@ from crdtkv.node.conditional.inheritance import Inheritance
 from crdtkv.node.kernel.calls import MOVED
 from crdtkv.node.kernel.events import Peer, Received
 from crdtkv.node.kernel.kernel import Kernel
-from crdtkv.node.kernel.withdrawals import Withdrawals
+from crdtkv.node.kernel.requester import Withdrawals
 from crdtkv.node.membership.load_meter import LoadMeter
 from crdtkv.node.membership.membership import Membership
 from crdtkv.node.membership.ring_follower import RingFollower

@@ -24,7 +24,7 @@ from typing import Any, TypeVar
 
 from crdtkv.errors import CrdtkvError, InvalidRequest, StorageError
 from crdtkv.ids import check_name
-from crdtkv.node.replica.placements import placements_in
+from crdtkv.node.replica.bucket_layout import placements_in
 from crdtkv.ring.topology import Topology
 from crdtkv.server.backup_uploads import ACTIONS, Uploads
 from crdtkv.storage import rows

@@ -14,8 +14,7 @@ from collections.abc import Callable
 from crdtkv.errors import CrdtkvError, StorageError
 from crdtkv.node.core import NodeCore
 from crdtkv.node.kernel.events import Durable, Event, Fetched, Now
-from crdtkv.node.kernel.group_commit import GroupCommit
-from crdtkv.node.kernel.world import World, carry_out, release
+from crdtkv.node.kernel.world import GroupCommit, World, carry_out, release
 from crdtkv.server.sync_thread import SyncThread
 from crdtkv.storage.store import Store
 

@@ -6,7 +6,7 @@ d <token 8> <identity>   an entry, by storage key: partitions are contiguous ran
 e <length 2> <storage key> <number 4>   a patch of a large entry (`patching`)
 k <identity>             the key index, for ranges; the value is empty, or the hybrid time from which nothing is left
 j <partition 2> <identity>   the key index by partition, for scans; the value is empty
-s <shard 8> [<page 2>]   a snapshot of a Merkle tree's leaves, or of a page of its segments (`stored_trees`)
+s <shard 8> [<page 2>]   a snapshot of a Merkle tree's leaves, or of a page of its segments (`StoredTrees`)
 r <number 8>             the journal of Merkle trees: the differences of one commit
 q <shard 8> <storage key>   the outdated digest that a tree contains for a large entry
 o <outbox_seq 8>         an outbox row: the storage key whose entry other data centers have not confirmed

@@ -121,7 +121,7 @@ class StatusRequest(NamedTuple):
 
 
 class SurveyRequest(NamedTuple):
-    """Request the status of all nodes of all data centers, or each node's entry for one key (`node.admin.survey`).
+    """Request the status of all nodes of all data centers, or each node's entry for one key (`node.admin.requests`).
 
     Answered by `StatusReply`.
     """
@@ -317,7 +317,7 @@ class TopologyReply(NamedTuple):
 
 
 class StatusReply(NamedTuple):
-    """The status of the node, or a survey (`node.admin.survey`), as JSON."""
+    """The status of the node, or a survey (`node.admin.requests`), as JSON."""
 
     id: int
     document: bytes

@@ -21,7 +21,7 @@ from crdtkv.encoding import cbor
 from crdtkv.errors import CrdtkvError, StorageError
 from crdtkv.ids import identity_of, parse_identity
 from crdtkv.node.kernel.events import BusMessage, Received, StreamMessage
-from crdtkv.node.watch.watch_cursor import Cursor
+from crdtkv.node.watch.watching import Cursor
 from crdtkv.resp.requests import Requests
 from crdtkv.ring.topology import Topology
 from crdtkv.security.gate import Gate

@@ -19,7 +19,7 @@ from crdtkv.crdt.causal import Event as Operation
 from crdtkv.crdt.entry import Entry
 from crdtkv.ids import actor_name, identity_of, parse_identity
 from crdtkv.node.assembly import NodeSettings
-from crdtkv.node.conditional.proposal import proposal_from
+from crdtkv.node.conditional.acceptor import proposal_from
 from crdtkv.node.core import NodeCore
 from crdtkv.node.kernel.effects import Effects, Proposal
 from crdtkv.node.kernel.events import (

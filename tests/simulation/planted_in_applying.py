@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from crdtkv.node.quorum_calls.applying import ApplyCall
+from crdtkv.node.quorum_calls.replicating import ApplyCall
 from crdtkv.node.replica import replica
 from crdtkv.node.write.replica_writes import ReplicaWrites
 from crdtkv.wire.node_messages import APPLY_WIDTH, ApplyEntries

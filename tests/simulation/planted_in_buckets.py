@@ -5,7 +5,7 @@ from typing import Any
 from crdtkv.node import bus_dispatch
 from crdtkv.node.geo_replication import replication
 from crdtkv.node.ownership.bucket_changes import BucketChanges
-from crdtkv.node.ownership.purge import Purge
+from crdtkv.node.ownership.bucket_follower import Purge
 
 from .planting import Bug, replaced, together
 

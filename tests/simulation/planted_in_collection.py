@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from crdtkv.node.geo_rpc.all_nodes import AllNodes
+from crdtkv.node.geo_rpc.bus_link import AllNodes
 from crdtkv.node.handoff.hints import Hints
 from crdtkv.node.replica.fence import CollectionFence
 from crdtkv.node.replica.replica import Replica

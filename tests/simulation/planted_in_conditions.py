@@ -3,8 +3,7 @@
 from typing import Any
 
 from crdtkv.node.conditional.acceptor import Acceptor
-from crdtkv.node.conditional.deciding import Decision
-from crdtkv.node.conditional.findings import Findings
+from crdtkv.node.conditional.deciding import Decision, Findings
 from crdtkv.node.conditional.key_queue import QueuedRequest
 from crdtkv.node.conditional.round import Round
 from crdtkv.node.conditional.service import ConditionalService

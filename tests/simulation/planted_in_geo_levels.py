@@ -4,7 +4,7 @@ from typing import Any
 
 from crdtkv.node.geo_rpc.remote_calls import RemoteRead, RemoteWrite
 from crdtkv.node.geo_rpc.remote_service import RemoteService
-from crdtkv.node.write.spanning_write import SpanningWrite
+from crdtkv.node.write.mutation_flow import SpanningWrite
 from crdtkv.quorum.level import ConsistencyLevel
 
 from .planting import Bug, replaced

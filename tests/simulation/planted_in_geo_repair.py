@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from crdtkv.node.geo_replication.session import Session
+from crdtkv.node.geo_replication.anti_entropy import Session
 from crdtkv.node.repair.exchange import ExchangeCall, Findings
 from crdtkv.node.replica.comparison_marks import ComparisonMarks
 

@@ -4,7 +4,7 @@ from contextlib import ExitStack
 from typing import Any
 
 from crdtkv.node.kernel.effects import Effects
-from crdtkv.node.kernel.group_commit import GroupCommit
+from crdtkv.node.kernel.world import GroupCommit
 
 from .planting import Bug, replaced
 

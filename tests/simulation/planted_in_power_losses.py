@@ -4,7 +4,7 @@ from typing import Any
 
 from crdtkv.node.attempts.operations import Operations
 from crdtkv.node.replica.write_actor import WriteActor
-from crdtkv.node.write.client_write import ClientWrite
+from crdtkv.node.write.mutation import ClientWrite
 
 from .planting import Bug, replaced
 

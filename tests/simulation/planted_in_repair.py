@@ -8,7 +8,7 @@ from crdtkv.node.enrollment.enrollment import Enrollment
 from crdtkv.node.handoff.hint_delivery import _Delivery
 from crdtkv.node.handoff.local_copy import LocalCopy
 from crdtkv.node.kernel.keys import PlacedKey
-from crdtkv.node.quorum_calls import read_repair
+from crdtkv.node.quorum_calls import reading
 from crdtkv.node.replica.outbox import Outbox
 from crdtkv.node.replica.replica import Replica
 from crdtkv.node.write import mutation_flow
@@ -24,7 +24,7 @@ def read_repair_that_supersedes() -> Any:
     def wrong(number: int, key: bytes, merged: bytes, _: int) -> WriteReplica:
         return WriteReplica(number, key, merged, Entry.from_bytes(merged).state.newest())
 
-    return replaced(read_repair, "WriteReplica", wrong)
+    return replaced(reading, "WriteReplica", wrong)
 
 
 def coordinator_supersedes_what_it_has_read() -> Any:

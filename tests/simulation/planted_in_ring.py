@@ -5,7 +5,7 @@ from typing import Any
 from crdtkv.crdt.entry import Entry
 from crdtkv.node.kernel.cluster_view import ClusterView, Replicas
 from crdtkv.node.ownership.bootstrap import Bootstrap
-from crdtkv.node.ownership.handover import HandoverCall
+from crdtkv.node.ownership.cleanup import HandoverCall
 from crdtkv.node.repair.copying import Copying
 from crdtkv.node.repair.shard_pages import ShardPages
 from crdtkv.node.replica.replica import Replica

@@ -4,10 +4,10 @@ from typing import Any
 
 from crdtkv.causality.seen import Seen
 from crdtkv.client.core.scanning import PartitionScan
+from crdtkv.node.read import pages
 from crdtkv.node.read import replica_reads as serving
-from crdtkv.node.read import scanning
+from crdtkv.node.read.pages import Page, ScanCall
 from crdtkv.node.read.paging import PageCall
-from crdtkv.node.read.scanning import Page, ScanCall
 from crdtkv.node.replica.key_index import KeyIndex
 
 from .planting import Bug, replaced, together
@@ -15,7 +15,7 @@ from .planting import Bug, replaced, together
 
 def scan_that_skips_the_row_at_the_end_of_a_page() -> Any:
     """A full page says that it goes one row further than it does."""
-    right = scanning.read_page
+    right = pages.read_page
 
     def wrong(store: Any, partitions: int, partition: int, prefix: Any, after: bytes, limit: int) -> Page:
         page, end = right(store, partitions, partition, prefix, after, limit)
@@ -24,7 +24,7 @@ def scan_that_skips_the_row_at_the_end_of_a_page() -> Any:
         following, _ = right(store, partitions, partition, prefix, end, 1)
         return page, following[0][0] if following else end
 
-    return together(replaced(scanning, "read_page", wrong), replaced(serving, "read_page", wrong))
+    return together(replaced(pages, "read_page", wrong), replaced(serving, "read_page", wrong))
 
 
 def scan_page_as_long_as_the_longest() -> Any:
@@ -32,14 +32,14 @@ def scan_page_as_long_as_the_longest() -> Any:
 
     450 runs did not show it: `tests/unit/node/test_scanning.py` does. It is not in `BUGS_OF_SCANS`.
     """
-    right = scanning._merged
+    right = pages.ScanCall.merged
 
-    def wrong(pages: list[Page]) -> Any:
-        ends = [end for _, end in pages]
+    def wrong(call: Any, answers: list[Page]) -> Any:
+        ends = [end for _, end in answers]
         end = None if None in ends else max(end for end in ends if end is not None)
-        return right([(page, end) for page, _ in pages])
+        return right(call, [(page, end) for page, _ in answers])
 
-    return replaced(scanning, "_merged", wrong)
+    return replaced(pages.ScanCall, "merged", wrong)
 
 
 def scan_of_one_replica() -> Any:

@@ -2,8 +2,8 @@
 
 from typing import Any
 
-from crdtkv.node.repair.compared_trees import ComparedTrees
-from crdtkv.node.replica.stored_trees import StoredTrees
+from crdtkv.node.repair.tree_comparison import ComparedTrees
+from crdtkv.node.replica.summaries import StoredTrees
 from crdtkv.wire.node_messages import LeafReply, SegmentsRequest
 
 from .planting import Bug, replaced

@@ -4,12 +4,11 @@ from collections.abc import Sequence
 from typing import Any
 
 from crdtkv.node.kernel.effects import Effects
-from crdtkv.node.read.scanning import read_page
+from crdtkv.node.read.pages import read_page
 from crdtkv.node.replica.change_log import ChangeLog
 from crdtkv.node.replica.replica import Replica
 from crdtkv.node.watch import watching
-from crdtkv.node.watch.watch_cursor import Cursor
-from crdtkv.node.watch.watching import Watching
+from crdtkv.node.watch.watching import Cursor, Watching
 from crdtkv.ring.partition_set import mask_of
 from crdtkv.wire.client_messages import WatchReply
 

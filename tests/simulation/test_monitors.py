@@ -15,7 +15,7 @@ from crdtkv.ids import actor_name, identity_of
 from crdtkv.node.handoff.hints import REFERENCE
 from crdtkv.node.kernel.effects import Effects
 from crdtkv.node.kernel.events import DiskSpace, Received
-from crdtkv.node.replica.write_observer import MadeOperation
+from crdtkv.node.replica.writes import MadeOperation
 from crdtkv.ring.token import storage_key_of
 from crdtkv.sim.cluster import SimCluster
 from crdtkv.sim.world.stored import InvariantViolated

@@ -2,7 +2,7 @@
 
 import pytest
 
-from crdtkv.node.kernel.group_commit import GroupCommit
+from crdtkv.node.kernel.world import GroupCommit
 from crdtkv.sim.runs.runner import run_plan
 
 from .planted_bugs import BUGS, MISFITS

@@ -11,8 +11,7 @@ from random import Random
 
 import pytest
 
-from crdtkv.node.membership.gossip import GossipPush, GossipReply, GossipSettings
-from crdtkv.node.membership.member import Load, Member
+from crdtkv.node.membership.gossip import GossipPush, GossipReply, GossipSettings, Load, Member
 from crdtkv.node.membership.membership import _parsed
 from crdtkv.sim.scale import command as scale
 from crdtkv.sim.scale import geo as scale_geo

@@ -1,1 +1,1 @@
-"""What a node reports to operators, and the requests they send it."""
+"""What a node reports to operators, and the requests that they send it."""

@@ -1,6 +1,6 @@
 """Retries: whether an operation was applied, was never applied, or is unknown. Begin with `earlier_tries`.
 
-- `earlier_tries`: answers that for the coordinator of a retry; `finding_operations` asks the other nodes.
+- `earlier_tries`: answers that for the coordinator of a retry, by asking the other nodes.
 - `attempt_service`: the side of those nodes. It answers from `operations`, the records of what a node took part in,
   from `attempt_fences`, the attempts that it has promised to refuse, and from `open_offers`, those in doubt.
 - `settling`: a coordinator finds out what became of its own offers.

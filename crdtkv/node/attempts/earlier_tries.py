@@ -7,18 +7,135 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from crdtkv.crdt.causal import Event
+from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.registry import EXCLUSIVE
 from crdtkv.errors import CrdtkvError, Overloaded, StaleReplica, Unavailable
 from crdtkv.node.attempts.attempt_service import AttemptService
-from crdtkv.node.attempts.finding_operations import FindCall
-from crdtkv.node.attempts.operations import Operations, Record, encoded_record
+from crdtkv.node.attempts.operations import HandedOn, Operations, Record, encoded_record, parsed_record
 from crdtkv.node.handoff.local_copy import LocalCopy
+from crdtkv.node.kernel.calls import Call
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.kernel.responsible import Responsible
 from crdtkv.node.quorum_calls.quorum_calls import QuorumCalls
 from crdtkv.quorum.level import majority
 from crdtkv.wire.compat.attempts import Attempt
+from crdtkv.wire.messages import Message
+from crdtkv.wire.node_messages import FindOperation, OperationFound
+
+PATIENCE_S = 0.25
+
+#: Called with `(record, entry)`: found, and the entry has its dot; `(record, None)`: known, but no node that knows it
+#: holds the entry any more; or `(None, None)`: unknown.
+Found = Callable[[Record | None, bytes | None], None]
+
+
+class FindCall(Call):
+    """Finds out whether an operation that a client retries was carried out.
+
+    It asks all responsible replicas of the key, and the nodes that the client tried before. A node that forwarded the
+    operation answers with the nodes it forwarded to, which are asked as well. A node that has the write answers with
+    its record and the entry. The operation counts as unknown only when a majority of the replicas do not know it, and
+    with them every node that may have begun it: otherwise a write that only that node has would appear later, and the
+    operation would have been carried out twice. Even when the result is certain, the call waits for silent nodes until
+    `PATIENCE_S` after its start, because one of them may have the write.
+
+    If all attempts were tentative, the search fences them at each node that answers, and one silent home replica does
+    not matter. An attempt takes effect only through two of them, its coordinator and one that accepts it. The one that
+    accepts has the record, and a coordinator that is in doubt refuses to answer.
+    """
+
+    def __init__(self, kernel: Kernel, key: PlacedKey, then: Found, failed: Callable[[CrdtkvError], None]) -> None:
+        super().__init__(kernel)
+        self._key = key
+        self._then = then
+        self._failed = failed
+        self._is_patient = True
+        self._known: Record | None = None
+
+    def start(
+        self,
+        attempt: Attempt,
+        tried: Sequence[str],
+        own: Record | HandedOn | None,
+        is_certain: bool,
+        responsibles: Sequence[Responsible],
+        deadline_s: float,
+    ) -> None:
+        """Ask all other nodes that may know the operation; `own` is what this node knows, if that `is_certain`."""
+        step = self._step
+        self._operation_id = attempt.id
+        self._required = majority(self._cluster.factor(self._key.shard))
+        self._counted = {responsible.node for responsible in responsibles if responsible.is_counted}
+        #: The replicas that may have accepted a tentative attempt; none if the attempts are not tentative.
+        self._homes = set(self._cluster.replicas(self._key.shard) if attempt.number else ())
+        self._suspects = set(tried)
+        self._denied: set[str] = set()
+        self._asked: set[str] = set()
+        self.enter()
+        self.set_timer(step.now.monotonic_s + PATIENCE_S, "patience")
+        self.set_timer(deadline_s, "deadline")
+        if is_certain:
+            self._take(self._cluster.node, own)
+        self._ask(self._counted | self._suspects | self._homes)
+        self._progress()
+
+    def answered(self, replica: str, message: Message) -> None:
+        """Note the answer of a node; end the call if it brings the write."""
+        if not isinstance(message, OperationFound) or replica not in self._asked:
+            return
+        self._asked.discard(replica)
+        known = parsed_record(message.record) if message.record else None
+        if isinstance(known, Record) and message.entry is not None:
+            entry = Entry.from_replica(message.entry, self._key.type_tag)
+            if known.dot in entry.context:
+                self.end()
+                self._then(known, message.entry)
+                return
+        self._take(replica, known)
+        self._progress()
+
+    def lost(self, replica: str) -> None:
+        """Stop waiting for a node."""
+        self._asked.discard(replica)
+        self._progress()
+
+    def timer(self, purpose: str) -> None:
+        """Stop waiting for silent nodes if the result is certain, and at the deadline in any case."""
+        self._is_patient = False
+        if purpose == "deadline":
+            self._asked.clear()
+        self._progress()
+
+    def _take(self, node: str, known: Record | HandedOn | None) -> None:
+        """Note the answer of a node that does not hold the write."""
+        if isinstance(known, Record):
+            self._known = known
+            return
+        self._denied.add(node)
+        if known is not None:
+            self._ask(set(known.nodes) - self._suspects)
+            self._suspects.update(known.nodes)
+
+    def _ask(self, nodes: set[str]) -> None:
+        for name in sorted((nodes & self._cluster.alive) - self._asked - self._denied - {self._cluster.node}):
+            self._asked.add(name)
+            # This node counts as fenced only once its own fence is durable.
+            request = FindOperation(self.number, self._key.identity, self._operation_id)
+            self._step.answer(name, request, is_durable=not self._homes)
+
+    def _progress(self) -> None:
+        denied = len(self._denied & self._counted)
+        is_fenced = bool(self._homes) and len(self._homes - self._denied) <= 1
+        is_unknown = denied >= self._required and (is_fenced or self._suspects <= self._denied)
+        is_settled = is_unknown or self._known is not None
+        if self._asked and ((self._is_patient and not is_fenced) or not is_settled):
+            return
+        self.end()
+        if is_settled:
+            self._then(self._known, None)
+        else:
+            self._failed(Unavailable(self._required, denied))
 
 
 class Search(NamedTuple):

@@ -11,7 +11,7 @@ from crdtkv.node.attempts.operations import Operations
 from crdtkv.node.kernel.calls import Call
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.requester import Requester
-from crdtkv.node.quorum_calls.latencies import Latencies
+from crdtkv.node.quorum_calls.replica_selector import Latencies
 from crdtkv.wire.client_messages import GetRequest, MutateRequest, QueryRequest, RangeRequest, ScanRequest
 from crdtkv.wire.compat.attempts import Attempt
 from crdtkv.wire.messages import Message

@@ -2,8 +2,7 @@
 
 - `requests`: checks a client's request, and forwards it to the preferred proposer or the deciding data center.
 - `proposer`, `key_queue`, `round`, `deciding`: queue requests by key, run the phases, and compute what to propose.
-- `findings`: what the promises of a round say. `fetching`: brings a decision of another data center to this one.
-- `service`, `acceptor`, `tenure`, `proposal`: the promises and votes of a replica.
+- `service`, `acceptor`, `tenure`: the promises and votes of a replica.
 - `inheritance`: passes them to a node that replaces a disk or gains shards.
 - `deciders`: keeps two data centers from deciding while a bucket changes from one to the other.
 

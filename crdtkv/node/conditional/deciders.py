@@ -8,7 +8,7 @@ import json
 
 from crdtkv.errors import ConfigError, Overloaded
 from crdtkv.node.kernel.cluster_view import ClusterView
-from crdtkv.node.replica.key_index import matching
+from crdtkv.node.replica.key_index import may_have_entries
 from crdtkv.ring.catalog import PAUSED, definition_in
 from crdtkv.ring.moves import is_paused
 from crdtkv.storage import rows
@@ -46,7 +46,7 @@ def keep_deciders(cluster: ClusterView, store: Store) -> None:
             continue
         wanted = bucket.conditional_datacenter
         is_changed = noted.get(name, wanted) != wanted and topology.features.conditional_writes
-        if is_changed and matching(store, rows.KEY_INDEX, (name.encode() + b"\0",), 0) is None:
+        if is_changed and may_have_entries(store, name.encode()):
             raise ConfigError(
                 f"buckets.{name}.conditional_datacenter: was {noted[name] or 'unset'}, and cannot change by a restart: "
                 f"revert the setting, then run `crdtkv bucket alter {name} --conditional-datacenter {PAUSED}`"

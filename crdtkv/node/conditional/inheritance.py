@@ -8,8 +8,7 @@ accepted has reached the new one first: as a proposal, or in the entry if it was
 from collections.abc import Callable
 from typing import ClassVar, Final
 
-from crdtkv.node.conditional.acceptor import Acceptor
-from crdtkv.node.conditional.proposal import MESSAGE_BYTES
+from crdtkv.node.conditional.acceptor import MESSAGE_BYTES, Acceptor
 from crdtkv.node.kernel.calls import Call
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.wire.conditional_messages import Acknowledged, Inherit

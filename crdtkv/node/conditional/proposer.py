@@ -15,18 +15,16 @@ from random import Random
 from typing import Final
 
 from crdtkv.errors import ClosedError, CrdtkvError, Overloaded, Unavailable, WriteTimeout
-from crdtkv.node.conditional.acceptor import Acceptor
+from crdtkv.node.conditional.acceptor import BALLOT_MAX, CLOCK_BALLOT_MAX, SEQUENCE_BITS, Acceptor
 from crdtkv.node.conditional.deciders import pause_of
 from crdtkv.node.conditional.deciding import Term
 from crdtkv.node.conditional.key_queue import KeyQueue, QueuedRequest
-from crdtkv.node.conditional.proposal import BALLOT_MAX, CLOCK_BALLOT_MAX, SEQUENCE_BITS
 from crdtkv.node.conditional.round import Round, RoundKey, RoundOwner, lack_of_majority, voters_of
 from crdtkv.node.handoff.local_copy import LocalCopy
 from crdtkv.node.kernel.cluster_view import Replicas
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import KeyCheck, PlacedKey
-from crdtkv.node.kernel.requester import Requester
-from crdtkv.node.kernel.withdrawals import WITHDRAWN_TEXT, Withdrawals
+from crdtkv.node.kernel.requester import WITHDRAWN_TEXT, Requester, Withdrawals
 from crdtkv.node.replica.entry_limits import disk_is_full
 from crdtkv.node.replica.replica import Replica
 from crdtkv.quorum.level import majority

@@ -9,11 +9,9 @@ from collections.abc import Collection
 from typing import ClassVar, Final, Protocol
 
 from crdtkv.errors import CrdtkvError, InvalidRequest, Overloaded, ProtocolError, StorageError, Unavailable
-from crdtkv.node.conditional.acceptor import Acceptor
-from crdtkv.node.conditional.deciding import Decision, Term
-from crdtkv.node.conditional.findings import Findings
+from crdtkv.node.conditional.acceptor import BALLOT_MAX, MESSAGE_BYTES, Acceptor, ballot_elsewhere, ballot_of
+from crdtkv.node.conditional.deciding import Decision, Findings, Term
 from crdtkv.node.conditional.key_queue import KeyQueue, QueuedRequest
-from crdtkv.node.conditional.proposal import BALLOT_MAX, MESSAGE_BYTES, ballot_elsewhere, ballot_of
 from crdtkv.node.handoff.local_copy import LocalCopy
 from crdtkv.node.kernel.calls import Call
 from crdtkv.node.kernel.cluster_view import ClusterView, Replicas

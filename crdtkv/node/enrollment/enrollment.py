@@ -32,9 +32,8 @@ from crdtkv.node.enrollment.continuity import Continuity
 from crdtkv.node.enrollment.lost_shards import LostShards
 from crdtkv.node.kernel.effects import Proposal
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
-from crdtkv.node.membership.member import Member
-from crdtkv.node.repair.anti_entropy import AntiEntropy
-from crdtkv.node.repair.comparisons import Comparisons
+from crdtkv.node.membership.gossip import Member
+from crdtkv.node.repair.anti_entropy import AntiEntropy, Comparisons
 from crdtkv.node.replica.comparison_marks import EXCHANGE, ComparisonMarks
 from crdtkv.node.replica.fence import CollectionFence
 from crdtkv.node.replica.replica import Replica
@@ -126,7 +125,7 @@ class Enrollment(Scheduled):
             self._is_replacement = True
             if member.incarnation == self._replica.incarnation:
                 self._replica.renew_incarnation(f"other nodes have already seen start {member.generation} of this disk")
-                self.new_incarnation(self._replica.incarnation)
+                self.follow_incarnation()
         self._waits_until = None
         self._judge()
 
@@ -141,13 +140,11 @@ class Enrollment(Scheduled):
         self.follow_incarnation()
 
     def follow_incarnation(self) -> None:
-        """Begin anew if the replica has taken another incarnation."""
-        if self._incarnation != f"{self._replica.incarnation:016x}":
-            self.new_incarnation(self._replica.incarnation)
-
-    def new_incarnation(self, incarnation: int) -> None:
-        """Take another incarnation, because this node has lost data."""
-        self._incarnation = f"{incarnation:016x}"
+        """Begin anew if the replica has taken another incarnation, because this node has lost data."""
+        incarnation = f"{self._replica.incarnation:016x}"
+        if incarnation == self._incarnation:
+            return
+        self._incarnation = incarnation
         self._is_replacement = True
         self._was_entered = False
         self._comparisons.forget()
@@ -201,7 +198,7 @@ class Enrollment(Scheduled):
         mine = self._cluster.ring.topology.node(self._cluster.node)
         if mine is not None and mine.replaces == self._incarnation != mine.incarnation:
             self._replica.renew_incarnation(f"incarnation {mine.incarnation} has replaced this disk")
-            self.new_incarnation(self._replica.incarnation)
+            self.follow_incarnation()
 
     def _is_usurped(self) -> bool:
         """Return whether the document names another incarnation in place of this one; stop if that recurs often."""

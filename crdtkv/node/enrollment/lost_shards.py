@@ -12,7 +12,7 @@ from typing import Final
 from crdtkv.hashing import DIGEST_BYTES
 from crdtkv.node.geo_rpc.bus_link import BusLink
 from crdtkv.node.kernel.kernel import Kernel
-from crdtkv.node.replica.intact import without_intact_replica
+from crdtkv.node.replica.held_shards import without_intact_replica
 from crdtkv.wire.node_messages import RootsReply, RootsRequest
 
 ASK_EVERY_S: Final = 1.0

@@ -10,8 +10,7 @@ The note of the power loss stays on the disk until all of that is done. `WriteAc
 
 from crdtkv.node.attempts.operations import Operations
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
-from crdtkv.node.repair.anti_entropy import AntiEntropy
-from crdtkv.node.repair.comparisons import Comparisons
+from crdtkv.node.repair.anti_entropy import AntiEntropy, Comparisons
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store
 

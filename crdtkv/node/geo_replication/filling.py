@@ -20,8 +20,7 @@ from crdtkv.node.geo_rpc.bus_link import BusLink
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.repair.anti_entropy import AntiEntropy
 from crdtkv.node.repair.copying import PAGES_IN_FLIGHT, CopyCall, Copying, Route
-from crdtkv.node.repair.exchange import Findings
-from crdtkv.node.repair.listening import SILENCE_S, ListeningCall
+from crdtkv.node.repair.exchange import SILENCE_S, Findings, ListeningCall
 from crdtkv.node.repair.shard_pages import page_of
 from crdtkv.node.repair.tree_comparison import TreeComparison
 from crdtkv.node.replica.entry_pages import Arrival

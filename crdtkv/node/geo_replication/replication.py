@@ -3,7 +3,7 @@
 Sending: a batch of outbox rows, with the entries as they are now, goes to the stream when the stream is idle, or the
 batch full; at most `BATCHES_IN_FLIGHT` wait for the stream. So rows queue up, and hot keys coalesce, while the stream
 is busy. A batch leaves only when its entries are durable here. Receiving: when a majority has each entry of a message
-(`applying`), the message is acknowledged and its sender gets a confirmation.
+(`geo_rpc.applying`), the message is acknowledged and its sender gets a confirmation.
 
 A message that cannot be decoded is counted, kept as a dead letter, and acknowledged, so that it does not block those
 behind it. This is safe: the sender keeps its rows until a confirmation, which never comes. A message that is older than
@@ -16,17 +16,15 @@ from crdtkv.crdt.entry import Entry
 from crdtkv.errors import CrdtkvError, ProtocolError
 from crdtkv.ids import Actor, actor_name, node_of, parse_identity
 from crdtkv.logs.log_text import LineRate
-from crdtkv.node.geo_replication.inbox import Delivery
-from crdtkv.node.geo_replication.pacing import Pacing
 from crdtkv.node.geo_rpc.applying import Applier, ArrivedEntry
 from crdtkv.node.kernel.cluster_view import ClusterView, Replicas
 from crdtkv.node.kernel.effects import AckStream, Publish, SendBus
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.kernel.keys import KeyCheck
+from crdtkv.node.replica.disk_gate import Preread
 from crdtkv.node.replica.fence import CollectionFence
 from crdtkv.node.replica.generations import outdated_in, stamps_for
 from crdtkv.node.replica.outbox import Outbox
-from crdtkv.node.replica.preread import Preread
 from crdtkv.node.replica.replica import Replica
 from crdtkv.ring.shards import is_undeclared
 from crdtkv.ring.token import bucket_in, identity_in
@@ -36,6 +34,81 @@ from crdtkv.wire.bucket_messages import Generations
 from crdtkv.wire.codec import decode_frame, encode_for_bus
 from crdtkv.wire.datacenter_messages import Confirm, GeoBatch
 from crdtkv.wire.messages import Message
+
+# One message from another data center, while it is being applied.
+#
+# A message carries many entries; those with the same home replicas here are written to them together. Only when a
+# majority has fsynced every entry, the message is acknowledged to the stream, and its rows are confirmed to the node
+# that sent them. If any write fails, the whole message is delivered again later: applying an entry twice changes
+# nothing.
+
+
+class Delivery:
+    """One stream message that is not applied yet, in several writes. `handle` is the host's number of the message."""
+
+    __slots__ = ("_failed", "_open", "actor", "datacenter", "handle", "node", "outbox_seqs")
+
+    def __init__(
+        self, handle: int, datacenter: str, node: str, actor: str, outbox_seqs: list[int], writes: int
+    ) -> None:
+        self.handle = handle
+        self.datacenter = datacenter
+        self.node = node
+        self.actor = actor
+        self.outbox_seqs = outbox_seqs
+        self._open = writes
+        self._failed = False
+
+    def applied(self) -> None:
+        """Count one write that a majority has made durable."""
+        self._open -= 1
+
+    def failed(self) -> None:
+        """Count one write that could not be made now."""
+        self._open -= 1
+        self._failed = True
+
+    @property
+    def is_finished(self) -> bool:
+        """Whether every write was applied or failed."""
+        return self._open == 0
+
+    @property
+    def is_applied(self) -> bool:
+        """Whether every write was applied."""
+        return self._open == 0 and not self._failed
+
+
+FREE_BYTES = 16 * 1024
+BYTES_PER_S = 1024 * 1024
+
+
+class Pacing:
+    """Limits how often a large entry is sent to other data centers while it is written continuously.
+
+    Entries travel whole between data centers. A small one may be sent as often as the stream takes it. A large one
+    would fill the stream, and the nodes that apply it, with copies of itself. So after an entry of more than
+    `FREE_BYTES` was sent, its key rests for `size / BYTES_PER_S` seconds; writes in that time go with the next message.
+    """
+
+    def __init__(self) -> None:
+        self._until: dict[bytes, float] = {}
+
+    def sent(self, storage_key: bytes, size: int, now: float) -> None:
+        """Note that an entry of this size was sent."""
+        if size > FREE_BYTES:
+            self._until[storage_key] = now + size / BYTES_PER_S
+
+    def resting(self, now: float) -> frozenset[bytes]:
+        """Return the keys that must not be sent yet."""
+        if self._until:
+            self._until = {storage_key: until for storage_key, until in self._until.items() if until > now}
+        return frozenset(self._until)
+
+    def next_end(self) -> float | None:
+        """Return when the first rest ends, None if no key rests."""
+        return min(self._until.values(), default=None)
+
 
 BATCHES_IN_FLIGHT = 4
 BATCH_BYTES = 512 * 1024

@@ -19,8 +19,8 @@ from crdtkv.features import NEEDS_CLUSTER_VERSION, version_with
 from crdtkv.node.kernel.cluster_view import Replicas
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import PlacedKey
-from crdtkv.node.quorum_calls.applying import AppliedEntry
 from crdtkv.node.quorum_calls.quorum_calls import QuorumCalls
+from crdtkv.node.quorum_calls.replicating import AppliedEntry
 from crdtkv.node.replica.replica import Replica
 
 APPLY_TIMEOUT_S = 5.0

@@ -8,8 +8,7 @@ of other data centers if those are too few to outvote this one.
 import math
 from typing import Final
 
-from crdtkv.node.geo_rpc.all_nodes import AllNodes
-from crdtkv.node.geo_rpc.bus_link import BusLink
+from crdtkv.node.geo_rpc.bus_link import AllNodes, BusLink
 from crdtkv.node.kernel.agreed_time import Reading, offset_of
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.wire.node_messages import ClockReply, ClockRequest

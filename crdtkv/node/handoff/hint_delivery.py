@@ -18,7 +18,7 @@ from crdtkv.node.kernel.calls import BEHIND, Call
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.kernel.keys import KeyCheck
 from crdtkv.node.repair.anti_entropy import AntiEntropy
-from crdtkv.node.replica.preread import Preread
+from crdtkv.node.replica.disk_gate import Preread
 from crdtkv.node.replica.replica import Replica
 from crdtkv.ring.token import identity_in
 from crdtkv.wire.messages import Message

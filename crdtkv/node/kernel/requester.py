@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from itertools import groupby
 from typing import Final
 
-from crdtkv.errors import CrdtkvError, StorageError
+from crdtkv.errors import ClosedError, CrdtkvError, StorageError
 from crdtkv.node.kernel.effects import EndedRequest, Wait
 from crdtkv.node.kernel.events import Peer
 from crdtkv.node.kernel.holdings import LARGE_BYTES
@@ -128,3 +128,46 @@ def _origin_of(answer: tuple[Requester, Message]) -> tuple[Peer, str, str, float
     """Return what requests have in common that are counted together."""
     requester = answer[0]
     return requester.peer, requester.kind, requester.level, requester.started_s
+
+
+WITHDRAWN_TEXT: Final = "the request was withdrawn"
+
+
+class Withdrawals:
+    """The requests whose callers have gone during this step.
+
+    A client withdraws a request when its caller cancels, and all of them when it disconnects. Before a step begins any
+    waiting work, each queue passes its requests through `drops` or `ends`. Nothing is remembered beyond the step: a
+    request that is in no queue has begun, and runs to its end.
+
+    The `clients` that have disconnected, and the ids of single `requests` by client.
+    """
+
+    def __init__(self, step: Step) -> None:
+        self._step = step
+        self.clients: set[Peer] = set()
+        self.requests: dict[Peer, set[int]] = {}
+
+    def drops(self, peer: Peer, numbers: range) -> bool:
+        """Refuse a message that has not begun and return True, if all requests in it are withdrawn."""
+        if peer in self.clients:
+            return True
+        withdrawn = self.requests.get(peer)
+        if withdrawn is None or not numbers or not withdrawn.issuperset(numbers):
+            return False
+        for number in numbers:
+            self._step.effects.send(peer, ErrorReply.of(number, ClosedError(WITHDRAWN_TEXT)))
+            self._step.times.traces.pop((peer, number), None)
+        return True
+
+    def ends(self, requester: Requester) -> bool:
+        """Refuse a write that is not made yet and return True, if it is withdrawn."""
+        if requester.peer not in self.clients and requester.id not in self.requests.get(requester.peer, ()):
+            return False
+        requester.refuse(self._step, ClosedError(WITHDRAWN_TEXT))
+        return True
+
+    def clear(self) -> None:
+        """Forget them all."""
+        self.clients.clear()
+        self.requests.clear()

@@ -1,6 +1,6 @@
 """Which nodes of this data center are up, and which ring they use.
 
-- `gossip`, `table`, `member`: heartbeats of all nodes, spread by push and pull.
+- `gossip`: heartbeats of all nodes, spread by push and pull.
 - `detector`: the failure detector, by the time since a heartbeat grew. `membership`: combines links, gossip and
   detector into the set of live nodes.
 - `ring_follower`: adopts the newest topology document that this node has seen, from NATS or from a link.

@@ -21,15 +21,158 @@ Source: van Renesse, Minsky, Hayden, "A Gossip-Style Failure Detection Service" 
 (2002); DeCandia et al., "Dynamo" (2007), section 4.8.
 """
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field
 from enum import Enum
+from itertools import islice
 from random import Random
 from typing import NamedTuple
 
 from crdtkv.node.membership.detector import DetectorSettings, FailureDetector
-from crdtkv.node.membership.member import NO_LOAD, Load, Member
-from crdtkv.node.membership.table import MemberTable
+
+SUSPICIONS_MAX = 2
+
+
+class Load(NamedTuple):
+    """The load of a node, in integers, because they are small on the wire."""
+
+    operations_per_s: int = 0
+    queue_depth: int = 0
+    commit_us: int = 0
+    disk_used_percent: int = 0
+
+
+NO_LOAD = Load()
+
+
+class Member(NamedTuple):
+    """One row of the member table, and the rule that merges two rows about the same node.
+
+    Only the node itself writes its row: it increments its heartbeat every round, and no other node can. Two rows about
+    a node are ordered by `(generation, heartbeat)`. The generation counts the node's starts, because its incarnation is
+    a random number and orders nothing. The higher row wins as a whole, and all suspicions of the lower one are dropped:
+    a suspicion means "since this very heartbeat I have seen no other", and a newer heartbeat refutes it. Suspicions of
+    the same heartbeat are united.
+
+    Only the first `SUSPICIONS_MAX` suspecting observers by name are kept. Two are enough to show every reader that an
+    observer other than itself suspects the node as well, and a node that dies in a ring of a thousand does not make its
+    row carry a thousand names. The smallest names of a union do not depend on the order of uniting, so `joined` is
+    commutative, associative and idempotent.
+
+    Source: van Renesse, Minsky, Hayden, "A Gossip-Style Failure Detection Service" (1998).
+
+    One node's row; `suspicions` are the observers that suspect the node at this very heartbeat, sorted.
+    """
+
+    node: str
+    generation: int = 0
+    heartbeat: int = 0
+    incarnation: int = 0
+    load: Load = NO_LOAD
+    suspicions: tuple[str, ...] = ()
+
+    def __repr__(self) -> str:
+        doubted = f" doubted by {', '.join(self.suspicions)}" if self.suspicions else ""
+        return f"{self.node} {self.generation}:{self.heartbeat}{doubted}"
+
+    @property
+    def version(self) -> tuple[int, int]:
+        """The order of rows about one node."""
+        return self.generation, self.heartbeat
+
+    def with_suspicions(self, observers: Iterable[str]) -> "Member":
+        """Return this row with these observers added to its suspicions."""
+        doubting = tuple(sorted({*self.suspicions, *observers})[:SUSPICIONS_MAX])
+        return self if doubting == self.suspicions else self._replace(suspicions=doubting)
+
+
+def joined(one: Member, other: Member) -> Member:
+    """Return the join of two rows about the same node; one of the two objects, if it equals the join."""
+    # As tuples, rows about a node are ordered by generation, then heartbeat. The other fields matter only for a node
+    # that lost its count of starts and reuses a generation: until it receives its own row, all take the greater row.
+    greater, lesser = (one, other) if one >= other else (other, one)
+    if lesser.suspicions and lesser.version == greater.version:
+        return greater.with_suspicions(lesser.suspicions)
+    return greater
+
+
+class Merged(NamedTuple):
+    """The result of a merge: the nodes whose heartbeat grew here, and our rows that are newer than the merged ones."""
+
+    grown: list[str]
+    behind: list[Member]
+
+
+class MemberTable:
+    """One node's rows about all nodes of its ring, ordered by their last change.
+
+    The table is a join: merging the same rows in any order, any number of times, gives the same table. It holds exactly
+    the nodes of the ring, which the topology document lists (`ring.topology`), so its size is bounded, and rows about
+    other nodes are dropped. A node without news yet has an empty row, at heartbeat 0.
+
+    Rows are ordered by their last change here. So `newest` returns the rows that others most likely lack, and a message
+    of bounded size carries the news of a ring that is larger than the message.
+
+    The rows of one node. Two tables are equal if their rows are, in any order.
+    """
+
+    __slots__ = ("_rows",)
+
+    def __init__(self, nodes: Iterable[str]) -> None:
+        self._rows = {node: Member(node) for node in sorted(nodes)}
+
+    def __repr__(self) -> str:
+        return f"[{'; '.join(repr(row) for _, row in sorted(self._rows.items()))}]"
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, MemberTable) and self._rows == other._rows
+
+    __hash__ = None  # type: ignore[assignment]
+
+    def __len__(self) -> int:
+        return len(self._rows)
+
+    def __contains__(self, node: str) -> bool:
+        return node in self._rows
+
+    def __getitem__(self, node: str) -> Member:
+        return self._rows[node]
+
+    @property
+    def nodes(self) -> list[str]:
+        """The nodes of the ring, sorted."""
+        return sorted(self._rows)
+
+    def follow(self, nodes: Iterable[str]) -> None:
+        """Take another set of nodes; the rows of those that stay are kept."""
+        staying = set(nodes)
+        kept = {node: row for node, row in self._rows.items() if node in staying}
+        self._rows = {node: Member(node) for node in sorted(staying - kept.keys())} | kept
+
+    def merge(self, theirs: Iterable[Member]) -> Merged:
+        """Merge rows into the table."""
+        rows = self._rows
+        grown: list[str] = []
+        behind: list[Member] = []
+        for row in theirs:
+            node = row[0]
+            mine = rows.get(node)
+            if mine is row or mine is None:
+                continue
+            both = joined(mine, row)
+            if both is not mine and both != mine:
+                del rows[node]  # so that it is inserted last
+                rows[node] = both
+                if both.version != mine.version:
+                    grown.append(node)
+            if both is not row and both != row:
+                behind.append(both)
+        return Merged(grown, behind)
+
+    def newest(self, limit: int, unless: Collection[str] = ()) -> list[Member]:
+        """Return at most `limit` rows, the last changed first, without those of the nodes in `unless`."""
+        rows = reversed(self._rows.values())
+        return list(islice((row for row in rows if row.node not in unless) if unless else rows, limit))
 
 
 class GossipPush(NamedTuple):

@@ -1,7 +1,7 @@
 """`LoadMeter`: measures the load of this node, for the figures it gossips."""
 
 from crdtkv.node.kernel.kernel import Kernel
-from crdtkv.node.membership.member import Load
+from crdtkv.node.membership.gossip import Load
 
 #: The weight of the commits since the last `read` in the moving average of their time.
 _WEIGHT = 0.25

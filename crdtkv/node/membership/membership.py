@@ -17,8 +17,16 @@ from crdtkv.errors import ProtocolError
 from crdtkv.ids import MAX_STARTS
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.membership.detector import DetectorSettings
-from crdtkv.node.membership.gossip import Gossip, GossipPush, GossipReply, GossipSettings
-from crdtkv.node.membership.member import NO_LOAD, SUSPICIONS_MAX, Load, Member
+from crdtkv.node.membership.gossip import (
+    NO_LOAD,
+    SUSPICIONS_MAX,
+    Gossip,
+    GossipPush,
+    GossipReply,
+    GossipSettings,
+    Load,
+    Member,
+)
 from crdtkv.wire.node_messages import MembersPush, MembersReply
 
 #: The bounds of a row's numbers: generation, heartbeat, incarnation, and four figures of load.

@@ -11,10 +11,9 @@ nodes that gain shards compare themselves with all other data centers, too, afte
 
 from crdtkv.node.kernel.effects import Proposal
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
-from crdtkv.node.repair.anti_entropy import AntiEntropy
-from crdtkv.node.repair.comparisons import Comparisons
+from crdtkv.node.repair.anti_entropy import AntiEntropy, Comparisons
 from crdtkv.node.replica.comparison_marks import GIVE, ComparisonMarks
-from crdtkv.node.replica.intact import without_intact_replica
+from crdtkv.node.replica.held_shards import without_intact_replica
 from crdtkv.ring.changes import with_ready
 from crdtkv.ring.topology import FILLING, JOINT
 

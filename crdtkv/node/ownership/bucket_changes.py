@@ -20,10 +20,9 @@ from crdtkv.node.kernel.effects import Proposal
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.ownership.catalog_exchange import CatalogExchange
 from crdtkv.node.ownership.ring_requests import check_nodes
-from crdtkv.node.replica.bucket_layout import BucketLayout
+from crdtkv.node.replica.bucket_layout import BucketLayout, placements_in
 from crdtkv.node.replica.comparison_marks import GIVE, ComparisonMarks
 from crdtkv.node.replica.held_shards import HeldShards
-from crdtkv.node.replica.placements import placements_in
 from crdtkv.ring.catalog import (
     GIVEN,
     SETTLING,

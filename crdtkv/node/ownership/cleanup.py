@@ -2,20 +2,24 @@
 
 While the ring changes, or this node does not count, nothing is dropped: the change may be taken back. Then it goes
 through the shards, page by page. It gives its rights of bounded counters to a home replica, because it will not be
-asked for them any more; hands over what home replicas lack (`handover`); and drops what all of them hold. Entries that
-other data centers have not confirmed yet stay until they have. Whoever drops an entry forgets how far it has counted,
-so new keys are written under a new actor from then on (`replica.write_actor`).
+asked for them any more; hands over what home replicas lack (`HandoverCall`); and drops what all of them hold. Entries
+that other data centers have not confirmed yet stay until they have. Whoever drops an entry forgets how far it has
+counted, so new keys are written under a new actor from then on (`replica.write_actor`).
 
 A node that leaves the ring removes itself from the topology document when it has nothing left.
 """
 
+from collections.abc import Callable, Sequence
+from typing import Any
+
 from crdtkv.crdt.bounded_counter import BoundedCounter
+from crdtkv.errors import ProtocolError
 from crdtkv.merkle.forest import LEAVES
 from crdtkv.node.handoff.hints import Hints
 from crdtkv.node.kernel.effects import Proposal
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
-from crdtkv.node.ownership.handover import HandoverCall
-from crdtkv.node.repair.tree_comparison import Digests, TreeComparison
+from crdtkv.node.repair.exchange import ListeningCall
+from crdtkv.node.repair.tree_comparison import Digests, TreeComparison, in_messages
 from crdtkv.node.replica.held_shards import HeldShards
 from crdtkv.node.replica.outbox import Outbox
 from crdtkv.node.replica.replica import Replica
@@ -23,6 +27,87 @@ from crdtkv.node.rights.rights import Rights
 from crdtkv.ring.changes import left
 from crdtkv.ring.shards import is_undeclared
 from crdtkv.ring.token import identity_in
+from crdtkv.wire.bulk_messages import CheckHeld
+from crdtkv.wire.messages import Message
+from crdtkv.wire.node_messages import DigestReply, EntriesTaken, GiveEntries, LeafReply, LeafRequest
+
+
+class HandoverCall(ListeningCall):
+    """Gives the home replicas what they lack of one page of entries.
+
+    It goes to all home replicas at once: first the digests (`repair.shard_pages`), then the entries that each lacks. A
+    page counts as handed over when every home replica has all of it on disk. Before cluster version 3 the digests
+    travel with their keys, as in anti-entropy (`repair.exchange`).
+
+    One page in flight. `ended` is called once, with whether all home replicas hold it.
+    """
+
+    def __init__(self, kernel: Kernel, comparison: TreeComparison, shard: int, ended: Callable[[bool], None]) -> None:
+        super().__init__(kernel)
+        self._comparison = comparison
+        self._shard = shard
+        self._ended = ended
+        self._is_bulk = kernel.cluster.features.bulk_pages
+        self._digests: list[Any] = []
+        #: By home replica: how many answers it owes.
+        self._owed: dict[str, int] = {}
+
+    def start(self, homes: Sequence[str], after: bytes, end: bytes | None, digests: Digests) -> None:
+        """Send the digests of the entries after a storage key, up to `end`."""
+        self.listen()
+        self._owed = dict.fromkeys(homes, 1)
+        self._digests = [*digests]
+        request: Message
+        if self._is_bulk:
+            request = CheckHeld(self.number, self._shard, after, end, b"".join([row[1] for row in self._digests]))
+        else:
+            request = LeafRequest(self.number, self._shard, 0, LEAVES - 1, after, end, [*digests], only_gives=True)
+        for name in homes:
+            self._step.effects.send_when_durable(name, request)
+
+    def answered(self, replica: str, message: Message) -> None:
+        """Send the entries that a home replica wants; end when all are stored."""
+        if replica not in self._owed:
+            return
+        self._heard_at = self._step.now.monotonic_s
+        if isinstance(message, LeafReply):
+            self._give(replica, message.wanted)
+        elif isinstance(message, DigestReply):
+            self._give(replica, [self._storage_key_at(position) for position in message.different])
+        elif not isinstance(message, EntriesTaken):
+            return
+        elif not message.is_whole:
+            self._end(is_whole=False)
+            return
+        self._owed[replica] -= 1
+        if not any(self._owed.values()):
+            self._end(is_whole=True)
+
+    def lost(self, replica: str) -> None:
+        """Fail if a home replica is lost, or refuses."""
+        if self._owed.get(replica):
+            self._end(is_whole=False)
+
+    def fail(self) -> None:
+        """End the handover: the page is not handed over."""
+        self._end(is_whole=False)
+
+    def _storage_key_at(self, position: object) -> object:
+        if type(position) is not int or not 0 <= position < len(self._digests):
+            raise ProtocolError(f"a page of {len(self._digests)} entries has no position {position!r:.40}")
+        return self._digests[position][0]
+
+    def _give(self, replica: str, wishes: Sequence[object]) -> None:
+        """Send the entries that a home replica wants."""
+        for entries in in_messages(filter(None, map(self._comparison.wished, wishes))):
+            self._owed[replica] += 1
+            self._step.effects.send_when_durable(replica, GiveEntries(self.number, self._shard, entries))
+
+    def _end(self, is_whole: bool) -> None:
+        self._owed = {}
+        self.end()
+        self._ended(is_whole)
+
 
 #: The pause between pages; and before a page is tried again, a shard is read again, or a proposal is repeated.
 PAUSE_S = 0.01
@@ -138,7 +223,7 @@ class Cleanup(Scheduled):
             assert isinstance(storage_key, bytes)
             assert isinstance(digest, bytes)
             if is_undeclared(self._cluster.shards.shard_of(storage_key)):
-                self._outbox.abandon(storage_key)  # it cannot be sent; see `replica.declarations`
+                self._outbox.abandon(storage_key)  # it cannot be sent; see `ownership.bucket_follower`
             if self._outbox.waits_with(storage_key) or not self._replica.release(storage_key, digest):
                 self._has_kept = True
 

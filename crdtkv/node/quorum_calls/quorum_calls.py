@@ -9,10 +9,10 @@ from crdtkv.node.kernel.effects import Wait
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.kernel.responsible import Responsible
-from crdtkv.node.quorum_calls.applying import AppliedEntry, ApplyCall
-from crdtkv.node.quorum_calls.hedging import Hedging
+from crdtkv.node.quorum_calls.asking import Hedging
 from crdtkv.node.quorum_calls.reading import Failed, GetCall, Then, ThenEntry
 from crdtkv.node.quorum_calls.replica_selector import ReplicaSelector
+from crdtkv.node.quorum_calls.replicating import AppliedEntry, ApplyCall
 from crdtkv.quorum.level import majority
 
 

@@ -1,33 +1,238 @@
 """`GetCall`: a quorum read over the links, with blocking read repair.
 
 `AskingCall` decides which replicas are asked, and `quorum.ReadCall` the result. `GetCall` sends the messages, and reads
-this node's own entry without one. Phases: asking, then (only if answers differed) repairing (`read_repair`), then done.
+this node's own entry without one. Phases: asking, then (only if answers differed) repairing (`RepairCall`), then done.
 Most reads of small entries end before it begins, by digests (`digest_reading`).
 
-A replica sends only the part of a large entry that this node has not seen (`large_reading`). A read before an operation
+A replica sends only the part of a large entry that this node has not seen (`LargeRead`). A read before an operation
 (`is_for_write`) returns only that part, and repairs nothing: no client sees its result, and the write that follows
 includes all of it.
 """
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
+from typing import ClassVar, Final
 
+from crdtkv.causality.context import CausalContext
 from crdtkv.crdt.entry import Entry
-from crdtkv.errors import CrdtkvError, Overloaded, ReadTimeout, Unavailable
+from crdtkv.errors import CrdtkvError, InsufficientStorage, Overloaded, ReadTimeout, Unavailable
 from crdtkv.node.handoff.local_copy import LocalCopy
-from crdtkv.node.kernel.calls import AGAIN_S, TRANSIENT_REFUSALS
+from crdtkv.node.kernel.calls import AGAIN_S, BEHIND, TRANSIENT_REFUSALS, Call
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.kernel.responsible import Responsible
-from crdtkv.node.quorum_calls.asking import AskingCall
-from crdtkv.node.quorum_calls.busy import overload_of
-from crdtkv.node.quorum_calls.hedging import Hedging
-from crdtkv.node.quorum_calls.large_reading import LargeRead, LargeRepairCall
-from crdtkv.node.quorum_calls.read_repair import RepairCall
+from crdtkv.node.quorum_calls.asking import AskingCall, Hedging, overload_of
 from crdtkv.node.quorum_calls.replica_selector import ReplicaSelector
+from crdtkv.node.replica.recent_deltas import CHANGES_MAX, Change
 from crdtkv.quorum.read_call import ReadCall
-from crdtkv.quorum.tally import Outcome
+from crdtkv.quorum.tally import Joint, Outcome, Tally
 from crdtkv.wire.messages import Message
-from crdtkv.wire.node_messages import ReadReplica, ReplicaEntry
+from crdtkv.wire.node_messages import (
+    KeepHint,
+    ReadReplica,
+    ReplicaEntry,
+    ReplicaSuperseded,
+    ReplicaWritten,
+    WriteReplica,
+)
+
+
+class RepairCall(Call):
+    """Writes the merged result of one read back to the replicas that lack some of it.
+
+    The write-back is a call of its own, so that an acknowledgement belongs to certain bytes: when a read gives up a
+    replica, asks another one and writes back a larger result, acknowledgements of the first write-back must not count.
+    A fallback replica that lacks something gets a hint.
+
+    One write-back in flight. `then` is called when as many replicas hold the result as the tally requires.
+
+    `repaired` is called for each replica that holds the result now, `refused_by` for one that refused or is lost; the
+    caller ends the call then, or at the deadline of the read.
+    """
+
+    counts_replicas: ClassVar[bool] = True
+
+    def __init__(
+        self,
+        kernel: Kernel,
+        local: LocalCopy,
+        key: PlacedKey,
+        responsibles: Mapping[str, Responsible],
+        tally: Tally,
+        repaired: Callable[[str], None],
+        refused_by: Callable[[str], None],
+        then: Callable[[], None],
+    ) -> None:
+        super().__init__(kernel)
+        self._local = local
+        self._key = key
+        self._responsibles = responsibles
+        self._tally = tally
+        self._repaired = repaired
+        self._refused_by = refused_by
+        self._then = then
+        self.enter()
+
+    @property
+    def storage_keys(self) -> Collection[bytes]:
+        """The storage key."""
+        return (self._key.storage_key,)
+
+    @property
+    def received(self) -> int:
+        """The number of replicas that hold the result."""
+        return self._tally.received
+
+    def start(self, stale: Sequence[str], merged: bytes, is_durable: bool) -> None:
+        """Send the result to the replicas that lack it; `is_durable` says whether this node's part is durable."""
+        step = self._step
+        step.stats.count("read_repairs", len(stale))
+        if self._cluster.node in stale:
+            try:
+                self._local.merge_local(self._key, Entry.from_bytes(merged), [self._responsibles[self._cluster.node]])
+            except (InsufficientStorage, Overloaded):
+                self._refused_by(self._cluster.node)
+                return
+            self._holds(self._cluster.node)
+        # If no home replica is responsible, no outbox may have the writes of the fallback replicas yet.
+        is_unsent = not any(responsible.is_home for responsible in self._responsibles.values())
+        for replica in stale:
+            responsible = self._responsibles[replica]
+            if replica == self._cluster.node:
+                continue
+            if responsible.is_home:
+                step.answer(replica, WriteReplica(self.number, self._key.identity, merged, 0), is_durable)
+            else:
+                hint = KeepHint(self.number, responsible.targets[0], self._key.identity, merged, is_unsent)
+                step.answer(replica, hint, is_durable)
+        self._progress()
+
+    def answered(self, replica: str, message: Message) -> None:
+        """Count the acknowledgement of a replica."""
+        if isinstance(message, (ReplicaWritten, ReplicaSuperseded)):
+            self._holds(replica)
+            self._progress()
+
+    def lost(self, replica: str) -> None:
+        """Report a replica that refused or is lost, if it still counts."""
+        if self._tally.is_open(replica):
+            self._refused_by(replica)
+
+    def _holds(self, replica: str) -> None:
+        self._tally.ok(replica)
+        self._repaired(replica)
+
+    def _progress(self) -> None:
+        if self._tally.outcome is Outcome.REACHED:
+            self._then()
+
+
+# The quorum read of a large entry, which neither encodes nor parses the whole unless a replica is far behind.
+#
+# The coordinator sends the context of its own entry. Replicas answer with the part that it lacks, and are compared by
+# their contexts. The result is the coordinator's entry merged with those parts. Replicas that lack some of the result
+# get the last change, more of them each time that they have not seen the basis, and finally the whole entry.
+
+#: How many changes a stale replica is sent, try by try. It usually lacks one write that is on its way.
+_CHANGES_BY_TRY: Final = (1, 8, CHANGES_MAX)
+
+
+class LargeRead(ReadCall):
+    """The bookkeeping of such a read. `own` is the coordinator's entry when the read began."""
+
+    def __init__(self, replicas: Sequence[str], required: int, joint: Joint | None, own: Entry) -> None:
+        super().__init__(replicas, required, joint)
+        self.own = own
+        #: What the replicas have sent, and `own` merged with all of it.
+        self.news: list[Entry] = []
+        self.merged = own
+        #: What each replica that answered has seen; None if it lacks an unknown part of `own`.
+        self.seen: dict[str, CausalContext | None] = {}
+
+    def take(self, replica: str, message: ReplicaEntry) -> None:
+        """Count a replica's answer.
+
+        Raises:
+            ProtocolError: its entry is malformed.
+        """
+        sent = None if message.entry is None else Entry.from_replica(message.entry, self.own.type_tag)
+        if not self.count(replica):
+            return
+        self._answers[replica] = None
+        if sent is None:
+            self.seen[replica] = self.own.context if message.is_same else None
+            return
+        self.news.append(sent)
+        self.merged = self.merged.merge(sent)
+        if message.is_part:
+            self.seen[replica] = None if message.is_older else self.own.context.merge(sent.context)
+        else:
+            self.seen[replica] = sent.context
+
+    def has_answered(self, replica: str) -> bool:
+        """Return whether the answer of a replica counts."""
+        return replica in self._answers
+
+    def stale(self) -> list[str]:
+        """Return the replicas that have answered and lack some of `merged`."""
+        return sorted([replica for replica in self._answers if self.seen[replica] != self.merged.context])
+
+
+class LargeRepairCall(RepairCall):
+    """The write-back of a `LargeRead`."""
+
+    _result: Entry
+    _is_durable: bool
+    #: How often each replica was sent changes; one that was sent the whole entry is left out.
+    _tries: dict[str, int]
+
+    def start_with(self, stale: Sequence[str], read: LargeRead, is_durable: bool) -> None:
+        """Send each stale replica what it lacks; `is_durable` says whether this node's part is durable."""
+        self._result, self._is_durable, self._tries = read.merged, is_durable, {}
+        me, key, local = self._cluster.node, self._key, self._local
+        are_homes = all(self._responsibles[replica].is_home for replica in (me, *stale))
+        # The parts are relative to `own`, which this node may have dropped since.
+        if not (are_homes and read.has_answered(me) and local.has_seen(key, read.own.context)):
+            self.start(stale, read.merged.to_bytes(), is_durable)
+            return
+        self._step.stats.count("read_repairs", len(stale))
+        if me in stale:
+            try:
+                for sent in read.news:
+                    if not local.has_seen(key, sent.context):
+                        local.merge_local(key, sent, [self._responsibles[me]])
+            except InsufficientStorage:
+                self._refused_by(me)
+                return
+            self._holds(me)
+        for replica in stale:
+            if replica != me:
+                self._send_changes(replica, 0, read.seen[replica])
+        self._progress()
+
+    def refused(self, replica: str, code: str) -> None:
+        """Send more to a replica that has not seen the basis of the changes."""
+        if code == BEHIND and replica in self._tries:
+            self._send_changes(replica, self._tries.pop(replica), None)
+        else:
+            self.lost(replica)
+
+    def _send_changes(self, replica: str, tries: int, seen: CausalContext | None) -> None:
+        """Send changes that lead to the result, or else the whole result; `seen` is the replica's context, if known."""
+        key, local = self._key, self._local
+        change: Change | None = None
+        if seen is not None:
+            lacking = local.lacking(key, seen)
+            change = None if lacking is None else Change(seen, lacking)
+        elif tries < len(_CHANGES_BY_TRY):
+            change = local.changed_lately(key, _CHANGES_BY_TRY[tries])
+        if change is None or not change.makes_up(self._result.context):
+            whole = WriteReplica(self.number, key.identity, self._result.to_bytes(), 0)
+            self._step.answer(replica, whole, self._is_durable)
+            return
+        self._tries[replica] = tries + 1
+        message = WriteReplica(self.number, key.identity, change.delta.to_bytes(), 0, [*change.basis.to_wire()])
+        self._step.answer(replica, message, local.entry(key)[1])
+
 
 #: Called with the merged entry (None: never written) and whether it is durable where it was read.
 Then = Callable[[bytes | None, bool], None]

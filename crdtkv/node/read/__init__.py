@@ -2,7 +2,7 @@
 
 - `digest_reading`: compares the keys of a step by their digests; a key that differs is read in full (`quorum_calls`).
 - `background_read_repair`: compares other replicas after reads that one replica has answered.
-- `pages`: begins the call of one page (`paging`), for `scanning`, `ranging` or `skipping`.
+- `pages`: the pages of scans and ranges. `paging`: the quorum call of one page.
 - `replica_reads`: the side of the other replicas.
 
 Invariant: a quorum read returns only what a quorum has on disk.

@@ -27,9 +27,7 @@ from crdtkv.node.kernel.requester import Requester, requester_of
 from crdtkv.node.quorum_calls.quorum_calls import QuorumCalls
 from crdtkv.node.read.background_read_repair import BackgroundReadRepair
 from crdtkv.node.read.digest_reading import ClientRead, DigestReads, Shown
-from crdtkv.node.read.pages import Pages
-from crdtkv.node.read.ranging import RangePage
-from crdtkv.node.read.scanning import PageRequest
+from crdtkv.node.read.pages import PageRequest, Pages, RangePage
 from crdtkv.node.replica.replica import Replica
 from crdtkv.node.requests.router import UNKNOWN, RequestRouter, check_linearizable, deadline_of
 from crdtkv.quorum.level import ConsistencyLevel

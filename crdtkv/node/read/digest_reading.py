@@ -22,8 +22,7 @@ from crdtkv.node.kernel.calls import TRANSIENT_REFUSALS
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.kernel.requester import Requester
-from crdtkv.node.quorum_calls.asking import AskingCall
-from crdtkv.node.quorum_calls.hedging import Hedging
+from crdtkv.node.quorum_calls.asking import AskingCall, Hedging
 from crdtkv.node.quorum_calls.replica_selector import ReplicaSelector
 from crdtkv.quorum.read_call import ReadQuorum
 from crdtkv.quorum.tally import Outcome

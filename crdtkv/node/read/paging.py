@@ -1,7 +1,7 @@
 """`PageCall`: one page of a scan or of a key range, merged from enough nodes to form a quorum of each of its shards.
 
 Every node sends its next rows. A page is complete only up to the end of the shortest answer, so rows beyond that are
-left for the next page. A page includes tombstones: the client drops them. `scanning` and `ranging` say what is asked,
+left for the next page. A page includes tombstones: the client drops them. The calls in `pages` say what is asked,
 and in which order rows are merged.
 
 A page gives the guarantees of a get. A replica that refuses for a moment is asked again. A key on which the replicas of
@@ -20,7 +20,7 @@ from crdtkv.node.kernel.cluster_view import Replicas
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.kernel.responsible import Responsible
-from crdtkv.node.quorum_calls.busy import overload_of
+from crdtkv.node.quorum_calls.asking import overload_of
 from crdtkv.node.quorum_calls.reading import Failed, Then
 from crdtkv.node.quorum_calls.replica_selector import ReplicaSelector
 from crdtkv.node.replica.disk_gate import DiskGate

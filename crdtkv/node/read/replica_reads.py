@@ -9,9 +9,7 @@ from crdtkv.node.handoff.local_copy import LocalCopy
 from crdtkv.node.kernel.events import Peer
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import KeyCheck, PlacedKey, prefixes_in
-from crdtkv.node.read.ranging import read_range
-from crdtkv.node.read.scanning import read_page
-from crdtkv.node.read.skipping import skip_range
+from crdtkv.node.read.pages import read_page, read_range, skip_range
 from crdtkv.ring.token import bucket_in
 from crdtkv.storage.store import Store
 from crdtkv.wire.client_messages import EntriesReply, ErrorReply, InspectRequest

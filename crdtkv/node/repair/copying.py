@@ -22,7 +22,7 @@ from crdtkv.errors import InsufficientStorage, ProtocolError
 from crdtkv.node.kernel.calls import AGAIN_S, TRANSIENT_REFUSALS
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import KeyCheck
-from crdtkv.node.repair.listening import ListeningCall
+from crdtkv.node.repair.exchange import ListeningCall
 from crdtkv.node.replica.entry_pages import Arrival, EntryPages
 from crdtkv.node.replica.replica import Replica
 from crdtkv.ring.token import identity_in

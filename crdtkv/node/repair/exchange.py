@@ -11,17 +11,18 @@ A `Channel` carries the messages, and says how entries of the other node are sto
 here (`anti_entropy`), between data centers at a majority of the home replicas (`geo_replication.anti_entropy`).
 """
 
+from abc import abstractmethod
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from heapq import heappop, heappush
-from typing import NamedTuple, Protocol
+from typing import ClassVar, NamedTuple, Protocol
 
 from crdtkv.errors import ProtocolError
 from crdtkv.hashing import DIGEST_BYTES
 from crdtkv.merkle.forest import LEAVES
 from crdtkv.merkle.segments import LEAF_WIDTH
+from crdtkv.node.kernel.calls import Call
 from crdtkv.node.kernel.kernel import Kernel
-from crdtkv.node.repair.listening import ListeningCall
 from crdtkv.node.repair.spans import FEW_LEAVES, Bookmark, leaf_spans
 from crdtkv.node.repair.tree_comparison import Item, TreeComparison, in_messages
 from crdtkv.wire.compat.repair import ANY_LEAF, Span, left_in, wanted_in
@@ -35,6 +36,42 @@ from crdtkv.wire.node_messages import (
     RootsRequest,
     SegmentsRequest,
 )
+
+#: An exchange, or a handover, fails when all other nodes have been silent for so long.
+SILENCE_S = 5.0
+
+
+class ListeningCall(Call):
+    """The base of background calls that have no deadline, and end when the other nodes fall silent.
+
+    A call of many messages, whose end is not known; it fails when all other nodes have been silent for a while.
+    """
+
+    is_background: ClassVar[bool] = True
+
+    def __init__(self, kernel: Kernel) -> None:
+        super().__init__(kernel)
+        self._heard_at = kernel.step.now.monotonic_s
+
+    def listen(self) -> None:
+        """Begin the call."""
+        self.enter()
+        self._set_timer()
+
+    def timer(self, purpose: str) -> None:
+        """Fail if no other node was heard for `SILENCE_S`."""
+        if self._step.now.monotonic_s - self._heard_at >= SILENCE_S:
+            self.fail()
+        else:
+            self._set_timer()
+
+    @abstractmethod
+    def fail(self) -> None:
+        """End the call without a result."""
+
+    def _set_timer(self) -> None:
+        self.set_timer(self._heard_at + SILENCE_S, "silence")
+
 
 LEAF_COST = 2
 #: What a full page counts as at least, in entries, because it may consist of rows of other shards.

@@ -1,7 +1,7 @@
 """`ShardPages`: answers other replicas about pages of a shard, in the order of the disk and without parsing an entry.
 
 A new replica or data center reads such pages (`copying`); a former replica asks whether they are here
-(`ownership.handover`), which the Merkle tree can usually answer.
+(`ownership.cleanup`), which the Merkle tree can usually answer.
 """
 
 from functools import reduce
@@ -12,7 +12,7 @@ from crdtkv.hashing import DIGEST_BYTES, digest_of, entry_digest
 from crdtkv.merkle.forest import LEAVES, leaf_of, leaf_range
 from crdtkv.node.kernel.calls import MOVED
 from crdtkv.node.kernel.kernel import Kernel
-from crdtkv.node.repair.compared_trees import ComparedTrees, of_shards
+from crdtkv.node.repair.tree_comparison import ComparedTrees, of_shards
 from crdtkv.node.replica.commits import Commits
 from crdtkv.ring.shards import Shards
 from crdtkv.ring.token import TOKEN_BYTES, partition_in

@@ -3,14 +3,13 @@
 It mints the dots of this node's own writes, merges entries from elsewhere, and puts a write, its outbox row, its
 tombstone note and its place in the Merkle trees into one commit.
 
-- `replica`: what becomes of an operation (`writes`, `write_actor`), and of an entry from elsewhere (`adoption`,
-  `conflicts`). `entry_pages`: the same for whole pages of simple entries. `write_observer`: reports to the simulator.
+- `replica`: what becomes of an operation (`writes`, `write_actor`), and of an entry from elsewhere (`conflicts`).
+  `entry_pages`: the same for whole pages of simple entries.
 - `stored_entries`: the entries, with `commits`, `entry_cache`, `recent_deltas`, `entry_limits` and `change_log`.
-- Derived from them: `key_index`, `stored_trees`, `summaries`, `tombstones`, `traced_keys`, and for expiry
-  `expiry_queue`, `expiry_windows` and `running_time`.
-- What is stored here: `bucket_layout`, `placements`, `declarations`, `generations`, `held_shards`, `intact`.
+- Derived from them: `key_index`, `summaries`, `tombstones`, `traced_keys`, `expiry_queue`, `expiry_windows`.
+- What is stored here: `bucket_layout`, `generations`, `held_shards`.
 - For other data centers: `outbox`, `comparison_marks`, `fence`.
-- For slow disks: `disk_gate`, with `requested_keys` and `preread`.
+- For slow disks: `disk_gate`.
 
 Invariant: a dot is used once; a result is either durable, or marked as not durable yet. It depends on no other node.
 """

@@ -8,21 +8,79 @@ Work is refused if too much is waiting, or when it has waited too long. While th
 `is_active` and is not consulted.
 """
 
-from collections.abc import Callable, Sequence
-from typing import Final
+from collections.abc import Callable, Iterable, Sequence
+from functools import partial
+from typing import Any, Final
 
-from crdtkv.errors import CrdtkvError
+from crdtkv.errors import CrdtkvError, StorageError
 from crdtkv.node.kernel.events import Fetched, Peer
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
-from crdtkv.node.kernel.withdrawals import Withdrawals
-from crdtkv.node.replica.requested_keys import PAGED, keys_of_page, storage_keys_of
+from crdtkv.node.kernel.keys import MAX_PREFIX_BYTES, prefixes_in
+from crdtkv.node.kernel.requester import Withdrawals
+from crdtkv.node.replica.key_index import identities_between, is_indexed, matching
 from crdtkv.node.replica.stored_entries import StoredEntries
+from crdtkv.ring.token import MAX_PARTITIONS, storage_key_of
 from crdtkv.storage import rows
 from crdtkv.storage.patching import PatchingStore
 from crdtkv.storage.read_ahead import Slot
-from crdtkv.storage.store import SCAN_BYTES
+from crdtkv.storage.store import SCAN_BYTES, Store
+from crdtkv.wire.key_range import prefix_end
 from crdtkv.wire.messages import Message
+from crdtkv.wire.node_messages import (
+    ReadPartition,
+    ReadRange,
+)
 from crdtkv.wire.table import ROWS, WRITES
+
+# The storage keys that a request will read, for `disk_gate`; the request has not been validated yet.
+
+#: The most index rows that are read to find the entries of a page.
+INDEX_ROWS_MAX: Final = 2_048
+
+#: The requests for a replica's page, whose keys the key index knows.
+PAGED: Final = frozenset((ReadRange, ReadPartition))
+
+
+def storage_keys_of(identities: Iterable[object]) -> list[bytes]:
+    """Return the storage keys of those identities that may be valid."""
+    return [storage_key_of(one) for one in identities if type(one) is bytes and len(one) <= MAX_PREFIX_BYTES]
+
+
+def keys_of_page(store: Store, request: Any, at_most: int) -> list[bytes]:
+    """Return the first storage keys of the page that one of `PAGED` asks for; none if the index cannot tell.
+
+    Raises:
+        StorageError: the index could not be read.
+    """
+    limit = min(max(request.limit, 1), at_most, INDEX_ROWS_MAX)
+    try:
+        prefixes = prefixes_in(request.prefixes)
+        if isinstance(request, ReadRange):
+            return _of_range(store, request, prefixes, limit)
+    except StorageError:
+        raise
+    except CrdtkvError:
+        return []
+    if not 0 <= request.partition < MAX_PARTITIONS:
+        return []
+    return keys_in_partition(store, request.partition, prefixes, request.after)[:limit]
+
+
+def keys_in_partition(store: Store, partition: int, prefixes: tuple[bytes, ...], after: bytes) -> list[bytes]:
+    """Return the storage keys above `after` with one of the prefixes, in order; none if they are too many to sort."""
+    found = matching(store, rows.partition_index(partition), prefixes, INDEX_ROWS_MAX) or []
+    return sorted([key for key in map(storage_key_of, found) if key > after])
+
+
+def _of_range(store: Store, request: Any, prefixes: tuple[bytes, ...], limit: int) -> list[bytes]:
+    if request.skips_at is not None or not is_indexed(store):
+        return []
+    found: set[bytes] = set()
+    for prefix in prefixes:
+        start, stop = max(request.start, prefix), min(request.stop, prefix_end(prefix))
+        found.update(identities_between(store, rows.KEY_INDEX, start, stop, limit, request.reverse))
+    return [storage_key_of(identity) for identity in sorted(found, reverse=request.reverse)[:limit]]
+
 
 #: The bounds on what waits: messages, and rows that are being read or kept. `MemoryBudget` bounds their bytes.
 WAITING_MAX: Final = 4_096
@@ -327,3 +385,32 @@ class DiskGate(Scheduled):
                 self._writing[key] -= 1
                 if not self._writing[key]:
                     del self._writing[key]
+
+
+class Preread:
+    """Runs a recurring background job when the rows that it is about to read have been read (`DiskGate`).
+
+    The next round of one job. While it `is_waiting`, the job needs no timer, and `run` does nothing.
+    """
+
+    def __init__(self, gate: DiskGate) -> None:
+        self._gate = gate
+        self.is_waiting = False
+
+    def run(self, wanted: Callable[[], list[bytes]], job: Callable[[], None]) -> None:
+        """Call `job` now, or when the cold ones of the `wanted` rows are read, or not at all if that takes too long.
+
+        Anything may have changed by then, so the job must check its own conditions.
+        """
+        if self.is_waiting:
+            return
+        self.is_waiting = self._gate.is_active and self._gate.defers(wanted(), partial(self._resume, job), self._end)
+        if not self.is_waiting:
+            job()
+
+    def _resume(self, job: Callable[[], None]) -> None:
+        self._end()
+        job()
+
+    def _end(self) -> None:
+        self.is_waiting = False

@@ -8,7 +8,7 @@ from collections.abc import Iterable
 
 from crdtkv.encoding import cbor
 from crdtkv.node.kernel.cluster_view import ClusterView
-from crdtkv.node.replica.placements import placements_in
+from crdtkv.node.replica.bucket_layout import placements_in
 from crdtkv.ring.shards import Shards, is_undeclared
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store
@@ -113,3 +113,16 @@ class HeldShards:
         if held != self._held:
             self._held = held
             self._store.put(rows.HELD_SHARDS, cbor.encode(sorted(held)))
+
+
+# Finds the shards whose replicas in this data center have all lost data.
+
+
+def without_intact_replica(cluster: ClusterView) -> list[int]:
+    """Return this node's shards whose remaining home replicas are all learners."""
+    learners = cluster.ring.learners
+    if not learners:
+        return []
+    gone = {node.name for node in cluster.ring.topology.nodes if node.is_lost}
+    remaining = {shard: set(cluster.replica_set(shard).before) - gone for shard in cluster.own_shards()}
+    return [shard for shard, names in remaining.items() if names and names <= learners]

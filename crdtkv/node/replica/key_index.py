@@ -143,6 +143,11 @@ def first_not_ended(store: Store, keys: KeyRange, now: HybridTimestamp, limit: i
     return keys.first_of(found)
 
 
+def may_have_entries(store: Store, bucket: bytes) -> bool:
+    """Return whether the store has entries of a bucket, or no index that would tell."""
+    return matching(store, rows.KEY_INDEX, (bucket + b"\0",), 0) is None
+
+
 def matching(store: Store, index: bytes, prefixes: tuple[bytes, ...], limit: int) -> list[bytes] | None:
     """Return the identities with one of the prefixes; None if there are more than `limit`, or there is no index."""
     if not is_indexed(store):

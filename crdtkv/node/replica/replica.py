@@ -32,15 +32,21 @@ from crdtkv.hashing import DIGEST_BYTES, digest_of
 from crdtkv.ids import Actor, parse_identity, type_in
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import PlacedKey
-from crdtkv.node.replica.adoption import may_adopt_merge, may_adopt_write
 from crdtkv.node.replica.conflicts import Conflicts
 from crdtkv.node.replica.entry_cache import Held
 from crdtkv.node.replica.held_shards import HeldShards
 from crdtkv.node.replica.outbox import Outbox
 from crdtkv.node.replica.stored_entries import StoredEntries
 from crdtkv.node.replica.write_actor import WriteActor
-from crdtkv.node.replica.write_observer import MadeOperation, WriteObserver
-from crdtkv.node.replica.writes import Merged, Part, Write
+from crdtkv.node.replica.writes import (
+    MadeOperation,
+    Merged,
+    Part,
+    Write,
+    WriteObserver,
+    may_adopt_merge,
+    may_adopt_write,
+)
 from crdtkv.ring.token import identity_in
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store

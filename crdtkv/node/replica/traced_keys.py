@@ -1,4 +1,4 @@
-"""`TracedKeys`: the large collections that have changed, and may hold traces to prune (`tombstone_gc.pruning`).
+"""`TracedKeys`: the large collections that have changed, and may hold traces to prune (`tombstone_gc.upkeep`).
 
 The list is kept in memory. A key that a restart or a full list leaves out is noted again at its next change.
 """

@@ -24,9 +24,16 @@ from crdtkv.errors import CrdtkvError, Overloaded
 from crdtkv.node.kernel.events import Peer
 from crdtkv.node.kernel.holdings import FULL_TEXT, LARGE_BYTES
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
-from crdtkv.node.kernel.withdrawals import Withdrawals
-from crdtkv.node.replica.disk_gate import DISK_RETRY_MS, DISK_TEXT, REQUEST_WAIT_S, DiskGate, Need, Work
-from crdtkv.node.replica.requested_keys import storage_keys_of
+from crdtkv.node.kernel.requester import Withdrawals
+from crdtkv.node.replica.disk_gate import (
+    DISK_RETRY_MS,
+    DISK_TEXT,
+    REQUEST_WAIT_S,
+    DiskGate,
+    Need,
+    Work,
+    storage_keys_of,
+)
 from crdtkv.quorum.level import ONE
 from crdtkv.wire.client_messages import (
     ErrorReply,

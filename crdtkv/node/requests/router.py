@@ -16,7 +16,7 @@ from crdtkv.node.kernel.holdings import FULL_TEXT, LARGE_BYTES
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import KeyCheck, PlacedKey
 from crdtkv.node.kernel.requester import Requester
-from crdtkv.node.kernel.write_quorum import WriteQuorum
+from crdtkv.node.kernel.responsible import WriteQuorum
 from crdtkv.node.quorum_calls.replica_selector import ReplicaSelector
 from crdtkv.node.replica.stored_entries import StoredEntries
 from crdtkv.quorum.level import ConsistencyLevel, level_named

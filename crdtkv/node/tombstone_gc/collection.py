@@ -8,14 +8,12 @@ from collections.abc import Callable
 
 from crdtkv.config.model import CollectionConfig
 from crdtkv.errors import ProtocolError
-from crdtkv.node.geo_rpc.all_nodes import AllNodes
-from crdtkv.node.geo_rpc.bus_link import BusLink
+from crdtkv.node.geo_rpc.bus_link import AllNodes, BusLink
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.kernel.keys import KeyCheck
 from crdtkv.node.replica.fence import CollectionFence
 from crdtkv.node.replica.replica import Replica
-from crdtkv.node.tombstone_gc.collector import Collector
-from crdtkv.node.tombstone_gc.round import CollectionRound
+from crdtkv.node.tombstone_gc.collector import CollectionRound, Collector
 from crdtkv.node.tombstone_gc.stability import NO_TOMBSTONE, Question, Stability, parsed_questions
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import DropTombstones, TombstonesDropped, TombstonesReply, TombstonesRequest

@@ -10,7 +10,7 @@ once, so that the others replicate while one data center is not there yet.
 
 from typing import ClassVar
 
-from crdtkv.node.geo_rpc.all_nodes import AllNodes
+from crdtkv.node.geo_rpc.bus_link import AllNodes
 from crdtkv.node.kernel.calls import Call
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.replica.fence import NUMBER_MAX, CollectionFence

@@ -14,26 +14,27 @@ A drop leaves no tombstones to send, so it ends a watch: the node refuses the po
 before. A client that resumes at another replica, or after a restart, finds out by the generation that its polls name.
 """
 
+import heapq
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from functools import partial
 from itertools import islice
 from random import Random
+from typing import NamedTuple
 
 from crdtkv.crdt.entry import Entry, may_expire
-from crdtkv.errors import CrdtkvError, InvalidRequest, Overloaded, Unavailable
+from crdtkv.encoding import cbor
+from crdtkv.errors import CrdtkvError, InvalidRequest, Overloaded, ProtocolError, Unavailable
+from crdtkv.ids import MAX_KEY_BYTES
 from crdtkv.node.kernel.events import Peer
 from crdtkv.node.kernel.holdings import FULL_TEXT
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.kernel.keys import KeyCheck
-from crdtkv.node.read.scanning import read_page
-from crdtkv.node.replica.disk_gate import WAIT_S, DiskGate, Need, Work
+from crdtkv.node.read.pages import read_page
+from crdtkv.node.replica.disk_gate import WAIT_S, DiskGate, Need, Work, keys_in_partition
 from crdtkv.node.replica.key_index import partitions_with
 from crdtkv.node.replica.replica import Replica
-from crdtkv.node.replica.requested_keys import keys_in_partition
 from crdtkv.node.watch.expiry_schedule import ExpirySchedule
-from crdtkv.node.watch.waiting_polls import Poll, WaitingPolls
-from crdtkv.node.watch.watch_cursor import Cursor
 from crdtkv.ring.catalog import watched_bucket_dropped
 from crdtkv.ring.partition_set import first_in, from_bits, mask_of
 from crdtkv.ring.token import identity_in, partition_in
@@ -43,6 +44,185 @@ from crdtkv.wire.client_messages import ErrorReply, WatchReply, WatchRequest
 from crdtkv.wire.key_range import MAX_PAGE_ROWS
 from crdtkv.wire.sizes import SMALL, weight_of_item
 from crdtkv.wire.table import weight_of
+
+#: The largest cursor: a storage key (token, bucket, type and key), two numbers, and the CBOR headers.
+MAX_CURSOR_BYTES = MAX_KEY_BYTES + 256
+
+
+class Cursor(NamedTuple):
+    """The position of a watch at one node; a client treats it as opaque bytes.
+
+    A watch begins with the initial state: the requested partitions, one after the other, as they are stored. Before the
+    first is read, the cursor takes the number of the last change in the log (`since`). After the last partition, the
+    node sends the changes after that number, then new changes. So a key that is written after its partition was read is
+    sent again, and none is skipped.
+
+    The client has received the changes up to `since` of this `log`, and the initial state up to `after`.
+
+    `partition` is the one to read next, after storage key `after`; None when the initial state is complete.
+    """
+
+    log: int
+    since: int
+    partition: int | None = None
+    after: bytes = b""
+
+    def to_bytes(self) -> bytes:
+        """Return the cursor for the client."""
+        fields = (self.log, self.since) if self.partition is None else self
+        return cbor.encode(list(fields))
+
+    @staticmethod
+    def from_bytes(encoded: bytes) -> "Cursor":
+        """Parse a cursor from a client.
+
+        Raises:
+            InvalidRequest: the bytes are no cursor.
+        """
+        try:
+            fields = cbor.decode(encoded) if len(encoded) <= MAX_CURSOR_BYTES else None
+        except ProtocolError:
+            fields = None
+        match fields:
+            case [log, since] if _are_numbers(log, since):
+                return Cursor(log, since)
+            case [log, since, partition, bytes() as after] if _are_numbers(log, since, partition):
+                return Cursor(log, since, partition, after)
+        raise InvalidRequest("invalid cursor: it must come from the previous response")
+
+
+def _are_numbers(*numbers: object) -> bool:
+    return all(type(number) is int and 0 <= number < 1 << 64 for number in numbers)
+
+
+MAX_WAITING = 10_000
+MAX_WAITING_OF_ONE = 512
+#: Deadlines of answered polls are removed when they outnumber the waiting polls by this many.
+_SWEEP_FROM = 1_024
+
+
+class Poll(NamedTuple):
+    """One request of a watcher: about keys with these prefixes in these partitions (a mask)."""
+
+    peer: Peer
+    id: int
+    prefixes: tuple[bytes, ...]
+    mask: int
+    limit: int
+    deadline_s: float
+    request: WatchRequest
+
+
+class WaitingPolls:
+    """Polls of watchers that have no changes to answer with yet, indexed by prefix.
+
+    Every write of the node looks up the polls that wait for it, so the cost of a lookup must not depend on their
+    number. Polls are indexed by their prefixes, and a key is compared with one prefix per distinct prefix length. A
+    poll leaves when it is answered, or when its client disconnects; its deadline is skipped afterwards.
+
+    The number of polls is bounded, in total and per client (`has_room_for`). Each client has its own limit, and polls
+    that one client does not use stay available to others.
+
+    The waiting polls by number, indexed by prefix. The size of their prefixes dominates their memory.
+    """
+
+    def __init__(self, prefix_bytes_max: int) -> None:
+        self._prefix_bytes_max = prefix_bytes_max
+        self._polls: dict[int, Poll] = {}
+        self._by_prefix: dict[bytes, dict[int, Poll]] = {}
+        self._lengths: dict[int, int] = {}
+        self._of_peer: dict[Peer, dict[int, None]] = {}
+        self._prefix_bytes = 0
+        self._deadlines: list[tuple[float, int]] = []
+        self._last = 0
+
+    def __len__(self) -> int:
+        return len(self._polls)
+
+    def __iter__(self) -> Iterator[int]:
+        """Yield the numbers of all polls, in the order they came."""
+        return iter(list(self._polls))
+
+    def has_room_for(self, poll: Poll) -> bool:
+        """Return whether a poll may be added."""
+        return (
+            len(self._polls) < MAX_WAITING
+            and len(self._of_peer.get(poll.peer, ())) < MAX_WAITING_OF_ONE
+            and self._prefix_bytes < self._prefix_bytes_max
+        )
+
+    def add(self, poll: Poll) -> None:
+        """Add a poll."""
+        self._last += 1
+        self._polls[self._last] = poll
+        self._of_peer.setdefault(poll.peer, {})[self._last] = None
+        self._prefix_bytes += _prefix_bytes(poll)
+        if len(self._deadlines) > 2 * len(self._polls) + _SWEEP_FROM:
+            self._deadlines = [item for item in self._deadlines if item[1] in self._polls]
+            heapq.heapify(self._deadlines)
+        heapq.heappush(self._deadlines, (poll.deadline_s, self._last))
+        for prefix in poll.prefixes:
+            named = self._by_prefix.get(prefix)
+            if named is None:
+                named = self._by_prefix[prefix] = {}
+                self._lengths[len(prefix)] = self._lengths.get(len(prefix), 0) + 1
+            named[self._last] = poll
+
+    def get(self, number: int) -> Poll:
+        """Return a waiting poll."""
+        return self._polls[number]
+
+    def take(self, number: int) -> Poll:
+        """Remove a poll and return it."""
+        poll = self._polls.pop(number)
+        self._prefix_bytes -= _prefix_bytes(poll)
+        of_peer = self._of_peer[poll.peer]
+        del of_peer[number]
+        if not of_peer:
+            del self._of_peer[poll.peer]
+        for prefix in poll.prefixes:
+            named = self._by_prefix[prefix]
+            del named[number]
+            if not named:
+                del self._by_prefix[prefix]
+                self._lengths[len(prefix)] -= 1
+                if not self._lengths[len(prefix)]:
+                    del self._lengths[len(prefix)]
+        return poll
+
+    def drop_all_of(self, peer: Peer) -> None:
+        """Remove the polls of a client that has disconnected."""
+        for number in list(self._of_peer.get(peer, ())):
+            self.take(number)
+
+    def for_key(self, identity: bytes, partition: int) -> list[int]:
+        """Return the numbers of the polls that wait for a change of this key; a number may occur twice."""
+        found: list[int] = []
+        for length in self._lengths:
+            named = self._by_prefix.get(identity[:length])
+            if named is not None:
+                found += [number for number, poll in named.items() if poll.mask >> partition & 1]
+        return found
+
+    def overdue(self, now_s: float) -> list[int]:
+        """Return the numbers of the polls whose deadline has passed."""
+        found: list[int] = []
+        while self._deadlines and self._deadlines[0][0] <= now_s:
+            _, number = heapq.heappop(self._deadlines)
+            if number in self._polls:
+                found.append(number)
+        return found
+
+    def next_timer(self) -> float | None:
+        """Return the first deadline, None if no poll waits."""
+        while self._deadlines and self._deadlines[0][1] not in self._polls:
+            heapq.heappop(self._deadlines)
+        return self._deadlines[0][0] if self._deadlines else None
+
+
+def _prefix_bytes(poll: Poll) -> int:
+    return sum(map(len, poll.prefixes))
+
 
 MAX_WAIT_MS = 60_000
 #: The most pages of the store, or changes, that one poll reads, so that a watcher of few keys does not block the node.

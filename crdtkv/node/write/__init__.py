@@ -6,8 +6,8 @@
     `ONE`, `LOCAL_ALL`, sloppy and remote levels; `bcounter`   stored here first, then replicated
     `LINEARIZABLE`, or with a guard                            one of these two, after a quorum read
 
-- `mutation_flow`: the phases of one `mutation`. `spanning_write`: the end of one that waits for other data centers.
-- `replication`: sends the writes of a step (`client_write`) as one call, until one of them fares differently.
+- `mutation_flow`: the phases of one `mutation`.
+- `replication`: sends the writes of a step as one call, until one of them fares differently.
 - `replica_writes`: the side of the other replicas.
 
 Invariant: a refused write has written nothing, or its error says that it may have.

@@ -32,6 +32,7 @@ from crdtkv.errors import (
     InvalidRequest,
     Overloaded,
     Unavailable,
+    WriteTimeout,
 )
 from crdtkv.features import NEEDS_CLUSTER_VERSION, SEVERAL_AT_ONCE
 from crdtkv.node.attempts.earlier_tries import EarlierTries, Search
@@ -42,22 +43,60 @@ from crdtkv.node.kernel.events import Peer
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.kernel.requester import Requester, reply_all, requester_of
-from crdtkv.node.kernel.write_quorum import WriteQuorum
+from crdtkv.node.kernel.responsible import WriteQuorum
+from crdtkv.node.kernel.step import Step
 from crdtkv.node.quorum_calls.quorum_calls import QuorumCalls
 from crdtkv.node.replica.writes import Part
 from crdtkv.node.requests.router import UNKNOWN, RequestRouter, check_linearizable, deadline_of
-from crdtkv.node.rights.rights import Rights
-from crdtkv.node.rights.rights_search import Waiting
-from crdtkv.node.write.client_write import ClientWrite
-from crdtkv.node.write.mutation import Mutation
+from crdtkv.node.rights.rights import Rights, Waiting
+from crdtkv.node.write.mutation import ClientWrite, Mutation
 from crdtkv.node.write.offers import Offers
 from crdtkv.node.write.replication import Replication
-from crdtkv.node.write.spanning_write import SpanningWrite
 from crdtkv.quorum.level import majority
 from crdtkv.wire.client_messages import MutateReply, MutateRequest
 from crdtkv.wire.compat.attempts import Attempt, Offered
 from crdtkv.wire.compat.requests import guard_in
 from crdtkv.wire.messages import Message
+
+
+class SpanningWrite:
+    """Joins the local and the remote outcome of a write whose level spans data centers.
+
+    A write that waits for this data center and for others; it ends once.
+    """
+
+    def __init__(self, step: Step, here: str, requester: Requester, then: Callable[[list[str]], None]) -> None:
+        self._step = step
+        self._here = here
+        self._requester = requester
+        self._then = then
+        self._is_here = False
+        self._elsewhere: list[str] | None = None
+        self._is_over = False
+
+    def here(self) -> None:
+        """Note that enough replicas of this data center have the write."""
+        self._is_here = True
+        self._progress()
+
+    def elsewhere(self, datacenters: list[str]) -> None:
+        """Note the other data centers that have the write."""
+        self._elsewhere = datacenters
+        self._progress()
+
+    def failed(self, error: CrdtkvError) -> None:
+        """Answer with the first error."""
+        if not self._is_over:
+            self._is_over = True
+            if isinstance(error, WriteTimeout) and error.missing and not self._is_here:
+                error = WriteTimeout(error.received - 1, error.required, [self._here, *error.missing])
+            self._requester.refuse(self._step, error)
+
+    def _progress(self) -> None:
+        if self._is_here and self._elsewhere is not None and not self._is_over:
+            self._is_over = True
+            self._then(self._elsewhere)
+
 
 MAX_TTL_MS: Final = 100 * 365 * 86_400 * 1000
 #: The share of its timeout that a decrement may wait for rights; the rest is for the write.

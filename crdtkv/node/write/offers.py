@@ -2,7 +2,7 @@
 
 Until then the write exists in this node's memory and in its messages, and no read, repair or outbox can see it. So a
 client whose coordinator has died need not wait for it: once all other replicas have fenced the attempt, it can never
-take effect, and a retry may start afresh (`attempts.finding_operations`).
+take effect, and a retry may start afresh (`attempts.earlier_tries`).
 
 The writes of a key in one step form a batch, each made on the one before. A replica accepts one only if it has its
 predecessor (`Offered.builds_on`). Later writes of the key wait until the batch is closed. If no replica is known to
@@ -22,13 +22,12 @@ from crdtkv.node.attempts.settling import Settling
 from crdtkv.node.handoff.local_copy import LocalCopy
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.kernel.keys import PlacedKey
-from crdtkv.node.kernel.withdrawals import Withdrawals
-from crdtkv.node.kernel.write_quorum import WriteQuorum
+from crdtkv.node.kernel.requester import Withdrawals
+from crdtkv.node.kernel.responsible import WriteQuorum
 from crdtkv.node.replica.entry_cache import Held
 from crdtkv.node.replica.replica import Replica
 from crdtkv.node.replica.writes import Write
-from crdtkv.node.write.client_write import ClientWrite
-from crdtkv.node.write.mutation import Mutation
+from crdtkv.node.write.mutation import ClientWrite, Mutation
 from crdtkv.wire.node_messages import ReplicaWritten
 
 #: How long a write waits for its key to be settled, and an ordinary one for offers; then the key gets a new actor.

@@ -35,12 +35,12 @@ from crdtkv.node.handoff.local_copy import LocalCopy
 from crdtkv.node.kernel.calls import BEHIND, WRITE_BYTES
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.kernel.keys import PlacedKey
-from crdtkv.node.kernel.write_quorum import WriteQuorum
+from crdtkv.node.kernel.responsible import WriteQuorum
 from crdtkv.node.quorum_calls.replicating import ReplicateCall
 from crdtkv.node.replica.recent_deltas import Change
 from crdtkv.node.replica.replica import Replica
 from crdtkv.node.replica.writes import Part
-from crdtkv.node.write.client_write import ClientWrite, Writer
+from crdtkv.node.write.mutation import ClientWrite, Writer
 from crdtkv.quorum.tally import tally_of
 from crdtkv.wire.flat_rows import append_write
 from crdtkv.wire.frames import TARGET_FRAME_BYTES

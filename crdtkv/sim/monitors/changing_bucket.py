@@ -18,7 +18,7 @@ from crdtkv.causality.hybrid_clock import HybridTimestamp
 from crdtkv.node.kernel.effects import Effects
 from crdtkv.node.kernel.events import Event, Received
 from crdtkv.node.kernel.keys import PlacedKey
-from crdtkv.node.replica.write_observer import MadeOperation
+from crdtkv.node.replica.writes import MadeOperation
 from crdtkv.ring.catalog import Definition, definition_in, options_of
 from crdtkv.ring.hash_ring import HashRing
 from crdtkv.ring.moves import unfinished

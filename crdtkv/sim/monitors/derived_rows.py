@@ -12,7 +12,7 @@ from crdtkv.node.core import NodeCore
 from crdtkv.node.kernel.effects import Effects
 from crdtkv.node.kernel.events import Event
 from crdtkv.node.replica.key_index import is_indexed
-from crdtkv.node.replica.stored_trees import StoredTrees
+from crdtkv.node.replica.summaries import StoredTrees
 from crdtkv.ring.shards import Shards
 from crdtkv.ring.token import identity_in, partition_in
 from crdtkv.sim.monitors.monitor import Monitor

@@ -11,7 +11,7 @@ from crdtkv.checking.history import Operation
 from crdtkv.node.kernel.effects import Effects
 from crdtkv.node.kernel.events import Event, Peer
 from crdtkv.node.kernel.keys import PlacedKey
-from crdtkv.node.replica.write_observer import MadeOperation
+from crdtkv.node.replica.writes import MadeOperation
 from crdtkv.sim.monitors.collecting import Collecting
 from crdtkv.sim.monitors.coverage import Coverage
 from crdtkv.sim.monitors.derived_rows import DerivedRows

@@ -23,7 +23,7 @@ from crdtkv.crdt.lww_field import LwwField
 from crdtkv.crdt.map import Map
 from crdtkv.ids import DEFAULT_BUCKET, parse_identity
 from crdtkv.node.kernel.keys import PlacedKey
-from crdtkv.node.replica.write_observer import MadeOperation
+from crdtkv.node.replica.writes import MadeOperation
 from crdtkv.sim.monitors.collecting import Collecting
 from crdtkv.sim.monitors.monitor import Monitor
 from crdtkv.sim.world.shown import plain

@@ -15,7 +15,7 @@ from crdtkv.crdt.deltas import PRUNE, VOID
 from crdtkv.crdt.traces import lasting_removals
 from crdtkv.node.core import NodeCore
 from crdtkv.node.kernel.keys import PlacedKey
-from crdtkv.node.replica.write_observer import MadeOperation
+from crdtkv.node.replica.writes import MadeOperation
 from crdtkv.sim.monitors.home_replicas import HomeReplicas
 from crdtkv.sim.monitors.monitor import Monitor
 from crdtkv.sim.world.stored import Stored, descends, has, parse, violated

@@ -25,7 +25,7 @@ from crdtkv.node.handoff.hint_delivery import BATCH_HINTS
 from crdtkv.node.kernel.effects import Effects
 from crdtkv.node.kernel.events import DiskSpace, Event
 from crdtkv.node.kernel.keys import PlacedKey
-from crdtkv.node.replica.write_observer import MadeOperation
+from crdtkv.node.replica.writes import MadeOperation
 from crdtkv.ring.token import identity_in, storage_key_of
 from crdtkv.sim.monitors.collecting import Collecting
 from crdtkv.sim.monitors.home_replicas import HomeReplicas

@@ -18,7 +18,7 @@ from crdtkv.causality.hybrid_clock import HybridTimestamp, surely_before
 from crdtkv.checking.history import Dot
 from crdtkv.node.kernel.events import Event, Peer
 from crdtkv.node.kernel.keys import PlacedKey
-from crdtkv.node.replica.write_observer import MadeOperation
+from crdtkv.node.replica.writes import MadeOperation
 from crdtkv.ring.token import storage_key_of
 from crdtkv.sim.monitors.home_replicas import HomeReplicas
 from crdtkv.sim.monitors.monitor import Monitor

@@ -17,8 +17,7 @@ from random import Random
 from statistics import median
 
 from crdtkv.encoding import messagepack
-from crdtkv.node.membership.gossip import Gossip, GossipPush, GossipReply, GossipSettings, Status
-from crdtkv.node.membership.member import Load, Member
+from crdtkv.node.membership.gossip import Gossip, GossipPush, GossipReply, GossipSettings, Load, Member, Status
 from crdtkv.sim.world.scheduler import Scheduler
 from crdtkv.wire.codec import encode_frame
 from crdtkv.wire.frames import framed

@@ -15,8 +15,7 @@ from crdtkv.node.assembly import NodeSettings
 from crdtkv.node.core import NodeCore
 from crdtkv.node.kernel.effects import AckStream, Effects, EndedRequest, OperatorEvent, Proposal, Publish, SendBus
 from crdtkv.node.kernel.events import ClientGone, Durable, Event, Fetched, Now, Peer, PeerDown, PeerUp, Received
-from crdtkv.node.kernel.group_commit import GroupCommit
-from crdtkv.node.kernel.world import carry_out, release
+from crdtkv.node.kernel.world import GroupCommit, carry_out, release
 from crdtkv.ring.topology import Topology
 from crdtkv.sim.world.disk import SimDisk
 from crdtkv.sim.world.environment import Environment

@@ -5,7 +5,7 @@ import pytest
 from crdtkv.backup.later_writes import has_begun_again
 from crdtkv.causality.context import CausalContext
 from crdtkv.causality.version_vector import VersionVector
-from crdtkv.node.conditional.proposal import actor_of
+from crdtkv.node.conditional.acceptor import actor_of
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ from crdtkv.crdt.entry import Entry
 from crdtkv.encoding import cbor
 from crdtkv.ids import identity_of, parse_identity
 from crdtkv.node.kernel.events import ConsumerIdle, PeerDown, PeerUp, Received, TopologyChanged
-from crdtkv.node.ownership.purge import Purge
+from crdtkv.node.ownership.bucket_follower import Purge
 from crdtkv.ring.token import identity_in
 from crdtkv.storage import rows
 from crdtkv.storage.store import scan_all

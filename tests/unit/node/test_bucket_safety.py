@@ -9,7 +9,7 @@ from crdtkv.crdt.entry import Entry
 from crdtkv.errors import ProtocolError
 from crdtkv.ids import identity_of
 from crdtkv.node.kernel.events import DiskSpace, Received, TopologyChanged
-from crdtkv.node.ownership import purge
+from crdtkv.node.ownership import bucket_follower
 from crdtkv.ring.agreement import document_to_write
 from crdtkv.ring.catalog import Definition, catalog_from, fields_of_catalog
 from crdtkv.ring.token import storage_key_of
@@ -70,7 +70,7 @@ def test_an_open_proposal_ends_with_its_bucket(is_restarted):
 
 @pytest.mark.interpreted
 def test_a_purge_goes_on_after_a_crash(monkeypatch):
-    monkeypatch.setattr(purge, "PAGE_ROWS", 1)
+    monkeypatch.setattr(bucket_follower, "PAGE_ROWS", 1)
     world = BucketWorld(buckets=CONFIGURED)
     for number in range(6):
         world.put(f"old{number}", level="LOCAL_ALL")

@@ -9,7 +9,7 @@ import pytest
 
 from crdtkv.crdt.entry import Entry
 from crdtkv.ids import identity_of
-from crdtkv.node.conditional.proposal import Effect, Proposal, proposal_from
+from crdtkv.node.conditional.acceptor import Effect, Proposal, proposal_from
 from crdtkv.node.kernel.events import DiskSpace, Received, TopologyChanged
 from crdtkv.ring.topology import JOINT
 from crdtkv.storage import rows

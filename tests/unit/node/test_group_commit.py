@@ -5,7 +5,7 @@ from random import Random
 import pytest
 
 from crdtkv.node.kernel.effects import Effects
-from crdtkv.node.kernel.group_commit import GroupCommit
+from crdtkv.node.kernel.world import GroupCommit
 from crdtkv.storage.memory import MemoryStore
 from crdtkv.wire.messages import GoAway
 

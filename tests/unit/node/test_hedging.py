@@ -2,8 +2,8 @@
 
 import pytest
 
-from crdtkv.node.quorum_calls.hedging import LONGEST_S, SAVED_MAX, SHARE, SHORTEST_S, Hedging
-from crdtkv.node.quorum_calls.latencies import Latencies
+from crdtkv.node.quorum_calls.asking import LONGEST_S, SAVED_MAX, SHARE, SHORTEST_S, Hedging
+from crdtkv.node.quorum_calls.replica_selector import Latencies
 
 
 def hedging(**milliseconds: float) -> Hedging:

@@ -4,7 +4,7 @@ import pytest
 
 from crdtkv.errors import ConfigError
 from crdtkv.ids import identity_of
-from crdtkv.node.replica.placements import keep_placements
+from crdtkv.node.replica.bucket_layout import keep_placements
 from crdtkv.ring.shards import EVERYWHERE, Placement
 from crdtkv.ring.token import storage_key_of
 from crdtkv.storage import rows

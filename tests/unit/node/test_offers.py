@@ -7,7 +7,7 @@ from crdtkv.crdt.entry import Entry
 from crdtkv.encoding.cbor import encode_value
 from crdtkv.ids import identity_of
 from crdtkv.node.kernel.events import Durable, PeerUp, Received
-from crdtkv.node.kernel.group_commit import GroupCommit
+from crdtkv.node.kernel.world import GroupCommit
 from crdtkv.node.write.offers import SETTLE_WAIT_S
 from crdtkv.quorum.level import LOCAL_QUORUM
 from crdtkv.storage import rows

@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from crdtkv.node.kernel.events import PeerUp, Received, TopologyChanged
-from crdtkv.node.quorum_calls.hedging import LONGEST_S, SHORTEST_S
+from crdtkv.node.quorum_calls.asking import LONGEST_S, SHORTEST_S
 from crdtkv.node.quorum_calls.replica_selector import COSTS_EVERY_S
 from crdtkv.ring.topology import RingNode
 from crdtkv.wire.client_messages import EntriesReply, ErrorReply, GetRequest, MutateRequest, ScanRequest

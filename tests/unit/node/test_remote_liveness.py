@@ -3,7 +3,7 @@
 import pytest
 
 from crdtkv.node.geo_rpc.remote_calls import ATTEMPT_S
-from crdtkv.node.repair.listening import SILENCE_S
+from crdtkv.node.repair.exchange import SILENCE_S
 from crdtkv.wire.client_messages import EntriesReply, MutateReply
 from tests.unit.node.test_remote_levels import US, get, put
 from tests.unit.node.two_datacenters import World

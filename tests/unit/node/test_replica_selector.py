@@ -10,7 +10,7 @@ from crdtkv.node.kernel.cluster_view import ClusterView
 from crdtkv.node.kernel.events import Now
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.step import Step
-from crdtkv.node.membership.member import NO_LOAD, Load
+from crdtkv.node.membership.gossip import NO_LOAD, Load
 from crdtkv.node.quorum_calls.replica_selector import COSTS_EVERY_S, EXPLORED, LOADS_EVERY_S, ReplicaSelector
 from crdtkv.ring.hash_ring import HashRing
 from crdtkv.ring.topology import RingNode, Topology

@@ -9,7 +9,7 @@ from crdtkv.crdt.entry import Entry
 from crdtkv.ids import identity_of
 from crdtkv.node.kernel.events import Durable, PeerDown, Received
 from crdtkv.node.write import replication
-from crdtkv.node.write.client_write import ClientWrite
+from crdtkv.node.write.mutation import ClientWrite
 from crdtkv.wire.client_messages import ErrorReply, MutateReply, MutateRequest
 from crdtkv.wire.flat_rows import WRITE_WIDTH
 from crdtkv.wire.messages import Message

@@ -7,7 +7,7 @@ import pytest
 from crdtkv.crdt.entry import Entry
 from crdtkv.errors import Overloaded, ProtocolError, Unavailable, WriteTimeout
 from crdtkv.ids import identity_of
-from crdtkv.node.attempts.finding_operations import PATIENCE_S
+from crdtkv.node.attempts.earlier_tries import PATIENCE_S
 from crdtkv.node.attempts.operations import KEPT_MINUTES, Record, parsed_record
 from crdtkv.node.kernel.events import PeerClock, Received
 from crdtkv.ring.token import storage_key_of

@@ -3,7 +3,7 @@
 import pytest
 
 from crdtkv.ids import identity_of
-from crdtkv.node.read.scanning import read_page
+from crdtkv.node.read.pages import read_page
 from crdtkv.ring.token import TOKEN_BYTES, identity_in, storage_key_of
 from crdtkv.storage import rows
 from crdtkv.storage.memory import MemoryStore

@@ -6,7 +6,7 @@ from crdtkv.causality.seen import Seen
 from crdtkv.client.core.observations import Observations
 from crdtkv.client.core.scanning import RangeScan
 from crdtkv.ids import identity_of, identity_prefix, parse_identity
-from crdtkv.node.read import skipping
+from crdtkv.node.read import pages
 from crdtkv.quorum.level import LOCAL_QUORUM
 from crdtkv.sim.monitors.derived_rows import mismatch
 from crdtkv.storage import rows
@@ -59,7 +59,7 @@ def test_a_range_begins_at_its_first_live_key(world):
 
 @pytest.mark.interpreted
 def test_a_long_run_is_skipped_in_several_requests(world, monkeypatch):
-    monkeypatch.setattr(skipping, "SKIPPED_ROWS", 1)
+    monkeypatch.setattr(pages, "SKIPPED_ROWS", 1)
     assert read(world) == "mwxyz"
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from crdtkv.ids import identity_prefix
 from crdtkv.node.kernel.events import Now
-from crdtkv.node.replica.stored_trees import CHANGES_PER_SNAPSHOT, StoredTrees
+from crdtkv.node.replica.summaries import CHANGES_PER_SNAPSHOT, StoredTrees
 from crdtkv.ring.token import storage_key_of
 from crdtkv.storage import rows
 from crdtkv.storage.memory import MemoryStore

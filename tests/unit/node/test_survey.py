@@ -3,7 +3,7 @@
 import json
 from typing import Any
 
-from crdtkv.node.admin.survey import ANSWER_S, STATUS_BYTES_MAX
+from crdtkv.node.admin.requests import ANSWER_S, STATUS_BYTES_MAX
 from crdtkv.node.kernel.events import Received
 from crdtkv.wire.client_messages import ErrorReply, StatusReply, StatusRequest, SurveyRequest
 from tests.unit.node.two_datacenters import NAMES, STOCK, World

@@ -1,6 +1,6 @@
 """One delivery from another data center: finished when every entry is settled, applied only if none failed."""
 
-from crdtkv.node.geo_replication.inbox import Delivery
+from crdtkv.node.geo_replication.replication import Delivery
 
 
 def delivery_of(count: int) -> Delivery:

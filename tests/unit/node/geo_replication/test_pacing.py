@@ -1,6 +1,6 @@
 """Large entries rest between two transfers; small ones do not, and no waiting row is lost."""
 
-from crdtkv.node.geo_replication.pacing import BYTES_PER_S, FREE_BYTES, Pacing
+from crdtkv.node.geo_replication.replication import BYTES_PER_S, FREE_BYTES, Pacing
 from crdtkv.node.kernel.events import BusUp
 from crdtkv.node.replica.comparison_marks import ComparisonMarks
 from crdtkv.node.replica.outbox import Outbox

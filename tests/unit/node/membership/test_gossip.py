@@ -6,8 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from crdtkv.node.membership.gossip import Gossip, GossipPush, GossipReply, GossipSettings, Status
-from crdtkv.node.membership.member import Load, Member
+from crdtkv.node.membership.gossip import Gossip, GossipPush, GossipReply, GossipSettings, Load, Member, Status
 
 
 class Ring:

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from crdtkv.node.membership.member import SUSPICIONS_MAX, Load, Member, joined
+from crdtkv.node.membership.gossip import SUSPICIONS_MAX, Load, Member, joined
 
 OBSERVERS = st.lists(st.sampled_from("abcde"), max_size=4)
 # Few values for everything, so that rows collide: also the same heartbeat with another content.

@@ -3,8 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from crdtkv.node.membership.member import Member
-from crdtkv.node.membership.table import MemberTable
+from crdtkv.node.membership.gossip import Member, MemberTable
 
 ROWS = st.lists(
     st.builds(
