@@ -49,7 +49,9 @@ class Holding:
     """What one data center stores of a bucket; `serial` counts its changes, and is 0 for a guess of another one.
 
     It has reached `round` for the data centers named by `placed` (`Definition.placed`). `factor` is the replication
-    factor in use. `emptied` counts how often the data center has deleted its copy in this generation.
+    factor in use. `emptied` counts how often the data center has deleted its copy in this generation. One that has
+    begun to hand the bucket over `owes_decisions` until it has given it up, or has it back: others may lack its last
+    conditional writes.
 
     The remaining fields stay within the data center, and `revision` counts their changes. `next_factor` is the factor
     after the ring change in progress, or -1. The `ready` nodes have finished the round under `ring_version`. The
@@ -63,6 +65,7 @@ class Holding:
     round: int = GIVEN
     factor: int = 0
     emptied: int = 0
+    owes_decisions: bool = False
     revision: int = 0
     next_factor: int = -1
     ring_version: int = 0
@@ -71,7 +74,7 @@ class Holding:
 
     def public(self) -> "Holding":
         """Return what other data centers are told."""
-        return Holding(self.datacenter, self.serial, self.role, self.placed, self.round, self.factor, self.emptied)
+        return replace(self, revision=0, next_factor=-1, ring_version=0, ready=(), stale=())
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,6 +132,16 @@ class Definition:
         """The `conditional_datacenter`."""
         decider: str | None = self.values.get("conditional_datacenter")
         return decider
+
+    @property
+    def emptied(self) -> int:
+        """How often a data center has deleted its copy in this generation."""
+        return sum([holding.emptied for holding in self.holdings])
+
+    def is_known_to(self, datacenters: Iterable[str]) -> bool:
+        """Return whether these data centers have followed the last move. If not, any of them may hold entries."""
+        placed = self.placed
+        return not self.is_moved or all(self.holding(name).placed == placed for name in datacenters)
 
     def holding(self, datacenter: str) -> Holding:
         """Return the holding of a data center; one of which nothing is known holds nothing."""
@@ -268,6 +281,8 @@ def _holding(fields: Any) -> Holding:
         raise ValueError("a holding names a data center and nodes")
     if fields["role"] not in (NONE, FILLING, SERVING, DRAINING) or type(fields.get("placed", "")) is not str:
         raise ValueError("a holding has a role and a placement")
+    if type(fields.get("owes_decisions", False)) is not bool:
+        raise ValueError("a holding owes decisions, or does not")
     holding = Holding(**{**fields, "ready": tuple(lists[0]), "stale": tuple(lists[1])})
     if holding.round > GIVEN or max(holding.factor, holding.next_factor) > _FACTOR_MAX:
         raise ValueError("the numbers of a holding are out of range")

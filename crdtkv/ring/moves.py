@@ -101,13 +101,16 @@ def is_paused(definition: Definition, here: str, datacenters: Collection[str]) -
 
     Without a deciding one, all pause at the end of a move: from when a data center that gives the bucket up has given
     its entries until it has drained. Those that take over its requests then have its decisions and its ballot. It
-    pauses sooner itself if one of them serves already, as when a move is reverted.
+    pauses sooner itself if one of them serves already, as when a move is reverted. Another move that begins during the
+    pause does not end it.
     """
     if not definition.is_moved or definition.decider is not None:
         return definition.decider == PAUSED
     wanted, placed = definition.placement, definition.placed
     successors = [definition.holding(name) for name in datacenters if wanted.includes(name)]
     leaving = [definition.holding(name) for name in datacenters if not wanted.includes(name)] if successors else []
+    if successors and any(one.owes_decisions for one in [*successors, *leaving]):
+        return True
     for one in leaving:
         if one.placed == placed and (one.role == DRAINING or (one.role == SERVING and one.round == GIVEN)):
             return True
@@ -186,7 +189,12 @@ def _advanced(known: Topology, definition: Definition, datacenters: Collection[s
         return definition.with_holding(own)
     if not definition.is_moved:
         return definition.with_holding(replace(own, placed=definition.placed))
-    own = _next_role(definition, _next_round(known, _followed(definition, own)), datacenters, names)
+    own = _next_round(known, _followed(definition, own))
+    has_given = own.owes_decisions or (own.role == SERVING and own.round == GIVEN and known.features.move_marks)
+    own = _next_role(definition, own, datacenters, names)
+    stays = definition.placement.includes(own.datacenter) or not targets_of(definition, own.datacenter, datacenters)
+    is_over = own.role == NONE or (own.role == SERVING and stays)
+    own = replace(own, owes_decisions=has_given and not is_over)
     if own.role == NONE:
         own = replace(own, factor=definition.placement.replication_factor, next_factor=-1)
     return definition.with_holding(own)

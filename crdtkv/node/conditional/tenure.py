@@ -5,9 +5,15 @@ only if it has counted since before the operation began, in quorums of the same 
 
 So does the end of the joint phase in which the node gained the shard: until the old replicas have all heard of that
 phase, they decide without it. During the phase its tenure does no harm, because their majority must be silent as well.
+
+So does each step of a bucket's move: this data center holds the shard while another one still decides.
 """
 
 from crdtkv.node.kernel.kernel import Kernel
+from crdtkv.ring.shards import Layout
+
+#: What stays the same during a tenure: shard, replication factor, whether this node is joining, the bucket's layout.
+Seat = tuple[int, int, bool, Layout | None]
 
 
 class Tenure:
@@ -19,7 +25,7 @@ class Tenure:
         self._epoch = -1
         self._was_quarantined = False
         #: By seat, monotonic.
-        self._since_s: dict[tuple[int, int, bool], float] = {}
+        self._since_s: dict[Seat, float] = {}
 
     def follow(self) -> None:
         """Begin and end tenures; called in every step."""
@@ -36,7 +42,6 @@ class Tenure:
         now_s = self._step.now.monotonic_s
         return int(1000 * (now_s - self._since_s.setdefault(self._seat(shard), now_s)))
 
-    def _seat(self, shard: int) -> tuple[int, int, bool]:
-        """Return what stays the same during a tenure: shard, replication factor, and whether this node is joining."""
+    def _seat(self, shard: int) -> Seat:
         before = self._cluster.replica_set(shard).before
-        return shard, len(before), self._cluster.node not in before
+        return shard, len(before), self._cluster.node not in before, self._cluster.shards.layout_of(shard)

@@ -142,8 +142,8 @@ class Cleanup(Scheduled):
         self._hints = hints
         self._next_at = 0.0
         self._is_handing_over = False
-        #: The step of the ring for which the present shard is read, how far, and whether entries were kept on the way.
-        self._of = 0
+        #: The step of the ring and the shard that are being read, how far, and whether entries were kept on the way.
+        self._of = (0, 0)
         self._after = b""
         self._has_kept = False
 
@@ -173,9 +173,6 @@ class Cleanup(Scheduled):
         if self._is_handing_over or now_s < self._next_at or not self.is_due:
             return
         self._next_at = now_s + PAUSE_S
-        ring_version = self._cluster.ring_version
-        if self._of != ring_version:
-            self._of, self._after, self._has_kept = ring_version, b"", False
         if self._held.leftover:
             self._hand_over(self._held.leftover[0])
         elif not len(self._outbox) and not len(self._hints):
@@ -185,6 +182,9 @@ class Cleanup(Scheduled):
 
     def _hand_over(self, shard: int) -> None:
         """Hand over the next page of a shard, then drop it."""
+        ring_version = self._cluster.ring_version
+        if self._of != (ring_version, shard):
+            self._of, self._after, self._has_kept = (ring_version, shard), b"", False
         after = self._after
         digests, end, _ = self._comparison.digests(shard, range(LEAVES), after)
         if self._give_rights(digests):
@@ -192,7 +192,7 @@ class Cleanup(Scheduled):
         if not digests:
             self._read_up_to(shard, end)
             return
-        ring_version, began_at = self._of, self._step.now.monotonic_s
+        began_at = self._step.now.monotonic_s
 
         def ended(is_whole: bool) -> None:
             self._is_handing_over = False

@@ -198,6 +198,8 @@ class ExchangeCall(ListeningCall):
         self._shards = kernel.cluster.shards
         self._bookmarks = comparison.bookmarks.of(peer, kernel.cluster.epoch)
         self._completed = comparison.bookmarks.completed(peer)
+        #: The shards of which the other node is known to store nothing.
+        self._lacked: set[int] = set()
         self._began_s = kernel.step.now.monotonic_s
         self._channel = channel
         self._bounds = channel.bounds
@@ -270,6 +272,7 @@ class ExchangeCall(ListeningCall):
         self._findings.unheld = set(asked).intersection(number for number in reply.unheld if type(number) is int)
         left = left_in(reply)
         self._taken_up = set(asked).difference(self._findings.unheld, left.shards)
+        self._lacked = self._findings.unheld.difference(left.shards)
         self._uses_spans = self._findings.reads_pages = self._comparison.uses_spans and left.reads_spans
         if left.fingerprint and left.fingerprint != self._trees.fingerprint:
             self._incomplete.update(asked)
@@ -410,7 +413,7 @@ class ExchangeCall(ListeningCall):
             elif is_whole:
                 self._findings.compared.add(shard)
                 self._completed[shard] = before.began_s
-        self._completed.update(dict.fromkeys(self._findings.unheld, self._began_s))
+        self._completed.update(dict.fromkeys(self._lacked, self._began_s))
 
     def _end(self) -> None:
         if not self._has_ended:

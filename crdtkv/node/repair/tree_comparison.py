@@ -279,6 +279,8 @@ class TreeComparison:
         for number, shard in enumerate(request.shards):
             if type(shard) is not int or not self._holds(shard):
                 unheld.append(shard)
+                if type(shard) is int and self._cluster.shards.layout_of(shard) is None:
+                    left.append(shard)
                 continue
             tree = self.trees.tree(shard) if is_settled else None
             if tree is None:

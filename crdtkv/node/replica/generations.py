@@ -5,6 +5,9 @@ states the generations of the buckets that it names. Within a data center, nodes
 a frame gets its epoch when it leaves, which may be after a drop. So writes of a bucket are also refused from nodes that
 have not yet declared, in the topology document, that they are rid of its earlier entries. Such a node claims no
 generation for the entries that it sends to another data center: a call from before the drop may be repeating them.
+
+A stream message from before a data center gave a bucket up is ignored in the same way. If only one data center was
+left, it has collected tombstones without a fence (`replica.fence`), and the bucket may have moved back since.
 """
 
 from collections.abc import Iterable
@@ -13,6 +16,7 @@ from typing import Any, Final
 from crdtkv.errors import CrdtkvError, ProtocolError
 from crdtkv.node.kernel.cluster_view import ClusterView
 from crdtkv.wire.bucket_messages import Generations
+from crdtkv.wire.datacenter_messages import GeoBatch
 from crdtkv.wire.messages import Message
 from crdtkv.wire.table import FORWARDED, ROWS, WRITES, kinds_with
 
@@ -23,31 +27,46 @@ _WRITES: Final = kinds_with(WRITES)
 
 def stamps_for(cluster: ClusterView, message: Message) -> list[Message]:
     """Return what precedes a message in a frame for another data center: its generations, unless all are 0."""
-    if not cluster.generations and not cluster.shards.void:
+    emptied = _emptied_for(cluster, message)
+    if not cluster.generations and not cluster.shards.void and not emptied:
         return []
     is_stale = ROWS[type(message)].route != FORWARDED and is_stale_write(cluster, cluster.node, message)
     stale = cluster.stale[cluster.node] if is_stale else set()
     named = [(one, _EMPTYING if one in stale else _generation(cluster, one)) for one in sorted(_buckets_in(message))]
-    rows: list[object] = [[bucket, generation] for bucket, generation in named if generation]
+    rows: list[object] = [
+        [bucket, generation, emptied[bucket]] if bucket in emptied else [bucket, generation]
+        for bucket, generation in named
+        if generation or bucket in emptied
+    ]
     return [Generations(rows)] if rows else []
 
 
 def outdated_in(cluster: ClusterView, stamp: Generations | None, message: Message) -> set[bytes]:
-    """Return the buckets in a message of another data center that have another generation here.
+    """Return the buckets in a message of another data center that have another generation here, or have moved since.
 
     Raises:
         ProtocolError: the stamp is malformed.
     """
-    if stamp is None and not cluster.generations:
+    emptied = _emptied_for(cluster, message)
+    if stamp is None and not cluster.generations and not emptied:
         return set()
     theirs = _parsed(stamp.buckets) if stamp is not None else {}
-    return {bucket for bucket in _buckets_in(message) if theirs.get(bucket, 0) != cluster.generations.get(bucket, 0)}
+    outdated: set[bytes] = set()
+    for bucket in _buckets_in(message):
+        generation, times = theirs.get(bucket, (0, 0))
+        if generation != cluster.generations.get(bucket, 0) or times < emptied.get(bucket, 0):
+            outdated.add(bucket)
+    return outdated
 
 
 def is_stale_write(cluster: ClusterView, node: str, request: Any) -> bool:
     """Return whether a node of this data center writes a bucket whose earlier entries it may still have."""
     stale = cluster.stale.get(node)
     return stale is not None and type(request) in _WRITES and not stale.isdisjoint(_buckets_in(request))
+
+
+def _emptied_for(cluster: ClusterView, message: Message) -> dict[bytes, int]:
+    return cluster.emptied if type(message) is GeoBatch and cluster.features.move_marks else {}
 
 
 def _generation(cluster: ClusterView, bucket: bytes) -> int:
@@ -64,10 +83,10 @@ def _buckets_in(message: Message) -> set[bytes]:
     return {one.partition(b"\0")[0] for one in identities if type(one) is bytes}
 
 
-def _parsed(rows: list[Any]) -> dict[bytes, int]:
-    found: dict[bytes, int] = {}
+def _parsed(rows: list[Any]) -> dict[bytes, tuple[int, int]]:
+    found: dict[bytes, tuple[int, int]] = {}
     for row in rows:
-        if type(row) is not list or len(row) != 2 or type(row[0]) is not bytes or type(row[1]) is not int:
-            raise ProtocolError("a generation is [bucket, number]")
-        found[row[0]] = row[1]
+        if type(row) is not list or [type(item) for item in row] not in ([bytes, int], [bytes, int, int]):
+            raise ProtocolError("a generation is [bucket, number], or [bucket, number, times emptied]")
+        found[row[0]] = row[1], row[2] if len(row) == 3 else 0
     return found

@@ -45,7 +45,9 @@ class HeldShards:
         self._set((self._held - removed) | kept | moved | own)
         if self._cluster.is_leaving and self._has_lost_track():
             self._set(self._held | frozenset(range(self._cluster.shards.partitions)))
-        self.leftover = sorted(self._held - own - kept)
+        left = self._held - own - kept
+        # The cleanup may be partway through the first one.
+        self.leftover = [shard for shard in self.leftover if shard in left] + sorted(left.difference(self.leftover))
 
     def add_placement(self, first: int) -> None:
         """Note that entries of undeclared buckets now belong to the placement that begins with this shard."""

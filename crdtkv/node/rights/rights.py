@@ -68,8 +68,6 @@ class Search(Call):
     rights; but only after a quorum read, because this node may have missed an increment. All others wait until their
     time is up. Every refusal is certain: nothing was written.
 
-    The decrements of one key that wait for rights.
-
     `datacenters_of` returns the data centers in which an owner of rights can be asked.
     """
 
@@ -263,6 +261,7 @@ class Rights(Scheduled):
         self._keys = keys
         self._quorum_calls = quorum_calls
         self._searches: dict[bytes, Search] = {}
+        self._of_epoch = kernel.cluster.epoch
 
     def wait(self, key: PlacedKey, decrement: Waiting) -> bool:
         """Add a decrement to the search for its key; return False if too many wait."""
@@ -282,6 +281,9 @@ class Rights(Scheduled):
 
     def run_due(self) -> None:
         """Continue all searches, and end those without decrements; called at the end of every step."""
+        if self._of_epoch != self._cluster.epoch:
+            self._of_epoch = self._cluster.epoch
+            self._start_over()
         for storage_key, search in list(self._searches.items()):
             search.look()
             if not search.waiting:
@@ -328,11 +330,21 @@ class Rights(Scheduled):
             if amount > 0:
                 self._replica.mutate(key, "transfer", [amount, to], None, 0, 0)
 
+    def _start_over(self) -> None:
+        """End all searches, and try their decrements again: drops and moves wait for the calls from before them."""
+        searches, self._searches = self._searches, {}
+        for search in searches.values():
+            search.end()
+            for decrement in search.waiting:
+                decrement.try_again()
+
     def _give(self, key: PlacedKey, wanted: int, to: Actor) -> None:
         if key.type_tag != BoundedCounter.type_tag:
             raise ProtocolError(f"a {key.type_tag} has no rights")
         if not self._cluster.serves(key.shard) or self._replica.unconfirmed_by:
             return  # this disk may have lost rights that it had given before, or gives all of them away
+        if self._cluster.is_bypassed(key.shard):
+            return  # the transfer could miss the end of the move, and be deleted here with the bucket
         counter, me = counter_of(self._replica, key.storage_key), incarnation_of(self._replica.actor)
         search = self._searches.get(key.storage_key)
         spare = counter.rights_of(me) - (search.wanted() if search is not None else 0)

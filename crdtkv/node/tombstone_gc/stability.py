@@ -10,7 +10,8 @@ A node *agrees* to a tombstone when
   a dot of the actor that it writes under now (`write_actor`), and without an outbox row for the key;
 - or it stores no entry of the key: it is no home replica, or has dropped the tombstone already;
 - and it stores no hint for the key, carries its entry in no call, counts as a member, sees no learner among the home
-  replicas, knows its fence, and the ring does not change now.
+  replicas, knows its fence, and the ring does not change now;
+- and every data center has followed the last move of the bucket: one that has not may be filling unnoticed.
 
 Older versions may still be in transit, in messages, or in calls of nodes that had not been asked yet. So agreement is
 only the beginning: the tombstone is *settled* when the node has agreed to it for `settle_s`, which is longer than any
@@ -41,6 +42,8 @@ from crdtkv.node.replica.fence import CollectionFence
 from crdtkv.node.replica.outbox import Outbox
 from crdtkv.node.replica.replica import Replica
 from crdtkv.node.replica.tombstones import Noted
+from crdtkv.ring.catalog import definition_in
+from crdtkv.ring.token import bucket_in
 
 #: Longer than any request (10 minutes) and any message between two nodes of a data center, added up.
 SETTLE_MAX_S = 900.0
@@ -153,6 +156,9 @@ class Stability:
     def _is_at_rest(self, storage_key: bytes) -> bool:
         """Return whether, as far as this node can see, the home replicas of a key hold all of its versions."""
         if self._cluster.is_quarantined or not self._fence.is_known or self._cluster.is_changing:
+            return False
+        definition = definition_in(self._cluster.ring.topology.buckets, bucket_in(storage_key).decode(errors="replace"))
+        if definition is not None and not definition.is_known_to(self._cluster.peers):
             return False
         homes = self._cluster.replicas(self._cluster.shards.shard_of(storage_key))
         return self._cluster.ring.learners.isdisjoint(homes) and not self._hints.has(storage_key)
