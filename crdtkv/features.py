@@ -46,7 +46,7 @@ class Features:
         self.kept_expiry = version >= 4
         #: Bucket definitions have a `ballot`.
         self.catalog_ballots = version >= 4
-        #: Holdings have `owes_decisions`, and stream messages say how often their buckets have left a data center.
+        #: Holdings have `owes_decisions`, and stream messages name the last move of their buckets.
         self.move_marks = version >= 4
         #: The key index says when a key ends, and ranges skip keys that have ended.
         self.range_skips = version >= 4

@@ -134,9 +134,9 @@ class Definition:
         return decider
 
     @property
-    def emptied(self) -> int:
-        """How often a data center has deleted its copy in this generation."""
-        return sum([holding.emptied for holding in self.holdings])
+    def moved_in(self) -> int:
+        """The version in which the bucket got its present data centers; 0 unless it `is_moved`."""
+        return sum([one.version for one in self.options if one.name == "datacenters"]) if self.is_moved else 0
 
     def is_known_to(self, datacenters: Iterable[str]) -> bool:
         """Return whether these data centers have followed the last move. If not, any of them may hold entries."""

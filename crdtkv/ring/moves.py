@@ -108,8 +108,10 @@ def is_paused(definition: Definition, here: str, datacenters: Collection[str]) -
         return definition.decider == PAUSED
     wanted, placed = definition.placement, definition.placed
     successors = [definition.holding(name) for name in datacenters if wanted.includes(name)]
-    leaving = [definition.holding(name) for name in datacenters if not wanted.includes(name)] if successors else []
-    if successors and any(one.owes_decisions for one in [*successors, *leaving]):
+    leaving = [definition.holding(name) for name in datacenters if not wanted.includes(name)]
+    if not successors:  # they were removed from the cluster, and every data center that has entries serves again
+        return sum([one.role != NONE for one in leaving]) > 1
+    if any(one.owes_decisions for one in [*successors, *leaving]):
         return True
     for one in leaving:
         if one.placed == placed and (one.role == DRAINING or (one.role == SERVING and one.round == GIVEN)):

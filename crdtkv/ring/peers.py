@@ -15,6 +15,7 @@ again while a node runs is where the operator says (`ClusterView`).
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
+from crdtkv.ring.catalog import GIVING, SETTLING, with_definitions
 from crdtkv.ring.topology import (
     ADDED,
     LEAVING,
@@ -38,7 +39,13 @@ def peers_of(topology: Topology, configured: Iterable[PeerDatacenter]) -> dict[s
 
 def with_peer(topology: Topology, peer: PeerDatacenter) -> Topology:
     """Return the document after another data center was added."""
-    return _changed(topology, DatacenterChange(peer.name, topology.epoch + 1, ADDED, peer.nats_url, peer.nodes))
+    wanted = _changed(topology, DatacenterChange(peer.name, topology.epoch + 1, ADDED, peer.nats_url, peer.nodes))
+    if wanted is topology:
+        return topology
+    # The nodes that are ready in a move have given it nothing.
+    holdings = [(one, one.holding(topology.datacenter)) for one in topology.buckets]
+    again = [one.with_holding(replace(own, round=SETTLING, ready=())) for one, own in holdings if own.round == GIVING]
+    return replace(wanted, buckets=with_definitions(topology.buckets, again))
 
 
 def without_peer(topology: Topology, name: str) -> Topology:

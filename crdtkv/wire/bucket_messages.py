@@ -27,8 +27,8 @@ class CatalogNews(NamedTuple):
 class Generations(NamedTuple):
     """The buckets of a bus frame's keys that the sender knows in a generation above 0, as `[[name, generation]…]`.
 
-    From cluster version 4, a stream message also names the buckets that a data center has given up in this generation,
-    and how often that has happened, as `[name, generation, emptied]`.
+    From cluster version 4, a stream message also names the buckets that have moved, as
+    `[name, generation, Definition.moved_in]`.
     """
 
     buckets: list[object]

@@ -215,7 +215,7 @@ class RootsReply(NamedTuple):
 
     `left` are the shards that were not compared: they did not fit, or have no tree here yet. Of those in `unheld`
     this node is no replica. `is_being_filled` says that the sender's data center lacks entries, which others will give.
-    A shard is in both lists if no bucket has its number here: this node may then hold the keys under another one.
+    A shard is in both lists if this node may still hold its keys: from an earlier ring, or under another number.
     `left` has other items, too (`compat.repair`).
     """
 

@@ -88,8 +88,8 @@ class ShardMap:
         #: The generations above 0 by bucket; by node, the buckets of which it may have old entries (`ring.catalog`).
         self.generations: dict[bytes, int] = {}
         self.stale: dict[str, set[bytes]] = {}
-        #: `Definition.emptied` by bucket, if above 0.
-        self.emptied: dict[bytes, int] = {}
+        #: `Definition.moved_in` by bucket, if above 0.
+        self.moved_in: dict[bytes, int] = {}
         #: Tells nodes apart whose configurations place buckets differently; empty if all have the default placement.
         self.fingerprint = b""
         self._use(ring)
@@ -133,7 +133,7 @@ class ShardMap:
         self.ttls_ms.clear()
         self.ttls_ms.update({name.encode(): int(one.ttl_s * 1000) for name, one in buckets.items() if one.ttl_s})
         self.generations = {one.name.encode(): one.generation for one in catalog if one.generation}
-        self.emptied = {one.name.encode(): one.emptied for one in catalog if one.emptied and not one.is_dropped}
+        self.moved_in = {one.name.encode(): one.moved_in for one in catalog if one.moved_in}
         self.stale = {}
         for definition in catalog:
             for node in definition.holding(self.datacenter).stale:

@@ -276,10 +276,11 @@ class TreeComparison:
         left: list[int] = []
         unheld: list[object] = []
         is_settled = not (self._cluster.is_changing and self._calls.has_outdated)
+        leftover = frozenset(self.held.leftover)
         for number, shard in enumerate(request.shards):
             if type(shard) is not int or not self._holds(shard):
                 unheld.append(shard)
-                if type(shard) is int and self._cluster.shards.layout_of(shard) is None:
+                if type(shard) is int and (shard in leftover or self._cluster.shards.layout_of(shard) is None):
                     left.append(shard)
                 continue
             tree = self.trees.tree(shard) if is_settled else None

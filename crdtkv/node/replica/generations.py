@@ -6,8 +6,8 @@ a frame gets its epoch when it leaves, which may be after a drop. So writes of a
 have not yet declared, in the topology document, that they are rid of its earlier entries. Such a node claims no
 generation for the entries that it sends to another data center: a call from before the drop may be repeating them.
 
-A stream message from before a data center gave a bucket up is ignored in the same way. If only one data center was
-left, it has collected tombstones without a fence (`replica.fence`), and the bucket may have moved back since.
+A stream message from before a bucket's last move is ignored in the same way: in between, a single data center may have
+held the bucket, and collected its tombstones without a fence (`replica.fence`).
 """
 
 from collections.abc import Iterable
@@ -27,16 +27,16 @@ _WRITES: Final = kinds_with(WRITES)
 
 def stamps_for(cluster: ClusterView, message: Message) -> list[Message]:
     """Return what precedes a message in a frame for another data center: its generations, unless all are 0."""
-    emptied = _emptied_for(cluster, message)
-    if not cluster.generations and not cluster.shards.void and not emptied:
+    moves = _moves_for(cluster, message)
+    if not cluster.generations and not cluster.shards.void and not moves:
         return []
     is_stale = ROWS[type(message)].route != FORWARDED and is_stale_write(cluster, cluster.node, message)
     stale = cluster.stale[cluster.node] if is_stale else set()
     named = [(one, _EMPTYING if one in stale else _generation(cluster, one)) for one in sorted(_buckets_in(message))]
     rows: list[object] = [
-        [bucket, generation, emptied[bucket]] if bucket in emptied else [bucket, generation]
+        [bucket, generation, moves[bucket]] if bucket in moves else [bucket, generation]
         for bucket, generation in named
-        if generation or bucket in emptied
+        if generation or bucket in moves
     ]
     return [Generations(rows)] if rows else []
 
@@ -47,14 +47,14 @@ def outdated_in(cluster: ClusterView, stamp: Generations | None, message: Messag
     Raises:
         ProtocolError: the stamp is malformed.
     """
-    emptied = _emptied_for(cluster, message)
-    if stamp is None and not cluster.generations and not emptied:
+    moves = _moves_for(cluster, message)
+    if stamp is None and not cluster.generations and not moves:
         return set()
     theirs = _parsed(stamp.buckets) if stamp is not None else {}
     outdated: set[bytes] = set()
     for bucket in _buckets_in(message):
-        generation, times = theirs.get(bucket, (0, 0))
-        if generation != cluster.generations.get(bucket, 0) or times < emptied.get(bucket, 0):
+        generation, moved_in = theirs.get(bucket, (0, 0))
+        if generation != cluster.generations.get(bucket, 0) or moved_in < moves.get(bucket, 0):
             outdated.add(bucket)
     return outdated
 
@@ -65,8 +65,8 @@ def is_stale_write(cluster: ClusterView, node: str, request: Any) -> bool:
     return stale is not None and type(request) in _WRITES and not stale.isdisjoint(_buckets_in(request))
 
 
-def _emptied_for(cluster: ClusterView, message: Message) -> dict[bytes, int]:
-    return cluster.emptied if type(message) is GeoBatch and cluster.features.move_marks else {}
+def _moves_for(cluster: ClusterView, message: Message) -> dict[bytes, int]:
+    return cluster.moved_in if type(message) is GeoBatch and cluster.features.move_marks else {}
 
 
 def _generation(cluster: ClusterView, bucket: bytes) -> int:
@@ -87,6 +87,6 @@ def _parsed(rows: list[Any]) -> dict[bytes, tuple[int, int]]:
     found: dict[bytes, tuple[int, int]] = {}
     for row in rows:
         if type(row) is not list or [type(item) for item in row] not in ([bytes, int], [bytes, int, int]):
-            raise ProtocolError("a generation is [bucket, number], or [bucket, number, times emptied]")
+            raise ProtocolError("a generation is [bucket, number], or [bucket, number, version of its move]")
         found[row[0]] = row[1], row[2] if len(row) == 3 else 0
     return found

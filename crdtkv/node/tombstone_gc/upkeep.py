@@ -93,6 +93,8 @@ class Upkeep:
     def is_compared_since(self, storage_key: bytes, since_s: float) -> bool:
         """Return whether this node and every other replica of a key each have all that the other had at a time."""
         cluster = self._cluster
+        if any(node.weight_back for node in cluster.ring.topology.nodes):
+            return False  # a node that was taken over is no replica, but may hold the only copy of a write
         shard = cluster.shards.shard_of(storage_key)
         times = [self._local.known_until_s(name, shard) for name in cluster.replicas(shard) if name != cluster.node]
         for datacenter in cluster.holders(shard):

@@ -26,6 +26,7 @@ from crdtkv.crdt.entry import Entry, may_expire
 from crdtkv.encoding import cbor
 from crdtkv.errors import CrdtkvError, InvalidRequest, Overloaded, ProtocolError, Unavailable
 from crdtkv.ids import MAX_KEY_BYTES
+from crdtkv.node.kernel.agreed_time import TOLERANCE_MS
 from crdtkv.node.kernel.events import Peer
 from crdtkv.node.kernel.holdings import FULL_TEXT
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
@@ -250,6 +251,8 @@ class Watching(Scheduled):
         self._deferred: deque[tuple[Peer, WatchRequest, int]] = deque()
         self._deferred_bytes = 0
         self._expiries = ExpirySchedule()
+        #: The latest wall clock time at which an entry with an expiry was sent.
+        self._judged_ms = 0
         #: All waiting polls have received everything up to this change.
         self._looked_at = 0
         #: By the first shard of a placement: the partitions of this node, as a mask; under the epoch `_of_epoch`.
@@ -367,6 +370,9 @@ class Watching(Scheduled):
     def _note_expired(self) -> None:
         """Enter the keys of which something has expired into the log of changes."""
         now_ms, expiries = self._step.now.wall_ms, self._expiries
+        if now_ms < self._judged_ms - TOLERANCE_MS:  # the clock was fast, so values were sent as expired too soon
+            self._judged_ms = 0
+            self._changes.drop_all()
         if expiries.forgotten_from_ms is not None and now_ms >= expiries.forgotten_from_ms:
             expiries.forgotten_from_ms = None
             self._changes.drop_all()
@@ -501,6 +507,7 @@ class Watching(Scheduled):
             return encoded
         entry = Entry.from_bytes(encoded)
         self._expiries.note(storage_key, entry, self._step.now.wall_ms)
+        self._judged_ms = max(self._judged_ms, self._step.now.wall_ms)
         return entry.at(self._replica.expiry_now).to_bytes()
 
     def _concerned_behind(self, number: int) -> list[int]:

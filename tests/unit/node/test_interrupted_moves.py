@@ -6,9 +6,9 @@ from crdtkv.crdt.entry import Entry
 from crdtkv.encoding import cbor
 from crdtkv.ids import identity_of
 from crdtkv.node.repair import tree_comparison
-from crdtkv.ring.catalog import DRAINING, GIVING, SERVING, definition_in
+from crdtkv.ring.catalog import DRAINING, FILLING, GIVING, SERVING, definition_in
 from crdtkv.ring.token import partition_in, storage_key_of
-from crdtkv.wire.client_messages import MutateReply, MutateRequest
+from crdtkv.wire.client_messages import DatacenterRequest, MutateReply, MutateRequest
 from crdtkv.wire.conditional_messages import RETRY_WITHIN_MS, ConditionalRequest
 from tests.unit.node.bucket_world import BUCKET, EU, US, BucketWorld
 from tests.unit.node.several_nodes import STEP_S
@@ -215,3 +215,80 @@ def test_a_change_of_another_bucket_does_not_make_the_cleanup_skip_entries(monke
     world.complete()
     until(world, lambda: not cleanup.shards_left)
     assert world.keys_on(node) == []
+
+
+def wins(world, at, value):
+    return bool(getattr(world.request(at, claim(world, value)), "revision", 0))
+
+
+def test_a_stream_message_of_a_move_that_its_target_never_saw_is_ignored():
+    world = BucketWorld()
+    assert world.change("create", datacenters=["eu"]) is None
+    world.complete()
+    world.is_cut = True
+    moved_to(world, "eu", "us")
+    assert world.put("k")
+    old, world.streams["eu"] = world.streams["eu"], []
+    assert old
+    moved_to(world, "eu")
+    world.is_cut = False
+    world.complete()
+    assert write(world, "delete")
+    until(world, lambda: not world.holders("k"))
+    moved_to(world, "eu", "us")
+    world.complete()
+    world.streams["eu"] += old
+    world.settle(5)
+    assert values(world) == values(world, "us-1") == []
+
+
+def test_a_claim_has_one_winner_when_the_last_target_of_chained_moves_is_lost():
+    world = BucketWorld(buckets={BUCKET: {"datacenters": ["eu"]}})
+    for at in ("eu-1", "us-1"):  # ap never answers
+        world.request(at, DatacenterRequest(0, "add", "ap", "nats://ap:4222", [["ap-1", "127.0.0.1", 7601]]))
+    world.unheard.add("eu-3")
+    moved_to(world, "us")
+    until(world, lambda: holding(world, "us")[0] == FILLING)
+    moved_to(world, "ap")
+    until(world, lambda: holding(world, "us")[0] == DRAINING)
+    world.unheard.clear()
+    for at in ("eu-1", "us-1"):
+        world.request(at, DatacenterRequest(0, "remove", "ap"))
+    world.settle(10)
+    hold_back_stream(world, "eu", "us")
+    assert wins(world, "eu-1", b"first") + wins(world, "us-1", b"second") <= 1
+    moved_to(world, "eu")
+    world.complete()
+    assert wins(world, "us-1", b"third")
+
+
+def test_a_drain_gives_again_to_a_target_that_was_lost_and_added_again():
+    world = BucketWorld(buckets={BUCKET: {"datacenters": ["eu"], "replication_factor": 1}})
+    assert world.put("k")
+    [owner] = world.holders("k")
+    slow = next(name for name in EU[1:] if name != owner)
+    moved_to(world, "us")
+    until(world, lambda: holding(world, "eu") == (DRAINING, GIVING))
+    world.unheard.add(slow)
+    world.settle(5)
+    assert holding(world, "eu") == (DRAINING, GIVING)
+    for name in US:
+        world.lose_disk(name)
+    world.request("eu-1", DatacenterRequest(0, "remove", "us"))
+    world.settle(2)
+    assert world.holders("k") == [owner]
+    world._topologies["us"] = world._topology("us")
+    world.streams = {"eu": [], "us": []}
+    for name in US:
+        world.start(name)
+    for name in US:
+        world.request(name, DatacenterRequest(0, "fill", "us"))
+    deliver = world.deliver_bus  # the owner is slow to give
+    world.deliver_bus = lambda index: world.bus.pop(index) if world.bus[index][0] == owner else deliver(index)
+    nodes = [[name, "127.0.0.1", 7500 + number] for number, name in enumerate(US)]
+    world.request("eu-1", DatacenterRequest(0, "add", "us", "nats://us:4222", nodes))
+    world.unheard.clear()
+    world.settle(20)
+    world.deliver_bus = deliver
+    world.complete()
+    assert world.holders("k")
