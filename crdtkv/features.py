@@ -11,7 +11,7 @@ from typing import Final
 
 SEVERAL_AT_ONCE: Final = "a change of several fields or scores"
 #: The operations that the first cluster version did not have, and the one that brought each.
-NEEDS_CLUSTER_VERSION: Final[Mapping[str, int]] = {"touch": 2, SEVERAL_AT_ONCE: 3, "set_expiry": 3}
+NEEDS_CLUSTER_VERSION: Final[Mapping[str, int]] = {"touch": 2, SEVERAL_AT_ONCE: 3, "set_expiry": 3, "sequence": 4}
 
 
 class Features:
@@ -50,6 +50,8 @@ class Features:
         self.move_marks = version >= 4
         #: The key index says when a key ends, and ranges skip keys that have ended.
         self.range_skips = version >= 4
+        #: Nodes carry out `crdt.sequences`, and answer the queries `names` and `versions`.
+        self.sequences = version >= 4
         #: Backup manifests have format 2.
         self.backup_format_2 = version >= 4
 

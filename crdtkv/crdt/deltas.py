@@ -49,10 +49,12 @@ VOID: Final = "void"
 CLEAR: Final = "clear"
 #: A put whose value expires when the one that it replaces would (`Features.kept_expiry`).
 KEEP: Final = "keep"
+#: Several operations of a collection or a counter in one write (`sequences`).
+SEQUENCE: Final = "sequence"
 #: The operations that only nodes make.
 OF_NODES: Final = frozenset((COVER, PRUNE, VOID, CLEAR, KEEP))
 #: The operations that no type knows.
-OF_ENTRIES: Final = OF_NODES | {SET_EXPIRY}
+OF_ENTRIES: Final = OF_NODES | {SET_EXPIRY, SEQUENCE}
 
 
 class Timed:

@@ -20,7 +20,7 @@ from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import HybridTimestamp
 from crdtkv.crdt.causal import CausalState, Event
 from crdtkv.crdt.deadlines import NO_DEADLINES, Deadlines, covered_by, deadline_of
-from crdtkv.crdt.deltas import OF_ENTRIES, REPLACED_WHOLE, Operation, Timed, delta_of, in_use
+from crdtkv.crdt.deltas import OF_ENTRIES, REPLACED_WHOLE, SEQUENCE, Operation, Timed, delta_of, in_use
 from crdtkv.crdt.entry_format import BUNDLE, FORMAT, HEADS, check_head, may_expire, parsed
 from crdtkv.crdt.expiries import (
     NEVER,
@@ -37,6 +37,7 @@ from crdtkv.crdt.expiries import (
 from crdtkv.crdt.map import Map
 from crdtkv.crdt.parts import Parts
 from crdtkv.crdt.registry import TYPES, type_named
+from crdtkv.crdt.sequences import delta_of_sequence
 from crdtkv.crdt.unread import Unread, UnreadVersion
 from crdtkv.encoding import cbor
 from crdtkv.errors import InvalidRequest, ProtocolError
@@ -251,7 +252,7 @@ class Entry:
         """
         if self.own_expiries or self.deadlines or expires_at is not None or operation in OF_ENTRIES:
             timed = Operation(operation, arguments, event, seen, expires_at, event.timestamp if now is None else now)
-            return _entry_of(delta_of(self._timed, timed))
+            return _entry_of((delta_of_sequence if operation == SEQUENCE else delta_of)(self._timed, timed))
         delta = self.state.apply(self.context, operation, arguments, event, seen)
         return Entry(delta.state, delta.context)
 

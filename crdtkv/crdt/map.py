@@ -17,7 +17,7 @@ Source: Almeida, Shoker, Baquero (2018), section 7.4.4 (ORMap); Riak's map.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
-from typing import ClassVar, Final, NamedTuple, Self
+from typing import Any, ClassVar, Final, NamedTuple, Self
 
 from crdtkv.causality.context import CausalContext
 from crdtkv.causality.dot import Dot
@@ -55,7 +55,18 @@ class Map(Parts[Field, CausalState]):
     has_partial_deltas: ClassVar[bool] = True
     takes_context: ClassVar[bool] = True
     part_width: ClassVar[int] = 3
-    __slots__ = ()
+    __slots__ = ("_name_count",)
+
+    def __init__(self, parts: Mapping[Field, CausalState] | None = None) -> None:
+        super().__init__(parts)
+        self._name_count: int | None = None
+
+    @property
+    def name_count(self) -> int:
+        """The number of distinct names among the visible fields."""
+        if self._name_count is None:
+            self._name_count = len({field.name for field, state in self.fields.items() if not state.is_empty})
+        return self._name_count
 
     @property
     def fields(self) -> Mapping[Field, CausalState]:
@@ -303,6 +314,15 @@ class Map(Parts[Field, CausalState]):
                     raise InvalidRequest(f"a change must not {step[2]:.40} the same field twice")
                 steps[field, step[2]] = step[3:]
         return [(field, operation, rest) for (field, operation), rest in steps.items()]
+
+    def _hand_down(self, result: Any, changes: Mapping[Field, CausalState | None]) -> None:
+        super()._hand_down(result, changes)
+        if self._name_count is not None:
+            names = {field.name for field in changes}
+            result._name_count = self._name_count + result._count_among(names) - self._count_among(names)
+
+    def _count_among(self, names: set[bytes]) -> int:
+        return sum([any(self.shows(field) for field in self.named(ANY_TYPE, name)) for name in names])
 
     def _is_shown(self, part: CausalState) -> bool:
         return not part.is_empty

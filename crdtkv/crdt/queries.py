@@ -13,7 +13,10 @@ the only evaluator: nodes apply it to the result of a read, and clients to the w
 | range  | board       | order, low, high, start, stop | a slice of those: `[first position, member, score, …]`     |
 | types  | map         | name…                         | for each, the types of the fields of that name             |
 | fields | map         | type ("" for any), name…      | an encoded entry with these fields and the key's context   |
+| names  | map         |                               | the number of distinct names of fields                     |
 | expiry | any key     |                               | `[now, its end, its deadline]` in Unix ms, None for none   |
+
+`versions` of a register key returns its state in wire form, with the expired siblings as long as one has not expired.
 
 Queries for named parts apply expiry to those parts alone. The others need the collection without its expired values,
 which is computed once and kept with the state until the next value expires.
@@ -50,6 +53,8 @@ _KINDS: Final[dict[str, tuple[tuple[str, ...], str]]] = {
     "range": (("board",), "onnii"),
     "types": (("map",), "*"),
     "fields": (("map",), "t*"),
+    "names": (("map",), ""),
+    "versions": (("register",), ""),
     "expiry": (tuple(TYPES), ""),
 }
 _NO_END: Final = 2**63
@@ -77,8 +82,8 @@ def query_from_wire(type_tag: str, wire: list[Any]) -> Query:
         raise InvalidRequest(f"a query must be [path, kind, argument…], with one of the kinds {', '.join(_KINDS)}")
     path, kind, arguments = wire[0], wire[1], wire[2:]
     if path:
-        if kind == "expiry":
-            raise InvalidRequest("the query expiry applies to keys, not to fields")
+        if kind in ("expiry", "versions"):
+            raise InvalidRequest(f"the query {kind} applies to keys, not to fields")
         if type_tag != Map.type_tag:
             raise InvalidRequest("only maps have fields")
         type_tag = path_of(path)[-1].type_tag
@@ -111,6 +116,8 @@ def _fits(letter: str, argument: Any) -> bool:
 
 def answer(entry: Entry, query: Query, now: HybridTimestamp) -> object:
     """Return the result of a valid query, as a reader sees the entry at a hybrid time."""
+    if query.kind == "versions":
+        return [] if entry.state_at(now).is_empty else entry.state.to_wire()
     return _expiry(entry, now) if query.kind == "expiry" else _of_collection(entry, query, now)
 
 
@@ -134,8 +141,8 @@ def _of_collection(entry: Entry, query: Query, now: HybridTimestamp) -> object:
         wanted = [field for name in arguments[1:] for field in state.named(arguments[0], name)]
         return _excerpt(entry, state, wanted, now).to_bytes()
     state = _unexpired(entry, state, now)
-    if kind == "size":
-        return state.count
+    if kind in ("size", "names"):
+        return state.count if kind == "size" else state.name_count
     return _rank(state, arguments[0], arguments[1]) if kind == "rank" else _range(state, arguments)
 
 

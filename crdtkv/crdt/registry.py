@@ -58,7 +58,7 @@ EXCLUSIVE = frozenset((BoundedCounter.type_tag,))
 #: The types whose tombstones may keep traces that win against later operations of nodes that do not hold them.
 CLEARED = frozenset((DisableWinsFlag.type_tag, RemoveWinsSet.type_tag, Map.type_tag))
 
-OPERATIONS: frozenset[str] = frozenset((SET_EXPIRY,)).union(*(one.operations for one in TYPES.values()))
+OPERATIONS: frozenset[str] = frozenset((SET_EXPIRY, "sequence")).union(*(one.operations for one in TYPES.values()))
 
 
 def changes_several(type_tag: str, operation: str, arguments: list[object]) -> bool:

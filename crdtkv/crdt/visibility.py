@@ -25,10 +25,19 @@ _ONE_EXPIRY: Final = _NO_ITEMS + cbor.array_head(3)
 
 
 def seen_at(encoded: bytes, now: HybridTimestamp) -> bytes:
-    """Return the bytes that a reader sees of a stored entry at a hybrid time."""
+    """Return the bytes that a reader sees of a stored entry at a hybrid time.
+
+    A register that has a value keeps the expiries of its expired siblings, which tell that there are some.
+    """
     value_at, context_at, expiry_at = _expiring_value(encoded)
     if not expiry_at:
-        return Entry.from_bytes(encoded).at(now).to_bytes()
+        entry = Entry.from_bytes(encoded)
+        seen = entry.at(now)
+        if entry.type_tag == "register" and seen.state is not entry.state and not seen.is_tombstone:
+            seen = Entry(
+                seen.state, seen.context, {**{dot: entry.expiries[dot] for dot in entry.expired(now)}, **seen.expiries}
+            )
+        return seen.to_bytes()
     if int.from_bytes(encoded[-8:], "big") > now:
         return encoded
     if encoded.startswith(_REGISTER):

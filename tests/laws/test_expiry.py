@@ -121,7 +121,9 @@ def the_bytes_of_an_entry_tell_what_a_reader_sees(history: History, random: Rand
     for entry in history.entries[-6:]:
         now = random.choice(moments(entry))
         seen = entry.at(now)
-        assert seen_at(entry.to_bytes(), now) == seen.to_bytes()
+        sent = Entry.from_bytes(seen_at(entry.to_bytes(), now))
+        assert (sent.at(now).to_bytes(), sent.expires_at) == (seen.to_bytes(), seen.expires_at)
+        assert sent.state.to_wire() == seen.state.to_wire()
         assert is_visible_at(entry.to_bytes(), now) is not seen.is_tombstone
         assert unless_tombstone(seen.to_bytes()) == (None if seen.is_tombstone else seen)
 
