@@ -28,6 +28,7 @@ from crdtkv.sim.world.expanded import expanded
 from crdtkv.sim.world.stored import descends, has, parse, violated
 from crdtkv.sim.world.view import NodeView, WorldView
 from crdtkv.storage import rows
+from crdtkv.storage.memory import Batch
 from crdtkv.wire.bulk_messages import CheckHeld, ReadShard
 from crdtkv.wire.client_messages import (
     EntriesReply,
@@ -97,6 +98,15 @@ class DurabilityMonitor(Monitor):
         self._compared: dict[_Asked, list[tuple[bytes, bytes]]] = {}
         #: Of each node whose disk has lost data, by row: the entries that the other replicas held when it started.
         self._debts: dict[str, dict[bytes, list[bytes]]] = {}
+        #: By node and storage key: the entries of its former hints.
+        self._delivered: dict[tuple[str, bytes], list[bytes]] = {}
+
+    def committing(self, node: NodeView, batch: Batch) -> None:
+        """Note the hints that a node has delivered."""
+        for row, value in batch.items():
+            hint = node.disk.visible(row) if row[:1] == b"h" and value is None else None
+            if hint is not None and len(hint) > 1:
+                self._delivered.setdefault((node.place.node, rows.hint_in(row)[0]), []).append(hint[1:])
 
     def stepped(self, node: NodeView, events: list[Event], effects: Effects) -> None:
         """Note the requests of a step, and check the messages that it sends at once."""
@@ -302,7 +312,7 @@ class DurabilityMonitor(Monitor):
         required = nodes_asked_and_awaited(level, self._world.plan.shape.replicas)[side]
         if level in SLOPPY:
             nodes = [node, *self._world.neighbors(node)]
-            holders = min((sum(_holds(at, identity, dot) for at in nodes) for dot in dots), default=required)
+            holders = min((sum(self._has_held(at, identity, dot) for at in nodes) for dot in dots), default=required)
         elif node.place.node not in replicas or self._has_quorum(
             node.place.datacenter, identity, level, side, is_there
         ):
@@ -312,6 +322,11 @@ class DurabilityMonitor(Monitor):
             required = holders + 1
         if holders < required:
             violated("level", f"{node.place.node} answers {identity!r} at {level}, but {holders} nodes have it")
+
+    def _has_held(self, node: NodeView, identity: bytes, dot: Dot) -> bool:
+        """Tell whether a node holds a dot, or has delivered it: its target may be of the same sloppy quorum."""
+        delivered = self._delivered.get((node.place.node, storage_key_of(identity)), [])
+        return _holds(node, identity, dot) or any(has(parse(entry), dot) for entry in delivered)
 
     def _has_quorum(self, datacenter: str, identity: bytes, level: str, side: int, is_there: Any) -> bool:
         """Tell whether as many home replicas of a data center have something on disk as a level asks or awaits."""
