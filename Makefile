@@ -65,7 +65,7 @@ release: $(VENV)/.for-dev          ## build all files of a release into dist/, a
 lock: $(VENV)/.for-dev             ## renew requirements/: the versions that are installed here, in CI and in the image
 	$(LOCK) --extra dev --output-file requirements/dev.txt
 	$(LOCK) --extra fast --extra test --constraints requirements/dev.txt --output-file requirements/test.txt
-	$(LOCK) --extra server --extra fast --extra tls --extra s3 --constraints requirements/dev.txt --output-file requirements/node.txt
+	$(LOCK) --extra server --extra fast --extra tls --extra s3 --extra redis --constraints requirements/dev.txt --output-file requirements/node.txt
 LOCK = printf 'hatchling\neditables\n' | $(BIN)/uv pip compile --quiet --upgrade --universal --generate-hashes \
   --no-emit-index-url --custom-compile-command 'make lock' pyproject.toml -
 
