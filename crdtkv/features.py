@@ -27,6 +27,8 @@ class Features:
         self.conditional_writes = version >= 3
         #: Nodes answer queries, and check guards (`crdt.queries`, `crdt.guards`).
         self.queries = self.guards = version >= 3
+        #: One operation may change several fields or scores.
+        self.several_at_once = version >= 3
         #: Nodes keep a key index and stored Merkle trees, and answer requests for ranges and spans.
         self.key_index = version >= 3
         #: Nodes exchange whole pages of entries (`wire.bulk_messages`).

@@ -46,10 +46,10 @@ async def prepared(redis, before):
 
 
 async def left(redis, key):
-    """Return the value of a key, its time to live in hundreds of seconds, and whether it hides a counter."""
-    [ttl] = await redis(f"TTL {key}")
-    hides = await redis.kv.exists(key) and (await redis.kv.counter(key).entry()).exists
-    return *await redis(f"GET {key}"), ttl if int(ttl[1:]) < 0 else round(int(ttl[1:]) / 100), hides
+    """Return the value of a key, its time to live in hundreds of seconds, and whether its counter has another one."""
+    [ttl], counter = await redis(f"TTL {key}"), redis.kv.counter(key)
+    is_apart = (await counter.entry()).exists and abs((await counter.ttl() or -1) - int(ttl[1:])) > 2
+    return *await redis(f"GET {key}"), ttl if int(ttl[1:]) < 0 else round(int(ttl[1:]) / 100), is_apart
 
 
 async def serial_outcomes(redis, before, *lines):

@@ -64,10 +64,12 @@ async def gateway(kv: crdtkv.Client, stack: AsyncExitStack) -> Any:
         return None
     from redis.asyncio import Redis
 
-    from crdtkv.resp.commands import Commands
     from crdtkv.resp.gateway import Gateway
+    from crdtkv.resp.users import Users
 
-    server = await stack.enter_async_context(await Gateway(Commands(kv, "default")).serve("127.0.0.1", 0))
+    users = Users(lambda _: asyncio.sleep(0, kv), "default", None)
+    await users.start()
+    server = await stack.enter_async_context(await Gateway(users).serve("127.0.0.1", 0))
     return await stack.enter_async_context(Redis(host="127.0.0.1", port=server.sockets[0].getsockname()[1], protocol=2))
 
 

@@ -2,7 +2,8 @@
 
 Both keep the same number of requests in flight, at the default level, on keys that exist. redis-benchmark loads the
 gateway, once with one request on each connection and once in pipelines. Prints the medians of the rounds, and each
-figure relative to the Python client; CPU is that of all processes, the load generator included.
+figure relative to the Python client; CPU is that of all processes, the load generator included. Then a rate-limit
+script on distinct keys is compared with `SET`.
 
 Run: python benchmarks redis_gateway [--rounds 3] [--requests 10000] [--workers 64] [--pipeline 16]
 Needs: redis-benchmark; Linux, for the CPU times.
@@ -29,6 +30,12 @@ from crdtkv.local.processes import crdtkv_command
 
 KEYS = [f"key:{number:012}" for number in range(5000)]
 VALUE = "x" * 100
+LIMITER = "local n = redis.call('INCR', KEYS[1]) if n == 1 then redis.call('EXPIRE', KEYS[1], 3600) end return n"
+COMMANDS = {
+    "GET": ["GET", "key:__rand_int__"],
+    "SET": ["SET", "key:__rand_int__", VALUE],
+    "script": ["EVAL", LIMITER, "1", "limit:__rand_int__"],
+}
 
 
 def cpu_s() -> float:
@@ -54,8 +61,8 @@ async def native(kv: crdtkv.Client, name: str, count: int, workers: int) -> floa
 
 
 async def through_gateway(port: int, name: str, count: int, workers: int, depth: int) -> float:
-    options = f"-p {port} -n {count} -c {workers // depth} -P {depth} -r {len(KEYS)} --csv {name} key:__rand_int__"
-    command = "redis-benchmark", *options.split(), *([VALUE] if name == "SET" else [])
+    options = f"-p {port} -n {count} -c {workers // depth} -P {depth} -r {len(KEYS)} --csv"
+    command = "redis-benchmark", *options.split(), *COMMANDS[name]
     process = await asyncio.create_subprocess_exec(*command, stdout=asyncio.subprocess.PIPE)
     output, _ = await process.communicate()
     if process.returncode:
@@ -85,6 +92,17 @@ async def compare(kv: crdtkv.Client, port: int, arguments: argparse.Namespace) -
             print(f"| {name} | {client} | {rate:,.0f} | {rate / base_rate:.2f} | {cpu:.0f} | {base_cpu / cpu:.2f} |")
 
 
+async def compare_script(port: int, arguments: argparse.Namespace) -> None:
+    count, found = arguments.requests, defaultdict(list)
+    await through_gateway(port, "script", 3 * len(KEYS), arguments.workers, 1)
+    for _ in range(arguments.rounds):
+        for name in ("SET", "script"):
+            found[name].append(await measured(through_gateway(port, name, count, arguments.workers, 1), count))
+    (base_rate, base_cpu), (rate, cpu) = ([*map(median, zip(*one, strict=True))] for one in found.values())
+    print(f"\nrate-limit script: {rate:,.0f} requests/s, {rate / base_rate:.2f} of SET ({base_rate:,.0f})")
+    print(f"CPU: {cpu:.0f} µs, against {base_cpu:.0f}")
+
+
 async def run(arguments: argparse.Namespace, directory: Path) -> None:
     async with LocalCluster(config_of(1, 3), directory) as cluster, crdtkv.connect(cluster.config) as kv:
         [port] = free_ports(1)
@@ -93,6 +111,7 @@ async def run(arguments: argparse.Namespace, directory: Path) -> None:
         try:
             await gateway.stdout.readline()
             await compare(kv, port, arguments)
+            await compare_script(port, arguments)
         finally:
             gateway.terminate()
             await gateway.wait()

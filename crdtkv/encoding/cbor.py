@@ -196,7 +196,7 @@ def encode_value(value: object) -> bytes:
 
 
 def decode_value(data: bytes) -> Any:
-    """Decode a user's value.
+    """Decode a user's value. What follows it is ignored: the Redis gateway keeps a note there.
 
     Raises:
         ProtocolError: malformed, nested too deeply, or with a tag that is not allowed.

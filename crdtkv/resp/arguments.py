@@ -14,6 +14,10 @@ DRAWN_MAX = 100_000
 T = TypeVar("T")
 
 
+class InCommand(InvalidRequest):
+    """An error whose text Redis ends with the name of the command; `calls.Call` adds that."""
+
+
 def syntax_error() -> InvalidRequest:
     """Return the error for an unknown or incomplete option."""
     return InvalidRequest("syntax error")
@@ -22,23 +26,22 @@ def syntax_error() -> InvalidRequest:
 def pairs(arguments: Arguments) -> list[tuple[bytes, bytes]]:
     """Return arguments two by two."""
     if not arguments or len(arguments) % 2:
-        raise InvalidRequest("wrong number of arguments: they must come in pairs")
+        raise InCommand("wrong number of arguments for")
     return [*zip(arguments[::2], arguments[1::2], strict=True)]
 
 
 def count_of(argument: bytes) -> int:
     """Return an integer that is not negative."""
-    count = integer(argument)
-    if count < 0:
-        raise InvalidRequest("value is out of range, must be positive")
-    return count
+    return integer(argument, "value is out of range, must be positive", 0)
 
 
 def counted_keys(arguments: Arguments) -> tuple[Arguments, Arguments]:
     """Divide `numkeys key… option…` into keys and options."""
     count = integer(arguments[0])
-    if not 0 < count < len(arguments):
-        raise InvalidRequest("numkeys must be at least 1, and at most the number of arguments that follow")
+    if count < 1:
+        raise InCommand("at least 1 input key is needed for")
+    if count >= len(arguments):
+        raise syntax_error()
     return arguments[1 : 1 + count], arguments[1 + count :]
 
 
@@ -73,7 +76,9 @@ def scan_options(arguments: Arguments, takes_type: bool = False) -> ScanOptions:
     """Parse `cursor [MATCH pattern] [COUNT count]`."""
     if not arguments[0].isdigit():
         raise InvalidRequest("invalid cursor")
-    options = {name.upper(): value for name, value in pairs(arguments[1:])} if arguments[1:] else {}
+    if len(arguments) % 2 == 0:
+        raise syntax_error()
+    options = {name.upper(): value for name, value in zip(arguments[1::2], arguments[2::2], strict=True)}
     pattern, wanted = options.pop(b"MATCH", b"*"), integer(options.pop(b"COUNT", b"10"))
     kind = options.pop(b"TYPE", b"") if takes_type else b""
     if options or wanted < 1:

@@ -10,10 +10,10 @@ from collections import Counter
 
 from crdtkv.errors import CrdtkvError, Forbidden, InvalidRequest
 from crdtkv.resp.channels import Channels
-from crdtkv.resp.keyspace import Keyspace
 from crdtkv.resp.patterns import matcher
 from crdtkv.resp.relay import RESERVED, Relay
 from crdtkv.resp.replies import Reply
+from crdtkv.resp.stored_keys import StoredKeys
 from crdtkv.resp.table import Arguments, Command, Table
 
 SUBSCRIPTIONS = f"{RESERVED}subscriptions:"
@@ -27,7 +27,7 @@ log = logging.getLogger("crdtkv.resp")
 class Census:
     """Reports the subscriptions of one relay, and reads those of all."""
 
-    def __init__(self, keyspace: Keyspace, channels: Channels, relay: Relay) -> None:
+    def __init__(self, keyspace: StoredKeys, channels: Channels, relay: Relay) -> None:
         self.table: Table = {"pubsub": Command(self._pubsub, -2)}
         self._keyspace = keyspace
         self._values = keyspace.bucket.lww()

@@ -1,24 +1,30 @@
 """Unions, intersections and differences of sets and sorted sets. The gateway reads each operand whole, in turn."""
 
 import math
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from functools import partial
 
-from crdtkv.crdt.board import Board
 from crdtkv.crdt.number import Number
-from crdtkv.crdt.sets import AddWinsSet
-from crdtkv.resp.arguments import count_of, counted_keys, syntax_error
-from crdtkv.resp.copies import replace
+from crdtkv.errors import InvalidRequest
+from crdtkv.resp.arguments import counted_keys, syntax_error
+from crdtkv.resp.copies import Value, replace
+from crdtkv.resp.draft import Draft
 from crdtkv.resp.keyspace import Keyspace
-from crdtkv.resp.numbers import any_number, finite
+from crdtkv.resp.numbers import any_number, finite, integer
 from crdtkv.resp.ranges import BYLEX, BYSCORE, REV, WITHSCORES, Rows, listed, range_options, select
 from crdtkv.resp.replies import Reply
 from crdtkv.resp.sets import members_of
+from crdtkv.resp.sorted_sets import score_steps
 from crdtkv.resp.table import ALL_KEYS, NO_KEYS, TWO_KEYS, Arguments, Table, reads, writes
-from crdtkv.resp.values import shown_member, stored
+from crdtkv.resp.values import chunks, shown_member, stored
 
 _Combine = Callable[..., set[bytes]]
+#: Returns where a key is read.
+_Reader = Callable[[bytes], Keyspace]
+#: A value, and its number of members.
+_Result = tuple[Value, int]
 _COMBINATIONS: dict[str, _Combine] = {"union": set.union, "inter": set.intersection, "diff": set.difference}
+_NO_WEIGHT = "weight value is not a float"
 _AGGREGATES: dict[bytes, Callable[[list[float]], float]] = {b"SUM": sum, b"MIN": min, b"MAX": max}
 
 
@@ -33,68 +39,99 @@ class Combinations:
         }
         for name, combine in _COMBINATIONS.items():
             self.table |= {
-                f"s{name}": reads(-2, partial(self._sets, combine), ALL_KEYS),
+                f"s{name}": reads(-2, partial(_sets, combine, self._reader), ALL_KEYS),
                 f"s{name}store": writes(-3, partial(self._store_set, combine), ALL_KEYS),
                 f"z{name}": reads(-3, partial(self._list_sorted, combine), NO_KEYS),
                 f"z{name}store": writes(-4, partial(self._store_sorted, combine), NO_KEYS),
             }
 
-    async def _sets(self, combine: _Combine, keys: Arguments) -> set[bytes]:
-        found = await members_of(self._keyspace, keys[0])
-        for key in keys[1:]:
-            found = combine(found, await members_of(self._keyspace, key))
-        return found
+    def _reader(self, _: bytes) -> Keyspace:
+        return self._keyspace
+
+    async def _store(self, key: bytes, sources: Arguments, compute: Callable[[_Reader], Awaitable[_Result]]) -> Reply:
+        """Replace a key by what is computed from sources. If it is one of them, no write to it may come in between."""
+        result = None if key in sources else await compute(self._reader)
+
+        async def change(draft: Draft) -> Reply:
+            value, count = result or await compute(lambda source: draft if source == key else self._keyspace)
+            await replace(draft, value)
+            return count
+
+        return await self._keyspace.atomically(key, change, overwrites=result is not None)
 
     async def _store_set(self, combine: _Combine, arguments: Arguments) -> Reply:
-        members = await self._sets(combine, arguments[1:])
-        await replace(self._keyspace, arguments[0], "set", [*map(stored, members)])
-        return len(members)
+        async def compute(reader: _Reader) -> _Result:
+            members = [*map(stored, await _sets(combine, reader, arguments[1:]))]
+            return Value("set", [["add", *some] for some in chunks(members)]), len(members)
+
+        return await self._store(arguments[0], arguments[1:], compute)
 
     async def _sintercard(self, arguments: Arguments) -> Reply:
-        keys, options = counted_keys(arguments)
+        count = integer(arguments[0], "numkeys should be greater than 0", 1)
+        if count >= len(arguments):
+            raise InvalidRequest("Number of keys can't be greater than number of args")
+        keys, options = arguments[1 : 1 + count], arguments[1 + count :]
         if options and (len(options) != 2 or options[0].upper() != b"LIMIT"):
             raise syntax_error()
-        limit = count_of(options[1]) if options else 0
-        count = len(await self._sets(set.intersection, keys))
+        limit = integer(options[1], "LIMIT can't be negative", 0) if options else 0
+        count = len(await _sets(set.intersection, self._reader, keys))
         return min(count, limit or count)
 
     async def _list_sorted(self, combine: _Combine, arguments: Arguments) -> Reply:
         keys, options = counted_keys(arguments)
         others = [option for option in options if option.upper() != WITHSCORES]
-        return listed(await self._sorted(combine, keys, others), others != options)
+        return listed(await _sorted(combine, self._reader, keys, others), others != options)
 
     async def _store_sorted(self, combine: _Combine, arguments: Arguments) -> Reply:
-        return await self._store(arguments[0], await self._sorted(combine, *counted_keys(arguments[1:])))
+        keys, options = counted_keys(arguments[1:])
+
+        async def compute(reader: _Reader) -> _Result:
+            return self._board(await _sorted(combine, reader, keys, options))
+
+        return await self._store(arguments[0], keys, compute)
 
     async def _zrangestore(self, arguments: Arguments) -> Reply:
-        selection, _ = range_options(arguments[2:], (), (REV, BYSCORE, BYLEX))
-        return await self._store(arguments[0], (await select(self._keyspace, arguments[1], selection))[0])
+        source, (selection, _) = arguments[1], range_options(arguments[2:], (), (REV, BYSCORE, BYLEX))
 
-    async def _store(self, key: bytes, rows: Rows) -> Reply:
-        await replace(self._keyspace, key, "board", {member: finite(number) for member, number in rows})
-        return len(rows)
+        async def compute(reader: _Reader) -> _Result:
+            return self._board((await select(reader(source), source, selection))[0])
 
-    async def _sorted(self, combine: _Combine, keys: Arguments, options: Arguments) -> Rows:
-        operands = [await self._scores(key) for key in keys]
-        if options and combine is set.difference:
-            raise syntax_error()
-        weights, aggregate = _weighing(options, len(keys))
-        # Redis adds the scores of the smaller sets first, which decides the rounding.
-        weighted = sorted(zip(operands, weights, strict=True), key=lambda pair: len(pair[0]))
-        scores = {
-            name: _or_zero(aggregate([_or_zero(one[name] * weight) for one, weight in weighted if name in one]))
-            for name in combine(*map(set, operands))
-        }
-        return [(stored(name), scores[name]) for name in sorted(scores, key=lambda name: (scores[name], name))]
+        return await self._store(arguments[0], [source], compute)
 
-    async def _scores(self, key: bytes) -> dict[bytes, Number]:
-        """Return the scores of a sorted set by name; the members of a set count 1."""
-        for state in (await self._keyspace.states(key, ("board", "set"))).values():
-            assert isinstance(state, Board | AddWinsSet)
-            rows = state.ranking() if isinstance(state, Board) else [(member, 1) for member in state.members]
-            return {shown_member(member): number for member, number in rows}
-        await self._keyspace.check_absent(key, "board", "set")
+    def _board(self, rows: Rows) -> _Result:
+        scores = {member: finite(number) for member, number in rows}
+        return Value("board", score_steps(self._keyspace, scores)), len(rows)
+
+
+async def _sets(combine: _Combine, reader: _Reader, keys: Arguments) -> set[bytes]:
+    found = await members_of(reader(keys[0]), keys[0])
+    for key in keys[1:]:
+        found = combine(found, await members_of(reader(key), key))
+    return found
+
+
+async def _sorted(combine: _Combine, reader: _Reader, keys: Arguments, options: Arguments) -> Rows:
+    operands = [await _scores(reader(key), key) for key in keys]
+    if options and combine is set.difference:
+        raise syntax_error()
+    weights, aggregate = _weighing(options, len(keys))
+    # Redis adds the scores of the smaller sets first, which decides the rounding.
+    weighted = sorted(zip(operands, weights, strict=True), key=lambda pair: len(pair[0]))
+    scores = {
+        name: _or_zero(aggregate([_or_zero(one[name] * weight) for one, weight in weighted if name in one]))
+        for name in combine(*map(set, operands))
+    }
+    return [(stored(name), scores[name]) for name in sorted(scores, key=lambda name: (scores[name], name))]
+
+
+async def _scores(keyspace: Keyspace, key: bytes) -> dict[bytes, Number]:
+    """Return the scores of a sorted set by name; the members of a set count 1."""
+    found = await keyspace.states(key, ("board", "set"))
+    if not found:
+        await keyspace.check_absent(key, "board", "set")
         return {}
+    rows = found["board"].ranking() if "board" in found else [(member, 1) for member in found["set"].members]
+    return {shown_member(member): number for member, number in rows}
 
 
 def _weighing(options: Arguments, count: int) -> tuple[list[float], Callable[[list[float]], float]]:
@@ -103,7 +140,7 @@ def _weighing(options: Arguments, count: int) -> tuple[list[float], Callable[[li
     while options:
         option, *options = options
         if option.upper() == b"WEIGHTS" and len(options) >= count:
-            weights, options = [float(any_number(one)) for one in options[:count]], options[count:]
+            weights, options = [float(any_number(one, _NO_WEIGHT)) for one in options[:count]], options[count:]
         elif option.upper() == b"AGGREGATE" and options and options[0].upper() in _AGGREGATES:
             aggregate, options = _AGGREGATES[options[0].upper()], options[1:]
         else:

@@ -1,7 +1,7 @@
 """`Connection`: the state of one client, the commands about that state, and the order in which commands run.
 
 Answers come in the order of the commands. Commands that arrive together run together as long as no two of them name the
-same key. One that names no key, such as `KEYS` or `HELLO`, runs alone; only `PUBLISH` runs together with its like.
+same key. One that names no key, such as `KEYS` or `EVAL`, runs alone; only `PUBLISH` runs together with its like.
 """
 
 import asyncio
@@ -10,7 +10,8 @@ from typing import Protocol
 
 from crdtkv.errors import InvalidRequest
 from crdtkv.resp.arguments import syntax_error
-from crdtkv.resp.commands import Call, Commands, call_of
+from crdtkv.resp.calls import Call, call_of
+from crdtkv.resp.commands import Commands, Database
 from crdtkv.resp.introspection import REDIS_VERSION, describe_commands
 from crdtkv.resp.numbers import integer
 from crdtkv.resp.replies import OK, Failure, Pushes, Reply, Status, encoded
@@ -56,10 +57,11 @@ class Connection:
         self.protocol = 2
         self.name = b""
         self.has_quit = False
+        self._selected = 0
         self._users = users
         self._outlet = outlet
         self._library = {b"LIB-NAME": b"", b"LIB-VER": b""}
-        self._transactions = Transactions()
+        self._transactions = Transactions(self._database, users.scripts)
         self._subscriber = Subscriber(users.channels, self._logged_in, self._push, outlet.hang_up)
         self._become(DEFAULT_USER, users.anonymous)
 
@@ -101,6 +103,9 @@ class Connection:
     def _admitted(self, call: Call | Failure) -> Call | Failure:
         if not self.is_known and not (isinstance(call, Call) and call.name in _BEFORE_LOGIN):
             return _NO_AUTH
+        is_selecting = isinstance(call, Call) and call.name == "select" and call.arguments != [b"%d" % self._selected]
+        if is_selecting and self._transactions.is_open:
+            return Failure("ERR SELECT of another database is not allowed in a transaction")
         is_listening = self._subscriber.count and self.protocol == 2
         if is_listening and isinstance(call, Call) and call.name not in _WHILE_SUBSCRIBED:
             return Failure(f"ERR Can't execute {call.name!r}: the connection is subscribed, and speaks RESP2")
@@ -109,7 +114,7 @@ class Connection:
     def _become(self, user: str, commands: Commands | None) -> None:
         self._user, self._commands, self.is_known = user, commands, commands is not None
         self._table: Table = {
-            **(commands.table if commands is not None else {}),
+            **(commands.databases[self._selected].table if commands is not None else {}),
             **self._transactions.table,
             **self._subscriber.table,
             "auth": Command(self._auth, -2),
@@ -127,6 +132,9 @@ class Connection:
     def _logged_in(self) -> Commands:
         assert self._commands is not None
         return self._commands
+
+    def _database(self) -> Database:
+        return self._logged_in().databases[self._selected]
 
     def _push(self, notice: Pushes) -> None:
         if self._outlet.is_full:
@@ -184,12 +192,17 @@ class Connection:
         return arguments[0]
 
     async def _select(self, arguments: Arguments) -> Reply:
-        return OK if arguments[0] == b"0" else Failure("ERR only database 0 exists: run one gateway per bucket")
+        number = integer(arguments[0])
+        if number not in self._logged_in().databases:
+            raise InvalidRequest(f"DB index is out of range: start the gateway with --db {number}=BUCKET")
+        self._selected = number
+        self._become(self._user, self._commands)
+        return OK
 
     async def _reset(self, _: Arguments) -> Reply:
         self._subscriber.clear()
         self._transactions.reset()
-        self.protocol, self.name = 2, b""
+        self.protocol, self.name, self._selected = 2, b"", 0
         self._become(DEFAULT_USER, self._users.anonymous)
         return Status("RESET")
 
@@ -209,7 +222,8 @@ class Connection:
                 return OK
             case [b"INFO"]:
                 library = b"lib-name=%b lib-ver=%b" % (self._library[b"LIB-NAME"], self._library[b"LIB-VER"])
-                return b"id=%d name=%b db=0 resp=%d %b\n" % (self.number, self.name, self.protocol, library)
+                state = self.number, self.name, self._selected, self.protocol, library
+                return b"id=%d name=%b db=%d resp=%d %b\n" % state
         raise InvalidRequest(
             "unknown subcommand: CLIENT supports ID, INFO, GETNAME, SETNAME name, SETINFO name value, NO-EVICT ON|OFF, "
             "NO-TOUCH ON|OFF, REPLY ON and TRACKING OFF"

@@ -1,25 +1,34 @@
-"""`RENAME` and `COPY`, and storing a whole value under a key.
+"""`RENAME` and `COPY`, and giving a key a whole new value.
 
-The keys are on different nodes, so these take several steps. The source is deleted last, and only if it is unchanged:
-a failure can leave both keys, but never neither. A destination that must be new is written under a guard.
+The keys are on different nodes, so `RENAME` takes two writes. It copies the value first, so a gateway that fails leaves
+both keys, and never neither. Then it takes the source as it is by then, and copies again if that has changed. If it
+cannot take the source, it gives the destination its old value back.
 """
 
-from typing import Any
+from functools import partial
+from typing import Any, NamedTuple
 
-from crdtkv.crdt.counter import Counter
-from crdtkv.crdt.guards import STATE, guard_of
+from crdtkv.crdt.deadlines import SET_EXPIRY
 from crdtkv.crdt.map import Map
 from crdtkv.crdt.register import Register
-from crdtkv.errors import GuardFailed, InvalidRequest
+from crdtkv.errors import CrdtkvError, InvalidRequest
 from crdtkv.resp.arguments import syntax_error
-from crdtkv.resp.expiry import expire, ttl_s_of
-from crdtkv.resp.handover import drop_hidden
-from crdtkv.resp.hashes import Step, change_fields
-from crdtkv.resp.keyspace import IS_ABSENT, TYPES, Guard, Keyspace, attempts
+from crdtkv.resp.draft import Draft, Lifetime
+from crdtkv.resp.hashes import field_steps, fields_by_name
+from crdtkv.resp.keyspace import STRINGS, Incomplete, Keyspace, Step
 from crdtkv.resp.replies import OK, Reply
-from crdtkv.resp.sorted_sets import set_scores
+from crdtkv.resp.sorted_sets import score_steps
+from crdtkv.resp.string_values import overwritten, stored_form, string_of
 from crdtkv.resp.table import TWO_KEYS, Arguments, Table, writes
 from crdtkv.resp.values import chunks
+
+
+class Value(NamedTuple):
+    """The operations that make a value from nothing, and the Unix time in milliseconds at which it expires."""
+
+    type_tag: str
+    steps: list[Step]
+    ends_ms: int | None = None
 
 
 class Copies:
@@ -28,33 +37,53 @@ class Copies:
     def __init__(self, keyspace: Keyspace) -> None:
         self._keyspace = keyspace
         self.table: Table = {
-            "rename": writes(3, self._rename, TWO_KEYS),
-            "renamenx": writes(3, self._renamenx, TWO_KEYS),
+            "rename": writes(3, partial(self._rename, True), TWO_KEYS),
+            "renamenx": writes(3, partial(self._rename, False), TWO_KEYS),
             "copy": writes(-3, self._copy, TWO_KEYS),
         }
 
-    async def _rename(self, arguments: Arguments, guard: Guard = None) -> Reply:
+    async def _rename(self, overwrites: bool, arguments: Arguments) -> Reply:
         keyspace, (source, destination) = self._keyspace, arguments
-        async for _ in attempts():
-            type_tag, state = await self._read(source)
-            if source == destination:
-                break
-            await self._write(source, destination, type_tag, state, guard)
-            guard = None
-            if type_tag == "register":
-                await drop_hidden(keyspace, source)
-            try:
-                await keyspace.write(keyspace.ref(type_tag, source), "delete", [], guard_of(STATE, None, state))
-            except GuardFailed:
-                continue
-            break
-        return OK
+        async with keyspace.turn(source, destination):
+            value = await keyspace.atomically(source, _read)
+            if value is None:
+                raise InvalidRequest("no such key")
+            copy = None if source == destination else await self._write(destination, value, overwrites)
+            if copy is not None:
+                await self._finish(source, copy, value)
+        return OK if overwrites else int(copy is not None)
 
-    async def _renamenx(self, arguments: Arguments) -> Reply:
-        if await self._keyspace.type_of(arguments[1]) and await self._keyspace.type_of(arguments[0]):
-            return 0
-        await self._rename(arguments, IS_ABSENT)
-        return 1
+    async def _finish(self, source: bytes, copy: Draft, copied: Value) -> None:
+        """Take the source of a copy."""
+        try:
+            taken = await self._keyspace.atomically(source, _take)
+        except CrdtkvError as error:
+            if not error.maybe_applied and not isinstance(error, Incomplete):
+                await self._take_back(copy, error)
+            raise
+        if taken is None:
+            await self._take_back(copy, None)
+            raise InvalidRequest("no such key")
+        try:
+            if taken != copied:
+                await self._write(copy.key, taken, True)
+        except CrdtkvError as error:
+            raise Incomplete(f"the destination lacks the writes that the source got meanwhile: {error}") from None
+
+    async def _take_back(self, copy: Draft, cause: CrdtkvError | None) -> None:
+        """Restore a destination, unless it was written since: that may be the command that has taken the source."""
+
+        async def restore(draft: Draft) -> bool:
+            if copy.is_last(draft):
+                await replace(draft, await _read(Draft(copy.snapshot)))
+            return copy.is_last(draft)
+
+        try:
+            is_restored = await self._keyspace.atomically(copy.key, restore)
+        except CrdtkvError as error:
+            is_restored, cause = False, error
+        if not is_restored and cause is not None:
+            raise Incomplete(f"the value was copied, and the source still has it: {cause}")
 
     async def _copy(self, arguments: Arguments) -> Reply:
         source, destination, *options = arguments
@@ -62,63 +91,68 @@ class Copies:
             raise syntax_error()
         if source == destination:
             raise InvalidRequest("source and destination objects are the same")
-        if not await self._keyspace.type_of(source) or (not options and await self._keyspace.type_of(destination)):
-            return 0
-        await self._write(source, destination, *await self._read(source), None if options else IS_ABSENT)
-        return 1
+        value = await self._keyspace.atomically(source, _read)
+        return int(value is not None and await self._write(destination, value, bool(options)) is not None)
 
-    async def _read(self, key: bytes) -> tuple[str, Any]:
-        for found in (await self._keyspace.values(key, [*TYPES])).items():
-            return found
-        raise InvalidRequest("no such key")
+    async def _write(self, key: bytes, value: Value, overwrites: bool) -> Draft | None:
+        """Write a value unless the key must be new and is not; return the draft that was committed."""
 
-    async def _write(self, source: bytes, destination: bytes, type_tag: str, state: Any, guard: Guard) -> None:
-        keyspace, content = self._keyspace, _content(state)
-        ttl_s = await ttl_s_of(keyspace, source, type_tag)
-        if ttl_s is None and await keyspace.type_of(source) is None:
-            raise InvalidRequest("no such key")  # it has just expired, and its copy never would
-        await replace(keyspace, destination, type_tag, content, ttl_s, guard)
+        async def change(draft: Draft) -> Draft | None:
+            if draft.types and not overwrites:
+                return None
+            await replace(draft, value)
+            return draft
+
+        return await self._keyspace.atomically(key, change, overwrites)
 
 
-async def replace(
-    keyspace: Keyspace, key: bytes, type_tag: str, content: Any, ttl_s: float | None = None, guard: Guard = None
-) -> None:
-    """Give a key a new value in the form of `_content`; an empty collection deletes it.
-
-    With a guard, the key is new: nothing is deleted.
-    """
-    ref, types = keyspace.ref(type_tag, key), await keyspace.types_of(key) if guard is None else []
-    if type_tag == "register":  # readers see the old string or the new one, and nothing in between
-        await keyspace.write(ref, "put", [content], guard, ttl_s)
-        await keyspace.delete(key, [tag for tag in types if tag != type_tag])
+async def replace(draft: Draft, value: Value | None) -> None:
+    """Give a key a new value; an empty collection deletes it."""
+    await draft.delete(draft.key, draft.types)
+    if value is None or not value.steps:
         return
-    await keyspace.delete(key, types)
-    if type_tag == "set":
-        await keyspace.write_each(ref, "add", chunks(content), guard)
-    elif type_tag == "board":
-        await set_scores(keyspace, key, content, guard)
-    elif type_tag == "map":
-        await change_fields(keyspace, key, content, guard)
-    else:
-        await keyspace.write(ref, "increment" if type_tag == "counter" else "add", [content], guard)
+    ttl_s = None if value.ends_ms is None else max(1, value.ends_ms - draft.now_ms) / 1000
+    if value.type_tag == "register":
+        draft.set_string(value.steps[0][1], Lifetime(ttl_s))
+        return
+    await draft.write_all(value.type_tag, draft.key, value.steps)
     if ttl_s is not None:
-        await expire(keyspace, key, [type_tag], ttl_s)
+        await draft.write(value.type_tag, draft.key, [SET_EXPIRY], None, ttl_s)
 
 
-def _content(state: Any) -> Any:
-    """Return what has to be written to make a value again."""
-    if isinstance(state, Register):
-        return state.siblings()[0].value
-    if isinstance(state, Counter):
-        return state.value
-    if isinstance(state, Map):
-        return [_step(field.name, inner) for field, inner in state.shown()]
-    if state.type_tag == "board":
-        return dict(state.ranking())
-    return state.members if state.type_tag == "set" else [state.joined]
+async def _read(draft: Draft) -> Value | None:
+    if not draft.types:
+        return None
+    type_tag = draft.types[0]
+    state: Any = draft.entries[type_tag].state
+    steps: list[Step]
+    if type_tag == "register":
+        assert draft.value is not None
+        steps = [["put", draft.value.encoded]]
+    elif type_tag == "counter":
+        steps = [["increment", state.value]]
+    elif isinstance(state, Map):
+        steps = field_steps(draft, [_field(name, states) for name, states in fields_by_name(state).items()])
+    elif type_tag == "board":
+        steps = score_steps(draft, dict(state.ranking()))
+    else:
+        steps = [["add", *some] for some in chunks(state.members)] if type_tag == "set" else [["add", [state.joined]]]
+    return Value(type_tag, steps, draft.ends_ms)
 
 
-def _step(name: bytes, state: Any) -> Step:
-    if not isinstance(state, Register | Counter):
-        raise InvalidRequest(f"a hash with a field of type {state.type_tag} cannot be copied")
-    return [state.type_tag, name, "put" if isinstance(state, Register) else "increment", _content(state)]
+async def _take(draft: Draft) -> Value | None:
+    value = await _read(draft)
+    await draft.delete(draft.key, [tag for tag in draft.types if tag in STRINGS] or draft.types[:1])
+    return value
+
+
+def _field(name: bytes, states: dict[str, Any]) -> Step:
+    """Return the step of a map that makes a field again."""
+    for type_tag in states.keys() - STRINGS:
+        raise InvalidRequest(f"a hash with a field of type {type_tag} cannot be copied")
+    register: Register | None = states.get("register")
+    string = string_of(register, states.get("counter"))
+    assert string is not None
+    if register is None:
+        return ["counter", name, "increment", int(string.text)]
+    return ["register", name, "put", stored_form(overwritten(None, None, string.encoded))]

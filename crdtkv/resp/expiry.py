@@ -7,11 +7,12 @@ from crdtkv.client.arguments import MAX_TTL_S
 from crdtkv.crdt.deadlines import SET_EXPIRY
 from crdtkv.crdt.guards import EXPIRY, guard_of
 from crdtkv.errors import GuardFailed, InvalidRequest
-from crdtkv.resp.handover import drop_hidden, is_conditional
+from crdtkv.resp.arguments import InCommand
 from crdtkv.resp.keyspace import COLLECTIONS, IS_THERE, Guard, Keyspace, Seen
 from crdtkv.resp.numbers import integer
 from crdtkv.resp.replies import Reply
 from crdtkv.resp.table import Arguments, Table, reads, writes
+from crdtkv.resp.values import quoted
 
 #: By the option of `SET` that names it: the units in a second, and whether it is a Unix time.
 UNITS = {b"EX": (1, False), b"PX": (1000, False), b"EXAT": (1, True), b"PXAT": (1000, True)}
@@ -36,9 +37,15 @@ class Expiry:
         }
 
     async def _expire(self, unit: bytes, arguments: Arguments) -> Reply:
-        key, number, flags = arguments[0], integer(arguments[1]), {flag.upper() for flag in arguments[2:]}
-        if not flags <= _CONDITIONS or flags >= {b"GT", b"LT"} or flags > {b"NX"}:
-            raise InvalidRequest("the options must be NX, or XX with at most one of GT and LT")
+        key, flags = arguments[0], {flag.upper() for flag in arguments[2:]}
+        for option in arguments[2:]:
+            if option.upper() not in _CONDITIONS:
+                raise InvalidRequest(f"Unsupported option {quoted(option)[1:-1]}")
+        if flags > {b"NX"}:
+            raise InvalidRequest("NX and XX, GT or LT options at the same time are not compatible")
+        if flags >= {b"GT", b"LT"}:
+            raise InvalidRequest("GT and LT options at the same time are not compatible")
+        number = integer(arguments[1])
         _ttl_s(unit, number)
         types = await self._keyspace.types_of(key)
         if not types:
@@ -58,7 +65,7 @@ class Expiry:
     async def _ttl(self, unit: bytes, arguments: Arguments) -> Reply:
         keyspace, key = self._keyspace, arguments[0]
         type_tag = await keyspace.type_of(key)
-        left_s = None if type_tag is None else await ttl_s_of(keyspace, key, type_tag)
+        left_s = None if type_tag is None else await keyspace.ttl_s(type_tag, key)
         if left_s is not None:
             return round(_in_units(unit, left_s))
         # A value that has just expired, or has been replaced by one of another type, has no time to live either.
@@ -72,20 +79,15 @@ async def expire(keyspace: Keyspace, key: bytes, types: list[str], ttl_s: float,
 
     The guard is about the first type.
     """
-    if types[:2] == ["register", "counter"]:
-        if ttl_s > 0 and is_conditional((await keyspace.states(key, ["register"])).get("register")):
-            # The writer of the string may have yet to take the counter. That expires first, so it never shows.
-            await keyspace.write(keyspace.ref("counter", key), SET_EXPIRY, [], None, ttl_s)
-        else:
-            await drop_hidden(keyspace, key)
-        types = [types[0], *types[2:]]
     exists = ttl_s <= 0
     for type_tag in types:
         if ttl_s <= 0:
-            await keyspace.write(keyspace.ref(type_tag, key), "delete", [], guard)
+            await keyspace.write(type_tag, key, ["delete"], guard)
         else:
-            exists |= bool(await keyspace.write(keyspace.ref(type_tag, key), SET_EXPIRY, [], guard, ttl_s))
+            exists |= bool(await keyspace.write(type_tag, key, [SET_EXPIRY], guard, ttl_s))
         guard = None
+    if await keyspace.has_become_string(key, types):
+        await expire(keyspace, key, ["register"], ttl_s)
     return exists
 
 
@@ -97,34 +99,31 @@ async def persist(keyspace: Keyspace, key: bytes, types: list[str], guard: Guard
         # Members and fields keep their own times to live.
         if (deadline_ms if type_tag in COLLECTIONS else end_ms) is not None:
             first_guard = guard or unchanged if type_tag == types[0] else None
-            had_one |= bool(await keyspace.write(keyspace.ref(type_tag, key), SET_EXPIRY, [], first_guard, 0))
-    if not had_one and types == ["counter"] and await keyspace.type_of(key) == "register":
-        raise GuardFailed("the key has become a string")
+            had_one |= bool(await keyspace.write(type_tag, key, [SET_EXPIRY], first_guard, 0))
+    if await keyspace.has_become_string(key, types):
+        had_one |= await persist(keyspace, key, ["register"])
     return had_one
 
 
 async def _expiry_of(keyspace: Keyspace, key: bytes, type_tag: str) -> Seen:
     """Read a node's time, and the end and the deadline of a value, in Unix milliseconds."""
-    found = await keyspace.ref(type_tag, key).query("expiry", (), keyspace.level(type_tag), None)
+    found = await keyspace.ask(type_tag, key, "expiry")
     return Seen(found, guard_of(EXPIRY, None, found[1:]))
-
-
-async def ttl_s_of(keyspace: Keyspace, key: bytes, type_tag: str) -> float | None:
-    """Return the seconds until a value expires, None if it never does or does not exist."""
-    return await keyspace.bucket.of_type(type_tag, key).ttl(consistency=keyspace.level(type_tag))
 
 
 def positive_ttl_s(unit: bytes, argument: bytes) -> float:
     """Return the seconds from now that an option of `SET` names; they are negative for a time in the past."""
     if integer(argument) <= 0:
-        raise InvalidRequest("invalid expire time: it must be positive")
+        raise InCommand("invalid expire time in")
     return _ttl_s(unit, integer(argument))
 
 
 def _ttl_s(unit: bytes, number: int) -> float:
     per_second, is_absolute = UNITS[unit]
     ttl_s = number / per_second - (time.time() if is_absolute else 0)
-    if ttl_s > MAX_TTL_S or number * 1000 < -(2**63) * per_second:
+    if not -(2**63) <= number * 1000 // per_second + (0 if is_absolute else time.time() * 1000) < 2**63:
+        raise InCommand("invalid expire time in")
+    if ttl_s > MAX_TTL_S:
         raise InvalidRequest("invalid expire time: it must be within 100 years")
     return ttl_s
 

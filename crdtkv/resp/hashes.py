@@ -1,22 +1,25 @@
-"""Hashes: maps with a register for each field, or a counter for one that `HINCRBY` has made."""
+"""Hashes: maps with a register for each field, or a counter for one that `HINCRBY` has made.
 
+A name that has both is one field, as for a key (`string_values`).
+"""
+
+from collections.abc import Callable
 from typing import Any
 
-from crdtkv.client.values import fields_of
-from crdtkv.crdt.dotted import MAX_ELEMENTS
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.map import ANY_TYPE, Map
 from crdtkv.errors import InvalidRequest
 from crdtkv.ids import key_bytes
 from crdtkv.resp.arguments import drawn, pairs, random_options, scan_options
-from crdtkv.resp.keyspace import Guard, Keyspace
-from crdtkv.resp.numbers import fraction, fractional_sum, integer, sum_of
+from crdtkv.resp.keyspace import STRINGS, Guard, Keyspace, Step
+from crdtkv.resp.numbers import fraction, fractional_sum, integer, is_float, sum_of
 from crdtkv.resp.replies import OK, Pairs, Reply
-from crdtkv.resp.table import Arguments, Table, reads, rewrites, writes
-from crdtkv.resp.values import bytes_of, chunks, shown_value, stored
+from crdtkv.resp.string_values import String, incremented, is_number, overwritten, stored_form, string_of, text_of
+from crdtkv.resp.table import Arguments, Table, reads, writes
+from crdtkv.resp.values import chunks, shown_value, stored
 
-#: The change of one field: `[type, name, operation, argument…]`.
-Step = list[object]
+#: By name and type.
+Fields = dict[bytes, dict[str, Any]]
 
 
 class Hashes:
@@ -30,7 +33,7 @@ class Hashes:
             "hsetnx": writes(4, self._hsetnx),
             "hdel": writes(-3, self._hdel),
             "hincrby": writes(4, self._hincrby),
-            "hincrbyfloat": rewrites(4, self._hincrbyfloat),
+            "hincrbyfloat": writes(4, self._hincrbyfloat),
             "hget": reads(3, self._hget),
             "hmget": reads(-3, self._hmget),
             "hstrlen": reads(3, self._hstrlen),
@@ -46,8 +49,11 @@ class Hashes:
     async def _hset(self, arguments: Arguments) -> Reply:
         key, new = arguments[0], {key_bytes(name): value for name, value in pairs(arguments[1:])}
         types, guard = await self._keyspace.about("map", key, "types", [*new])
-        steps = [step for name, held in zip(new, types, strict=True) for step in _put(name, new[name], held)]
-        await change_fields(self._keyspace, key, steps, guard)
+        held = dict(zip(new, types, strict=True))
+        # Only the note of a number has to carry on the totals of the old value.
+        old = await self._all_fields(key, [name for name in new if "register" in held[name] and is_number(new[name])])
+        values = {name: overwritten(_string_of(old.get(name, {})), None, stored(new[name])) for name in new}
+        await self._change(key, [step for name in new for step in _put(name, values[name], held[name])], guard)
         return int(types.count([]))
 
     async def _hmset(self, arguments: Arguments) -> Reply:
@@ -58,20 +64,18 @@ class Hashes:
         key, name, value = arguments
         [held], guard = await self._keyspace.about("map", key, "types", [name])
         if not held:
-            await change_fields(self._keyspace, key, _put(name, value, held), guard)
+            await self._change(key, _put(name, overwritten(None, None, stored(value)), held), guard)
         return int(not held)
 
     async def _hdel(self, arguments: Arguments) -> Reply:
         key, names = arguments[0], [*dict.fromkeys(arguments[1:])]
         types, guard = await self._keyspace.about("map", key, "types", names)
         held = {name: tags for name, tags in zip(names, types, strict=True) if tags}
-        fields = self._keyspace.ref("map", key)
-        if fields.changes_several:
-            await self._keyspace.write_each(
-                fields, "update", [[[], "remove", *some] for some in chunks([*held])], guard
-            )
+        if self._keyspace.features.several_at_once:
+            steps = [["update", [], "remove", *some] for some in chunks([*held])]
+            await self._keyspace.write_all("map", key, steps, guard)
         else:
-            await change_fields(self._keyspace, key, [[tag, name, "delete"] for name in held for tag in held[name]])
+            await self._change(key, [[tag, name, "delete"] for name in held for tag in held[name]])
         return len(held)
 
     async def _hincrby(self, arguments: Arguments) -> Reply:
@@ -80,23 +84,23 @@ class Hashes:
         if held in ([], ["counter"]):
             if held:
                 sum_of(int(await self._hget([key, name]) or 0), amount)
-            step = [["counter", name], "increment", amount]
-            return int(await self._keyspace.write(self._keyspace.ref("map", key), "update", step, guard))
-        async with self._keyspace.turn(key):
-            found, guard = await self._fields(key, [name])
-            try:
-                number = integer(shown_value(found[name][-1]) if found else b"0")
-            except InvalidRequest:
-                raise InvalidRequest("hash value is not an integer") from None
-            await self._replace(key, name, b"%d" % sum_of(number, amount), found, guard)
-        return number + amount
+            step = ["update", ["counter", name], "increment", amount]
+            return int(await self._keyspace.write("map", key, step, guard))
+
+        def add(old: bytes) -> bytes:
+            return b"%d" % sum_of(integer(old, "hash value is not an integer"), amount)
+
+        return int(await self._count(key, name, add))
 
     async def _hincrbyfloat(self, arguments: Arguments) -> Reply:
-        key, name, amount = arguments[0], arguments[1], fraction(arguments[2])
-        found, guard = await self._fields(key, [name])
-        total = fractional_sum(shown_value(found[name][-1]) if found else None, amount)
-        await self._replace(key, name, total, found, guard)
-        return total
+        key, name, amount = arguments[0], arguments[1], fraction(arguments[2], "value is NaN or Infinity")
+
+        def add(old: bytes) -> bytes:
+            if not is_float(old):
+                raise InvalidRequest("hash value is not a float")
+            return fractional_sum(old, amount)
+
+        return await self._count(key, name, add)
 
     async def _hget(self, arguments: Arguments) -> bytes | None:
         [value] = await self._values(*arguments)
@@ -116,7 +120,7 @@ class Hashes:
 
     async def _hgetall(self, arguments: Arguments) -> dict[bytes, Any]:
         state = await self._keyspace.whole("map", arguments[0])
-        return {} if state is None else {bytes_of(name): bytes_of(value) for name, value in fields_of(state).items()}
+        return {} if state is None else {name: _shown(states) for name, states in fields_by_name(state).items()}
 
     async def _hkeys(self, arguments: Arguments) -> Reply:
         return [*await self._hgetall(arguments)]
@@ -138,42 +142,71 @@ class Hashes:
         return [b"0", [part for pair in fields.items() if matches(pair[0]) for part in pair]]
 
     async def _values(self, key: bytes, *names: bytes) -> list[bytes | None]:
-        found: dict[bytes, list[Any]] = {}
-        for some in chunks([*names]):
-            found |= (await self._fields(key, some))[0]
-        return [shown_value(found[name][-1]) if name in found else None for name in names]
+        found = await self._all_fields(key, [*names])
+        return [_shown(found[name]) if name in found else None for name in names]
 
-    async def _fields(self, key: bytes, names: Arguments) -> tuple[dict[bytes, list[Any]], Guard]:
-        """Return the states of fields by name, sorted by type: the last hides a counter that was made concurrently."""
+    async def _all_fields(self, key: bytes, names: Arguments) -> Fields:
+        found: Fields = {}
+        for some in chunks(names):
+            found |= (await self._fields(key, some))[0]
+        return found
+
+    async def _fields(self, key: bytes, names: Arguments) -> tuple[Fields, Guard]:
         encoded, guard = await self._keyspace.query("map", key, "fields", ANY_TYPE, *names)
         fields = Entry.from_bytes(encoded).state
         assert isinstance(fields, Map)
-        found: dict[bytes, list[Any]] = {}
-        for field, state in fields.shown():
-            found.setdefault(field.name, []).append(state)
-        if not found:
+        if fields.is_empty:
             await self._keyspace.size("map", key)
-        return found, guard
+        return fields_by_name(fields), guard
 
-    async def _replace(
-        self, key: bytes, name: bytes, value: bytes, found: dict[bytes, list[Any]], guard: Guard
-    ) -> None:
-        held = [state.type_tag for state in found.get(name, ())]
-        await change_fields(self._keyspace, key, _put(name, value, held), guard)
+    async def _count(self, key: bytes, name: bytes, function: Callable[[bytes], bytes]) -> bytes:
+        """Increment a field to a function of it, as a register. Its counter stays only if it is part of that."""
+        keyspace = self._keyspace
+        async with keyspace.turn(key):
+            found, guard = await self._fields(key, [name])
+            states = found.get(name, {})
+            old = _shown(states) if states else b"0"
+            before = _string_of(states)
+            if before is None or not states.keys() <= {*STRINGS} or "register" not in states:
+                before = overwritten(None, None, stored(old)) if states else None
+            after = incremented(before, function(old), keyspace.datacenter, keyspace.now_ms)
+            await self._change(key, _put(name, after, [] if after.needs_counter else [*states]), guard)
+        return after.text
+
+    async def _change(self, key: bytes, changes: list[Step], guard: Guard = None) -> None:
+        await self._keyspace.write_all("map", key, field_steps(self._keyspace, changes), guard)
 
 
-async def change_fields(keyspace: Keyspace, key: bytes, steps: list[Step], guard: Guard = None) -> None:
-    """Change fields of a map, in as few operations as the cluster allows."""
-    fields = keyspace.ref("map", key)
-    parts: list[list[object]]
-    if fields.changes_several and len(steps) > 1:
-        parts = [[[], "batch", *some] for some in chunks(steps, MAX_ELEMENTS)]
-    else:
-        parts = [[step[:2], *step[2:]] for step in steps]
-    await keyspace.write_each(fields, "update", parts, guard)
+def field_steps(keyspace: Keyspace, changes: list[Step]) -> list[Step]:
+    """Return as few operations as the cluster allows for changes of fields, each `[type, name, operation, …]`."""
+    if keyspace.features.several_at_once and len(changes) > 1:
+        return [["update", [], "batch", *some] for some in chunks(changes)]
+    return [["update", change[:2], *change[2:]] for change in changes]
 
 
-def _put(name: bytes, value: bytes, held: list[str]) -> list[Step]:
-    """Return the steps that make a field a register; `held` are its present types."""
-    replaced: list[Step] = [[type_tag, name, "delete"] for type_tag in held if type_tag != "register"]
-    return [["register", name, "put", stored(value)], *replaced]
+def fields_by_name(state: Map) -> Fields:
+    """Return the visible fields of a map."""
+    found: Fields = {}
+    for field, inner in sorted(state.shown(), key=lambda pair: pair[0].name):
+        found.setdefault(field.name, {})[field.type_tag] = inner
+    return found
+
+
+def _string_of(states: dict[str, Any]) -> String | None:
+    return string_of(states.get("register"), states.get("counter"))
+
+
+def _shown(states: dict[str, Any]) -> bytes:
+    """Return the value of a name. Of other types than a string's, the last in the alphabet hides the others."""
+    last = max(states)
+    return (
+        (text_of(states.get("register"), states.get("counter")) or b"")
+        if last in STRINGS
+        else shown_value(states[last])
+    )
+
+
+def _put(name: bytes, value: String, held: list[str]) -> list[Step]:
+    """Return the changes that make a field a register; `held` are its present types."""
+    replaced = [[type_tag, name, "delete"] for type_tag in held if type_tag != "register"]
+    return [["register", name, "put", stored_form(value)], *replaced]

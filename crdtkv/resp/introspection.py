@@ -9,10 +9,11 @@ from dataclasses import dataclass, field
 
 from crdtkv.client.client import Client
 from crdtkv.errors import InvalidRequest
-from crdtkv.resp.keyspace import TYPES, Keyspace
+from crdtkv.resp.keyspace import TYPES
 from crdtkv.resp.patterns import matcher
 from crdtkv.resp.replies import Reply, Status
 from crdtkv.resp.requests import COMMAND_BYTES_MAX
+from crdtkv.resp.stored_keys import StoredKeys
 from crdtkv.resp.table import Arguments, Command, Table
 from crdtkv.version import VERSION
 
@@ -27,7 +28,6 @@ _SETTINGS = {
     b"appendonly": b"yes",
     b"appendfsync": b"always",
     b"save": b"",
-    b"databases": b"1",
     b"maxclients": b"%d" % CLIENTS_MAX,
     b"maxmemory-policy": b"noeviction",
     b"notify-keyspace-events": b"",
@@ -49,9 +49,10 @@ class Figures:
 class Introspection:
     """The commands about the gateway."""
 
-    def __init__(self, client: Client, bucket: str, figures: Figures) -> None:
+    def __init__(self, client: Client, keys: StoredKeys, figures: Figures, databases: int) -> None:
         self._client = client
-        self._bucket = bucket
+        self._keys = keys
+        self._settings = _SETTINGS | {b"databases": b"%d" % databases}
         self._figures = figures
         self.table: Table = {
             "info": Command(self._info, -1),
@@ -68,7 +69,7 @@ class Introspection:
                 "redis_version": REDIS_VERSION,
                 "redis_mode": "standalone",
                 "datacenter": self._client.datacenter,
-                "bucket": self._bucket,
+                "bucket": self._keys.scope.name,
                 "process_id": os.getpid(),
                 "uptime_in_seconds": int(time.monotonic() - self._figures.started_s),
             },
@@ -93,11 +94,11 @@ class Introspection:
         if arguments[0].upper() != b"GET" or not arguments[1:]:
             raise InvalidRequest("only CONFIG GET pattern is supported: the cluster is configured in datacenters.yaml")
         matchers = [matcher(pattern.lower()) for pattern in arguments[1:]]
-        return {name: value for name, value in _SETTINGS.items() if any(matches(name) for matches in matchers)}
+        return {name: value for name, value in self._settings.items() if any(matches(name) for matches in matchers)}
 
     async def _dbsize(self, _: Arguments) -> Reply:
-        bucket, keys = self._client.bucket(self._bucket), set[str | bytes]()
-        level = Keyspace(bucket).level("set")
+        bucket, keys = self._keys.bucket, set[str | bytes]()
+        level = self._keys.level("set")
         for type_tag in TYPES:
             found = bucket.keys_of(type_tag).range_keys(limit=COUNTED_MAX + 1, consistency=level)
             keys.update([key async for key in found])

@@ -1,50 +1,27 @@
-"""Commands for keys of any type, and for finding keys."""
+"""Commands for keys of any type."""
 
-import re
-from collections.abc import AsyncIterator
+from collections.abc import Awaitable, Callable, Collection
+from functools import partial
 
-from crdtkv.client.client import Client
-from crdtkv.client.keys import Keys as KeysOfTypes
-from crdtkv.client.keys import each_key
-from crdtkv.client.scanning import FEW_KEYS
-from crdtkv.crdt.visibility import unless_tombstone
-from crdtkv.errors import GuardFailed, InvalidRequest, without_errors
-from crdtkv.ids import MAX_KEY_BYTES, key_bytes, parse_identity
-from crdtkv.resp.arguments import ScanOptions, scan_options, syntax_error
-from crdtkv.resp.handover import drop_hidden
-from crdtkv.resp.keyspace import IS_THERE, TYPES, Keyspace, attempts
-from crdtkv.resp.replies import OK, Reply, Status
-from crdtkv.resp.table import ALL_KEYS, NO_KEYS, Arguments, Table, reads, writes
-
-#: How many partitions one SCAN reads at most.
-SCAN_PARTITIONS = 64
-#: How many keys FLUSHDB finds before it deletes them.
-_FLUSHED_AT_ONCE = 1024
+from crdtkv.errors import CrdtkvError, GuardFailed
+from crdtkv.resp.keyspace import IS_THERE, TYPES, Incomplete, Keyspace, T
+from crdtkv.resp.replies import Reply, Status
+from crdtkv.resp.table import ALL_KEYS, Arguments, Table, reads, writes
+from crdtkv.resp.turns import attempts
 
 
 class Keys:
     """The commands for keys."""
 
-    def __init__(self, client: Client, keyspace: Keyspace) -> None:
-        self._client = client
+    def __init__(self, keyspace: Keyspace) -> None:
         self._keyspace = keyspace
-        self._scope = keyspace.bucket._scope
         self.table: Table = {
-            "del": writes(-2, self._del, ALL_KEYS),
-            "unlink": writes(-2, self._del, ALL_KEYS),
+            "del": writes(-2, partial(delete_keys, keyspace), ALL_KEYS),
+            "unlink": writes(-2, partial(delete_keys, keyspace), ALL_KEYS),
             "exists": reads(-2, self._exists, ALL_KEYS),
             "touch": reads(-2, self._exists, ALL_KEYS),
             "type": reads(2, self._type),
-            "scan": reads(-2, self._scan, NO_KEYS),
-            "keys": reads(2, self._keys, NO_KEYS),
-            "flushdb": writes(-1, self._flushdb, NO_KEYS),
         }
-
-    async def _del(self, arguments: Arguments) -> Reply:
-        async def one(key: bytes) -> bool:
-            return await _delete(self._keyspace, key, await self._keyspace.types_of(key))
-
-        return sum(without_errors(await each_key(arguments, one)).values())
 
     async def _exists(self, arguments: Arguments) -> Reply:
         return sum([await self._keyspace.type_of(key) is not None for key in arguments])
@@ -52,80 +29,47 @@ class Keys:
     async def _type(self, arguments: Arguments) -> Reply:
         return Status(TYPES.get(await self._keyspace.type_of(arguments[0]) or "", "none"))
 
-    async def _scan(self, arguments: Arguments) -> Reply:
-        """Read partitions until some keys are found; the cursor is the number of the next one."""
-        options = scan_options(arguments, takes_type=True)
-        partitions, start = self._client.topology.partitions, options.cursor
-        if not 0 <= start < partitions:
-            raise InvalidRequest("invalid cursor")
-        if start == 0:
-            few = [pair async for pair in self._with_prefix(options.pattern, FEW_KEYS + 1)]
-            if len(few) <= FEW_KEYS:
-                return [b"0", [*{key: None for type_tag, key in few if _is_wanted(options, type_tag, key)}]]
-        found: dict[bytes, None] = {}
-        partition = start
-        while partition < min(partitions, start + SCAN_PARTITIONS) and len(found) < options.wanted:
-            found |= dict.fromkeys(await self._in_partition(partition, options))
-            partition += 1
-        return [b"%d" % (partition if partition < partitions else 0), [*found]]
 
-    async def _keys(self, arguments: Arguments) -> Reply:
-        matches = scan_options([b"0", b"MATCH", arguments[0]]).matches
-        return [*{key: None async for _, key in self._with_prefix(arguments[0]) if matches(key)}]
-
-    async def _flushdb(self, arguments: Arguments) -> Reply:
-        if [argument.upper() for argument in arguments] not in ([], [b"SYNC"], [b"ASYNC"]):
-            raise syntax_error()
-        found: Arguments = []
-        async for _, key in self._with_prefix(b""):
-            found.append(key)
-            if len(found) == _FLUSHED_AT_ONCE:
-                await self._del(found)
-                found = []
-        await self._del(found)
-        return OK
-
-    async def _with_prefix(self, pattern: bytes, limit: int | None = None) -> AsyncIterator[tuple[str, bytes]]:
-        """Yield the types and keys that begin as a pattern does, which is also what a grant has to cover."""
-        keys, level = KeysOfTypes(self._scope, TYPES), self._keyspace.level("set")
-        async for key, entry in keys.scan(literal_prefix(pattern), limit=limit, consistency=level):
-            assert entry.state is not None
-            yield entry.state.type_tag, key_bytes(key)
-
-    async def _in_partition(self, partition: int, options: ScanOptions) -> list[bytes]:
-        prefix, level = literal_prefix(options.pattern), self._keyspace.level("set")
-        rows = await self._client.entries_in(partition, self._scope.name, prefix=prefix, consistency=level)
-        keys = [(parse_identity(identity), encoded) for identity, encoded in rows]
-        return [
-            key.key
-            for key, encoded in keys
-            if _is_wanted(options, key.type_tag, key.key) and unless_tombstone(encoded) is not None
-        ]
+async def delete_keys(keyspace: Keyspace, keys: Arguments) -> Reply:
+    """Delete keys; return how many of them this call has deleted."""
+    return sum((await write_each(keyspace, keys, partial(_delete, keyspace))).values())
 
 
-async def _delete(keyspace: Keyspace, key: bytes, types: list[str]) -> bool:
-    """Delete a key with these types; return whether it was this call that deleted it."""
+async def write_each(
+    keyspace: Keyspace, keys: Collection[bytes], write: Callable[[bytes], Awaitable[T]]
+) -> dict[bytes, T]:
+    """Write several keys, which is not atomic; `write` returns False if it has changed nothing.
+
+    Raises:
+        Incomplete: some were written, and some not.
+    """
+    written: list[bytes] = []
+
+    async def counted(key: bytes) -> T:
+        result = await write(key)
+        written.extend([] if result is False else [key])
+        return result
+
+    try:
+        return await keyspace.each(keys, counted)
+    except CrdtkvError as error:
+        if written:
+            raise Incomplete(f"only {len(written)} of {len(keys)} keys were written: {error}") from None
+        raise
+
+
+async def _delete(keyspace: Keyspace, key: bytes) -> bool:
+    """Delete a key; return whether it was this call that deleted it."""
     async for _ in attempts():
+        types = await keyspace.types_of(key)
         if not types:
             break
-        if types[:2] == ["register", "counter"]:
-            await drop_hidden(keyspace, key)
-        await keyspace.delete(key, [tag for tag in types[1:] if tag != "counter"])
+        await keyspace.delete(key, types[1:])
         try:
-            await keyspace.write(keyspace.ref(types[0], key), "delete", [], IS_THERE)
+            await keyspace.write(types[0], key, ["delete"], IS_THERE)
         except GuardFailed:
-            types = await keyspace.types_of(key)  # the other delete is not acknowledged yet, and may still fail
-        else:
-            return True
+            continue  # the other delete is not acknowledged yet, and may still fail
+        if await keyspace.has_become_string(key, types):
+            await keyspace.delete(key, ["register"])
+        return True
     return False
-
-
-def literal_prefix(pattern: bytes) -> bytes:
-    """Return the bytes with which every key that matches a pattern begins."""
-    literal = re.match(rb"(?:\\.|[^*?[\\])*", pattern, re.DOTALL)
-    assert literal is not None
-    return re.sub(rb"\\(.)", rb"\1", literal[0], flags=re.DOTALL)[:MAX_KEY_BYTES]
-
-
-def _is_wanted(options: ScanOptions, type_tag: str, key: bytes) -> bool:
-    return type_tag in TYPES and options.kind in ("", TYPES[type_tag]) and bool(options.matches(key))

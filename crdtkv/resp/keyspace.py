@@ -1,48 +1,46 @@
-"""`Keyspace`: the keys of a bucket as Redis has them, with one type each.
+"""`Keyspace`: the keys of a bucket as Redis has them, with one type each. All commands for keys are written against it.
+
+It has two forms. `StoredKeys` sends each read and write to the cluster. A `Draft` holds one key in memory, for a script
+or for any other change that is committed as one write (`atomic`).
 
 The store keeps the values of each type apart. So a command uses the value of its own type if there is one, and reads
 the other types only if there is none, to answer `WRONGTYPE`. A command that replaces a key deletes the other types.
 A key that has several types nevertheless, from an earlier gateway or from concurrent writes, stays readable as each.
 
 A write whose effect or reply depends on a read carries a guard (`crdt.guards`). If that fails, the whole command is
-repeated (`commands.Call`), so a command must not write anything before its guarded write.
+repeated (`calls.Call`), so a command must not write anything before its guarded write.
 """
 
-import asyncio
 import contextlib
-import random
-from collections.abc import AsyncIterator, Iterable, Sequence
-from typing import Any, Final, NamedTuple
+from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
-from crdtkv.client.arguments import ttl_ms
-from crdtkv.client.bucket import Bucket
-from crdtkv.client.core.guarded import GuardedWrite
-from crdtkv.client.core.reading import Read
-from crdtkv.client.core.writing import Mutation
-from crdtkv.client.value_ref import ValueRef
-from crdtkv.crdt.causal import CausalState
-from crdtkv.crdt.deadlines import SET_EXPIRY
 from crdtkv.crdt.dotted import MAX_ELEMENTS
-from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.guards import ANSWER, EXISTS, guard_of
 from crdtkv.crdt.queries import Query
-from crdtkv.encoding import cbor
 from crdtkv.errors import CrdtkvError
-from crdtkv.quorum.level import LOCAL_QUORUM, ConsistencyLevel
+from crdtkv.features import Features
+from crdtkv.resp.string_values import has_note, text_of
 from crdtkv.resp.values import chunks
-from crdtkv.wire.client_messages import MutateReply
+
+if TYPE_CHECKING:
+    from crdtkv.resp.draft import Draft
 
 #: The types of Redis by type here. Of a key with several, `TYPE` names the first.
 TYPES: Final = {
     "register": "string", "counter": "string", "set": "set", "hll": "string", "board": "zset", "map": "hash",
 }  # fmt: skip
+STRINGS: Final = ("register", "counter")
 COLLECTIONS: Final = ("set", "board", "map")
-#: How often a command is tried while other gateways keep changing its key.
-ATTEMPTS_MAX: Final = 200
 
 Guard = list[Any] | None
+#: An operation and its arguments.
+Step = list[Any]
 IS_THERE: Final = guard_of(EXISTS, None, True)
 IS_ABSENT: Final = guard_of(EXISTS, None, False)
+
+T = TypeVar("T")
 
 
 class WrongType(CrdtkvError):
@@ -54,10 +52,10 @@ class WrongType(CrdtkvError):
         super().__init__(message)
 
 
-class TryAgain(CrdtkvError):
-    """Other clients have changed the key before each attempt to write it."""
+class Incomplete(CrdtkvError):
+    """A command of several writes has made only some of them."""
 
-    code = "tryagain"
+    code = "incomplete"
 
 
 class Seen(NamedTuple):
@@ -67,173 +65,152 @@ class Seen(NamedTuple):
     guard: Guard
 
 
-class Keyspace:
+class Keyspace(ABC):
     """The keys of one bucket."""
 
-    def __init__(self, bucket: Bucket[Any]) -> None:
-        self.bucket = bucket
-        self.ref = bucket._scope.ref
-        self._scope = bucket._scope
-        self._executor = self._scope.executor
-        #: By key: its lock, and the number of commands that hold or await it.
-        self._turns: dict[bytes, tuple[asyncio.Lock, int]] = {}
+    @property
+    @abstractmethod
+    def features(self) -> Features:
+        """What the cluster can do."""
 
     @property
-    def has_guards(self) -> bool:
-        """Whether the cluster checks guards."""
-        return self._executor.view.features.guards
+    @abstractmethod
+    def datacenter(self) -> str:
+        """The data center of the gateway."""
 
-    def level(self, type_tag: str) -> ConsistencyLevel:
-        """Return the level for reading, deleting or expiring a type; only registers support `LINEARIZABLE`."""
-        level = self._scope.level(None)
-        return LOCAL_QUORUM if level.is_linearizable and type_tag != "register" else level
+    @property
+    @abstractmethod
+    def now_ms(self) -> int:
+        """The Unix time of the cluster, as far as the gateway knows it."""
 
-    def reading(self, type_tag: str, key: bytes, level: ConsistencyLevel | None = None) -> "asyncio.Future[Any]":
-        """Begin to read the bytes of an entry. Unlike a task, the future costs next to nothing."""
-        read = Read(self.ref(type_tag, key).identity, level or self.level(type_tag), self._executor.timeout_s)
-        return self._executor.host.begin(read)
+    @abstractmethod
+    async def states(self, key: bytes, types: Sequence[str]) -> dict[str, Any]:
+        """Return the values that a key has among some types, by type, in the order of `TYPES`. It reads them whole."""
 
-    def shown(self, encoded: bytes | None) -> Any:
-        """Return the state in the result of `reading`, None if the key has no value."""
-        if encoded is None:
-            return None
-        state = Entry.from_bytes(encoded).state
-        self._executor.observations.observe(state.newest())
-        return None if state.is_empty else state
+    @abstractmethod
+    async def types_of(self, key: bytes) -> list[str]:
+        """Return the types of a key in the order of `TYPES`, without transferring a collection."""
 
-    async def states(self, key: bytes, types: Sequence[str]) -> dict[str, CausalState]:
-        """Return the values that a key has among some types, by type. It reads them whole."""
-        found = await asyncio.gather(*[self.reading(type_tag, key) for type_tag in types])
-        return {tag: state for tag, one in zip(types, found, strict=True) if (state := self.shown(one)) is not None}
+    @abstractmethod
+    async def ask(self, type_tag: str, key: bytes, kind: str, *arguments: object) -> Any:
+        """Return the result of a query (`crdt.queries`)."""
 
-    async def values(self, key: bytes, types: Sequence[str]) -> dict[str, CausalState]:
-        """Like `states`, for types that include counters, but do not miss a key whose counter becomes a string.
+    @abstractmethod
+    async def write(
+        self, type_tag: str, key: bytes, step: Step, guard: Guard = None, ttl_s: float | None = None
+    ) -> Any:
+        """Carry out an operation, and return its number, if it has one.
 
-        Its string can be read before it is written, and its counter after it is deleted.
+        Raises:
+            GuardFailed: nothing was written. Below the cluster version that has guards, they are left out.
         """
-        read = dict(zip(types, await asyncio.gather(*[self.reading(tag, key) for tag in types]), strict=True))
-        found = {tag: state for tag, one in read.items() if (state := self.shown(one)) is not None}
-        return found if found or read.get("counter") is None else await self.states(key, ["register"])
+
+    @abstractmethod
+    async def write_all(self, type_tag: str, key: bytes, steps: list[Step], guard: Guard = None) -> None:
+        """Carry out operations on a collection, in one write if the cluster can. Raises as `write` does."""
+
+    @abstractmethod
+    async def put(self, key: bytes, encoded: bytes, ttl_s: float | None) -> None:
+        """Write a string without a condition, and delete the values of other types."""
+
+    @abstractmethod
+    async def increment(self, key: bytes, amount: int) -> int | None:
+        """Add to the counter of a key and return its value; None, and add nothing, if it is to be a string."""
+
+    @abstractmethod
+    async def atomically(self, key: bytes, change: Callable[["Draft"], Awaitable[T]], overwrites: bool = False) -> T:
+        """Run `change` on a draft of a key, and commit its effects; again if the key has changed meanwhile.
+
+        If it `overwrites`, its effects do not depend on the old value of a collection, which may then change.
+        """
+
+    async def each(self, keys: Iterable[bytes], act: Callable[[bytes], Awaitable[T]]) -> dict[bytes, T]:
+        """Return the result of `act` for each distinct key."""
+        return {key: await act(key) for key in dict.fromkeys(keys)}
+
+    def turn(self, *_keys: bytes) -> contextlib.AbstractAsyncContextManager[None]:
+        """Hold back the other writes of this gateway to some keys, which would fail the guards of the caller."""
+        return contextlib.nullcontext()
+
+    async def string(self, key: bytes, other_types: Sequence[str] = (*TYPES,)[1:]) -> bytes | None:
+        """Return a string, None if the key has none. Raises `WrongType` if it has another one of `other_types`."""
+        register = (await self.states(key, STRINGS[:1])).get("register")
+        if register is None:
+            return string_in(await self.states(key, other_types))
+        counter = (await self.states(key, STRINGS[1:])).get("counter") if has_note(register) else None
+        return text_of(register, counter)
 
     async def check_absent(self, key: bytes, *known: str) -> None:
         """Raise `WrongType` if a key has a value of a type other than those `known` to have none."""
-        if await self.values(key, others(*known)):
+        if await self.states(key, others(*known)):
             raise WrongType
-
-    async def types_of(self, key: bytes) -> list[str]:
-        """Return the types of a key in the order of `TYPES`, without transferring a collection."""
-        refs = [self.ref(tag, key) for tag in COLLECTIONS]
-        found, *sizes = await asyncio.gather(
-            self.values(key, others(*COLLECTIONS)),
-            *[ref.query("size", (), self.level(ref.type_tag), None) for ref in refs],
-        )
-        present = {*found, *(tag for tag, size in zip(COLLECTIONS, sizes, strict=True) if size)}
-        return [tag for tag in TYPES if tag in present]
 
     async def type_of(self, key: bytes) -> str | None:
         """Return the first type of a key, None if it has no value."""
-        if self.shown(await self.reading("register", key)) is not None:
-            return "register"
-        return next(iter(await self.types_of(key)), None)
+        return "register" if await self.states(key, STRINGS[:1]) else next(iter(await self.types_of(key)), None)
+
+    async def has_become_string(self, key: bytes, types: list[str]) -> bool:
+        """Return whether a key that had these types was a counter, and is a string now.
+
+        No guard covers both, so whoever has written a counter asks this, and applies its command to the string as well.
+        """
+        return types[:1] == ["counter"] and bool(await self.states(key, STRINGS[:1]))
 
     async def whole(self, type_tag: str, key: bytes) -> Any:
         """Return the state of a collection, None if the key has no value. Raises `WrongType`."""
-        _, state = await self.ref(type_tag, key).read(None, None)
-        if state is not None and not state.is_empty:
-            return state
-        await self.check_absent(key, type_tag)
-        return None
+        state = (await self.states(key, [type_tag])).get(type_tag)
+        if state is None:
+            await self.check_absent(key, type_tag)
+        return state
 
     async def size(self, type_tag: str, key: bytes) -> int:
         """Return the number of members or fields. Raises `WrongType`."""
-        size: int = await self.ref(type_tag, key).query("size", (), None, None)
+        size: int = await self.ask(type_tag, key, "names" if type_tag == "map" and self.features.sequences else "size")
         if not size:
             await self.check_absent(key, type_tag)
         return size
 
     async def query(self, type_tag: str, key: bytes, kind: str, *arguments: object) -> Seen:
         """Ask a collection, without a check of the key's type."""
-        query = Query((), kind, arguments)
-        found = await self.ref(type_tag, key).query(kind, arguments, None, None)
-        return Seen(found, guard_of(ANSWER, query, found))
+        found = await self.ask(type_tag, key, kind, *arguments)
+        return Seen(found, guard_of(ANSWER, Query((), kind, arguments), found))
 
     async def about(self, type_tag: str, key: bytes, kind: str, names: list[bytes], probe: str = ANSWER) -> Seen:
         """Ask about members or fields; more than one request can name have no guard. Raises `WrongType`."""
         found: list[Any] = []
         for some in chunks(names):
-            found += await self.ref(type_tag, key).query(kind, some, None, None)
+            found += await self.ask(type_tag, key, kind, *some)
         if all(one is None or one is False or one == [] for one in found):
             await self.size(type_tag, key)
         return Seen(found, guard_of(probe, Query((), kind, (*names,)), found) if len(names) <= MAX_ELEMENTS else None)
 
-    async def write(
-        self,
-        ref: ValueRef,
-        operation: str,
-        arguments: Sequence[object],
-        guard: Guard = None,
-        ttl_s: float | None = None,
-    ) -> Any:
-        """Carry out an operation as `change` does, and return its number, if it has one."""
-        reply = await self.change(ref, operation, arguments, guard, ttl_s)
-        return cbor.decode_value(reply.value) if reply.value is not None else None
-
-    async def change(
-        self, ref: ValueRef, operation: str, arguments: Sequence[object], guard: Guard, ttl_s: float | None = None
-    ) -> MutateReply:
-        """Carry out an operation on a key.
-
-        Raises:
-            GuardFailed: nothing was written. Below the cluster version that has guards, they are left out.
-        """
-        executor = self._executor
-        level = self.level(ref.type_tag) if operation in ("delete", SET_EXPIRY) else self._scope.level(None)
-        if guard is None or not self.has_guards:
-            return await executor.mutate(ref.identity, operation, [*arguments], None, level, None, ttl_ms(ttl_s))
-        mutation = Mutation(operation, [*arguments], guard, ttl_ms(ttl_s))
-        write = GuardedWrite(ref.identity, mutation, level, executor.timeout_s, executor.observations)
-        reply: MutateReply = await executor.host.run(write)
-        return reply
-
-    async def write_each(self, ref: ValueRef, operation: str, parts: Iterable[Sequence[object]], guard: Guard) -> None:
-        """Carry out one operation for each list of arguments, in order; the guard applies to the first."""
-        for arguments in parts:
-            await self.write(ref, operation, arguments, guard)
-            guard = None
+    async def ttl_s(self, type_tag: str, key: bytes) -> float | None:
+        """Return the seconds until a value expires, None if it never does or does not exist."""
+        now_ms, end_ms, _ = await self.ask(type_tag, key, "expiry")
+        # Below cluster version 3 the answer has no time.
+        return None if end_ms is None else max(0, end_ms - (now_ms or self.now_ms)) / 1000
 
     async def delete(self, key: bytes, types: Iterable[str]) -> None:
         """Delete the values of some types, the first type last, because it may hide another."""
         for type_tag in reversed([*types]):
-            await self.write(self.ref(type_tag, key), "delete", [])
-
-    async def clear(self, key: bytes, types: Sequence[str]) -> None:
-        """Delete the values that a key has among some types."""
-        if types:
-            await self.delete(key, await self.states(key, types))
-
-    @contextlib.asynccontextmanager
-    async def turn(self, key: bytes) -> AsyncIterator[None]:
-        """Let one command at a time work on a key. It is for commands that would all fail each other's guards."""
-        lock, count = self._turns.get(key) or (asyncio.Lock(), 0)
-        self._turns[key] = lock, count + 1
-        try:
-            async with lock:
-                yield
-        finally:
-            count = self._turns.pop(key)[1]
-            if count > 1:
-                self._turns[key] = lock, count - 1
+            await self.write(type_tag, key, ["delete"])
 
 
-async def attempts() -> AsyncIterator[None]:
-    """Yield for each attempt of a write that may lose a race, after growing random pauses; then raise `TryAgain`."""
-    for number in range(ATTEMPTS_MAX):
-        if number > 1:
-            await asyncio.sleep(random.uniform(0, 0.001 * min(number, 20)))  # noqa: S311 - no secret
-        yield
-    raise TryAgain("other clients keep changing the key: retry")
+def string_in(found: dict[str, Any]) -> bytes | None:
+    """Return the string among the values of a key. Raises `WrongType`."""
+    text = text_of(found.get("register"), found.get("counter"))
+    if text is None and "hll" in found:
+        raise WrongType("the bytes of a HyperLogLog cannot be read or changed: use PFCOUNT")
+    if text is None and found:
+        raise WrongType
+    return text
 
 
 def others(*types: str) -> list[str]:
     """Return all types but these."""
     return [type_tag for type_tag in TYPES if type_tag not in types]
+
+
+def left_over(error: CrdtkvError) -> Incomplete:
+    """Return the error of a command that has replaced a value, and failed to delete the old one."""
+    return Incomplete(f"the key was written, but may still have an earlier value of another type: {error}")

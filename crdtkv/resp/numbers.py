@@ -15,10 +15,10 @@ _LONG_BITS, _LONG_EXPONENT = 64, 16384
 _DECIMALS = 17
 
 
-def integer(argument: bytes) -> int:
+def integer(argument: bytes, refusal: str = "value is not an integer or out of range", least: int = -(2**63)) -> int:
     """Return a signed integer of 64 bits."""
-    if not _INTEGER.fullmatch(argument) or not -(2**63) <= int(argument) < 2**63:
-        raise InvalidRequest("value is not an integer or out of range")
+    if not _INTEGER.fullmatch(argument) or not least <= int(argument) < 2**63:
+        raise InvalidRequest(refusal)
     return int(argument)
 
 
@@ -29,12 +29,18 @@ def sum_of(number: int, amount: int) -> int:
     return number + amount
 
 
-def fraction(argument: bytes) -> Fraction:
-    """Return a finite number, rounded to a `long double`."""
-    found = _FLOAT.fullmatch(argument)
+def is_float(argument: bytes) -> bool:
+    """Return whether an argument is a number, which may be infinite."""
     exponent = argument.lower().partition(b"e")[2]
-    if found is None or found[1] or len(argument) > 4000 or len(exponent) > 5:
+    return _FLOAT.fullmatch(argument) is not None and len(argument) <= 4000 and len(exponent) <= 5
+
+
+def fraction(argument: bytes, if_infinite: str = "increment would produce NaN or Infinity") -> Fraction:
+    """Return a finite number, rounded to a `long double`."""
+    if not is_float(argument):
         raise InvalidRequest("value is not a valid float")
+    if b"inf" in argument.lower():
+        raise InvalidRequest(if_infinite)
     return _rounded(Fraction(argument.decode()))
 
 
@@ -73,9 +79,9 @@ def finite(number: Number) -> Number:
 
 def bound(argument: bytes, inward: float) -> Number:
     """Return an inclusive bound of scores; `(` makes it exclusive, so it moves one step toward `inward`."""
+    number = any_number(argument.removeprefix(b"("), "min or max is not a float")
     if not argument.startswith(b"("):
-        return any_number(argument)
-    number = any_number(argument[1:])
+        return number
     if 2**53 <= abs(number) <= 2**63:  # here integers lie closer together than doubles
         beside = int(number) + (1 if inward > 0 else -1)
         if abs(beside) <= MAX_WHOLE:
@@ -85,11 +91,11 @@ def bound(argument: bytes, inward: float) -> Number:
     return math.nextafter(number, inward)
 
 
-def any_number(argument: bytes) -> Number:
+def any_number(argument: bytes, refusal: str = "value is not a valid float") -> Number:
     """Return an integer of 64 bits or a double, which may be infinite."""
     if _WHOLE.fullmatch(argument) and abs(int(argument)) <= MAX_WHOLE:
         return int(argument)
     found = _FLOAT.fullmatch(argument)
     if found is None or (math.isinf(float(argument)) and not found[1]):
-        raise InvalidRequest("value is not a valid float")
+        raise InvalidRequest(refusal)
     return float(argument)

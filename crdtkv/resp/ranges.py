@@ -77,7 +77,7 @@ class Ranges:
         expected = len(range(await self._count(key, section))[section.start : section.stop])
         if not expected:
             return 0
-        count: int | None = await keyspace.write(keyspace.ref("board", key), "remove", [[*section[:4]]], IS_THERE)
+        count: int | None = await keyspace.write("board", key, ["remove", [*section[:4]]], IS_THERE)
         return expected if count is None else count  # a retry that finds its first try does not know
 
     async def _zremrangebylex(self, arguments: Arguments) -> Reply:
@@ -149,14 +149,16 @@ def range_options(
         else:
             raise syntax_error()
     by = BYLEX if BYLEX in flags else BYSCORE if BYSCORE in flags else _BYRANK
-    if by == BYLEX and flags & {BYSCORE, WITHSCORES}:
+    if by == BYLEX and BYSCORE in flags:
         raise syntax_error()
+    if by == _BYRANK and count != -1:
+        raise InvalidRequest("syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX")
+    if by == BYLEX and WITHSCORES in flags:
+        raise InvalidRequest("syntax error, WITHSCORES not supported in combination with BYLEX")
     section, names = _selection(by, BY_TEXT_REVERSED if REV in flags else BY_TEXT, first, last)
     if by != _BYRANK:
         offset, count = (offset, count) if offset >= 0 else (0, 0)
         section = section._replace(start=offset, stop=min(offset + count, MAX_WHOLE) if count >= 0 else None)
-    elif count != -1:
-        raise InvalidRequest("syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX")
     return Selection(section, names), flags
 
 

@@ -3,8 +3,9 @@
 They are refused before anything runs, so one of them in a transaction aborts it.
 """
 
+from crdtkv.resp.values import quoted
+
 _NAMES_BY_REASON = {
-    "transactions are not isolated; use SET … NX as a lock, or a single command": "watch unwatch",
     "there are no lists; use a sorted set with times as scores, or a NATS stream": """lpush rpush lpushx rpushx lpop
         rpop llen lrange lindex lset lrem ltrim linsert lpos rpoplpush lmove lmpop blpop brpop brpoplpush blmove
         blmpop sort sort_ro""",
@@ -13,8 +14,7 @@ _NAMES_BY_REASON = {
     "there are no geospatial indexes": """geoadd geodist geohash geopos georadius georadius_ro georadiusbymember
         georadiusbymember_ro geosearch geosearchstore""",
     "there are no bitmaps; use a set": "setbit getbit bitcount bitpos bitop bitfield bitfield_ro",
-    "there are no scripts; send the commands themselves": """eval evalsha eval_ro evalsha_ro script fcall fcall_ro
-        function""",
+    "there are no functions; use EVAL": "fcall fcall_ro function",
     "use ZPOPMIN or ZPOPMAX": "zmpop bzpopmin bzpopmax bzmpop",
     "use ZINTER": "zintercard",
     "use SCAN": "randomkey",
@@ -22,7 +22,7 @@ _NAMES_BY_REASON = {
     "use SUBSCRIBE and PUBLISH": "ssubscribe sunsubscribe spublish",
     "use `crdtkv watch`": "monitor",
     "use `crdtkv inspect`": "object memory debug",
-    "a gateway serves one bucket; FLUSHDB empties it": "flushall move swapdb",
+    "databases are separate buckets; FLUSHDB empties one": "flushall move swapdb",
     "the cluster is managed with the `crdtkv` command": """save bgsave bgrewriteaof shutdown replicaof slaveof failover
         cluster sync psync migrate dump restore""",
     "choose the durability of writes with `crdtkv redis --level`": "wait waitaof",
@@ -30,8 +30,9 @@ _NAMES_BY_REASON = {
 _REASONS = {name: reason for reason, names in _NAMES_BY_REASON.items() for name in names.split()}
 
 
-def refusal(name: str) -> str:
+def refusal(name: str, words: list[bytes]) -> str:
     """Return why the gateway has no command of this name (in lower case)."""
     if name in _REASONS:
         return f"{name.upper()} is not supported: {_REASONS[name]}"
-    return f"unknown command {name!r}: docs/redis.md lists the supported commands"
+    arguments = " ".join([quoted(word) for word in words[1:16]])[:128]
+    return f"unknown command {quoted(words[0])}, with args beginning with: {arguments}"

@@ -17,9 +17,9 @@ from crdtkv.client.change import CAUGHT_UP, Change
 from crdtkv.errors import CrdtkvError, NoNodeReachable, ValueTooLarge
 from crdtkv.ids import MAX_VALUE_BYTES
 from crdtkv.resp.channels import Channels
-from crdtkv.resp.keyspace import Keyspace
 from crdtkv.resp.replies import Reply
 from crdtkv.resp.sequencing import WAIT_S, Batch, Message, Sequencer
+from crdtkv.resp.stored_keys import StoredKeys
 from crdtkv.resp.table import Arguments, Command, Table
 
 #: The prefix of all keys of pub/sub, for grants.
@@ -37,7 +37,7 @@ log = logging.getLogger("crdtkv.resp")
 class Relay:
     """The messages that one user publishes and receives at one gateway."""
 
-    def __init__(self, keyspace: Keyspace, channels: Channels) -> None:
+    def __init__(self, keyspace: StoredKeys, channels: Channels) -> None:
         self.name = f"{channels.gateway}-{secrets.token_hex(4)}"
         self.table: Table = {"publish": Command(self._publish, 3, flag="pubsub")}
         self._keyspace = keyspace

@@ -16,6 +16,10 @@ class Failure(NamedTuple):
     text: str
 
 
+class NoArray(NamedTuple):
+    """The null of a reply that is otherwise a list."""
+
+
 class Score(NamedTuple):
     """A score: a string in version 2, a double in version 3. An integer keeps all its digits."""
 
@@ -35,7 +39,7 @@ class Pushes(NamedTuple):
 
 
 _Collection = Pairs | Pushes | list["Reply"] | set[bytes] | dict[bytes, "Reply"]
-Reply = Status | Failure | Score | int | bytes | _Collection | None
+Reply = Status | Failure | NoArray | Score | int | bytes | _Collection | None
 OK = Status("OK")
 
 
@@ -46,8 +50,8 @@ def encoded(reply: Reply, protocol: int = 2) -> bytes:
             return b"$%d\r\n%b\r\n" % (len(reply), reply)
         case Status(text) | Failure(text):
             return b"%b%b\r\n" % (b"+" if isinstance(reply, Status) else b"-", " ".join(text.split()).encode())
-        case None:
-            return b"$-1\r\n" if protocol == 2 else b"_\r\n"
+        case None | NoArray():
+            return b"_\r\n" if protocol == 3 else b"$-1\r\n" if reply is None else b"*-1\r\n"
         case int():
             return b":%d\r\n" % reply
         case Score(number):

@@ -7,6 +7,7 @@ from crdtkv.errors import CrdtkvError
 from crdtkv.resp.arguments import count_of, drawn, random_options, scan_options, syntax_error
 from crdtkv.resp.keyspace import Guard, Keyspace
 from crdtkv.resp.replies import Reply
+from crdtkv.resp.stored_keys import StoredKeys
 from crdtkv.resp.table import TWO_KEYS, Arguments, Table, reads, rewrites, writes
 from crdtkv.resp.values import chunks, shown_member, spellings, stored
 
@@ -60,13 +61,7 @@ class Sets:
         if members or await self._keyspace.size("set", source):
             await self._keyspace.size("set", destination)
         if members and source != destination:
-            await self._write(source, "remove", members, guard)
-            try:
-                await self._write(destination, "add", members, None)
-            except CrdtkvError as error:
-                if not error.maybe_applied:
-                    await self._write(source, "add", members, None)
-                raise
+            await self._move(source, destination, members, guard)
         return int(bool(members))
 
     async def _smembers(self, arguments: Arguments) -> Reply:
@@ -101,7 +96,20 @@ class Sets:
         return [[member for member in members if next(has)] for members in spelled], guard
 
     async def _write(self, key: bytes, operation: str, members: list[bytes], guard: Guard) -> None:
-        await self._keyspace.write_each(self._keyspace.ref("set", key), operation, chunks(members), guard)
+        await self._keyspace.write_all("set", key, [[operation, *some] for some in chunks(members)], guard)
+
+    async def _move(self, source: bytes, destination: bytes, members: list[bytes], guard: Guard) -> None:
+        """Add members first, so that no failure loses them; take those adds back if the source keeps its own."""
+        keyspace = self._keyspace
+        held, unchanged = await keyspace.about("set", destination, "has", members)
+        assert isinstance(keyspace, StoredKeys)  # a draft has one key
+        added = await keyspace.change("set", destination, ["add", *members], unchanged)
+        try:
+            await self._write(source, "remove", members, guard)
+        except CrdtkvError as error:
+            if not error.maybe_applied and not any(held):
+                await keyspace.withdraw(destination, members, added)
+            raise
 
 
 async def members_of(keyspace: Keyspace, key: bytes) -> set[bytes]:

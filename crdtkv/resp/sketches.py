@@ -2,7 +2,7 @@
 
 from crdtkv.crdt.guards import sketch_guard
 from crdtkv.crdt.hll import REGISTERS, HyperLogLog, count_of_all, registers_of, sketch_of
-from crdtkv.resp.keyspace import Guard, Keyspace
+from crdtkv.resp.keyspace import STRINGS, Guard, Keyspace, WrongType
 from crdtkv.resp.replies import OK, Reply
 from crdtkv.resp.table import ALL_KEYS, Arguments, Table, reads, writes
 from crdtkv.resp.values import chunks, stored
@@ -22,7 +22,7 @@ class Sketches:
     async def _pfadd(self, arguments: Arguments) -> Reply:
         key = arguments[0]
         sketch = _union([HyperLogLog._value_of([*map(stored, some)]) for some in chunks(arguments[1:])])
-        state = await self._keyspace.whole("hll", key)
+        state = await self._whole(key)
         is_new = state is None or state.is_raised_by(sketch)
         await self._add(key, sketch, sketch_guard(sketch, is_new))
         return int(is_new)
@@ -36,10 +36,19 @@ class Sketches:
         return OK
 
     async def _read(self, keys: Arguments) -> list[HyperLogLog]:
-        return [sketch for key in keys if (sketch := await self._keyspace.whole("hll", key)) is not None]
+        return [sketch for key in keys if (sketch := await self._whole(key)) is not None]
+
+    async def _whole(self, key: bytes) -> HyperLogLog | None:
+        try:
+            sketch: HyperLogLog | None = await self._keyspace.whole("hll", key)
+        except WrongType:
+            if await self._keyspace.type_of(key) in STRINGS:
+                raise WrongType("Key is not a valid HyperLogLog string value.") from None
+            raise
+        return sketch
 
     async def _add(self, key: bytes, sketch: bytes, guard: Guard = None) -> None:
-        await self._keyspace.write(self._keyspace.ref("hll", key), "add", [[sketch]], guard)
+        await self._keyspace.write("hll", key, ["add", [sketch]], guard)
 
 
 def _union(sketches: list[bytes | None]) -> bytes:

@@ -8,7 +8,7 @@ from crdtkv.crdt.number import Number
 from crdtkv.crdt.queries import BY_TEXT, BY_TEXT_REVERSED
 from crdtkv.errors import InvalidRequest
 from crdtkv.resp.arguments import pairs, syntax_error
-from crdtkv.resp.keyspace import Guard, Keyspace
+from crdtkv.resp.keyspace import Guard, Keyspace, Step
 from crdtkv.resp.numbers import finite, score
 from crdtkv.resp.replies import Reply, Score
 from crdtkv.resp.table import Arguments, Table, reads, writes
@@ -49,7 +49,7 @@ class SortedSets:
             if _allows(flags, scores[member], number):
                 count += scores[member] != number if b"CH" in flags else scores[member] is None
                 scores[member] = written[member] = number
-        await set_scores(self._keyspace, key, written, guard)
+        await self._keyspace.write_all("board", key, score_steps(self._keyspace, written), guard)
         return count
 
     async def _zincrby(self, arguments: Arguments) -> Reply:
@@ -59,7 +59,7 @@ class SortedSets:
         return await self._increment(key, member, amount, None)
 
     async def _increment(self, key: bytes, member: bytes, amount: Number, guard: Guard) -> Reply:
-        return Score(await self._keyspace.write(self._keyspace.ref("board", key), "increment", [member, amount], guard))
+        return Score(await self._keyspace.write("board", key, ["increment", member, amount], guard))
 
     async def _zrem(self, arguments: Arguments) -> Reply:
         members = [*dict.fromkeys(map(stored, arguments[1:]))]
@@ -87,17 +87,16 @@ class SortedSets:
         return None
 
 
-async def set_scores(keyspace: Keyspace, key: bytes, scores: dict[bytes, Number], guard: Guard = None) -> None:
-    """Set the scores of encoded members, in as few operations as the cluster allows."""
-    board = keyspace.ref("board", key)
+def score_steps(keyspace: Keyspace, scores: dict[bytes, Number]) -> list[Step]:
+    """Return as few operations as the cluster allows that set the scores of encoded members."""
     flat = [part for pair in scores.items() for part in pair]
-    await keyspace.write_each(board, "set", chunks(flat, 2 * MAX_ELEMENTS if board.changes_several else 2), guard)
+    return [["set", *some] for some in chunks(flat, 2 * MAX_ELEMENTS if keyspace.features.several_at_once else 2)]
 
 
 async def remove_members(keyspace: Keyspace, key: bytes, members: list[bytes], guard: Guard) -> None:
     """Remove encoded members, in as few operations as the cluster allows."""
-    board = keyspace.ref("board", key)
-    await keyspace.write_each(board, "remove", chunks(members, MAX_ELEMENTS if board.changes_several else 1), guard)
+    parts = chunks(members, MAX_ELEMENTS if keyspace.features.several_at_once else 1)
+    await keyspace.write_all("board", key, [["remove", *some] for some in parts], guard)
 
 
 def _flags(arguments: Arguments) -> tuple[set[bytes], Arguments]:
@@ -108,8 +107,10 @@ def _flags(arguments: Arguments) -> tuple[set[bytes], Arguments]:
     flags, rest = {flag.upper() for flag in arguments[:count]}, arguments[count:]
     if not rest or len(rest) % 2:
         raise syntax_error()
-    if flags >= {b"GT", b"LT"} or (b"NX" in flags and len(flags & _CONDITIONS) > 1):
-        raise InvalidRequest("NX is not compatible with XX, GT or LT, nor GT with LT")
+    if flags >= {b"NX", b"XX"}:
+        raise InvalidRequest("XX and NX options at the same time are not compatible")
+    if len(flags & {b"NX", b"GT", b"LT"}) > 1:
+        raise InvalidRequest("GT, LT, and/or NX options at the same time are not compatible")
     if b"INCR" in flags and len(rest) > 2:
         raise InvalidRequest("INCR option supports a single increment-element pair")
     return flags, rest

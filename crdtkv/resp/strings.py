@@ -1,46 +1,24 @@
-"""Strings: registers. A key that only `INCR` and its kin have written is a counter (`counters`), and reads the same.
+"""Strings: registers. A key that only `INCR` and its kin have written is a counter, and reads the same.
 
-A register hides a counter of the same name. So whatever ends a register, or gives it an expiry, ends that counter too.
-`SET` without conditions is a plain write. All that depends on the old value is a conditional write, and takes the key
-over from a counter as `handover` describes.
+`SET` without conditions is a plain write, and so is an increment of a counter. All else that changes a string runs on a
+draft, and is committed by a conditional write (`atomic`). `string_values` says how the two types make one value.
 """
 
-import asyncio
-import contextlib
 from collections.abc import Callable
-from fractions import Fraction
 from functools import partial
-from typing import Any, NamedTuple
 
-from crdtkv.client.entry import ValueEntry
-from crdtkv.client.keys import MANY_IN_FLIGHT, each_key
-from crdtkv.crdt.deadlines import SET_EXPIRY
 from crdtkv.crdt.guards import STATE, guard_of
-from crdtkv.errors import Forbidden, GuardFailed, InvalidRequest, ValueTooLarge, without_errors
+from crdtkv.errors import CrdtkvError, InvalidRequest, ValueTooLarge
 from crdtkv.ids import MAX_VALUE_BYTES
-from crdtkv.quorum.level import ONE
-from crdtkv.resp.arguments import count_of, pairs, syntax_error
-from crdtkv.resp.expiry import UNITS, expire, persist, positive_ttl_s, ttl_s_of
-from crdtkv.resp.handover import Count, arrived, claim, drop_hidden, is_conditional, take
-from crdtkv.resp.keyspace import IS_THERE, TYPES, Keyspace, WrongType, attempts, others
-from crdtkv.resp.numbers import fractional_sum, integer
+from crdtkv.resp.arguments import pairs, syntax_error
+from crdtkv.resp.draft import KEPT, Draft, Lifetime
+from crdtkv.resp.expiry import UNITS, expire, persist, positive_ttl_s
+from crdtkv.resp.keys import write_each
+from crdtkv.resp.keyspace import IS_THERE, TYPES, Incomplete, Keyspace, string_in
+from crdtkv.resp.numbers import fraction, fractional_sum, integer, sum_of
 from crdtkv.resp.replies import OK, Reply
-from crdtkv.resp.table import ALL_KEYS, Arguments, Table, reads, rewrites, writes
-from crdtkv.resp.values import chunks, shown_value, stored, value_of
-
-_NOT_REGISTERS = others("register")
-_Change = Callable[[bytes | None], bytes | None]
-_NO_BYTES = "the bytes of a HyperLogLog cannot be read or changed: use PFCOUNT"
-
-
-class Lifetime(NamedTuple):
-    """The expiry of a string that is written: seconds (None: the bucket's default), or that of the old value."""
-
-    ttl_s: float | None = None
-    keeps: bool = False
-
-
-KEPT = Lifetime(keeps=True)
+from crdtkv.resp.table import ALL_KEYS, Arguments, Table, reads, writes
+from crdtkv.resp.values import stored
 
 
 class Strings:
@@ -48,7 +26,6 @@ class Strings:
 
     def __init__(self, keyspace: Keyspace) -> None:
         self._keyspace = keyspace
-        self._kv = keyspace.bucket
         self.table: Table = {
             "get": reads(2, self._get),
             "mget": reads(-2, self._mget, ALL_KEYS),
@@ -62,107 +39,22 @@ class Strings:
             "msetnx": writes(-3, self._msetnx, (1, -1, 2)),
             "getset": writes(3, self._getset),
             "getex": writes(-2, self._getex),
-            "getdel": rewrites(2, self._getdel),
-            "append": rewrites(3, self._append),
-            "setrange": rewrites(4, self._setrange),
+            "getdel": writes(2, self._getdel),
+            "append": writes(3, self._append),
+            "setrange": writes(4, self._setrange),
+            "incr": writes(2, partial(self._incr, 1)),
+            "decr": writes(2, partial(self._incr, -1)),
+            "incrby": writes(3, partial(self._incr, 1)),
+            "decrby": writes(3, partial(self._incr, -1)),
+            "incrbyfloat": writes(3, self._incrbyfloat),
         }
 
-    async def rewrite(self, key: bytes, change: Callable[[bytes | None], bytes]) -> bytes | None:
-        """Atomically replace a string by the result of `change`; return the old string. Raises `WrongType`."""
-        return await self._swap(key, change, KEPT, counts=True)
-
-    async def _swap(
-        self, key: bytes, change: _Change, life: Lifetime, replaces: bool = False, counts: bool = False
-    ) -> bytes | None:
-        """Replace a string unless `change` returns None; return it.
-
-        With `replaces`, a value of another type counts as an empty string; otherwise it raises `WrongType`. With
-        `counts`, the new string is computed from the old one, so it must include all increments.
-        """
-        keyspace = self._keyspace
-        entry = await self._kv.entry(key)
-        async for _ in attempts():
-            found: dict[str, Any] = {"register": entry.state}
-            if not entry.exists:
-                found = await keyspace.values(key, _NOT_REGISTERS)
-                if "register" in found:
-                    entry = await self._kv.entry(key)
-                    continue
-            claimed = await claim(keyspace, key) if "counter" in found else None
-            if claimed is not None:
-                found["counter"] = claimed.counter
-            old = b"" if replaces and found else _string_in(found)
-            new = change(old)
-            if new is None:
-                break
-            ttl_s, keeps = _written_ttl_s(life.ttl_s), life.keeps and entry.exists
-            if life.keeps and found and not entry.exists:
-                ttl_s = claimed.ttl_s if claimed else await ttl_s_of(keyspace, key, next(iter(found))) or 0
-            result = await self._kv.put_if_unchanged(key, value_of(new), entry, ttl=ttl_s, keep_ttl=keeps)
-            if not result.applied:
-                entry = _newer(entry, result.entry)
-                continue
-            await arrived(keyspace, key, result.entry)
-            if not entry.exists and (count := await take(keyspace, key, result.entry, claimed)):
-                old = b"%d" % count.counter.value
-                if counts:
-                    await self._include(key, result.entry, change, claimed, count)
-                if life.keeps and count.entry.expires_at != (claimed.entry.expires_at if claimed else None):
-                    await self._hand_over_expiry(key, count)
-            await keyspace.delete(key, [tag for tag in found if tag not in ("register", "counter")])
-            hides = entry.exists and (life.ttl_s is not None or not is_conditional(entry.state))
-            await self._finish(key, ["counter"] if hides else [], life.ttl_s)
-            break
-        return old
-
-    async def _include(
-        self, key: bytes, written: ValueEntry[Any], change: _Change, claimed: Count | None, count: Count
-    ) -> None:
-        """Compute a string again from the last value of its counter, or add to it if it has changed meanwhile."""
-        missed = count.counter.value - (claimed.counter.value if claimed else 0)
-        if missed:
-            new = change(b"%d" % count.counter.value) or b""
-            result = await self._kv.put_if_unchanged(key, value_of(new), written, keep_ttl=True)
-            await (arrived(self._keyspace, key, result.entry) if result.applied else self._add(key, missed))
-
-    async def _add(self, key: bytes, amount: int) -> None:
-        """Add increments to a string, unless they have been overwritten: by `SET`, `DEL`, or text that is no number."""
-        if amount and is_conditional((await self._kv.entry(key)).state):
-            with contextlib.suppress(InvalidRequest, WrongType, GuardFailed):
-                add = partial(fractional_sum, amount=Fraction(amount))
-                await self._swap(key, lambda old: None if old is None else add(old), KEPT, counts=True)
-
-    async def _hand_over_expiry(self, key: bytes, count: Count) -> None:
-        """Give a string the expiry that its counter got while it was written."""
-        if is_conditional((await self._kv.entry(key)).state):
-            await self._keyspace.write(self._keyspace.ref("register", key), SET_EXPIRY, [], None, count.ttl_s)
-
-    async def _absorb(self, key: bytes, written: ValueEntry[Any]) -> None:
-        """Complete a write that found the key absent. Raises `GuardFailed` if it has given way to a counter."""
-        await arrived(self._keyspace, key, written)
-        if count := await take(self._keyspace, key, written, None):
-            await self._add(key, count.counter.value)
-
     async def _get(self, arguments: Arguments) -> bytes | None:
-        keyspace, key = self._keyspace, arguments[0]
-        state = keyspace.shown(await keyspace.reading("register", key))
-        if state is not None:
-            return shown_value(state)
-        return _string_in(await keyspace.values(key, _NOT_REGISTERS))
+        return await self._keyspace.string(arguments[0])
 
     async def _mget(self, arguments: Arguments) -> Reply:
-        keyspace, found = self._keyspace, dict[bytes, bytes]()
-        former_counters = set[bytes]()  # a string may have replaced them between the two reads
-        for number, type_tag in enumerate(("register", "counter", "hll", "register")):
-            wanted = [key for key in (former_counters if number == 3 else dict.fromkeys(arguments)) if key not in found]
-            for keys in chunks(wanted, MANY_IN_FLIGHT):
-                entries = await asyncio.gather(*[keyspace.reading(type_tag, key) for key in keys])
-                for key, encoded in zip(keys, entries, strict=True):
-                    if (state := keyspace.shown(encoded)) is not None:
-                        found[key] = _string_in({type_tag: state}) or b""
-                    elif encoded is not None and type_tag == "counter":
-                        former_counters.add(key)
-        return [found.get(key) for key in arguments]
+        found = await self._keyspace.each(arguments, lambda key: self._keyspace.string(key, ("counter", "hll")))
+        return [found[key] for key in arguments]
 
     async def _strlen(self, arguments: Arguments) -> Reply:
         return len(await self._get(arguments) or b"")
@@ -174,75 +66,87 @@ class Strings:
         return b"" if last < first < 0 else text[start : end + 1]
 
     async def _set(self, arguments: Arguments) -> Reply:
-        if len(arguments) == 2:
-            await self._put(arguments[0], stored(arguments[1]), None)
+        key, encoded = arguments[0], stored(arguments[1])
+        flags, duration = _options(arguments[2:], (b"NX", b"XX", b"GET", b"KEEPTTL"))
+        ttl_s = None if duration is None else positive_ttl_s(*duration)
+        has_ended = ttl_s is not None and ttl_s <= 0
+        if not flags and not has_ended:
+            await self._keyspace.put(key, encoded, ttl_s)
             return OK
-        key, value, *options = arguments
-        flags, ttl_s = _options(options, (b"NX", b"XX", b"GET", b"KEEPTTL"))
-        if not flags:
-            await self._put(key, stored(value), _checked(ttl_s))
-            return OK
-        life = Lifetime(_checked(ttl_s), b"KEEPTTL" in flags)
-        if b"NX" in flags:
-            old = await self._create(key, value, life.ttl_s, b"GET" in flags)
-            is_set = old is None
-        else:
-            must_exist = b"XX" in flags
-            async with self._keyspace.turn(key):
-                old = await self._swap(
-                    key, lambda old: None if must_exist and old is None else value, life, b"GET" not in flags
-                )
-            is_set = old is not None or not must_exist
-        if b"GET" in flags:
-            return old
-        return OK if is_set else None
+
+        async def change(draft: Draft) -> Reply:
+            old = await _string_of(draft) if b"GET" in flags else None
+            is_set = (b"NX" if draft.types else b"XX") not in flags
+            if is_set and has_ended:
+                await draft.delete(key, draft.types)
+            elif is_set:
+                draft.set_string(encoded, Lifetime(ttl_s, b"KEEPTTL" in flags))
+            if b"GET" in flags:
+                return old
+            return OK if is_set else None
+
+        return await self._keyspace.atomically(key, change)
 
     async def _setex(self, unit: bytes, arguments: Arguments) -> Reply:
         key, duration, value = arguments
         return await self._set([key, value, unit, duration])
 
     async def _setnx(self, arguments: Arguments) -> Reply:
-        return int(await self._create(arguments[0], arguments[1], None, False) is None)
+        return int(await self._set([*arguments, b"NX"]) is OK)
 
     async def _getset(self, arguments: Arguments) -> Reply:
         return await self._set([*arguments, b"GET"])
 
     async def _mset(self, arguments: Arguments) -> Reply:
         values = {key: stored(value) for key, value in pairs(arguments)}
-        without_errors(await each_key(values, lambda key: self._put(key, values[key], None)))
+        await write_each(self._keyspace, values, lambda key: self._keyspace.put(key, values[key], None))
         return OK
 
     async def _msetnx(self, arguments: Arguments) -> Reply:
         """Claim the keys in the order of their names, so that one of several overlapping commands gets all of its."""
-        values, claimed = dict(pairs(arguments)), dict[bytes, ValueEntry[Any]]()
-        for key, value in values.items():
-            stored(value)
-            if await self._keyspace.type_of(key) is not None:
-                return 0
-        for key in sorted(values):
-            result = await self._kv.put_if_absent(key, value_of(values[key]))
-            if result.applied:
-                with contextlib.suppress(GuardFailed):
-                    await self._absorb(key, result.entry)
-                    claimed[key] = result.entry
-            if key not in claimed:
-                for mine, entry in claimed.items():
-                    await self._kv.delete_if_unchanged(mine, entry)
-                return 0
+        keyspace, values = self._keyspace, {key: stored(value) for key, value in pairs(arguments)}
+        claims: list[Draft] = []
+
+        async def claim(draft: Draft) -> Draft | None:
+            if draft.types:
+                return None
+            draft.set_string(values[draft.key], Lifetime())
+            return draft
+
+        async def give_up(claimed: Draft, draft: Draft) -> None:
+            if claimed.is_last(draft):
+                await draft.delete(draft.key, draft.types)
+
+        if any((await keyspace.each(values, keyspace.type_of)).values()):
+            return 0
+        try:
+            for key in sorted(values):
+                if (claimed := await keyspace.atomically(key, claim)) is None:
+                    return 0
+                claims.append(claimed)
+        finally:
+            try:
+                for one in claims if len(claims) < len(values) else ():
+                    await keyspace.atomically(one.key, partial(give_up, one))
+            except CrdtkvError as error:
+                raise Incomplete(f"some of the keys were set: {error}") from None
         return 1
 
     async def _getex(self, arguments: Arguments) -> Reply:
         key, (flags, duration) = arguments[0], _options(arguments[1:], (b"PERSIST",))
         if not flags and duration is None:
             return await self._get(arguments)
-        found = await self._keyspace.values(key, [*TYPES])
-        value = _string_in(found)
+        found = await self._keyspace.states(key, [*TYPES])
+        value = string_in(found)
         if value is None:
             return None
-        first, ttl_s = next(iter(found)), _checked(duration)
-        # An increment of a counter has the same effect before and after a change of its expiry.
-        commutes = first == "counter" and (ttl_s is None or ttl_s > 0)
-        guard = IS_THERE if commutes else guard_of(STATE, None, found[first])
+        first, ttl_s = next(iter(found)), None if duration is None else positive_ttl_s(*duration)
+        if ttl_s is not None and ttl_s <= 0:
+            return await self._getdel(arguments)
+        # An increment of a counter has the same effect before and after a change of its expiry. A guard does not
+        # cover expired siblings.
+        is_plain = first == "register" and len(found[first].versions) == 1
+        guard = guard_of(STATE, None, found[first]) if is_plain else IS_THERE
         if ttl_s is None:
             await persist(self._keyspace, key, [*found], guard)
         else:
@@ -250,96 +154,63 @@ class Strings:
         return value
 
     async def _getdel(self, arguments: Arguments) -> Reply:
-        keyspace, key = self._keyspace, arguments[0]
-        entry = await self._kv.entry(key)
-        async for _ in attempts():
-            if entry.state is None or not entry.exists:
-                break
-            await drop_hidden(keyspace, key)
-            result = await self._kv.delete_if_unchanged(key, entry)
-            if result.applied:
-                await arrived(keyspace, key, result.entry)
-                return shown_value(entry.state)
-            entry = _newer(entry, result.entry)
-        found = await keyspace.values(key, _NOT_REGISTERS)
-        if "register" in found:
-            raise GuardFailed("the key has become a string")
-        if "counter" in found:
-            await keyspace.write(keyspace.ref("counter", key), "delete", [], guard_of(STATE, None, found["counter"]))
-        return _string_in(found)
+        async def change(draft: Draft) -> Reply:
+            old = await _string_of(draft)
+            await draft.delete(draft.key, draft.types)
+            return old
+
+        return await self._keyspace.atomically(arguments[0], change)
 
     async def _append(self, arguments: Arguments) -> Reply:
-        key, tail = arguments
-        return len(await self.rewrite(key, lambda old: (old or b"") + tail) or b"") + len(tail)
+        return await self._rewrite(arguments[0], lambda old: old + arguments[1])
 
     async def _setrange(self, arguments: Arguments) -> Reply:
-        key, start, part = arguments[0], count_of(arguments[1]), arguments[2]
+        key, start, part = arguments[0], integer(arguments[1]), arguments[2]
+        if start < 0:
+            raise InvalidRequest("offset is out of range")
         if not part:
             return await self._strlen(arguments)
         end = start + len(part)
         if end > MAX_VALUE_BYTES:
             raise ValueTooLarge(end, MAX_VALUE_BYTES)
-        old = await self.rewrite(key, lambda old: (old or b"")[:start].ljust(start, b"\0") + part + (old or b"")[end:])
-        return max(end, len(old or b""))
+        return await self._rewrite(key, lambda old: old[:start].ljust(start, b"\0") + part + old[end:])
 
-    async def _put(self, key: bytes, encoded: bytes, ttl_s: float | None) -> None:
-        """Write a string, and delete the values of other types.
+    async def _incr(self, sign: int, arguments: Arguments) -> Reply:
+        key, amount = arguments[0], sign * integer(arguments[1]) if arguments[1:] else sign
+        if amount == 2**63:
+            raise InvalidRequest("decrement would overflow")
+        total = await self._keyspace.increment(key, amount)
+        if total is not None:
+            return total
+        return int(await self._count(key, lambda old: b"%d" % sum_of(0 if old is None else integer(old), amount)))
 
-        A key that was a string has none. One replica is asked about that beside the write, which is much cheaper than
-        reading all other types. If it already shows this write, the other types are read.
-        """
-        keyspace = self._keyspace
-        before = keyspace.reading("register", key, ONE)
-        try:
-            written = await keyspace.ref("register", key).change(
-                "put", [encoded], None, None, ttl=_written_ttl_s(ttl_s)
-            )
-        except BaseException:
-            before.cancel()
-            raise
-        with contextlib.suppress(Forbidden):  # a user who may only write cannot look
-            state = keyspace.shown(await before)
-            if state is None or state.newest() >= written.timestamp:
-                await self._finish(key, _NOT_REGISTERS, ttl_s)
-            elif ttl_s is not None:
-                await self._finish(key, ["counter"], ttl_s)
+    async def _incrbyfloat(self, arguments: Arguments) -> Reply:
+        return await self._count(arguments[0], lambda old: fractional_sum(old, fraction(arguments[1])))
 
-    async def _create(self, key: bytes, value: bytes, ttl_s: float | None, gets: bool) -> bytes | None:
-        """Write a string unless the key exists; return the old value, None if there was none."""
-        found = await self._keyspace.states(key, _NOT_REGISTERS)
-        if found:
-            return await self._get([key]) or b"" if gets else b""
-        async for _ in attempts():
-            result = await self._kv.put_if_absent(key, value_of(value), ttl=_written_ttl_s(ttl_s))
-            if result.applied:
-                await self._absorb(key, result.entry)
-                await self._finish(key, [], ttl_s)
-                return None
-            here = await self._kv.entry(key)
-            if here.exists or not here.context.seen.descends(result.entry.context.seen):
-                break  # otherwise the value was deleted here, which the deciding data center has yet to learn
-        return _string_in({"register": result.entry.state})
+    async def _rewrite(self, key: bytes, function: Callable[[bytes], bytes]) -> int:
+        """Replace a string by a function of it; return the new length."""
 
-    async def _finish(self, key: bytes, replaced: list[str], ttl_s: float | None) -> None:
-        """Delete what a new string replaces, and the string itself if its expiry lies in the past."""
-        await self._keyspace.clear(key, replaced)
-        if ttl_s is not None and ttl_s <= 0:
-            await self._keyspace.delete(key, ["register"])
+        async def change(draft: Draft) -> int:
+            new = function(await _string_of(draft) or b"")
+            draft.set_string(stored(new), KEPT)
+            return len(new)
+
+        return await self._keyspace.atomically(key, change)
+
+    async def _count(self, key: bytes, function: Callable[[bytes | None], bytes]) -> bytes:
+        """Increment a string to a function of it; return the new string."""
+
+        async def change(draft: Draft) -> bytes:
+            new = function(await _string_of(draft))
+            draft.count_to(new)
+            return new
+
+        return await self._keyspace.atomically(key, change)
 
 
-def _newer(read: ValueEntry[Any], decided: ValueEntry[Any]) -> ValueEntry[Any]:
-    """Return the entry for the next attempt: the deciding data center may not have received a local write yet."""
-    return read if read.exists and not decided.context.seen.descends(read.context.seen) else decided
-
-
-def _string_in(found: dict[str, Any]) -> bytes | None:
-    """Return the string among the values of a key. Raises `WrongType`."""
-    for type_tag in ("register", "counter"):
-        if type_tag in found:
-            return shown_value(found[type_tag])
-    if found:
-        raise WrongType(_NO_BYTES) if "hll" in found else WrongType()
-    return None
+async def _string_of(draft: Draft) -> bytes | None:
+    """Return the string of a draft. Raises `WrongType`."""
+    return string_in(await draft.states(draft.key, [*TYPES])) if draft.value is None else draft.value.text
 
 
 def _options(options: Arguments, allowed: tuple[bytes, ...]) -> tuple[set[bytes], tuple[bytes, bytes] | None]:
@@ -357,11 +228,3 @@ def _options(options: Arguments, allowed: tuple[bytes, ...]) -> tuple[set[bytes]
     if flags >= {b"NX", b"XX"} or (duration and flags & {b"KEEPTTL", b"PERSIST"}):
         raise syntax_error()
     return flags, duration
-
-
-def _checked(duration: tuple[bytes, bytes] | None) -> float | None:
-    return None if duration is None else positive_ttl_s(*duration)
-
-
-def _written_ttl_s(ttl_s: float | None) -> float | None:
-    return None if ttl_s is None else max(0.001, ttl_s)

@@ -1,24 +1,44 @@
-"""`Transactions`: `MULTI` queues the commands of a connection, and `EXEC` runs them one after the other.
+"""`Transactions`: `MULTI` queues the commands of a connection, and `EXEC` runs them.
 
-It is a batch, not an isolated transaction: other clients see its writes one by one and may write in between. As in
-Redis, a command that is refused when it is queued aborts all of them, and one that fails when it runs affects no other.
+After `WATCH`, they run on a draft of the watched key, and are committed as one write if it is unchanged (`atomic`).
+Otherwise they are a batch: other clients see its writes one by one and may write in between. As in Redis, a command
+that is refused when it is queued aborts all of them, and one that fails when it runs affects no other.
 """
 
+from collections.abc import Callable
+from typing import NamedTuple
+
 from crdtkv.errors import InvalidRequest
-from crdtkv.resp.commands import Call
-from crdtkv.resp.replies import OK, Failure, Reply, Status
+from crdtkv.resp.calls import Call
+from crdtkv.resp.commands import Database
+from crdtkv.resp.draft import Draft, second_key
+from crdtkv.resp.key_commands import atomic_commands_on
+from crdtkv.resp.replies import OK, Failure, NoArray, Reply, Status
+from crdtkv.resp.scripts import Scripts, check_cluster
 from crdtkv.resp.table import Arguments, Command, Table
 
 #: The most memory of one queue; each argument counts as `_ARGUMENT_BYTES` more than it has.
 QUEUE_BYTES_MAX = 64 * 1024 * 1024
 _ARGUMENT_BYTES = 100
+_AT_ONCE = ("multi", "exec", "discard", "watch", "quit", "reset")
 _NOT_QUEUED = ("auth", "hello", "subscribe", "psubscribe", "unsubscribe", "punsubscribe")
 
 
-class Transactions:
-    """The transaction state of one connection."""
+class _Watched(NamedTuple):
+    database: Database
+    key: bytes
+    entries: dict[str, bytes]
 
-    def __init__(self) -> None:
+
+class Transactions:
+    """The transaction state of one connection; `database` returns the selected one."""
+
+    def __init__(self, database: Callable[[], Database], scripts: Scripts) -> None:
+        self._database = database
+        self._scripts = scripts
+        self._watched: _Watched | None = None
+        #: Whether a `WATCH` has failed. A client that does not look at its answer must not get a plain batch.
+        self._is_unwatched = False
         self._queue: list[Call] | None = None
         self._bytes = 0
         self._is_aborted = False
@@ -26,11 +46,18 @@ class Transactions:
             "multi": Command(self._multi, 1),
             "exec": Command(self._exec, 1),
             "discard": Command(self._discard, 1),
+            "watch": Command(self._watch, -2),
+            "unwatch": Command(self._unwatch, 1),
         }
+
+    @property
+    def is_open(self) -> bool:
+        """Whether commands are queued."""
+        return self._queue is not None
 
     def intercept(self, call: Call | Failure) -> Call | Status | Failure:
         """Return a call that is to run now, or the answer to one that was queued or refused."""
-        if self._queue is None or (isinstance(call, Call) and call.name in (*self.table, "quit", "reset")):
+        if self._queue is None or (isinstance(call, Call) and call.name in _AT_ONCE):
             return call
         if isinstance(call, Call) and call.name in _NOT_QUEUED:
             call = Failure(f"ERR {call.name.upper()} is not allowed in a transaction")
@@ -44,8 +71,8 @@ class Transactions:
         return call
 
     def reset(self) -> None:
-        """Forget the open transaction, if there is one."""
-        self._queue = None
+        """Forget the open transaction, if there is one, and the watched key."""
+        self._queue, self._watched, self._is_unwatched = None, None, False
 
     async def _multi(self, _: Arguments) -> Reply:
         if self._queue is not None:
@@ -53,18 +80,54 @@ class Transactions:
         self._queue, self._bytes, self._is_aborted = [], 0, False
         return OK
 
+    async def _watch(self, arguments: Arguments) -> Reply:
+        if self._queue is not None:
+            raise InvalidRequest("WATCH inside MULTI is not allowed")
+        database, was_unwatched, self._is_unwatched = self._database(), self._is_unwatched, True
+        check_cluster(database.keys, "WATCH")
+        watched = self._watched or _Watched(database, arguments[0], {})
+        for key in arguments:
+            if key != watched.key or database is not watched.database:
+                raise second_key(watched.key, key)
+        if self._watched is None:
+            self._watched = watched._replace(entries=(await database.keys.snapshot(watched.key, False)).entries)
+        self._is_unwatched = was_unwatched
+        return OK
+
+    async def _unwatch(self, _: Arguments) -> Reply:
+        self._watched, self._is_unwatched = None, False
+        return OK
+
     async def _exec(self, _: Arguments) -> Reply:
+        watched, is_unwatched = self._watched, self._is_unwatched
         queue = self._close("EXEC")
-        if self._is_aborted:
+        if self._is_aborted or is_unwatched:
             return Failure("EXECABORT Transaction discarded because of previous errors.")
-        return [await call.run() for call in queue]
+        if watched is None:
+            return [await call.run() for call in queue]
+        if watched.database is not self._database():
+            raise InvalidRequest("a watched transaction must run in the database and as the user of its WATCH")
+
+        async def run(draft: Draft) -> Reply:
+            if draft.snapshot.entries != watched.entries:
+                return NoArray()
+            table = atomic_commands_on(draft) | self._scripts.commands_on(draft) | {"unwatch": self.table["unwatch"]}
+            for name in {call.name for call in queue} - table.keys():
+                raise InvalidRequest(f"{name.upper()} is not allowed in a watched transaction")
+            replies = [await Call(call.name, table[call.name], call.arguments).run() for call in queue]
+            if draft.other_key is not None:
+                raise second_key(draft.key, draft.other_key)
+            return replies
+
+        return await watched.database.keys.atomically(watched.key, run)
 
     async def _discard(self, _: Arguments) -> Reply:
         self._close("DISCARD")
         return OK
 
     def _close(self, name: str) -> list[Call]:
-        queue, self._queue = self._queue, None
+        queue = self._queue
         if queue is None:
             raise InvalidRequest(f"{name} without MULTI")
+        self.reset()
         return queue

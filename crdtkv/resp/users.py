@@ -13,7 +13,7 @@ import hashlib
 import hmac
 import logging
 import re
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
 
 from crdtkv.client.client import Client
@@ -21,6 +21,7 @@ from crdtkv.errors import ConfigError, Forbidden
 from crdtkv.resp.channels import Channels
 from crdtkv.resp.commands import Commands
 from crdtkv.resp.introspection import Figures
+from crdtkv.resp.scripts import Scripts
 
 DEFAULT_USER = "default"
 _LINE = re.compile(r"([A-Za-z0-9_-]{1,64})\s+([0-9a-f]{64})")
@@ -48,16 +49,26 @@ def read_passwords(file: Path) -> list[tuple[str, str]]:
 
 
 class Users:
-    """The users of one gateway. `connect` returns a new client for a user, or for the default one (None)."""
+    """The users of one gateway. `connect` returns a new client for a user, or for the default one (None).
 
-    def __init__(self, connect: Callable[[str | None], Awaitable[Client]], bucket: str, passwords: Path | None) -> None:
+    `bucket` is database 0, and `databases` are the buckets of other numbers.
+    """
+
+    def __init__(
+        self,
+        connect: Callable[[str | None], Awaitable[Client]],
+        bucket: str,
+        passwords: Path | None,
+        databases: Mapping[int, str] | None = None,
+    ) -> None:
+        self.scripts = Scripts()
         self.figures = Figures()
         self.channels = Channels()
         self.needs_password = passwords is not None
         #: The commands of connections that have not logged in; None if they have to.
         self.anonymous: Commands | None = None
         self._connect = connect
-        self._bucket = bucket
+        self._buckets = {0: bucket, **(databases or {})}
         self._passwords = passwords
         self._clients: dict[str, tuple[Client, Commands]] = {}
         self._connecting = asyncio.Lock()
@@ -85,7 +96,8 @@ class Users:
         return None
 
     async def close(self) -> None:
-        """Close all clients."""
+        """Close all clients, and end the processes of scripts."""
+        await self.scripts.close()
         for client, commands in self._clients.values():
             await commands.close()
             await client.close()
@@ -95,5 +107,8 @@ class Users:
             async with self._connecting:
                 if user not in self._clients:
                     client = await self._connect(None if user == DEFAULT_USER else user)
-                    self._clients[user] = client, Commands(client, self._bucket, self.figures, self.channels)
+                    self._clients[user] = (
+                        client,
+                        Commands(client, self._buckets, self.figures, self.channels, self.scripts),
+                    )
         return self._clients[user][1]

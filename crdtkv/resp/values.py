@@ -8,7 +8,6 @@ from crdtkv.client.values import element_bytes, element_value
 from crdtkv.client.values import value_of as value_in
 from crdtkv.crdt.causal import CausalState
 from crdtkv.crdt.dotted import MAX_ELEMENTS
-from crdtkv.crdt.register import Register
 from crdtkv.encoding import cbor, strict_json
 from crdtkv.encoding.json_text import json_text
 from crdtkv.errors import CrdtkvError
@@ -63,15 +62,21 @@ def spellings(argument: bytes) -> list[bytes]:
 
 
 def shown_value(state: CausalState) -> bytes:
-    """Return a string, a counter or a field of a hash as Redis shows it."""
-    if type(state) is Register and len(state.versions) == 1:
-        # Text and bytes are shown as they are stored, behind their CBOR head.
-        encoded = state.versions[0].value
-        if head := _HEAD_BYTES.get(encoded[:1]):
-            return encoded[head:]
+    """Return a field of a hash that is neither a register nor a counter as Redis shows it."""
     return bytes_of(value_in(state, None))
+
+
+def shown_encoded(encoded: bytes) -> bytes:
+    """Return an encoded value as Redis shows it. Text and bytes are shown as they are stored, behind their head."""
+    head = _HEAD_BYTES.get(encoded[:1])
+    return encoded[head:] if head else bytes_of(cbor.decode_value(encoded))
 
 
 def chunks(items: list[T], size: int = MAX_ELEMENTS) -> list[list[T]]:
     """Divide members or fields into the lists that one request can carry."""
     return [items[start : start + size] for start in range(0, len(items), size)]
+
+
+def quoted(name: bytes) -> str:
+    """Return a key or another argument for an error message."""
+    return repr(name[:128])[1:]

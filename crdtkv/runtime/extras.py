@@ -9,6 +9,7 @@ _PACKAGES = {
     "server": ("rocksdict", "nats", "prometheus_client", "starlette", "uvicorn"),
     "tls": ("cryptography",),
     "s3": ("boto3",),
+    "redis": ("lupa",),
     "plot": ("matplotlib",),
     "otel": ("opentelemetry",),
 }

@@ -14,6 +14,7 @@ from redis.backoff import NoBackoff
 from crdtkv import Client, InvalidRequest
 from crdtkv.local.cluster import LocalCluster
 from crdtkv.resp import introspection
+from crdtkv.resp.stored_keys import StoredKeys
 
 from .redis_gateways import Wire, gateway
 from .waiting import PATIENCE_S, eventually
@@ -167,8 +168,9 @@ async def test_the_gateway_tells_the_truth_about_itself(redis: Redis) -> None:
 
 
 async def test_dbsize_counts_each_key_once_or_refuses(eu: Client, monkeypatch: pytest.MonkeyPatch) -> None:
-    dbsize = introspection.Introspection(eu, "carts", introspection.Figures()).table["dbsize"].run
-    carts, before = eu.bucket("carts"), await dbsize([])
+    carts = eu.bucket("carts")
+    dbsize = introspection.Introspection(eu, StoredKeys(carts), introspection.Figures(), 1).table["dbsize"].run
+    before = await dbsize([])
     await asyncio.gather(carts.put("size:1", 1), carts.set("size:1").add(1), carts.board("size:2").set(1, 1))
     assert await dbsize([]) == before + 2
     monkeypatch.setattr(introspection, "COUNTED_MAX", 1)
@@ -198,13 +200,13 @@ async def test_a_pipeline_keeps_the_order_of_each_key(redis: Redis) -> None:
 
 async def test_what_is_refused_says_what_to_do_instead(redis: Redis) -> None:
     for command, reason in (
-        (("WATCH", "x"), "WATCH is not supported: transactions are not isolated"),
-        (("EVAL", "return 1", "0"), "EVAL is not supported: there are no scripts"),
+        (("FCALL", "f", "0"), "FCALL is not supported: there are no functions; use EVAL"),
+        (("SELECT", "3"), "DB index is out of range: start the gateway with --db 3=BUCKET"),
         (("SET", "x", "1", "EX", "0"), "invalid expire time"),
         (("ZADD", "x", "inf", "m"), "use a large number"),
         (("LPUSH", "x", "1"), "LPUSH is not supported: there are no lists"),
         (("SCAN", "-1"), "invalid cursor"),
-        (("NOPE",), "unknown command 'nope'"),
+        (("NOPE",), "unknown command 'NOPE'"),
         (("GET",), "wrong number of arguments"),
         (("INCRBY", "r:n", "many"), "not an integer"),
     ):

@@ -1,7 +1,6 @@
 """An `INCR` that creates its key beside the writer of a string, while their gateways pause, on real nodes."""
 
 import asyncio
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -10,10 +9,10 @@ from crdtkv import Client
 from crdtkv.client.bucket import Bucket
 from crdtkv.client.request_executor import RequestExecutor
 from crdtkv.client.value_ref import BucketScope
-from crdtkv.resp.channels import Channels
-from crdtkv.resp.commands import Call, Commands, call_of
-from crdtkv.resp.introspection import Figures
+from crdtkv.resp.calls import Call, call_of
+from crdtkv.resp.key_commands import commands_on
 from crdtkv.resp.replies import encoded
+from crdtkv.resp.stored_keys import StoredKeys
 from tests.redis_pauses import Gate, paused_outcomes
 
 pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.interpreted]
@@ -26,7 +25,7 @@ class Gateway:
         self.gate, self._host = Gate(), client.bucket("default")._scope.executor.host
         self.core, self.cancel = self._host.core, self._host.cancel
         self.kv: Bucket[Any] = Bucket(BucketScope(RequestExecutor(self, None, 30), "default", None))
-        self._table = Commands(SimpleNamespace(bucket=lambda _: self.kv), "default", Figures(), Channels()).table
+        self._table = commands_on(StoredKeys(self.kv))
 
     async def __call__(self, line: str) -> list[str]:
         call = call_of(self._table, line.encode().split())

@@ -102,10 +102,10 @@ class Episode:
 
 
 def are_same(words: list[bytes], one: tuple[str, Any], other: tuple[str, Any]) -> bool:
-    """Return whether two replies differ at most in unspecified order, in clocks, or in the text of an error."""
+    """Return whether two replies differ at most in unspecified order or in clocks."""
     name = words[0]
     if one[0] == other[0] == "-":
-        return one[1].split()[0] == other[1].split()[0]
+        return one[1] == other[1]
     if name in _CLOCKS and one[0] == other[0] == ":" and min(int(one[1]), int(other[1])) >= 0:
         return abs(int(one[1]) - int(other[1])) < _CLOCKS[name]
     if one[0] == other[0] and isinstance(one[1], list) and isinstance(other[1], list):

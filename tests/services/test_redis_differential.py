@@ -26,7 +26,8 @@ pytestmark = pytest.mark.asyncio(loop_scope="session")
 LIMITS = re.compile(rb"infinite score|1 to 1024 bytes|bytes of a HyperLogLog|per node")
 #: Commands whose replies describe the server, or that the scripts below cover.
 NOT_ABOUT_KEYS = """acl auth client command config dbsize discard echo exec flushdb hello info multi ping psubscribe
-    publish pubsub punsubscribe quit reset select subscribe time unsubscribe"""
+    publish pubsub punsubscribe quit reset select subscribe time unsubscribe
+    eval eval_ro evalsha evalsha_ro script unwatch watch"""
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="session")
@@ -109,11 +110,17 @@ async def test_the_episodes_have_every_command(ports: tuple[int, int]) -> None:
         DISCARD, GETDEL resp:t""",
         """MULTI, SET resp:u 1, GET, EXEC, GET resp:u, MULTI, SET resp:u 1, NOPE, EXEC, MULTI, SET resp:u 1, RESET,
         GET resp:u""",
+        """WATCH resp:w, MULTI, WATCH resp:w, SET resp:w 1, INCR resp:w, SADD resp:w m, UNWATCH, EXEC, WATCH resp:w,
+        INCR resp:w, MULTI, DEL resp:w, EXEC, WATCH resp:w, DEL resp:w, UNWATCH, MULTI, EXEC, WATCH resp:w,
+        SET resp:w 1, DEL resp:w, MULTI, EXEC, WATCH resp:w, MULTI, EXEC""",
+        """SCRIPT LOAD return(1), SCRIPT EXISTS 930269f31393d0be681588b6ab08dccee7d6bb67 0, SCRIPT LOAD (,
+        EVALSHA 930269f31393d0be681588b6ab08dccee7d6bb67 0, EVALSHA 0 0, EVAL return 1, EVAL return -1, SCRIPT KILL,
+        EVAL_RO return(redis.call('time')[3]) 0, SCRIPT FLUSH x, SCRIPT""",
         "PING, PING a, PING a b, ECHO a, SELECT 0, AUTH a, AUTH a b, AUTH default b, ACL WHOAMI, HELLO 4",
         """UNSUBSCRIBE, SUBSCRIBE c, SUBSCRIBE c, PSUBSCRIBE c*, GET resp:k, PING, PING a, UNSUBSCRIBE d,
         PUNSUBSCRIBE, UNSUBSCRIBE, GET resp:k, PUBLISH c m, PUBSUB NUMSUB c""",
     ],
-    ids=["transactions", "aborted transactions", "connection", "subscriptions"],
+    ids=["transactions", "aborted transactions", "watches", "scripts", "connection", "subscriptions"],
 )
 async def test_the_state_of_a_connection_is_as_in_redis(ports: tuple[int, int], protocol: bytes, script: str) -> None:
     def codes_only(reply: tuple) -> tuple:
@@ -125,3 +132,22 @@ async def test_the_state_of_a_connection_is_as_in_redis(ports: tuple[int, int], 
     async with both(ports, protocol) as (ours, theirs):
         for words in map(bytes.split, script.encode().split(b",")):
             assert codes_only(await ours.ask(*words)) == codes_only(await theirs.ask(*words)), words
+
+
+@pytest.mark.parametrize("protocol", [b"2", b"3"])
+async def test_scripts_convert_values_as_redis_does(ports: tuple[int, int], protocol: bytes) -> None:
+    expressions = """3.9; -3.9; 1e30; true; false; 'text'; {1, 'a', {2, false}, nil, 5}; {a = 1}; type;
+        #KEYS .. ARGV[1];
+        redis.status_reply('FINE'); redis.error_reply('MINE own'); {{err = 'MINE own'}, {ok = 'FINE'}};
+        redis.sha1hex(''); c('set', k, 1.5); c('get', k); c('set', k, 1e15).ok;
+        c('get', k); type(c('incr', k));
+        c('pexpire', k, 1e6); c('persist', k); c('type', k); redis.pcall('hget', k, 'f'); {pcall(c, 'sadd', k, 1)};
+        c('del', k); c('get', k) == false; c('hset', k, 'f', 1); c('hmget', k, 'f', 'g'); c('hgetall', k);
+        c('del', k); c('zadd', k, 1.5, 'a'); c('zrange', k, 0, -1, 'withscores'); c('zscore', k, 'a'); c('del', k);
+        cjson.encode({1, 2.5, 'a/"ü\\n', {}, {x = cjson.null}, true, 1e20}); cjson.encode({[1] = 1, [3] = 3});
+        cjson.decode('{"a": [1, "\\\\u00fc", null, 2.5]}').a; cjson.decode('null') == cjson.null;
+        (pcall(cjson.decode, '{')); unpack(ARGV); string.format('%5.2f', math.pi)"""
+    async with both(ports, protocol) as (ours, theirs):
+        for expression in expressions.split(";"):
+            words = b"EVAL", f"local c, k = redis.call, KEYS[1] return {expression}".encode(), b"1", b"resp:lua", b"a"
+            assert await ours.ask(*words) == await theirs.ask(*words), expression

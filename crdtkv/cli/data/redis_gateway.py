@@ -1,5 +1,6 @@
 """`redis`: serves the commands of Redis in front of a cluster."""
 
+import re
 from pathlib import Path
 from typing import Annotated
 
@@ -29,6 +30,10 @@ def redis(
         str, typer.Option(help="Listen address. Without --passwords, every client gets the gateway's permissions.")
     ] = "127.0.0.1",
     bucket: BucketName = DEFAULT_BUCKET,
+    db: Annotated[
+        list[str] | None,
+        typer.Option(help="Serve another bucket for SELECT NUMBER; --bucket is database 0.", metavar="NUMBER=BUCKET"),
+    ] = None,
     config: ConfigFile = CONFIG,
     dc: Datacenter = None,
     level: LevelText = None,
@@ -49,6 +54,7 @@ def redis(
     home = next(iter(only(cluster, dc).datacenters))
     # With passwords, nothing connects before the first login.
     check_name("bucket", bucket)
+    databases = _databases(db or [], bucket)
     if level is not None:
         level_named(level)
     if tls_cert is None and (tls_key or tls_ca):
@@ -59,7 +65,9 @@ def redis(
 
     async def serve() -> None:
         stopped = stop_signal()
-        users = Users(lambda user: connect(cluster, datacenter=home, consistency=level, user=user), bucket, passwords)
+        users = Users(
+            lambda user: connect(cluster, datacenter=home, consistency=level, user=user), bucket, passwords, databases
+        )
         gateway = Gateway(users)
         try:
             await users.start()
@@ -77,6 +85,19 @@ def redis(
             await users.close()
 
     run_loop(serve())
+
+
+def _databases(options: list[str], bucket: str) -> dict[int, str]:
+    """Parse `--db`. No two databases share a bucket, because `FLUSHDB` of one would empty the other."""
+    databases = {0: bucket}
+    for option in options:
+        found = re.fullmatch(r"([1-9][0-9]{0,8})=(.+)", option)
+        if found is None:
+            raise ConfigError(f"--db must be NUMBER=BUCKET with a number from 1 on, not {option!r}")
+        if int(found[1]) in databases or check_name("bucket", found[2]) in databases.values():
+            raise ConfigError(f"--db {option}: each database needs a number and a bucket of its own")
+        databases[int(found[1])] = found[2]
+    return databases
 
 
 def _check_users(cluster: ClusterConfig, passwords: Path) -> None:

@@ -33,21 +33,22 @@ class Gateway:
 
     is_full, timeout_s, hang_up = False, 1.0, None
 
-    def __init__(self, cluster=None, random=None):
+    def __init__(self, cluster=None, random=None, scripts=None):
         self.cluster, self._random = cluster or Cluster(config(limits={"entry_kib": 1024})), random
         self.default, self.observations = "LOCAL_QUORUM", Observations()
-        self.view = SimpleNamespace(cluster_version=3, features=features_of(3), entry_bytes=2**20)
+        self.view = SimpleNamespace(name="eu", cluster_version=4, features=features_of(4), entry_bytes=2**20)
         self.host, self.kv = self, Bucket(BucketScope(self, "default", None))
         #: A command that runs before the next write.
         self.before_write = None
         self.gate = Gate()
         users = Users(None, "default", None)
-        users.anonymous = Commands(SimpleNamespace(bucket=lambda _: self.kv), "default", users.figures, users.channels)
+        client, self.scripts = SimpleNamespace(bucket=lambda _: self.kv), scripts or users.scripts
+        users.anonymous = Commands(client, {0: "default"}, users.figures, users.channels, self.scripts)
         self._connection, self._sent = Connection(users, self, 1), []
 
-    async def __call__(self, line):
+    async def __call__(self, line, *more):
         """Return the lines of the answer to a command, without the lengths of strings and arrays."""
-        await self._connection.run([line.encode().split()])
+        await self._connection.run([line.encode().split() + [str(word).encode() for word in more]])
         answer = self._sent.pop().decode()
         return [part for part in answer.splitlines() if part[0] not in "$*" or part == "$-1"]
 
@@ -67,6 +68,7 @@ class Gateway:
         if not isinstance(write, ConditionalWrite):
             operation, arguments, guard, ttl_ms = write._mutation
             return await self.mutate(write.identity, operation, arguments, guard, write.level, None, ttl_ms)
+        await self._interfere(write._condition.operation != "get")
         condition, operation_id = write._condition, next(_operations).to_bytes(16, "big")
         begin_by_ms = int(self.cluster.now_s * 1000) + RETRY_WITHIN_MS
         reply = await self._ask(
@@ -85,19 +87,25 @@ class Gateway:
         return cbor.decode_value(reply.result)
 
     async def mutate(self, identity, operation, arguments, context, level, timeout, ttl_ms=None):
-        interfere, self.before_write = self.before_write, None
-        if interfere is not None:
-            await self(interfere)
+        await self._interfere(True)
         return await self._ask(
             MutateRequest(1, identity, operation, arguments, context, 0, level.to_wire(), 1000, ttl_ms)
         )
+
+    async def _interfere(self, is_write):
+        if is_write and self.before_write is not None:
+            line, self.before_write = self.before_write, None
+            await Gateway(self.cluster)(line)
 
     async def _ask(self, request):
         await self.gate.passed(request.identities[0] if isinstance(request, GetRequest) else request.identity)
         for _ in range(self._random.choice((0, 0, 1, 5, 30)) if self._random else 0):
             await asyncio.sleep(0)
         self.cluster.handle(self.cluster.homes[0], Received(CLIENT, 0, [request]))
-        reply = self.cluster.answers.pop()
-        if isinstance(reply, ErrorReply):
-            raise error_from_wire(reply.code, reply.fields)
-        return reply
+        return reply_or_error(self.cluster.answers.pop())
+
+
+def reply_or_error(reply):
+    if isinstance(reply, ErrorReply):
+        raise error_from_wire(reply.code, reply.fields)
+    return reply

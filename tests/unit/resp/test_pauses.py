@@ -25,7 +25,7 @@ NEW, EXPIRING = "INCRBY {} 10", "INCRBY {0} 9; INCR {0}; EXPIRE {0} 900"
         ("", "INCR {}", "MSETNX {} 100"),
         ("", "INCR {}", "SET {} text EX 500"),
         (NEW, "APPEND {} 7", "INCR {}"),
-        (NEW, "INCRBYFLOAT {} 100", "DEL {}"),
+        (NEW, "INCRBYFLOAT {} 100", "INCR {}"),
         (NEW, "GETSET {} 100", "GETDEL {}"),
         (NEW, "GETSET {} 100", "GET {}"),
         (NEW, "GETSET {} 100", "MGET {}"),
@@ -58,13 +58,21 @@ async def test_increments_and_an_expiry_during_two_pauses_count_once(before, com
             slow.gate.open()
             slow.gate.close_after(more)
         [answer] = await running
-        value, ttl, hides = await left(redis, key)
+        value, ttl, is_apart = await left(redis, key)
         returned = int(answer) if command.startswith("GETSET") and answer != "$-1" else 0
-        assert (int(value) + returned, hides) == (114 if before else 104, False), (first, second)
+        assert (int(value) + returned, is_apart) == (114 if before else 104, False), (first, second)
         assert ttl == 5 or command.startswith("GETSET"), (first, second)
 
 
-async def test_a_counter_that_is_created_beneath_a_string_gets_no_second_increment():
+@pytest.mark.long
+@pytest.mark.parametrize(("command", "alone"), [("INCRBYFLOAT {} 100", "100"), ("APPEND {} 7", "7")])
+async def test_a_deleted_count_does_not_come_back_in_a_string(command, alone):
+    redis = Gateway(Cluster(config(1)))
+    found = await paused_outcomes([redis, Gateway(redis.cluster)], NEW, command, "DEL {}")
+    assert {value for _, _, value, *_ in found} == {alone, "$-1"}, found
+
+
+async def test_the_increments_of_a_counter_that_is_created_beneath_a_string_count():
     """The second `INCR` has read the string before it was written, and the counter after it was created."""
     redis = Gateway(Cluster(config(1)))
     creator, second = Gateway(redis.cluster), Gateway(redis.cluster)
@@ -78,9 +86,9 @@ async def test_a_counter_that_is_created_beneath_a_string_gets_no_second_increme
     creator.gate.close_after(0)  # its write passes, and its next read is held
     assert await creator.gate.reached(commands[0])
     second.gate.open()
-    assert await commands[1] == [":101"]
+    assert await commands[1] == [":102"]
     creator.gate.open()
-    assert (await commands[0], await left(redis, "k")) == ([":102"], ("102", ":-1", False))
+    assert (await commands[0], await left(redis, "k")) == ([":1"], ("102", ":-1", False))
 
 
 def busy(redis, lines):

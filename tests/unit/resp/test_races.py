@@ -29,8 +29,7 @@ async def races(start, command):
         [answer], *counts = await asyncio.gather(*(later(redis.cluster, line, random) for line in lines))
         assert all(count[0].startswith(":") for count in counts), counts
         [value] = await redis(f"GET {key}")
-        if await redis.kv.get(key) is not None:
-            assert await redis.kv.counter(key).value() == 0
+        assert await redis.kv.get(key) in (value, None)
         yield answer, value
 
 

@@ -1,0 +1,192 @@
+"""Read, compute, write: read a key, run commands on a `Draft` of it, and commit their effects if it is unchanged.
+
+| The key then has       | The commit is                                                    |
+|------------------------|------------------------------------------------------------------|
+| a string               | a conditional write of its register                              |
+| another type           | a guarded write, with all operations as one sequence             |
+| no value               | a conditional or guarded delete                                  |
+| no effects were made   | a conditional read, unless the key is a collection or a counter  |
+
+Values of other types are deleted afterward. A counter beneath a string may stay: its increments count by the note of
+the string (`string_values`), so the value is right after each write, however long the gateway pauses in between.
+"""
+
+import contextlib
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING, Final
+
+from crdtkv.causality.context import EMPTY, CausalContext
+from crdtkv.causality.dot import Dot
+from crdtkv.causality.hybrid_clock import wall_ms_of
+from crdtkv.client.arguments import ttl_ms
+from crdtkv.client.core.conditional import Condition, Decided
+from crdtkv.crdt.deadlines import SET_EXPIRY
+from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.guards import HISTORY, guard_of
+from crdtkv.errors import CrdtkvError, GuardFailed, ValueTooLarge
+from crdtkv.resp.draft import ACTOR, KEPT, Draft
+from crdtkv.resp.keyspace import STRINGS, Guard, T, left_over
+from crdtkv.resp.string_values import stored_form
+from crdtkv.resp.turns import attempts
+from crdtkv.wire.conditional_messages import DELETE, GET, PUT, writes_in
+
+if TYPE_CHECKING:
+    from crdtkv.resp.stored_keys import StoredKeys
+
+#: A counter beneath a string expires with it, within so many milliseconds.
+APART_MS: Final = 100
+
+
+async def atomically(keys: "StoredKeys", key: bytes, change: Callable[[Draft], Awaitable[T]], overwrites: bool) -> T:
+    """See `Keyspace.atomically`."""
+    decided: Entry | None = None
+    async with keys.turn(key):
+        async for _ in attempts():
+            snapshot = await keys.snapshot(key, overwrites)
+            if decided is not None and _is_ahead(decided, snapshot.entries.get("register")):
+                snapshot.entries["register"] = decided.to_bytes()  # it has yet to arrive from the deciding data center
+            draft = Draft(snapshot)
+            result = await change(draft)
+            commit = _Commit(keys, draft, overwrites)
+            try:
+                await commit.run()
+            except GuardFailed:
+                decided = commit.refused_at
+            else:
+                return result
+    raise AssertionError("attempts end with an error")
+
+
+def _is_ahead(decided: Entry, read: bytes | None) -> bool:
+    here = EMPTY if read is None else Entry.from_bytes(read).context
+    return decided.context != here and decided.context.descends(here)
+
+
+class _Commit:
+    """The writes of one draft. `refused_at` is the register on which a condition has failed."""
+
+    def __init__(self, keys: "StoredKeys", draft: Draft, overwrites: bool) -> None:
+        self._keys = keys
+        self._draft = draft
+        self._key = draft.key
+        self._overwrites = overwrites
+        self.refused_at: Entry | None = None
+
+    async def run(self) -> None:
+        """Write the effects. Raises `GuardFailed` if the key has changed, and nothing was written."""
+        draft = self._draft
+        changed = [tag for tag in draft.types if any(effect.type_tag == tag for effect in draft.effects)]
+        gone = [tag for tag in draft.had if tag not in draft.types]
+        if changed[:1] == ["register"]:
+            await self._put_string()
+            changed, gone = ([tag for tag in types if tag not in STRINGS] for types in (changed, gone))
+        elif changed:
+            await self._write(changed.pop(0), not self._overwrites)
+        elif gone[:1] == ["register"]:
+            await self._delete_string()
+            gone = [tag for tag in gone if tag not in STRINGS]
+        elif gone:
+            await self._delete(gone.pop(0))
+        elif draft.had[:1] in ([], ["register"]) and draft.features.conditional_writes:
+            await self._decide(Condition(GET, None, []))
+        try:
+            for type_tag in changed:
+                await self._write(type_tag, False)
+            for type_tag in reversed(gone):
+                with contextlib.suppress(GuardFailed):  # a write that the draft has not seen stays
+                    await self._delete(type_tag)
+        except CrdtkvError as error:
+            raise left_over(error) from None
+
+    def _guard(self, type_tag: str, is_needed: bool = True) -> Guard:
+        context = self._draft.read[type_tag].context if type_tag in self._draft.had else None
+        return guard_of(HISTORY, None, context) if is_needed else None
+
+    async def _delete(self, type_tag: str) -> None:
+        await self._keys.write(type_tag, self._key, ["delete"], self._guard(type_tag, not self._overwrites))
+
+    async def _write(self, type_tag: str, is_guarded: bool) -> None:
+        draft = self._draft
+        steps, entry, ttl_s = draft.steps_of(type_tag), draft.entries[type_tag], draft.life.ttl_s
+        before = draft.read.get(type_tag) or Entry.empty(type_tag)
+        if len(steps) > 1 and entry.size > max(self._keys.entry_bytes, before.size):
+            raise ValueTooLarge(entry.size, self._keys.entry_bytes)
+        steps += [] if ttl_s is None else [[SET_EXPIRY]]
+        if not steps:
+            return
+        reply = await self._keys.sequence(type_tag, self._key, steps, self._guard(type_tag, is_guarded), ttl_s)
+        # The expiry takes a dot, and so may the slot of a counter; the next write of a whole value takes two.
+        dots = range(reply.counter, reply.counter + entry.context.highest(ACTOR) + (ttl_s is not None) + 1)
+        draft.is_last = lambda later: _shows_only(
+            later, type_tag, before.context.merge(CausalContext(cloud=[Dot(reply.actor, one) for one in dots]))
+        )
+
+    async def _put_string(self) -> None:
+        draft, value = self._draft, self._draft.value
+        assert value is not None
+        ttl_s, keeps = draft.life
+        if keeps and draft.had and "register" not in draft.had:
+            ttl_s = 0 if draft.ends_ms is None else max(1, draft.ends_ms - self._keys.now_ms) / 1000
+        written = (await self._decide(Condition(PUT, stored_form(value), [], ttl_ms(ttl_s), keeps))).entry
+        assert written is not None
+        draft.is_last = lambda later: _shows_only(later, "register", written.context)
+        if "counter" in draft.had or "register" not in draft.had:
+            try:
+                await self._settle_counter(written, value.needs_counter)
+            except GuardFailed:
+                raise
+            except CrdtkvError as error:
+                if error.maybe_applied:
+                    raise  # the string may have been taken back
+
+    async def _settle_counter(self, written: Entry, is_needed: bool) -> None:
+        """Delete the counter beneath a string, or let the two expire together.
+
+        A string that has replaced a counter, or no value, is taken back if the counter has changed meanwhile: no
+        condition covers both. If another command has built on the string by then, the increments count after it.
+        """
+        draft, keys, key = self._draft, self._keys, self._key
+        end_ms = wall_ms_of(written.expires_at or 0)
+        ttl_s = max(1, end_ms - keys.now_ms) / 1000 if end_ms else 0
+        if "counter" in draft.had and not is_needed:
+            with contextlib.suppress(GuardFailed):
+                await keys.reset_counter(key, draft.read["counter"].state, self._guard("counter"), ttl_s)
+                return
+        encoded = await keys.reading("counter", key)
+        counter = None if keys.shown(encoded) is None else Entry.from_bytes(encoded)
+        has_changed = guard_of(HISTORY, None, counter and counter.context) != self._guard("counter")
+        if has_changed and "register" not in draft.had:
+            if (await keys.decide(key, Condition(DELETE, None, writes_in(written.state)))).revision:
+                raise GuardFailed("the counter has changed")
+            return
+        if counter is not None and abs(end_ms - wall_ms_of(counter.expires_at or 0)) > APART_MS:
+            await keys.write("counter", key, [SET_EXPIRY], None, ttl_s)
+
+    async def _delete_string(self) -> None:
+        """Delete a string; if a counter is beneath it, which would then show, only make it one value first."""
+        if "counter" not in self._draft.had:
+            await self._decide(Condition(DELETE, None, []))
+            return
+        whole = Draft(self._draft.snapshot)
+        assert whole.value is not None
+        whole.set_string(whole.value.encoded, KEPT)
+        await _Commit(self._keys, whole, False)._put_string()
+        raise GuardFailed("the counter has been deleted")
+
+    async def _decide(self, condition: Condition) -> Decided:
+        """Carry out a conditional operation if the register is as it was read. Raises `GuardFailed`."""
+        expected = _writes_of(self._draft.read.get("register"))
+        decided = await self._keys.decide(self._key, condition._replace(expected=expected))
+        is_same = condition.operation == GET and _writes_of(decided.entry) == expected
+        if not decided.revision and not is_same:
+            self.refused_at = decided.entry
+            raise GuardFailed("the string has changed since it was read")
+        return decided
+
+
+def _writes_of(register: Entry | None) -> list[object]:
+    return writes_in(None if register is None else register.state)
+
+
+def _shows_only(later: Draft, type_tag: str, context: CausalContext) -> bool:
+    return later.had == [type_tag] and context.descends(later.read[type_tag].context)

@@ -1,0 +1,125 @@
+"""A string or a field is the last value set, plus the increments that no set had seen, in whichever data centers."""
+
+import pytest
+
+from crdtkv.encoding import cbor
+from crdtkv.node.kernel.events import Received
+from crdtkv.resp.values import stored
+from tests.unit.node.several_nodes import CLIENT
+from tests.unit.node.two_datacenters import World
+
+from .in_memory import Gateway, reply_or_error
+
+pytestmark = [pytest.mark.asyncio, pytest.mark.interpreted]
+
+
+class Site(Gateway):
+    """A gateway in one data center of a world."""
+
+    def __init__(self, world, datacenter):
+        super().__init__(world)
+        self.view.name = datacenter
+
+    async def _ask(self, request):
+        number = len(self.cluster.outcomes) + 1
+        outcome = self.cluster.expect(number)
+        self.cluster.step(f"{self.view.name}-1", Received(CLIENT, 0, [request._replace(id=number)]))
+        self.cluster.flow()
+        return reply_or_error(outcome.answer)
+
+
+async def apart(before, *parts):
+    """Run commands in eu, then in eu and us in turn while they are cut off; return both gateways after that."""
+    world = World()
+    world.settle(1)
+    sites = Site(world, "eu"), Site(world, "us")
+    for number, lines in enumerate([before, *parts]):
+        for line in filter(None, lines.split(";")):
+            assert (await sites[number > 0 and number % 2 == 0](line))[0][0] != "-"
+        world.settle(1)
+        world.is_cut = True
+    world.is_cut = False
+    world.settle(2)
+    return sites
+
+
+@pytest.mark.parametrize(
+    ("before", "in_eu", "in_us", "value"),
+    [
+        ("INCRBY k 10", "GETSET k 0", "INCRBY k 5", "5"),
+        ("INCRBY k 10", "SET k 100", "INCRBY k 5", "105"),
+        ("INCRBY k 10", "INCRBYFLOAT k 0.5", "INCRBY k 5", "15.5"),
+        ("INCRBY k 10", "INCR k; INCRBYFLOAT k 0.5", "INCRBY k 5; INCRBYFLOAT k 0.25", "16.75"),
+        ("INCRBY k 10", "SET k text", "INCRBY k 5", "text"),
+        ("", "SET k 100", "INCRBY k 5", "105"),
+        ("SET k 10", "INCR k; INCR k", "DECRBY k 5", "7"),
+        ("SET k 10; INCRBY k 3", "SET k 100", "INCRBY k 5", "105"),
+        ("SET k 10; INCRBY k 3", "INCRBY k 5", "SET k 100; INCR k", "106"),
+        ("SET k 10", "INCR k; SET k 20; INCR k", "SET k 30; INCRBY k 5", "36"),
+        ("SET k 10", "SET k text", "INCR k", "text"),
+        ("", "SET k 0 NX; INCRBY k 2", "SET k 0 NX; INCRBY k 3", "5"),
+    ],
+)
+async def test_a_string(before, in_eu, in_us, value):
+    eu, us = await apart(before, in_eu, in_us)
+    assert await eu("GET k") == await us("MGET k") == [value]
+    if value != "text":
+        after = f"{float(value) + 2:g}"
+        assert [await site("INCRBYFLOAT k 1") for site in (eu, us)][1] == [after]
+        assert (await eu("GET k"), await eu.kv.get("k")) == ([after], after)
+    assert (await us("GETDEL k") != ["$-1"], await eu("EXISTS k")) == (True, [":0"])
+
+
+@pytest.mark.parametrize(
+    ("before", "in_eu", "in_us", "value"),
+    [
+        ("HINCRBY k f 1", "HSET k f 3", "HINCRBY k f 1", "4"),
+        ("HINCRBY k f 1", "HSET k f text", "HINCRBY k f 1", "text"),
+        ("HINCRBY k f 1", "HINCRBYFLOAT k f 0.5", "HINCRBY k f 2", "3.5"),
+        ("HSET k f 10", "HINCRBY k f 1", "HINCRBY k f 2", "13"),
+        ("HSET k f 10; HINCRBY k f 3", "HSET k f 100", "HINCRBY k f 2", "102"),
+    ],
+)
+async def test_a_field(before, in_eu, in_us, value):
+    eu, us = await apart(before, in_eu, in_us)
+    assert (await eu("HGETALL k"), await us("HGET k f"), await us("HLEN k")) == (["f", value], [value], [":1"])
+    assert (await eu("COPY k copy"), await eu("HGETALL copy")) == ([":1"], ["f", value])
+    if value.isdigit():
+        assert (await us("HINCRBY k f 1"), await eu("HGET k f")) == ([f":{int(value) + 1}"], [str(int(value) + 1)])
+    assert (await eu("HSET k f 7"), await us.kv.map("k").value()) == ([":0"], {"f": "7"})
+
+
+@pytest.mark.parametrize(
+    ("first", "second"), [("SET k admin EX 3600", "SET k guest EX 9"), ("SET k 1", "SET k 2 EX 9")]
+)
+async def test_the_value_that_has_lost_does_not_come_back_when_the_winner_expires(first, second):
+    eu, us = await apart("", first, second)
+    eu.cluster.settle(10)
+    won = second.split()[2]
+    assert [await site(line) for site in (eu, us) for line in ("GET k", "GETEX k EX 50")] == 4 * [[won]]
+    assert (await eu("APPEND k 0"), await us("GET k")) == ([f":{len(won) + 1}"], [f"{won}0"])
+
+
+async def test_a_number_that_python_has_put_adds_up_and_hides_a_counter():
+    eu, us = await apart("INCRBY k 7")
+    await eu.kv.put("k", 10)
+    eu.cluster.is_cut = True
+    assert (await eu("INCR k"), await us("INCRBY k 2")) == ([":11"], [":12"])
+    eu.cluster.is_cut = False
+    eu.cluster.settle(2)
+    assert await eu("GET k") == ["13"]
+
+
+async def test_the_stored_form_of_a_number():
+    redis = Gateway()
+    await redis("SET k 10")
+    [version] = (await redis.kv.entry("k")).state.versions
+    assert version.value == bytes.fromhex("d9d9f7") + stored(b"10") + cbor.encode([])
+    assert cbor.decode_value(version.value) == "10"
+
+
+@pytest.mark.parametrize("command", ["SET k 0 EX 9", "SET k text EX 9", "SET k 0 XX EX 9", "EXPIRE k 9; APPEND k x"])
+async def test_increments_that_a_string_has_not_seen_expire_with_it(command):
+    eu, us = await apart("INCRBY k 10", command, "INCRBY k 5")
+    eu.cluster.settle(10)
+    assert await eu("GET k") == await us("GET k") == ["$-1"]
