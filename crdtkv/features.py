@@ -44,7 +44,7 @@ class Features:
         self.agreed_time = version >= 4
         #: Requests may name the generation of their bucket, and may be withdrawn.
         self.generations = self.withdrawals = version >= 4
-        #: A put may keep the expiry of the value that it replaces, as an inherited deadline.
+        #: A put may keep the expiry of the value that it replaces, as an inherited cutoff.
         self.kept_expiry = version >= 4
         #: Bucket definitions have a `ballot`.
         self.catalog_ballots = version >= 4

@@ -101,16 +101,16 @@ class _Endpoints:
             Route("/healthz", self.healthz),
             Route("/readyz", self.readyz),
             Route("/viewer", self.viewer),
-            self._guarded("/metrics", self.metrics, _monitors),
-            self._guarded("/status", self.status, _monitors),
-            self._guarded("/cluster", self.cluster, _monitors),
-            self._guarded("/history", self.history, _monitors),
-            self._guarded("/events", self.events, _monitors),
-            self._guarded("/", self.page, _monitors_or_users),
-            self._guarded("/buckets", self.buckets, _monitors_or_users),
-            self._guarded("/keys", self.keys, _users),
-            self._guarded("/value", self.value, _users),
-            self._guarded("/key", self.key, _users),
+            self._restricted("/metrics", self.metrics, _monitors),
+            self._restricted("/status", self.status, _monitors),
+            self._restricted("/cluster", self.cluster, _monitors),
+            self._restricted("/history", self.history, _monitors),
+            self._restricted("/events", self.events, _monitors),
+            self._restricted("/", self.page, _monitors_or_users),
+            self._restricted("/buckets", self.buckets, _monitors_or_users),
+            self._restricted("/keys", self.keys, _users),
+            self._restricted("/value", self.value, _users),
+            self._restricted("/key", self.key, _users),
             Mount("/page", StaticFiles(directory=_PAGE)),
         ]
 
@@ -196,10 +196,10 @@ class _Endpoints:
         identity = checked_identity(viewer, ADMIN, *_key_in(request))
         return JSONResponse(holdings_in(json.loads(await self._recorder.survey(identity))))
 
-    def _guarded(self, path: str, endpoint: Endpoint, admit: Callable[[Viewer], None]) -> Route:
+    def _restricted(self, path: str, endpoint: Endpoint, admit: Callable[[Viewer], None]) -> Route:
         """Return a route for the viewers for whom `admit` does not raise; errors become status codes."""
 
-        async def guarded(request: Request) -> Response:
+        async def restricted(request: Request) -> Response:
             viewer = self._access.viewer(request)
             admit(viewer)
             try:
@@ -210,7 +210,7 @@ class _Endpoints:
                 code = 403 if isinstance(error, Forbidden) else 400 if isinstance(error, ValueError) else 503
                 return PlainTextResponse(f"{error}\n", code)
 
-        return Route(path, guarded)
+        return Route(path, restricted)
 
 
 def _monitors(viewer: Viewer) -> None:

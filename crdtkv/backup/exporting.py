@@ -11,10 +11,10 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
-from crdtkv.backup.records import DEADLINE, Record, record_of, with_deadline
+from crdtkv.backup.records import CUTOFF, Record, record_of, with_cutoff
 from crdtkv.causality.hybrid_clock import from_wall_ms
 from crdtkv.client.bucket import Bucket
-from crdtkv.client.expiring import deadline_s_of
+from crdtkv.client.expiring import cutoff_s_of
 from crdtkv.client.values import shown_key
 from crdtkv.crdt.entry import Entry
 from crdtkv.encoding import strict_json
@@ -32,8 +32,8 @@ async def export_bucket(
         async for key, entry in bucket.keys_of(None).scan(prefix):
             if entry.exists and entry.state is not None:
                 record = record_of(key, entry.state, entry.expiries)
-                if deadline_s := await deadline_s_of(bucket.of_type(entry.state.type_tag, key), entry):
-                    record[DEADLINE] = deadline_s
+                if cutoff_s := await cutoff_s_of(bucket.of_type(entry.state.type_tag, key), entry):
+                    record[CUTOFF] = cutoff_s
                 write(_line(record, has_ttl))
                 count += 1
                 progress(count)
@@ -49,7 +49,7 @@ def export_entries(entries: Iterable[tuple[bytes, Entry]], file: Path | None) ->
             counts["expired" if entry.is_tombstone else "exported"] += 1
             if not entry.is_tombstone:
                 record = record_of(shown_key(parse_identity(identity).key), entry.state, entry.expiries)
-                write(_line(with_deadline(record, stored), may_have_ttl=True))
+                write(_line(with_cutoff(record, stored), may_have_ttl=True))
     return counts
 
 

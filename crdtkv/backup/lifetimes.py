@@ -16,7 +16,7 @@ from crdtkv.crdt.sets import AddWinsSet
 from crdtkv.crdt.slots import shown_dots
 
 Expiry = float | None
-#: A write carries a time to live, not a deadline, so its expiry is off by latency and clock skew.
+#: A write carries a time to live, not a point in time, so its expiry is off by latency and clock skew.
 TOLERANCE_S = 2.0
 
 

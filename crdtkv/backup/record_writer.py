@@ -10,7 +10,7 @@ from typing import Any, Literal
 
 from crdtkv.backup.lifetimes import Expiry, earliest, expiry_of, is_past, is_same, part_expiries
 from crdtkv.backup.records import (
-    DEADLINE,
+    CUTOFF,
     Record,
     check_record,
     expiry_in,
@@ -27,7 +27,7 @@ from crdtkv.backup.records import (
 from crdtkv.client.bucket import Bucket
 from crdtkv.client.codecs import CBOR
 from crdtkv.client.entry import ValueEntry
-from crdtkv.client.expiring import deadline_s_of, has_key_expiry
+from crdtkv.client.expiring import cutoff_s_of, has_key_expiry
 from crdtkv.client.values import element_value
 from crdtkv.crdt.deltas import REPLACED_WHOLE
 from crdtkv.crdt.hll import REGISTERS, registers_of
@@ -58,32 +58,32 @@ async def write_record(
         CrdtkvError: a read or a write failed. Parts of the record may be written; a second call writes the rest.
     """
     check_record(record)
-    deadline = expiry_in(record, DEADLINE)
-    expiry = earliest(expiry_in(record), deadline)
+    cutoff = expiry_in(record, CUTOFF)
+    expiry = earliest(expiry_in(record), cutoff)
     if is_past(expiry, time.time()):
         return "expired"
     handle = bucket.of_type(type_in(record), name_in(record))
     if type_in(record) in REPLACED_WHOLE or not has_key_expiry(handle):
-        deadline = None  # the writes get it as their time to live
+        cutoff = None  # the writes get it as their time to live
     if present is None:
         present = await handle.entry()
-    present_deadline = await deadline_s_of(handle, present)
-    has_written = not is_same(present_deadline, deadline)
-    if has_written and present_deadline is not None:
+    present_cutoff = await cutoff_s_of(handle, present)
+    has_written = not is_same(present_cutoff, cutoff)
+    if has_written and present_cutoff is not None:
         await handle.persist()
         present = await handle.entry()
-    writer = _Writer(bucket, present, has_ttl and expiry is None and "expires_at_s" not in record, deadline)
+    writer = _Writer(bucket, present, has_ttl and expiry is None and "expires_at_s" not in record, cutoff)
     has_written |= await writer.write(handle, present.state if present.exists else None, record, expiry)
-    if has_written and deadline is not None:
-        await handle.expire(max(0.001, deadline - time.time()))
+    if has_written and cutoff is not None:
+        await handle.expire(max(0.001, cutoff - time.time()))
     return "left_out" if writer.has_left_out else "written" if has_written else "unchanged"
 
 
 class _Writer:
     """Writes one key. Its methods take a handle, the visible state (or None), the record, and the record's expiry."""
 
-    def __init__(self, bucket: Bucket[Any], present: ValueEntry[Any], uses_bucket_ttl: bool, deadline: Expiry) -> None:
-        self._deadline = deadline
+    def __init__(self, bucket: Bucket[Any], present: ValueEntry[Any], uses_bucket_ttl: bool, cutoff: Expiry) -> None:
+        self._cutoff = cutoff
         self._bucket = bucket
         self._uses_bucket_ttl = uses_bucket_ttl
         self._context = present.context
@@ -108,7 +108,7 @@ class _Writer:
     def _ttl(self, expiry: Expiry) -> float | None:
         if expiry is None:
             return None if self._uses_bucket_ttl else 0
-        if expiry == self._deadline:
+        if expiry == self._cutoff:
             return 0  # it expires with its key, so that `persist` and a later `expire` apply to it
         return max(0.001, expiry - time.time())
 

@@ -30,7 +30,7 @@ from crdtkv.client.arguments import MAX_TTL_S
 from crdtkv.client.values import values_of
 from crdtkv.crdt.board import Board
 from crdtkv.crdt.causal import CausalState
-from crdtkv.crdt.deadlines import deadline_of
+from crdtkv.crdt.cutoffs import cutoff_of
 from crdtkv.crdt.deltas import REPLACED_WHOLE
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.expiries import NEVER, Expiries
@@ -49,7 +49,7 @@ Record = dict[str, Any]
 GROWING = ("gset", "maxreg", "minreg", "hll")
 _DEFAULT_TYPE = "register"
 _EXPIRY = "expires_at_s"
-DEADLINE = "key_expires_at_s"
+CUTOFF = "key_expires_at_s"
 _FORM = frozenset(("value", "cbor"))
 
 
@@ -65,12 +65,12 @@ def record_of(name: str | bytes, state: CausalState, expiries: Expiries = NEVER,
     return record
 
 
-def with_deadline(record: Record, stored: Entry) -> Record:
+def with_cutoff(record: Record, stored: Entry) -> Record:
     """Return the record of a stored entry with the expiry of its key, if that ends all of it."""
-    deadline = None if stored.type_tag in REPLACED_WHOLE else deadline_of(stored.deadlines)
-    if deadline is None or deadline < (stored.expires_at or deadline + 1):
+    cutoff = None if stored.type_tag in REPLACED_WHOLE else cutoff_of(stored.cutoffs)
+    if cutoff is None or cutoff < (stored.expires_at or cutoff + 1):
         return record
-    return {**record, DEADLINE: wall_ms_of(deadline) / 1000}
+    return {**record, CUTOFF: wall_ms_of(cutoff) / 1000}
 
 
 def check_record(record: Record, named: str = "key") -> None:
@@ -83,10 +83,10 @@ def check_record(record: Record, named: str = "key") -> None:
     content, read = _READ[type_tag]
     known = {named, f"{named}_hex", "type", *content} | (set() if type_tag == "bcounter" else {_EXPIRY})
     if named == "key" and type_tag != "bcounter":
-        known.add(DEADLINE)
+        known.add(CUTOFF)
     key_bytes(name_in(record, named))
     expiry_in(record)
-    expiry_in(record, DEADLINE)
+    expiry_in(record, CUTOFF)
     read(record)
     _refuse_others(record, known)
 
@@ -120,7 +120,7 @@ def type_in(record: Record) -> str:
 
 
 def expiry_in(record: Record, name: str = _EXPIRY) -> float | None:
-    """Return when all of a record expires, or its `DEADLINE`; Unix seconds, None for never."""
+    """Return when all of a record expires, or its `CUTOFF`; Unix seconds, None for never."""
     expiry = record.get(name)
     if expiry is not None and not (is_number(expiry) and expiry <= time.time() + MAX_TTL_S):
         raise InvalidRequest(f'"{name}" must be a Unix time in seconds, at most 100 years ahead, not {expiry!r:.40}')

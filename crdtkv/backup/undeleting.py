@@ -22,7 +22,7 @@ from crdtkv.backup.importing import WORKERS, Retries
 from crdtkv.backup.lifetimes import Expiry, earliest, is_same
 from crdtkv.backup.record_writer import write_record
 from crdtkv.backup.records import (
-    DEADLINE,
+    CUTOFF,
     Record,
     expiry_in,
     fields_in,
@@ -31,12 +31,12 @@ from crdtkv.backup.records import (
     record_of,
     scores_in,
     type_in,
-    with_deadline,
+    with_cutoff,
 )
 from crdtkv.backup.tally import Tally
 from crdtkv.causality.hybrid_clock import from_wall_ms
 from crdtkv.client.client import Client
-from crdtkv.client.expiring import deadline_s_of, has_key_expiry
+from crdtkv.client.expiring import cutoff_s_of, has_key_expiry
 from crdtkv.client.for_each import for_each
 from crdtkv.client.values import shown_key
 from crdtkv.crdt.causal import CausalState
@@ -83,21 +83,21 @@ class Undelete:
         if saved.is_tombstone:
             return "expired"
         bucket, name = self._client.bucket(key.bucket), shown_key(key.key)
-        record = with_deadline(record_of(name, saved.state, saved.expiries), stored)
+        record = with_cutoff(record_of(name, saved.state, saved.expiries), stored)
         handle = bucket.of_type(key.type_tag, name)
         present = await handle.entry()
         outcome = "written"
         if present.exists and present.state is not None:
             now, then = _parts(record_of(name, present.state, present.expiries)), _parts(record)
-            deadline = expiry_in(record, DEADLINE) if has_key_expiry(handle) else None
-            lacks_deadline = deadline is not None and await deadline_s_of(handle, present) is None
-            if lacks_deadline:
-                now = {path: (content, earliest(expiry, deadline)) for path, (content, expiry) in now.items()}
+            cutoff = expiry_in(record, CUTOFF) if has_key_expiry(handle) else None
+            lacks_cutoff = cutoff is not None and await cutoff_s_of(handle, present) is None
+            if lacks_cutoff:
+                now = {path: (content, earliest(expiry, cutoff)) for path, (content, expiry) in now.items()}
             is_part = all(
                 path in then and _is_begun(content, then[path][0]) and is_same(expiry, then[path][1])
                 for path, (content, expiry) in now.items()
             )
-            if is_part and not lacks_deadline and _contents(now) == _contents(then):
+            if is_part and not lacks_cutoff and _contents(now) == _contents(then):
                 return "unchanged"
             if not is_part or _shows_any_of(present.state, stored):
                 outcome = "overwritten" if self._overwrites else "kept"

@@ -7,7 +7,7 @@ from crdtkv.client.arguments import ttl_ms
 from crdtkv.client.entry import ValueEntry
 from crdtkv.client.value_ref import Level, Ttl, ValueRef
 from crdtkv.crdt.bounded_counter import BoundedCounter
-from crdtkv.crdt.deadlines import SET_EXPIRY
+from crdtkv.crdt.cutoffs import SET_EXPIRY
 from crdtkv.crdt.deltas import REPLACED_WHOLE
 from crdtkv.crdt.parts import Parts
 from crdtkv.crdt.registry import TYPES
@@ -42,7 +42,7 @@ class Expiring:
         Members and fields keep their own times to live. Needs cluster version 3.
         """
         found = await _expiry_of(self._key(), consistency, timeout)
-        expiry = found.deadline_s if issubclass(TYPES[self._ref.type_tag], Parts) else found.end_s
+        expiry = found.cutoff_s if issubclass(TYPES[self._ref.type_tag], Parts) else found.end_s
         return expiry is not None and await self._set_expiry(0, consistency, timeout)
 
     async def ttl(self, *, consistency: Level = None, timeout: float | None = None) -> float | None:
@@ -74,7 +74,7 @@ class _Expiry(NamedTuple):
 
     now_s: float
     end_s: float | None
-    deadline_s: float | None
+    cutoff_s: float | None
 
 
 def has_key_expiry(handle: Expiring) -> bool:
@@ -82,15 +82,15 @@ def has_key_expiry(handle: Expiring) -> bool:
     return handle._ref.scope.executor.view.cluster_version >= NEEDS_CLUSTER_VERSION[SET_EXPIRY]
 
 
-async def deadline_s_of(handle: Expiring, entry: ValueEntry[Any]) -> float | None:
+async def cutoff_s_of(handle: Expiring, entry: ValueEntry[Any]) -> float | None:
     """Return the expiry that later writes of a key would keep, in Unix seconds; `entry` is the key as it was read."""
     if entry.expires_at_s is None or handle._ref.type_tag in REPLACED_WHOLE or not has_key_expiry(handle):
         return None
-    return (await _expiry_of(handle._ref, None, None)).deadline_s
+    return (await _expiry_of(handle._ref, None, None)).cutoff_s
 
 
 async def _expiry_of(ref: ValueRef, consistency: Level, timeout: float | None) -> _Expiry:
     """Read the expiry of a key."""
-    now_ms, end_ms, deadline_ms = await ref.query("expiry", (), consistency, timeout)
+    now_ms, end_ms, cutoff_ms = await ref.query("expiry", (), consistency, timeout)
     # Before cluster version 3 the client evaluates the query, without a time.
-    return _Expiry(now_ms / 1000 or time.time(), end_ms and end_ms / 1000, deadline_ms and deadline_ms / 1000)
+    return _Expiry(now_ms / 1000 or time.time(), end_ms and end_ms / 1000, cutoff_ms and cutoff_ms / 1000)

@@ -9,7 +9,7 @@ from crdtkv.client.entry import ReadContext
 from crdtkv.client.request_executor import RequestExecutor
 from crdtkv.client.written import Written
 from crdtkv.crdt.causal import CausalState
-from crdtkv.crdt.deadlines import SET_EXPIRY
+from crdtkv.crdt.cutoffs import SET_EXPIRY
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.map import Field, Map
 from crdtkv.crdt.queries import Query

@@ -1,12 +1,12 @@
 """The delta of an operation on an entry in which something expires, or is to expire.
 
 The types know nothing of time. Here an operation is applied to the state without its expired values, and its delta gets
-the expiries of what it writes (`expiries`) and its effect on the deadline of the key (`deadlines`):
+the expiries of what it writes (`expiries`) and its effect on the cutoff of the key (`cutoffs`):
 
-- A write to a live key keeps the deadline, and inherits it. A put replaces the value together with its deadline.
-- A put that *keeps* the expiry inherits it as a deadline, so that a concurrent `set_expiry` applies to the new value.
-- A write that finds the key empty, or leaves it empty, removes the deadline.
-- The first write after the deadline also removes all that has expired, so the key starts empty.
+- A write to a live key keeps the cutoff, and inherits it. A put replaces the value together with its cutoff.
+- A put that *keeps* the expiry inherits it as a cutoff, so that a concurrent `set_expiry` applies to the new value.
+- A write that finds the key empty, or leaves it empty, removes the cutoff.
+- The first write after the cutoff also removes all that has expired, so the key starts empty.
 - An operation that finds nothing to renew changes nothing, so it cannot undo a concurrent renewal.
 """
 
@@ -18,28 +18,28 @@ from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import HybridTimestamp
 from crdtkv.crdt.bounded_counter import BoundedCounter
 from crdtkv.crdt.causal import CausalState, Event
-from crdtkv.crdt.deadlines import (
+from crdtkv.crdt.cutoffs import (
     COVER,
     FOREVER,
-    NO_DEADLINES,
+    NO_CUTOFFS,
     SET_EXPIRY,
-    Deadline,
-    Deadlines,
+    Cutoff,
+    Cutoffs,
     covered_by,
     covered_by_any,
-    deadline_of,
+    cutoff_of,
     inherited,
     is_outlived,
     is_overruled,
-    joined_deadlines,
+    joined_cutoffs,
     set_ones,
 )
-from crdtkv.crdt.expiries import NEVER, Expiries, end_of, expired_by, expiries_of, joined_expiries, with_deadline
+from crdtkv.crdt.expiries import NEVER, Expiries, end_of, expired_by, expiries_of, joined_expiries, with_cutoff
 from crdtkv.crdt.map import Map
 from crdtkv.crdt.parts import Parts
 from crdtkv.errors import InvalidRequest
 
-#: The types whose writes replace the whole value, and with it the deadline.
+#: The types whose writes replace the whole value, and with it the cutoff.
 REPLACED_WHOLE: Final = frozenset(("register", "lww"))
 #: Removes the dots of its context, which are `traces`.
 PRUNE: Final = "prune"
@@ -60,57 +60,57 @@ OF_ENTRIES: Final = OF_NODES | {SET_EXPIRY, SEQUENCE}
 class Timed:
     """The parts of an entry or a delta; `expiries` are those that its writes were given. Immutable."""
 
-    __slots__ = ("context", "deadlines", "expiries", "state")
+    __slots__ = ("context", "cutoffs", "expiries", "state")
 
-    def __init__(self, state: CausalState, context: CausalContext, expiries: Expiries, deadlines: Deadlines) -> None:
+    def __init__(self, state: CausalState, context: CausalContext, expiries: Expiries, cutoffs: Cutoffs) -> None:
         self.state = state
         self.context = context
         self.expiries = expiries
-        self.deadlines = deadlines
+        self.cutoffs = cutoffs
 
     def merge(self, other: "Timed") -> "Timed":
         """Return the join."""
         state = self.state.merge(self.context, other.state, other.context)
         expiries = joined_expiries(state, self.state, self.expiries, other.state, other.expiries)
-        deadlines = joined_deadlines(self.deadlines, self.context, other.deadlines, other.context)
-        return Timed(state, self.context.merge(other.context), expiries, in_use(state, deadlines))
+        cutoffs = joined_cutoffs(self.cutoffs, self.context, other.cutoffs, other.context)
+        return Timed(state, self.context.merge(other.context), expiries, in_use(state, cutoffs))
 
     def visible(self, now: HybridTimestamp) -> CausalState:
         """Return the state without what has expired."""
         expiries = self.expiries
         if self.is_past(now):
-            expiries = with_deadline(self.state, expiries, self.deadlines)
+            expiries = with_cutoff(self.state, expiries, self.cutoffs)
         expired = expired_by(expiries, now)
         return self.state.without(expired) if expired else self.state
 
     def is_past(self, now: HybridTimestamp) -> bool:
-        """Return whether the key has a deadline that has passed."""
-        deadline = deadline_of(self.deadlines)
-        return deadline is not None and deadline <= now
+        """Return whether the key has a cutoff that has passed."""
+        cutoff = cutoff_of(self.cutoffs)
+        return cutoff is not None and cutoff <= now
 
     def needs_cover(self, now: HybridTimestamp) -> bool:
-        """Return whether a deadline that has not passed must be inherited anew, or the key was emptied meanwhile."""
+        """Return whether a cutoff that has not passed must be inherited anew, or the key was emptied meanwhile."""
         if self.is_past(now):
             return False
         if self.state.is_empty and self.visible(now).is_empty:  # a removal that has expired hides nothing
             return True
         if self.state.type_tag in REPLACED_WHOLE:
-            return is_overruled(self.deadlines)
-        if not set_ones(self.deadlines) or is_outlived(self.deadlines):
+            return is_overruled(self.cutoffs)
+        if not set_ones(self.cutoffs) or is_outlived(self.cutoffs):
             return True
-        if deadline_of(self.deadlines) is None:
+        if cutoff_of(self.cutoffs) is None:
             return False
-        covered = covered_by(self.deadlines)
+        covered = covered_by(self.cutoffs)
         return not covered.descends(self.context) and not all(dot in covered for dot in self.state.dots())
 
 
-def in_use(state: CausalState, deadlines: Deadlines) -> Deadlines:
-    """Return the deadlines without those that replaced values have inherited; they must not decide for another one."""
-    if not deadlines or state.type_tag not in REPLACED_WHOLE:
-        return deadlines
+def in_use(state: CausalState, cutoffs: Cutoffs) -> Cutoffs:
+    """Return the cutoffs without those that replaced values have inherited; they must not decide for another one."""
+    if not cutoffs or state.type_tag not in REPLACED_WHOLE:
+        return cutoffs
     return {
         dot: one
-        for dot, one in deadlines.items()
+        for dot, one in cutoffs.items()
         if not one.is_inherited or any(held in one.covered for held in state.dots())
     }
 
@@ -147,10 +147,10 @@ def delta_of(stored: Timed, operation: Operation) -> Timed:
         return _cleared(stored, operation)
     if operation.name == KEEP:
         return _keeping(stored, operation)
-    return _write_under_deadline(stored, operation) if stored.deadlines else _write(stored, operation)
+    return _write_under_cutoff(stored, operation) if stored.cutoffs else _write(stored, operation)
 
 
-def _write_under_deadline(stored: Timed, operation: Operation) -> Timed:
+def _write_under_cutoff(stored: Timed, operation: Operation) -> Timed:
     if operation.name == "touch" and stored.visible(operation.now).is_empty:
         _write(stored, operation)  # checks the arguments
         return _nothing(stored, operation.event.dot)
@@ -162,21 +162,21 @@ def _write_under_deadline(stored: Timed, operation: Operation) -> Timed:
         return delta
     before = stored.visible(operation.now)
     lives = not before.is_empty and not before.merge(stored.context, delta.state, delta.context).is_empty
-    return _inheriting(stored, delta, operation.event.dot) if lives else _without_deadlines(stored, delta)
+    return _inheriting(stored, delta, operation.event.dot) if lives else _without_cutoffs(stored, delta)
 
 
 def _keeping(stored: Timed, operation: Operation) -> Timed:
     """Carry out `keep value` on a key that has a value."""
     event, visible = operation.event, stored.visible(operation.now)
     delta = _write(stored, Operation("put", operation.arguments, event, None, None, operation.now))
-    # A deadline also counts if an earlier such put still waits for its `cover`.
-    covered = covered_by_any(stored.deadlines.values())
+    # A cutoff also counts if an earlier such put still waits for its `cover`.
+    covered = covered_by_any(stored.cutoffs.values())
     if not stored.is_past(operation.now) and all(dot in covered for dot in visible.dots()):
-        deadlines = inherited(stored.deadlines, event.dot, delta.context)
+        cutoffs = inherited(stored.cutoffs, event.dot, delta.context)
     else:
-        end = end_of(visible, expiries_of(visible, with_deadline(visible, stored.expiries, stored.deadlines)))
-        deadlines = {event.dot: Deadline(end or FOREVER, delta.context, True)}
-    return Timed(delta.state, delta.context, NEVER, deadlines)
+        end = end_of(visible, expiries_of(visible, with_cutoff(visible, stored.expiries, stored.cutoffs)))
+        cutoffs = {event.dot: Cutoff(end or FOREVER, delta.context, True)}
+    return Timed(delta.state, delta.context, NEVER, cutoffs)
 
 
 def _renewal(stored: Timed, operation: Operation) -> Timed:
@@ -190,27 +190,27 @@ def _renewal(stored: Timed, operation: Operation) -> Timed:
     is_empty = stored.visible(now).is_empty
     if operation.name == COVER and not stored.is_past(now):
         if is_empty:
-            return _without_deadlines(stored, nothing)
+            return _without_cutoffs(stored, nothing)
         if stored.state.type_tag not in REPLACED_WHOLE:
             return _inheriting(stored, nothing, dot)
-        if is_overruled(stored.deadlines):  # only for the values that were kept: any other put replaces the deadline
-            kept_ones = covered_by_any([one for one in stored.deadlines.values() if one.is_inherited])
-            return _replacing(stored, nothing, inherited(stored.deadlines, dot, kept_ones.with_dot(dot)))
+        if is_overruled(stored.cutoffs):  # only for the values that were kept: any other put replaces the cutoff
+            kept_ones = covered_by_any([one for one in stored.cutoffs.values() if one.is_inherited])
+            return _replacing(stored, nothing, inherited(stored.cutoffs, dot, kept_ones.with_dot(dot)))
     if is_empty or operation.name == COVER:
         return nothing
-    deadlines = {dot: Deadline(operation.expires_at or FOREVER, context)}
+    cutoffs = {dot: Cutoff(operation.expires_at or FOREVER, context)}
     is_collection = isinstance(stored.state, Parts)
     if stored.is_past(now):
-        stored = _restarted(stored, now)  # a write that the deadline did not cover has survived it
+        stored = _restarted(stored, now)  # a write that the cutoff did not cover has survived it
     elif is_collection:
-        return _replacing(stored, nothing, deadlines)
+        return _replacing(stored, nothing, cutoffs)
     # Members and fields keep their own times to live. That of a single value is the expiry of its key, and is replaced.
     kept = {held: at for held, at in stored.expiries.items() if is_collection or at <= now}
-    return Timed(stored.state, context, kept, deadlines)
+    return Timed(stored.state, context, kept, cutoffs)
 
 
 def _pruned(stored: Timed, operation: Operation) -> Timed:
-    """Return the whole entry without some dots. A part could remove an inherited deadline that has one of them."""
+    """Return the whole entry without some dots. A part could remove an inherited cutoff that has one of them."""
     if operation.seen is None:
         raise InvalidRequest(f"{operation.name} takes a context")
     if operation.name == VOID:
@@ -218,50 +218,50 @@ def _pruned(stored: Timed, operation: Operation) -> Timed:
     else:
         state = stored.state.merge(stored.context, type(stored.state)(), operation.seen)
     context = stored.context.with_dot(operation.event.dot)
-    return Timed(state, context, expiries_of(state, stored.expiries), stored.deadlines)
+    return Timed(state, context, expiries_of(state, stored.expiries), stored.cutoffs)
 
 
 def _cleared(stored: Timed, operation: Operation) -> Timed:
     cleared = _restarted(stored, operation.now)
     if not cleared.state.is_empty:
         raise InvalidRequest(f"{CLEAR} applies to a key that has expired")
-    return Timed(cleared.state, stored.context.with_dot(operation.event.dot), cleared.expiries, NO_DEADLINES)
+    return Timed(cleared.state, stored.context.with_dot(operation.event.dot), cleared.expiries, NO_CUTOFFS)
 
 
 def _nothing(stored: Timed, dot: Dot) -> Timed:
     """Return a delta that only takes a dot."""
     if stored.state.has_partial_deltas:
-        return Timed(type(stored.state)(), CausalContext(cloud=[dot]), NEVER, NO_DEADLINES)
-    return Timed(stored.state, stored.context.with_dot(dot), stored.expiries, stored.deadlines)
+        return Timed(type(stored.state)(), CausalContext(cloud=[dot]), NEVER, NO_CUTOFFS)
+    return Timed(stored.state, stored.context.with_dot(dot), stored.expiries, stored.cutoffs)
 
 
-def _replacing(stored: Timed, delta: Timed, deadlines: Deadlines) -> Timed:
-    """Return a delta that also replaces the stored deadlines, by some that cover the inherited ones."""
-    replaced = CausalContext(cloud=set_ones(stored.deadlines))
-    return Timed(delta.state, delta.context.merge(replaced), delta.expiries, deadlines)
+def _replacing(stored: Timed, delta: Timed, cutoffs: Cutoffs) -> Timed:
+    """Return a delta that also replaces the stored cutoffs, by some that cover the inherited ones."""
+    replaced = CausalContext(cloud=set_ones(stored.cutoffs))
+    return Timed(delta.state, delta.context.merge(replaced), delta.expiries, cutoffs)
 
 
 def _inheriting(stored: Timed, delta: Timed, dot: Dot) -> Timed:
-    """Return the delta of the operation `dot` on a live key, with the key's deadline."""
-    if not set_ones(stored.deadlines):  # a concurrent operation has emptied the key, which then starts without one
-        return _without_deadlines(stored, delta)
-    return _replacing(stored, delta, inherited(stored.deadlines, dot, stored.context.merge(delta.context)))
+    """Return the delta of the operation `dot` on a live key, with the key's cutoff."""
+    if not set_ones(stored.cutoffs):  # a concurrent operation has emptied the key, which then starts without one
+        return _without_cutoffs(stored, delta)
+    return _replacing(stored, delta, inherited(stored.cutoffs, dot, stored.context.merge(delta.context)))
 
 
-def _without_deadlines(stored: Timed, delta: Timed) -> Timed:
-    """Return the whole entry after a delta, without deadlines; a part could not remove the inherited ones."""
+def _without_cutoffs(stored: Timed, delta: Timed) -> Timed:
+    """Return the whole entry after a delta, without cutoffs; a part could not remove the inherited ones."""
     whole = stored.merge(delta)
-    return Timed(whole.state, whole.context, whole.expiries, NO_DEADLINES)
+    return Timed(whole.state, whole.context, whole.expiries, NO_CUTOFFS)
 
 
 def _restarted(stored: Timed, now: HybridTimestamp) -> Timed:
-    """Return the whole entry without what has expired, and without its deadline."""
+    """Return the whole entry without what has expired, and without its cutoff."""
     state = stored.visible(now)
-    return Timed(state, stored.context, expiries_of(state, stored.expiries), NO_DEADLINES)
+    return Timed(state, stored.context, expiries_of(state, stored.expiries), NO_CUTOFFS)
 
 
 def _write(stored: Timed, operation: Operation) -> Timed:
-    """Return the delta of an operation of the type, without regard to the deadline."""
+    """Return the delta of an operation of the type, without regard to the cutoff."""
     name, arguments, event = operation.name, operation.arguments, operation.event
     expired = expired_by(stored.expiries, operation.now)
     before = stored.state.without(expired) if expired else stored.state
@@ -278,7 +278,7 @@ def _write(stored: Timed, operation: Operation) -> Timed:
             latest = _latest(stored.expiries, operation.expires_at, carried)
             if latest is not None:
                 known.update({dot: latest for dot in part.dots() if dot not in stored.context})
-    return Timed(state, context, expiries_of(state, known), NO_DEADLINES)
+    return Timed(state, context, expiries_of(state, known), NO_CUTOFFS)
 
 
 def _carried(

@@ -10,7 +10,7 @@ only the context of the stored entry is parsed.
 The effects of single operations expire: an expiry belongs to a dot of the state, and is removed with it. So a write
 replaces the expiries of the values it supersedes, concurrent writes have separate expiries, and expired values cannot
 come back by merging. At one hybrid time every replica shows the same (`at`); later writes remove expired values.
-The `deadlines` of the whole key shorten these expiries; readers get the result, and never see a deadline.
+The `cutoffs` of the whole key shorten these expiries; readers get the result, and never see a cutoff.
 """
 
 from typing import Any, Final, cast
@@ -19,20 +19,20 @@ from crdtkv.causality.context import EMPTY, CausalContext
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import HybridTimestamp
 from crdtkv.crdt.causal import CausalState, Event
-from crdtkv.crdt.deadlines import NO_DEADLINES, Deadlines, covered_by, deadline_of
+from crdtkv.crdt.cutoffs import NO_CUTOFFS, Cutoffs, covered_by, cutoff_of
 from crdtkv.crdt.deltas import OF_ENTRIES, REPLACED_WHOLE, SEQUENCE, Operation, Timed, delta_of, in_use
 from crdtkv.crdt.entry_format import BUNDLE, FORMAT, HEADS, check_head, may_expire, parsed
 from crdtkv.crdt.expiries import (
     NEVER,
     Expiries,
-    deadlines_from_wire,
+    cutoffs_from_wire,
     encoded_expiries,
     end_of,
     expired_by,
     expiries_from_wire,
     expiries_of,
     once_covered,
-    with_deadline,
+    with_cutoff,
 )
 from crdtkv.crdt.map import Map
 from crdtkv.crdt.parts import Parts
@@ -52,7 +52,7 @@ class Entry:
     """The stored form of one key; immutable."""
 
     __slots__ = (
-        "_context", "_deadlines", "_digest", "_encoded", "_expiries", "_lasts", "_pieces", "_shortened", "_size",
+        "_context", "_cutoffs", "_digest", "_encoded", "_expiries", "_lasts", "_pieces", "_shortened", "_size",
         "_state", "_wire", "type_tag",
     )  # fmt: skip
 
@@ -64,7 +64,7 @@ class Entry:
         encoded: bytes | None = None,
         wire: list[Any] | None = None,
         type_tag: str = "",
-        deadlines: Deadlines | None = NO_DEADLINES,
+        cutoffs: Cutoffs | None = NO_CUTOFFS,
     ) -> None:
         """Wrap these parts; a part that is None is parsed on first use, from `wire`, the decoded form of `encoded`.
 
@@ -74,7 +74,7 @@ class Entry:
         self._state = state
         self._context = context
         self._expiries = expiries
-        self._deadlines = deadlines
+        self._cutoffs = cutoffs
         self._shortened: Expiries | None = None
         self._encoded = encoded
         self._pieces: list[bytes] | None = None
@@ -109,20 +109,20 @@ class Entry:
         return expiries
 
     @property
-    def deadlines(self) -> Deadlines:
+    def cutoffs(self) -> Cutoffs:
         """The concurrent expiries of the whole key; parsed on first use."""
-        deadlines = self._deadlines
-        if deadlines is None:
-            deadlines = self._deadlines = parsed(deadlines_from_wire, self._decoded()[5])
-        return deadlines
+        cutoffs = self._cutoffs
+        if cutoffs is None:
+            cutoffs = self._cutoffs = parsed(cutoffs_from_wire, self._decoded()[5])
+        return cutoffs
 
     @property
     def expiries(self) -> Expiries:
         """The expiry of each dot whose effects expire, by itself or with the key."""
-        if not self.deadlines:
+        if not self.cutoffs:
             return self.own_expiries
         if self._shortened is None:
-            self._shortened = with_deadline(self.state, self.own_expiries, self.deadlines)
+            self._shortened = with_cutoff(self.state, self.own_expiries, self.cutoffs)
         return self._shortened
 
     def __eq__(self, other: object) -> bool:
@@ -156,17 +156,17 @@ class Entry:
         if self._lasts:
             return None
         if not self.own_expiries:
-            if not self.deadlines:
+            if not self.cutoffs:
                 self._lasts = not self.state.is_empty
                 return None if self._lasts else 0
-            if covered_by(self.deadlines).descends(self.context):
-                return 0 if self.state.is_empty else deadline_of(self.deadlines)
+            if covered_by(self.cutoffs).descends(self.context):
+                return 0 if self.state.is_empty else cutoff_of(self.cutoffs)
         return end_of(self.state, self.expiries)
 
     @property
     def has_newer_form(self) -> bool:
         """Whether only nodes of cluster version 3 can read the entry."""
-        return bool(self.deadlines) or self.in_plain_form() is not self
+        return bool(self.cutoffs) or self.in_plain_form() is not self
 
     def in_plain_form(self) -> "Entry":
         """Return the entry with its `lww` fields as readers get them, expired or not. Not to be merged."""
@@ -174,19 +174,19 @@ class Entry:
         plain = state.for_readers() if isinstance(state, Map) else state
         if plain is state:
             return self
-        return Entry(plain, self.context, expiries_of(plain, self.own_expiries), deadlines=self.deadlines)
+        return Entry(plain, self.context, expiries_of(plain, self.own_expiries), cutoffs=self.cutoffs)
 
-    def is_past_deadline(self, now: HybridTimestamp) -> bool:
-        """Return whether the key has a deadline that has passed."""
-        return bool(self.deadlines) and self._timed.is_past(now)
+    def is_past_cutoff(self, now: HybridTimestamp) -> bool:
+        """Return whether the key has a cutoff that has passed."""
+        return bool(self.cutoffs) and self._timed.is_past(now)
 
     def needs_cover(self, now: HybridTimestamp) -> bool:
-        """Return whether a merge has left the deadline out of step with the state, which `cover` mends."""
-        return bool(self.deadlines) and self._timed.needs_cover(now)
+        """Return whether a merge has left the cutoff out of step with the state, which `cover` mends."""
+        return bool(self.cutoffs) and self._timed.needs_cover(now)
 
     def expired(self, now: HybridTimestamp) -> frozenset[Dot]:
         """Return the dots that have expired at a hybrid time."""
-        return expired_by(self.expiries if self.is_past_deadline(now) else self.own_expiries, now)
+        return expired_by(self.expiries if self.is_past_cutoff(now) else self.own_expiries, now)
 
     def state_at(self, now: HybridTimestamp) -> CausalState:
         """Return the state without what has expired at a hybrid time."""
@@ -198,11 +198,11 @@ class Entry:
         state = self.state_at(now)
         if isinstance(state, Map):
             state = state.for_readers()
-        if state is self.state and not self.deadlines:
+        if state is self.state and not self.cutoffs:
             return self
         expiries = self.expiries
-        if self.deadlines and self.type_tag in REPLACED_WHOLE and not self.is_past_deadline(now):
-            expiries = once_covered(state, expiries, self.deadlines)
+        if self.cutoffs and self.type_tag in REPLACED_WHOLE and not self.is_past_cutoff(now):
+            expiries = once_covered(state, expiries, self.cutoffs)
         return Entry(state, self.context, expiries_of(state, expiries))
 
     def merge(self, other: "Entry") -> "Entry":
@@ -219,13 +219,13 @@ class Entry:
                 return other
             if self.context.descends(other.context):
                 return self
-        if self.own_expiries or other.own_expiries or self.deadlines or other.deadlines:
+        if self.own_expiries or other.own_expiries or self.cutoffs or other.cutoffs:
             return _entry_of(self._timed.merge(other._timed))
         return Entry(self.state.merge(self.context, other.state, other.context), self.context.merge(other.context))
 
     @property
     def _timed(self) -> Timed:
-        return Timed(self.state, self.context, self.own_expiries, self.deadlines)
+        return Timed(self.state, self.context, self.own_expiries, self.cutoffs)
 
     @property
     def _is_chunked(self) -> bool:
@@ -250,7 +250,7 @@ class Entry:
             InvalidRequest: unknown operation or wrong argument.
             InsufficientRights: from a bounded counter.
         """
-        if self.own_expiries or self.deadlines or expires_at is not None or operation in OF_ENTRIES:
+        if self.own_expiries or self.cutoffs or expires_at is not None or operation in OF_ENTRIES:
             timed = Operation(operation, arguments, event, seen, expires_at, event.timestamp if now is None else now)
             return _entry_of((delta_of_sequence if operation == SEQUENCE else delta_of)(self._timed, timed))
         delta = self.state.apply(self.context, operation, arguments, event, seen)
@@ -265,7 +265,7 @@ class Entry:
         if state is None:
             return None
         context = self.context.with_dot(event.dot)
-        return Entry(state, context, expiries_of(state, self.own_expiries), deadlines=in_use(state, self.deadlines))
+        return Entry(state, context, expiries_of(state, self.own_expiries), cutoffs=in_use(state, self.cutoffs))
 
     @property
     def pieces(self) -> list[bytes]:
@@ -310,7 +310,7 @@ class Entry:
         # The parts one by one: cbor2 takes twice as long for lists in a list.
         vector, cloud = self.context.to_wire()
         tail = cbor.encode_flat(vector) + (cbor.encode(cloud) if cloud else _NO_DOTS)
-        tail += encoded_expiries(self.own_expiries, self.deadlines)
+        tail += encoded_expiries(self.own_expiries, self.cutoffs)
         parts = state.encode() if isinstance(state, Parts) else [cbor.encode_flat(state.to_wire())]
         return [HEADS[self.type_tag], *parts, tail]
 
@@ -348,8 +348,8 @@ class Entry:
             raise ProtocolError("an entry's state names only operations its context has seen")
         if entry.own_expiries and not dots.issuperset(entry.own_expiries):
             raise ProtocolError("an entry's expiries are of operations of its state")
-        if entry.deadlines and not all(dot in entry.context for dot in entry.deadlines):
-            raise ProtocolError("an entry's deadlines are of operations its context has seen")
+        if entry.cutoffs and not all(dot in entry.context for dot in entry.cutoffs):
+            raise ProtocolError("an entry's cutoffs are of operations its context has seen")
         return entry
 
     @classmethod
@@ -417,4 +417,4 @@ class Entry:
 
 
 def _entry_of(timed: Timed) -> Entry:
-    return Entry(timed.state, timed.context, timed.expiries, deadlines=timed.deadlines)
+    return Entry(timed.state, timed.context, timed.expiries, cutoffs=timed.cutoffs)

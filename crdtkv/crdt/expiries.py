@@ -1,7 +1,7 @@
 """Expiries: which dots of an entry's state expire, and when.
 
 Encoded as `[actor, counter, timestamp, actor, …]`, sorted by dot, or null if nothing expires. If the key has
-`deadlines`, the encoding is a pair of that and the deadlines; such entries need cluster version 3.
+`cutoffs`, the encoding is a pair of that and the cutoffs; such entries need cluster version 3.
 """
 
 from collections.abc import Iterable, Mapping
@@ -10,13 +10,13 @@ from typing import Final
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import HybridTimestamp
 from crdtkv.crdt.causal import CausalState
-from crdtkv.crdt.deadlines import (
-    DEADLINES,
-    NO_DEADLINES,
-    Deadlines,
+from crdtkv.crdt.cutoffs import (
+    CUTOFFS,
+    NO_CUTOFFS,
+    Cutoffs,
     covered_by,
     covered_by_any,
-    deadline_of,
+    cutoff_of,
     is_overruled,
 )
 from crdtkv.crdt.dotted import Payload
@@ -43,22 +43,22 @@ def expired_by(expiries: Expiries, now: HybridTimestamp) -> frozenset[Dot]:
     return frozenset([dot for dot, expires_at in expiries.items() if expires_at <= now])
 
 
-def with_deadline(state: CausalState, expiries: Expiries, deadlines: Deadlines) -> Expiries:
-    """Return when the dots of a state expire: by their own expiries, or by the key's deadline if that is sooner."""
-    deadline = deadline_of(deadlines)
-    if deadline is None:
+def with_cutoff(state: CausalState, expiries: Expiries, cutoffs: Cutoffs) -> Expiries:
+    """Return when the dots of a state expire: by their own expiries, or by the key's cutoff if that is sooner."""
+    cutoff = cutoff_of(cutoffs)
+    if cutoff is None:
         return expiries
-    covered = covered_by(deadlines)
-    return {**expiries, **{dot: min(deadline, expiries.get(dot, deadline)) for dot in state.dots() if dot in covered}}
+    covered = covered_by(cutoffs)
+    return {**expiries, **{dot: min(cutoff, expiries.get(dot, cutoff)) for dot in state.dots() if dot in covered}}
 
 
-def once_covered(state: CausalState, expiries: Expiries, deadlines: Deadlines) -> Expiries:
-    """Return when single values expire after the `cover` that is due: a kept one takes the deadline that was set."""
-    deadline = deadline_of(deadlines)
-    if deadline is None or not is_overruled(deadlines):
+def once_covered(state: CausalState, expiries: Expiries, cutoffs: Cutoffs) -> Expiries:
+    """Return when single values expire after the `cover` that is due: a kept one takes the cutoff that was set."""
+    cutoff = cutoff_of(cutoffs)
+    if cutoff is None or not is_overruled(cutoffs):
         return expiries
-    kept = covered_by_any(deadlines.values())
-    return {**expiries, **{dot: min(deadline, expiries.get(dot, deadline)) for dot in state.dots() if dot in kept}}
+    kept = covered_by_any(cutoffs.values())
+    return {**expiries, **{dot: min(cutoff, expiries.get(dot, cutoff)) for dot in state.dots() if dot in kept}}
 
 
 def joined_expiries(
@@ -93,24 +93,24 @@ def end_of(state: CausalState, expiries: Expiries) -> HybridTimestamp | None:
     return 0
 
 
-def encoded_expiries(expiries: Expiries, deadlines: Deadlines = NO_DEADLINES) -> bytes:
+def encoded_expiries(expiries: Expiries, cutoffs: Cutoffs = NO_CUTOFFS) -> bytes:
     """Return the CBOR bytes."""
     encoded = cbor.encode(_EXPIRIES.group_to_wire(expiries)) if expiries else _NONE
-    return cbor.array_head(2) + encoded + cbor.encode(DEADLINES.group_to_wire(deadlines)) if deadlines else encoded
+    return cbor.array_head(2) + encoded + cbor.encode(CUTOFFS.group_to_wire(cutoffs)) if cutoffs else encoded
 
 
-def deadlines_from_wire(wire: object) -> Deadlines:
-    """Parse the deadlines in the decoded form.
+def cutoffs_from_wire(wire: object) -> Cutoffs:
+    """Parse the cutoffs in the decoded form.
 
     Raises:
         InvalidRequest: they are malformed, or not canonical.
     """
     if type(wire) is not list or len(wire) != 2:
-        return NO_DEADLINES
-    deadlines = DEADLINES.group_from_wire(wire[1])
-    if not deadlines:
-        raise InvalidRequest("no deadlines are left out")
-    return deadlines
+        return NO_CUTOFFS
+    cutoffs = CUTOFFS.group_from_wire(wire[1])
+    if not cutoffs:
+        raise InvalidRequest("no cutoffs are left out")
+    return cutoffs
 
 
 def expiries_from_wire(wire: object) -> Expiries:

@@ -6,7 +6,7 @@ A guard takes the place of the context of a request: `[probe, query, digest]`. T
 |----------|-------------------------------------------------------------|
 | exists   | whether the key has a value                                 |
 | state    | the whole value                                             |
-| expiry   | whether the key has a value, its end and its deadline       |
+| expiry   | whether the key has a value, its end and its cutoff       |
 | history  | whether the key has a value, and its causal context         |
 | run      | where a counter's slots begin, which increments keep        |
 | raises   | whether a sketch, in place of the query, changes an `hll`   |
@@ -43,7 +43,7 @@ PRESENCE: Final = "presence"
 def guard_of(probe: str, query: Query | None, found: Any) -> list[Any]:
     """Return the guard of a read.
 
-    `found` is a boolean, a state or None, `[end, deadline]`, a context, a counter, or a query's result.
+    `found` is a boolean, a state or None, `[end, cutoff]`, a context, a counter, or a query's result.
     """
     if probe == STATE:
         found = None if found is None or found.is_empty else found.to_wire()

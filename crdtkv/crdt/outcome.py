@@ -7,7 +7,7 @@ from crdtkv.crdt.board import Board
 from crdtkv.crdt.bounded_counter import BoundedCounter
 from crdtkv.crdt.causal import CausalState
 from crdtkv.crdt.counter import Counter
-from crdtkv.crdt.deadlines import SET_EXPIRY
+from crdtkv.crdt.cutoffs import SET_EXPIRY
 from crdtkv.crdt.lww import LastWriterWins
 from crdtkv.crdt.map import Map, path_of
 from crdtkv.crdt.number import Number

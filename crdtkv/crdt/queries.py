@@ -14,7 +14,7 @@ the only evaluator: nodes apply it to the result of a read, and clients to the w
 | types  | map         | name…                         | for each, the types of the fields of that name             |
 | fields | map         | type ("" for any), name…      | an encoded entry with these fields and the key's context   |
 | names  | map         |                               | the number of distinct names of fields                     |
-| expiry | any key     |                               | `[now, its end, its deadline]` in Unix ms, None for none   |
+| expiry | any key     |                               | `[now, its end, its cutoff]` in Unix ms, None for none   |
 
 `versions` of a register key returns its state in wire form, with the expired siblings as long as one has not expired.
 
@@ -27,7 +27,7 @@ from typing import Any, Final, NamedTuple
 from crdtkv.causality.hybrid_clock import HybridTimestamp, wall_ms_of
 from crdtkv.crdt.board import Board
 from crdtkv.crdt.causal import CausalState
-from crdtkv.crdt.deadlines import deadline_of
+from crdtkv.crdt.cutoffs import cutoff_of
 from crdtkv.crdt.dotted import MAX_ELEMENTS
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.expiries import expiries_of
@@ -150,8 +150,8 @@ def _expiry(entry: Entry, now: HybridTimestamp) -> list[int | None]:
     end = entry.expires_at
     if end is None or end <= now or entry.state_at(now).is_empty:
         return [wall_ms_of(now), None, None]
-    deadline = deadline_of(entry.deadlines) or 0
-    return [wall_ms_of(now), wall_ms_of(end), wall_ms_of(deadline) if deadline >= end else None]
+    cutoff = cutoff_of(entry.cutoffs) or 0
+    return [wall_ms_of(now), wall_ms_of(end), wall_ms_of(cutoff) if cutoff >= end else None]
 
 
 def _state_at(state: CausalState, path: tuple[Any, ...]) -> CausalState:
@@ -166,12 +166,12 @@ def _state_at(state: CausalState, path: tuple[Any, ...]) -> CausalState:
 def _excerpt(entry: Entry, state: Any, keys: list[Any], now: HybridTimestamp) -> Entry:
     """Return an entry with only these parts of a state. It has the context of the whole, so it must not be merged."""
     some = type(state)({key: part for key in keys if (part := state.parts.get(key)) is not None})
-    return Entry(some, entry.context, expiries_of(some, entry.own_expiries), deadlines=entry.deadlines).at(now)
+    return Entry(some, entry.context, expiries_of(some, entry.own_expiries), cutoffs=entry.cutoffs).at(now)
 
 
 def _unexpired(entry: Entry, state: Any, now: HybridTimestamp) -> Any:
     """Return a collection in an entry without the values that have expired."""
-    expiries = entry.expiries if entry.is_past_deadline(now) else entry.own_expiries
+    expiries = entry.expiries if entry.is_past_cutoff(now) else entry.own_expiries
     if not expiries:
         return state
     known: Unexpired | None = state.unexpired

@@ -4,7 +4,7 @@ from crdtkv.crdt.board import Board
 from crdtkv.crdt.bounded_counter import BoundedCounter
 from crdtkv.crdt.causal import CausalState
 from crdtkv.crdt.counter import Counter
-from crdtkv.crdt.deadlines import SET_EXPIRY
+from crdtkv.crdt.cutoffs import SET_EXPIRY
 from crdtkv.crdt.flags import DisableWinsFlag, EnableWinsFlag
 from crdtkv.crdt.hll import HyperLogLog
 from crdtkv.crdt.joined import MaxRegister, MinRegister

@@ -14,7 +14,7 @@ def write_drops_renewable(entry: Entry, now: HybridTimestamp) -> bool:
     """Return whether any write would remove expired contents that it would keep if it knew of a renewal."""
     if entry.type_tag in REPLACED_WHOLE:
         return False
-    if entry.is_past_deadline(now):
+    if entry.is_past_cutoff(now):
         return True
     if not entry.own_expiries or isinstance(entry.state, Parts):
         return False  # no renewal prolongs the time to live of a member or a field

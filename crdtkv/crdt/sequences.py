@@ -7,7 +7,7 @@ of theirs, so no replica ever shows a part of it.
 
 from typing import Any, Final
 
-from crdtkv.crdt.deadlines import SET_EXPIRY
+from crdtkv.crdt.cutoffs import SET_EXPIRY
 from crdtkv.crdt.deltas import SEQUENCE, Operation, Timed, delta_of
 from crdtkv.errors import InvalidRequest
 

@@ -55,9 +55,9 @@ def is_visible_at(encoded: bytes, now: HybridTimestamp) -> bool:
 def certain_end(entry: Entry) -> HybridTimestamp | None:
     """Return the time from which an entry shows nothing, even merged with other entries that have ended; else None.
 
-    A value that a deadline of the key ends, or that a winning removal hides, shows again if a merge replaces that.
+    A value that a cutoff of the key ends, or that a winning removal hides, shows again if a merge replaces that.
     """
-    if entry.deadlines:
+    if entry.cutoffs:
         return None
     if entry.type_tag in CLEARED:
         expiries = entry.expiries

@@ -20,7 +20,7 @@ from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import wall_ms_of
 from crdtkv.client.arguments import ttl_ms
 from crdtkv.client.core.conditional import Condition, Decided
-from crdtkv.crdt.deadlines import SET_EXPIRY
+from crdtkv.crdt.cutoffs import SET_EXPIRY
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.guards import HISTORY, guard_of
 from crdtkv.errors import CrdtkvError, GuardFailed, ValueTooLarge

@@ -8,7 +8,7 @@ cannot take the source, it gives the destination its old value back.
 from functools import partial
 from typing import Any, NamedTuple
 
-from crdtkv.crdt.deadlines import SET_EXPIRY
+from crdtkv.crdt.cutoffs import SET_EXPIRY
 from crdtkv.crdt.map import Map
 from crdtkv.crdt.register import Register
 from crdtkv.errors import CrdtkvError, InvalidRequest

@@ -10,7 +10,7 @@ from typing import Any, Final, NamedTuple
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import wall_ms_of
 from crdtkv.crdt.causal import Event
-from crdtkv.crdt.deadlines import SET_EXPIRY
+from crdtkv.crdt.cutoffs import SET_EXPIRY
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.outcome import counts, outcome_of
 from crdtkv.crdt.queries import Query, answer

@@ -4,7 +4,7 @@ import time
 from functools import partial
 
 from crdtkv.client.arguments import MAX_TTL_S
-from crdtkv.crdt.deadlines import SET_EXPIRY
+from crdtkv.crdt.cutoffs import SET_EXPIRY
 from crdtkv.crdt.guards import EXPIRY, guard_of
 from crdtkv.errors import GuardFailed, InvalidRequest
 from crdtkv.resp.arguments import InCommand
@@ -95,9 +95,9 @@ async def persist(keyspace: Keyspace, key: bytes, types: list[str], guard: Guard
     """Remove the expiry of a key with these types; return whether it had one. The guard is about the first type."""
     had_one = False
     for type_tag in types:
-        (_, end_ms, deadline_ms), unchanged = await _expiry_of(keyspace, key, type_tag)
+        (_, end_ms, cutoff_ms), unchanged = await _expiry_of(keyspace, key, type_tag)
         # Members and fields keep their own times to live.
-        if (deadline_ms if type_tag in COLLECTIONS else end_ms) is not None:
+        if (cutoff_ms if type_tag in COLLECTIONS else end_ms) is not None:
             first_guard = guard or unchanged if type_tag == types[0] else None
             had_one |= bool(await keyspace.write(type_tag, key, [SET_EXPIRY], first_guard, 0))
     if await keyspace.has_become_string(key, types):
@@ -106,7 +106,7 @@ async def persist(keyspace: Keyspace, key: bytes, types: list[str], guard: Guard
 
 
 async def _expiry_of(keyspace: Keyspace, key: bytes, type_tag: str) -> Seen:
-    """Read a node's time, and the end and the deadline of a value, in Unix milliseconds."""
+    """Read a node's time, and the end and the cutoff of a value, in Unix milliseconds."""
     found = await keyspace.ask(type_tag, key, "expiry")
     return Seen(found, guard_of(EXPIRY, None, found[1:]))
 

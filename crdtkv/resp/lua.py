@@ -50,8 +50,8 @@ class Lua:
         )
         host: dict[bytes, Callable[..., Any]]
         host = {b"call": self._call, b"sha1hex": _sha1hex, b"encode": _json_text, b"decode": self._json_value}
-        guarded = self._runtime.table_from({name: partial(_guarded, function) for name, function in host.items()})
-        sandbox = self._runtime.execute(files("crdtkv.resp").joinpath("sandbox.lua").read_bytes(), guarded)
+        functions = self._runtime.table_from({name: partial(_outcome, function) for name, function in host.items()})
+        sandbox = self._runtime.execute(files("crdtkv.resp").joinpath("sandbox.lua").read_bytes(), functions)
         self._null, self._compile, self._run = sandbox[b"null"], sandbox[b"compile"], sandbox[b"run"]
         self._compiled: dict[bytes, Script] = {}
 
@@ -131,7 +131,7 @@ class Lua:
         return self._null if value is None else value
 
 
-def _guarded(function: Callable[..., Any], *arguments: object) -> tuple[bool, Any]:
+def _outcome(function: Callable[..., Any], *arguments: object) -> tuple[bool, Any]:
     """Return whether a function has succeeded, and its result or its error. An exception would be a Python object."""
     try:
         return True, function(*arguments)

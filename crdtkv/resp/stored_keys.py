@@ -15,7 +15,7 @@ from crdtkv.client.core.guarded import GuardedWrite
 from crdtkv.client.core.reading import Read
 from crdtkv.client.core.writing import Mutation
 from crdtkv.client.keys import each_key
-from crdtkv.crdt.deadlines import SET_EXPIRY
+from crdtkv.crdt.cutoffs import SET_EXPIRY
 from crdtkv.crdt.deltas import SEQUENCE
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.guards import RUN, STATE, guard_of, run_of

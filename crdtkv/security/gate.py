@@ -13,7 +13,7 @@ from itertools import groupby
 from typing import NamedTuple, cast
 
 from crdtkv.config.access import AccessConfig
-from crdtkv.crdt.deadlines import SET_EXPIRY
+from crdtkv.crdt.cutoffs import SET_EXPIRY
 from crdtkv.errors import CrdtkvError, Forbidden, InsufficientRights, Overloaded, ProtocolError
 from crdtkv.ids import printable
 from crdtkv.security.principal import CLIENT, OPERATOR, Principal

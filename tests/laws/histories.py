@@ -15,7 +15,7 @@ from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import HybridClock, HybridTimestamp, from_wall_ms
 from crdtkv.checking.specification.operation import SUPERSEDE, Operation
 from crdtkv.crdt.causal import Event
-from crdtkv.crdt.deadlines import COVER, SET_EXPIRY
+from crdtkv.crdt.cutoffs import COVER, SET_EXPIRY
 from crdtkv.crdt.deltas import CLEAR, PRUNE, VOID
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.traces import TRACED, expiring_writes, lasting_removals, spent_slots
@@ -220,13 +220,13 @@ _MIN_STEPS, _MAX_STEPS = 12, 20
 
 def _lived(type_tag: str, program: bytes, is_timed: bool, everything_expires: bool, calls: tuple[Call, ...]) -> History:
     history = History(type_tag, calls)
-    has_deadlines = is_timed and sum(program) % 3 > 0
+    has_cutoffs = is_timed and sum(program) % 3 > 0
     for start in range(0, len(program) - _STEP_BYTES + 1, _STEP_BYTES):
         act, at, other, choice = program[start : start + _STEP_BYTES]
         for replica in history.replicas:  # some histories begin before an upgrade, which reaches replicas in turn
             replica.is_old = sum(program) % 4 == 1 and start < 3 * _STEP_BYTES * (1 + replica.number)
         expires = everything_expires or (is_timed and choice % 3 > 0)
-        if has_deadlines and type_tag != "bcounter" and act % 10 < 5 and other % 4 == 1:
+        if has_cutoffs and type_tag != "bcounter" and act % 10 < 5 and other % 4 == 1:
             name = COVER if choice % 5 == 1 else SET_EXPIRY
             history.operate(at % REPLICAS, (name, ()), None, other // 4 % REPLICAS, choice % 8 or None)
         else:

@@ -21,7 +21,7 @@ every_type = pytest.mark.parametrize("type_tag", sorted(TYPES))
 
 def fresh(entry: Entry) -> Entry:
     """Return the same entry without the bytes it may have been parsed from."""
-    return Entry(entry.state, entry.context, entry.own_expiries, deadlines=entry.deadlines)
+    return Entry(entry.state, entry.context, entry.own_expiries, cutoffs=entry.cutoffs)
 
 
 @st.composite
@@ -53,7 +53,7 @@ def entries_that_differ_in_anything_are_different_bytes(history: History, random
     one, other = random.choices(history.entries, k=2)
     # Some types show less than they hold: their wire form is all of it.
     parts = [
-        (e.state.to_wire(), list(e.context.dots()), sorted(e.own_expiries.items()), sorted(e.deadlines.items()))
+        (e.state.to_wire(), list(e.context.dots()), sorted(e.own_expiries.items()), sorted(e.cutoffs.items()))
         for e in (one, other)
     ]
     same = parts[0] == parts[1] and repr(parts[0]) == repr(parts[1])

@@ -41,7 +41,7 @@ def merging_changes_neither_side(history: History, random: Random) -> None:
     one.merge(other)
     assert (repr(one), repr(other)) == before
     for entry in (one, other):
-        assert Entry(entry.state, entry.context, entry.own_expiries, deadlines=entry.deadlines) == entry
+        assert Entry(entry.state, entry.context, entry.own_expiries, cutoffs=entry.cutoffs) == entry
 
 
 @laws.add

@@ -11,7 +11,7 @@ import pytest
 import crdtkv
 from crdtkv.backup.tally import Tally
 from crdtkv.backup.undeleting import Undelete
-from crdtkv.client.expiring import deadline_s_of
+from crdtkv.client.expiring import cutoff_s_of
 from crdtkv.client.value_ref import ValueRef
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.number import MAX_WHOLE
@@ -135,7 +135,7 @@ async def test_a_second_run_completes_a_key_wherever_the_first_was_interrupted(t
                 assert await undelete(identity, saved) == ("written" if was_killed else "unchanged"), (key, writes)
                 after = await handle.entry()
                 assert after.value == before.value, (key, writes)
-                assert await deadline_s_of(handle, after) == pytest.approx(time.time() + 9000, abs=600), key
+                assert await cutoff_s_of(handle, after) == pytest.approx(time.time() + 9000, abs=600), key
                 if not was_killed:
                     break
             assert writes > 1

@@ -184,22 +184,22 @@ def touch_that_counts_as_a_write() -> Any:
     return replaced(Winner, "touched_by", lambda self, event: Winner(event.timestamp, event.dot, self.value))
 
 
-def write_that_drops_the_deadline() -> Any:
+def write_that_drops_the_cutoff() -> Any:
     """A write to a live key removes its expiry."""
-    return replaced(deltas, "inherited", lambda deadlines, dot, context: {})
+    return replaced(deltas, "inherited", lambda cutoffs, dot, context: {})
 
 
-def deadline_that_ends_unseen_writes() -> Any:
-    """A deadline ends all that its key holds, also what a node that had missed it wrote afterwards."""
+def cutoff_that_ends_unseen_writes() -> Any:
+    """A cutoff ends all that its key holds, also what a node that had missed it wrote afterwards."""
     right = Timed.merge
 
     def wrong(self: Timed, other: Timed) -> Timed:
         merged = right(self, other)
-        deadlines = {
+        cutoffs = {
             dot: one if one.is_inherited else one._replace(covered=CausalContext(cloud=merged.state.dots()))
-            for dot, one in merged.deadlines.items()
+            for dot, one in merged.cutoffs.items()
         }
-        return Timed(merged.state, merged.context, merged.expiries, deadlines)
+        return Timed(merged.state, merged.context, merged.expiries, cutoffs)
 
     return replaced(Timed, "merge", wrong)
 
@@ -223,8 +223,8 @@ BUGS_OF_TYPES: dict[Bug, int] = {
     expiry_lost_in_a_merge: 150,
     short_time_to_live_takes_the_longer_with_it: 150,
     expires_a_little_early: 150,
-    write_that_drops_the_deadline: 250,
-    deadline_that_ends_unseen_writes: 250,
+    write_that_drops_the_cutoff: 250,
+    cutoff_that_ends_unseen_writes: 250,
 }
 
 CLASSES_OF_TYPES: dict[Bug, str] = {touch_that_counts_as_a_write: "streams"}

@@ -7,7 +7,7 @@ Dots = frozenset[Dot]
 
 #: A replica's own operation: it drops the versions it has seen that are older than its timestamp.
 SUPERSEDE = "supersede"
-#: The operations on the expiry of a whole key (`deadlines`); the second is a replica's own.
+#: The operations on the expiry of a whole key (`cutoffs`); the second is a replica's own.
 SET_EXPIRY, COVER = "set_expiry", "cover"
 #: A replica's own operations that free space: of the invisible dots in `seen`, of the expired values in `seen`, and of
 #: a key that has expired.

@@ -7,7 +7,7 @@ expired values: its coordinator removes them, and its delta removes them on othe
 from collections.abc import Callable, Hashable, Iterable, Mapping
 from typing import Any, NamedTuple, TypeVar
 
-from crdtkv.checking.specification.deadlines import Deadlines
+from crdtkv.checking.specification.cutoffs import Cutoffs
 from crdtkv.checking.specification.operation import CLEAR, COVER, PRUNE, SET_EXPIRY, VOID, Dot, Dots, Operation
 
 T = TypeVar("T")
@@ -18,20 +18,20 @@ class Everything:
     """All operations on one value by dot: a key, or a field of one.
 
     `clearing` are the operations that clear expired values, anywhere in the key. None means all operations on the
-    value. `deadlines` are those of the key, if it ever had one; `upkeep` are its prunes, voids and clears.
+    value. `cutoffs` are those of the key, if it ever had one; `upkeep` are its prunes, voids and clears.
     """
 
     def __init__(
         self,
         operations: Mapping[Dot, Operation],
         clearing: Iterable[Operation] | None = None,
-        deadlines: Deadlines | None = None,
+        cutoffs: Cutoffs | None = None,
         upkeep: Iterable[Operation] = (),
     ) -> None:
         self.upkeep = tuple(upkeep)
         self.operations = operations
-        self.deadlines = deadlines
-        self.is_timed = deadlines is not None or any(one.expires_at is not None for one in operations.values())
+        self.cutoffs = cutoffs
+        self.is_timed = cutoffs is not None or any(one.expires_at is not None for one in operations.values())
         self.clearing = tuple(operations.values() if clearing is None else clearing) if self.is_timed else ()
         self._memo: dict[Hashable, Any] = {}
 
@@ -51,7 +51,7 @@ class Everything:
         return self.once(("field", field), lambda: self._of(self._field_operations(field, specification)))
 
     def _of(self, operations: Mapping[Dot, Operation]) -> "Everything":
-        return Everything(operations, self.clearing, self.deadlines, self.upkeep)
+        return Everything(operations, self.clearing, self.cutoffs, self.upkeep)
 
     def _field_operations(self, field: Field, specification: "Specification") -> Mapping[Dot, Operation]:
         found: dict[Dot, Operation] = {}
@@ -99,9 +99,9 @@ class View(NamedTuple):
     @property
     def restarts(self) -> list[Operation]:
         """The operations seen that found the whole key expired; they clear expired values of every type."""
-        deadlines = self.everything.deadlines
+        cutoffs = self.everything.cutoffs
         clears = [one for one in self.everything.upkeep if one.name == CLEAR and one.dot in self.dots]
-        return clears if deadlines is None else clears + deadlines.restarts(self.dots)
+        return clears if cutoffs is None else clears + cutoffs.restarts(self.dots)
 
     def prunes(self, dot: Dot) -> list[Operation]:
         """Return the operations seen that have pruned a dot."""
@@ -113,15 +113,15 @@ class View(NamedTuple):
 
     def own_expiry(self, one: Operation, expires_at: int | None) -> int | None:
         """Return the expiry that a write was given, None if the expiry of the key has replaced it."""
-        deadlines = self.everything.deadlines
-        return expires_at if deadlines is None else deadlines.own_expiry(one, expires_at, self.dots)
+        cutoffs = self.everything.cutoffs
+        return expires_at if cutoffs is None else cutoffs.own_expiry(one, expires_at, self.dots)
 
     def has_expired(self, one: Operation, expires_at: int | None) -> bool:
         """Return whether the value of an operation has expired by now, by itself or with its key."""
-        own, deadlines = self.own_expiry(one, expires_at), self.everything.deadlines
+        own, cutoffs = self.own_expiry(one, expires_at), self.everything.cutoffs
         if own is not None and own <= self.now:
             return True
-        return deadlines is not None and deadlines.has_ended(one, self.dots, self.now)
+        return cutoffs is not None and cutoffs.has_ended(one, self.dots, self.now)
 
     def is_over(self, one: Operation, expires_at: int | None, is_cleared_by_writes: bool = True) -> bool:
         """Return whether the value of an operation has expired, or was cleared because it had, or was pruned."""
@@ -171,12 +171,12 @@ class Specification:
         def shows(dots: Dots, now: int) -> bool:
             return bool(self.values(View(everything, dots, now)))
 
-        deadlines = None
+        cutoffs = None
         if any(one.name in (SET_EXPIRY, COVER) for one in operations.values()):
-            deadlines = Deadlines(operations, shows, self.is_collection, self.is_replaced_whole)
-        everything = Everything(on_value, () if self.tells_all else None, deadlines, upkeep)
-        if deadlines is not None:
-            deadlines.work_out()
+            cutoffs = Cutoffs(operations, shows, self.is_collection, self.is_replaced_whole)
+        everything = Everything(on_value, () if self.tells_all else None, cutoffs, upkeep)
+        if cutoffs is not None:
+            cutoffs.work_out()
         return everything
 
 

@@ -254,7 +254,7 @@ class Decision:
         entry, context = self.entry, covering(self.entry.context, self._actor, rank - 1)
         before = Entry(entry.state, context)
         if operation == KEEP:
-            before = Entry(entry.state, context, entry.own_expiries, deadlines=entry.deadlines)
+            before = Entry(entry.state, context, entry.own_expiries, cutoffs=entry.cutoffs)
         write, self.entry = replica.prepare(
             self._actor, before, operation, arguments, None, request.observed, ttl_ms if arguments else 0
         )

@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from crdtkv.causality.hybrid_clock import HybridTimestamp
-from crdtkv.crdt.deadlines import SET_EXPIRY
+from crdtkv.crdt.cutoffs import SET_EXPIRY
 from crdtkv.crdt.deltas import REPLACED_WHOLE
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.plain_values import PlainValues
@@ -72,10 +72,10 @@ class Applier:
         version = self._cluster.ring.topology.cluster_version
         if self._cluster.features.kept_expiry or not entry.has_newer_form:
             return
-        is_kept = entry.type_tag in REPLACED_WHOLE and any(one.is_inherited for one in entry.deadlines.values())
+        is_kept = entry.type_tag in REPLACED_WHOLE and any(one.is_inherited for one in entry.cutoffs.values())
         needed = version_with("kept_expiry") if is_kept else NEEDS_CLUSTER_VERSION[SET_EXPIRY]
         if version < needed:
-            what = "a key with an expiry" if entry.deadlines else "a map with these lww fields"
+            what = "a key with an expiry" if entry.cutoffs else "a map with these lww fields"
             raise InvalidRequest(f"{what} needs cluster version {needed}: run `crdtkv upgrade` first")
 
     def apply(

@@ -22,7 +22,7 @@ from crdtkv.causality.hybrid_clock import HybridClock, HybridTimestamp, from_wal
 from crdtkv.config.model import LimitsConfig
 from crdtkv.crdt.causal import Event
 from crdtkv.crdt.conflicts import CONFLICTING, conflict_in
-from crdtkv.crdt.deadlines import COVER
+from crdtkv.crdt.cutoffs import COVER
 from crdtkv.crdt.entry import Entry, check_head, may_expire
 from crdtkv.crdt.plain_values import PlainValues
 from crdtkv.crdt.registry import CLEARED, EXCLUSIVE, TYPES
@@ -270,7 +270,7 @@ class Replica:
             Overloaded: something expires or is ordered by timestamps, and the time is not confirmed.
         """
         if self._step.time.is_pending and (
-            ttl_ms or stored.type_tag in _LAST_WRITER_WINS or stored.own_expiries or stored.deadlines
+            ttl_ms or stored.type_tag in _LAST_WRITER_WINS or stored.own_expiries or stored.cutoffs
         ):
             raise Overloaded("the node is waiting for another one to confirm its clock: retry", PENDING_RETRY_MS)
 

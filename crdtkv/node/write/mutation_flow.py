@@ -20,7 +20,7 @@ from crdtkv.causality.hybrid_clock import SET_BACK_MS, from_wall_ms, surely_befo
 from crdtkv.crdt.board import Board
 from crdtkv.crdt.bounded_counter import BoundedCounter
 from crdtkv.crdt.causal import Event
-from crdtkv.crdt.deadlines import SET_EXPIRY
+from crdtkv.crdt.cutoffs import SET_EXPIRY
 from crdtkv.crdt.deltas import OF_NODES, REPLACED_WHOLE
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.outcome import counts, outcome_of

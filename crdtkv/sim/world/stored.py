@@ -59,7 +59,7 @@ def violated(invariant: str, story: str) -> NoReturn:
 def parse(entry: bytes) -> Stored:
     """Parse an entry's bytes."""
     _, type_tag, state, vector, cloud, timed = cbor2.loads(entry)
-    own, deadlines = timed if timed and len(timed) == 2 else (timed, [])
+    own, cutoffs = timed if timed and len(timed) == 2 else (timed, [])
     expiries = tuple(((actor, counter), at) for actor, counter, at in zip(*[iter(own or ())] * 3, strict=True))
     return Stored(
         dict(zip(vector[::2], vector[1::2], strict=True)),
@@ -68,19 +68,19 @@ def parse(entry: bytes) -> Stored:
         [*CLAIMS[type_tag](state), *(((dot, "expires at"), at) for dot, at in expiries)],
         type_tag,
         state,
-        expiries + _ended_by(deadlines, type_tag, state),
+        expiries + _ended_by(cutoffs, type_tag, state),
     )
 
 
-def _ended_by(deadlines: list[Any], type_tag: str, state: Any) -> tuple[tuple[Dot, int], ...]:
+def _ended_by(cutoffs: list[Any], type_tag: str, state: Any) -> tuple[tuple[Dot, int], ...]:
     """Read `[actor, counter, time, vector, cloud, …]`; return the dots that they cover, each with the latest time.
 
     A negative time is inherited: it counts only if there is no other, and covers nothing if it is later.
     """
     dots: list[Dot] = []
-    times = deadlines[2::5]
+    times = cutoffs[2::5]
     latest = max([at for at in times if at > 0] or [-at for at in times], default=0)
-    for at, vector, cloud in zip(times, deadlines[3::5], deadlines[4::5], strict=True):
+    for at, vector, cloud in zip(times, cutoffs[3::5], cutoffs[4::5], strict=True):
         if abs(at) > latest:
             continue
         dots += zip(cloud[::2], cloud[1::2], strict=True)

@@ -5,7 +5,7 @@ import pytest
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import wall_ms_of
 from crdtkv.crdt.causal import Event
-from crdtkv.crdt.deadlines import COVER
+from crdtkv.crdt.cutoffs import COVER
 from crdtkv.crdt.deltas import KEEP
 from crdtkv.crdt.entry import Entry
 from crdtkv.ids import identity_of
@@ -47,11 +47,11 @@ def expires_at_s(world, at, key=KEY):
 @pytest.mark.long
 @pytest.mark.parametrize("type_tag", ["register", "lww"])
 @pytest.mark.parametrize(("before_s", "after_s"), [(100, 0), (0, 100), (100, 50), (50, 100)])
-@pytest.mark.parametrize("is_deadline", [False, True])
-def test_puts_that_keep_the_ttl_keep_a_concurrent_change_of_it(type_tag, before_s, after_s, is_deadline):
+@pytest.mark.parametrize("is_cutoff", [False, True])
+def test_puts_that_keep_the_ttl_keep_a_concurrent_change_of_it(type_tag, before_s, after_s, is_cutoff):
     world, key = BucketWorld(buckets={BUCKET: {}}), identity_of(BUCKET, type_tag, "k")
-    write(world, "eu-1", "put", 0 if is_deadline else before_s, key)
-    if is_deadline:
+    write(world, "eu-1", "put", 0 if is_cutoff else before_s, key)
+    if is_cutoff:
         write(world, "eu-1", "set_expiry", before_s, key)
     before = expires_at_s(world, "eu-1", key)
     world.settle(1)
@@ -61,7 +61,7 @@ def test_puts_that_keep_the_ttl_keep_a_concurrent_change_of_it(type_tag, before_
     for _ in range(2):
         reply = world.request("eu-1", swap_of(world, read(world, "eu-1", key), True, key))
         assert reply.revision
-        assert not Entry.from_bytes(reply.entry).deadlines
+        assert not Entry.from_bytes(reply.entry).cutoffs
     assert expires_at_s(world, "eu-1", key) == before
     world.is_cut = False
     world.settle(5)
@@ -73,7 +73,7 @@ def test_puts_that_keep_the_ttl_keep_a_concurrent_change_of_it(type_tag, before_
     assert read(world, "us-1", key).context == settled
 
 
-def test_a_deadline_that_a_plain_put_has_outrun_does_not_return_with_a_put_that_keeps_the_ttl():
+def test_a_cutoff_that_a_plain_put_has_outrun_does_not_return_with_a_put_that_keeps_the_ttl():
     world = BucketWorld(buckets={BUCKET: {}})
     write(world, "eu-1", "put")
     world.settle(1)

@@ -112,7 +112,7 @@ def test_a_guard_takes_the_permission_to_read():
     assert gate.passed(Principal("c", "client", "web"), [request], 0).forbidden == [("read", SET)]
 
 
-def test_a_guard_of_the_expiry_ignores_increments_but_not_a_deadline_or_a_delete(cluster):
+def test_a_guard_of_the_expiry_ignores_increments_but_not_a_cutoff_or_a_delete(cluster):
     lasts = guard_of(EXPIRY, None, [None, None])
     assert outcomes(cluster, COUNTER, lasts, ("increment", 1)) == ["guard_failed"]
     cluster.mutate("increment", 1, key=COUNTER)

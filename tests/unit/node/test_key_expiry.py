@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from crdtkv.backup.records import with_deadline
+from crdtkv.backup.records import with_cutoff
 from crdtkv.causality.hybrid_clock import wall_ms_of
 from crdtkv.crdt.entry import Entry
 from crdtkv.ids import identity_of
@@ -159,14 +159,14 @@ def test_the_time_to_live_of_a_single_value_is_replaced_and_that_of_a_member_is_
     assert (counter.read(), members.read()) == ([1], ["b"])
 
 
-def test_readers_get_no_deadlines_because_older_clients_cannot_parse_them():
+def test_readers_get_no_cutoffs_because_older_clients_cannot_parse_them():
     key = Key()
     key.do("add", b"a")
     for ttl_s in (10, 0):
         key.expire(ttl_s)
-        assert Entry.from_bytes(key.cluster.stored("eu-1", key.identity)).deadlines
+        assert Entry.from_bytes(key.cluster.stored("eu-1", key.identity)).cutoffs
         read = key.cluster.read(key.identity)
-        assert not read.deadlines
+        assert not read.cutoffs
         assert bool(read.expires_at) == bool(ttl_s)
 
 
@@ -206,8 +206,8 @@ def test_a_backup_keeps_the_expiry_of_a_key():
     key.do("add", b"\x01")
     key.expire(10)
     saved = Entry.from_peer(key.cluster.stored("eu-1", key.identity), "set")
-    assert with_deadline({}, saved) == {"key_expires_at_s": wall_ms_of(saved.expires_at) / 1000}
-    assert Entry.empty("set").merge(saved).deadlines == saved.deadlines
+    assert with_cutoff({}, saved) == {"key_expires_at_s": wall_ms_of(saved.expires_at) / 1000}
+    assert Entry.empty("set").merge(saved).cutoffs == saved.cutoffs
 
 
 def test_a_bounded_counter_is_refused():

@@ -7,7 +7,7 @@ from crdtkv.sim.world.shown import plain, values_of
 
 from .acting import act, everywhere
 
-DEADLINE, LATER, END = 100, 200, 2**62
+CUTOFF, LATER, END = 100, 200, 2**62
 #: By type: three writes, and what the last one alone shows.
 WRITES = {
     "counter": (("increment", 1), ("increment", 2), ("increment", 4), [4]),
@@ -25,23 +25,23 @@ def shown(entry, now):
 
 
 def diverged(type_tag):
-    """Return a key that expires at `DEADLINE`, and the same after a write in another data center."""
+    """Return a key that expires at `CUTOFF`, and the same after a write in another data center."""
     first, second, *_ = WRITES[type_tag]
-    shared = act(act(Entry.empty(type_tag), ("eu", 1), *first), ("eu", 2), "set_expiry", at=2, expires_at=DEADLINE)
+    shared = act(act(Entry.empty(type_tag), ("eu", 1), *first), ("eu", 2), "set_expiry", at=2, expires_at=CUTOFF)
     return shared, act(shared, ("us", 1), *second, at=50)
 
 
 def test_an_expired_write_does_not_return_in_a_key_that_has_started_again(type_tag):
     (shared, there), (*_, third, alone) = diverged(type_tag), WRITES[type_tag]
-    met = everywhere(act(shared, ("eu", 3), *third, at=DEADLINE + 1), there)
-    assert not met.needs_cover(DEADLINE + 2)
-    assert shown(met, DEADLINE + 2) == shown(met, END) == alone
+    met = everywhere(act(shared, ("eu", 3), *third, at=CUTOFF + 1), there)
+    assert not met.needs_cover(CUTOFF + 2)
+    assert shown(met, CUTOFF + 2) == shown(met, END) == alone
 
 
-@pytest.mark.parametrize("deleted_at", [60, DEADLINE + 1])
+@pytest.mark.parametrize("deleted_at", [60, CUTOFF + 1])
 def test_an_expired_write_does_not_return_when_a_delete_arrives(type_tag, deleted_at):
     shared, there = diverged(type_tag)
-    assert shown(everywhere(act(shared, ("eu", 3), "delete", at=deleted_at), there), DEADLINE + 2) == []
+    assert shown(everywhere(act(shared, ("eu", 3), "delete", at=deleted_at), there), CUTOFF + 2) == []
 
 
 def test_a_write_that_meets_a_delete_in_time_starts_the_key_without_an_expiry(type_tag):
@@ -83,8 +83,8 @@ def test_a_write_that_has_met_a_renewal_does_not_fall_back_to_its_old_expiry(typ
     assert shown(everywhere(met, act(renewed, ("eu", 4), "delete", at=LATER)), LATER + 1) != []
 
 
-def test_writes_do_not_accumulate_deadlines(type_tag):
+def test_writes_do_not_accumulate_cutoffs(type_tag):
     entry = diverged(type_tag)[1]
     for _ in range(5):
         entry = act(entry, ("us", entry.context.highest("us") + 1), *WRITES[type_tag][2], at=60)
-    assert len(entry.deadlines) == 2
+    assert len(entry.cutoffs) == 2

@@ -1,11 +1,11 @@
 """The expiry of a whole key.
 
-A `set_expiry` that finds a value sets a deadline. The deadline *stands* until an operation that has seen it replaces
-it, puts a value, finds the key expired or empty, or leaves it empty. The latest of the standing deadlines counts. It
+A `set_expiry` that finds a value sets a cutoff. The cutoff *stands* until an operation that has seen it replaces
+it, puts a value, finds the key expired or empty, or leaves it empty. The latest of the standing cutoffs counts. It
 ends the writes that its operation held.
 
-An operation that keeps a standing deadline is its *heir*, until another one has seen it. The deadline also ends what an
-heir held, unless that heir inherited a later one. If no deadline stands, the latest that an heir inherited counts.
+An operation that keeps a standing cutoff is its *heir*, until another one has seen it. The cutoff also ends what an
+heir held, unless that heir inherited a later one. If no cutoff stands, the latest that an heir inherited counts.
 """
 
 from collections.abc import Callable, Mapping
@@ -15,7 +15,7 @@ from crdtkv.checking.specification.operation import COVER, PRUNE, SET_EXPIRY, SU
 
 
 class _Standing(NamedTuple):
-    """What holds after some operations: the deadline, the writes that it ends, and those made after one had passed."""
+    """What holds after some operations: the cutoff, the writes that it ends, and those made after one had passed."""
 
     at: int | None
     covered: Dots
@@ -24,8 +24,8 @@ class _Standing(NamedTuple):
     is_set: bool
 
 
-class Deadlines:
-    """The deadlines of one key. `shows` tells whether a reader of some operations sees a value at a time."""
+class Cutoffs:
+    """The cutoffs of one key. `shows` tells whether a reader of some operations sees a value at a time."""
 
     def __init__(
         self,
@@ -55,7 +55,7 @@ class Deadlines:
         return None if any(one.dot in by.held and by.moment < expires_at for by in renewals) else expires_at
 
     def has_ended(self, one: Operation, dots: Dots, now: int) -> bool:
-        """Return whether the deadline that stands after these operations has passed, and ends a write."""
+        """Return whether the cutoff that stands after these operations has passed, and ends a write."""
         return self._is_past(dots, now) and one.dot in self._after(dots).covered
 
     def restarts(self, dots: Dots) -> list[Operation]:
@@ -101,13 +101,13 @@ class Deadlines:
             self._found[one.dot] = self._shows(one.held, one.moment)
         return self._found[one.dot]
 
-    def _removes(self, one: Operation, deadline: Operation) -> bool:
-        if deadline.dot not in one.held:
+    def _removes(self, one: Operation, cutoff: Operation) -> bool:
+        if cutoff.dot not in one.held:
             return False
         if one.name == SET_EXPIRY or self._is_past(one.held, one.moment):
             return True
         if self._is_replaced_whole and one.name != COVER:
-            return deadline.dot in one.seen
+            return cutoff.dot in one.seen
         return not self._finds_value(one) or not self._leaves_value(one)
 
     def _leaves_value(self, one: Operation) -> bool:
@@ -115,7 +115,7 @@ class Deadlines:
             # An operation on several elements is recorded as one for each.
             parts = [dot for dot, part in self._operations.items() if _call_of(part) == _call_of(one)]
             after = one.held.union(parts)
-            # The deadline has not passed, so whether it stands makes no difference to the value.
+            # The cutoff has not passed, so whether it stands makes no difference to the value.
             self._keeps.update(dict.fromkeys(parts, True))
             self._keeps.update(dict.fromkeys(parts, self._shows(after, one.moment)))
             self._standing.pop(after, None)

@@ -1,4 +1,4 @@
-"""Deadlines cause no endless work, and enter a node only by the ways meant for them."""
+"""Cutoffs cause no endless work, and enter a node only by the ways meant for them."""
 
 from dataclasses import replace
 
@@ -38,7 +38,7 @@ def test_a_client_cannot_send_the_operation_of_nodes():
 
 
 @pytest.mark.parametrize("is_page", [False, True])
-def test_a_deadline_is_not_restored_before_cluster_version_3(is_page):
+def test_a_cutoff_is_not_restored_before_cluster_version_3(is_page):
     saved, target = Key(), Key()
     saved.do("add", b"a")
     saved.expire(1000)
