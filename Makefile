@@ -5,6 +5,7 @@ BIN := $(VENV)/bin
 DIST ?= dist
 NIGHT_MINUTES ?= 120
 PYTEST := $(BIN)/python -m pytest -n auto
+PURE_UNITS := $(addprefix tests/unit/,causality crdt merkle node quorum wire)
 PURE_TESTS := tests/simulation tests/laws tests/fuzz tests/scenarios
 CORE_TESTS := tests/laws tests/contract tests/fuzz tests/scenarios tests/unit
 
@@ -28,11 +29,11 @@ test-long: $(VENV)/.for-test       ## run the tests that are too long for `make 
 	  $(PYTEST) --durations=10 -m long tests/integration && exit $$first
 
 test-timed: $(VENV)/.for-test
-	$(PYTEST) --durations=10 -m 'not long' tests/contract tests/unit; first=$$?; \
+	$(PYTEST) --durations=10 -m 'not long' tests/contract tests/unit $(PURE_UNITS:%=--ignore=%); first=$$?; \
 	  $(PYTEST) --durations=10 -m 'not long' tests/integration && exit $$first
 
 test-pure: $(VENV)/.for-test
-	output=$$(nice -n 19 $(PYTEST) --durations=10 -m 'not long' $(PURE_TESTS) 2>&1); \
+	output=$$(nice -n 19 $(PYTEST) --durations=10 -m 'not long' $(PURE_UNITS) $(PURE_TESTS) 2>&1); \
 	  status=$$?; printf '\n%s\n' "$$output"; exit $$status
 
 check: $(VENV)/.for-dev            ## style, types, import rules
