@@ -268,7 +268,8 @@ def _form(encoded: bytes) -> Record:
     """Return `{"value": …}` if JSON represents a value exactly, else `{"cbor": …}`."""
     try:
         value = cbor.decode_value(encoded)
-        if cbor.encode_value(strict_json.loads(strict_json.dumps(value))) == encoded:
+        plain = cbor.encode_value(value) if encoded.startswith(cbor.NOTED) else encoded
+        if cbor.encode_value(strict_json.loads(strict_json.dumps(value))) == plain:
             return {"value": value}
     except (TypeError, ValueError):
         pass

@@ -30,6 +30,8 @@ from crdtkv.errors import InvalidRequest, ProtocolError, ValueTooLarge
 from crdtkv.ids import MAX_VALUE_BYTES
 
 MAX_DEPTH = 16
+#: The tag 55799, which decoders skip. It begins a value that is followed by a note of the Redis gateway.
+NOTED: Final = bytes.fromhex("d9d9f7")
 # A set is a tag around an array, and counts twice; so do the innermost dates and fractions.
 _VALUE_DEPTH = 2 * MAX_DEPTH + 2
 

@@ -24,9 +24,9 @@ from crdtkv.crdt.cutoffs import SET_EXPIRY
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.guards import HISTORY, guard_of
 from crdtkv.errors import CrdtkvError, GuardFailed, ValueTooLarge
-from crdtkv.resp.draft import ACTOR, KEPT, Draft
+from crdtkv.resp.draft import ACTOR, KEPT, Draft, Lifetime
 from crdtkv.resp.keyspace import STRINGS, Guard, T, left_over
-from crdtkv.resp.string_values import stored_form
+from crdtkv.resp.string_values import String, stored_form
 from crdtkv.resp.turns import attempts
 from crdtkv.wire.conditional_messages import DELETE, GET, PUT, writes_in
 
@@ -35,25 +35,29 @@ if TYPE_CHECKING:
 
 #: A counter beneath a string expires with it, within so many milliseconds.
 APART_MS: Final = 100
+#: The first attempt of a turn can lose against writes of this gateway that were in flight before it.
+_IN_ONE_TURN: Final = 2
 
 
 async def atomically(keys: "StoredKeys", key: bytes, change: Callable[[Draft], Awaitable[T]], overwrites: bool) -> T:
     """See `Keyspace.atomically`."""
     decided: Entry | None = None
-    async with keys.turn(key):
-        async for _ in attempts():
-            snapshot = await keys.snapshot(key, overwrites)
-            if decided is not None and _is_ahead(decided, snapshot.entries.get("register")):
-                snapshot.entries["register"] = decided.to_bytes()  # it has yet to arrive from the deciding data center
-            draft = Draft(snapshot)
-            result = await change(draft)
-            commit = _Commit(keys, draft, overwrites)
-            try:
-                await commit.run()
-            except GuardFailed:
-                decided = commit.refused_at
-            else:
-                return result
+    async for _ in attempts():
+        async with keys.turn(key):
+            for _ in range(_IN_ONE_TURN):
+                snapshot = await keys.snapshot(key, overwrites)
+                if decided is not None and _is_ahead(decided, snapshot.entries.get("register")):
+                    # It has yet to arrive from the deciding data center.
+                    snapshot.entries["register"] = decided.to_bytes()
+                draft = Draft(snapshot)
+                result = await change(draft)
+                commit = _Commit(keys, draft, overwrites)
+                try:
+                    await commit.run()
+                except GuardFailed:
+                    decided = commit.refused_at
+                else:
+                    return result
     raise AssertionError("attempts end with an error")
 
 
@@ -70,6 +74,7 @@ class _Commit:
         self._draft = draft
         self._key = draft.key
         self._overwrites = overwrites
+        self._expected = _writes_of(draft.read.get("register"))
         self.refused_at: Entry | None = None
 
     async def run(self) -> None:
@@ -124,20 +129,23 @@ class _Commit:
     async def _put_string(self) -> None:
         draft, value = self._draft, self._draft.value
         assert value is not None
-        ttl_s, keeps = draft.life
-        if keeps and draft.had and "register" not in draft.had:
-            ttl_s = 0 if draft.ends_ms is None else max(1, draft.ends_ms - self._keys.now_ms) / 1000
-        written = (await self._decide(Condition(PUT, stored_form(value), [], ttl_ms(ttl_s), keeps))).entry
-        assert written is not None
+        written = await self._put(value)
         draft.is_last = lambda later: _shows_only(later, "register", written.context)
         if "counter" in draft.had or "register" not in draft.had:
             try:
                 await self._settle_counter(written, value.needs_counter)
-            except GuardFailed:
-                raise
             except CrdtkvError as error:
-                if error.maybe_applied:
-                    raise  # the string may have been taken back
+                if isinstance(error, GuardFailed) or error.maybe_applied:
+                    raise  # the string was taken back, or may have been
+
+    async def _put(self, value: String, life: Lifetime | None = None) -> Entry:
+        draft = self._draft
+        ttl_s, keeps = life or draft.life
+        if keeps and draft.had and "register" not in draft.had:
+            ttl_s = 0 if draft.ends_ms is None else max(1, draft.ends_ms - self._keys.now_ms) / 1000
+        written = (await self._decide(Condition(PUT, stored_form(value), [], ttl_ms(ttl_s), keeps))).entry
+        assert written is not None
+        return written
 
     async def _settle_counter(self, written: Entry, is_needed: bool) -> None:
         """Delete the counter beneath a string, or let the two expire together.
@@ -163,19 +171,20 @@ class _Commit:
             await keys.write("counter", key, [SET_EXPIRY], None, ttl_s)
 
     async def _delete_string(self) -> None:
-        """Delete a string; if a counter is beneath it, which would then show, only make it one value first."""
-        if "counter" not in self._draft.had:
-            await self._decide(Condition(DELETE, None, []))
-            return
-        whole = Draft(self._draft.snapshot)
-        assert whole.value is not None
-        whole.set_string(whole.value.encoded, KEPT)
-        await _Commit(self._keys, whole, False)._put_string()
-        raise GuardFailed("the counter has been deleted")
+        """Delete a string. A counter beneath it would then show, so the string first takes over its increments."""
+        draft = self._draft
+        if "counter" in draft.had:
+            whole = Draft(draft.snapshot)
+            assert whole.value is not None
+            whole.set_string(whole.value.encoded, KEPT)
+            written = await self._put(whole.value, KEPT)
+            await self._keys.write("counter", self._key, ["delete"], self._guard("counter"))
+            self._expected = _writes_of(written)
+        await self._decide(Condition(DELETE, None, []))
 
     async def _decide(self, condition: Condition) -> Decided:
         """Carry out a conditional operation if the register is as it was read. Raises `GuardFailed`."""
-        expected = _writes_of(self._draft.read.get("register"))
+        expected = self._expected
         decided = await self._keys.decide(self._key, condition._replace(expected=expected))
         is_same = condition.operation == GET and _writes_of(decided.entry) == expected
         if not decided.revision and not is_same:

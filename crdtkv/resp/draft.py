@@ -26,6 +26,9 @@ from crdtkv.resp.values import quoted, stored
 ACTOR: Final = "draft.0000000000000000"
 #: The operation of a register that makes it a number, by an increment.
 ADD: Final = "add"
+TOO_MANY_WRITES: Final = f"a script or transaction can write to a collection at most {STEPS_MAX - 1} times"
+#: After so many commands or effects on a draft, the gateway lets other connections go on.
+STEPS_AT_ONCE: Final = 200
 
 
 class Snapshot(NamedTuple):
@@ -65,6 +68,7 @@ class Draft(Keyspace):
     """A key as it is after `effects`; `read` are its entries before them, and `had` the types that had a value.
 
     `other_key` is the first other key that a command has named; `is_used` says whether one had named this key before.
+    Neither a draft with another key nor one that `is_overfull` may be committed: a command may be half done.
     """
 
     def __init__(self, snapshot: Snapshot, effects: Iterable[Effect] = ()) -> None:
@@ -85,7 +89,7 @@ class Draft(Keyspace):
         self._counter: Any = self._state("counter")
         #: The string, and the last one that the key had.
         self.value = self._last = string_of(self._state("register"), self._counter)
-        self.is_used = False
+        self.is_used = self.is_overfull = False
         self.other_key: bytes | None = None
         #: After the commit: returns whether a later draft of the key shows no write since this one.
         self.is_last: Callable[[Draft], bool] = lambda _: False
@@ -124,7 +128,8 @@ class Draft(Keyspace):
         elif operation != SET_EXPIRY:
             entry = self.entries.get(type_tag) or Entry.empty(type_tag)
             if len(self.effects) >= STEPS_MAX - 1 and len(self.steps_of(type_tag)) >= STEPS_MAX - 1:
-                raise InvalidRequest(f"a script or transaction can write to a collection at most {STEPS_MAX - 1} times")
+                self.is_overfull = True
+                raise InvalidRequest(TOO_MANY_WRITES)
             event = Event(Dot(ACTOR, entry.context.highest(ACTOR) + 1), 1)
             self.entries[type_tag] = entry.merge(entry.delta(operation, arguments, event))
             if type_tag == "counter" and self._state("register") is None:

@@ -14,7 +14,16 @@ from crdtkv.resp.arguments import drawn, pairs, random_options, scan_options
 from crdtkv.resp.keyspace import STRINGS, Guard, Keyspace, Step
 from crdtkv.resp.numbers import fraction, fractional_sum, integer, is_float, sum_of
 from crdtkv.resp.replies import OK, Pairs, Reply
-from crdtkv.resp.string_values import String, incremented, is_number, overwritten, stored_form, string_of, text_of
+from crdtkv.resp.string_values import (
+    String,
+    absorbed,
+    incremented,
+    is_number,
+    overwritten,
+    stored_form,
+    string_of,
+    text_of,
+)
 from crdtkv.resp.table import Arguments, Table, reads, writes
 from crdtkv.resp.values import chunks, shown_value, stored
 
@@ -51,7 +60,7 @@ class Hashes:
         types, guard = await self._keyspace.about("map", key, "types", [*new])
         held = dict(zip(new, types, strict=True))
         # Only the note of a number has to carry on the totals of the old value.
-        old = await self._all_fields(key, [name for name in new if "register" in held[name] and is_number(new[name])])
+        old = await self._all_fields(key, [name for name in new if held[name] and is_number(new[name])])
         values = {name: overwritten(_string_of(old.get(name, {})), None, stored(new[name])) for name in new}
         await self._change(key, [step for name in new for step in _put(name, values[name], held[name])], guard)
         return int(types.count([]))
@@ -160,17 +169,17 @@ class Hashes:
         return fields_by_name(fields), guard
 
     async def _count(self, key: bytes, name: bytes, function: Callable[[bytes], bytes]) -> bytes:
-        """Increment a field to a function of it, as a register. Its counter stays only if it is part of that."""
+        """Increment a field to a function of it, as a register."""
         keyspace = self._keyspace
         async with keyspace.turn(key):
             found, guard = await self._fields(key, [name])
             states = found.get(name, {})
             old = _shown(states) if states else b"0"
             before = _string_of(states)
-            if before is None or not states.keys() <= {*STRINGS} or "register" not in states:
-                before = overwritten(None, None, stored(old)) if states else None
+            if not states.keys() <= {*STRINGS}:
+                before = overwritten(None, None, stored(old))
             after = incremented(before, function(old), keyspace.datacenter, keyspace.now_ms)
-            await self._change(key, _put(name, after, [] if after.needs_counter else [*states]), guard)
+            await self._change(key, _put(name, after, [*states]), guard)
         return after.text
 
     async def _change(self, key: bytes, changes: list[Step], guard: Guard = None) -> None:
@@ -193,7 +202,9 @@ def fields_by_name(state: Map) -> Fields:
 
 
 def _string_of(states: dict[str, Any]) -> String | None:
-    return string_of(states.get("register"), states.get("counter"))
+    """Return a field for a write that makes it a register alone."""
+    string = string_of(states.get("register"), states.get("counter"))
+    return None if string is None else absorbed(string, states.get("counter"))
 
 
 def _shown(states: dict[str, Any]) -> bytes:

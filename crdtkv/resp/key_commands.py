@@ -4,6 +4,7 @@ Each type of Redis is one of crdtkv: strings are registers, `INCR` counts in a c
 boards, and so on. Text is stored as text, so that programs that use crdtkv itself read the same values.
 """
 
+from crdtkv.resp.arguments import InCommand
 from crdtkv.resp.combinations import Combinations
 from crdtkv.resp.copies import Copies
 from crdtkv.resp.expiry import Expiry
@@ -35,6 +36,8 @@ def atomic_commands_on(draft: Keyspace) -> Table:
         return [b"%d" % part for part in divmod(1000 * draft.now_ms, 1_000_000)]
 
     async def echo(arguments: Arguments) -> Reply:
+        if arguments[1:]:
+            raise InCommand("wrong number of arguments for")
         return arguments[0] if arguments else Status("PONG")
 
     return commands_on(draft) | {"time": Command(time, 1), "echo": Command(echo, 2), "ping": Command(echo, -1)}

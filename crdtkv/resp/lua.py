@@ -168,14 +168,30 @@ def _reply(value: Any, depth: int) -> Reply:
         return value if isinstance(value, bytes) else None
     if depth == DEPTH_MAX:
         raise ScriptError("ERR reached lua stack limit")
-    fields = dict(value.items())
+    return _table_reply(dict(value.items()), depth)
+
+
+def _table_reply(fields: dict[Any, Any], depth: int) -> Reply:
     for name, kind in ((b"err", Failure), (b"ok", Status)):
         if isinstance(fields.get(name), bytes):
             return kind(_text(fields[name]))
+    if type(fields.get(b"double")) in (int, float):
+        return Score(float(fields[b"double"]))
+    if isinstance(fields.get(b"big_number"), bytes):
+        return bytes(fields[b"big_number"])
+    for name in (b"map", b"set"):
+        if lua_type(fields.get(name)) == "table":
+            found = {_word(one): _reply(inner, depth + 1) for one, inner in fields[name].items()}
+            return found if name == b"map" else {*found}
     items: list[Reply] = []
     while len(items) + 1 in fields:
         items.append(_reply(fields[len(items) + 1], depth + 1))
     return items
+
+
+def _word(value: Any) -> bytes:
+    """Return a string or a number as text; anything else is empty."""
+    return value if isinstance(value, bytes) else b"%.14g" % value if type(value) in (int, float) else b""
 
 
 def _json_text(value: Any, depth: int = 0) -> bytes:
@@ -203,14 +219,13 @@ def _json_table(fields: dict[Any, Any], depth: int) -> bytes:
         if max(fields) > max(10, 2 * len(fields)):
             raise ScriptError("Cannot serialise table: excessively sparse array")
         return b"[%b]" % b",".join([_json_text(fields.get(at), depth) for at in range(1, max(fields) + 1)])
-    names = [_json_text(name if isinstance(name, bytes) else b"%.14g" % name) for name in fields]
+    names = [_json_text(_word(name)) for name in fields]
     values = [_json_text(one, depth) for one in fields.values()]
     return b"{%b}" % b",".join([b"%b:%b" % pair for pair in zip(names, values, strict=True)])
 
 
 def _sha1hex(text: Any) -> bytes:
-    data = text if isinstance(text, bytes) else b"%.14g" % text if type(text) in (int, float) else b""
-    return hashlib.sha1(data, usedforsecurity=False).hexdigest().encode()
+    return hashlib.sha1(_word(text), usedforsecurity=False).hexdigest().encode()
 
 
 def _text(message: bytes) -> str:

@@ -24,6 +24,10 @@ end
 local function reply_of(field)
   return function(text)
     if type(text) ~= "string" then error("wrong number or type of arguments", 2) end
+    if field == "err" then
+      text = text:gsub("^-", "")
+      if not text:find(" ") then text = "ERR " .. text end
+    end
     return {[field] = text}
   end
 end

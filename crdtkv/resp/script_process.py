@@ -8,7 +8,7 @@ import sys
 from typing import Final
 
 from crdtkv.resp.calls import Call
-from crdtkv.resp.draft import Draft, Snapshot
+from crdtkv.resp.draft import TOO_MANY_WRITES, Draft, Snapshot
 from crdtkv.resp.key_commands import atomic_commands_on
 from crdtkv.resp.lua import Lua, ScriptError
 from crdtkv.resp.replies import Failure, Reply
@@ -43,6 +43,8 @@ class Runner:
             done = Done(self._lua.run(script, job.keys, job.arguments), draft.effects[len(job.effects) :])
         except ScriptError as error:
             done = Done(Failure(f"{error} script: {job.digest.decode()}"))
+        if draft.is_overfull:
+            done = Done(Failure(f"ERR {TOO_MANY_WRITES}: nothing was applied"))
         return done._replace(other_key=draft.other_key, has_used_key=draft.is_used)
 
     def _call(self, words: Arguments) -> Reply:

@@ -58,6 +58,8 @@ class Workers:
         self._jobs: asyncio.Queue[tuple[Job, asyncio.Future[Done | InvalidRequest]]] = asyncio.Queue()
         self._tasks: list[asyncio.Task[None]] = []
         self._finished = 0
+        #: The processes that have started up, and work on a job.
+        self._busy = 0
         self._timer: asyncio.TimerHandle | None = None
 
     async def run(self, job: Job) -> Done:
@@ -95,9 +97,8 @@ class Workers:
     def _look(self, finished: int) -> None:
         self._timer = None
         if not self._jobs.empty() and len(self._tasks) < WORKERS_MAX:
-            if finished == self._finished > 0:
+            if finished == self._finished and self._busy == len(self._tasks):
                 self._tasks.append(asyncio.create_task(self._work()))
-                self._finished = 0  # no more until one has answered
             self._look_later()
 
     async def _work(self) -> None:
@@ -109,7 +110,10 @@ class Workers:
                 try:
                     if process is None or process.returncode is not None:
                         process = await _started()
+                        await _carried_out(process, Job(b"", b"", [], [], True))
+                    self._busy += 1
                     result = await _carried_out(process, job)
+                    self._busy -= 1
                 except OSError as error:
                     result = InvalidRequest(f"the process for scripts cannot start: {error.strerror}")
                 self._finished += 1

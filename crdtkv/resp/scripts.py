@@ -4,6 +4,7 @@ It runs in another process (`script_workers`), again whenever the key has change
 that it uses. The gateway guesses `KEYS[1]`, and starts over if that was wrong.
 """
 
+import asyncio
 import hashlib
 from collections import OrderedDict
 from functools import partial
@@ -11,7 +12,7 @@ from typing import Final
 
 from crdtkv.errors import CrdtkvError, InvalidRequest
 from crdtkv.features import version_with
-from crdtkv.resp.draft import Draft, second_key
+from crdtkv.resp.draft import STEPS_AT_ONCE, Draft, second_key
 from crdtkv.resp.keyspace import Keyspace
 from crdtkv.resp.numbers import integer
 from crdtkv.resp.replies import OK, Failure, Reply
@@ -94,8 +95,10 @@ class Scripts:
                 raise _OtherKey(done.other_key)
             draft.other_key = done.other_key
             raise second_key(draft.key, done.other_key)
-        for effect in done.effects:
+        for count, effect in enumerate(done.effects, 1):
             draft.apply(effect)
+            if count % STEPS_AT_ONCE == 0:
+                await asyncio.sleep(0)
         return done.reply
 
     async def _load(self, source: bytes) -> bytes:

@@ -239,7 +239,7 @@ class StoredKeys(Keyspace):
             state = self.shown(await before)
             if state is None or state.newest() >= written.timestamp:
                 await self._clear(key, others("register"), ttl_s)
-            elif ttl_s is not None:
+            elif ttl_s is not None or has_note(state):
                 await self._clear(key, ["counter"], ttl_s)
         except Forbidden:
             pass

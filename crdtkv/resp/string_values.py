@@ -19,7 +19,6 @@ from crdtkv.errors import CrdtkvError
 from crdtkv.resp.numbers import fraction, fractional_sum
 from crdtkv.resp.values import shown_encoded, stored
 
-_TAG: Final = bytes.fromhex("d9d9f7")
 _NUMBER: Final = re.compile(rb"(?:0|-?[1-9]\d{0,19})(?:\.\d{1,17})?|-0\.\d{1,17}")
 _ZERO: Final = Fraction(0)
 
@@ -66,7 +65,7 @@ def is_number(text: bytes) -> bool:
 
 def has_note(register: Register) -> bool:
     """Return whether the value of a register may depend on the counter."""
-    return any(version.value.startswith(_TAG) for version in register.versions)
+    return any(version.value.startswith(cbor.NOTED) for version in register.versions)
 
 
 def text_of(register: Register | None, counter: Counter | None) -> bytes | None:
@@ -93,7 +92,8 @@ def string_of(register: Register | None, counter: Counter | None) -> String | No
     if own is None:
         return String(text, encoded, Note(winner.timestamp, _ZERO, totals, totals, _marks_of(counter)))
     unseen = _unseen(counter, seen)
-    included = sum(unseen, _ZERO) + sum(total - reset.get(name, (0, 0))[1] for name, (_, total) in totals.items())
+    included = sum((share for _, share in unseen.values()), _ZERO)
+    included += sum(total - reset.get(name, (0, 0))[1] for name, (_, total) in totals.items())
     is_behind = included != own.included
     if is_behind:
         text = fractional_sum(text, included - own.included)
@@ -120,19 +120,34 @@ def incremented(before: String | None, text: bytes, datacenter: str, now_ms: int
     return String(text, stored(text), after, before.needs_counter and is_number(text))
 
 
+def absorbed(string: String, counter: Counter | None) -> String:
+    """Return a field whose note has taken over the increments of its counter, which the same write must delete.
+
+    Each actor keeps a total of its own, so data centers that do this at the same time agree. That holds only within
+    one entry: a reader must never see the delete without the note.
+    """
+    note = string.note
+    totals, reset = {**note.totals}, {**note.reset}
+    for actor, (serial, share) in _unseen(counter, note.seen).items():
+        assert counter is not None
+        reset.setdefault(actor, (counter.slots[actor].reset_counter, _ZERO))
+        totals[actor] = serial, totals.get(actor, reset[actor])[1] + share
+    return String(string.text, string.encoded, note._replace(totals=totals, reset=reset, seen={}))
+
+
 def stored_form(string: String) -> bytes:
     """Return the value of the register's next version."""
     if not is_number(string.text) or string.encoded != stored(string.text):
         return string.encoded
     set_at, included, *marks = string.note
     lists = [[part for name, (serial, total) in one.items() for part in (name, serial, str(total))] for one in marks]
-    return _TAG + string.encoded + cbor.encode([] if string.note == _NOTHING else [set_at, str(included), *lists])
+    return cbor.NOTED + string.encoded + cbor.encode([] if string.note == _NOTHING else [set_at, str(included), *lists])
 
 
 def _parsed(version: Version) -> tuple[bytes, Note | None]:
     """Return the encoded value of a version and its note. What another program has stored has none."""
-    value, start = version.value, len(_TAG)
-    if not value.startswith(_TAG) or len(value) < start + 3:
+    value, start = version.value, len(cbor.NOTED)
+    if not value.startswith(cbor.NOTED) or len(value) < start + 3:
         return value, None
     end = start + 2 + value[start + 1] if value[start] == 0x78 else start + 1 + value[start] - 0x60
     try:
@@ -162,11 +177,11 @@ def _marks_of(counter: Counter | None) -> Marks:
     }
 
 
-def _unseen(counter: Counter | None, seen: Marks) -> list[Fraction]:
+def _unseen(counter: Counter | None, seen: Marks) -> Marks:
     """Return the shares of the actors that have incremented a counter since a set or a delete last saw it."""
-    shares: list[Fraction] = []
+    shares: Marks = {}
     for actor, slot in ({} if counter is None else counter.slots).items():
         serial, total = max((slot.reset_counter, Fraction(slot.reset_total)), seen.get(actor, (0, _ZERO)))
         if slot.counter > serial:
-            shares.append(Fraction(slot.total) - total)
+            shares[actor] = slot.counter, Fraction(slot.total) - total
     return shares

@@ -5,13 +5,14 @@ Otherwise they are a batch: other clients see its writes one by one and may writ
 that is refused when it is queued aborts all of them, and one that fails when it runs affects no other.
 """
 
+import asyncio
 from collections.abc import Callable
 from typing import NamedTuple
 
 from crdtkv.errors import InvalidRequest
 from crdtkv.resp.calls import Call
 from crdtkv.resp.commands import Database
-from crdtkv.resp.draft import Draft, second_key
+from crdtkv.resp.draft import STEPS_AT_ONCE, TOO_MANY_WRITES, Draft, second_key
 from crdtkv.resp.key_commands import atomic_commands_on
 from crdtkv.resp.replies import OK, Failure, NoArray, Reply, Status
 from crdtkv.resp.scripts import Scripts, check_cluster
@@ -114,7 +115,13 @@ class Transactions:
             table = atomic_commands_on(draft) | self._scripts.commands_on(draft) | {"unwatch": self.table["unwatch"]}
             for name in {call.name for call in queue} - table.keys():
                 raise InvalidRequest(f"{name.upper()} is not allowed in a watched transaction")
-            replies = [await Call(call.name, table[call.name], call.arguments).run() for call in queue]
+            replies: list[Reply] = []
+            for call in queue:
+                replies.append(await Call(call.name, table[call.name], call.arguments).run())
+                if len(replies) % STEPS_AT_ONCE == 0:
+                    await asyncio.sleep(0)
+            if draft.is_overfull:
+                raise InvalidRequest(f"{TOO_MANY_WRITES}: nothing was applied")
             if draft.other_key is not None:
                 raise second_key(draft.key, draft.other_key)
             return replies

@@ -139,6 +139,7 @@ async def test_scripts_convert_values_as_redis_does(ports: tuple[int, int], prot
     expressions = """3.9; -3.9; 1e30; true; false; 'text'; {1, 'a', {2, false}, nil, 5}; {a = 1}; type;
         #KEYS .. ARGV[1];
         redis.status_reply('FINE'); redis.error_reply('MINE own'); {{err = 'MINE own'}, {ok = 'FINE'}};
+        redis.error_reply('own'); {double = 3.5}; {map = {a = 1}}; {set = {a = true}}; c('ping', 'a');
         redis.sha1hex(''); c('set', k, 1.5); c('get', k); c('set', k, 1e15).ok;
         c('get', k); type(c('incr', k));
         c('pexpire', k, 1e6); c('persist', k); c('type', k); redis.pcall('hget', k, 'f'); {pcall(c, 'sadd', k, 1)};

@@ -2,6 +2,7 @@
 
 import pytest
 
+from crdtkv.backup.records import record_of
 from crdtkv.encoding import cbor
 from crdtkv.node.kernel.events import Received
 from crdtkv.resp.values import stored
@@ -76,6 +77,10 @@ async def test_a_string(before, in_eu, in_us, value):
         ("HINCRBY k f 1", "HSET k f 3", "HINCRBY k f 1", "4"),
         ("HINCRBY k f 1", "HSET k f text", "HINCRBY k f 1", "text"),
         ("HINCRBY k f 1", "HINCRBYFLOAT k f 0.5", "HINCRBY k f 2", "3.5"),
+        ("", "HINCRBY k f 5; HINCRBYFLOAT k f 0.5", "HINCRBY k f 7; HINCRBYFLOAT k f 0.25", "12.75"),
+        ("HINCRBY k f 10", "HINCRBYFLOAT k f 1", "HINCRBY k f 1; HINCRBYFLOAT k f 2", "14"),
+        ("HINCRBY k f 10", "HSET k f 100", "HINCRBYFLOAT k f 2", "102"),
+        ("HINCRBY k f 10", "HSET k f 0", "HINCRBY k f 1; HINCRBYFLOAT k f 2", "3"),
         ("HSET k f 10", "HINCRBY k f 1", "HINCRBY k f 2", "13"),
         ("HSET k f 10; HINCRBY k f 3", "HSET k f 100", "HINCRBY k f 2", "102"),
     ],
@@ -123,3 +128,17 @@ async def test_increments_that_a_string_has_not_seen_expire_with_it(command):
     eu, us = await apart("INCRBY k 10", command, "INCRBY k 5")
     eu.cluster.settle(10)
     assert await eu("GET k") == await us("GET k") == ["$-1"]
+
+
+async def test_a_count_does_not_come_back_when_python_deletes_the_text_that_has_replaced_it():
+    redis = Gateway()
+    for line in ("INCRBY k 10", "INCRBYFLOAT k 1", "SET k text"):
+        await redis(line)
+    await redis.kv.delete("k")
+    assert await redis("GET k") == ["$-1"]
+
+
+async def test_an_export_shows_a_number_without_its_note():
+    redis = Gateway()
+    await redis("SET k 10")
+    assert record_of("k", (await redis.kv.entry("k")).state, {})["value"] == "10"
