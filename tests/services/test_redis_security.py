@@ -190,3 +190,12 @@ async def test_wrong_files_are_reported_at_the_start(secured: Secured, tmp_path:
         (("--tls-ca", tmp_path / "plain"), "require --tls-cert"),
     ):
         assert complaint in (await run("redis", *options, cwd=secured.cluster.directory)).complaint
+
+
+async def test_a_script_has_the_grants_of_its_caller(secured: Secured) -> None:
+    async with secured.redis("web") as web:
+        assert await web.eval("return redis.call('INCR', ARGV[1])", 0, "user:script") == 1
+        for key in ("other", "feed:1"):
+            with pytest.raises(NoPermissionError):
+                await web.eval("return pcall(redis.call, 'SET', ARGV[1], 'x')", 0, key)
+        assert await web.delete("user:script") == 1

@@ -3,6 +3,7 @@
 - `no-lost-write`: a generation of the bucket ends with every acknowledged member whose time to live has not passed.
 - `visibility`: a quorum read, scan or range has every such member that a quorum of its data center had before.
 - `generation`: no read mixes generations.
+- `no-phantom-value`: every third add is the middle of a sequence, whose other steps must cancel each other.
 
 A clock that is off during a read may hide a member that expires. Once it is right again, the member must be back.
 """
@@ -10,6 +11,7 @@ A clock that is off during a read may hide a member that expires. Once it is rig
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from crdtkv.crdt.deltas import SEQUENCE
 from crdtkv.sim.actors.user_calls import Outcome, UserCalls
 from crdtkv.sim.plan.bucket_changes import DEFAULT_TTL_S
 from crdtkv.sim.plan.incidents import DATACENTER_LOST
@@ -17,6 +19,15 @@ from crdtkv.sim.plan.uses import LONG_MS
 from crdtkv.sim.plan.workload import Call
 from crdtkv.sim.world.shown import members_in
 from crdtkv.sim.world.stored import violated
+
+#: A member that a sequence adds and removes again; by type, its steps before and after the one that lasts.
+_PASSING = "passing"
+_NAME = _PASSING.encode()
+_AROUND: dict[str, tuple[list[object], list[object]]] = {
+    "set": (["add", _NAME], ["remove", _NAME]),
+    "board": (["set", _NAME, 1], ["remove", _NAME]),
+    "map": (["update", ["register", _NAME], "put", _NAME], ["update", [], "remove", _NAME]),
+}
 
 
 class _Added(NamedTuple):
@@ -47,6 +58,8 @@ class Growers:
         if type_tag == "counter" and self._plan.loses_data:
             return  # an increment that is repeated after a loss looks like another member
         members, written = members_in(entry), self._calls.bucket.generations
+        if _PASSING in members:
+            violated("no-phantom-value", f"the {type_tag} shows a part of a sequence: {read}")
         if members and not {*read.generations}.intersection(*(written.get(member, ()) for member in members)):
             violated("generation", f"{members} were not written in one generation of those in use: {read}")
         if missing := sorted({*self._owed(read, type_tag)} - {*members}):
@@ -70,7 +83,11 @@ class Growers:
             if outcome.error is None:
                 self._added.append(_Added(member, outcome))
 
-        self._calls.write(use, *writes[use.type], use.ttl_ms or None, added)
+        operation, arguments = writes[use.type]
+        if use.argument % 3 == 2:
+            first, last = _AROUND.get(use.type) or (["increment", -1 << use.argument], [operation, *arguments])
+            operation, arguments = SEQUENCE, [first, [operation, *arguments], last]
+        self._calls.write(use, operation, arguments, use.ttl_ms or None, added)
 
     def _owed(self, read: Outcome, type_tag: str) -> Iterator[str]:
         for member, write in self._added:

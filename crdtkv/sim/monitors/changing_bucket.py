@@ -15,6 +15,7 @@ import cbor2
 from crdtkv.causality.context import CausalContext
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import HybridTimestamp
+from crdtkv.crdt.deltas import SEQUENCE
 from crdtkv.node.kernel.effects import Effects
 from crdtkv.node.kernel.events import Event, Received
 from crdtkv.node.kernel.keys import PlacedKey
@@ -73,7 +74,8 @@ class ChangingBucket(Monitor):
         """Note the generation of a write."""
         assert node.core is not None
         if _is_growing(key.identity) and operation.arguments:
-            member = member_added_by(operation.arguments)
+            middle = operation.arguments[1] if operation.operation == SEQUENCE else None
+            member = member_added_by(middle[1:] if isinstance(middle, list) else operation.arguments)
             self.generations.setdefault(member, set()).add(_generation_in(node.core.topology))
 
     @property
