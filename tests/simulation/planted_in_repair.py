@@ -4,6 +4,7 @@ from typing import Any
 
 from crdtkv.crdt.entry import Entry
 from crdtkv.hashing import DIGEST_BYTES
+from crdtkv.node.enrollment.continuity import Continuity
 from crdtkv.node.enrollment.enrollment import Enrollment
 from crdtkv.node.handoff.hint_delivery import _Delivery
 from crdtkv.node.handoff.local_copy import LocalCopy
@@ -15,7 +16,7 @@ from crdtkv.node.write import mutation_flow
 from crdtkv.storage import identity
 from crdtkv.wire.node_messages import WriteReplica
 
-from .planting import Bug, replaced
+from .planting import Bug, replaced, together
 
 
 def read_repair_that_supersedes() -> Any:
@@ -117,8 +118,13 @@ def outbox_row_deleted_on_the_first_confirmation() -> Any:
 
 
 def restored_copy_whose_incarnation_goes_on() -> Any:
-    """A node believes its own directory, whatever number of starts the topology bucket remembers."""
-    return replaced(identity, "outlive", lambda record, store, owner, who, remembered, fresh_incarnation: who)
+    """A node believes its own directory, whatever starts and commits the topology bucket and its peers remember."""
+    remembered = Enrollment.remembered
+    return together(
+        replaced(identity, "outlive", lambda record, store, owner, who, remembered, fresh_incarnation: who),
+        replaced(Enrollment, "remembered", lambda self, member: remembered(self, None)),
+        replaced(Continuity, "check", lambda self, witness, position: None),
+    )
 
 
 #: Bug: within how many seeds it must be found.
