@@ -92,7 +92,7 @@ class _Commit:
             gone = [tag for tag in gone if tag not in STRINGS]
         elif gone:
             await self._delete(gone.pop(0))
-        elif draft.had[:1] in ([], ["register"]) and draft.features.conditional_writes:
+        elif draft.had[:1] in ([], ["register"]) and draft.features.conditional_writes and not self._overwrites:
             await self._decide(Condition(GET, None, []))
         try:
             for type_tag in changed:

@@ -17,7 +17,7 @@ from crdtkv.client.core.writing import Mutation
 from crdtkv.client.keys import each_key
 from crdtkv.crdt.cutoffs import SET_EXPIRY
 from crdtkv.crdt.deltas import SEQUENCE
-from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.entry import Entry, may_expire
 from crdtkv.crdt.guards import RUN, STATE, guard_of, run_of
 from crdtkv.crdt.register import Register
 from crdtkv.crdt.sequences import STEPS_MAX
@@ -296,7 +296,7 @@ class StoredKeys(Keyspace):
 
     async def _siblings(self, key: bytes, encoded: bytes) -> list[object]:
         """Return all versions of a register if some have expired. The one that has won lasts as long as any."""
-        if encoded[-1] == 0xF6 and encoded[-9:-8] != b"\x1b":  # it ends with null: nothing expires
+        if not may_expire(encoded):
             return []
         entry = Entry.from_bytes(encoded)
         if entry.own_expiries.keys() <= {*entry.state.dots()} or not self.features.sequences:
