@@ -172,7 +172,7 @@ def content_text(state: CausalState) -> str:
         case Board():
             return "{" + ", ".join(f"{_text(member)}: {score}" for member, score in state.ranking()) + "}"
         case Map():
-            fields = (f"{name.decode(errors='replace')}: {content_text(inner)}" for (_, name), inner in state.shown())
+            fields = (f"{printable(name)}: {content_text(inner)}" for (_, name), inner in state.shown())
             return "{" + ", ".join(fields) + "}"
     return repr(state)
 

@@ -120,6 +120,27 @@ async def test_a_deleted_key_is_absent(run: Run) -> None:
     assert (await run("get", "cli:deleted")).code == 1
 
 
+async def test_delete_finds_the_type(run: Run, eu: Client) -> None:
+    await eu.lww().put("cli:session", 1)
+    await eu.counter("cli:rate").increment(3)
+    await eu.map("cli:profile").update(put={"mail": "a"})
+    for key in ("cli:session", "cli:rate", "cli:profile"):
+        assert await run("delete", key) == Outcome(0, f"deleted {key}\n", "")
+        assert await eu.types_of(key) == []
+
+
+async def test_delete_does_not_choose_among_types_other_than_the_register(run: Run, eu: Client) -> None:
+    await eu.put("cli:several", 1)
+    await eu.lww().put("cli:several", 2)
+    await eu.counter("cli:several").increment(3)
+    first = await run("delete", "cli:several")
+    assert (first.code, first.out) == (0, "deleted the register cli:several\n")
+    assert "still exists as lww and as counter" in first.err
+    second = await run("delete", "cli:several")
+    assert (second.code, second.out) == (2, "")
+    assert await eu.types_of("cli:several") == ["lww", "counter"]
+
+
 async def test_siblings_are_told(run: Run, eu: Client) -> None:
     before = (await eu.entry("cli:cart")).context
     await eu.put("cli:cart", "book", context=before)

@@ -32,7 +32,7 @@ from crdtkv.client.entry import ValueEntry
 from crdtkv.client.written import Written
 from crdtkv.crdt.number import Number
 from crdtkv.crdt.registry import TYPES
-from crdtkv.errors import InvalidRequest
+from crdtkv.errors import Forbidden, InvalidRequest, ReadTimeout, Unavailable
 from crdtkv.ids import DEFAULT_BUCKET
 
 AnyType = Annotated[str | None, typer.Option("--type", "-t", help=f"{either(tuple(TYPES))}. Default: the key's type.")]
@@ -40,7 +40,10 @@ AnyType = Annotated[str | None, typer.Option("--type", "-t", help=f"{either(tupl
 
 async def type_of(bucket: Bucket[Any], key: str, given: str | None) -> str:
     """Return the given type, or else the only type under which a key exists; `register` if there is none."""
-    types = [given] if given is not None else await bucket.types_of(key)
+    return given if given is not None else _only(await bucket.types_of(key), key)
+
+
+def _only(types: list[str], key: str) -> str:
     if len(types) > 1:
         raise InvalidRequest(f"{shown(key)} exists as {' and as '.join(types)}: choose one with --type")
     return types[0] if types else "register"
@@ -127,7 +130,7 @@ def put(
 def delete(
     key: Key,
     bucket: BucketName = DEFAULT_BUCKET,
-    type_tag: TypeName = "register",
+    type_tag: AnyType = None,
     if_version: IfVersion = None,
     config: ConfigFile = CONFIG,
     dc: Datacenter = None,
@@ -139,20 +142,41 @@ def delete(
 
     Concurrent writes survive. A bcounter cannot be deleted. Exits with 1 if a condition does not hold.
     """
-    expected = expected_of(False, if_version, type_tag, level)
+    guarded = type_tag or "register"
+    expected = expected_of(False, if_version, guarded, level)
     if expected is not None:
 
         async def delete_if(client: Client) -> ConditionalResult[Any]:
-            return await values_in(client, bucket, type_tag)._conditional(key).delete(expected, None)
+            return await values_in(client, bucket, guarded)._conditional(key).delete(expected, None)
 
-        report(with_client(config, dc, None, timeout, delete_if), key, type_tag, f"deleted {shown(key)}", json_output)
+        report(with_client(config, dc, None, timeout, delete_if), key, guarded, f"deleted {shown(key)}", json_output)
         return
 
-    async def act(client: Client) -> None:
-        await client.bucket(bucket).of_type(type_tag, key).delete()
+    async def act(client: Client) -> str | None:
+        place: Bucket[Any] = client.bucket(bucket)
+        chosen, caveat = (type_tag, None) if type_tag is not None else await _type_to_delete(place, key)
+        await place.of_type(chosen, key).delete()
+        return caveat
 
-    with_client(config, dc, level, timeout, act)
-    done(json_output, key, f"deleted {shown(key)}")
+    caveat = with_client(config, dc, level, timeout, act)
+    done(json_output, key, f"deleted {shown(key)}" if caveat is None else f"deleted the register {shown(key)}")
+    if caveat is not None:
+        complain(f"{caveat}: choose another type with --type")
+
+
+async def _type_to_delete(bucket: Bucket[Any], key: str) -> tuple[str, str | None]:
+    """Return the type that `delete` chooses by itself, and a warning if the key may keep a value of another type.
+
+    In doubt it is the register, which is what scripts for earlier releases mean.
+    """
+    try:
+        types = await bucket.types_of(key)
+    except (Forbidden, ReadTimeout, Unavailable) as error:  # a write may still be possible
+        return "register", f"the type of {shown(key)} could not be read ({error})"
+    if len(types) > 1 and "register" in types:
+        types.remove("register")
+        return "register", f"{shown(key)} still exists as {' and as '.join(types)}"
+    return _only(types, key), None
 
 
 def delete_prefix(

@@ -34,6 +34,7 @@ def entry(type_tag: str, *operations: tuple[str, list[object]]) -> Entry:
         (entry("board", ("set", [ONE, 7])), '{"one": 7}'),
         (entry("flag", ("enable", [])), "flag(on)"),
         (entry("map", ("update", FIELD)), '{name: "one"}'),
+        (entry("map", ("update", [["register", b"a\x1b[2J"], "put", ONE])), '{0x611b5b324a: "one"}'),
         (entry("register", ("put", [ONE]), ("delete", [])), "deleted"),
     ],
     ids=lambda one: one.type_tag if isinstance(one, Entry) else None,
