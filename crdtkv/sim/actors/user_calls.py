@@ -35,6 +35,7 @@ class SharedBucket(Protocol):
     """What `monitors.changing_bucket` knows."""
 
     generations: dict[str, set[int]]
+    unconfirmed_lag_s: dict[str, float]
     contested_s: dict[bytes, float]
 
     @property

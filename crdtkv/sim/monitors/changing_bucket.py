@@ -29,6 +29,7 @@ from crdtkv.sim.monitors.monitor import Monitor
 from crdtkv.sim.monitors.monitors import Monitors
 from crdtkv.sim.plan.bucket_changes import CHANGING_BUCKET, is_changing
 from crdtkv.sim.plan.uses import GROWING
+from crdtkv.sim.world.host import EPOCH_MS
 from crdtkv.sim.world.shown import member_added_by, members_in
 from crdtkv.sim.world.stored import parse, violated
 from crdtkv.sim.world.view import NodeView, WorldView
@@ -46,6 +47,8 @@ class ChangingBucket(Monitor):
         self._emptied = rows.EMPTIED_RANGE[0] + self._name.encode()
         #: By member: the generations in which a node has written it; several if its client has retried.
         self.generations: dict[str, set[int]] = {}
+        #: By member: how far behind the time of its writer was, if no second clock had confirmed that time.
+        self.unconfirmed_lag_s: dict[str, float] = {}
         #: By identity: when a conditional write last tried to supersede the decisions of two data centers at once.
         self.contested_s: dict[bytes, float] = {}
         self._adopted: dict[Definition, None] = {}
@@ -71,12 +74,16 @@ class ChangingBucket(Monitor):
                 self._in_use[definition] = None
 
     def made(self, node: NodeView, key: PlacedKey, operation: MadeOperation) -> None:
-        """Note the generation of a write."""
+        """Note the generation of a write, and the time that it was made by."""
         assert node.core is not None
         if _is_growing(key.identity) and operation.arguments:
             middle = operation.arguments[1] if operation.operation == SEQUENCE else None
             member = member_added_by(middle[1:] if isinstance(middle, list) else operation.arguments)
             self.generations.setdefault(member, set()).add(_generation_in(node.core.topology))
+            step = node.core.parts.kernel.step
+            if not step.time.is_confirmed:
+                lag_s = self._world.now - (step.now.wall_ms - EPOCH_MS) / 1000
+                self.unconfirmed_lag_s[member] = max(lag_s, self.unconfirmed_lag_s.get(member, 0.0))
 
     @property
     def generations_in_use(self) -> range:
