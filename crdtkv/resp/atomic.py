@@ -37,6 +37,7 @@ if TYPE_CHECKING:
 APART_MS: Final = 100
 #: The first attempt of a turn can lose against writes of this gateway that were in flight before it.
 _IN_ONE_TURN: Final = 2
+_WITH_SLOTS: Final = ("counter", "board", "map")
 
 
 async def atomically(keys: "StoredKeys", key: bytes, change: Callable[[Draft], Awaitable[T]], overwrites: bool) -> T:
@@ -120,8 +121,9 @@ class _Commit:
         if not steps:
             return
         reply = await self._keys.sequence(type_tag, self._key, steps, self._guard(type_tag, is_guarded), ttl_s)
-        # The expiry takes a dot, and so may the slot of a counter; the next write of a whole value takes two.
-        dots = range(reply.counter, reply.counter + entry.context.highest(ACTOR) + (ttl_s is not None) + 1)
+        # The expiry takes a dot, and so may the slot of a counter. If it has not, one later write passes for this one.
+        more = (ttl_s is not None) + (type_tag in _WITH_SLOTS)
+        dots = range(reply.counter, reply.counter + entry.context.highest(ACTOR) + more)
         draft.is_last = lambda later: _shows_only(
             later, type_tag, before.context.merge(CausalContext(cloud=[Dot(reply.actor, one) for one in dots]))
         )

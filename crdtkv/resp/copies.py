@@ -1,8 +1,8 @@
 """`RENAME` and `COPY`, and giving a key a whole new value.
 
-The keys are on different nodes, so `RENAME` takes two writes. It copies the value first, so a gateway that fails leaves
-both keys, and never neither. Then it takes the source as it is by then, and copies again if that has changed. If it
-cannot take the source, it gives the destination its old value back.
+The keys are on different nodes, so `RENAME` takes two writes. It copies the value, and deletes the source only if that
+is unchanged; otherwise it copies again. Wherever a gateway fails, one of the keys has every write. If it cannot delete
+the source, it gives the destination its old value back.
 """
 
 from functools import partial
@@ -13,7 +13,7 @@ from crdtkv.crdt.map import Map
 from crdtkv.crdt.register import Register
 from crdtkv.errors import CrdtkvError, InvalidRequest
 from crdtkv.resp.arguments import syntax_error
-from crdtkv.resp.draft import Draft, Lifetime
+from crdtkv.resp.draft import Draft, Lifetime, Snapshot
 from crdtkv.resp.hashes import field_steps, fields_by_name
 from crdtkv.resp.keyspace import STRINGS, Incomplete, Keyspace, Step
 from crdtkv.resp.replies import OK, Reply
@@ -31,6 +31,29 @@ class Value(NamedTuple):
     ends_ms: int | None = None
 
 
+class _Copy(NamedTuple):
+    """The last value that a `RENAME` has written to its destination, and the destination to restore.
+
+    `is_alone` is false if another client has written between two copies: `before` is then what that client has left.
+    """
+
+    value: Value
+    written: Draft
+    before: Snapshot
+    is_alone: bool = True
+
+    async def is_in(self, later: Draft) -> bool:
+        """Return whether the destination holds this copy, and no write since."""
+        found = await _read(later) if self.written.is_last(later) else None
+        return found is not None and found.steps == self.value.steps
+
+    async def replaced(self, value: Value, written: Draft) -> "_Copy":
+        """Return the next copy."""
+        if await self.is_in(Draft(written.snapshot)):
+            return self._replace(value=value, written=written)
+        return _Copy(value, written, written.snapshot, False)
+
+
 class Copies:
     """The commands that give a value another key."""
 
@@ -44,42 +67,45 @@ class Copies:
 
     async def _rename(self, overwrites: bool, arguments: Arguments) -> Reply:
         keyspace, (source, destination) = self._keyspace, arguments
+        copy: _Copy | None = None
+
+        async def move(draft: Draft) -> bool | None:
+            nonlocal copy
+            value = await _read(draft)
+            if value is None or source == destination:
+                return None if value is None else False
+            if copy is None or copy.value != value:
+                written = await self._write(destination, value, overwrites or copy is not None)
+                if written is None:
+                    return False
+                copy = _Copy(value, written, written.snapshot) if copy is None else await copy.replaced(value, written)
+            await draft.delete(source, [tag for tag in draft.types if tag in STRINGS] or draft.types[:1])
+            return True
+
         async with keyspace.turn(source, destination):
-            value = await keyspace.atomically(source, _read)
-            if value is None:
+            try:
+                is_moved = await keyspace.atomically(source, move)
+            except CrdtkvError as error:
+                if copy is not None and not error.maybe_applied and not isinstance(error, Incomplete):
+                    await self._take_back(copy, error)
+                raise
+            if is_moved is None:
+                if copy is not None:
+                    await self._take_back(copy, None)
                 raise InvalidRequest("no such key")
-            copy = None if source == destination else await self._write(destination, value, overwrites)
-            if copy is not None:
-                await self._finish(source, copy, value)
-        return OK if overwrites else int(copy is not None)
+        return OK if overwrites else int(is_moved)
 
-    async def _finish(self, source: bytes, copy: Draft, copied: Value) -> None:
-        """Take the source of a copy."""
-        try:
-            taken = await self._keyspace.atomically(source, _take)
-        except CrdtkvError as error:
-            if not error.maybe_applied and not isinstance(error, Incomplete):
-                await self._take_back(copy, error)
-            raise
-        if taken is None:
-            await self._take_back(copy, None)
-            raise InvalidRequest("no such key")
-        try:
-            if taken != copied:
-                await self._write(copy.key, taken, True)
-        except CrdtkvError as error:
-            raise Incomplete(f"the destination lacks the writes that the source got meanwhile: {error}") from None
-
-    async def _take_back(self, copy: Draft, cause: CrdtkvError | None) -> None:
+    async def _take_back(self, copy: _Copy, cause: CrdtkvError | None) -> None:
         """Restore a destination, unless it was written since: that may be the command that has taken the source."""
 
         async def restore(draft: Draft) -> bool:
-            if copy.is_last(draft):
-                await replace(draft, await _read(Draft(copy.snapshot)))
-            return copy.is_last(draft)
+            if not await copy.is_in(draft):
+                return False
+            await replace(draft, await _read(Draft(copy.before)))
+            return copy.is_alone
 
         try:
-            is_restored = await self._keyspace.atomically(copy.key, restore)
+            is_restored = await self._keyspace.atomically(copy.written.key, restore)
         except CrdtkvError as error:
             is_restored, cause = False, error
         if not is_restored and cause is not None:
@@ -138,12 +164,6 @@ async def _read(draft: Draft) -> Value | None:
     else:
         steps = [["add", *some] for some in chunks(state.members)] if type_tag == "set" else [["add", [state.joined]]]
     return Value(type_tag, steps, draft.ends_ms)
-
-
-async def _take(draft: Draft) -> Value | None:
-    value = await _read(draft)
-    await draft.delete(draft.key, [tag for tag in draft.types if tag in STRINGS] or draft.types[:1])
-    return value
 
 
 def _field(name: bytes, states: dict[str, Any]) -> Step:

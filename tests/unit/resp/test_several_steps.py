@@ -1,12 +1,14 @@
 """A command of several steps that fails has changed nothing, and none erases a write that it has not seen."""
 
 import asyncio
+import contextlib
 
 import pytest
 
 from crdtkv.errors import Forbidden
 from crdtkv.features import features_of
 from crdtkv.ids import parse_identity
+from crdtkv.resp import turns
 from tests.unit.node.several_nodes import Cluster, config
 
 from .in_memory import Gateway
@@ -77,6 +79,53 @@ async def test_each_write_beside_a_rename_counts_in_one_of_the_keys(kind):
     assert sum(int(count) for count in counts if count != "$-1") == 25 - len([*writes])
 
 
+class Died(BaseException):
+    pass
+
+
+@pytest.mark.parametrize("kind", COUNTS)
+async def test_a_gateway_that_dies_at_any_write_of_a_rename_loses_no_write(kind):
+    (write, read), other = COUNTS[kind], Gateway(Cluster(config(1)))
+    for last in range(1, 10):
+        await run(other, f"DEL old new; {write.format('old')}")
+        redis, writes = Gateway(other.cluster), []
+
+        async def dying(request, ask=redis._ask, writes=writes, last=last):
+            if getattr(request, "operation", "get") != "get":
+                writes.append(request)
+                if len(writes) == 1:
+                    await run(other, write.format("old"))
+                if len(writes) > last:
+                    raise Died
+            return await ask(request)
+
+        redis._ask = dying
+        with contextlib.suppress(Died):
+            await redis("RENAME old new")
+        assert "2" in [await run(other, read.format(key)) for key in ("old", "new")], last
+        if len(writes) <= last:
+            break
+
+
+@pytest.mark.parametrize("beside", [False, True])
+async def test_a_rename_that_never_finds_its_source_unchanged_erases_nothing(beside, monkeypatch):
+    monkeypatch.setattr(turns, "ATTEMPTS_MAX", 2)
+    redis = Gateway(Cluster(config(1)))
+    other, ask, added = Gateway(redis.cluster), redis._ask, []
+    await run(redis, "SADD old 0; SADD new kept")
+
+    async def disturbed(request):
+        if hasattr(request, "operation") and parse_identity(request.identity).key == b"old":
+            added.append(str(len(added) + 1))
+            await run(other, f"SADD old {added[-1]}" + "; SADD new more" * (beside and len(added) == 1))
+        return await ask(request)
+
+    redis._ask = disturbed
+    assert (await redis("RENAME old new"))[0].startswith("-INCOMPLETE" if beside else "-TRYAGAIN")
+    assert await other("SMEMBERS old") == ["0", *added]
+    assert sorted(await other("SMEMBERS new")) == (["0", "more"] if beside else ["kept"])
+
+
 @pytest.mark.parametrize("held", ["PING", "SET new x EX 100", "SADD new x"])
 @pytest.mark.parametrize("kind", COUNTS)
 async def test_a_rename_that_cannot_take_its_source_restores_the_destination(kind, held):
@@ -87,6 +136,24 @@ async def test_a_rename_that_cannot_take_its_source_restores_the_destination(kin
     refusing(redis, b"old")
     assert await redis("RENAME old new") == [f"-NOPERM {REFUSAL}"]
     assert [await redis(line) for line in reads] == before
+
+
+@pytest.mark.parametrize("kind", COUNTS)
+async def test_a_rename_that_fails_keeps_one_write_to_its_copy(kind):
+    (write, read), redis = COUNTS[kind], Gateway(Cluster(config(1)))
+    other = Gateway(redis.cluster)
+    await run(redis, write.format("old"))
+    refusing(redis, b"old")
+    ask = redis._ask
+
+    async def overtaken(request):
+        if getattr(request, "operation", "get") != "get" and parse_identity(request.identity).key == b"old":
+            await run(other, write.format("new"))
+        return await ask(request)
+
+    redis._ask = overtaken
+    assert (await redis("RENAME old new"))[0].startswith("-INCOMPLETE")
+    assert [await run(other, read.format(key)) for key in ("old", "new")] == ["1", "2"]
 
 
 @pytest.mark.parametrize("second", ["a", "b"])
