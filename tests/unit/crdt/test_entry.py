@@ -23,7 +23,7 @@ NEWER = put(ONE, ("a", 2), 30, b"\x03")
 
 def test_every_type_is_found_by_its_tag() -> None:
     assert {tag: type_named(tag).type_tag for tag in TYPES} == {tag: tag for tag in TYPES}
-    assert {"set_expiry"}.union(*(state_type.operations for state_type in TYPES.values())) == OPERATIONS
+    assert {"set_expiry", "sequence"}.union(*(state_type.operations for state_type in TYPES.values())) == OPERATIONS
 
 
 def test_an_unknown_type_is_refused_with_the_known_ones() -> None:

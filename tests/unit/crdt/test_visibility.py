@@ -21,6 +21,11 @@ def after(entry, operation, *arguments, dot=("a", 1), expires_at=END):
 def check(entry):
     for now in (NOW, END - 1, END, END + 499, END + 500):
         seen = entry.at(now)
+        if entry.type_tag == "register" and 0 < len(seen.state.versions) < len(entry.state.versions):
+            # It tells of its expired siblings.
+            seen = Entry(
+                seen.state, seen.context, {**{dot: entry.expiries[dot] for dot in entry.expired(now)}, **seen.expiries}
+            )
         assert seen_at(entry.to_bytes(), now) == seen.to_bytes()
         assert is_visible_at(entry.to_bytes(), now) is not seen.is_tombstone
 
