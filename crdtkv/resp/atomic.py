@@ -24,9 +24,9 @@ from crdtkv.crdt.cutoffs import SET_EXPIRY
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.guards import HISTORY, guard_of
 from crdtkv.errors import CrdtkvError, GuardFailed, ValueTooLarge
-from crdtkv.resp.draft import ACTOR, KEPT, Draft, Lifetime
+from crdtkv.resp.draft import KEPT, Draft, Lifetime
 from crdtkv.resp.keyspace import STRINGS, Guard, T, left_over
-from crdtkv.resp.string_values import String, stored_form
+from crdtkv.resp.string_values import ACTOR, String, stored_form
 from crdtkv.resp.turns import attempts
 from crdtkv.wire.conditional_messages import DELETE, GET, PUT, writes_in
 

@@ -7,6 +7,7 @@ plain data, from which another process can build the same draft.
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Any, Final, NamedTuple
 
+from crdtkv.causality.context import EMPTY
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import wall_ms_of
 from crdtkv.crdt.causal import Event
@@ -19,11 +20,9 @@ from crdtkv.crdt.sequences import STEPS_MAX
 from crdtkv.errors import InvalidRequest
 from crdtkv.features import Features, features_of
 from crdtkv.resp.keyspace import TYPES, Guard, Keyspace, Step, T
-from crdtkv.resp.string_values import String, incremented, overwritten, string_of
+from crdtkv.resp.string_values import ACTOR, String, incremented, overwritten, string_of
 from crdtkv.resp.values import quoted, stored
 
-#: About as long as the actor of a node, so that entries here have the size that they would have there.
-ACTOR: Final = "draft.0000000000000000"
 #: The operation of a register that makes it a number, by an increment.
 ADD: Final = "add"
 TOO_MANY_WRITES: Final = f"a script or transaction can write to a collection at most {STEPS_MAX - 1} times"
@@ -218,11 +217,12 @@ class Draft(Keyspace):
 
     def _change_string(self, operation: str, arguments: list[Any]) -> None:
         value: String | None = None
+        read = self.read["register"].context if "register" in self.read else EMPTY
         if operation == "put":
-            value = overwritten(self._last, self._counter, arguments[0])
+            value = overwritten(self._last, self._counter, arguments[0], read)
         elif operation == ADD:
-            before = self.value or (self._last and overwritten(self._last, self._counter, stored(b"0")))
-            value = incremented(before, arguments[0], self.datacenter, self.now_ms)
+            before = self.value or (self._last and overwritten(self._last, self._counter, stored(b"0"), read))
+            value = incremented(before, arguments[0], read, self.datacenter, self.now_ms)
         self.value, self._last = value, value or self._last
         entry = self.entries.get("register") or Entry.empty("register")
         versions = () if value is None else (Version(Dot(ACTOR, 1), 1, value.encoded),)

@@ -6,6 +6,7 @@ A name that has both is one field, as for a key (`string_values`).
 from collections.abc import Callable
 from typing import Any
 
+from crdtkv.causality.context import EMPTY, CausalContext
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.map import ANY_TYPE, Map
 from crdtkv.errors import InvalidRequest
@@ -59,10 +60,7 @@ class Hashes:
         key, new = arguments[0], {key_bytes(name): value for name, value in pairs(arguments[1:])}
         types, guard = await self._keyspace.about("map", key, "types", [*new])
         held = dict(zip(new, types, strict=True))
-        # Only the note of a number has to carry on the totals of the old value.
-        old = await self._all_fields(key, [name for name in new if held[name] and is_number(new[name])])
-        values = {name: overwritten(_string_of(old.get(name, {})), None, stored(new[name])) for name in new}
-        await self._change(key, [step for name in new for step in _put(name, values[name], held[name])], guard)
+        await self._set(key, new, held, guard)
         return int(types.count([]))
 
     async def _hmset(self, arguments: Arguments) -> Reply:
@@ -73,7 +71,7 @@ class Hashes:
         key, name, value = arguments
         [held], guard = await self._keyspace.about("map", key, "types", [name])
         if not held:
-            await self._change(key, _put(name, overwritten(None, None, stored(value)), held), guard)
+            await self._set(key, {name: value}, {name: held}, guard)
         return int(not held)
 
     async def _hdel(self, arguments: Arguments) -> Reply:
@@ -151,34 +149,44 @@ class Hashes:
         return [b"0", [part for pair in fields.items() if matches(pair[0]) for part in pair]]
 
     async def _values(self, key: bytes, *names: bytes) -> list[bytes | None]:
-        found = await self._all_fields(key, [*names])
+        found, _ = await self._all_fields(key, [*names])
         return [_shown(found[name]) if name in found else None for name in names]
 
-    async def _all_fields(self, key: bytes, names: Arguments) -> Fields:
+    async def _all_fields(self, key: bytes, names: Arguments) -> tuple[Fields, CausalContext]:
+        """Return some fields, and a context that all of them have seen."""
         found: Fields = {}
+        contexts = []
         for some in chunks(names):
-            found |= (await self._fields(key, some))[0]
-        return found
+            fields, context, _ = await self._fields(key, some)
+            found |= fields
+            contexts.append(context)
+        return found, contexts[0] if contexts else EMPTY
 
-    async def _fields(self, key: bytes, names: Arguments) -> tuple[Fields, Guard]:
+    async def _fields(self, key: bytes, names: Arguments) -> tuple[Fields, CausalContext, Guard]:
         encoded, guard = await self._keyspace.query("map", key, "fields", ANY_TYPE, *names)
-        fields = Entry.from_bytes(encoded).state
-        assert isinstance(fields, Map)
-        if fields.is_empty:
+        entry = Entry.from_bytes(encoded)
+        assert isinstance(entry.state, Map)
+        if entry.state.is_empty:
             await self._keyspace.size("map", key)
-        return fields_by_name(fields), guard
+        return fields_by_name(entry.state), entry.context, guard
+
+    async def _set(self, key: bytes, new: dict[bytes, bytes], held: dict[bytes, list[str]], guard: Guard) -> None:
+        """Write fields that have the types `held`. Only the note of a number depends on what was there."""
+        old, read = await self._all_fields(key, [name for name in new if is_number(new[name])])
+        values = {name: overwritten(_string_of(old.get(name, {})), None, stored(new[name]), read) for name in new}
+        await self._change(key, [step for name in new for step in _put(name, values[name], held[name])], guard)
 
     async def _count(self, key: bytes, name: bytes, function: Callable[[bytes], bytes]) -> bytes:
         """Increment a field to a function of it, as a register."""
         keyspace = self._keyspace
         async with keyspace.turn(key):
-            found, guard = await self._fields(key, [name])
+            found, read, guard = await self._fields(key, [name])
             states = found.get(name, {})
             old = _shown(states) if states else b"0"
             before = _string_of(states)
             if not states.keys() <= {*STRINGS}:
-                before = overwritten(None, None, stored(old))
-            after = incremented(before, function(old), keyspace.datacenter, keyspace.now_ms)
+                before = overwritten(None, None, stored(old), read)
+            after = incremented(before, function(old), read, keyspace.datacenter, keyspace.now_ms)
             await self._change(key, _put(name, after, [*states]), guard)
         return after.text
 

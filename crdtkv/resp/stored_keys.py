@@ -6,7 +6,7 @@ import time
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Any, Final
 
-from crdtkv.causality.context import CausalContext
+from crdtkv.causality.context import EMPTY, CausalContext
 from crdtkv.causality.dot import Dot
 from crdtkv.client.arguments import MAX_ELEMENTS_BYTES, ttl_ms
 from crdtkv.client.bucket import Bucket
@@ -105,10 +105,7 @@ class StoredKeys(Keyspace):
 
     async def states(self, key: bytes, types: Sequence[str]) -> dict[str, Any]:
         """See `Keyspace`. A key whose counter becomes a string meanwhile may show as a register instead."""
-        entries, found = await self._read(key, types)
-        if "register" in found and (siblings := await self._siblings(key, entries["register"])):
-            found["register"] = Register.from_wire(siblings)
-        return found
+        return (await self._with_siblings(key, types))[1]
 
     async def snapshot(self, key: bytes, has_all_types: bool) -> Snapshot:
         """Read a key for a draft. Unless it `has_all_types`, a string is taken to be the only value."""
@@ -221,11 +218,12 @@ class StoredKeys(Keyspace):
         """See `Keyspace`. A user who may only write cannot look for other types, and writes no note."""
         if len(encoded) < 64 and is_number(shown_encoded(encoded)):
             try:
-                found = await self.states(key, STRINGS)
+                entries, found = await self._with_siblings(key, STRINGS)
             except Forbidden:
                 pass
             else:
-                await self._put_number(key, encoded, ttl_s, found)
+                read = Entry.from_bytes(entries["register"]).context if "register" in entries else EMPTY
+                await self._put_number(key, encoded, ttl_s, found, read)
                 return
         # A key that was a string has no other type. One replica is asked about that beside the write, which is much
         # cheaper than reading all other types. If it already shows this write, the other types are read.
@@ -294,6 +292,13 @@ class StoredKeys(Keyspace):
         again, found = await self._read(key, STRINGS[:1])
         return entries | again, found
 
+    async def _with_siblings(self, key: bytes, types: Sequence[str]) -> tuple[dict[str, bytes], dict[str, Any]]:
+        """Return the result of `_read`, in which the state of a register has its expired siblings."""
+        entries, found = await self._read(key, types)
+        if "register" in found and (siblings := await self._siblings(key, entries["register"])):
+            found["register"] = Register.from_wire(siblings)
+        return entries, found
+
     async def _siblings(self, key: bytes, encoded: bytes) -> list[object]:
         """Return all versions of a register if some have expired. The one that has won lasts as long as any."""
         if not may_expire(encoded):
@@ -310,10 +315,12 @@ class StoredKeys(Keyspace):
         if "counter" in found:
             await self.reset_counter(key, found["counter"], None, ttl_s)
 
-    async def _put_number(self, key: bytes, encoded: bytes, ttl_s: float | None, found: dict[str, Any]) -> None:
+    async def _put_number(
+        self, key: bytes, encoded: bytes, ttl_s: float | None, found: dict[str, Any], read: CausalContext
+    ) -> None:
         """Write a number with its note. Increments that it has not seen count after it, and expire with it."""
         counter = found.get("counter")
-        string = overwritten(string_of(found.get("register"), counter), counter, encoded)
+        string = overwritten(string_of(found.get("register"), counter), counter, encoded, read)
         await self.change("register", key, ["put", stored_form(string)], None, ttl_s)
         try:
             if counter is not None:

@@ -35,7 +35,7 @@ async def apart(before, *parts):
     world.settle(1)
     sites = Site(world, "eu"), Site(world, "us")
     for number, lines in enumerate([before, *parts]):
-        for line in filter(None, lines.split(";")):
+        for line in filter(str.strip, lines.split(";")):
             assert (await sites[number > 0 and number % 2 == 0](line))[0][0] != "-"
         world.settle(1)
         world.is_cut = True
@@ -59,6 +59,14 @@ async def apart(before, *parts):
         ("SET k 10", "INCR k; SET k 20; INCR k", "SET k 30; INCRBY k 5", "36"),
         ("SET k 10", "SET k text", "INCR k", "text"),
         ("", "SET k 0 NX; INCRBY k 2", "SET k 0 NX; INCRBY k 3", "5"),
+        ("SET k 10; INCRBY k 3", "DEL k; SET k 100", "INCRBY k 5", "105"),
+        ("SET k 10; INCRBY k 3", "SET k text; SET k 100", "INCRBY k 5", "105"),
+        ("SET k 10; INCRBY k 3", "INCRBY k 5", "GETDEL k; SET k 100 NX; INCR k", "106"),
+        ("SET k 10; INCRBY k 3; DEL k", "SET k 0 NX; INCRBY k 2", "SET k 0 NX; INCRBY k 3", "5"),
+        ("SET k 10" + 20 * "; INCR k", 30 * "INCR k; ", "DEL k; SET k 100", "130"),
+        ("SET k 10" + 20 * "; INCR k; EXPIRE k 99", 30 * "INCR k; EXPIRE k 99; ", "DEL k; SET k 100", "130"),
+        ("SET k 0" + 9 * "; INCR k; INCRBY k 2", 3 * "INCRBY k 3; INCRBY k 4; ", "DEL k; SET k 100", "121"),
+        ("SET k 0", 9 * "INCRBY k 3; INCRBY k 4; ", "DEL k; SET k 100", "163"),
     ],
 )
 async def test_a_string(before, in_eu, in_us, value):
@@ -83,6 +91,9 @@ async def test_a_string(before, in_eu, in_us, value):
         ("HINCRBY k f 10", "HSET k f 0", "HINCRBY k f 1; HINCRBYFLOAT k f 2", "3"),
         ("HSET k f 10", "HINCRBY k f 1", "HINCRBY k f 2", "13"),
         ("HSET k f 10; HINCRBY k f 3", "HSET k f 100", "HINCRBY k f 2", "102"),
+        ("HSET k f 10; HINCRBY k f 3", "HDEL k f; HSET k f 100", "HINCRBY k f 2", "102"),
+        ("HSET k f 10; HINCRBY k f 3", "HINCRBY k f 2", "DEL k; HSETNX k f 100", "102"),
+        ("HSET k f 10; HINCRBYFLOAT k f 0.5", "HINCRBYFLOAT k f 0.5", "HSET k f text; HSET k f 100", "100.5"),
     ],
 )
 async def test_a_field(before, in_eu, in_us, value):
@@ -103,6 +114,23 @@ async def test_the_value_that_has_lost_does_not_come_back_when_the_winner_expire
     won = second.split()[2]
     assert [await site(line) for site in (eu, us) for line in ("GET k", "GETEX k EX 50")] == 4 * [[won]]
     assert (await eu("APPEND k 0"), await us("GET k")) == ([f":{len(won) + 1}"], [f"{won}0"])
+
+
+async def test_the_count_of_an_expired_number_does_not_come_back_in_the_next_one():
+    eu, us = await apart("SET k 0 EX 9; INCRBY k 50")
+    eu.cluster.is_cut = True
+    await eu("INCR k")
+    eu.cluster.settle(10)
+    assert (await us("SET k 0 NX EX 60"), await us("INCRBY k 2")) == (["+OK"], [":2"])
+    eu.cluster.is_cut = False
+    eu.cluster.settle(2)
+    assert await eu("GET k") == await us("GET k") == ["3"]
+
+
+async def test_a_long_trail_keeps_its_size_and_errs_only_toward_the_delete():
+    eu, us = await apart("SET k 0; INCRBY k 1000", 20 * "INCRBY k 3; INCRBY k 4; ", "DEL k; SET k 100")
+    assert await us("GET k") == [str(100 + 4 + 3 * (3 + 4))]
+    assert all(len(version.value) < 400 for version in (await eu.kv.entry("k")).state.versions)
 
 
 async def test_a_number_that_python_has_put_adds_up_and_hides_a_counter():
