@@ -177,7 +177,7 @@ class LocalCopy:
         arguments: list[object],
         seen: CausalContext | None,
         observed: HybridTimestamp,
-        ttl_ms: int,
+        ttl_ms: int | None,
     ) -> Write:
         """Carry out a client's operation at this responsible replica; return what the other replicas must merge.
 
@@ -192,6 +192,8 @@ class LocalCopy:
         if self._fallback_actor is None:
             self._fallback_actor = actor_name(self._cluster.node, self._random.getrandbits(64))
         stored = self._hints.held(key.storage_key) or Entry.empty(key.type_tag)
+        if ttl_ms is None:
+            operation, ttl_ms = self._replica.renewal(stored, observed)
         write, merged = self._replica.prepare(
             self._fallback_actor, stored, operation, arguments, seen, observed, ttl_ms
         )

@@ -26,6 +26,7 @@ from crdtkv.crdt.cutoffs import COVER
 from crdtkv.crdt.entry import Entry, check_head, may_expire
 from crdtkv.crdt.plain_values import PlainValues
 from crdtkv.crdt.registry import CLEARED, EXCLUSIVE, TYPES
+from crdtkv.crdt.renewal import renewal_of
 from crdtkv.crdt.visibility import seen_at
 from crdtkv.errors import InsufficientStorage, Overloaded, StaleReplica, Unavailable
 from crdtkv.hashing import DIGEST_BYTES, digest_of
@@ -149,9 +150,11 @@ class Replica:
         arguments: list[object],
         seen: CausalContext | None,
         observed: HybridTimestamp,
-        ttl_ms: int,
+        ttl_ms: int | None,
     ) -> Write:
         """Carry out a client's operation as a new dot, with its outbox row; return what other replicas must merge.
+
+        Only a touch may have a `ttl_ms` of None (`renewal`).
 
         Raises:
             InvalidRequest: the operation is wrong; nothing was written.
@@ -171,10 +174,16 @@ class Replica:
         before = entries.held(storage_key)
         stored = before.entry or entries.get(storage_key) or Entry.empty(key.type_tag)
         actor = self._write_actor.unreserved_name_for(storage_key, stored.context, self._step.now.wall_ms)
+        if ttl_ms is None:
+            operation, ttl_ms = self.renewal(stored, observed)
         write, merged = self.prepare(actor, stored, operation, arguments, seen, observed, ttl_ms, before)
         self.commit(key, stored, write, merged, ttl_ms)
         self.note_made(key, write, stored, operation, arguments, seen, ttl_ms)
         return write
+
+    def renewal(self, stored: Entry, observed: HybridTimestamp) -> tuple[str, int]:
+        """Return the operation and the time to live for a touch of `stored` that names none (`crdt.renewal`)."""
+        return renewal_of(stored, self.expiry_now, max(self.clock.last, observed))
 
     def commit(
         self, key: PlacedKey, base: Entry | None, write: Write, result: Entry, ttl_ms: int, is_stale: bool = False

@@ -46,7 +46,7 @@ class Mutation:
         guard: list[object] | None,
         quorum: WriteQuorum,
         read_first: int,
-        ttl_ms: int,
+        ttl_ms: int | None,
         deadline_s: float,
         attempt: Attempt,
     ) -> None:

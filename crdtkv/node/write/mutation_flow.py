@@ -455,13 +455,14 @@ class MutationFlow:
             return max(quorum.read_required, majority(self._cluster.factor(key.shard)))
         return quorum.read_required if quorum.level.is_linearizable else 0
 
-    def _ttl_ms(self, key: PlacedKey, request: MutateRequest) -> int:
-        """Return after how long the written value expires, 0 for never."""
+    def _ttl_ms(self, key: PlacedKey, request: MutateRequest) -> int | None:
+        """Return after how long the written value expires: 0 for never, None if a touch leaves that to the value."""
         is_bounded = key.type_tag == BoundedCounter.type_tag
         if request.ttl_ms is None:
+            unset = None if request.operation == "touch" else 0
             if is_bounded or not self._bucket_ttls_ms:
-                return 0
-            return self._bucket_ttls_ms.get(key.identity.partition(b"\0")[0], 0)
+                return unset
+            return self._bucket_ttls_ms.get(key.identity.partition(b"\0")[0]) or unset
         if is_bounded and request.ttl_ms:
             raise InvalidRequest("a bcounter does not expire: other nodes may still hold rights to decrement it")
         if request.ttl_ms > MAX_TTL_MS:

@@ -170,6 +170,8 @@ class Offers(Scheduled):
         stored = base or Entry.empty(key.type_tag)
         actor = pending.batch.actor if pending else replica.write_actor.name_for(key.storage_key, stored.context)
         operation, arguments, seen, ttl_ms = request.operation, request.arguments, mutation.seen, mutation.ttl_ms
+        if ttl_ms is None:
+            operation, ttl_ms = replica.renewal(stored, request.observed)
         write, result = replica.prepare(actor, stored, operation, arguments, seen, request.observed, ttl_ms, before)
         if pending is None:
             pending = self._pending[key.storage_key] = _Pending(self._open.open(key, actor, quorum.others), quorum)
