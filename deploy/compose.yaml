@@ -58,7 +58,7 @@ services:
     command:
       - |
         crdtkv provision --directory /authority --operator admin --bundles /bundles --mounted-at /etc/crdtkv-certificates
-        cp /authority/http.token /bundles/monitoring
+        cp /authority/http.token /authority/ca.crt /bundles/monitoring
         chown -R 10001:10001 /bundles/*
         for store in /stores/*; do
           [ "$$(stat -c %u "$$store")" = 10001 ] || chown -R 10001:10001 "$$store"

@@ -62,7 +62,7 @@ async def run(arguments: argparse.Namespace, directory: Path) -> None:
             for title, after_s in (("at the first replica", 1.0), ("at all replicas", 14.0)):
                 await asyncio.sleep(after_s)
                 before, began_s = count, time.perf_counter()
-                use = await measured(cluster.config.nodes, 6.0, token=None)
+                use = await measured(cluster.config.nodes, 6.0, cluster.config.security)
                 rates.append((count - before) / (time.perf_counter() - began_s))
                 shares = " ".join(f"{one.cpu:.3f}" for one in use.values())
                 print(f"hot key read {title}: {rates[-1]:,.0f} reads/s; each node used of a core: {shares}")

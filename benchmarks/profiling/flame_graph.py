@@ -30,7 +30,7 @@ async def run(arguments: argparse.Namespace, directory: Path) -> int:
         load = bench_command(directory, arguments.op, arguments.workers, arguments.seconds + 3)
         bench = await asyncio.create_subprocess_exec(*load)
         await asyncio.sleep(1)  # for the start of the client
-        uses = await measured(config.nodes, 1, None)
+        uses = await measured(config.nodes, 1, config.security)
         replica, *_, coordinator = sorted(uses, key=lambda name: uses[name].cpu)
         codes = await asyncio.gather(
             sample(cluster.nodes[coordinator].pid, "coordinator", arguments),

@@ -10,6 +10,7 @@ from collections import deque
 from collections.abc import Iterable
 from typing import Any
 
+from crdtkv.admin.bucket_usage import Usage, usage_between
 from crdtkv.admin.findings import answering
 from crdtkv.admin.rates import Requests, baseline, by_operation, load_of, requests_between
 from crdtkv.admin.snapshot import Snapshot
@@ -25,12 +26,14 @@ _RATES = {
 
 
 class History:
-    """The samples of `KEPT_S`. Of the last one it also has the rates by kind and level."""
+    """The samples of `KEPT_S`. Of the last one it also has the rates by kind and level, and the `usage` of buckets."""
 
     def __init__(self) -> None:
         self._samples: deque[tuple[int, str]] = deque(maxlen=KEPT_S // STEP_S + 1)
         self._before: dict[str, dict[str, Any]] = {}
         self._operations: list[dict[str, Any]] = []
+        #: By bucket and generation.
+        self.usage: dict[tuple[str, int], Usage] = {}
         #: The interval of samples. It grows with the cluster, so that no node answers more than one survey a second.
         self.step_s = STEP_S
 
@@ -56,6 +59,7 @@ class History:
             {"kind": kind, "level": level, **_rounded(load._asdict())}
             for (kind, level), load in by_operation(everything).items()
         ]
+        self.usage = usage_between(before, now)
         self._keep(at_ms, json.dumps(sample, separators=(",", ":")))
 
     @property

@@ -4,16 +4,23 @@ Connections are bounded in number (above `CONNECTIONS_MAX`, the oldest idle one 
 none, the new one gets 503) and in time: within `REQUEST_S` of its start or of its last response, a connection must send
 a whole request and read the answer, or it is closed. uvicorn's own limits count requests, not connections that never
 send one.
+
+With TLS, plain connections get only the probes. The others are refused rather than redirected: a client that followed a
+redirect would keep sending its token in clear text, and nobody would notice.
 """
 
 import asyncio
 import contextlib
 import socket
+from functools import partial
 
 import uvicorn
 from starlette.applications import Starlette
+from starlette.responses import PlainTextResponse
+from starlette.types import ASGIApp, Receive, Scope, Send
 from uvicorn.protocols.http.h11_impl import H11Protocol
 
+from crdtkv.admin.https_accepting import HttpsAccepting, Tls
 from crdtkv.errors import ConfigError
 
 CONNECTIONS_MAX = 64
@@ -23,6 +30,8 @@ _FULL = (
     b"HTTP/1.1 503 Service Unavailable\r\ncontent-type: text/plain; charset=utf-8\r\nconnection: close\r\n"
     b"content-length: %d\r\n\r\n%b"
 ) % (len(_REFUSAL), _REFUSAL)
+_PROBES = ("/healthz", "/readyz")
+_USE_HTTPS = "this port requires HTTPS: use https:// (and replace any token that was sent in clear text)\n"
 
 #: Of every answer: a browser loads and runs nothing but the files of the page, and shows it in no other site.
 _POLICY = (
@@ -47,7 +56,10 @@ class _BoundedProtocol(H11Protocol):
         if len(self.connections) >= CONNECTIONS_MAX and not self._evict():
             self._is_refused = True
             transport.write(_FULL)
-            transport.close()
+            if transport.get_extra_info("sslcontext") is None:
+                transport.close()
+            else:
+                transport.abort()  # closing would wait for the peer, outside of any limit
             return
         super().connection_made(transport)
         self._made_at_s = self.loop.time()
@@ -103,8 +115,8 @@ class _Server(uvicorn.Server):
 class HttpFace:
     """The HTTP server of one node, in the node's own loop."""
 
-    def __init__(self, host: str, port: int) -> None:
-        """Bind the port.
+    def __init__(self, host: str, port: int, tls: Tls | None = None) -> None:
+        """Bind the port; with `tls` it serves HTTPS.
 
         Raises:
             ConfigError: the port is in use.
@@ -118,20 +130,29 @@ class HttpFace:
                 f"{host}:{port}: cannot listen on the HTTP port ({reason}): free the port, or change http_port in "
                 "datacenters.yaml"
             ) from None
+        self._tls = tls
         self._server: _Server | None = None
+        self._accepting: asyncio.Task[None] | None = None
         self._is_stopped = False
 
     async def serve(self, app: Starlette) -> None:
         """Serve until `stop`."""
         if self._is_stopped:
             return
-        # uvicorn warns once per malformed request: a peer that sends many would fill the log.
-        config = uvicorn.Config(
-            app, http=_BoundedProtocol, ws="none", log_level="error", access_log=False, lifespan="off",
-            timeout_graceful_shutdown=1, headers=_HEADERS,
-        )  # fmt: skip
-        self._server = _Server(config)
-        await self._server.serve(sockets=[self._socket])
+        self._server = server = _Server(_config_of(app))
+        if self._tls is None:
+            await server.serve(sockets=[self._socket])
+            return
+        secure, plain = (
+            partial(_BoundedProtocol, config, server.server_state, {})
+            for config in (server.config, _config_of(_only_probes(app)))
+        )
+        self._accepting = asyncio.create_task(HttpsAccepting(self._tls, secure, plain).run(self._socket))
+        try:
+            await server.serve(sockets=[])
+        finally:
+            self._accepting.cancel()
+            await asyncio.wait([self._accepting])
 
     def close(self) -> None:
         """Release the port."""
@@ -142,3 +163,20 @@ class HttpFace:
         self._is_stopped = True
         if self._server is not None:
             self._server.should_exit = True
+        if self._accepting is not None:
+            self._accepting.cancel()
+
+
+def _config_of(app: ASGIApp) -> uvicorn.Config:
+    # uvicorn warns once per malformed request: a peer that sends many would fill the log.
+    return uvicorn.Config(
+        app, http=_BoundedProtocol, ws="none", log_level="error", access_log=False, lifespan="off",
+        timeout_graceful_shutdown=1, headers=_HEADERS,
+    )  # fmt: skip
+
+
+def _only_probes(app: ASGIApp) -> ASGIApp:
+    async def answer(scope: Scope, receive: Receive, send: Send) -> None:
+        await (app if scope["path"] in _PROBES else PlainTextResponse(_USE_HTTPS, 400))(scope, receive, send)
+
+    return answer

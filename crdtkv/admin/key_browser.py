@@ -4,9 +4,10 @@ It asks only for prefixes that the viewer may read, so neither a page nor its cu
 type, then in key order, because that is the order of the key index.
 """
 
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import Any
 
+from crdtkv.admin.bucket_usage import Usage
 from crdtkv.admin.entries import summary_of, value_of
 from crdtkv.admin.http_access import Viewer
 from crdtkv.crdt.registry import TYPES, type_named
@@ -17,6 +18,7 @@ from crdtkv.ring.token import identity_in
 from crdtkv.security.gate import ADMIN, READ
 from crdtkv.wire.client_messages import GetRequest, RangeRequest, TopologyRequest
 from crdtkv.wire.compat.requests import UNINDEXED
+from crdtkv.wire.compat.topology import details_in
 from crdtkv.wire.key_range import LAST, prefix_end
 from crdtkv.wire.messages import Message
 
@@ -44,8 +46,11 @@ class KeyBrowser:
     def __init__(self, ask: Ask) -> None:
         self._ask = ask
 
-    async def buckets(self, viewer: Viewer) -> list[dict[str, Any]]:
-        """Return the buckets as this node knows them now, with the prefixes that the viewer may read and inspect."""
+    async def buckets(self, viewer: Viewer, usage: Mapping[tuple[str, int], Usage]) -> list[dict[str, Any]]:
+        """Return the buckets as this node knows them now, with the prefixes that the viewer may read and inspect.
+
+        `usage` is by bucket and generation. It covers all keys, so it is for monitors and for readers of all keys.
+        """
         reply = await self._ask(TopologyRequest(0))
         found = [
             {
@@ -59,6 +64,10 @@ class KeyBrowser:
             for name, level, datacenters, factor, *_ in reply.buckets
         ]
         shown = [bucket for bucket in found if viewer.may_monitor or bucket["read"] or bucket["inspect"]]
+        generations = {name: one["generation"] for name, one in (details_in(reply).buckets or {}).items()}
+        for bucket in shown:
+            figures = usage.get((bucket["name"], generations.get(bucket["name"], 0)), Usage())
+            bucket["usage"] = figures._asdict() if viewer.may_monitor or "" in bucket["read"] else None
         return sorted(shown, key=lambda bucket: bucket["name"])
 
     async def keys(self, viewer: Viewer, bucket: str, type_tag: str, prefix: bytes, after: bytes) -> dict[str, Any]:

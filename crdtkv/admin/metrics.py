@@ -104,6 +104,16 @@ COUNTERS = {
     "clock_overruled": "Times this node began to ignore its wall clock, which had jumped or differed from the others",
     "clock_ahead": "Timestamps refused because they were too far in the future",
 }
+#: The figures of a bucket in a status, each with the help text of its metric.
+BUCKET_COUNTERS = {
+    "reads": "Keys and pages that the clients of this node asked to read",
+    "writes": "Writes that the clients of this node asked for",
+}
+BUCKET_GAUGES = {
+    "keys": "Estimated keys on this node, without deleted and expired ones",
+    "bytes": "Estimated size of the entries on this node, tombstones included, before compression",
+    "share": "The share of the bucket that this node stores: divide the sum of keys or bytes by the sum of this",
+}
 
 
 class NodeCollector(Collector):
@@ -172,6 +182,7 @@ class NodeCollector(Collector):
         for node, latency in status["latencies"].items():
             usual.add_metric([node], latency["usual_ms"] / 1e3)
         yield usual
+        yield from _of_buckets(status.get("bucket_figures", {}))
         incomplete = sum(not lag["is_complete"] for lag in status["lag"].values())
         for name, help_text, value in (
             ("uptime_seconds", "Time since the node started", status["uptime_s"]),
@@ -208,6 +219,16 @@ class NodeCollector(Collector):
             yield GaugeMetricFamily(f"crdtkv_{name}", help_text, value=float(value))
         build = {"version": status["version"], "build": status["build"]}
         yield InfoMetricFamily("crdtkv_build", "Version and build of the node", value=build)
+
+
+def _of_buckets(buckets: dict[str, dict[str, float]]) -> Iterator[Metric]:
+    for name, help_text in (BUCKET_COUNTERS | BUCKET_GAUGES).items():
+        kind = CounterMetricFamily if name in BUCKET_COUNTERS else GaugeMetricFamily
+        family = kind(f"crdtkv_bucket_{name}", help_text, labels=["bucket"])
+        for bucket, figures in buckets.items():
+            if name in figures:
+                family.add_metric([bucket], figures[name])
+        yield family
 
 
 def _hottest_share(hot: dict[str, Any]) -> float:

@@ -8,6 +8,8 @@ from typing import Annotated, Any
 
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
+from crdtkv.ring.token import MAX_PARTITIONS
+
 Text = Annotated[str, Field(max_length=10_000)]
 #: Bounded, so that no sum or rate of them overflows.
 Number = Annotated[float, Field(ge=-(2**63), le=2**63)]
@@ -74,6 +76,17 @@ class Bucket(_Checked):
     options: BucketOptions | None = None
     pending: Texts = []
     refused_drops: Texts = []
+
+
+class BucketFigures(_Checked):
+    """The requests for a bucket, and what a node stores of it in a `share` of the ring; None without an estimate."""
+
+    generation: Whole = 0
+    reads: Whole = 0
+    writes: Whole = 0
+    keys: Whole = 0
+    bytes: Whole = 0
+    share: Annotated[float, Field(ge=1 / MAX_PARTITIONS, le=1)] | None = None
 
 
 class Member(_Checked):
@@ -206,6 +219,7 @@ class NodeStatus(_Checked):
     needing_repair: Texts = []
     certificate_expires_s: Number | None = None
     buckets: dict[Text, Bucket] | None = None
+    bucket_figures: dict[Text, BucketFigures] = {}
     backup: Backup = Backup()
     figures: Figures = Figures()
     conflicts: Conflicts = Conflicts()

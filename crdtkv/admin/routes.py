@@ -179,7 +179,8 @@ class _Endpoints:
 
     async def buckets(self, request: Request, viewer: Viewer) -> Response:
         """Return the buckets, and what the viewer may see of each."""
-        return JSONResponse({"buckets": await self._browser.buckets(viewer), "types": sorted(TYPES)})
+        buckets = await self._browser.buckets(viewer, self._recorder.history.usage)
+        return JSONResponse({"buckets": buckets, "types": sorted(TYPES)})
 
     async def keys(self, request: Request, viewer: Viewer) -> Response:
         """Return a page of the keys `?bucket=…&type=…&prefix=…&after=…`."""

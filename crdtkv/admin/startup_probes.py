@@ -12,6 +12,7 @@ from starlette.responses import PlainTextResponse
 from starlette.routing import Route
 
 from crdtkv.admin.http import HttpFace
+from crdtkv.admin.https_accepting import Tls
 from crdtkv.errors import ConfigError
 
 #: An ordinary start is over before this, and does not pay for starting and stopping a second server.
@@ -19,10 +20,10 @@ SERVE_AFTER_S = 0.5
 
 
 @contextlib.asynccontextmanager
-async def answering_probes(host: str, port: int) -> AsyncIterator[None]:
+async def answering_probes(host: str, port: int, tls: Tls | None = None) -> AsyncIterator[None]:
     """Answer 200 on `/healthz` and 503 on all other paths while the block runs; the port is free afterwards."""
     done = asyncio.Event()
-    serving = asyncio.create_task(_serve_until(done, host, port))
+    serving = asyncio.create_task(_serve_until(done, host, port, tls))
     try:
         yield
     finally:
@@ -30,12 +31,12 @@ async def answering_probes(host: str, port: int) -> AsyncIterator[None]:
         await serving
 
 
-async def _serve_until(done: asyncio.Event, host: str, port: int) -> None:
+async def _serve_until(done: asyncio.Event, host: str, port: int, tls: Tls | None) -> None:
     with contextlib.suppress(TimeoutError):
         await asyncio.wait_for(done.wait(), SERVE_AFTER_S)
         return
     try:
-        http = HttpFace(host, port)
+        http = HttpFace(host, port, tls)
     except ConfigError:
         return  # the start reports this later, once it has ruled out a second process of the same node
     waiting = PlainTextResponse("not ready: waiting for NATS or for `crdtkv join`\n", 503)

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from statistics import fmean
 from typing import Protocol
 
-from crdtkv.autoscale.utilisation import measured, token_of
+from crdtkv.autoscale.utilisation import measured
 from crdtkv.client.client import Client
 from crdtkv.client.ring_change import Change, completed, ring_node
 from crdtkv.config.model import ClusterConfig, NodeConfig
@@ -89,7 +89,7 @@ class Autoscaler:
         in_ring = [name for name, weight in told["ring"].items() if weight]
         nodes = {node.name: node for node in config.nodes}
         asked = [node for name, node in nodes.items() if name in in_ring]
-        use = await measured(asked, self._measure_s, token_of(config))
+        use = await measured(asked, self._measure_s, config.security)
         if silent := [name for name in in_ring if name not in use]:
             self._complain(f"{', '.join(silent)}: no response; not scaling")
             return

@@ -247,6 +247,9 @@ class SecurityConfig(Section):
 
     certificates: str | None = Field(default=None, min_length=1)
     """Directory with this machine's certificates. Setting it enables TLS and access control."""
+    https: bool = False
+    """Serve `http_port` over HTTPS, with the node's certificate. `/healthz` and `/readyz` also answer plain HTTP.
+    Requires `certificates`."""
 
 
 class ClusterConfig(Section):
@@ -275,6 +278,8 @@ class ClusterConfig(Section):
     def _check_whole(self) -> "ClusterConfig":
         if self.partitions & (self.partitions - 1):
             raise ValueError(f"partitions: must be a power of two, got {self.partitions}")
+        if self.security.https and self.security.certificates is None:
+            raise ValueError("security.https: requires security.certificates")
         seen: set[str] = set()
         for dc_name, dc in self.datacenters.items():
             for index, node in enumerate(dc.nodes):

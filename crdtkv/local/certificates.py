@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from crdtkv.config.model import ClusterConfig, SecurityConfig
+from crdtkv.config.model import ClusterConfig
 
 #: The operator whose certificate the commands on this machine use.
 USER = "local"
@@ -22,4 +22,5 @@ def with_certificates(config: ClusterConfig, directory: Path) -> ClusterConfig:
     list(create_missing(directory, config, [USER], DAYS))
     for datacenter in config.datacenters:
         provision(directory, config, datacenter, DAYS)
-    return config.model_copy(update={"security": SecurityConfig(certificates=str(directory.resolve()))})
+    security = config.security.model_copy(update={"certificates": str(directory.resolve())})
+    return config.model_copy(update={"security": security})

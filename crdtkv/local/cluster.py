@@ -19,16 +19,15 @@ from pathlib import Path
 from types import TracebackType
 from urllib.parse import urlsplit
 
-from crdtkv.config.addresses import host_and_port
 from crdtkv.config.loader import dump
-from crdtkv.config.model import ClusterConfig, NodeConfig
+from crdtkv.config.model import ClusterConfig, NodeConfig, SecurityConfig
 from crdtkv.errors import CrdtkvError, StorageError
 from crdtkv.local.directory import check_directory
 from crdtkv.local.nats_server import NatsServer
 from crdtkv.local.processes import Child, crdtkv_command
 from crdtkv.local.proxy import CuttableLink
-from crdtkv.runtime import direct_http
 from crdtkv.runtime.extras import require
+from crdtkv.security import node_http
 from crdtkv.security.nats_users import users_file
 from crdtkv.storage.directory_lock import holding
 from crdtkv.storage.files import write_whole
@@ -123,7 +122,7 @@ class LocalCluster:
         ready = asyncio.ensure_future(self.ready(name))
         try:
             while not (await asyncio.wait([ready], timeout=1.0))[0]:
-                rings = [await asyncio.to_thread(_ring_of, other) for other in others]
+                rings = [await asyncio.to_thread(_ring_of, other, self.config.security) for other in others]
                 if any(ring and name not in ring for ring in rings):
                     self.outside.append(name)
                     return
@@ -180,13 +179,12 @@ class LocalCluster:
     async def _answers(self, name: str, page: str) -> None:
         found = self.config.find_node(name)
         assert found is not None
-        url = f"http://{host_and_port(found[1].host, found[1].http_port)}{page}"
         deadline = time.monotonic() + READY_TIMEOUT_S
         child = self.nodes[name]
         while time.monotonic() < deadline:
             if not child.is_running:
                 raise CrdtkvError(f"node {name} exited during startup: {child.last_words(1)} (log: {child.log_file})")
-            if await asyncio.to_thread(_is_good, url):
+            if await asyncio.to_thread(_is_good, found[1], self.config.security, page):
                 return
             await asyncio.sleep(0.05)
         raise CrdtkvError(f"node {name} is not ready after {READY_TIMEOUT_S:g} s: {child.last_words(2)}")
@@ -252,20 +250,19 @@ class LocalCluster:
         self.config = ClusterConfig.model_validate(fields)
 
 
-def _ring_of(node: NodeConfig) -> Mapping[str, float]:
+def _ring_of(node: NodeConfig, security: SecurityConfig) -> Mapping[str, float]:
     """Return the weights of the nodes in the ring, as a node that is ready knows it; empty if it is not."""
-    url = f"http://{host_and_port(node.host, node.http_port)}"
-    if not _is_good(f"{url}/readyz"):
+    if not _is_good(node, security, "/readyz"):
         return {}
     try:
-        return dict(json.loads(direct_http.get(f"{url}/status", 1))["ring"])
-    except (*direct_http.HTTP_ERRORS, ValueError, KeyError):
+        return dict(json.loads(node_http.get(node, security, "/status", 1))["ring"])
+    except (ConnectionError, ValueError, KeyError):
         return {}
 
 
-def _is_good(url: str) -> bool:
+def _is_good(node: NodeConfig, security: SecurityConfig, page: str) -> bool:
     try:
-        direct_http.get(url, 1)
-    except direct_http.HTTP_ERRORS:  # no process, not ready, or another protocol
+        node_http.get(node, security, page, 1)
+    except ConnectionError:  # no process, not ready, or another protocol
         return False
     return True

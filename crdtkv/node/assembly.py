@@ -70,6 +70,7 @@ from crdtkv.node.replica.outbox import Outbox
 from crdtkv.node.replica.replica import Replica
 from crdtkv.node.replica.stored_entries import StoredEntries
 from crdtkv.node.replica.summaries import Summaries
+from crdtkv.node.requests.bucket_traffic import BucketTraffic
 from crdtkv.node.requests.hot_keys import HotKeys
 from crdtkv.node.requests.router import RequestRouter
 from crdtkv.node.rights.rights import Rights
@@ -149,6 +150,7 @@ class Parts:
     conditional_requests: ConditionalRequests
     inheritance: Inheritance
     hot_keys: HotKeys
+    traffic: BucketTraffic
     geo: GeoReplication
     geo_anti_entropy: GeoAntiEntropy
     fence: CollectionFence
@@ -341,6 +343,7 @@ def assemble(  # noqa: PLR0915
         ),
         inheritance=Inheritance(kernel, acceptor),
         hot_keys=HotKeys(kernel.step, keys),
+        traffic=BucketTraffic(cluster),
         geo=geo,
         geo_anti_entropy=geo_anti_entropy,
         fence=fence,

@@ -151,6 +151,7 @@ class NodeCore:
             parts.membership,
             parts.replica_writes.acknowledge,
             parts.hot_keys,
+            parts.traffic,
             parts.inheritance,
             from_client,
             from_node,

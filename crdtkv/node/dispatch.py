@@ -20,6 +20,7 @@ from crdtkv.node.membership.membership import Membership
 from crdtkv.node.membership.ring_follower import RingFollower
 from crdtkv.node.replica.generations import is_stale_write
 from crdtkv.node.requests.admission import ADMITTED, Admission
+from crdtkv.node.requests.bucket_traffic import BucketTraffic
 from crdtkv.node.requests.hot_keys import HotKeys
 from crdtkv.wire.client_messages import (
     ErrorReply,
@@ -78,6 +79,7 @@ class Dispatch:
         membership: Membership,
         acknowledge: Callable[[str], None],
         hot_keys: HotKeys,
+        traffic: BucketTraffic,
         inheritance: Inheritance,
         from_client: Mapping[type, Callable[[Peer, Any], None]],
         from_node: Mapping[type, Callable[[str, Any], None]],
@@ -92,6 +94,7 @@ class Dispatch:
         self._membership = membership
         self._acknowledge = acknowledge
         self._hot_keys = hot_keys
+        self._traffic = traffic
         self._inheritance = inheritance
         self._from_client = from_client
         self._from_node = from_node
@@ -131,6 +134,7 @@ class Dispatch:
                 self._step.stats.count("junk_messages")  # clients may not use the node protocol
             elif type(message) in ADMITTED:
                 self._hot_keys.asked(peer, message)
+                self._traffic.asked(message)
                 self._admission.arrived(peer, message)
             elif self._step.effects.has_room_for(peer):
                 self._step.effects.charge(peer, _CHARGES.get(type(message), 0))

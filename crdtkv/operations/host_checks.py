@@ -14,11 +14,12 @@ from typing import NamedTuple
 from crdtkv.admin.findings import Statuses, names_by
 from crdtkv.config.addresses import address, host_and_port, is_loopback
 from crdtkv.config.buckets import values_of
-from crdtkv.config.model import ClusterConfig, NodeConfig
+from crdtkv.config.model import ClusterConfig, NodeConfig, SecurityConfig
 from crdtkv.errors import NoNodeReachable
 from crdtkv.operations.survey import connect_to
 from crdtkv.ring.hash_ring import HashRing
 from crdtkv.ring.topology import Topology
+from crdtkv.security import node_http
 
 PROBE_S = 3.0
 
@@ -76,11 +77,16 @@ async def _ports_in(config: ClusterConfig, dc: str, statuses: Statuses) -> Repor
     up = {name: status for name, status in statuses[dc].items() if status is not None}
     linked = {name for status in up.values() for name in status.get("peers_up", ())}
     nodes = config.datacenters[dc].nodes
-    probes = [_http_problem(node) for node in nodes if node.name in up]
-    closed = [problem for problem in await asyncio.gather(*probes) if problem]
+    probed = [node for node in nodes if node.name in up]
+    found = await asyncio.gather(*map(_http_problem, probed))
+    closed = [problem for problem in found if problem]
+    reached = [node for node, problem in zip(probed, found, strict=True) if not problem]
     hidden = await asyncio.gather(*(_port_problem(node) for node in nodes if node.name in linked - up.keys()))
     problems = [problem for problem in hidden if problem]
-    if closed and len(closed) == len(probes):
+    if config.security.https:
+        insecure = await asyncio.gather(*(_https_problem(node, config.security) for node in reached))
+        problems += [problem for problem in insecure if problem]
+    if closed and len(closed) == len(probed):
         return Report(problems, [f"no HTTP port in {dc} is reachable from this machine: {closed[0]}"])
     return Report(problems + closed, [])
 
@@ -92,6 +98,14 @@ async def _http_problem(node: NodeConfig) -> str:
     except ConnectionError as error:
         return f"http_port of {node.name}, {where}: {error}"
     return "" if line.startswith(b"HTTP/1.1 200") else f"http_port of {node.name}, {where}: /healthz does not succeed"
+
+
+async def _https_problem(node: NodeConfig, security: SecurityConfig) -> str:
+    try:
+        await asyncio.to_thread(node_http.get, node, security, "/healthz", PROBE_S)
+    except ConnectionError as error:
+        return f"HTTPS of {node.name}, {host_and_port(node.host, node.http_port)}: {error}"
+    return ""
 
 
 async def _port_problem(node: NodeConfig) -> str:

@@ -7,9 +7,8 @@ import urllib.request
 HTTP_ERRORS = (OSError, http.client.HTTPException)
 
 
-def get(url: str, timeout_s: float, headers: dict[str, str] | None = None) -> bytes:
+def get(url: str, timeout_s: float) -> bytes:
     """Return the body of a successful response."""
     opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-    opener.addheaders += (headers or {}).items()
     with opener.open(url, timeout=timeout_s) as response:
         return bytes(response.read())

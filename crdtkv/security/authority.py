@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
-from crdtkv.config.addresses import urls_in
+from crdtkv.config.addresses import address, urls_in
 from crdtkv.config.loader import load_access
 from crdtkv.config.model import ClusterConfig
 from crdtkv.errors import ConfigError
@@ -137,7 +137,7 @@ def create_missing(
 ) -> Iterator[Path]:
     """Make the authority and the certificates of nodes and named users that a directory lacks; yield their files.
 
-    Certificates that end soon or are revoked are replaced.
+    Certificates that end soon, are revoked, or lack the hosts for HTTPS are replaced.
 
     Raises:
         ConfigError, OSError: as `issue`.
@@ -147,8 +147,15 @@ def create_missing(
     users = [Principal(config.cluster, OPERATOR, name) for name in operators]
     users += [Principal(config.cluster, CLIENT, name) for name in clients]
     for principal in (*Principal.of_nodes(config), *users):
-        if _is_due(directory, principal, days):
-            yield issue(directory, principal, days, overwrite=True)
+        hosts = https_hosts(config, principal)
+        if _is_due(directory, principal, days, hosts):
+            yield issue(directory, principal, days, overwrite=True, hosts=hosts)
+
+
+def https_hosts(config: ClusterConfig, principal: Principal) -> list[str]:
+    """Return the hosts under which browsers reach a node over HTTPS: its own, and those of tunnels; else none."""
+    found = config.find_node(principal.name) if config.security.https and principal.role == NODE else None
+    return [] if found is None else sorted({address(found[1].host, 0)[0], "127.0.0.1", "localhost"})
 
 
 def ending_users(directory: Path) -> list[Issued]:
@@ -199,14 +206,15 @@ def _unrevoked_in(directory: Path) -> list[Principal]:
     return [one.principal for one in issued_in(directory) if one.principal is not None and not one.is_revoked]
 
 
-def _is_due(directory: Path, principal: Principal, days: float) -> bool:
-    """Return whether to make a certificate: there is none, it is revoked, or it ends soon and can be signed here."""
+def _is_due(directory: Path, principal: Principal, days: float, hosts: Iterable[str] = ()) -> bool:
+    """Return whether to make a certificate: there is none, it is revoked, or it is outdated and can be signed here."""
     file = file_of(directory, principal.role, principal.name)
     if not file.exists():
         return True
     one = read_issued(file, revoked_in(directory))[0]
     left = timedelta(days=min(RENEWED_BEFORE_DAYS, days / 2))
-    return one.is_revoked or (one.expires - datetime.now(UTC) < left and (directory / AUTHORITY_KEY).exists())
+    is_outdated = one.expires - datetime.now(UTC) < left or not one.hosts.issuperset(hosts)
+    return one.is_revoked or (is_outdated and (directory / AUTHORITY_KEY).exists())
 
 
 def _signer(directory: Path) -> tuple[x509.Certificate, _SigningKey]:

@@ -113,6 +113,10 @@ class Certificates:
             raise ConfigError(f"{self._certificate}: not accepted by {self._authorities.name}: {reason}") from None
         if (principal.role, principal.name) != (self._role, self._name):
             raise ConfigError(f"{self._certificate}: belongs to {principal}")
+        if self._role == NODE:
+            #: The context of a node's HTTP port, whose users present tokens instead of certificates.
+            self.https = self._context(ssl.PROTOCOL_TLS_SERVER)
+            self.https.verify_mode = ssl.CERT_NONE
         self._loaded = loaded
         self.loads += 1
         self.principal = principal

@@ -35,6 +35,8 @@ class Issued(NamedTuple):
     serial: int
     key_digest: str
     is_revoked: bool
+    #: The host names and addresses that it is valid for.
+    hosts: frozenset[str] = frozenset()
 
     @property
     def is_valid(self) -> bool:
@@ -57,6 +59,7 @@ def read_issued(file: Path, revoked: Collection[int]) -> list[Issued]:
                 one.serial_number,
                 _key_digest(one),
                 one.serial_number in revoked,
+                _hosts_of(one),
             )
             for one in x509.load_pem_x509_certificates(file.read_bytes())
         ]
@@ -102,6 +105,14 @@ def keys_for_nats(directory: Path) -> list[str] | None:
 def _key_digest(certificate: x509.Certificate) -> str:
     key = certificate.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
     return hashlib.sha256(key).hexdigest()
+
+
+def _hosts_of(certificate: x509.Certificate) -> frozenset[str]:
+    try:
+        names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    except x509.ExtensionNotFound:
+        return frozenset()
+    return frozenset(str(name.value) for name in names if isinstance(name, x509.DNSName | x509.IPAddress))
 
 
 def _principal_of(certificate: x509.Certificate) -> Principal | None:

@@ -29,6 +29,7 @@ from crdtkv.node.core import NodeCore
 from crdtkv.node.kernel.events import Event, Fetched
 from crdtkv.security.certificates import Certificates
 from crdtkv.server.backups import Backups
+from crdtkv.server.bucket_figures import BucketFigures
 from crdtkv.server.compacting import Compacting
 from crdtkv.server.config_file import ConfigFile
 from crdtkv.server.data_directory import mark_damaged
@@ -85,6 +86,9 @@ class NodeServer:
             raise ConfigError(
                 f"the certificate must belong to a node in {self._datacenter}, not to {certificates.principal}"
             )
+        if config.security.https and certificates is None:
+            raise ConfigError("security.https requires the node's certificate: start it without --insecure")
+        self._tls = (lambda: certificates.https) if config.security.https and certificates is not None else None
         #: Whether it has ended because it is no part of the cluster any more.
         self.has_left = False
         self._page = PageClient(self._put)
@@ -120,11 +124,11 @@ class NodeServer:
         self._home = HomeBus(self._config, self._datacenter, self._node, self._put, self._certificates)
         on_stop.push_async_callback(self._home.close)
         start = Start(self._config, self._node, disk, self._home, self._certificates)
-        async with answering_probes(self._listen_on, self._node_config.http_port):
+        async with answering_probes(self._listen_on, self._node_config.http_port, self._tls):
             topology = await start.first_topology()
         await start.refuse_a_second_process(topology)
         # Before this start is noted anywhere: one that finds its ports in use does not count.
-        http = HttpFace(self._listen_on, self._node_config.http_port)
+        http = HttpFace(self._listen_on, self._node_config.http_port, self._tls)
         on_stop.callback(http.close)
         await links.bind(self._listen_on, self._node_config.port)
         on_stop.callback(links.stop_listening)
@@ -168,6 +172,7 @@ class NodeServer:
         on_stop.push_async_callback(asyncio.wait, [serving])
         on_stop.callback(http.stop)
         self._spawn(self._recorder.run(self._data))
+        self._spawn(self._buckets.run())
         log.info("%s serves on %s:%d, epoch %d", self._node, self._listen_on, self._node_config.port, topology.epoch)
 
     def _start_core(self, settings: NodeSettings, owner: identity.Owner) -> NodeWorld:
@@ -176,6 +181,7 @@ class NodeServer:
         self._backups = backups = Backups(self._data, store, owner)
         on_stop.push_async_callback(backups.close)
         self.core = self._links.core = NodeCore(settings, store, SystemRandom(), clock(), store)
+        self._buckets = BucketFigures(self.core, store)
         self.core.host_status = self._host_status
         if self._disk.who.renewed_because not in (None, identity.FIRST_START):
             self.core.stats.count("incarnations_renewed")
@@ -242,6 +248,7 @@ class NodeServer:
     def _host_status(self) -> dict[str, Any]:
         return {
             "backup": {"last_success_s": self._backups.last_success_s},
+            "bucket_figures": self._buckets.snapshot(),
             "bus_warnings": self._home.warnings,
             "config_differs": config_differences(self.core.parts, self._config_file.current()),
             "events": self._recorder.own_events,

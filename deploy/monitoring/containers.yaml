@@ -6,6 +6,9 @@ rule_files: [alerts.yaml]
 scrape_configs:
   - job_name: crdtkv
     authorization: { credentials_file: /etc/crdtkv-certificates/http.token }
+    # With security.https:
+    # scheme: https
+    # tls_config: { ca_file: /etc/crdtkv-certificates/ca.crt }
     static_configs:
       - { labels: { dc: eu }, targets: ["eu-1:7480", "eu-2:7480", "eu-3:7480"] }
       - { labels: { dc: us }, targets: ["us-1:7480", "us-2:7480", "us-3:7480"] }

@@ -67,7 +67,7 @@ def create_node(
     nodes = {node.name: node for node in Principal.of_nodes(cluster)}
     if unknown := [name for name in names or () if name not in nodes]:
         raise InvalidRequest(f"no node {unknown[0]!r} in the configuration: must be one of {', '.join(nodes)}")
-    _issue(directory, [nodes[name] for name in names or nodes], days, overwrite)
+    _issue(cluster, directory, [nodes[name] for name in names or nodes], days, overwrite)
 
 
 def create_client(
@@ -82,7 +82,7 @@ def create_client(
     The user's permissions are set in access.yaml.
     """
     cluster, directory = _place(config, directory)
-    _issue(directory, [Principal(cluster.cluster, CLIENT, user)], days, overwrite)
+    _issue(cluster, directory, [Principal(cluster.cluster, CLIENT, user)], days, overwrite)
 
 
 def create_operator(
@@ -94,7 +94,7 @@ def create_operator(
 ) -> None:
     """Create an operator certificate, with full access."""
     cluster, directory = _place(config, directory)
-    _issue(directory, [Principal(cluster.cluster, OPERATOR, user)], days, overwrite)
+    _issue(cluster, directory, [Principal(cluster.cluster, OPERATOR, user)], days, overwrite)
 
 
 def list_all(config: ConfigFile = CONFIG, directory: Directory = None) -> None:
@@ -196,9 +196,9 @@ def _place(config: Path, directory: Path | None) -> tuple[ClusterConfig, Path]:
     return cluster, directory or Path(cluster.security.certificates or "certs")
 
 
-def _issue(directory: Path, principals: list[Principal], days: float, overwrite: bool) -> None:
-    from crdtkv.security.authority import issue
+def _issue(cluster: ClusterConfig, directory: Path, principals: list[Principal], days: float, overwrite: bool) -> None:
+    from crdtkv.security.authority import https_hosts, issue
 
     for principal in principals:
         Principal.from_uri(str(principal))  # the name is checked before anything is written
-        say(f"wrote {issue(directory, principal, days, overwrite)} and its key")
+        say(f"wrote {issue(directory, principal, days, overwrite, https_hosts(cluster, principal))} and its key")

@@ -11,7 +11,7 @@ from typing import Annotated
 import typer
 
 from crdtkv.autoscale.autoscaler import Autoscaler, Commands
-from crdtkv.autoscale.utilisation import Use, measured, token_of
+from crdtkv.autoscale.utilisation import Use, measured
 from crdtkv.cli.arguments import seconds
 from crdtkv.cli.cluster.ring_changes import DryRun, carry_out
 from crdtkv.cli.options import CONFIG, DAY_S, ConfigFile, Datacenter, Wait
@@ -64,7 +64,7 @@ def rebalance(
     configured = only(load(config), dc)
 
     async def act(client: Client) -> bool:
-        found = await measured(configured.nodes, measure, token_of(configured))
+        found = await measured(configured.nodes, measure, configured.security)
         use = {name: _share(used, by) for name, used in found.items()}
         in_ring = [node.name for node in client.topology.nodes if node.weight]
         if silent := [name for name in in_ring if name not in use]:

@@ -17,12 +17,12 @@ from crdtkv.cli.options import CONFIG, ConfigFile
 from crdtkv.cli.output import EXIT_NO, complain, say
 from crdtkv.cli.processes import open_directory, run_loop, stop_signal
 from crdtkv.client.connecting import connect
-from crdtkv.config.addresses import host_and_port
 from crdtkv.config.loader import dump, example, load
 from crdtkv.config.model import ClusterConfig
 from crdtkv.config.selection import only
 from crdtkv.errors import ConfigError, InvalidRequest
 from crdtkv.ring.load_balance import ScalingRules
+from crdtkv.security.node_http import url_of
 
 if TYPE_CHECKING:
     from crdtkv.local.cluster import LocalCluster
@@ -173,7 +173,8 @@ def _explain(config: ClusterConfig, cluster: "LocalCluster", config_path: str) -
     where = "" if config_path == "datacenters.yaml" else f" --config {config_path}"
     for name in cluster.outside:
         say(f"  {name} is not in the ring: waiting for `crdtkv join {name}{where}`")
-    say(f"\nopen the dashboard:\n  http://{host_and_port(one.host, one.http_port)}/")
+    say(f"\nopen the dashboard:\n  {url_of(one, config.security)}")
+    curl = f"curl --cacert {config.security.certificates}/ca.crt" if config.security.https else "curl"
     look = f"nats --server {config.datacenters[first].nats.url} stream view CRDTKV_{config.cluster}_{first}"
     look += " --translate 'crdtkv decode'"
     if config.security.certificates is not None:
@@ -186,7 +187,7 @@ def _explain(config: ClusterConfig, cluster: "LocalCluster", config_path: str) -
         f"  crdtkv incr views 3 --dc {first}{where}\n"
         f"  crdtkv status{where}     crdtkv lag{where}     crdtkv ring --key user:1{where}\n"
         f"  {look}\n"
-        f"  curl http://{host_and_port(one.host, one.http_port)}/metrics\n\n"
+        f"  {curl} {url_of(one, config.security)}metrics\n\n"
         f"Ctrl-C stops everything."
     )
 

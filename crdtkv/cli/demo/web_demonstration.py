@@ -27,6 +27,7 @@ from crdtkv.config.model import ClusterConfig
 from crdtkv.errors import CrdtkvError, InvalidRequest
 from crdtkv.local.cluster import LocalCluster
 from crdtkv.local.ports import free_ports
+from crdtkv.security.node_http import url_of
 
 HOST = "127.0.0.1"
 TIMEOUT_S = 3.0
@@ -77,7 +78,7 @@ class Playground(Demonstration):
             {
                 "is_cut": self._is_cut,
                 "datacenters": dict(zip(self._names, found, strict=True)),
-                "operators": f"http://{node.host}:{node.http_port}/",
+                "operators": url_of(node, self._cluster.config.security),
             }
         )
 

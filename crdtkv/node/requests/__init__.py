@@ -2,5 +2,5 @@
 
 - `admission`: the queue in front, bounded by its delay. `disk_waits`: the same for messages that need cold rows.
 - `router`: checks a request, places it on the ring, and forwards it if other nodes answer for its key.
-- `hot_keys`: tells clients to spread the reads of a key.
+- `hot_keys`: tells clients to spread the reads of a key. `bucket_traffic`: counts requests by bucket.
 """

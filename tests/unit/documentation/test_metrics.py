@@ -3,7 +3,7 @@
 import re
 from pathlib import Path
 
-from crdtkv.admin.metrics import COUNTERS
+from crdtkv.admin.metrics import BUCKET_COUNTERS, COUNTERS
 
 REPOSITORY = Path(__file__).parents[3]
 PAGE = REPOSITORY / "docs" / "reference" / "metrics.md"
@@ -22,4 +22,5 @@ def test_every_counter_is_exported() -> None:
 
 
 def test_the_page_names_exactly_the_exported_counters() -> None:
-    assert set(re.findall(r"`crdtkv_([a-z_]+)_total`", PAGE.read_text())) == {*COUNTERS, "conflicts"}
+    labeled = {"conflicts", *(f"bucket_{name}" for name in BUCKET_COUNTERS)}
+    assert set(re.findall(r"`crdtkv_([a-z_]+)_total`", PAGE.read_text())) == {*COUNTERS, *labeled}

@@ -1,7 +1,7 @@
-// The buckets, and what the viewer may read of each.
+// The buckets, their sizes and traffic, and what the viewer may read of each.
 import { answering, sum } from "../cluster.js";
 import { html, patch } from "../draw.js";
-import { duration, number, plural } from "../format.js";
+import { bytes, duration, number, plural } from "../format.js";
 import { badge, bucketPath, card, empty, link, mono, notice, slot, table } from "../parts.js";
 
 export function buckets(state) {
@@ -12,12 +12,16 @@ export function buckets(state) {
   const changes = () => [...described()].filter(([, one]) => one.pending.length)
     .map(([name, one]) => notice("", html("strong", {}, `${name} is ${one.options ? "changing" : "being dropped"}`), one.pending.join("; ")));
   const ttl = (all) => (all.size ? [["Default TTL", (bucket) => duration(all.get(bucket.name)?.options?.ttl_s || null), "figure minor"]] : []);
-  const update = () => patch(list, [...changes(), card([plural(state.buckets.length, "bucket"), "select one to browse its keys"], state.buckets.length ? table([
-    ["Bucket", (bucket) => link(bucketPath(bucket.name), html("b", {}, bucket.name))],
-    ["Default level", (bucket) => mono(bucket.consistency)],
+  const update = () => patch(list, [...changes(), card([plural(state.buckets.length, "bucket"), "keys and sizes are estimates; select a bucket to browse its keys"], state.buckets.length ? table([
+    ["Bucket", (bucket) => link(bucketPath(bucket.name), html("b", {}, bucket.name)), "name"],
+    ["Keys", ({ usage }) => number(usage?.keys), "figure"],
+    ["Size", ({ usage }) => bytes(usage?.bytes), "figure"],
+    ["Reads/s", ({ usage }) => number(usage?.reads_per_s), "figure"],
+    ["Writes/s", ({ usage }) => number(usage?.writes_per_s), "figure"],
+    ["Default level", (bucket) => mono(bucket.consistency), "minor"],
     ["Data centers", (bucket) => bucket.datacenters?.join(", ") ?? "All", "minor"],
     ["Replicas", (bucket) => bucket.replication_factor ?? "Data center default", "minor"],
-    ["You can read", access],
+    ["You can read", access, "minor"],
     ...ttl(described()),
     ...(state.cluster ? [["Conflicts", (bucket) => number(conflicts(bucket)), "figure minor"]] : []),
   ], state.buckets) : empty("Your roles grant no read access to any bucket."))]);

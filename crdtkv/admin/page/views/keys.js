@@ -2,12 +2,19 @@
 // with the type `as` for the open key. Keys are read when the query changes, not on every refresh.
 import { get } from "../api.js";
 import { html, patch, replace } from "../draw.js";
-import { bytes, duration, plural } from "../format.js";
-import { badge, bucketPath, empty, mono, notice, prose, slot, table } from "../parts.js";
+import { bytes, duration, number, plural } from "../format.js";
+import { badge, bucketPath, empty, mono, notice, prose, slot, table, tiles } from "../parts.js";
 import { keyDetails } from "./key.js";
 
 /** A longer list is cut at its beginning. */
 const ROWS_MAX = 1000;
+
+const usageTiles = (usage) => tiles([
+  ["Keys", number(usage.keys), "Estimated"],
+  ["Size", bytes(usage.bytes), "Estimated, of one copy"],
+  ["Reads/s", number(usage.reads_per_s)],
+  ["Writes/s", number(usage.writes_per_s)],
+]);
 
 export function keys(state, name) {
   const prefix = html("input", { type: "search", class: "mono", placeholder: "Key prefix", "aria-label": "Key prefix", maxlength: 1024, spellcheck: "false", autocapitalize: "off" });
@@ -38,7 +45,7 @@ export function keys(state, name) {
       "aria-current": open?.key_hex === row.key_hex && open.type === row.type ? "true" : null }, mono(row.key));
     const nothing = !isLoaded ? "Loading…" : next ? "Only deleted keys so far." : "No keys match.";
     patch(list, [rows.length ? table([
-      ["Key", keyLink, "cut"],
+      ["Key", keyLink, "key"],
       ["Type", (row) => badge(row.type)],
       ["Value", (row) => html("span", { class: "mono quiet" }, row.preview ?? "…"), "cut minor"],
       ["TTL", (row) => duration(row.expires_at_ms && Math.max(0, row.expires_at_ms - nowMs) / 1000), "figure"],
@@ -59,7 +66,7 @@ export function keys(state, name) {
 
   function update(query) {
     const bucket = state.buckets.find((one) => one.name === name), isGranted = bucket && bucket.read.length + bucket.inspect.length > 0;
-    patch(top, [!bucket ? notice("warning", `There is no bucket named ${name}${state.cluster ? "" : " that you may read"}.`)
+    patch(top, [bucket?.usage ? usageTiles(bucket.usage) : null, !bucket ? notice("warning", `There is no bucket named ${name}${state.cluster ? "" : " that you may read"}.`)
       : !isGranted ? html("section", { class: "card" }, empty(state.viewer.name ? "Your roles grant no access to this bucket." : "Keys and values require the token of an operator or a client.",
         html("button", { class: "primary", "data-sign-in": "" }, "Sign in")))
       : bucket.read.length && !bucket.read.includes("") ? notice("", "Your roles limit this list to keys that begin with ", mono(bucket.read.join(", "))) : null]);
