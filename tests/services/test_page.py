@@ -169,6 +169,22 @@ async def test_keys_are_found_by_prefix_and_shown_as_text(
     await tab.shows("There is no bucket named nobody")
 
 
+async def test_a_bucket_shows_its_figures_and_the_whole_of_a_long_key(
+    cluster: LocalCluster, eu: Client, us: Client, tab: Tab
+) -> None:
+    key = "long:" + "x" * 1015 + ":end"
+    await eu.bucket("carts").put(key, 1, consistency=crdtkv.ALL)
+    await tab.open(address(cluster, "us-1") + "#/buckets/carts")
+    await tab.shows(key)
+    is_whole = (
+        "[...document.querySelectorAll('td:first-child, .wide')].every((one) => one.scrollWidth <= one.clientWidth)"
+    )
+    for width in (1440, 390):
+        await tab.resize(width, 850)
+        assert await tab.evaluate(is_whole)
+    await tab.shows("Keys 1 Estimated")
+
+
 async def test_a_viewer_signs_in_and_sees_the_keys_of_its_grants(tab: Tab, tmp_path: Path) -> None:
     config, certificates = on_free_ports(load(DATACENTERS)), tmp_path / "certs"
     config = with_certificates(config, certificates)

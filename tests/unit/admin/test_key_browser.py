@@ -5,6 +5,7 @@ from urllib.parse import urlencode
 
 import pytest
 
+from crdtkv.admin.bucket_usage import Usage
 from crdtkv.admin.key_browser import PAGE_KEYS, READS_MAX
 from crdtkv.admin.recorder import Recorder
 from crdtkv.admin.routes import application
@@ -27,8 +28,9 @@ ACCESS = {
             {"bucket": "default", "prefix": "feed:", "allow": ["write"]},
         ],
         "wide": [{"bucket": "*", "prefix": f"{letter}:", "allow": ["read"]} for letter in "abcdefgh"],
+        "carts": [{"bucket": "carts", "allow": ["read"]}],
     },
-    "users": {"web": ["shop"], "wide": ["wide"], "gone": ["shop"]},
+    "users": {"web": ["shop"], "wide": ["wide"], "gone": ["shop"], "till": ["carts"]},
 }
 
 
@@ -40,10 +42,11 @@ class Site:
         self.directory = directory
         self._page = page = PageClient(self._put)
         (directory / "http.token").write_text("for-prometheus")
-        write_tokens(directory, ["ann"], ["web", "wide", "gone", "idle"])
+        write_tokens(directory, ["ann"], ["web", "wide", "gone", "idle", "till"])
         gate = Gate(AccessConfig.model_validate(ACCESS))
+        self.recorder = Recorder(page.survey)
         self._app = application(
-            self.cluster.cores["eu-1"], list, Recorder(page.survey), page.ask, bool, directory, "gone".__eq__,
+            self.cluster.cores["eu-1"], list, self.recorder, page.ask, bool, directory, "gone".__eq__,
             lambda user, action, bucket: gate.prefixes(user, action, bucket.encode()),
         )  # fmt: skip
 
@@ -128,6 +131,21 @@ async def test_more_grants_than_one_request_can_name(site):
     site.write("a:1", "h:1", "i:1")
     site.write("h:2", type_tag="gset")
     assert await site.pages("client.wide") == [["h:2", "a:1", "h:1"]]
+
+
+async def test_figures_are_for_monitors_and_for_readers_of_the_whole_bucket(site):
+    async def keys_for(user):
+        listed = (await site.get(user, "/buckets"))["buckets"]
+        return {one["name"]: one["usage"] and one["usage"]["keys"] for one in listed}
+
+    usage = site.recorder.history.usage
+    usage |= {("default", 0): Usage(5), ("carts", 0): Usage(7), ("dropped", 0): Usage(9)}
+    assert await keys_for("http") == await keys_for("operator.ann") == {"carts": 7, "default": 5}
+    assert await keys_for("client.till") == {"carts": 7}
+    assert await keys_for("client.web") == {"default": None}
+    assert await keys_for("client.idle") == {}
+    usage["carts", 1] = usage.pop(("carts", 0))
+    assert await keys_for("client.till") == {"carts": None}, "those of another generation"
 
 
 async def test_the_bucket_list_obeys_the_viewer(site):

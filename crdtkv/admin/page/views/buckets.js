@@ -13,7 +13,7 @@ export function buckets(state) {
     .map(([name, one]) => notice("", html("strong", {}, `${name} is ${one.options ? "changing" : "being dropped"}`), one.pending.join("; ")));
   const ttl = (all) => (all.size ? [["Default TTL", (bucket) => duration(all.get(bucket.name)?.options?.ttl_s || null), "figure minor"]] : []);
   const update = () => patch(list, [...changes(), card([plural(state.buckets.length, "bucket"), "keys and sizes are estimates; select a bucket to browse its keys"], state.buckets.length ? table([
-    ["Bucket", (bucket) => link(bucketPath(bucket.name), html("b", {}, bucket.name)), "name"],
+    ["Bucket", (bucket) => link(bucketPath(bucket.name), html("b", {}, bucket.name)), "bucket"],
     ["Keys", ({ usage }) => number(usage?.keys), "figure"],
     ["Size", ({ usage }) => bytes(usage?.bytes), "figure"],
     ["Reads/s", ({ usage }) => number(usage?.reads_per_s), "figure"],
