@@ -9,12 +9,12 @@ from crdtkv.client.codecs import CBOR, Codec, V
 from crdtkv.client.entry import ValueEntry
 from crdtkv.client.expiring import Expiring
 from crdtkv.client.for_each import for_each
-from crdtkv.client.ranges import RangeRead
+from crdtkv.client.ranges import RangeRead, narrowed
 from crdtkv.client.value_ref import BucketScope, Level, Ttl, ValueRef
 from crdtkv.crdt.bounded_counter import BoundedCounter
 from crdtkv.errors import CrdtkvError, InvalidKey, InvalidRequest
 from crdtkv.ids import key_bytes
-from crdtkv.quorum.level import LOCAL_QUORUM
+from crdtkv.quorum.level import LOCAL_QUORUM, ConsistencyLevel
 from crdtkv.wire.key_range import LAST, KeyRange
 
 #: The most requests that one `put_many` or `get_many` has in flight.
@@ -110,9 +110,10 @@ class Keys(Generic[V]):
         """
         if not prefix_bytes(prefix):
             raise InvalidRequest("the prefix must not be empty: an empty prefix would delete all keys")
-        level = self._scope.level(consistency)
-        if level.is_linearizable or level.spans_datacenters:
-            level = LOCAL_QUORUM  # a scan has no other form of these
+        return await self._delete_all(prefix, consistency, timeout)
+
+    async def _delete_all(self, prefix: str | bytes, consistency: Level, timeout: float | None) -> int:
+        level = self._scan_level(consistency)
         types = [type_tag for type_tag in self._types if type_tag != BoundedCounter.type_tag]
         if not types:
             return 0
@@ -149,6 +150,14 @@ class Keys(Generic[V]):
         """Return the seconds until a key expires; None if it never does, or does not exist."""
         return await self._expiring(key).ttl(consistency=consistency, timeout=timeout)
 
+    async def _has_any(self, timeout: float | None) -> bool:
+        return bool([key async for key, _ in self.scan(limit=1, consistency=self._scan_level(None), timeout=timeout)])
+
+    def _scan_level(self, consistency: Level) -> ConsistencyLevel:
+        """Return the level at which to find the keys for writes of some level; a scan does not have all levels."""
+        level = self._scope.level(consistency)
+        return LOCAL_QUORUM if level.is_linearizable or level.spans_datacenters else level
+
     def _expiring(self, key: str | bytes) -> Expiring:
         if len(self._types) > 1:
             raise InvalidRequest("keys of different types expire separately: pass the name of a type to keys_of")
@@ -174,7 +183,7 @@ class Keys(Generic[V]):
         keys = KeyRange(self._prefixes(prefix), bound(start, head), bound(end, LAST), reverse)
         if keys.start > keys.stop:
             raise InvalidRequest(f"start must not be above end, even in reverse: {start!r:.40} > {end!r:.40}")
-        return keys.after(bound(after, b""))
+        return narrowed(narrowed(keys).after(bound(after, b"")))
 
     def _range_read(self, keys: KeyRange, limit: int | None, consistency: Level, timeout: float | None) -> RangeRead:
         timeout_s = checked_timeout(timeout, scanning.PAGE_TIMEOUT_S)

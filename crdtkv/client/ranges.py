@@ -14,12 +14,26 @@ from crdtkv.client.request_executor import RequestExecutor
 from crdtkv.crdt.entry import Entry
 from crdtkv.quorum.level import ConsistencyLevel
 from crdtkv.ring.token import identity_in
-from crdtkv.wire.key_range import MAX_PAGE_ROWS, KeyRange
+from crdtkv.wire.key_range import MAX_PAGE_ROWS, KeyRange, prefix_end
 
 #: The keys that one scan yields in the absence of an index. Up to twice as many entries are in memory.
 UNINDEXED_PAGE_ROWS = 10_000
 
 _Rows = list[tuple[bytes, Entry | None]]
+
+
+def narrowed(keys: KeyRange) -> KeyRange:
+    """Return the same range of one prefix, under the longest prefix that its bounds imply.
+
+    Nodes grant a read by its prefix. This one lies inside a granted prefix exactly if the whole range does.
+    """
+    (prefix,) = keys.prefixes
+    if keys.start > keys.stop or not keys.start.startswith(prefix):
+        return keys
+    length = len(prefix)
+    while length < len(keys.start) and keys.stop <= prefix_end(keys.start[: length + 1]):
+        length += 1
+    return keys._replace(prefixes=(keys.start[:length],))
 
 
 class RangeRead(NamedTuple):
