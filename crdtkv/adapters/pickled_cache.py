@@ -46,7 +46,7 @@ class PickledCache:
         """Return the values of the keys that exist."""
         names = {self._name(key): key for key in keys}
         found = without_errors(self._kv.get_many(names))
-        return {key: _loads(found[name]) for name, key in names.items() if found[name] is not None}
+        return {key: _loads(stored) for name, key in names.items() if isinstance(stored := found[name], bytes)}
 
     def has(self, key: str) -> bool:
         """Return whether a key exists."""

@@ -42,7 +42,7 @@ from crdtkv.cli.data import (
     watching,
 )
 from crdtkv.cli.examples import example_of
-from crdtkv.cli.observe import cluster_status, doctor, hot_keys, inspect, statistics, streams, tools, top, torture
+from crdtkv.cli.observe import cluster_status, doctor, hot_keys, inspect, ping, statistics, streams, tools, top, torture
 from crdtkv.cli.output import EXIT_CALL, EXIT_CLUSTER, EXIT_NO, complain, escaped, say
 from crdtkv.errors import (
     ConfigError,
@@ -60,7 +60,7 @@ from crdtkv.version import shown_version
 SECTIONS: dict[str, tuple[Any, ...]] = {
     "Run a cluster": (up, node, partition, redis_gateway),
     "Read and write": (keys, conditional, expiry, ranges, collections, fields, watching, import_export),
-    "Monitor": (cluster_status, top, doctor, inspect, hot_keys, statistics, streams),
+    "Monitor": (ping, cluster_status, top, doctor, inspect, hot_keys, statistics, streams),
     "Change a cluster": (buckets, ring_changes, scaling, datacenters, upgrading, repair, data_loss),
     "Security and backups": (certificates, backups),
     "Measure and debug": (tools, torture),

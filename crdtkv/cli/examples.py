@@ -34,6 +34,7 @@ update user:1 --put name=Ada --increment logins=1 --delete draft
 watch user: --type register
 import users.jsonl
 export users.jsonl --prefix user:
+ping --dc eu
 status --json
 check
 accept-loss --dc eu --yes
@@ -66,6 +67,7 @@ bucket create sessions --ttl 3600
 bucket list
 bucket show sessions
 bucket alter sessions --datacenters eu,us --replication-factor 2
+bucket truncate sessions
 bucket drop sessions
 datacenter add ap
 datacenter remove ap

@@ -11,10 +11,10 @@ A canceled write may have been applied, or may be applied later.
 import asyncio
 import warnings
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, TypeVar
+from typing import Any, TypeVar, overload
 
 from crdtkv.client.arguments import checked_timeout, ttl_ms
-from crdtkv.client.codecs import CBOR, Codec, V, encoded
+from crdtkv.client.codecs import CBOR, Codec, Default, V, encoded
 from crdtkv.client.conditional import ConditionalResult, ConditionalValue
 from crdtkv.client.container import Container
 from crdtkv.client.entry import ReadContext, ValueEntry
@@ -37,6 +37,21 @@ class Bucket(Keys[V], Container):
     def __init__(self, scope: BucketScope, codec: Codec[V] = CBOR, type_tag: str = "register") -> None:
         super().__init__(scope, [type_tag], codec)
         self._type_tag = type_tag
+
+    @overload
+    async def get(
+        self, key: str | bytes, default: None = None, *, consistency: Level = None, timeout: float | None = None
+    ) -> V | None: ...
+
+    @overload
+    async def get(
+        self, key: str | bytes, default: V, *, consistency: Level = None, timeout: float | None = None
+    ) -> V: ...
+
+    @overload
+    async def get(
+        self, key: str | bytes, default: Default, *, consistency: Level = None, timeout: float | None = None
+    ) -> V | Default: ...
 
     async def get(
         self, key: str | bytes, default: Any = None, *, consistency: Level = None, timeout: float | None = None
@@ -124,7 +139,7 @@ class Bucket(Keys[V], Container):
     async def touch(
         self, key: str | bytes, *, ttl: Ttl = None, consistency: Level = None, timeout: float | None = None
     ) -> bool:
-        """Reset a value's time to live, on `lww()` only; return whether it exists (`RegisterHandle.touch`)."""
+        """Renew a value's time to live, on `lww()` only; return whether it exists (`RegisterHandle.touch`)."""
         return await self._one(key).touch(ttl=ttl, consistency=consistency, timeout=timeout)
 
     async def delete_prefix(
@@ -211,6 +226,42 @@ class Bucket(Keys[V], Container):
         target = self._conditional(key)
         return await target.delete(target.expected(entry), timeout)
 
+    @overload
+    async def modify(
+        self,
+        key: str | bytes,
+        function: Callable[[V | None], V],
+        *,
+        default: None = None,
+        ttl: Ttl = None,
+        keep_ttl: bool = False,
+        timeout: float | None = None,
+    ) -> V: ...
+
+    @overload
+    async def modify(
+        self,
+        key: str | bytes,
+        function: Callable[[V], V],
+        *,
+        default: V,
+        ttl: Ttl = None,
+        keep_ttl: bool = False,
+        timeout: float | None = None,
+    ) -> V: ...
+
+    @overload
+    async def modify(
+        self,
+        key: str | bytes,
+        function: Callable[[V | Default], V],
+        *,
+        default: Default,
+        ttl: Ttl = None,
+        keep_ttl: bool = False,
+        timeout: float | None = None,
+    ) -> V: ...
+
     async def modify(
         self,
         key: str | bytes,
@@ -261,7 +312,7 @@ class Bucket(Keys[V], Container):
 
     async def get_many(
         self, keys: Iterable[KeyType], *, consistency: Level = None, timeout: float | None = None
-    ) -> dict[KeyType, Any]:
+    ) -> dict[KeyType, V | CrdtkvError | None]:
         """Read many keys; return a dictionary with the value, None, or the `CrdtkvError` of its `get`, for each key.
 
         Raises:
@@ -271,7 +322,7 @@ class Bucket(Keys[V], Container):
         self._check_keys(keys, "get_many")
         self._check_common(consistency, timeout)
 
-        async def get(key: KeyType) -> Any:
+        async def get(key: KeyType) -> V | None:
             return await self.get(key, consistency=consistency, timeout=timeout)
 
         return await each_key(keys, get)

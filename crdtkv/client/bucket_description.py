@@ -1,9 +1,21 @@
 """`BucketDescription`: a bucket as the cluster defines it."""
 
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, TypedDict
 
+from crdtkv.quorum.level import ConsistencyLevel
 from crdtkv.ring.catalog import OPTIONS
+
+
+class BucketOptions(TypedDict, total=False):
+    """The keyword arguments of `create_bucket` and `alter_bucket`, for type checkers."""
+
+    consistency: ConsistencyLevel | str
+    ttl_s: float
+    datacenters: list[str] | None
+    replication_factor: int | None
+    elsewhere: str
+    conditional_datacenter: str | None
 
 
 @dataclass(frozen=True, slots=True)

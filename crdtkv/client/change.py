@@ -52,7 +52,7 @@ class Change(Generic[V]):
         return ValueEntry(self._identity, self._stored, state, self._codec)
 
     @property
-    def value(self) -> V | Any:
+    def value(self) -> V | None:
         """The value as its handle returns it, None if it was deleted.
 
         Raises:

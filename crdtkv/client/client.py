@@ -3,21 +3,23 @@
 import warnings
 from collections.abc import Callable, Iterable, Mapping
 from types import TracebackType
-from typing import Any
+from typing import Any, Unpack
 
 from crdtkv.client.admin import Admin
 from crdtkv.client.admin import Held as Held  # noqa: PLC0414 - re-exported
 from crdtkv.client.bucket_admin import BucketAdmin
-from crdtkv.client.bucket_description import BucketDescription
+from crdtkv.client.bucket_description import BucketDescription, BucketOptions
 from crdtkv.client.buckets import Buckets
 from crdtkv.client.host import ClientHost
+from crdtkv.client.pinging import ping
 from crdtkv.client.request_executor import RequestExecutor
 from crdtkv.client.session import Session
+from crdtkv.client.truncating import truncate
 from crdtkv.client.value_ref import BucketScope, Level
 from crdtkv.client.written import Written
 from crdtkv.errors import InvalidRequest
 from crdtkv.ids import DEFAULT_BUCKET
-from crdtkv.quorum.level import ConsistencyLevel
+from crdtkv.quorum.level import LOCAL_QUORUM, ConsistencyLevel
 from crdtkv.ring.topology import Topology
 
 
@@ -71,6 +73,18 @@ class Client(Buckets):
         """The names of all buckets, sorted."""
         return sorted(self._routing.views[0].buckets)
 
+    async def ping(self, *, timeout: float | None = None) -> float:
+        """Check that a node answers; return how long that took, in seconds.
+
+        Any node counts that requests may go to, also after a failover. The call needs no grant and reads no key, so
+        it does not tell whether a quorum is alive.
+
+        Raises:
+            NoNodeReachable: no node answered in time.
+            ClosedError: the client was closed.
+        """
+        return await ping(self._scope.executor, timeout)
+
     async def describe_buckets(self, *, timeout: float = 5.0) -> list[BucketDescription]:
         """Return the definition and state of every bucket, sorted by name.
 
@@ -87,7 +101,9 @@ class Client(Buckets):
         """
         return await self._bucket_admin.describe(name, timeout)
 
-    async def create_bucket(self, name: str, *, timeout: float = 30.0, **options: Any) -> BucketDescription:
+    async def create_bucket(
+        self, name: str, *, timeout: float = 30.0, **options: Unpack[BucketOptions]
+    ) -> BucketDescription:
         """Create a bucket in all data centers, with the options of a bucket in `datacenters.yaml`.
 
         It can be used when the call returns. A data center that is unreachable gets it later; `pending` names it.
@@ -100,7 +116,9 @@ class Client(Buckets):
         """
         return await self._bucket_admin.create(name, options, timeout)
 
-    async def alter_bucket(self, name: str, *, timeout: float = 30.0, **options: Any) -> BucketDescription:
+    async def alter_bucket(
+        self, name: str, *, timeout: float = 30.0, **options: Unpack[BucketOptions]
+    ) -> BucketDescription:
         """Change the given options of a bucket; None unsets `datacenters` and the other optional ones.
 
         A change of `datacenters` or `replication_factor` moves data in the background, until `pending` is empty in
@@ -114,6 +132,26 @@ class Client(Buckets):
         A bucket that is created under the same name is empty. Raises `UnknownBucket` and the errors of `create_bucket`.
         """
         await self._bucket_admin.drop(name, timeout)
+
+    async def truncate_bucket(
+        self,
+        name: str,
+        *,
+        keep_bcounters: bool = False,
+        consistency: Level = LOCAL_QUORUM,
+        timeout: float | None = None,
+    ) -> int:
+        """Delete all keys of a bucket, without asking; return how many. The bucket and its definition stay.
+
+        Keys are deleted one by one, and `timeout` applies to each request. A write survives if it is made during the
+        call, or has not yet arrived from another data center. After an error or a cancellation, repeat the call.
+
+        Raises:
+            InvalidRequest: the bucket has bounded counters, which cannot be deleted, and `keep_bcounters` is false;
+                nothing was deleted.
+            UnknownBucket: there is no such bucket. Also the errors of `delete_prefix`.
+        """
+        return await truncate(BucketScope(self._scope.executor, name, consistency), keep_bcounters, timeout)
 
     def session(self, token: str | None = None) -> Session:
         """Begin a session: it reads its own writes, and never reads an older state than before.

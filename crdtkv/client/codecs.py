@@ -15,6 +15,8 @@ from crdtkv.errors import CrdtkvError, InvalidRequest
 
 #: The type of values. A bucket or handle without a codec accepts all types.
 V = TypeVar("V", default=Any)
+#: The type of what a read returns if there is no value.
+Default = TypeVar("Default")
 
 
 class Codec(Protocol[V]):

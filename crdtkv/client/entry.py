@@ -125,7 +125,7 @@ class ValueEntry(Generic[V]):
         return None, {name: getattr(self, name) for name in _PICKLED}
 
     @property
-    def value(self) -> V | Any:
+    def value(self) -> V | None:
         """The value that `get` returns: the sibling with the highest timestamp; None if there is none.
 
         Raises:

@@ -12,13 +12,13 @@ Reads raise the errors of `Bucket.get`, for example `Unavailable` and `ReadTimeo
 
 import asyncio
 from collections.abc import Hashable, Mapping
-from typing import Any, Generic
+from typing import Any, Generic, overload
 
 from typing_extensions import TypeVar
 
 from crdtkv.client.arguments import MAX_ELEMENTS_BYTES, check_elements, checked_whole
 from crdtkv.client.board_queries import Section, read_section
-from crdtkv.client.codecs import CBOR, Codec, V, encoded
+from crdtkv.client.codecs import CBOR, Codec, Default, V, encoded
 from crdtkv.client.entry import ReadContext, ValueEntry
 from crdtkv.client.expiring import Expiring
 from crdtkv.client.value_ref import Level, Ttl, ValueRef
@@ -66,6 +66,19 @@ class Handle(Expiring, Generic[V]):
 class RegisterHandle(Handle[V]):
     """A register (`register`), or a last-writer-wins value (`lww`)."""
 
+    @overload
+    async def get(
+        self, default: None = None, *, consistency: Level = None, timeout: float | None = None
+    ) -> V | None: ...
+
+    @overload
+    async def get(self, default: V, *, consistency: Level = None, timeout: float | None = None) -> V: ...
+
+    @overload
+    async def get(
+        self, default: Default, *, consistency: Level = None, timeout: float | None = None
+    ) -> V | Default: ...
+
     async def get(self, default: Any = None, *, consistency: Level = None, timeout: float | None = None) -> V | Any:
         """Return the value, `default` if there is none. Among siblings, the highest timestamp wins."""
         return await self._value(default, consistency, timeout)
@@ -83,10 +96,13 @@ class RegisterHandle(Handle[V]):
         return await self._ref.write("put", [encoded(self._codec, value)], consistency, timeout, context, ttl)
 
     async def touch(self, *, ttl: Ttl = None, consistency: Level = None, timeout: float | None = None) -> bool:
-        """Reset the time to live of a last-writer-wins value; return whether it exists.
+        """Renew the time to live of a last-writer-wins value; return whether it exists.
 
         It never resurrects a value: any later write or delete wins, even one in another data center that this
-        one has not received yet. With a `ttl` of 0 the value never expires. All nodes must support touch.
+        one has not received yet. All nodes must support touch.
+
+        Without `ttl`, the bucket's default applies. If there is none, the value is renewed by the lifetime that its
+        last put or touch gave it; an expiry that `expire` has set stays. Only a `ttl` of 0 removes an expiry.
 
         Raises:
             InvalidRequest: this is a `register`.

@@ -3,13 +3,13 @@
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Generic, Literal, Self
+from typing import Any, Generic, Literal, Self, Unpack, overload
 
 from crdtkv.client.admin import Held
 from crdtkv.client.bucket import KeyType
-from crdtkv.client.bucket_description import BucketDescription
+from crdtkv.client.bucket_description import BucketDescription, BucketOptions
 from crdtkv.client.change import Change, Mark
-from crdtkv.client.codecs import CBOR, Codec, V
+from crdtkv.client.codecs import CBOR, Codec, Default, V
 from crdtkv.client.conditional import ConditionalResult
 from crdtkv.client.entry import ReadContext, ValueEntry
 from crdtkv.client.handles import M
@@ -19,6 +19,7 @@ from crdtkv.client.written import Written
 from crdtkv.crdt.number import Number
 from crdtkv.errors import CrdtkvError
 from crdtkv.ids import DEFAULT_BUCKET
+from crdtkv.quorum.level import LOCAL_QUORUM
 from crdtkv.ring.topology import Topology
 
 class Expiring:
@@ -34,7 +35,12 @@ class Handle(Expiring, Generic[V]):
     ) -> Written: ...
 
 class RegisterHandle(Handle[V]):
-    def get(self, default: Any = None, *, consistency: Level = None, timeout: float | None = None) -> V | Any: ...
+    @overload
+    def get(self, default: None = None, *, consistency: Level = None, timeout: float | None = None) -> V | None: ...
+    @overload
+    def get(self, default: V, *, consistency: Level = None, timeout: float | None = None) -> V: ...
+    @overload
+    def get(self, default: Default, *, consistency: Level = None, timeout: float | None = None) -> V | Default: ...
     def put(
         self,
         value: V,
@@ -222,9 +228,16 @@ class Lock:
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None: ...
 
 class Bucket(Keys[V], Container):
+    @overload
     def get(
-        self, key: str | bytes, default: Any = None, *, consistency: Level = None, timeout: float | None = None
-    ) -> V | Any: ...
+        self, key: str | bytes, default: None = None, *, consistency: Level = None, timeout: float | None = None
+    ) -> V | None: ...
+    @overload
+    def get(self, key: str | bytes, default: V, *, consistency: Level = None, timeout: float | None = None) -> V: ...
+    @overload
+    def get(
+        self, key: str | bytes, default: Default, *, consistency: Level = None, timeout: float | None = None
+    ) -> V | Default: ...
     def exists(self, key: str | bytes, *, consistency: Level = None, timeout: float | None = None) -> bool: ...
     def types_of(self, key: str | bytes, *, consistency: Level = None, timeout: float | None = None) -> list[str]: ...
     def entry(self, key: str | bytes, *, consistency: Level = None, timeout: float | None = None) -> ValueEntry[V]: ...
@@ -276,12 +289,35 @@ class Bucket(Keys[V], Container):
     def delete_if_unchanged(
         self, key: str | bytes, entry: ValueEntry[Any], *, timeout: float | None = None
     ) -> ConditionalResult[V]: ...
+    @overload
     def modify(
         self,
         key: str | bytes,
-        function: Callable[[Any], V],
+        function: Callable[[V | None], V],
         *,
-        default: Any = None,
+        default: None = None,
+        ttl: Ttl = None,
+        keep_ttl: bool = False,
+        timeout: float | None = None,
+    ) -> V: ...
+    @overload
+    def modify(
+        self,
+        key: str | bytes,
+        function: Callable[[V], V],
+        *,
+        default: V,
+        ttl: Ttl = None,
+        keep_ttl: bool = False,
+        timeout: float | None = None,
+    ) -> V: ...
+    @overload
+    def modify(
+        self,
+        key: str | bytes,
+        function: Callable[[V | Default], V],
+        *,
+        default: Default,
         ttl: Ttl = None,
         keep_ttl: bool = False,
         timeout: float | None = None,
@@ -291,7 +327,7 @@ class Bucket(Keys[V], Container):
     ) -> dict[KeyType, CrdtkvError | None]: ...
     def get_many(
         self, keys: Iterable[KeyType], *, consistency: Level = None, timeout: float | None = None
-    ) -> dict[KeyType, Any]: ...
+    ) -> dict[KeyType, V | CrdtkvError | None]: ...
     def delete_many(
         self, keys: Iterable[KeyType], *, consistency: Level = None, timeout: float | None = None
     ) -> dict[KeyType, CrdtkvError | None]: ...
@@ -327,11 +363,24 @@ class Client(Buckets):
     def topology(self) -> Topology: ...
     @property
     def buckets(self) -> list[str]: ...
+    def ping(self, *, timeout: float | None = None) -> float: ...
     def describe_buckets(self, *, timeout: float = 5.0) -> list[BucketDescription]: ...
     def describe_bucket(self, name: str, *, timeout: float = 5.0) -> BucketDescription: ...
-    def create_bucket(self, name: str, *, timeout: float = 30.0, **options: Any) -> BucketDescription: ...
-    def alter_bucket(self, name: str, *, timeout: float = 30.0, **options: Any) -> BucketDescription: ...
+    def create_bucket(
+        self, name: str, *, timeout: float = 30.0, **options: Unpack[BucketOptions]
+    ) -> BucketDescription: ...
+    def alter_bucket(
+        self, name: str, *, timeout: float = 30.0, **options: Unpack[BucketOptions]
+    ) -> BucketDescription: ...
     def drop_bucket(self, name: str, *, timeout: float = 30.0) -> None: ...
+    def truncate_bucket(
+        self,
+        name: str,
+        *,
+        keep_bcounters: bool = False,
+        consistency: Level = LOCAL_QUORUM,
+        timeout: float | None = None,
+    ) -> int: ...
     def session(self, token: str | None = None) -> Session: ...
     def wait_for(
         self, written: Written, *, datacenters: Iterable[str] | None = None, timeout: float | None = None
@@ -383,5 +432,13 @@ def connect(
     failover: bool | Iterable[str] = True,
     certificates: str | Path | None = None,
     user: str | None = None,
+    tracer: Any = None,
+) -> Client: ...
+def embedded(
+    path: str | os.PathLike[str] | None = None,
+    *,
+    buckets: Iterable[str] = (),
+    consistency: Level = None,
+    timeout: float | None = None,
     tracer: Any = None,
 ) -> Client: ...

@@ -100,3 +100,14 @@ async def test_export_and_import_keep_the_expiry_of_a_key(eu, tmp_path, monkeypa
         del field["expires_at_s"]
     assert await write_record(eu, lasting) == "written"
     assert await copy.ttl() is None
+
+
+async def test_a_touch_without_a_ttl_leaves_a_session_expiring(eu):
+    sessions = eu.lww()
+    await sessions.put("expiry:touched", 1, ttl=1800)
+    before = await sessions.entry("expiry:touched")
+    assert await sessions.touch("expiry:touched")
+    assert before.expires_at_s <= (await sessions.entry("expiry:touched")).expires_at_s < before.expires_at_s + 900
+    assert await sessions.expire("expiry:touched", 600)
+    assert await sessions.touch("expiry:touched")
+    assert 0 < await sessions.ttl("expiry:touched") <= 601

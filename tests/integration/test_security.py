@@ -103,6 +103,23 @@ async def test_a_user_may_do_what_is_granted_and_nothing_else(secure: Secure, op
     assert await operator.get("order:1") == "for others"
 
 
+async def test_a_range_passes_if_it_lies_inside_a_granted_prefix(secure: Secure, operator: Client) -> None:
+    secure.allow(users={"web": ["shop"]})
+    async with secure.connect("web") as kv:
+        await every_node_allows(kv)
+        assert await kv.ping() > 0
+        for inside in (
+            kv.range_keys("user:", "user;"),
+            kv.range_keys("user:0", "user:2", reverse=True),
+            kv.range_keys(end="user:2", after="user:0"),
+        ):
+            assert [key async for key in inside] == ["user:1"]
+        assert [key async for key in kv.range_keys("user:0", "user:2", after="zebra")] == []
+        for start, end in (("user:", None), (None, "user:2"), ("user", "user:2"), ("user:", "user;0")):
+            with pytest.raises(Forbidden):
+                _ = [key async for key in kv.range_keys(start, end)]
+
+
 async def test_a_write_only_user_learns_no_value(secure: Secure, operator: Client) -> None:
     await operator.counter("feed:hits").increment(4242)
     secure.allow(users={"web": ["shop"]})

@@ -1,4 +1,4 @@
-"""`bucket create`, `list`, `show`, `alter` and `drop`: manage the buckets of a running cluster."""
+"""`bucket create`, `list`, `show`, `alter`, `truncate` and `drop`: manage the buckets of a running cluster."""
 
 import sys
 from dataclasses import asdict
@@ -7,20 +7,23 @@ from typing import Annotated, Any
 
 import typer
 
-from crdtkv.cli.options import CONFIG, ConfigFile, Datacenter, Json, Wait
+from crdtkv.cli.options import CONFIG, ConfigFile, Datacenter, Json, Timeout, Wait
 from crdtkv.cli.output import EXIT_NO, as_json, complain, say, table
 from crdtkv.cli.session import with_client
 from crdtkv.client.bucket_description import BucketDescription
+from crdtkv.client.client import Client
 from crdtkv.config.buckets import dropped
 from crdtkv.config.loader import load
 from crdtkv.errors import InvalidRequest
 from crdtkv.operations.buckets import wait_for_change
+from crdtkv.quorum.level import level_named
 from crdtkv.ring.catalog import PAUSED
 
 _TIMEOUT_S = 10.0
 _WAIT_S = 3600.0
 
 Name = Annotated[str, typer.Argument(help="The bucket.")]
+Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")]
 Level = Annotated[str | None, typer.Option("--consistency", "--level", "-l", help="Default consistency level.")]
 Ttl = Annotated[float | None, typer.Option("--ttl", help="Default time to live in seconds; 0 for no expiry.")]
 Places = Annotated[
@@ -42,11 +45,12 @@ Decider = Annotated[
 
 def register(app: typer.Typer) -> None:
     """Add the verbs."""
-    verbs = typer.Typer(no_args_is_help=True, help="Create, change and drop buckets.")
+    verbs = typer.Typer(no_args_is_help=True, help="Create, change, empty and drop buckets.")
     verbs.command()(create)
     verbs.command("list")(list_buckets)
     verbs.command()(show)
     verbs.command()(alter)
+    verbs.command()(truncate)
     verbs.command()(drop)
     app.add_typer(verbs, name="bucket")
 
@@ -120,9 +124,40 @@ def alter(
         _show(bucket, json_output)
 
 
+def truncate(
+    name: Name,
+    yes: Yes = False,
+    keep_bcounters: Annotated[
+        bool, typer.Option("--keep-bcounters", help="Proceed if the bucket has bcounters, which cannot be deleted.")
+    ] = False,
+    level: Annotated[str, typer.Option("--level", "-l", help="Consistency level of the deletes.")] = "LOCAL_QUORUM",
+    timeout: Timeout = _TIMEOUT_S,
+    config: ConfigFile = CONFIG,
+    dc: Datacenter = None,
+    json_output: Json = False,
+) -> None:
+    """Delete all keys of a bucket, and keep its definition.
+
+    Asks for confirmation. The bucket stays in use, and concurrent writes survive. If interrupted, run the command
+    again.
+    """
+    consistency = level_named(level)
+    if not yes:
+        _confirm(config, dc, name, "Truncate it?", "nothing was deleted")
+
+    async def act(client: Client) -> int:
+        return await client.truncate_bucket(name, keep_bcounters=keep_bcounters, consistency=consistency)
+
+    deleted = with_client(config, dc, None, timeout, act)
+    if json_output:
+        as_json({"bucket": name, "deleted": deleted})
+    else:
+        say(f"deleted {deleted:,} keys of bucket {name}")
+
+
 def drop(
     name: Name,
-    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
+    yes: Yes = False,
     wait: Wait = 60.0,
     config: ConfigFile = CONFIG,
     dc: Datacenter = None,
@@ -134,14 +169,19 @@ def drop(
     """
     dropped((), name)  # refuses the default bucket before any question
     if not yes:
-        bucket = with_client(config, dc, None, _TIMEOUT_S, lambda client: client.describe_bucket(name))
-        complain(f"this permanently deletes all keys of bucket {name!r} in {', '.join(bucket.served_by)}")
-        if not sys.stdin.isatty():
-            raise InvalidRequest("nothing was dropped: pass --yes to confirm")
-        typer.confirm("Drop it?", abort=True, err=True)
+        _confirm(config, dc, name, "Drop it?", "nothing was dropped")
     with_client(config, dc, None, _TIMEOUT_S, lambda client: client.drop_bucket(name))
     say(f"dropped bucket {name}")
     _wait(config, name, wait)
+
+
+def _confirm(config: Path, dc: str | None, name: str, question: str, refusal: str) -> None:
+    """Ask before the keys of a bucket are deleted; without a terminal, refuse."""
+    bucket = with_client(config, dc, None, _TIMEOUT_S, lambda client: client.describe_bucket(name))
+    complain(f"this permanently deletes all keys of bucket {name!r} in {', '.join(bucket.served_by)}")
+    if not sys.stdin.isatty():
+        raise InvalidRequest(f"{refusal}: pass --yes to confirm")
+    typer.confirm(question, abort=True, err=True)
 
 
 def _options(

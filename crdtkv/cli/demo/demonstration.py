@@ -164,7 +164,7 @@ class Guarantees(Demonstration):
         began = time.perf_counter()
         await asyncio.gather(here.put("user:1", {"name": "Ada King"}), there.put("user:1", {"name": "A. Lovelace"}))
         await asyncio.gather(here.counter("views").increment(3), there.counter("views").increment(4))
-        mine, theirs = await asyncio.gather(here.get("user:1"), there.get("user:1"))
+        mine, theirs = await asyncio.gather(here.get("user:1", {}), there.get("user:1", {}))
         expect(mine == {"name": "Ada King"} and theirs == {"name": "A. Lovelace"}, "each side reads its own write")
         self.prove(
             f"both sides took writes to the same keys: {one} has {mine['name']!r}, {other} {theirs['name']!r}", began

@@ -1,4 +1,4 @@
-"""`AskEach`: one request to every node of the first data center, for example `status`."""
+"""`AskEach`: one request to every node of the first data center, for example `status`. `AskAny`: to any node."""
 
 from collections.abc import Callable
 from typing import Any
@@ -12,6 +12,8 @@ from crdtkv.wire.messages import Message
 
 #: A node that has no link after so long is taken to be down.
 LINKED_WITHIN_S = 2.0
+#: How long `AskAny` waits for one node before it also asks the next.
+NEXT_AFTER_S = 0.1
 
 
 class AskEach(Call):
@@ -89,6 +91,52 @@ class AskEach(Call):
         self._waiting -= 1
         if not self._waiting:
             self.end(self._answers, self._error)
+
+
+class AskAny(Call):
+    """A request to one linked node after another, until one answers; the result says whether one did.
+
+    The nodes of the data center in use are asked first, then those that the client may fail over to.
+    """
+
+    def __init__(self, request: Callable[[int], Message], timeout_s: float) -> None:
+        super().__init__()
+        self._request = request
+        self._timeout_s = timeout_s
+        self._deadline_s = 0.0
+        self._unasked: list[NodeLink] = []
+        self._waiting = 0
+
+    def begin(self, parts: ClientParts) -> None:
+        """Ask the first node."""
+        self.parts = parts
+        self._deadline_s = parts.step.now + self._timeout_s
+        current = parts.routing.current
+        views = [current, *[view for view in parts.routing.views if view is not current]]
+        self._unasked = [link for view in views for link in view.linked.values()]
+        self._ask_next()
+
+    def answered(self, reply: Any) -> None:
+        """End the call."""
+        self.end(True)
+
+    def failed(self, error: CrdtkvError) -> None:
+        """Continue with the next node."""
+        self._waiting -= 1
+        self._ask_next()
+
+    def _ask_next(self) -> None:
+        if self.is_over:
+            return
+        now = self.parts.step.now
+        self._unasked = [link for link in self._unasked if link.is_open]
+        if self._unasked and now < self._deadline_s:
+            link = self._unasked.pop(0)
+            self._waiting += 1
+            self.parts.timers.at(now + NEXT_AFTER_S, self._ask_next)
+            link.ask(self._request(link.next_id()), self, self._deadline_s - now)
+        elif not self._waiting:
+            self.end(False)
 
 
 class _NodeRequest:

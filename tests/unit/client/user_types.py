@@ -1,4 +1,4 @@
-"""What type checkers know of the public client. `make check` verifies it; none of this runs."""
+"""What type checkers know of the public client. `test_types.py` verifies it; none of this runs."""
 
 from typing import Any, assert_type
 
@@ -14,6 +14,16 @@ async def of_the_asynchronous_client(kv: crdtkv.Client) -> None:
     assert_type(await kv.set("tags", of=crdtkv.TEXT).members(), set[str])
     assert_type(await kv.set("tags").members(), set[Any])
     assert_type(await kv.counter("views").increment(), int)
+    assert_type(await texts.get("a"), str | None)
+    assert_type(await texts.get("a", ""), str)
+    assert_type(await texts.get("a", default=0), str | int)
+    assert_type(await texts.get_many(["a"]), dict[str, str | crdtkv.CrdtkvError | None])
+    assert_type(await texts.modify("a", lambda text: text + "!", default=""), str)
+    assert_type(await kv.bucket("lists", of=crdtkv.model(list[int])).get("a", []), list[int])
+    await kv.modify("visits", lambda count: count + 1, default=0)
+    print((await kv.get("user:1", {}))["name"])
+    await kv.create_bucket("copy", **(await kv.describe_bucket("carts")).options)
+    await kv.alter_bucket("carts", consistency=crdtkv.ONE, ttl_s=60, datacenters=None)
     async for key, entry in texts.scan("user:"):
         assert_type(key, str | bytes)
         assert_type(entry.siblings, list[str])
@@ -23,5 +33,10 @@ async def of_the_asynchronous_client(kv: crdtkv.Client) -> None:
 def of_the_synchronous_client(kv: crdtkv.sync.Client) -> None:
     kv.bucket("carts").put("user:1", {"name": "Ada"})
     assert_type(kv.set("tags", of=crdtkv.TEXT).members(), set[str])
+    texts = kv.bucket("carts", of=crdtkv.TEXT)
+    assert_type(texts.get("a"), str | None)
+    assert_type(texts.get("a", ""), str)
+    assert_type(texts.get_many(["a"]), dict[str, str | crdtkv.CrdtkvError | None])
+    assert_type(kv.ping(), float)
     for _, entry in kv.bucket("carts", of=crdtkv.TEXT).scan():
         assert_type(entry.siblings, list[str])

@@ -45,7 +45,10 @@ class _Synchronous(ast.NodeTransformer):
     """Turns the definition of a class into its stub."""
 
     def visit_ClassDef(self, node: ast.ClassDef) -> ast.ClassDef:
-        node.body = [self.visit(one) for one in node.body if _is_public(one)] or [ast.Expr(ast.Constant(...))]
+        public = [one for one in node.body if _is_public(one)]
+        overloaded = {one.name for one in public if _is_overload(one)}
+        declared = [one for one in public if _is_overload(one) or one.name not in overloaded]
+        node.body = [self.visit(one) for one in declared] or [ast.Expr(ast.Constant(...))]
         return node
 
     def visit_AsyncFunctionDef(self, node: ast.AsyncFunctionDef) -> ast.FunctionDef:
@@ -82,6 +85,10 @@ def _is_public(member: ast.stmt) -> bool:
     return not member.name.startswith("_") or member.name in SYNCHRONOUS
 
 
+def _is_overload(member: ast.FunctionDef | ast.AsyncFunctionDef) -> bool:
+    return "overload" in map(ast.unparse, member.decorator_list)
+
+
 def stubs() -> str:
     """Return the text of the stubs."""
     defined: list[ast.stmt] = []
@@ -98,7 +105,7 @@ def stubs() -> str:
                     defined.append(_Synchronous().visit(node))
                 case ast.ClassDef(name=kind):
                     sources.setdefault(kind, (module, kind))
-                case ast.FunctionDef(name="connect"):
+                case ast.FunctionDef(name="connect" | "embedded"):
                     defined.append(_Synchronous().visit(node))
     own = {node.name for node in defined if isinstance(node, ast.ClassDef)}
     used = {node.id for one in defined for node in ast.walk(one) if isinstance(node, ast.Name)}
