@@ -74,9 +74,11 @@ class AgreedTime:
     def is_pending(self) -> bool:
         """Whether the node waits for a witness, after its start or a jump; nothing final may depend on its time.
 
-        A jump does not show which clock is wrong: the monotonic one stands still while a host is suspended.
+        A jump does not show which clock is wrong: the monotonic one stands still while a host is suspended. If the
+        time before the jump was never confirmed, the jump may be its correction, so the node waits until it knows.
         """
-        return self.has_witnesses and self._now_s < self._pending_until_s
+        is_in_doubt = not self.is_confirmed and not self._readings and self._agreed_ms != self._wall_ms
+        return self.has_witnesses and (self._now_s < self._pending_until_s or is_in_doubt)
 
     def at(self, now: Now) -> Now:
         """Take the host's clocks; return them with the agreed time in place of the wall clock."""

@@ -27,6 +27,7 @@ from crdtkv.sim.plan.uses import switches_used_by
 from crdtkv.sim.plan.workload import Call
 from crdtkv.sim.world.sim_world import SimWorld
 from crdtkv.sim.world.stored import violated
+from crdtkv.sim.world.unconfirmed_time import UnconfirmedTime
 
 TIMEOUTS_S = (1.0, 3.0, 8.0)
 
@@ -36,6 +37,7 @@ class SharedBucket(Protocol):
 
     generations: dict[str, set[int]]
     unconfirmed_lag_s: dict[str, float]
+    unconfirmed_time: UnconfirmedTime
     contested_s: dict[bytes, float]
 
     @property

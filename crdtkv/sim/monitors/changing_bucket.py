@@ -32,6 +32,7 @@ from crdtkv.sim.plan.uses import GROWING
 from crdtkv.sim.world.host import EPOCH_MS
 from crdtkv.sim.world.shown import member_added_by, members_in
 from crdtkv.sim.world.stored import parse, violated
+from crdtkv.sim.world.unconfirmed_time import UnconfirmedTime
 from crdtkv.sim.world.view import NodeView, WorldView
 from crdtkv.storage import rows
 from crdtkv.storage.memory import Batch
@@ -49,6 +50,7 @@ class ChangingBucket(Monitor):
         self.generations: dict[str, set[int]] = {}
         #: By member: how far behind the time of its writer was, if no second clock had confirmed that time.
         self.unconfirmed_lag_s: dict[str, float] = {}
+        self.unconfirmed_time = UnconfirmedTime()
         #: By identity: when a conditional write last tried to supersede the decisions of two data centers at once.
         self.contested_s: dict[bytes, float] = {}
         self._adopted: dict[Definition, None] = {}
@@ -64,6 +66,7 @@ class ChangingBucket(Monitor):
     def stepped(self, node: NodeView, events: list[Event], effects: Effects) -> None:
         """Note the definition that a node uses, and contested keys."""
         assert node.core is not None
+        self.unconfirmed_time.stepped(node, self._world.now)
         for message in (one for event in events if isinstance(event, Received) for one in event.messages):
             if isinstance(message, ConditionalRequest) and len({*message.expected[::2]}) > 1:
                 self.contested_s[message.identity] = self._world.now

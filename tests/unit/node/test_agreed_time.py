@@ -5,7 +5,7 @@ import pytest
 from crdtkv.causality.hybrid_clock import wall_ms_of
 from crdtkv.ids import identity_of
 from crdtkv.node.geo_rpc.clock_exchange import ROUND_TRIP_MAX_MS
-from crdtkv.node.kernel.agreed_time import JUMP_LASTS_S, STARTING_S, TOLERANCE_MS, AgreedTime
+from crdtkv.node.kernel.agreed_time import JUMP_LASTS_S, STARTING_S, TOLERANCE_MS, AgreedTime, Reading
 from crdtkv.node.kernel.events import DatacenterReached, Now, Received
 from crdtkv.sim.world.shown import plain, values_of
 from crdtkv.wire.client_messages import MutateReply
@@ -165,3 +165,16 @@ def test_a_node_that_is_alone_in_its_datacenter_has_witnesses_in_another():
     world.step("us-1", DatacenterReached("eu", True))  # from here on, its wall clock seems to have jumped back
     world.flow()
     assert world.cores["us-1"].parts.kernel.step.now.wall_ms == right().wall_ms
+
+
+@either_way
+def test_a_jump_away_from_a_time_that_was_never_confirmed_is_doubted_until_a_witness_answers(off_s):
+    def at(now_s, error_s):
+        time.at(Now(now_s, WALL_MS + int(1000 * (now_s + error_s))))
+        return time.is_pending
+
+    time = AgreedTime(Now(0.0, WALL_MS + 1000 * off_s))
+    time.has_witnesses = True
+    assert [at(0, off_s), at(STARTING_S, off_s), at(5, 0), at(5 + 2 * STARTING_S, 0)] == [True, False, True, True]
+    time.read("eu-2", Reading(WALL_MS, WALL_MS, 1, True, 9.0))
+    assert (at(10, 0), time.correction_ms) == (False, 0)
