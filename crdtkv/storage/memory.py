@@ -1,8 +1,9 @@
-"""The store in memory, with a disk's crash semantics; the simulator's disk.
+"""The store in memory, with a disk's crash semantics; the disk of the simulator, and of an embedded store.
 
 Committed batches wait in `_unsynced` until a `sync`; `crash` drops a suffix of them, as a power loss does.
 """
 
+import sys
 from bisect import bisect_left, insort
 
 from crdtkv.storage.store import SCAN_BYTES, Row, overlaid_keys
@@ -29,7 +30,7 @@ class MemoryStore:
 
     def scan(self, start: bytes, stop: bytes, limit: int, limit_bytes: int = SCAN_BYTES) -> list[Row]:
         """Return rows with `start <= row < stop` in order, up to one of the limits, buffered writes included."""
-        names = set(self._between(start, stop))
+        names = set(self._between(start, stop, limit))
         names.update(row for row in self._buffer if start <= row < stop)
         found: list[Row] = []
         size = 0
@@ -45,7 +46,7 @@ class MemoryStore:
     def scan_keys(self, start: bytes, stop: bytes, limit: int, reverse: bool = False) -> list[bytes]:
         """See `Store.scan_keys`."""
         buffered = {row: value for row, value in self._buffer.items() if start <= row < stop}
-        return overlaid_keys(self._between(start, stop), buffered, reverse)[:limit]
+        return overlaid_keys(self._between(start, stop, limit, reverse), buffered, reverse)[:limit]
 
     def first_above(self, start: bytes, stop: bytes, bound: bytes, limit: int, reverse: bool) -> bytes | None:
         """See `Store.first_above`."""
@@ -107,9 +108,11 @@ class MemoryStore:
         """Drop buffered writes."""
         self._buffer = {}
 
-    def _between(self, start: bytes, stop: bytes) -> list[bytes]:
-        """Return the committed rows of a range, sorted."""
-        return self._sorted[bisect_left(self._sorted, start) : bisect_left(self._sorted, stop)]
+    def _between(self, start: bytes, stop: bytes, limit: int = sys.maxsize, reverse: bool = False) -> list[bytes]:
+        """Return enough committed rows from one end of a range that `limit` remain after the buffered deletions."""
+        first, end = bisect_left(self._sorted, start), bisect_left(self._sorted, stop)
+        count = limit + len(self._buffer)
+        return self._sorted[max(first, end - count) : end] if reverse else self._sorted[first : min(end, first + count)]
 
     def _apply(self, batch: Batch) -> None:
         for row, value in batch.items():
