@@ -60,10 +60,10 @@ def as_json(document: Any) -> None:
     _write(strict_json.dumps(plain(document), is_ascii=sys.stdout.encoding.lower() not in ("utf-8", "utf8")))
 
 
-def done(json_output: bool, key: str, text: str) -> None:
-    """Report a completed write."""
+def done(json_output: bool, key: str, text: str, **fields: object) -> None:
+    """Report a completed write; `fields` tell programs what `text` tells people."""
     if json_output:
-        as_json({**named(key), "ok": True})
+        as_json({**named(key), "ok": True, **fields})
     else:
         say(text)
 

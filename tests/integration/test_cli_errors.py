@@ -374,7 +374,8 @@ async def test_a_data_center_that_running_nodes_do_not_know_is_told_with_what_to
         1,
         " no node in ap responds: check its hosts and the network",
     )
-    assert (hints.code, hints.err) == (0, "")
+    assert (hints.code, hints.out) == (0, "no hints on the nodes that answered\n")
+    assert hints.complaint == "crdtkv: ap-1 did not answer, and may hold hints"
 
 
 async def test_the_status_of_a_cluster_that_does_not_run_exits_with_1(nobody: Path) -> None:

@@ -58,5 +58,7 @@ def _ask(config: Path, data: Path, one: str | None, other: str | None, is_cut: b
     if one is not None and one == other:
         raise InvalidRequest(f"the two data centers must be different, got {one!r} twice")
     pairs = [pair for pair in combinations(known, 2) if named <= set(pair)]
+    if not pairs:
+        raise InvalidRequest(f"there are no links between data centers: the configuration has only {known[0]}")
     asyncio.run(Cuts(data).ask(pairs, is_cut))
     return pairs

@@ -7,12 +7,12 @@ from typing import Annotated, Any
 import typer
 
 from crdtkv.cli.options import CONFIG, ConfigFile, Datacenter, Json, Wait
-from crdtkv.cli.output import EXIT_NO, as_json, say, table
+from crdtkv.cli.output import EXIT_NO, as_json, complain, say, table
 from crdtkv.cli.session import with_client
 from crdtkv.client.client import Client
 from crdtkv.config.loader import load
 from crdtkv.config.model import ClusterConfig
-from crdtkv.errors import InvalidRequest
+from crdtkv.errors import InvalidRequest, NoNodeReachable
 from crdtkv.operations.lag import comparisons_left
 from crdtkv.operations.survey import ask_everybody
 
@@ -20,6 +20,23 @@ _HINTS = ("datacenter", "node", "for", "rows", "bytes", "oldest_s", "dropped")
 _LOOK_EVERY_S = 0.2
 
 _Status = dict[str, dict[str, Any] | None]
+
+
+class Attendance:
+    """The nodes that may not have done their part of a repair: one that is down or has restarted has nothing left."""
+
+    def __init__(self, begun: _Status) -> None:
+        self._uptimes_s = {name: node.get("uptime_s", 0) for name, node in begun.items() if node is not None}
+        self._left_out = begun.keys() - self._uptimes_s.keys()
+        #: The nodes that missed the start, have restarted since, or did not answer last time.
+        self.absent = set(self._left_out)
+
+    def note(self, status: _Status) -> None:
+        """Take the next status of all nodes."""
+        uptimes_s = {name: node.get("uptime_s", 0) for name, node in status.items() if node is not None}
+        self._left_out |= {name for name, now_s in uptimes_s.items() if now_s < self._uptimes_s.get(name, 0)}
+        self._uptimes_s |= uptimes_s
+        self.absent = self._left_out | (status.keys() - uptimes_s.keys())
 
 
 def register(app: typer.Typer) -> None:
@@ -31,17 +48,22 @@ def register(app: typer.Typer) -> None:
 def hints(config: ConfigFile = CONFIG, json_output: Json = False) -> None:
     """Show the hints stored for unavailable nodes.
 
-    Exits with 0 if there are none. "dropped" means that hint storage overflowed; anti-entropy repairs the target node
-    when it returns.
+    Exits with 0 if the nodes that answer have none. "dropped" means that hint storage overflowed; anti-entropy repairs
+    the target node when it returns.
     """
     told = asyncio.run(ask_everybody(load(config)))
     rows = [row for dc, nodes in told.items() for row in _hint_rows(dc, nodes)]
+    silent = [name for nodes in told.values() for name, node in nodes.items() if node is None]
+    if len(silent) == sum(map(len, told.values())):
+        raise NoNodeReachable("no node answers, so their hints are unknown")
     if json_output:
         as_json([dict(zip(_HINTS, row, strict=True)) for row in rows])
     elif rows:
         table("", _HINTS, rows)
     else:
-        say("no hints")
+        say("no hints on the nodes that answered" if silent else "no hints")
+    if silent:
+        complain(f"{', '.join(silent)} did not answer, and may hold hints")
     if rows:
         raise typer.Exit(EXIT_NO)
 
@@ -70,8 +92,10 @@ def repair(
         begun = await client.repair(partition, between=peer)
         before = {name: _repaired(node) for name, node in begun.items() if node is not None}
         began, shown = time.monotonic(), -1
+        attendance = Attendance(begun)
         while True:
             status = await client.status()
+            attendance.note(status)
             left = sum(_left(node, peer) for node in status.values() if node is not None)
             if left != shown and not json_output:
                 say(f"{left:,} partition comparisons remaining")
@@ -80,10 +104,11 @@ def repair(
                 break
             await asyncio.sleep(_LOOK_EVERY_S)
         after = {name: _repaired(node) for name, node in status.items() if node is not None}
+        strangers = {name for name, node in begun.items() if node is not None and not _knows(node, peer)}
         return {
             "left": left,
             "repaired": sum(count - before.get(name, count) for name, count in after.items()),
-            "silent": sorted(name for name, node in begun.items() if node is None or not _knows(node, peer)),
+            "silent": sorted(attendance.absent | strangers),
             "seconds": round(time.monotonic() - began, 3),
         }
 
@@ -91,10 +116,11 @@ def repair(
     if json_output:
         as_json({**done, "mended": done["repaired"]})  # `mended` is a deprecated alias
     else:
-        what = "compared everything" if not done["left"] else f"not done: {done['left']} comparisons remaining"
+        what = "compared in part" if done["silent"] else "compared everything"
+        what = f"not done: {done['left']} comparisons remaining" if done["left"] else what
         say(f"{what}; repaired {done['repaired']:,} differences in {done['seconds']:.1f} s")
         if done["silent"]:
-            why = "did not answer" if peer is None else f"did not answer, or do not know {peer}"
+            why = "did not answer throughout" + ("" if peer is None else f", or do not know {peer}")
             say(f"skipped {', '.join(done['silent'])}: {why}")
     if done["left"] or done["silent"]:
         raise typer.Exit(EXIT_NO)

@@ -7,6 +7,7 @@ import typer
 
 from crdtkv.cli.arguments import no_nan, only_for, parsed_member, parsed_number
 from crdtkv.cli.data import queries
+from crdtkv.cli.data.removal import Target, absent_among, distinct, target_of, warn_of_absent
 from crdtkv.cli.options import CONFIG, AsText, BucketName, ConfigFile, Datacenter, Json, Key, LevelText, Timeout, Ttl
 from crdtkv.cli.output import EXIT_NO, as_json, complain, done, named, say, shown
 from crdtkv.cli.session import with_client
@@ -20,7 +21,7 @@ from crdtkv.encoding.json_text import in_order, member_text
 from crdtkv.errors import InvalidRequest
 from crdtkv.ids import DEFAULT_BUCKET
 
-_REMOVABLE = ("set", "rwset")
+_REMOVABLE = ("set", "rwset", "board")
 
 _Members = Annotated[
     list[str], typer.Argument(help="Members: parsed as JSON if valid, otherwise as text.", show_default=False)
@@ -58,20 +59,23 @@ def add(
 ) -> None:
     """Add members to a set, or elements to a HyperLogLog (hll)."""
     only_for("add", type_tag, (*SETS, "hll"))
+    added = distinct([parsed_member(member, text) for member in members])
 
     async def act(client: Client) -> None:
         handle: Any = client.bucket(bucket).of_type(type_tag, key)
-        await handle.add(*[parsed_member(member, text) for member in members], ttl=ttl)
+        await handle.add(*added, ttl=ttl)
 
     with_client(config, dc, level, timeout, act)
-    done(json_output, key, f"added {len(members)} to {shown(key)}")
+    done(json_output, key, f"added {len(added)} to {shown(key)}")
 
 
 def remove(
     key: Key,
     members: _Members,
     bucket: BucketName = DEFAULT_BUCKET,
-    type_tag: Annotated[str, typer.Option("--type", "-t", help="set, rwset or board.")] = "set",
+    type_tag: Annotated[
+        str | None, typer.Option("--type", "-t", help="set, rwset or board. Default: the key's type.")
+    ] = None,
     text: AsText = False,
     config: ConfigFile = CONFIG,
     dc: Datacenter = None,
@@ -80,17 +84,24 @@ def remove(
     json_output: Json = False,
 ) -> None:
     """Remove members from a set or board. Concurrent adds survive, except in an rwset."""
-    only_for("remove", type_tag, (*_REMOVABLE, "board"))
+    only_for("remove", type_tag or "set", _REMOVABLE)
+    gone = distinct([parsed_member(member, text) for member in members])
 
-    async def act(client: Client) -> None:
-        gone = [parsed_member(member, text) for member in members]
-        handle: Any = client.bucket(bucket).of_type(type_tag, key)
-        is_one_call = type_tag != "board" or handle._ref.changes_several
+    async def act(client: Client) -> tuple[Target, list[Any] | None]:
+        target = await target_of(client.bucket(bucket), key, type_tag, _REMOVABLE)
+        handle: Any = client.bucket(bucket).of_type(target.type_tag, key)
+        absent = None if target.exists is None else await absent_among(handle, gone)
+        is_one_call = target.type_tag != "board" or handle._ref.changes_several
         for some in [gone] if is_one_call else [[member] for member in gone]:
             await handle.remove(*some)
+        return target, absent
 
-    with_client(config, dc, level, timeout, act)
-    done(json_output, key, f"removed {len(members)} from {shown(key)}")
+    target, absent = with_client(config, dc, level, timeout, act)
+    count = None if absent is None else len(gone) - len(absent)
+    told = f"up to {len(gone)}" if count is None else count
+    done(json_output, key, f"removed {told} from {shown(key)}", removed=count)
+    warn_of_absent(f"the {target.type_tag} {shown(key)}", absent)
+    target.warn()
 
 
 def members(
@@ -149,7 +160,9 @@ def enable(
 def disable(
     key: Key,
     bucket: BucketName = DEFAULT_BUCKET,
-    type_tag: _FlagType = "flag",
+    type_tag: Annotated[
+        str | None, typer.Option("--type", "-t", help="flag or dwflag. Default: the key's type.")
+    ] = None,
     config: ConfigFile = CONFIG,
     dc: Datacenter = None,
     level: LevelText = None,
@@ -160,14 +173,17 @@ def disable(
 
     A concurrent enable wins in a flag and loses in a dwflag.
     """
-    only_for("disable", type_tag, FLAGS)
+    only_for("disable", type_tag or "flag", FLAGS)
 
-    async def act(client: Client) -> None:
-        handle: Any = client.bucket(bucket).of_type(type_tag, key)
+    async def act(client: Client) -> Target:
+        target = await target_of(client.bucket(bucket), key, type_tag, FLAGS)
+        handle: Any = client.bucket(bucket).of_type(target.type_tag, key)
         await handle.disable()
+        return target
 
-    with_client(config, dc, level, timeout, act)
-    done(json_output, key, f"{shown(key)} is off")
+    target = with_client(config, dc, level, timeout, act)
+    done(json_output, key, f"the {target.type_tag} {shown(key)} is off" if target.caveat else f"{shown(key)} is off")
+    target.warn()
 
 
 def score(

@@ -1,16 +1,21 @@
 """`expire`, `persist`, `ttl`: the expiry of a whole key."""
 
+import time
 from typing import Annotated, Any
 
 import typer
 
 from crdtkv.cli.data.keys import AnyType, type_of
+from crdtkv.cli.data.removal import if_readable
 from crdtkv.cli.options import CONFIG, BucketName, ConfigFile, Datacenter, Json, Key, LevelText, Timeout
 from crdtkv.cli.output import EXIT_NO, as_json, complain, named, say, shown
 from crdtkv.cli.session import with_client
 from crdtkv.client.client import Client
 from crdtkv.client.handles import Handle
 from crdtkv.ids import DEFAULT_BUCKET
+
+#: How much the clocks of the nodes that set and read an expiry may differ, in seconds.
+_SKEW_S = 1.0
 
 
 def register(app: typer.Typer) -> None:
@@ -36,11 +41,17 @@ def expire(
     Exits with 1 if the key has no value.
     """
 
-    async def act(client: Client) -> bool:
-        return await (await _handle(client, bucket, key, type_tag)).expire(seconds)
+    async def act(client: Client) -> tuple[bool, float | None]:
+        """Also return the seconds that are left, if they are fewer."""
+        handle, began_s = await _handle(client, bucket, key, type_tag), time.monotonic()
+        exists = await handle.expire(seconds)
+        left_s = await if_readable(handle.ttl()) if exists else None
+        is_sooner = left_s is not None and left_s < seconds - (time.monotonic() - began_s) - _SKEW_S
+        return exists, left_s if is_sooner else None
 
-    exists = with_client(config, dc, level, timeout, act)
-    text = f"{shown(key)} expires in {seconds:.15g} s" if exists else f"{shown(key)} has no value"
+    exists, sooner_s = with_client(config, dc, level, timeout, act)
+    _warn_of_parts(key, sooner_s)
+    text = f"{shown(key)} expires in {sooner_s or seconds:.15g} s" if exists else f"{shown(key)} has no value"
     _answer(exists, text, {**named(key), "ok": exists} if json_output else None)
 
 
@@ -59,11 +70,14 @@ def persist(
     Exits with 1 if the key has no expiry or no value.
     """
 
-    async def act(client: Client) -> bool:
-        return await (await _handle(client, bucket, key, type_tag)).persist()
+    async def act(client: Client) -> tuple[bool, float | None]:
+        handle = await _handle(client, bucket, key, type_tag)
+        return await handle.persist(), await if_readable(handle.ttl())
 
-    had_one = with_client(config, dc, level, timeout, act)
+    had_one, left_s = with_client(config, dc, level, timeout, act)
+    _warn_of_parts(key, left_s)
     text = f"removed the expiry of {shown(key)}" if had_one else f"{shown(key)} has no expiry"
+    text += " as a whole" if left_s is not None else ""
     _answer(had_one, text, {**named(key), "ok": had_one} if json_output else None)
 
 
@@ -93,6 +107,11 @@ def ttl(
 async def _handle(client: Client, bucket: str, key: str, type_tag: str | None) -> Handle[Any]:
     keys = client.bucket(bucket)
     return keys.of_type(await type_of(keys, key, type_tag), key)
+
+
+def _warn_of_parts(key: str, left_s: float | None) -> None:
+    if left_s is not None:
+        complain(f"the members or fields of {shown(key)} have their own TTLs: the last one expires in {left_s:.15g} s")
 
 
 def _answer(is_yes: bool, text: str, document: dict[str, Any] | None) -> None:

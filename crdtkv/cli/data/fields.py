@@ -10,12 +10,13 @@ from typing import Annotated, Any
 import typer
 
 from crdtkv.cli.arguments import either, parsed_member, parsed_number, parsed_value, typed_bytes
+from crdtkv.cli.data.removal import absent_among, distinct, if_readable, warn_of_absent
 from crdtkv.cli.options import CONFIG, AsText, BucketName, ConfigFile, Datacenter, Json, Key, LevelText, Timeout, Ttl
-from crdtkv.cli.output import EXIT_NO, as_json, done, escaped, named, say, shown
+from crdtkv.cli.output import EXIT_NO, complain, done, escaped, named, shown
 from crdtkv.cli.session import with_client
 from crdtkv.cli.showing import print_read
 from crdtkv.client.client import Client
-from crdtkv.client.container import Container
+from crdtkv.client.container import Container, MapHandle
 from crdtkv.client.entry import ValueEntry
 from crdtkv.client.handles import Handle
 from crdtkv.crdt.map import FIELD_TYPES
@@ -75,23 +76,32 @@ def field(
     if ttl is not None and not times:
         raise InvalidRequest(f"{operation} takes no --ttl")
 
-    async def act(client: Client) -> ValueEntry[Any] | None:
-        handle: Any = field_of(client.bucket(bucket), key, fields)
-        if operation == "get":
-            return await handle.entry()  # type: ignore[no-any-return]
-        await getattr(handle, operation)(*values, **times)
-        return None
+    name = f"{escaped(path)} of {shown(key)}"
 
-    entry = with_client(config, dc, level, timeout, act)
-    if entry is not None:
-        if not print_read(
-            type_tag, f"{escaped(path)} of {shown(key)}", {**named(key), "field": path}, entry, json_output
-        ):
+    async def read(client: Client) -> ValueEntry[Any]:
+        return await field_of(client.bucket(bucket), key, fields).entry()
+
+    async def write(client: Client) -> tuple[bool | None, list[Any] | None]:
+        """Return whether a field to delete existed, and which members to remove did not."""
+        handle = field_of(client.bucket(bucket), key, fields)
+        before = await if_readable(handle.entry()) if operation == "delete" else None
+        absent = await absent_among(handle, distinct(values)) if operation == "remove" else None
+        await getattr(handle, operation)(*values, **times)
+        return None if before is None else before.exists, absent
+
+    if operation == "get":
+        entry = with_client(config, dc, level, timeout, read)
+        if not print_read(type_tag, name, {**named(key), "field": path}, entry, json_output):
             raise typer.Exit(EXIT_NO)
-    elif json_output:
-        as_json({**named(key), "field": path, "ok": True})
+        return
+    existed, absent = with_client(config, dc, level, timeout, write)
+    if operation == "delete":
+        told = f"nothing to delete: {name} has no value" if existed is False else f"deleted {name}"
+        done(json_output, key, told, field=path, deleted=existed)
     else:
-        say(f"{'deleted' if operation == 'delete' else 'wrote'} {escaped(path)} of {shown(key)}")
+        is_vain = absent is not None and len(absent) == len(distinct(values))
+        done(json_output, key, f"nothing to remove from {name}" if is_vain else f"wrote {name}", field=path)
+        warn_of_absent(name, absent)
 
 
 def update(
@@ -124,11 +134,36 @@ def update(
     if not any(changes.values()):
         raise InvalidRequest("update needs at least one of --put, --increment, --add, --remove and --delete")
 
-    async def act(client: Client) -> None:
-        await client.bucket(bucket).map(key).update(**changes, ttl=ttl)
+    async def act(client: Client) -> tuple[list[bytes], dict[bytes, list[Any]]]:
+        handle = client.bucket(bucket).map(key)
+        absent = await _absent_in(handle, changes["delete"], changes["remove"])
+        await handle.update(**changes, ttl=ttl)
+        return absent
 
-    with_client(config, dc, level, timeout, act)
-    done(json_output, key, f"updated {shown(key)}")
+    names, members = with_client(config, dc, level, timeout, act)
+    is_vain = not (put or increment or add) and (names, members) == (changes["delete"], changes["remove"])
+    done(json_output, key, f"nothing to remove from {shown(key)}" if is_vain else f"updated {shown(key)}")
+    if names:
+        complain(f"the map {shown(key)} has no field {', '.join(map(shown, names))}")
+    for name, absent in members.items():
+        warn_of_absent(f"set:{shown(name)} of {shown(key)}", absent)
+
+
+async def _absent_in(
+    handle: MapHandle, names: list[bytes], members: dict[bytes, list[Any]]
+) -> tuple[list[bytes], dict[bytes, list[Any]]]:
+    """Return the fields, and the members of its sets, that a map does not have; none once it cannot be read."""
+    absent_names: list[bytes] = []
+    absent_members: dict[bytes, list[Any]] = {}
+    for name in names:
+        if (exists := await if_readable(handle.contains(name))) is None:
+            return [], {}
+        absent_names += [] if exists else [name]
+    for name, some in members.items():
+        if (absent := await absent_among(handle.set(name), some)) is None:
+            return [], {}
+        absent_members[name] = absent
+    return absent_names, absent_members
 
 
 def _by_name(option: str, given: list[str] | None) -> list[tuple[bytes, list[str]]]:

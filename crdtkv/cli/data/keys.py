@@ -8,6 +8,7 @@ import typer
 
 from crdtkv.cli.arguments import either, key_of, only_for, parsed_number, parsed_value
 from crdtkv.cli.data.conditional import IfVersion, KeepTtl, expected_of, report, values_in
+from crdtkv.cli.data.removal import Target, target_of
 from crdtkv.cli.options import (
     CONFIG,
     AsText,
@@ -32,7 +33,7 @@ from crdtkv.client.entry import ValueEntry
 from crdtkv.client.written import Written
 from crdtkv.crdt.number import Number
 from crdtkv.crdt.registry import TYPES
-from crdtkv.errors import Forbidden, InvalidRequest, ReadTimeout, Unavailable
+from crdtkv.errors import InvalidRequest
 from crdtkv.ids import DEFAULT_BUCKET
 
 AnyType = Annotated[str | None, typer.Option("--type", "-t", help=f"{either(tuple(TYPES))}. Default: the key's type.")]
@@ -40,10 +41,7 @@ AnyType = Annotated[str | None, typer.Option("--type", "-t", help=f"{either(tupl
 
 async def type_of(bucket: Bucket[Any], key: str, given: str | None) -> str:
     """Return the given type, or else the only type under which a key exists; `register` if there is none."""
-    return given if given is not None else _only(await bucket.types_of(key), key)
-
-
-def _only(types: list[str], key: str) -> str:
+    types = [given] if given is not None else await bucket.types_of(key)
     if len(types) > 1:
         raise InvalidRequest(f"{shown(key)} exists as {' and as '.join(types)}: choose one with --type")
     return types[0] if types else "register"
@@ -149,34 +147,21 @@ def delete(
         async def delete_if(client: Client) -> ConditionalResult[Any]:
             return await values_in(client, bucket, guarded)._conditional(key).delete(expected, None)
 
-        report(with_client(config, dc, None, timeout, delete_if), key, guarded, f"deleted {shown(key)}", json_output)
+        text = f"deleted {shown(key)}" if expected else f"nothing to delete: the {guarded} {shown(key)} has no value"
+        report(with_client(config, dc, None, timeout, delete_if), key, guarded, text, json_output)
         return
 
-    async def act(client: Client) -> str | None:
+    async def act(client: Client) -> Target:
         place: Bucket[Any] = client.bucket(bucket)
-        chosen, caveat = (type_tag, None) if type_tag is not None else await _type_to_delete(place, key)
-        await place.of_type(chosen, key).delete()
-        return caveat
+        target = await target_of(place, key, type_tag, ("register", *TYPES))
+        await place.of_type(target.type_tag, key).delete()
+        return target
 
-    caveat = with_client(config, dc, level, timeout, act)
-    done(json_output, key, f"deleted {shown(key)}" if caveat is None else f"deleted the register {shown(key)}")
-    if caveat is not None:
-        complain(f"{caveat}: choose another type with --type")
-
-
-async def _type_to_delete(bucket: Bucket[Any], key: str) -> tuple[str, str | None]:
-    """Return the type that `delete` chooses by itself, and a warning if the key may keep a value of another type.
-
-    In doubt it is the register, which is what scripts for earlier releases mean.
-    """
-    try:
-        types = await bucket.types_of(key)
-    except (Forbidden, ReadTimeout, Unavailable) as error:  # a write may still be possible
-        return "register", f"the type of {shown(key)} could not be read ({error})"
-    if len(types) > 1 and "register" in types:
-        types.remove("register")
-        return "register", f"{shown(key)} still exists as {' and as '.join(types)}"
-    return _only(types, key), None
+    target = with_client(config, dc, level, timeout, act)
+    what = f"the {target.type_tag} {shown(key)}" if target.caveat else shown(key)
+    text = f"nothing to delete: {what} has no value" if target.exists is False else f"deleted {what}"
+    done(json_output, key, text, deleted=target.exists)
+    target.warn()
 
 
 def delete_prefix(
