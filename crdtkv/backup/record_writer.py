@@ -1,14 +1,15 @@
 """Makes a key equal to its record, expiries included, by writing only the differences.
 
-Concurrent writes of other clients are kept. Grow-only types (gset, maxreg, minreg, hll) are joined with the current
-value instead of replacing it.
+All differences are found before anything is written; `record_commit` sends them. Concurrent writes of other clients are
+kept. Grow-only types (gset, maxreg, minreg, hll) are joined with the current value instead of replacing it.
 """
 
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from typing import Any, Literal
 
 from crdtkv.backup.lifetimes import Expiry, earliest, expiry_of, is_past, is_same, part_expiries
+from crdtkv.backup.record_commit import FOREVER, Commit, FieldPath, Life, Write
 from crdtkv.backup.records import (
     CUTOFF,
     Record,
@@ -24,38 +25,39 @@ from crdtkv.backup.records import (
     type_in,
     whole_in,
 )
+from crdtkv.client.arguments import checked_whole
 from crdtkv.client.bucket import Bucket
 from crdtkv.client.codecs import CBOR
 from crdtkv.client.entry import ValueEntry
 from crdtkv.client.expiring import cutoff_s_of, has_key_expiry
 from crdtkv.client.values import element_value
+from crdtkv.crdt.cutoffs import SET_EXPIRY
 from crdtkv.crdt.deltas import REPLACED_WHOLE
+from crdtkv.crdt.dotted import MAX_ELEMENTS
 from crdtkv.crdt.hll import REGISTERS, registers_of
 from crdtkv.crdt.map import Field
-from crdtkv.crdt.number import MAX_WHOLE, checked_number, rank
-from crdtkv.encoding import cbor
-from crdtkv.errors import InvalidRequest
+from crdtkv.crdt.number import MAX_WHOLE, rank
 from crdtkv.ids import key_bytes
-
-#: The number of members that are added or removed with one request.
-MEMBERS_AT_ONCE = 1000
-#: How a node before 0.3.0 refuses a sketch. It does store one that a newer node coordinated.
-_NO_SKETCHES = "add takes one or more elements"
 
 Outcome = Literal["written", "unchanged", "expired", "left_out"]
 
 
 async def write_record(
-    bucket: Bucket[Any], record: Record, has_ttl: bool = False, present: ValueEntry[Any] | None = None
+    bucket: Bucket[Any],
+    record: Record,
+    has_ttl: bool = False,
+    present: ValueEntry[Any] | None = None,
+    is_dry: bool = False,
 ) -> Outcome:
     """Make a key equal to a record; an expired record leaves the key alone.
 
     If the bucket `has_ttl`, a record without `expires_at_s` gets that default; with null it never expires. `present`
-    is the key's entry, if the caller has read it: later writes of others then count as concurrent.
+    is the key's entry, if the caller has read it: later writes of others then count as concurrent. A call that `is_dry`
+    has the same outcome, but writes nothing.
 
     Raises:
-        InvalidRequest: the record is invalid.
-        CrdtkvError: a read or a write failed. Parts of the record may be written; a second call writes the rest.
+        InvalidRequest, ValueTooLarge: the record is invalid or too large; nothing was written.
+        CrdtkvError: a read or a write failed. A second call writes what is missing.
     """
     check_record(record)
     cutoff = expiry_in(record, CUTOFF)
@@ -67,145 +69,129 @@ async def write_record(
         cutoff = None  # the writes get it as their time to live
     if present is None:
         present = await handle.entry()
-    present_cutoff = await cutoff_s_of(handle, present)
-    has_written = not is_same(present_cutoff, cutoff)
-    if has_written and present_cutoff is not None:
-        await handle.persist()
-        present = await handle.entry()
-    writer = _Writer(bucket, present, has_ttl and expiry is None and "expires_at_s" not in record, cutoff)
-    has_written |= await writer.write(handle, present.state if present.exists else None, record, expiry)
-    if has_written and cutoff is not None:
-        await handle.expire(max(0.001, cutoff - time.time()))
-    return "left_out" if writer.has_left_out else "written" if has_written else "unchanged"
+    uses_bucket_ttl = has_ttl and expiry is None and "expires_at_s" not in record
+    plan = _Plan(present, uses_bucket_ttl, cutoff, await cutoff_s_of(handle, present), handle._ref.changes_several)
+    writes = plan.writes_for(record, expiry)
+    if not writes:
+        return "unchanged"
+    commit = Commit(handle._ref, present, writes)
+    if is_dry:
+        commit.check()
+    return "written" if is_dry or await commit.send() else "left_out"
 
 
-class _Writer:
-    """Writes one key. Its methods take a handle, the visible state (or None), the record, and the record's expiry."""
+class _Plan:
+    """The writes to one key. Its methods take a path, the visible state (or None), the record, and its expiry."""
 
-    def __init__(self, bucket: Bucket[Any], present: ValueEntry[Any], uses_bucket_ttl: bool, cutoff: Expiry) -> None:
-        self._cutoff = cutoff
-        self._bucket = bucket
+    def __init__(
+        self,
+        present: ValueEntry[Any],
+        uses_bucket_ttl: bool,
+        cutoff: Expiry,
+        present_cutoff: Expiry,
+        changes_several: bool,
+    ) -> None:
+        self._present = present
         self._uses_bucket_ttl = uses_bucket_ttl
-        self._context = present.context
-        self._expiries = present.expiries
-        self.has_left_out = False
-        self._by_type: dict[str, Callable[[Any, Any, Record, Expiry], Awaitable[bool]]] = {
-            **dict.fromkeys(("register", "lww"), self._values),
-            **dict.fromkeys(("set", "rwset", "gset"), self._members),
-            **dict.fromkeys(("flag", "dwflag"), self._flag),
-            **dict.fromkeys(("maxreg", "minreg"), self._number),
-            "counter": self._counter,
-            "bcounter": self._bounded_counter,
-            "hll": self._sketch,
-            "board": self._scores,
-            "map": self._fields,
-        }
+        self._cutoff = cutoff
+        self._is_new_cutoff = not is_same(present_cutoff, cutoff)
+        #: A reader sees expiries shortened to the cutoff, so it cannot know what they will be without it.
+        self._knows_expiries = present_cutoff is None or not self._is_new_cutoff
+        self._changes_several = changes_several
+        self._writes: list[Write] = []
 
-    async def write(self, handle: Any, state: Any, record: Record, expiry: Expiry) -> bool:
-        """Write the differences; return whether there were any."""
-        return await self._by_type[type_in(record)](handle, state, record, expiry)
+    def writes_for(self, record: Record, expiry: Expiry) -> list[Write]:
+        """Return the differences, in the order in which they must be written."""
+        self._any((), self._present.state if self._present.exists else None, record, expiry)
+        if not self._is_new_cutoff and (self._cutoff is None or not self._writes):
+            return self._writes
+        ending = Write((), SET_EXPIRY, [], self._cutoff or FOREVER)
+        if self._cutoff is None and (self._uses_bucket_ttl or any(write.life for write in self._writes)):
+            return [ending, *self._writes]  # afterward, it would also remove the time to live of a single value
+        return [*self._writes, ending]
 
-    def _ttl(self, expiry: Expiry) -> float | None:
+    def _any(self, path: FieldPath, state: Any, record: Record, expiry: Expiry) -> None:
+        _BY_TYPE[type_in(record)](self, path, state, record, expiry)
+
+    def _write(self, path: FieldPath, operation: str, *arguments: Any, until: Expiry, is_causal: bool = False) -> None:
+        self._writes.append(Write(path, operation, [*arguments], self._life(until), is_causal))
+
+    def _remove(self, path: FieldPath, operation: str, *arguments: Any, is_causal: bool = False) -> None:
+        self._writes.append(Write(path, operation, [*arguments], None, is_causal))
+
+    def _life(self, expiry: Expiry) -> Life:
         if expiry is None:
-            return None if self._uses_bucket_ttl else 0
-        if expiry == self._cutoff:
-            return 0  # it expires with its key, so that `persist` and a later `expire` apply to it
-        return max(0.001, expiry - time.time())
+            return None if self._uses_bucket_ttl else FOREVER
+        # What expires with its key has no time of its own, so that `persist` and a later `expire` apply to it.
+        return FOREVER if expiry == self._cutoff else expiry
 
     def _matches(self, present: Expiry, wanted: Expiry) -> bool:
-        return (wanted is None and self._uses_bucket_ttl) or is_same(present, wanted)
+        return (wanted is None and self._uses_bucket_ttl) or (self._knows_expiries and is_same(present, wanted))
 
     def _expires_at(self, state: Any, wanted: Expiry) -> bool:
-        return state is not None and self._matches(expiry_of(state, self._expiries), wanted)
+        return state is not None and self._matches(expiry_of(state, self._present.expiries), wanted)
 
     def _parts(self, state: Any, record: Record, expiry: Expiry) -> tuple[dict[bytes, Expiry], set[bytes], list[bytes]]:
         """Return the record's unexpired parts, those that are stored with the right expiry, and the surplus ones."""
-        now_s, present = time.time(), part_expiries(state, self._expiries)
+        now_s, present = time.time(), part_expiries(state, self._present.expiries)
         wanted = {part: own for part, own in parts_in(record, expiry).items() if not is_past(own, now_s)}
         stored = {part for part, own in wanted.items() if part in present and self._matches(present[part], own)}
         return wanted, stored, [part for part in present if part not in wanted]
 
-    async def _values(self, handle: Any, state: Any, record: Record, expiry: Expiry) -> bool:
+    def _values(self, path: FieldPath, state: Any, record: Record, expiry: Expiry) -> None:
         wanted, stored, surplus = self._parts(state, record, expiry)
-        if len(stored) == len(wanted) and not surplus:
-            return False
-        context = self._context if type_in(record) == "register" else None
-        for value, own in reversed(wanted.items()):  # the winner last, so that it has the highest timestamp
-            await handle.put(cbor.decode_value(value), context=context, ttl=self._ttl(own))
-        return bool(wanted)
+        if len(stored) < len(wanted) or surplus:
+            for value, own in reversed(wanted.items()):  # the winner last, so that it has the highest timestamp
+                self._write(path, "put", value, until=own, is_causal=type_in(record) == "register")
 
-    async def _counter(self, handle: Any, state: Any, record: Record, expiry: Expiry) -> bool:
+    def _counter(self, path: FieldPath, state: Any, record: Record, expiry: Expiry) -> None:
         amount = whole_in(record)
         if self._expires_at(state, expiry):
             amount -= state.value
             if not amount:
-                return False
+                return
         elif state is not None:
-            checked_number(amount)
-            await handle.delete()  # an increment cannot replace the expiries of earlier ones
-        await handle.increment(amount, ttl=self._ttl(expiry))
-        return True
+            self._remove(path, "delete")  # an increment cannot replace the expiries of earlier ones
+        self._write(path, "increment", checked_whole(amount), until=expiry)
 
-    async def _bounded_counter(self, handle: Any, state: Any, record: Record, expiry: Expiry) -> bool:
+    def _bounded_counter(self, path: FieldPath, state: Any, record: Record, expiry: Expiry) -> None:
         difference = whole_in(record) - (state.value if state is not None else 0)
         if difference:
-            await (handle.decrement(-difference) if difference < 0 else handle.increment(difference))
-        return bool(difference)
+            operation = "decrement" if difference < 0 else "increment"
+            self._writes.append(Write(path, operation, [checked_whole(abs(difference))]))
 
-    async def _members(self, handle: Any, state: Any, record: Record, expiry: Expiry) -> bool:
+    def _members(self, path: FieldPath, state: Any, record: Record, expiry: Expiry) -> None:
         wanted, stored, surplus = self._parts(state, record, expiry)
-        missing: dict[Expiry, list[Any]] = {}
-        for member, own in wanted.items():
-            if member not in stored:
-                missing.setdefault(own, []).append(element_value(member, CBOR))
-        extra = [] if type_in(record) == "gset" else [element_value(member, CBOR) for member in surplus]
-        for own, members in missing.items():
-            for start in range(0, len(members), MEMBERS_AT_ONCE):
-                await handle.add(*members[start : start + MEMBERS_AT_ONCE], ttl=self._ttl(own))
-        for start in range(0, len(extra), MEMBERS_AT_ONCE):
-            await handle.remove(*extra[start : start + MEMBERS_AT_ONCE], context=self._context)
-        return bool(missing or extra)
+        missing = {member: own for member, own in wanted.items() if member not in stored}
+        for own, members in _grouped(missing, MAX_ELEMENTS):
+            self._write(path, "add", *members, until=own)
+        for start in range(0, 0 if type_in(record) == "gset" else len(surplus), MAX_ELEMENTS):
+            self._remove(path, "remove", *surplus[start : start + MAX_ELEMENTS], is_causal=True)
 
-    async def _flag(self, handle: Any, state: Any, record: Record, expiry: Expiry) -> bool:
-        is_on = flag_in(record)
-        if self._expires_at(state, expiry) if is_on else state is None:
-            return False
-        await (handle.enable(ttl=self._ttl(expiry)) if is_on else handle.disable(context=self._context))
-        return True
+    def _flag(self, path: FieldPath, state: Any, record: Record, expiry: Expiry) -> None:
+        if flag_in(record) and not self._expires_at(state, expiry):
+            self._write(path, "enable", until=expiry)
+        elif not flag_in(record) and state is not None:
+            self._remove(path, "disable", is_causal=True)
 
-    async def _number(self, handle: Any, state: Any, record: Record, expiry: Expiry) -> bool:
+    def _number(self, path: FieldPath, state: Any, record: Record, expiry: Expiry) -> None:
         wanted, sign = number_in(record), 1 if type_in(record) == "maxreg" else -1
         adds = state is None or sign * wanted > sign * state.joined
-        covers = adds or wanted == state.joined
-        if not self._needs_join(state, expiry, adds, covers):
-            return False
-        if self._resists_expiry(state, expiry):
-            await handle.delete(context=self._context)
-        await handle.set(wanted, ttl=self._ttl(expiry))
-        return True
+        if self._needs_join(state, expiry, adds, covers=adds or wanted == state.joined):
+            if self._resists_expiry(state, expiry):
+                self._remove(path, "delete", is_causal=True)
+            self._write(path, "set", wanted, until=expiry)
 
-    async def _sketch(self, handle: Any, state: Any, record: Record, expiry: Expiry) -> bool:
+    def _sketch(self, path: FieldPath, state: Any, record: Record, expiry: Expiry) -> None:
         sketch = sketch_in(record)
         wanted, present = registers_of(sketch), registers_of(state.joined) if state is not None else bytes(REGISTERS)
         union = bytes(map(max, wanted, present))
-        if not self._needs_join(state, expiry, adds=union != present, covers=union == wanted):
-            return False
-        try:
-            await self._add_sketch(handle, sketch, expiry)
-        except InvalidRequest as error:
-            if _NO_SKETCHES not in str(error):
-                raise
-            self.has_left_out = True
-            return False
-        if self._resists_expiry(state, expiry):  # delete only now that the node is known to accept sketches
-            joined = await handle.entry()
-            if joined.exists and joined.state.joined == sketch:
-                await handle.delete(context=joined.context)
-                await self._add_sketch(handle, sketch, expiry)
-        return True
-
-    async def _add_sketch(self, handle: Any, sketch: bytes, expiry: Expiry) -> None:
-        await handle._ref.write("add", [[sketch]], None, None, ttl=self._ttl(expiry))
+        if self._needs_join(state, expiry, adds=union != present, covers=union == wanted):
+            if union == wanted and self._resists_expiry(state, expiry):
+                if not self._changes_several:  # the node may be too old for sketches: find out before the delete
+                    self._write(path, "add", [sketch], until=expiry)
+                self._remove(path, "delete", is_causal=self._changes_several)
+            self._write(path, "add", [sketch], until=expiry)
 
     def _needs_join(self, state: Any, expiry: Expiry, adds: bool, covers: bool) -> bool:
         """Return whether a record `adds` to a joined value, or `covers` all of it and expires at another time."""
@@ -215,28 +201,54 @@ class _Writer:
         """Return whether a joined value must be deleted to get an expiry: a join keeps the later one."""
         return state is not None and expiry is not None and not self._expires_at(state, expiry)
 
-    async def _scores(self, handle: Any, state: Any, record: Record, expiry: Expiry) -> bool:
+    def _scores(self, path: FieldPath, state: Any, record: Record, expiry: Expiry) -> None:
         wanted, stored, surplus = self._parts(state, record, expiry)
-        scores = scores_in(record)
-        differing = [one for one in wanted if one not in stored or rank(state.scores[one].value) != rank(scores[one])]
-        for member in differing:
-            name, score = element_value(member, CBOR), scores[member]
-            base = max(-MAX_WHOLE, min(score, MAX_WHOLE)) if type(score) is int else score
-            await handle.set(name, base, ttl=self._ttl(wanted[member]))
-            if base != score:
-                await handle.increment(name, score - base, ttl=self._ttl(wanted[member]))
-        for member in surplus:
-            await handle.remove(element_value(member, CBOR))
-        return bool(differing or surplus)
+        scores, at_once = scores_in(record), MAX_ELEMENTS if self._changes_several else 1
+        differing = {
+            member: own
+            for member, own in wanted.items()
+            if member not in stored or rank(state.scores[member].value) != rank(scores[member])
+        }
+        bases = {
+            member: max(-MAX_WHOLE, min(score, MAX_WHOLE)) if type(score) is int else score
+            for member, score in scores.items()
+        }
+        for own, members in _grouped(differing, at_once):
+            self._write(path, "set", *[part for member in members for part in (member, bases[member])], until=own)
+        for member, own in differing.items():
+            if bases[member] != scores[member]:
+                self._write(path, "increment", member, scores[member] - bases[member], until=own)
+        for start in range(0, len(surplus), at_once):
+            self._remove(path, "remove", *surplus[start : start + at_once])
 
-    async def _fields(self, handle: Any, state: Any, record: Record, expiry: Expiry) -> bool:
-        has_written = False
+    def _fields(self, path: FieldPath, state: Any, record: Record, expiry: Expiry) -> None:
         present = dict(state.shown()) if state is not None else {}
         for inner in fields_in(record):
             own = earliest(expiry_in(inner), expiry)
             if not is_past(own, time.time()):
                 field = Field(type_in(inner), key_bytes(name_in(inner, "field")))
-                has_written |= await self.write(handle.of_type(*field), present.pop(field, None), inner, own)
+                self._any((*path, *field), present.pop(field, None), inner, own)
         for field in present:
-            await handle.of_type(*field).delete()
-        return has_written or bool(present)
+            self._remove((*path, *field), "delete")
+
+
+_BY_TYPE: dict[str, Callable[[_Plan, FieldPath, Any, Record, Expiry], None]] = {
+    **dict.fromkeys(("register", "lww"), _Plan._values),
+    **dict.fromkeys(("set", "rwset", "gset"), _Plan._members),
+    **dict.fromkeys(("flag", "dwflag"), _Plan._flag),
+    **dict.fromkeys(("maxreg", "minreg"), _Plan._number),
+    "counter": _Plan._counter,
+    "bcounter": _Plan._bounded_counter,
+    "hll": _Plan._sketch,
+    "board": _Plan._scores,
+    "map": _Plan._fields,
+}
+
+
+def _grouped(members: dict[bytes, Expiry], at_once: int) -> list[tuple[Expiry, list[bytes]]]:
+    """Divide members into those that one operation can write. Raises `InvalidRequest` if a client cannot read one."""
+    by_expiry: dict[Expiry, list[bytes]] = {}
+    for member, own in members.items():
+        element_value(member, CBOR)
+        by_expiry.setdefault(own, []).append(member)
+    return [(own, same[at : at + at_once]) for own, same in by_expiry.items() for at in range(0, len(same), at_once)]
