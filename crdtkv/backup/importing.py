@@ -5,15 +5,16 @@ Only differences are written (`record_writer`), so running an interrupted import
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Iterator
+from contextlib import nullcontext
 
-from crdtkv.backup.record_file import Line
 from crdtkv.backup.record_writer import write_record
-from crdtkv.backup.records import Record
+from crdtkv.backup.records import Line, Record
 from crdtkv.backup.tally import Tally
 from crdtkv.client.client import Client
 from crdtkv.client.for_each import for_each
 from crdtkv.errors import (
+    ConfigError,
     CrdtkvError,
     InsufficientStorage,
     NoNodeReachable,
@@ -24,6 +25,8 @@ from crdtkv.errors import (
 )
 
 WORKERS = 128
+#: A record with more parts is large. A node writes it in one step, so too many at once would outlast their timeouts.
+LARGE_PARTS, LARGE_AT_ONCE = 100, 3
 RETRY_FOR_S = 60.0
 _TRANSIENT = (Unavailable, ReadTimeout, WriteTimeout, Overloaded, InsufficientStorage, NoNodeReachable)
 
@@ -56,23 +59,70 @@ class Retries:
 
 
 class Import:
-    """One import into one bucket."""
+    """One import into one bucket. If it `is_dry` it only reads. `on_failure` gets the place and cause of each one."""
 
-    def __init__(self, client: Client, bucket: str, tally: Tally, has_ttl: bool = False) -> None:
+    def __init__(
+        self,
+        client: Client,
+        bucket: str,
+        tally: Tally,
+        has_ttl: bool = False,
+        is_dry: bool = False,
+        on_failure: Callable[[str], None] = lambda _: None,
+    ) -> None:
         self._has_ttl = has_ttl
+        self._is_dry = is_dry
+        self._on_failure = on_failure
         self._target = client.bucket(bucket)
         self._tally = tally
         self._retries = Retries()
+        self._large = asyncio.Semaphore(LARGE_AT_ONCE)
 
     async def run(self, lines: Iterable[Line]) -> None:
-        """Write all records."""
-        await for_each(lines, self._import, WORKERS)
+        """Write all records.
+
+        Raises:
+            ConfigError: the source failed; the records in progress are finished first.
+        """
+        failures: list[ConfigError] = []
+
+        def readable() -> Iterator[Line]:
+            try:
+                yield from lines
+            except ConfigError as error:
+                failures.append(error)
+
+        await for_each(readable(), self._import, WORKERS)
+        if failures:
+            raise failures[0]
+
+    async def run_pages(self, pages: Iterator[list[Line]]) -> None:
+        """Write the records of a source that blocks. A thread fetches its next page while one is written."""
+        fetching = asyncio.create_task(asyncio.to_thread(next, pages, None))
+        while (page := await fetching) is not None:
+            fetching = asyncio.create_task(asyncio.to_thread(next, pages, None))
+            await self.run(page)
 
     async def _import(self, line: Line) -> None:
-        try:
-            self._tally.count(await self._retries.run(lambda: self._write(line.record)))
-        except CrdtkvError as error:
-            self._tally.fail(line.place, error)
+        record = line.record
+        if isinstance(record, CrdtkvError):
+            self._fail(line.place, record)
+        elif record is None:
+            self._tally.count("superseded")
+        else:
+            try:
+                async with self._large if _count_of_parts(record) > LARGE_PARTS else nullcontext():
+                    self._tally.count(await self._retries.run(lambda: self._write(record)))
+            except CrdtkvError as error:
+                self._fail(line.place, error)
 
-    async def _write(self, record: Record | None) -> str:
-        return "superseded" if record is None else await write_record(self._target, record, self._has_ttl)
+    async def _write(self, record: Record) -> str:
+        return await write_record(self._target, record, self._has_ttl, is_dry=self._is_dry)
+
+    def _fail(self, place: str, error: CrdtkvError) -> None:
+        self._tally.fail(place, error)
+        self._on_failure(f"{place}: {error}")
+
+
+def _count_of_parts(record: Record) -> int:
+    return sum([len(parts) for name in ("members", "scores", "fields") if type(parts := record.get(name)) is list])

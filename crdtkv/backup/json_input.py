@@ -1,37 +1,31 @@
-"""Splits an input into the texts of its records, in bounded memory.
+"""Reads records from JSON Lines or from one JSON array, in bounded memory."""
 
-The input is JSON Lines or one JSON array, in UTF-8 or (with a byte order mark) UTF-16, optionally gzip-compressed. The
-format is detected from the content, so pipes work like files.
-"""
-
-import gzip
 import io
 import re
-import zlib
 from collections.abc import Iterator
 from itertools import chain
 
+from crdtkv.backup.records import Line, Record
+from crdtkv.backup.text_input import TextInput
+from crdtkv.encoding import strict_json
 from crdtkv.errors import ConfigError
 
-#: The longest line, in characters. A minified array is one line.
-LINE_MAX = 64 << 20
 FORMATS = 'the input must be JSON Lines, one {"key": ..., "value": ...} per line, or a JSON array of such records'
 _TOKENS = re.compile(r'"(?:[^"\\]++|\\.)*+"?|[\[\]{},]')
-_OTHER_FORMATS = {
-    b"PK\3\4": "a ZIP archive or spreadsheet",
-    b"BZh": "bzip2-compressed",
-    b"\xfd7zXZ": "xz-compressed",
-    b"\x28\xb5\x2f\xfd": "zstd-compressed",
-}
 
 
-def record_texts(stream: io.BufferedReader, record_max: int) -> Iterator[tuple[str, str]]:
-    """Yield the place (such as `line 7`) and text of each record; none is longer than `record_max` characters.
+def json_lines(text: TextInput, record_max: int) -> Iterator[Line]:
+    """Yield each record; none is longer than `record_max` characters.
 
     Raises:
         ConfigError: the input is unreadable, truncated or in another format, or a record is too long.
     """
-    lines = _lines(stream)
+    for place, record in _record_texts(text, record_max):
+        yield Line(_parsed(place, record), place)
+
+
+def _record_texts(text: TextInput, record_max: int) -> Iterator[tuple[str, str]]:
+    lines = _filled_lines(text)
     first = next(lines, None)
     if first is None:
         return
@@ -42,48 +36,19 @@ def record_texts(stream: io.BufferedReader, record_max: int) -> Iterator[tuple[s
     if start == "{":
         raise ConfigError(f"line {first[0]}: each record must be on one line: convert indented JSON with `jq -c .`")
     if start[0] != "{":
-        cause = "this looks like CSV" if re.search("[,;\t]", start) else "not JSON"
-        raise ConfigError(f"line {first[0]}: {cause} ({start[:40]!r}): {FORMATS}")
+        if re.search("[,;\t|]", start):
+            raise ConfigError(f"line {first[0]}: this looks like CSV ({start[:40]!r}): name its key column with --key")
+        raise ConfigError(f"line {first[0]}: not JSON ({start[:40]!r}): {FORMATS}; for CSV, pass --key")
     for number, line in chain([first], lines):
         _check_length(number, len(line), record_max)
         yield f"line {number}", line
 
 
-def _lines(stream: io.BufferedReader) -> Iterator[tuple[int, str]]:
-    """Yield the non-blank lines with their numbers; the stream stays open."""
-    number, text = 0, None
-    try:
-        text = _decoded(stream)
-        for number, read in enumerate(iter(lambda: text.readline(LINE_MAX + 1), ""), 1):
-            if len(read) > LINE_MAX:
-                raise ConfigError(
-                    f"line {number}: a line must not exceed {LINE_MAX:,} characters: put one record per line "
-                    "(for an array: `jq -c '.[]'`)"
-                )
-            if not read.isascii():
-                read.encode()  # fails on the escapes of undecodable bytes
-            line = read.removeprefix("\ufeff")  # on any line, because files get concatenated
-            if line and not line.isspace():
-                yield number, line
-    except UnicodeError:
-        raise ConfigError(f"line {number or 1}: not UTF-8 or UTF-16: convert the file, e.g. with `iconv`") from None
-    except (EOFError, zlib.error, gzip.BadGzipFile) as error:
-        raise ConfigError(f"the gzip data is truncated or damaged: {error}") from None
-    finally:
-        if text is not None and not stream.closed:
-            text.detach()
-
-
-def _decoded(stream: io.BufferedReader) -> io.TextIOWrapper:
-    # A pipe may have delivered only one byte so far, and one suffices: no JSON text starts with any of these.
-    binary = gzip.GzipFile(fileobj=stream, mode="rb") if stream.peek(1)[:1] == b"\x1f" else stream
-    head = binary.peek(8)
-    for magic, name in _OTHER_FORMATS.items():
-        if head.startswith(magic):
-            raise ConfigError(f"the input is {name}: only plain and gzip-compressed JSON are supported")
-    if head[:1] in (b"\xff", b"\xfe"):
-        return io.TextIOWrapper(binary, "utf-16", "surrogatepass")
-    return io.TextIOWrapper(binary, "utf-8", "surrogateescape")
+def _filled_lines(text: TextInput) -> Iterator[tuple[int, str]]:
+    for number, read in enumerate(text.lines(), 1):
+        line = read.removeprefix("\ufeff")  # on any line, because files get concatenated
+        if line and not line.isspace():
+            yield number, line
 
 
 def _elements(lines: Iterator[tuple[int, str]], record_max: int) -> Iterator[tuple[str, str]]:
@@ -116,3 +81,15 @@ def _elements(lines: Iterator[tuple[int, str]], record_max: int) -> Iterator[tup
 def _check_length(number: int, length: int, record_max: int) -> None:
     if length > record_max:
         raise ConfigError(f"line {number}: a record must not exceed {record_max:,} characters")
+
+
+def _parsed(place: str, text: str) -> Record:
+    try:
+        record = strict_json.loads(text)
+    except strict_json.Lossy as error:
+        raise ConfigError(f"{place}: unsupported JSON: {error}") from None
+    except ValueError as error:
+        raise ConfigError(f"{place}: not JSON: {str(error).replace(': line 1 column', ' at column')}") from None
+    if not isinstance(record, dict):
+        raise ConfigError(f"{place}: a record must be a JSON object, not {text.strip()[:40]!r}")
+    return record

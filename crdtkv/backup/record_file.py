@@ -1,103 +1,142 @@
-"""A file of records (`json_input`), and which of its lines count.
+"""A file of records in any format, and which of its lines count.
 
 A file has the meaning that importing its lines one after the other would have. So a line that a later one of the same
 key replaces is not written at all: a second import of the file then finds no differences, and writes nothing. For types
 that only grow every line counts; the same holds for their fields in a map, which are joined.
 
-The file is read twice. The first pass finds invalid lines before anything is written, and keys that occur more than
-once; it keeps one bit per key, and the last line of those whose bit was set already.
+The file is read twice. The first pass finds invalid lines before anything is written, and notes the last line of each
+key in a temporary database, so that memory does not grow with the file.
 """
 
 import io
-import json
+import sqlite3
 import tempfile
 import time
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing, contextmanager
 from hashlib import blake2b
 from pathlib import Path
-from typing import IO, NamedTuple
+from typing import Any, NamedTuple
 
-from crdtkv.backup.json_input import LINE_MAX, record_texts
+from crdtkv.backup.etcd_input import etcd_lines, is_etcd
+from crdtkv.backup.json_input import json_lines
 from crdtkv.backup.lifetimes import is_past
-from crdtkv.backup.records import GROWING, Record, check_record, expiry_in, name_in, succeeded, type_in
-from crdtkv.encoding import strict_json
-from crdtkv.errors import ConfigError, CrdtkvError
-from crdtkv.ids import key_bytes
+from crdtkv.backup.records import GROWING, Line, Record, check_record, expiry_in, name_in, succeeded, type_in
+from crdtkv.backup.table_input import Table, table_lines
+from crdtkv.backup.text_input import LINE_MAX, TextInput, decoded
+from crdtkv.errors import ConfigError, CrdtkvError, InvalidRequest
+from crdtkv.ids import key_bytes, printable
 
-_FILTER_BYTES = 32 << 20
+__all__ = ["FileFormat", "Line", "RecordFile", "opened"]
 
 
-class Line(NamedTuple):
-    """One record, None if a later one supersedes it, and its place in the input."""
+class FileFormat(NamedTuple):
+    """How to read a file. Without a `table` it is JSON: records, or the output of etcdctl."""
 
-    record: Record | None
-    place: str
+    table: Table | None = None
+    encoding: str | None = None
+    lease_ttl_s: float | None = None
+
+
+_JSON = FileFormat()
 
 
 class RecordFile:
     """An open file of records; `source` is its name in errors. A stream that cannot seek needs a `spool` file."""
 
     def __init__(
-        self, stream: io.BufferedReader, source: str, record_max: int = LINE_MAX, spool: IO[str] | None = None
+        self,
+        stream: io.BufferedReader,
+        source: str,
+        record_max: int = LINE_MAX,
+        spool: io.BufferedRandom | None = None,
+        form: FileFormat = _JSON,
     ) -> None:
         self._stream = stream
-        self._source = source
+        self.name = source
         self._record_max = record_max
         self._spool = spool
+        self._form = form
         self._start = stream.tell() if spool is None else 0
         self._now_s = time.time()
-        self._last: dict[bytes, int] = {}
+        self._index = sqlite3.connect("")
+        self._has_repeats = False
         #: The number of records, after `survey`.
         self.count = 0
+        #: What else the user should know about the file, after `survey`.
+        self.notes: list[str] = []
 
-    def survey(self) -> None:
+    def close(self) -> None:
+        """Delete the temporary database."""
+        self._index.close()
+
+    def survey(self, progress: Callable[[int], None] = lambda _: None) -> None:
         """Read the file for the first time.
 
         Raises:
-            ConfigError: it cannot be read, or holds something other than JSON objects.
+            ConfigError: it cannot be read, or is malformed.
         """
-        bits = bytearray(_FILTER_BYTES)
-        with self._naming_source():
-            for place, text in record_texts(self._stream, self._record_max):
+        stream: Any = self._stream if self._spool is None else io.BufferedReader(_Copying(self._stream, self._spool))
+
+        def keys() -> Iterator[tuple[bytes, int]]:
+            for line in self._read(stream, self.notes.append):
                 self.count += 1
-                key = self._key_of(_parsed(place, text))
-                if self._spool is not None:
-                    self._spool.write(json.dumps([place, text]) + "\n")
-                if key is not None:
-                    index, bit = divmod(int.from_bytes(key[:8], "big") % (8 * len(bits)), 8)
-                    if bits[index] & 1 << bit:
-                        self._last[key] = self.count
-                    bits[index] |= 1 << bit
+                progress(self.count)
+                if (key := self._key_of(line)) is not None:
+                    yield key, self.count
+
+        with self._naming_source():
+            self._index.execute("CREATE TABLE last (key BLOB PRIMARY KEY, number INTEGER) WITHOUT ROWID")
+            written = self._index.executemany("REPLACE INTO last VALUES (?, ?)", keys()).rowcount
+            self._has_repeats = written > self._index.execute("SELECT count(*) FROM last").fetchone()[0]
 
     def lines(self) -> Iterator[Line]:
         """Yield every record; call `survey` before."""
         earlier: dict[bytes, Record] = {}  # maps that occur again
         number = 0
         with self._naming_source():
-            for number, (place, text) in enumerate(self._again(), 1):
-                record = _parsed(place, text)
-                key = self._key_of(record) if self._last else None
-                if key is None or key not in self._last:
-                    yield Line(record, place)
-                    continue
-                if type_in(record) == "map":
-                    record = earlier[key] = succeeded(earlier.get(key), record)
-                if number == self._last[key]:
-                    earlier.pop(key, None)
-                yield Line(record if number == self._last[key] else None, place)
+            stream: Any = self._spool or self._stream
+            stream.seek(self._start)
+            for number, line in enumerate(self._read(stream, lambda _: None), 1):
+                key = self._key_of(line) if self._has_repeats else None
+                yield line if key is None else self._counted(line, key, self._last_of(key) <= number, earlier)
             if number != self.count:
                 raise ConfigError(f"changed during the import, from {self.count:,} to {number:,} records")
 
-    def _again(self) -> Iterator[tuple[str, str]]:
-        if self._spool is not None:
-            self._spool.seek(0)
-            return map(json.loads, self._spool)
-        self._stream.seek(self._start)
-        return record_texts(self._stream, self._record_max)
+    def _read(self, stream: io.BufferedReader, note: Callable[[str], None]) -> Iterator[Line]:
+        with decoded(stream, self._form.encoding) as text:
+            yield from self._lines_of(text, note)
 
-    def _key_of(self, record: Record) -> bytes | None:
+    def _lines_of(self, text: TextInput, note: Callable[[str], None]) -> Iterator[Line]:
+        if self._form.table is not None:
+            return table_lines(text, self._form.table, self._record_max, note)
+        if is_etcd(text):
+            return etcd_lines(text, self._form.lease_ttl_s, self._record_max, note)
+        if self._form.lease_ttl_s is not None:
+            raise ConfigError("--lease-ttl applies only to the output of `etcdctl get -w json`")
+        return json_lines(text, self._record_max)
+
+    def _counted(self, line: Line, key: bytes, is_last: bool, earlier: dict[bytes, Record]) -> Line:
+        record = line.record
+        assert isinstance(record, dict)
+        if self._form.table is not None and not is_last:  # more likely a wrong key column than a history of the key
+            cause = f"a later row has the same key, {printable(key_bytes(name_in(record)))}, and is imported instead"
+            return Line(InvalidRequest(f"{cause} (--key can be repeated)"), line.place)
+        if type_in(record) == "map":
+            record = succeeded(earlier.pop(key, None), record)
+            if not is_last:
+                earlier[key] = record
+        return Line(record if is_last else None, line.place)
+
+    def _last_of(self, key: bytes) -> int:
+        found = self._index.execute("SELECT number FROM last WHERE key = ?", (key,)).fetchone()
+        return found[0] if found else 0
+
+    def _key_of(self, line: Line) -> bytes | None:
         """Return a hash of the key if only its last record counts; None for a growing, expired or invalid record."""
+        record = line.record
+        if not isinstance(record, dict):
+            return None
         try:
             check_record(record)
             if type_in(record) in GROWING or is_past(expiry_in(record), self._now_s):
@@ -112,14 +151,34 @@ class RecordFile:
         try:
             yield
         except ConfigError as error:
-            raise ConfigError(f"{self._source}: {error}") from None
+            raise ConfigError(f"{self.name}: {error}") from None
         except OSError as error:
             action = "read" if self._spool is None else f"copied to {tempfile.gettempdir()}"
-            raise ConfigError(f"{self._source}: cannot be {action}: {error.strerror}") from None
+            raise ConfigError(f"{self.name}: cannot be {action}: {error.strerror}") from None
+        except sqlite3.Error as error:
+            raise ConfigError(f"{self.name}: its keys cannot be listed in a temporary file: {error}") from None
+
+
+class _Copying(io.RawIOBase):
+    """A pipe that leaves a copy of what is read from it."""
+
+    def __init__(self, pipe: io.BufferedReader, copy: io.BufferedRandom) -> None:
+        self._pipe = pipe
+        self._copy = copy
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        count = self._pipe.readinto(buffer)
+        self._copy.write(buffer[:count])
+        return count
 
 
 @contextmanager
-def opened(file: Path | None, standard_input: io.BufferedReader, record_max: int = LINE_MAX) -> Iterator[RecordFile]:
+def opened(
+    file: Path | None, standard_input: io.BufferedReader, record_max: int = LINE_MAX, form: FileFormat = _JSON
+) -> Iterator[RecordFile]:
     """Open a file of records; None is standard input.
 
     Raises:
@@ -129,19 +188,7 @@ def opened(file: Path | None, standard_input: io.BufferedReader, record_max: int
     with ExitStack() as files:
         try:
             stream = files.enter_context(file.open("rb")) if file is not None else standard_input
-            spool = None if stream.seekable() else files.enter_context(tempfile.TemporaryFile("w+", encoding="ascii"))
+            spool = None if stream.seekable() else files.enter_context(tempfile.TemporaryFile("w+b"))
         except OSError as error:
             raise ConfigError(f"{source}: cannot be opened: {error.strerror}") from None
-        yield RecordFile(stream, source, record_max, spool)
-
-
-def _parsed(place: str, text: str) -> Record:
-    try:
-        record = strict_json.loads(text)
-    except strict_json.Lossy as error:
-        raise ConfigError(f"{place}: unsupported JSON: {error}") from None
-    except ValueError as error:
-        raise ConfigError(f"{place}: not JSON: {str(error).replace(': line 1 column', ' at column')}") from None
-    if not isinstance(record, dict):
-        raise ConfigError(f"{place}: a record must be a JSON object, not {text.strip()[:40]!r}")
-    return record
+        yield files.enter_context(closing(RecordFile(stream, source, record_max, spool, form)))

@@ -22,7 +22,7 @@ would be one member.
 
 import time
 from collections.abc import Callable, Collection
-from typing import Any
+from typing import Any, NamedTuple
 
 from crdtkv.backup.lifetimes import Expiry, earliest, expiry_of, part_expiries
 from crdtkv.causality.hybrid_clock import wall_ms_of
@@ -41,7 +41,7 @@ from crdtkv.crdt.registry import TYPES
 from crdtkv.crdt.remove_wins_set import RemoveWinsSet
 from crdtkv.crdt.sets import AddWinsSet
 from crdtkv.encoding import cbor, strict_json
-from crdtkv.errors import InvalidRequest
+from crdtkv.errors import CrdtkvError, InvalidRequest
 from crdtkv.ids import key_bytes
 
 Record = dict[str, Any]
@@ -51,6 +51,29 @@ _DEFAULT_TYPE = "register"
 _EXPIRY = "expires_at_s"
 CUTOFF = "key_expires_at_s"
 _FORM = frozenset(("value", "cbor"))
+
+
+class Line(NamedTuple):
+    """One record of a source and its place there; None if a later one supersedes it, an error if it cannot be taken."""
+
+    record: Record | CrdtkvError | None
+    place: str
+
+
+def name_form(name: bytes, named: str = "key") -> Record:
+    """Return the part of a record that names a key or field of another store."""
+    text = _text(name)
+    return {named: text} if isinstance(text, str) else {f"{named}_hex": name.hex()}
+
+
+def value_form(value: bytes) -> Record:
+    """Return the part of a record for a value of another store: text if it is UTF-8, as the Redis gateway has it.
+
+    Raises:
+        ValueTooLarge: no key can hold these bytes.
+    """
+    text = _text(value)
+    return {"value": text} if isinstance(text, str) else {"cbor": cbor.encode_value(value).hex()}
 
 
 def record_of(name: str | bytes, state: CausalState, expiries: Expiries = NEVER, named: str = "key") -> Record:

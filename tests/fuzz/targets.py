@@ -3,11 +3,15 @@
 Each must accept the bytes, or refuse them with one of the product's errors; any other exception is a finding.
 """
 
+import io
 from collections.abc import Callable
+from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from crdtkv.backup.record_file import FileFormat, RecordFile
+from crdtkv.backup.table_input import Table
 from crdtkv.causality.context import from_client
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.seen import Seen
@@ -149,6 +153,15 @@ def text(parse_text: Callable[[str], object]) -> Callable[[bytes], object]:
     return lambda data: parse_text(data.decode("utf-8", "replace"))
 
 
+def import_file(form: FileFormat) -> Callable[[bytes], object]:
+    def read(data: bytes) -> None:
+        with closing(RecordFile(io.BufferedReader(io.BytesIO(data)), "input", form=form)) as file:
+            file.survey()
+            assert len([*file.lines()]) == file.count
+
+    return read
+
+
 def seen_token() -> bytes:
     seen = Seen()
     seen.read(KEY, entries()[0].context)
@@ -166,6 +179,13 @@ TARGETS: dict[str, Target] = {
     ),
     "topology": Target(Topology.from_json, [load(DATACENTERS).first_topology("eu").to_json()]),
     "redis request": Target(redis_request, [b"*2\r\n$3\r\nGET\r\n$1\r\nk\r\n", b"SET 'k' \"\\x41\"\r\n"]),
+    "import json": Target(
+        import_file(FileFormat()),
+        [b'[{"key": "a", "value": 1}]', b'{"header":{},"kvs":[{"key":"YQ==","value":"YQ==","lease":1}],"count":1}'],
+    ),
+    "import csv": Target(
+        import_file(FileFormat(Table(("id",), dialect="cassandra"))), [b'title\nid,text\n1,"a,\\"b"\n1,\\\\x00\n']
+    ),
     "identity": Target(parse_identity, [KEY]),
     "session": Target(text(Seen.from_token), [seen_token()]),
     "read context": Target(text(ReadContext.from_text), [ReadContext(KEY, entries()[0].context).to_text().encode()]),

@@ -87,7 +87,7 @@ async def test_a_sketch_that_an_old_node_refuses_is_left_out(eu, monkeypatch):
 async def test_a_lasting_outage_is_not_waited_out_for_every_record(eu, monkeypatch):
     tried = []
 
-    async def unavailable(_, record, has_ttl):
+    async def unavailable(_, record, has_ttl, is_dry):
         tried.append(record)
         raise Unavailable(2, 0)
 

@@ -1,26 +1,50 @@
-"""`import`, `export`: move the keys of a bucket from and to JSON Lines."""
+"""`import`, `export`: fill a bucket from a file or a running Redis, and write it to JSON Lines."""
 
 import io
 import os
 import sys
 import time
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, contextmanager, suppress
+from enum import Enum
+from importlib.util import find_spec
 from pathlib import Path
-from typing import Annotated, cast
+from typing import TYPE_CHECKING, Annotated, TextIO, cast
 
 import typer
 
 from crdtkv.backup.exporting import export_bucket
 from crdtkv.backup.importing import Import, longest_record
-from crdtkv.backup.record_file import opened
+from crdtkv.backup.record_file import FileFormat, RecordFile, opened
+from crdtkv.backup.table_input import Table
 from crdtkv.backup.tally import Tally
 from crdtkv.cli.data.progress import exit_on_failures, progress_bar, report
 from crdtkv.cli.options import CONFIG, BucketName, ConfigFile, Datacenter, Json, LevelText, Timeout
-from crdtkv.cli.output import EXIT_NO, complain
+from crdtkv.cli.output import EXIT_NO, complain, escaped
 from crdtkv.cli.session import with_client
+from crdtkv.client.arguments import ttl_ms
 from crdtkv.client.client import Client
 from crdtkv.config.loader import load
-from crdtkv.errors import InvalidRequest, UnknownBucket
+from crdtkv.errors import ConfigError, InvalidRequest, UnknownBucket
 from crdtkv.ids import DEFAULT_BUCKET
+
+if TYPE_CHECKING:
+    from crdtkv.backup.redis_source import RedisSource
+
+
+class RowType(Enum):
+    """The types that a row can become."""
+
+    REGISTER = "register"
+    LWW = "lww"
+    MAP = "map"
+
+
+class Dialect(Enum):
+    """The ways of escaping in CSV."""
+
+    CSV = "csv"
+    CASSANDRA = "cassandra"
 
 
 def register(app: typer.Typer) -> None:
@@ -31,7 +55,12 @@ def register(app: typer.Typer) -> None:
 
 def import_(
     file: Annotated[
-        Path | None, typer.Argument(help="JSON Lines or a JSON array, optionally gzipped. Default: standard input.")
+        str | None,
+        typer.Argument(
+            metavar="[SOURCE]",
+            help="JSON Lines, a JSON array, CSV, TSV or the output of `etcdctl get -w json`, optionally gzipped; "
+            "or redis://HOST:PORT/DATABASE. Default: standard input.",
+        ),
     ] = None,
     bucket: BucketName = DEFAULT_BUCKET,
     config: ConfigFile = CONFIG,
@@ -39,30 +68,64 @@ def import_(
     level: LevelText = None,
     timeout: Timeout = 5.0,
     json_output: Json = False,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Count what would be written; write nothing.")] = False,
+    failures: Annotated[Path | None, typer.Option(help="List every failed record in this new file.")] = None,
+    encoding: Annotated[str | None, typer.Option(help="The file's encoding. Default: UTF-8 or UTF-16.")] = None,
+    key: Annotated[
+        list[str] | None, typer.Option(help="CSV: the key column. Repeat it to join several with colons.")
+    ] = None,
+    value: Annotated[str | None, typer.Option(help="CSV: store only this column, not the whole row.")] = None,
+    row_type: Annotated[RowType | None, typer.Option("--type", help="CSV: a row's type. Default: register.")] = None,
+    key_prefix: Annotated[str | None, typer.Option(help="CSV: put this before every key.")] = None,
+    columns: Annotated[str | None, typer.Option(help="CSV: the columns of a file without a header: id,name.")] = None,
+    delimiter: Annotated[str | None, typer.Option(help="CSV: the delimiter. Default: comma, tab, ; or |.")] = None,
+    dialect: Annotated[
+        Dialect | None, typer.Option("--format", help="CSV: with `cassandra`, backslashes are escapes.")
+    ] = None,
+    lease_ttl: Annotated[
+        float | None, typer.Option(help="etcd: the time to live of keys with a lease, in seconds; 0 for none.")
+    ] = None,
+    match: Annotated[str | None, typer.Option(help="Redis: only keys that match this pattern.")] = None,
 ) -> None:
-    """Import records into a bucket. Run it again to resume: records that are already stored are skipped."""
+    """Import a file or a running Redis into a bucket.
+
+    Run it again to resume: records that are already stored are skipped.
+    """
     began = time.monotonic()
+    ttl_ms(lease_ttl)
+    table = _table(key, value, row_type, key_prefix, columns, delimiter, dialect)
     record_max = longest_record(load(config).limits.entry_kib)
-    with opened(file, cast(io.BufferedReader, sys.stdin.buffer), record_max) as records:
-        records.survey()
+    with (
+        closing(_FailureList(failures)) as listed,
+        _source(file, FileFormat(table, encoding, lease_ttl), match, record_max, timeout) as source,
+    ):
 
-        async def act(client: Client) -> Tally:
+        async def act(client: Client) -> tuple[Tally, ConfigError | None]:
             _require_bucket(client, bucket)
-            with progress_bar("importing", records.count) as progress:
+            with progress_bar("comparing" if dry_run else "importing", source.count) as progress:
                 tally = Tally(progress)
-                await Import(client, bucket, tally, await _has_ttl(client, bucket)).run(records.lines())
-                return tally
+                job = Import(client, bucket, tally, await _has_ttl(client, bucket), dry_run, listed.add)
+                try:
+                    await (job.run(source.lines()) if isinstance(source, RecordFile) else job.run_pages(source.pages()))
+                except ConfigError as error:
+                    return tally, error
+                return tally, None
 
-        tally = with_client(config, dc, level, timeout, act)
-    left_out = tally.counts.get("left_out", 0)
-    report(json_output, time.monotonic() - began, tally.counts, replaced=tally.counts["superseded"], left_out=left_out)
-    if not records.count:
-        complain(f"{file or 'standard input'} contains no records")
+        tally, interruption = with_client(config, dc, level, timeout, act)
+        counts = {"would_write" if dry_run and name == "written" else name: n for name, n in tally.counts.items()}
+        left_out = counts.get("left_out", 0)
+        report(json_output, time.monotonic() - began, counts, replaced=counts["superseded"], left_out=left_out)
+        if interruption is not None:
+            raise interruption
+    if not any(counts.values()):
+        complain(f"{source.name} contains no {'matching keys' if match else 'records'}")
     if left_out:
         complain(
             f"the hll sketches of {left_out:,} records were left out: they require crdtkv 0.3.0; "
             "upgrade the nodes and import again"
         )
+    if counts["failed"] > len(tally.failures):
+        complain(f"{failures} lists all failures" if failures else "to list all failures, pass --failures FILE")
     exit_on_failures(tally)
     if left_out:
         raise typer.Exit(EXIT_NO)
@@ -107,3 +170,85 @@ async def _has_ttl(client: Client, bucket: str) -> bool:
 def _require_bucket(client: Client, bucket: str) -> None:
     if bucket not in client.buckets:
         raise UnknownBucket(f"unknown bucket {bucket!r}: must be one of {', '.join(client.buckets)}")
+
+
+def _table(
+    keys: list[str] | None,
+    value: str | None,
+    row_type: RowType | None,
+    prefix: str | None,
+    columns: str | None,
+    delimiter: str | None,
+    dialect: Dialect | None,
+) -> Table | None:
+    """Return what the options say about the rows of a CSV file; None without any."""
+    if not keys:
+        if any(option is not None for option in (value, row_type, prefix, columns, delimiter, dialect)):
+            raise ConfigError("the options for CSV need --key, the name of the key column")
+        return None
+    if value is not None and row_type is RowType.MAP:
+        raise ConfigError("--type map stores every column as a field: leave out --value")
+    delimiter = "\t" if delimiter in ("\\t", "tab") else delimiter
+    if delimiter is not None and (len(delimiter) != 1 or delimiter in '"\\\r\n'):
+        raise ConfigError(f"--delimiter must be `tab` or one character, but no quote or backslash, not {delimiter!r}")
+    names = () if columns is None else tuple(columns.split(","))
+    type_tag = (row_type or RowType.REGISTER).value
+    return Table(tuple(keys), value, type_tag, prefix or "", names, delimiter, dialect.value if dialect else None)
+
+
+@contextmanager
+def _source(
+    name: str | None, form: FileFormat, match: str | None, record_max: int, timeout_s: float
+) -> Iterator["RecordFile | RedisSource"]:
+    """Open and survey a source, and print its notes."""
+    with ExitStack() as stack:
+        source: RecordFile | RedisSource
+        if name is not None and name.startswith(("redis://", "rediss://", "unix://")):
+            if form != FileFormat():
+                raise ConfigError("of the options for sources, only --match applies to Redis")
+            source = stack.enter_context(closing(_redis(name, match, record_max, timeout_s)))
+            source.survey()
+        elif match is not None:
+            raise ConfigError("--match applies only to a redis:// source")
+        else:
+            file = None if name is None else Path(name)
+            source = stack.enter_context(opened(file, cast(io.BufferedReader, sys.stdin.buffer), record_max, form))
+            with progress_bar("checking") as progress:
+                source.survey(progress)
+        for note in source.notes:
+            complain(f"{source.name}: {note}")
+        yield source
+
+
+def _redis(url: str, match: str | None, record_max: int, timeout_s: float) -> "RedisSource":
+    if find_spec("redis") is None:
+        raise ConfigError("the package 'redis' is missing: run pip install '.[redis]' in the crdtkv source directory")
+    from crdtkv.backup.redis_source import RedisSource
+
+    return RedisSource(url, None if match is None else os.fsencode(match), record_max, timeout_s)
+
+
+class _FailureList:
+    """The file of `--failures`, if there is one. It must be new, so that a slip cannot overwrite the input."""
+
+    def __init__(self, path: Path | None) -> None:
+        if path is not None and path.exists():
+            raise ConfigError(f"{path}: already exists: --failures needs a new file")
+        self._path = path
+        self._file: TextIO | None = None
+        self._error: OSError | None = None
+
+    def add(self, failure: str) -> None:
+        if self._path is not None and self._error is None:
+            try:
+                self._file = self._file or self._path.open("x", encoding="utf-8")
+                print(escaped(failure), file=self._file, flush=True)
+            except OSError as error:
+                self._error = error
+
+    def close(self) -> None:
+        if self._file is not None:
+            with suppress(OSError):  # each line was flushed, so `_error` has it
+                self._file.close()
+        if self._error is not None:
+            raise ConfigError(f"{self._path}: the failures cannot be listed: {self._error.strerror}")

@@ -1,0 +1,119 @@
+"""CSV and TSV: every cell arrives as the text that was written, or its row is named."""
+
+import csv
+import gzip
+import io
+from contextlib import closing
+from typing import Any
+
+import pytest
+
+from crdtkv.backup.record_file import FileFormat, RecordFile
+from crdtkv.backup.table_input import Table
+from crdtkv.errors import ConfigError
+
+ROWS = [
+    {"id": "007", "name": 'Zoë "Z"; a,b|c\td', "note": "two\r\nlines\n"},
+    {"id": "1e3", "name": " TRUE ", "note": ""},
+]
+
+
+def read(content: str | bytes, *keys: str, encoding: str | None = None, **options: Any) -> tuple[list[Any], list[str]]:
+    """Return the key and value of each row, or its failure as text; and the notes."""
+    stream = io.BufferedReader(io.BytesIO(content.encode() if isinstance(content, str) else content))
+    form = FileFormat(Table(keys or ("id",), **options), encoding)
+    with closing(RecordFile(stream, "rows", form=form)) as file:
+        file.survey()
+        rows = [
+            (one["key"], one.get("value", one.get("fields"))) if isinstance(one, dict) else f"{place}: {one}"
+            for one, place in file.lines()
+        ]
+        return rows, file.notes
+
+
+@pytest.mark.parametrize("delimiter", [",", ";", "\t", "|"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_cells_stay_the_text_that_a_spreadsheet_wrote(delimiter: str, encoding: str) -> None:
+    text = io.StringIO()
+    csv.writer(text, delimiter=delimiter).writerows([[*ROWS[0]], *(row.values() for row in ROWS)])
+    content = text.getvalue().encode(encoding)
+    assert read(content) == read(gzip.compress(content)) == ([(row["id"], row) for row in ROWS], [])
+
+
+def test_another_encoding_must_be_named() -> None:
+    content = "id,name\r1,Zoë\r".encode("cp1252")
+    with pytest.raises(ConfigError, match=r"line 2: not UTF-8.*--encoding"):
+        read(content)
+    with pytest.raises(ConfigError, match="unknown encoding"):
+        read(content, encoding="hex")
+    assert read(content, encoding="cp1252", value="name") == ([("1", "Zoë")], [])
+
+
+def test_titles_empty_rows_and_empty_columns_are_no_data() -> None:
+    rows, notes = read("Customers;;\n\n id ;name;\n1;Ada;\n;;\nid;name;\n2;Bo\n")
+    assert rows == [("1", {"id": "1", "name": "Ada"}), ("2", {"id": "2", "name": "Bo"})]
+    assert notes == [
+        "skipped what is above the header in line 3: 'Customers;;'",
+        "skipped rows that repeat the header: 1",
+    ]
+
+
+def test_spaces_after_delimiters_are_dropped_only_if_the_header_has_them() -> None:
+    assert read('id, name\n1, "a, b"\n', value="name")[0] == [("1", "a, b")]
+    assert read("id,name\n1, a\n", value="name")[0] == [("1", " a")]
+
+
+def test_options_shape_the_key_and_the_value() -> None:
+    assert read("a,1,x\n", "k", "n", columns=("k", "n", "v"), value="v", prefix="t:")[0] == [("t:a:1", "x")]
+    assert read("id\n1\n", type_tag="map")[0] == [("1", [{"field": "id", "value": "1"}])]
+
+
+def test_each_row_that_does_not_fit_is_named_by_its_line() -> None:
+    rows, _ = read('id,,name\n1,,"a\nb"\n2\n3,,a,b\n,,a\n4,x,a\n1,,last\n')
+    assert rows == [
+        "line 2: a later row has the same key, 1, and is imported instead (--key can be repeated)",
+        "line 4: the row must have 3 cells, not 1",
+        "line 5: the row must have 3 cells, not 4",
+        "line 6: the key column 'id' is empty",
+        "line 7: column 2 has a value, but no name in the header",
+        ("1", {"id": "1", "name": "last"}),
+    ]
+
+
+#: What cqlsh 6.2 writes on Python 3.11.
+COPIED = rb"""id,text
+1,say \"hi\"
+2,"a,b\\nc\\x00\\xa0"
+3,C:\\\\new
+"""
+
+
+def test_the_escapes_of_cassandra_are_undone() -> None:
+    rows, _ = read(COPIED, value="text", dialect="cassandra")
+    assert rows == [("1", 'say "hi"'), ("2", "a,b\nc\0\xa0"), ("3", r"C:\new")]
+
+
+def test_backslashes_of_plain_csv_stay() -> None:
+    assert read("id,path\n1,C:\\new\n", value="path")[0] == [("1", r"C:\new")]
+    assert read("id,path\n1,\\\\host\n", value="path", dialect="csv")[0] == [("1", r"\\host")]
+
+
+@pytest.mark.parametrize(
+    ("content", "options", "cause"),
+    [
+        (COPIED, {}, "line 2: .* pass --format cassandra"),
+        ('id,text\n1,"a\\nb"\n', {"dialect": "cassandra"}, "line 2: .* Python 3.10"),
+        ("ID,name\n1,a\n", {}, r"no header has 'id'; the columns seem to be \['ID', 'name'\]"),
+        ("1,a\n2,id\n3,b\n", {}, "--columns"),
+        ("1,a,b\n", {"columns": ("id", "name")}, "how the first row has 2 cells"),
+        ("1;2,5\n", {"columns": ("id", "price")}, "--delimiter"),
+        ("id,a,a\n", {}, "2 columns are named 'a'"),
+        ("id,a\n", {"value": "b"}, "no column 'b'"),
+        ('id,a\n1,x\n2,"open\n3,y\n', {}, "line 3: a quoted cell"),
+        (b"REDIS0010\xfa\tredis-ver", {}, "redis-server .*crdtkv import redis://"),
+        (b"\xd0\xcf\x11\xe0\xa1\xb1", {}, "save the sheet as CSV"),
+    ],
+)
+def test_a_file_that_could_be_misread_is_refused(content: str | bytes, options: dict[str, Any], cause: str) -> None:
+    with pytest.raises(ConfigError, match=cause):
+        read(content, **options)
