@@ -11,7 +11,7 @@ from crdtkv.client.change import CAUGHT_UP, Change
 from crdtkv.client.client import Client
 from crdtkv.client.codecs import BYTES, CBOR, JSON, TEXT, Codec, model
 from crdtkv.client.conditional import ConditionalResult
-from crdtkv.client.connecting import connect
+from crdtkv.client.connecting import connect, embedded
 from crdtkv.client.entry import ReadContext, ValueEntry
 from crdtkv.client.lock import Lock
 from crdtkv.client.session import Session
@@ -34,6 +34,7 @@ from crdtkv.errors import (
     ProtocolError,
     ReadTimeout,
     StaleReplica,
+    StorageError,
     Unavailable,
     UnknownBucket,
     ValueTooLarge,
@@ -97,6 +98,7 @@ __all__ = [
     "ReadTimeout",
     "Session",
     "StaleReplica",
+    "StorageError",
     "Unavailable",
     "Undecodable",
     "UnknownBucket",
@@ -106,5 +108,6 @@ __all__ = [
     "WriteTimeout",
     "Written",
     "connect",
+    "embedded",
     "model",
 ]

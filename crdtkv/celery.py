@@ -17,7 +17,7 @@ import crdtkv
 import crdtkv.sync
 from crdtkv.adapters.keys import fitted
 from crdtkv.adapters.shared_clients import shared_client
-from crdtkv.client.targets import resolved
+from crdtkv.client.targets import embedded_in, resolved
 from crdtkv.errors import without_errors
 
 
@@ -37,7 +37,8 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
         self.thread_safe = True  # one client serves all threads
         self._bucket: crdtkv.sync.Bucket[Any] | None = None
         try:
-            resolved((url,), None)
+            if embedded_in((url,)) is None:
+                resolved((url,), None)
         except crdtkv.InvalidRequest as error:
             raise ImproperlyConfigured(f"result_backend: {error}") from None
 

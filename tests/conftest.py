@@ -66,7 +66,8 @@ def pytest_configure(config: pytest.Config) -> None:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Order the tests for the workers, and skip what the build does not allow."""
+    """Drop the cases that their file names as `LEFT_OUT`, order the others, and skip what the build does not allow."""
+    items[:] = [item for item in items if not any(part in item.name for part in getattr(item.module, "LEFT_OUT", ()))]
     if "PYTEST_XDIST_WORKER" in os.environ:
         # Files on the shared cluster come last: they are short, and the cluster uses CPU even when it is idle.
         last = {item.path for item in items if _uses_shared_cluster(item)}

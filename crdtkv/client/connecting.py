@@ -1,5 +1,6 @@
-"""`connect`, the entry point of the package: checks its arguments, and connects when it is awaited or entered."""
+"""`connect` and `embedded`, the entry points: they check their arguments, and connect when awaited or entered."""
 
+import contextlib
 import os
 from collections.abc import Generator, Iterable
 from pathlib import Path
@@ -11,7 +12,7 @@ from crdtkv.client.client import Client
 from crdtkv.client.core.connecting import Connect
 from crdtkv.client.core.failover import Failover
 from crdtkv.client.host import ClientHost
-from crdtkv.client.targets import Target, resolved
+from crdtkv.client.targets import Embedded, Target, embedded_in, resolved
 from crdtkv.client.value_ref import Level
 from crdtkv.errors import InvalidRequest
 from crdtkv.ids import is_name
@@ -47,7 +48,12 @@ class Connecting:
         if datacenter == "":
             deprecated('datacenter="" is deprecated: pass None')
             datacenter = None
-        self._cluster, self._addresses, said = resolved(targets, datacenter)
+        self._embedded: Embedded | None = None
+        if (found := embedded_in(targets)) is None:
+            self._cluster, self._addresses, said = resolved(targets, datacenter)
+        else:  # it has no users, so that one set of options serves for a cluster too
+            self._embedded, self._cluster, self._addresses, certificates, user = found[0], "", [], None, None
+            said = {name: value for name, value in found[1].items() if name != "certificates"}
         self._datacenter = datacenter if datacenter is not None else said.get("datacenter")
         self._failover = Failover(self._datacenter, _others(failover, said.get("failover")))
         level = consistency if consistency is not None else said.get("consistency")
@@ -96,6 +102,10 @@ class Connecting:
 
     async def open(self, previous: Client | None = None) -> Client:
         """Connect. A client that replaces `previous` keeps its known nodes, home data center and failover callback."""
+        if self._embedded is not None:
+            if previous is not None:
+                raise InvalidRequest(Embedded.FORKED)
+            return await self._open_embedded(self._embedded)
         cluster, addresses, failover = self._cluster, self._addresses, self._failover
         if previous is not None and (views := previous._routing.views):
             cluster = previous.topology.cluster
@@ -103,20 +113,40 @@ class Connecting:
             addresses = list(dict.fromkeys([*addresses, *nodes]))
             if failover.home is None and (views[0].rank == 0 or failover.others is not None):
                 failover = failover._replace(home=views[0].name)
-        preferred = self._datacenter if is_name(self._datacenter) else ""
-        hello = Hello(cluster, preferred or "", "client", f"python-{os.getpid()}")
-        host = ClientHost(hello, self._certificates)
+        host = ClientHost(self._hello(cluster), self._certificates)
         host.on_failover = previous._host.on_failover if previous is not None else None
+        return await self._connected(host, addresses, failover)
+
+    async def _open_embedded(self, store: Embedded) -> Client:
+        from crdtkv.inprocess.stores import Share  # noqa: PLC0415 - the node is slow to import
+
+        share = Share(store, self._datacenter)
+        failover = self._failover if share.has_datacenters else Failover(None, None)
+        return await self._connected(ClientHost(self._hello(""), None, share), share.addresses, failover, store.buckets)
+
+    def _hello(self, cluster: str) -> Hello:
+        preferred = self._datacenter if is_name(self._datacenter) else ""
+        return Hello(cluster, preferred or "", "client", f"python-{os.getpid()}")
+
+    async def _connected(
+        self, host: ClientHost, addresses: list[tuple[str, int]], failover: Failover, buckets: Iterable[str] = ()
+    ) -> Client:
+        """Connect a host, and create those of `buckets` that do not exist."""
         if self._tracer is not None:
             from crdtkv.client.tracing import Tracing  # noqa: PLC0415 - an extra
 
             host.on_begin = Tracing(self._tracer, host.core.routing.traces).begun
         try:
             await host.run(Connect(addresses, failover, self.timeout_s))
+            client = Client(host, self._level, self.timeout_s)
+            for bucket in buckets:
+                if bucket not in client.buckets:
+                    with contextlib.suppress(InvalidRequest):  # another client has just created it
+                        await client.create_bucket(bucket)
         except BaseException:
             await host.close()
             raise
-        return Client(host, self._level, self.timeout_s)
+        return client
 
 
 def connect(
@@ -133,7 +163,8 @@ def connect(
 
     `targets` are addresses of any nodes, preferred node first: `"host:port"`, `"host:port,host:port"`, lists of these;
     `"crdtkv://host:port,host:port/?datacenter=eu"`, with optional parameters `datacenter`, `consistency`, `timeout`,
-    `failover`, `certificates` and `user`; or the path of a `datacenters.yaml`.
+    `failover`, `certificates` and `user`; or the path of a `datacenters.yaml`. `"crdtkv://embedded"` names a store in
+    this process, as `embedded` opens it, with the further parameters `path`, `name` and `buckets`.
 
     Requests go to `datacenter`, which defaults to the data center of the first address that responds in time. They fail
     over while too few of its nodes are reachable for the consistency level. `failover` is a list of data centers in
@@ -154,6 +185,28 @@ def connect(
         ProtocolError (when awaited or entered): another cluster or another kind of server answers.
     """
     return Connecting(targets, datacenter, consistency, timeout, failover, certificates, user, tracer)
+
+
+def embedded(
+    path: str | Path | None = None,
+    *,
+    buckets: Iterable[str] = (),
+    consistency: Level = None,
+    timeout: float | None = None,
+    tracer: Any = None,
+) -> Connecting:
+    """Open a store of one node in this process: `async with crdtkv.embedded() as kv: …`.
+
+    Without a `path`, the store is in memory and ends with the client. With one it is durable in that directory, which
+    the clients of one process share. `buckets` are created if they do not exist. The other arguments are those of
+    `connect`.
+
+    Raises:
+        InvalidRequest, InvalidKey: an argument is wrong.
+        StorageError (when awaited or entered): another process uses the directory, or it is unusable or damaged.
+        ConfigError (when awaited or entered): there is a path, and the extra `embedded` is not installed.
+    """
+    return connect(Embedded.checked(path, None, buckets), consistency=consistency, timeout=timeout, tracer=tracer)
 
 
 def _others(failover: bool | Iterable[str], said: str | None) -> tuple[str, ...] | None:

@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from random import SystemRandom
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 from crdtkv.client.connection import Connection
 from crdtkv.client.core.calls import Call
@@ -20,7 +20,7 @@ from crdtkv.client.core.effects import Break, Dial, Effects, HangUp, Move, Sever
 from crdtkv.client.core.events import Canceled, Closed, Event
 from crdtkv.errors import ClosedError, InvalidRequest
 from crdtkv.security.certificates import Certificates
-from crdtkv.wire.messages import Hello
+from crdtkv.wire.messages import Hello, Message
 
 log = logging.getLogger("crdtkv.client")
 
@@ -32,13 +32,50 @@ SEVERAL_WINNERS: Final = (
 OnPage = Callable[[Any], None]
 
 
+class NodeConnection(Protocol):
+    """The link to one address, as `Connection` keeps it over TCP."""
+
+    def start(self) -> None:
+        """Start connecting, and reconnect whenever the link breaks."""
+        ...
+
+    def send(self, messages: list[Message]) -> None:
+        """Send messages; without a link they are dropped."""
+        ...
+
+    def drop(self, reason: str) -> None:
+        """Break the link."""
+        ...
+
+    async def close(self) -> None:
+        """Close the link for good."""
+        ...
+
+    def abandon(self) -> None:
+        """Give up the link in a process that was forked."""
+        ...
+
+
+class Network(Protocol):
+    """What takes the place of TCP for the client of an embedded store."""
+
+    def connection(self, host: "ClientHost", dial: Dial) -> NodeConnection:
+        """Return the link to an address."""
+        ...
+
+    def close(self) -> None:
+        """Note that the client is closed; it may be called again."""
+        ...
+
+
 class ClientHost:
     """Runs one client core in the event loop that is running now; nodes get `hello` as the client's handshake.
 
     With certificates its links use TLS.
     """
 
-    def __init__(self, hello: Hello, certificates: Certificates | None = None) -> None:
+    def __init__(self, hello: Hello, certificates: Certificates | None = None, network: Network | None = None) -> None:
+        self._network = network
         self._hello = hello
         self._certificates = certificates
         self._loop = asyncio.get_running_loop()
@@ -46,7 +83,7 @@ class ClientHost:
         self.on_failover: Callable[[str, str], None] | None = None
         #: Called with each call, and the future of its result.
         self.on_begin: Callable[[Call, asyncio.Future[Any]], None] | None = None
-        self._connections: dict[int, Connection] = {}
+        self._connections: dict[int, NodeConnection] = {}
         self._closing: set[asyncio.Task[None]] = set()
         self._begun: list[Call] = []
         self._on_page: dict[Call, OnPage] = {}
@@ -111,7 +148,11 @@ class ClientHost:
         """Close all links and end all calls. Raises the errors of `check_loop`."""
         self.check_loop()
         self.step([Closed()])
-        await asyncio.gather(*self._closing)
+        try:
+            await asyncio.gather(*self._closing)
+        finally:
+            if self._network is not None:
+                self._network.close()
 
     def abandon(self) -> None:
         """Give up the links in a process that was forked; those of the parent process stay open."""
@@ -157,8 +198,11 @@ class ClientHost:
     def _change(self, change: Dial | Break | HangUp | Move | SeveralWinners) -> None:
         match change:
             case Dial(number):
-                connection = self._connections[number] = Connection(self, change, self._hello, self._certificates)
-                connection.start()
+                if self._network is None:
+                    self._connections[number] = Connection(self, change, self._hello, self._certificates)
+                else:
+                    self._connections[number] = self._network.connection(self, change)
+                self._connections[number].start()
             case Break(number):
                 self._connections[number].drop("the node is stopping")
             case HangUp(number):

@@ -2,28 +2,37 @@
 
     "host:port" · "host:port,host:port" · ["host:port", …] · "crdtkv://host:port,host:port/?datacenter=eu&timeout=2"
     "datacenters.yaml" · a Path · a ClusterConfig
+    "crdtkv://embedded" · "crdtkv://embedded?path=./data&buckets=cache,sessions"
 
 A URL may have the parameters `datacenter`, `consistency`, `timeout`, `failover` (`true`, `false`, or names),
 `certificates` (a directory) and `user`; arguments of `connect` have precedence. Other targets are refused with a
 message that explains common mistakes, such as the URL of a NATS server.
 """
 
-from collections.abc import Iterator
+import os
+import re
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple, TypeAlias
 from urllib.parse import parse_qsl, urlsplit
 
 from crdtkv.errors import InvalidRequest
+from crdtkv.ids import check_name
 
 if TYPE_CHECKING:  # imported when a configuration is used: that takes as long as the import of the rest
     from crdtkv.config.model import ClusterConfig
 
 #: Host and port.
 Address = tuple[str, int]
-Target: TypeAlias = "str | Path | ClusterConfig | list[Any] | tuple[Any, ...]"
+Target: TypeAlias = "str | Path | ClusterConfig | Embedded | list[Any] | tuple[Any, ...]"
 
 SCHEME = "crdtkv"
 PARAMETERS = ("datacenter", "consistency", "timeout", "failover", "certificates", "user")
+#: The place in the URL of an embedded store, and the further parameters of such a URL.
+EMBEDDED = "embedded"
+EMBEDDED_PARAMETERS = ("path", "name", "buckets")
+_EMBEDDED_URL = re.compile(rf"{SCHEME}://{EMBEDDED}(?:[/?#]|$)")
 _OTHERS = {
     "nats": "it belongs to a NATS server, which carries changes between data centers",
     "tls": "it belongs to a NATS server, which carries changes between data centers",
@@ -33,12 +42,66 @@ _OTHERS = {
 }
 
 
+@dataclass(frozen=True)
+class Embedded:
+    """A store in this process: in a directory, or else in memory, where clients share it if it has a name.
+
+    `buckets` are created if they do not exist.
+    """
+
+    FORKED: ClassVar[str] = (
+        "the embedded store belongs to the parent process: open it after the fork, or let several processes share a "
+        "cluster (`crdtkv up`)"
+    )
+
+    path: Path | None = None
+    name: str | None = None
+    buckets: tuple[str, ...] = ()
+
+    @classmethod
+    def checked(cls, path: object, name: str | None, buckets: Iterable[str]) -> "Embedded":
+        """Return a store with an absolute path.
+
+        Raises:
+            InvalidRequest, InvalidKey: the path or the name of a bucket is wrong.
+        """
+        if path is not None and (not isinstance(path, str | os.PathLike) or not os.fspath(path) or "\0" in str(path)):
+            raise InvalidRequest(f"the path of an embedded store must name a directory, not {path!r:.80}")
+        if "://" in str(path):
+            raise InvalidRequest(f"{path!r:.80} is a URL, not a directory: pass it to `connect`")
+        if isinstance(buckets, str) or not isinstance(buckets, Iterable):
+            raise InvalidRequest(f"buckets must be a list of names, not {buckets!r:.80}")
+        directory = None if path is None else Path(os.path.realpath(os.path.expanduser(path)))
+        return cls(directory, name, tuple(check_name("bucket", bucket) for bucket in buckets))
+
+
 class Targets(NamedTuple):
     """The name of the cluster ("" if unknown), the addresses in order, and the parameters of the URLs."""
 
     cluster: str
     addresses: list[Address]
     parameters: dict[str, str]
+
+
+def embedded_in(targets: tuple[Any, ...]) -> tuple[Embedded, dict[str, str]] | None:
+    """Return the embedded store among targets, and the parameters of its URL; None if there is none.
+
+    Raises:
+        InvalidRequest, InvalidKey: its URL is wrong, or it is not the only target.
+    """
+    flat = [*_flat(targets)]
+    found = [one for one in flat if isinstance(one, Embedded) or (isinstance(one, str) and _EMBEDDED_URL.match(one))]
+    if not found:
+        return None
+    if len(flat) > 1:
+        raise InvalidRequest("an embedded store must be the only target")
+    if isinstance(found[0], Embedded):
+        return found[0], {}
+    said = _parameters_of(found[0], PARAMETERS + EMBEDDED_PARAMETERS)[1]
+    if "path" in said and "name" in said:
+        raise InvalidRequest("an embedded store must have a path or a name, not both")
+    name = None if "path" in said else said.get("name") or EMBEDDED
+    return Embedded.checked(said.get("path"), name, said["buckets"].split(",") if "buckets" in said else ()), said
 
 
 def resolved(targets: tuple[Any, ...], datacenter: str | None) -> Targets:
@@ -106,6 +169,12 @@ def _of_config(config: "ClusterConfig", datacenter: str | None) -> list[Address]
 
 
 def _of_url(url: str) -> tuple[list[Address], dict[str, str]]:
+    place, said = _parameters_of(url, PARAMETERS)
+    return _list_of(place), said
+
+
+def _parameters_of(url: str, allowed: tuple[str, ...]) -> tuple[str, dict[str, str]]:
+    """Return the part of a URL that has the addresses, and its parameters."""
     try:
         scheme, place, path, query, fragment = urlsplit(url)
         pairs = parse_qsl(query, keep_blank_values=True, strict_parsing=bool(query))
@@ -122,16 +191,15 @@ def _of_url(url: str) -> tuple[list[Address], dict[str, str]]:
             f"a {SCHEME}:// URL must not contain a user or password: pass ?certificates=DIRECTORY&user=NAME"
         )
     if path not in ("", "/") or fragment:
-        raise InvalidRequest(f"a {SCHEME}:// URL must not have a path, got {path!r}")
+        advice = f": write {SCHEME}://{EMBEDDED}?path=DIRECTORY" if place == EMBEDDED else ""
+        raise InvalidRequest(f"a {SCHEME}:// URL must not have a path, got {path!r}{advice}")
     said: dict[str, str] = {}
     for name, value in pairs:
-        if name not in PARAMETERS:
-            raise InvalidRequest(
-                f"a {SCHEME}:// URL parameter must be one of {', '.join(PARAMETERS)}, not {name!r:.80}"
-            )
+        if name not in allowed:
+            raise InvalidRequest(f"a {SCHEME}:// URL parameter must be one of {', '.join(allowed)}, not {name!r:.80}")
         if said.setdefault(name, value) != value:
             raise InvalidRequest(f"{name} must appear only once in a {SCHEME}:// URL")
-    return _list_of(place), said
+    return place, said
 
 
 def _list_of(text: str) -> list[Address]:

@@ -1,1 +1,1 @@
-"""What depends on the installation: the event loop and optional packages."""
+"""What depends on the installation: threads, the event loop and optional packages."""

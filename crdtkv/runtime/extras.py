@@ -7,6 +7,7 @@ from crdtkv.errors import ConfigError
 #: The modules that each extra must provide.
 _PACKAGES = {
     "server": ("rocksdict", "nats", "prometheus_client", "starlette", "uvicorn"),
+    "embedded": ("rocksdict",),
     "tls": ("cryptography",),
     "s3": ("boto3",),
     "redis": ("lupa",),

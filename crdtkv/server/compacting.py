@@ -26,10 +26,16 @@ log = logging.getLogger("crdtkv.node")
 
 
 class Compacting:
-    """The full compactions of one store; `dropped_bytes` returns a count that grows from 0."""
+    """The full compactions of one store; `dropped_bytes` returns a count that grows from 0.
 
-    def __init__(self, store: RocksStore, dropped_bytes: Callable[[], int]) -> None:
+    `put` replaces the store's own if the core runs in other threads.
+    """
+
+    def __init__(
+        self, store: RocksStore, dropped_bytes: Callable[[], int], put: Callable[[bytes, bytes], None] | None = None
+    ) -> None:
         self._store = store
+        self._put = put or store.put
         self._dropped_bytes = dropped_bytes
         self._saved = int.from_bytes(store.get(rows.DROPPED_BYTES) or b"", "big")
         #: The value of the count when the last full compaction began; negative for one of an earlier run.
@@ -91,4 +97,4 @@ class Compacting:
         """Write the count with the next commit of the core, unless it has hardly changed."""
         if abs(count - self._saved) >= blob_policy.DROPPED_BYTES_MIN // 8:
             self._saved = count
-            self._store.put(rows.DROPPED_BYTES, count.to_bytes(8, "big"))
+            self._put(rows.DROPPED_BYTES, count.to_bytes(8, "big"))

@@ -36,8 +36,12 @@ _MARK = "damaged"
 log = logging.getLogger("crdtkv.node")
 
 
-def open_store(data: Path, config: StorageConfig, open_files: int = OPEN_FILES_MIN) -> RocksStore:
+def open_store(
+    data: Path, config: StorageConfig, open_files: int = OPEN_FILES_MIN, is_only_copy: bool = False
+) -> RocksStore:
     """Open the store of a data directory; a damaged one is set aside, and an empty one opened.
+
+    If it `is_only_copy`, no replica could fill that, so all damage is an error.
 
     Raises:
         StorageError: the directory is unwritable, in use, or damaged and without an identity file.
@@ -49,7 +53,7 @@ def open_store(data: Path, config: StorageConfig, open_files: int = OPEN_FILES_M
     try:
         return _open(data, config, open_files)
     except DamagedStore as damage:
-        if not (data / FILE_NAME).exists():
+        if is_only_copy or not (data / FILE_NAME).exists():
             raise
         with contextlib.suppress(DamagedStore):
             return _salvage(data, config, open_files)

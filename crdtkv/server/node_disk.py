@@ -29,9 +29,14 @@ class NodeDisk:
     """An open data directory. `who` is the identity of this start."""
 
     def __init__(
-        self, data: Path, config: StorageConfig, owner: identity.Owner, open_files: int = OPEN_FILES_MIN
+        self,
+        data: Path,
+        config: StorageConfig,
+        owner: identity.Owner,
+        open_files: int = OPEN_FILES_MIN,
+        is_only_copy: bool = False,
     ) -> None:
-        """Open the directory; `establish` must follow.
+        """Open the directory; `establish` must follow. A damaged store is set aside, unless it `is_only_copy`.
 
         Raises:
             StorageError: it is unusable or damaged.
@@ -40,7 +45,7 @@ class NodeDisk:
         self._config = config
         self._owner = owner
         self._open_files = open_files
-        self.store = open_store(data, config, open_files)
+        self.store = open_store(data, config, open_files, is_only_copy)
         self._is_established = False
         self._boot = _present_boot()
         self.marker = RunMarker(data, owner.node, self._boot)
@@ -152,17 +157,30 @@ class NodeDisk:
         """
         try:
             if is_sound:
-                await asyncio.to_thread(self.store.sync)
-                self._note_end("")
+                await asyncio.to_thread(self.end_in_order)
+        finally:
+            self.release(logging.WARNING if is_sound else logging.DEBUG)
+
+    def end_in_order(self) -> None:
+        """Sync the store, and note that the next start needs no recovery.
+
+        Raises:
+            StorageError: the disk failed.
+        """
+        try:
+            self.store.sync()
         except StorageError:
             self.mark_failed()
             raise
-        finally:
-            self.marker.close()
-            try:
-                self.store.close()
-            except StorageError as error:  # every acknowledged write is in the log already
-                log.log(logging.WARNING if is_sound else logging.DEBUG, "%s", error)
+        self._note_end("")
+
+    def release(self, level: int = logging.WARNING) -> None:
+        """Close the files; an error is logged at this level."""
+        self.marker.close()
+        try:
+            self.store.close()
+        except StorageError as error:  # every acknowledged write is in the log already
+            log.log(level, "%s", error)
 
     def _note_end(self, boot: str) -> None:
         if not self._is_established:

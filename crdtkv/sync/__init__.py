@@ -56,7 +56,21 @@ def connect(*targets: Any, **options: Any) -> Any:
     Raises:
         NoNodeReachable, InvalidRequest, ConfigError, ProtocolError: as for the asynchronous client.
     """
-    kv = lazy_client(connecting.connect(*targets, **options))
+    return _opened(connecting.connect(*targets, **options))
+
+
+@functools.wraps(connecting.embedded, assigned=("__module__", "__name__"))
+def embedded(*path: Any, **options: Any) -> Any:
+    """Open a store in this process, with the arguments of `crdtkv.embedded`; return the client, as `connect` does.
+
+    Raises:
+        InvalidRequest, InvalidKey, StorageError, ConfigError: as for the asynchronous client.
+    """
+    return _opened(connecting.embedded(*path, **options))
+
+
+def _opened(opening: connecting.Connecting) -> Any:
+    kv = lazy_client(opening)
     try:
         kv._plain()
     except BaseException:

@@ -435,7 +435,7 @@ def connect(
     tracer: Any = None,
 ) -> Client: ...
 def embedded(
-    path: str | os.PathLike[str] | None = None,
+    path: str | Path | None = None,
     *,
     buckets: Iterable[str] = (),
     consistency: Level = None,

@@ -20,7 +20,7 @@ from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, TypeVar
 
 from crdtkv.errors import ClosedError, CrdtkvError, InvalidRequest, NoNodeReachable
-from crdtkv.sync import native
+from crdtkv.runtime import native
 
 #: How often the loop records that it is turning, and how often a waiting caller checks.
 TICK_S = 0.25

@@ -21,10 +21,11 @@ from crdtkv.backup.tally import Tally
 from crdtkv.cli.data.progress import exit_on_failures, progress_bar, report
 from crdtkv.cli.options import CONFIG, BucketName, ConfigFile, Datacenter, Json, LevelText, Timeout
 from crdtkv.cli.output import EXIT_NO, complain, escaped
-from crdtkv.cli.session import with_client
+from crdtkv.cli.session import is_embedded, with_client
 from crdtkv.client.arguments import ttl_ms
 from crdtkv.client.client import Client
 from crdtkv.config.loader import load
+from crdtkv.config.model import LimitsConfig
 from crdtkv.errors import ConfigError, InvalidRequest, UnknownBucket
 from crdtkv.ids import DEFAULT_BUCKET
 
@@ -94,7 +95,7 @@ def import_(
     began = time.monotonic()
     ttl_ms(lease_ttl)
     table = _table(key, value, row_type, key_prefix, columns, delimiter, dialect)
-    record_max = longest_record(load(config).limits.entry_kib)
+    record_max = longest_record((LimitsConfig() if is_embedded(config) else load(config).limits).entry_kib)
     with (
         closing(_FailureList(failures)) as listed,
         _source(file, FileFormat(table, encoding, lease_ttl), match, record_max, timeout) as source,

@@ -65,6 +65,12 @@ class EventLoop(asyncio.SelectorEventLoop):
         return found
 
 
+def lock() -> contextlib.AbstractContextManager[bool]:
+    """Return a new lock, which blocks an operating system thread."""
+    made: contextlib.AbstractContextManager[bool] = _original("allocate_lock")()
+    return made
+
+
 class Wakeup:
     """Wakes one waiting thread. Each operation is a single C call, so an interrupt cannot leave it half done."""
 

@@ -1,0 +1,222 @@
+"""`Node`: feeds one `NodeCore` in this process, and is the `World` of its effects. It needs the driver's lock."""
+
+import logging
+import math
+from collections.abc import Callable
+from random import Random
+from typing import TYPE_CHECKING
+
+from crdtkv.config.model import ClusterConfig
+from crdtkv.errors import ConfigError, CrdtkvError, InvalidRequest, StorageError
+from crdtkv.inprocess.disks import Disk
+from crdtkv.inprocess.driver import Driver
+from crdtkv.logs.log_text import one_line
+from crdtkv.node.assembly import NodeSettings
+from crdtkv.node.core import NodeCore
+from crdtkv.node.kernel.effects import AckStream, EndedRequest, OperatorEvent, Proposal, Publish, SendBus
+from crdtkv.node.kernel.events import Durable, Event, Peer, Received
+from crdtkv.node.kernel.world import GroupCommit, carry_out, release
+from crdtkv.ring.topology import Topology
+from crdtkv.wire.client_messages import BackupRequest, ErrorReply
+from crdtkv.wire.codec import Frame, decode_frame
+from crdtkv.wire.frames import LENGTH_BYTES
+from crdtkv.wire.messages import Message
+from crdtkv.wire.outgoing import packed
+
+if TYPE_CHECKING:
+    from crdtkv.inprocess.bus import MemoryBus
+
+log = logging.getLogger("crdtkv.node")
+
+
+def carried(epoch: int, messages: list[Message]) -> tuple[list[Frame], list[Message]]:
+    """Return the frames that the other end of a link gets, and the errors for messages that no link can carry."""
+    outgoing = packed(epoch, messages)
+    return [decode_frame(frame[LENGTH_BYTES:]) for frame in outgoing.frames], outgoing.returned
+
+
+class Node:
+    """One node; `core` is None while it is stopped. `links` take the frames for its peers, nodes and clients."""
+
+    def __init__(
+        self, config: ClusterConfig, datacenter: str, name: str, disk: Disk, driver: Driver, bus: "MemoryBus",
+        failed: Callable[[], None],
+    ) -> None:  # fmt: skip
+        """Prepare; `failed` is called when the node has stopped by itself, for the reason in `failure`."""
+        self.datacenter = datacenter
+        self.name = name
+        self.disk = disk
+        self.core: NodeCore | None = None
+        self.failure: CrdtkvError | None = None
+        self.links: dict[Peer, Callable[[Frame], None]] = {}
+        self._config = config
+        self._driver = driver
+        self._bus = bus
+        self._failed = failed
+        self._inbox: list[Event] = []
+        self._group = GroupCommit()
+
+    def start(self) -> None:
+        """Build a core on what the disk holds. Raises `StorageError`."""
+        who = self.disk.start(self.put, lambda: self.core.parts.replica.entries.dropped_bytes if self.core else 0)
+        random, topology = Random(), self._bus.documents[self.datacenter]  # noqa: S311 - seeded by the system
+        self.disk.keep_topology(topology)
+        settings = NodeSettings(
+            self._config,
+            self.datacenter,
+            self.name,
+            topology,
+            who.incarnation,
+            who.starts,
+            is_replacement=who.is_replacement,
+            run=random.getrandbits(64),
+        )
+        self.core = NodeCore(settings, self.disk.store, random, self._driver.now())
+        self.failure, self._group = None, GroupCommit()
+        self._driver.has_events(self)
+
+    def stop(self) -> None:
+        """Drop the core, with all that it has not committed."""
+        self.core, self._inbox = None, []
+        self._group.fail()
+
+    def put(self, event: Event) -> None:
+        """Add an event for the next step; a stopped node loses it."""
+        if self.core is not None:
+            self._inbox.append(event)
+            self._driver.has_events(self)
+
+    def received(self, peer: Peer, frame: Frame) -> None:
+        """Add a frame for the next step."""
+        self.put(Received(peer, frame.epoch, frame.messages))
+
+    def step(self) -> None:
+        """See `Stepping`. A step that was cut short stops the node: its state may be half changed."""
+        if self.core is None:
+            return
+        events, self._inbox = self._inbox, []
+        try:
+            effects = self.core.handle(events, self._driver.now())
+            carry_out(effects, self)
+            for ready in self._group.stepped(effects):
+                release(ready, self)
+            self._sync()
+        except (StorageError, ConfigError) as error:
+            self._fail(error)
+        except Exception as error:
+            log.exception("a step failed")
+            self._fail(CrdtkvError(f"unexpected {type(error).__name__}: this is a bug in crdtkv"))
+        except BaseException as error:
+            self._fail(CrdtkvError(f"a step was interrupted by {type(error).__name__}"))
+            raise
+
+    def next_timer(self) -> float:
+        """See `Stepping`."""
+        at_s = None if self.core is None else self.core.next_timer()
+        return math.inf if at_s is None else at_s
+
+    def _sync(self) -> None:
+        if not self._group.begin_sync():
+            return
+        if self.disk.is_slow:
+            self._driver.in_background(lambda: self._driver.run(self._synced, self._fsync()))
+        else:
+            self._synced(self._fsync())
+
+    def _fsync(self) -> StorageError | None:
+        try:
+            self.disk.store.sync()
+        except StorageError as error:
+            return error
+        return None
+
+    def _synced(self, error: StorageError | None) -> None:
+        try:
+            for ready in self._group.sync_ended(is_durable=error is None):
+                release(ready, self)
+        except StorageError as later:
+            error = later
+        if error is not None:
+            self._fail(error)
+        else:
+            self.put(Durable(self._group.durable))
+            self._sync()
+
+    def _fail(self, error: CrdtkvError) -> None:
+        log.critical("%s has stopped: %s", self.name, error)
+        self.stop()
+        self.failure = error
+        self._failed()
+
+    # The effects of the core (`World`):
+
+    def send(self, peer: Peer, messages: list[Message]) -> None:
+        """See `World.send`."""
+        link = self.links.get(peer)
+        if link is not None and self.core is not None:
+            frames, returned = carried(self.core.topology.epoch, messages)
+            for frame in frames:
+                link(frame)
+            if returned:
+                self.put(Received(peer, 0, returned))
+
+    def publish(self, publish: Publish) -> None:
+        """See `World.publish`."""
+        self._bus.publish(self, publish)
+
+    def send_bus(self, send: SendBus) -> None:
+        """See `World.send_bus`."""
+        self._bus.send(self, send)
+
+    def propose(self, proposal: Proposal) -> None:
+        """See `World.propose`."""
+        self._bus.propose(self, proposal)
+
+    def ack(self, ack: AckStream) -> None:
+        """See `World.ack`."""
+        self._bus.ack(ack)
+
+    def note(self, text: str) -> None:
+        """See `World.note`."""
+        log.info("%s: %s", self.name, one_line(text))
+
+    def report(self, event: OperatorEvent) -> None:
+        """See `World.report`."""
+        log.debug("%s: %s %r", self.name, *event)
+
+    def ended(self, request: EndedRequest) -> None:
+        """See `World.ended`."""
+        log.debug("%s: %s at %s: %s", self.name, request.operation, request.level, request.outcome)
+
+    def save_incarnation(self, incarnation: int) -> None:
+        """See `World.save_incarnation`."""
+        self.disk.save_incarnation(incarnation)
+
+    def note_position(self, position: bytes, is_durable: bool) -> None:
+        """See `World.note_position`."""
+        self.disk.note_position(position, is_durable)
+
+    def follow_topology(self, topology: Topology) -> None:
+        """Tell idle clients of the new epoch, as a heartbeat does."""
+        for peer, link in self.links.items():
+            if isinstance(peer, int):
+                link(Frame(topology.epoch, [], 0))
+
+    def refresh_topology(self) -> None:
+        """See `World.refresh_topology`."""
+        self._bus.tell_topology(self)
+
+    def back_up(self, peer: Peer, request: BackupRequest) -> None:
+        """See `World.back_up`."""
+        try:
+            self.disk.back_up(request, lambda answer: self.send(peer, [answer]))
+        except InvalidRequest as error:
+            self.send(peer, [ErrorReply.of(request.id, error)])
+
+    def fetch(self, rows: list[bytes]) -> None:
+        """See `World.fetch`: a core without a gauge reads its store itself."""
+        raise AssertionError(rows)
+
+    def halt(self, reason: str) -> None:
+        """See `World.halt`."""
+        raise ConfigError(reason)
