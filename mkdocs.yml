@@ -24,6 +24,8 @@ nav:
       - modeling.md
       - consistency-levels.md
       - client.md
+      - embedded.md
+      - testing.md
       - conditional-writes.md
       - frameworks.md
       - recipes.md

@@ -39,6 +39,8 @@ _PHRASES = {
     "int_from_float": "must be a whole number",
     "float_parsing": "must be a number",
     "float_type": "must be a number",
+    "bool_parsing": "must be true or false",
+    "bool_type": "must be true or false",
     "string_type": "must be text (put it in quotes)",
     "list_type": "must be a list",
     "dict_type": "must be a mapping",
@@ -136,6 +138,15 @@ def _checked(text: str, source: str, model: type[M], field: str) -> M:
         raise ConfigError(f"{source}: not valid YAML: {' '.join(str(error).split())}") from None
     if not mistakes and not isinstance(document, dict):
         mistakes = [f"must be a mapping with the field {field!r}, got {_kind_of(document)}"]
+    return _validated(document, source, model, mistakes)
+
+
+def checked_config(fields: dict[str, Any], source: str) -> ClusterConfig:
+    """Check the fields of a configuration that a program has made. Raises `ConfigError`, one line per mistake."""
+    return _validated(fields, source, ClusterConfig, [])
+
+
+def _validated(document: Any, source: str, model: type[M], mistakes: list[str]) -> M:
     if not mistakes:
         try:
             return model.model_validate(document)

@@ -1,0 +1,118 @@
+"""An embedded store beside other processes, behind frameworks, and on its way to a cluster; the pytest plugin."""
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+import crdtkv
+import crdtkv.sync
+from crdtkv.testing import ProcessCluster
+
+ROOT = Path(__file__).parents[2]
+
+
+def python(*arguments, cwd=None):
+    done = subprocess.run([sys.executable, *map(str, arguments)], capture_output=True, text=True, cwd=cwd, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout + done.stderr
+
+
+COUNTING = """
+import sys, crdtkv.sync
+kv = crdtkv.sync.embedded(sys.argv[1])
+while True:
+    print(kv.counter("n").increment(), flush=True)
+"""
+
+
+def test_a_second_process_is_refused_and_a_killed_one_loses_no_acknowledged_write(tmp_path):
+    with subprocess.Popen([sys.executable, "-c", COUNTING, tmp_path], stdout=subprocess.PIPE) as first:
+        try:
+            first.stdout.readline()
+            with pytest.raises(crdtkv.StorageError, match=f"in use by an embedded store, process {first.pid}"):
+                crdtkv.sync.embedded(tmp_path)
+        finally:
+            first.kill()
+        last = int([b"1", *first.stdout.read().split()][-1])
+    with crdtkv.sync.embedded(tmp_path) as kv:
+        assert kv.counter("n").value() in (last, last + 1)
+
+
+FORKING = """
+import os, sys, crdtkv.sync
+kv = crdtkv.sync.connect(sys.argv[1])
+kv.put("k", 1)
+if not os.fork():
+    for use in (lambda: kv.get("k"), lambda: crdtkv.sync.connect(sys.argv[1])):
+        try:
+            use()
+        except crdtkv.InvalidRequest as error:
+            print(error)
+    sys.exit()
+print(os.wait()[1], kv.counter("n").increment())
+"""
+
+
+@pytest.mark.parametrize("query", ["", "?path=data"])
+def test_a_forked_child_is_refused_and_leaves_the_store_to_its_parent(tmp_path, query):
+    lines = python("-c", FORKING, f"crdtkv://embedded{query}", cwd=tmp_path).splitlines()
+    assert [line[:48] for line in lines] == [*2 * ["the embedded store belongs to the parent process"], "0 1"]
+
+
+def test_a_store_in_memory_loads_no_extra():
+    program = "import sys, crdtkv.sync; crdtkv.sync.embedded().put('k', 1); print(*sys.modules)"
+    assert not {"rocksdict", "nats", "uvloop", "starlette", "prometheus_client"} & {*python("-c", program).split()}
+
+
+FRAMEWORKS = """
+from celery import Celery
+from django.conf import settings
+URL = "crdtkv://embedded?path=data&buckets=cache"
+options = {"datacenter": "eu", "bucket": "cache"}
+settings.configure(CACHES={"default": {"BACKEND": "crdtkv.django.Cache", "LOCATION": URL, "OPTIONS": options}})
+from django.core.cache import cache
+cache.add("starts", 0)
+backend = Celery(backend=URL).backend
+print(cache.incr("starts"), backend.get_result("task"))
+backend.store_result("task", 7, "SUCCESS")
+"""
+
+
+def test_django_and_celery_share_a_directory_by_url(tmp_path):
+    assert [python("-c", FRAMEWORKS, cwd=tmp_path) for _ in range(2)] == ["1 None\n", "2 7\n"]
+
+
+def test_its_data_moves_to_a_cluster_of_processes(tmp_path):
+    with crdtkv.sync.embedded(tmp_path / "data", buckets=["carts"]) as kv:
+        kv.bucket("carts").put("user", {"name": "Ada"}, ttl=3600)
+        kv.bucket("carts").set("cart").add("book", "lamp")
+    with ProcessCluster(nodes=1, buckets=["carts"]) as cluster:
+        cli = ("-m", "crdtkv.cli")
+        python(*cli, "export", "carts.jsonl", "--bucket", "carts", "--config", "data", cwd=tmp_path)
+        cluster.cut("eu", "us")
+        python(*cli, "import", "carts.jsonl", "--bucket", "carts", "--config", cluster.config_path, cwd=tmp_path)
+        us = cluster.connect("us", failover=False).bucket("carts")
+        assert us.get("user") is None
+        cluster.heal()
+        cluster.stop_node("eu-1")
+        cluster.start_node("eu-1")
+        eu = cluster.connect("eu").bucket("carts")
+        assert (eu.get("user"), eu.set("cart").size()) == ({"name": "Ada"}, 2)
+        assert 3000 < eu.ttl("user") <= 3600
+    assert not cluster.config_path.parent.exists()
+
+
+def test_the_example_application_passes_its_tests_in_several_workers():
+    assert "5 passed" in python("-m", "pytest", "-n2", "-p", "no:cacheprovider", ROOT / "examples" / "tickets")
+
+
+def test_the_plugin_is_inert_where_it_is_not_used(tmp_path):
+    (tmp_path / "test_other.py").write_text(
+        "import sys, threading\n"
+        "def test_nothing_runs():\n"
+        "    assert 'crdtkv.pytest_plugin' in sys.modules and 'crdtkv.node' not in sys.modules\n"
+        "    assert threading.active_count() == 1\n"
+    )
+    assert "1 passed" in python("-m", "pytest", "--rootdir", tmp_path, cwd=tmp_path)
