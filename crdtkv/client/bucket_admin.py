@@ -145,7 +145,7 @@ class BucketAdmin:
 
 
 def _checked(options: Mapping[str, Any], with_defaults: bool = False) -> dict[str, Any]:
-    from crdtkv.config.loader import checked_options  # noqa: PLC0415 - pydantic is slow to import
+    from crdtkv.config.checks import checked_options  # noqa: PLC0415 - pydantic is slow to import
 
     level = options.get("consistency")
     named = {**options, "consistency": str(level)} if isinstance(level, ConsistencyLevel) else options

@@ -7,7 +7,7 @@ from typing import Any, Self
 
 import crdtkv.sync
 from crdtkv.adapters.shared_clients import close_shared_clients
-from crdtkv.config.loader import checked_config
+from crdtkv.config.checks import checked_config
 from crdtkv.config.model import ClusterConfig
 from crdtkv.errors import ClosedError, InvalidRequest
 from crdtkv.inprocess.cluster import fields_of

@@ -9,7 +9,7 @@ would come back everywhere; and a note in their streams tells it, so that its no
 added again, one after the other forgets that note; a node that is being filled stops only if no data center does.
 """
 
-from crdtkv.config.loader import check_added
+from crdtkv.config.checks import check_added
 from crdtkv.errors import InvalidRequest
 from crdtkv.node.kernel.effects import Proposal
 from crdtkv.node.kernel.events import StandingElsewhere

@@ -10,7 +10,7 @@ from dataclasses import replace
 from typing import Final
 
 from crdtkv.config import buckets
-from crdtkv.config.loader import checked_options
+from crdtkv.config.checks import checked_options
 from crdtkv.config.model import BucketConfig
 from crdtkv.errors import InvalidRequest
 from crdtkv.features import version_with

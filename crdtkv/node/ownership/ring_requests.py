@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from crdtkv.config.loader import check_added
+from crdtkv.config.checks import check_added
 from crdtkv.errors import InvalidRequest, ProtocolError
 from crdtkv.node.kernel.cluster_view import ClusterView
 from crdtkv.node.kernel.effects import Proposal
