@@ -82,6 +82,7 @@ INCLUDED_IN_dev := test node
 INCLUDED_IN_test := node
 $(VENV)/.for-%: requirements/%.txt pyproject.toml crdtkv/version.py
 	test -x $(BIN)/python || $(PYTHON) -m venv $(VENV)
+	requirements/preinstall $(BIN) $< || echo 'uv failed; pip installs what is missing'
 	$(BIN)/pip install --quiet --disable-pip-version-check --require-hashes --requirement $<
 	$(BIN)/pip install --quiet --disable-pip-version-check --no-deps --no-build-isolation --editable .
 	touch $@ $(INCLUDED_IN_$*:%=$(VENV)/.for-%)
