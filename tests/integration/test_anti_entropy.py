@@ -13,7 +13,7 @@ from crdtkv.local.cluster import LocalCluster
 from .load import Load
 from .waiting import eventually
 
-pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.usefixtures("mended_in_the_end")]
+pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.usefixtures("mended_in_the_end"), pytest.mark.long]
 NEEDS_OWN_CLUSTER = True
 
 
@@ -41,7 +41,6 @@ async def test_a_replica_is_filled_without_anybody_reading(cluster: LocalCluster
     await eventually(lambda: held_by(cluster, "eu-2", values), lambda held: held == set(values))
 
 
-@pytest.mark.long
 async def test_a_node_that_hangs_is_found_down_gets_no_requests_and_comes_back(
     cluster: LocalCluster, eu: Client
 ) -> None:

@@ -17,7 +17,7 @@ from crdtkv.local.cluster import LocalCluster
 from . import program
 from .waiting import PATIENCE_S
 
-pytestmark = pytest.mark.asyncio(loop_scope="session")
+pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.long]
 NEEDS_OWN_CLUSTER = True  # a drop changes the topology document
 
 
@@ -120,7 +120,6 @@ async def test_what_cannot_be_watched_is_told_in_a_line(cluster: LocalCluster) -
     assert "invalid watch token" in outcomes["token"].complaint
 
 
-@pytest.mark.long
 async def test_a_drop_ends_a_watch_and_its_token(watch: Watch, eu: Client) -> None:
     await eu.create_bucket("cw-dropped")
     process = await watch("--bucket", "cw-dropped", "--json")

@@ -17,7 +17,7 @@ from .conftest import FIRST_EPOCH
 from .metrics import figure, page, samples
 from .waiting import eventually, nothing_lags
 
-pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.usefixtures("mended_in_the_end")]
+pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.usefixtures("mended_in_the_end"), pytest.mark.long]
 NEEDS_OWN_CLUSTER = True
 
 MONITORING = Path(__file__).parents[2] / "deploy" / "monitoring"

@@ -29,7 +29,7 @@ from .conftest import FIRST_EPOCH
 from .metrics import figure, node_named, page, samples
 from .waiting import eventually, nothing_lags, put_all
 
-pytestmark = pytest.mark.asyncio(loop_scope="session")
+pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.long]
 NEEDS_OWN_CLUSTER = True
 
 SEED = 20_240_229

@@ -28,7 +28,7 @@ from .conftest import DATACENTERS, addresses
 from .metrics import node_named, page
 from .waiting import eventually
 
-pytestmark = pytest.mark.asyncio(loop_scope="session")
+pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.long]
 PLACES = 10
 PATIENCE_S = 20.0
 MIB = 1024 * 1024
@@ -189,7 +189,6 @@ async def test_http_connections_that_ask_nothing_give_way_to_those_that_do(small
         stranger.close()
 
 
-@pytest.mark.long
 async def test_an_http_connection_that_never_ends_its_request_is_closed(small: LocalCluster) -> None:
     slow = await Stranger.at(small, "eu-2", http=True)
     slow.writer.write(b"GET /healthz HTTP/1.1\r\n")

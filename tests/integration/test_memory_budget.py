@@ -4,6 +4,8 @@ import asyncio
 from pathlib import Path
 from random import Random
 
+import pytest
+
 import crdtkv
 from crdtkv.config.loader import load
 from crdtkv.config.model import StorageConfig
@@ -13,6 +15,7 @@ from crdtkv.local.ports import on_free_ports
 from .conftest import DATACENTERS
 
 
+@pytest.mark.long
 async def test_bursts_of_the_largest_values_are_written_read_and_scanned(tmp_path: Path) -> None:
     whole = on_free_ports(load(DATACENTERS))
     changes = {"datacenters": {"eu": whole.datacenters["eu"]}, "storage": StorageConfig(memory_mib=256)}

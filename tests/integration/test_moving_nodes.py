@@ -14,7 +14,7 @@ from tests.integration.conftest import DATACENTERS, addresses
 from tests.integration.program import run, start
 from tests.integration.waiting import eventually
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.long]
 
 
 @pytest.fixture

@@ -19,7 +19,7 @@ from tests.integration.metrics import page
 from tests.integration.program import run
 from tests.integration.waiting import eventually
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.long]
 
 
 def three_datacenters() -> ClusterConfig:

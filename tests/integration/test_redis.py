@@ -19,7 +19,7 @@ from crdtkv.resp.stored_keys import StoredKeys
 from .redis_gateways import Wire, gateway
 from .waiting import PATIENCE_S, eventually
 
-pytestmark = pytest.mark.asyncio(loop_scope="session")
+pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.long]
 NEEDS_OWN_CLUSTER = True  # a drop changes the topology document
 #: By default redis-py sends a command again after five seconds, so on a slow machine it would be applied twice.
 OPTIONS = {"decode_responses": True, "socket_timeout": PATIENCE_S, "retry": Retry(NoBackoff(), 0)}
@@ -315,7 +315,6 @@ async def test_a_client_that_stops_sending_still_gets_its_answers(redis: Redis) 
         assert (await wire.reader.read()).endswith(b"\0\r\n:1\r\n")
 
 
-@pytest.mark.long
 async def test_a_drop_disconnects_subscribers_and_they_can_subscribe_again(cluster: LocalCluster, eu: Client) -> None:
     await eu.create_bucket("r-dropped")
     async with gateway(cluster, "--bucket", "r-dropped") as port, asyncio.timeout(PATIENCE_S):

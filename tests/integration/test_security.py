@@ -29,7 +29,7 @@ from .load import Load
 from .program import run
 from .waiting import eventually
 
-pytestmark = pytest.mark.asyncio(loop_scope="module")
+pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.long]
 
 ROLES = {
     "shop": [
@@ -177,7 +177,6 @@ async def test_links_of_a_denied_user_are_closed_and_he_does_not_get_in_again(se
     secure.allow()
 
 
-@pytest.mark.long
 async def test_all_certificates_are_exchanged_under_load_and_no_request_fails(secure: Secure, operator: Client) -> None:
     config, directory = secure.cluster.config, secure.certificates
     loaded = {name: child.log_file.read_text().count("loaded new") for name, child in secure.cluster.nodes.items()}
