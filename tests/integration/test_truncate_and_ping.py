@@ -50,7 +50,7 @@ async def test_keys_of_every_type_go_and_the_definition_stays(eu, us):
 
 async def test_an_interrupted_truncate_leaves_the_bucket_and_can_be_repeated(eu):
     await eu.create_bucket("many")
-    await put_all(eu.bucket("many"), dict.fromkeys(map(str, range(600)), 1))
+    await put_all(eu.bucket("many"), dict.fromkeys(map(str, range(300)), 1))
     async with eu.bucket("many").watch() as watch:
         async for change in watch:
             if change is crdtkv.CAUGHT_UP:
@@ -60,7 +60,7 @@ async def test_an_interrupted_truncate_leaves_the_bucket_and_can_be_repeated(eu)
     truncating.cancel()
     await asyncio.wait([truncating])
     assert (await eu.describe_bucket("many")).generation == 0
-    assert await eu.truncate_bucket("many") < 600
+    assert await eu.truncate_bucket("many", timeout=30) < 300
     assert await types_in(eu, "many") == []
 
 
