@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from enum import Enum
 from functools import cached_property
-from typing import Any, Final, Generic
+from typing import Final, Generic
 
 from crdtkv.client.codecs import Codec, V
 from crdtkv.client.entry import ReadContext, ValueEntry
