@@ -105,6 +105,21 @@ async def test_an_hour_is_drawn_at_once_and_the_page_follows_the_node(tab: Tab) 
     await tab.shows("eu-1 does not answer", "Any other node serves the same dashboard", within="#offline")
 
 
+async def test_signing_in_during_a_refresh_keeps_the_token(cluster: LocalCluster, tab: Tab) -> None:
+    await tab.open(address(cluster, "eu-1"))
+    await tab.shows("Live nodes")
+    token_at_the_next_request = """new Promise((resolve) => {
+        const real = fetch;
+        let isSignedIn = false;
+        window.fetch = (url, options) => {
+            if (isSignedIn) resolve(sessionStorage.getItem("crdtkv-token"));
+            else if (isSignedIn = url.includes("/viewer")) sessionStorage.setItem("crdtkv-token", "fresh");
+            return real(url, options);
+        };
+    }).finally(() => sessionStorage.clear())"""
+    assert await tab.evaluate(token_at_the_next_request) == "fresh"
+
+
 async def test_every_section_opens_on_a_desk_and_on_a_phone(cluster: LocalCluster, eu: Client, tab: Tab) -> None:
     def has_recorded_writes() -> bool:
         with urllib.request.urlopen(address(cluster, "eu-1") + "history", timeout=30) as answer:
@@ -121,7 +136,7 @@ async def test_every_section_opens_on_a_desk_and_on_a_phone(cluster: LocalCluste
             ("nav a", "Nodes", [f"{node} Live" for node in cluster.nodes]),
             ("td a", "us-2", ["Nodes / us-2", "Data center us", "Key index ready", "us-1 alive"]),
             ("nav a", "Replication", ["eu → us Replicating", "us → eu Replicating"]),
-            ("nav a", "Buckets", ["4 buckets", "carts LOCAL_QUORUM"]),
+            ("nav a", "Buckets", ["4 buckets", "Bucket Keys Size Reads/s Writes/s", "carts 0 0 B"]),
             ("td a", "default", ["load:", "register"]),
             ("nav a", "Events", ["us-3 started", "us connected to eu"]),
         ):

@@ -75,8 +75,9 @@ function drawViewer() {
 }
 
 async function refresh() {
+  const hadToken = hasToken(); // the viewer may sign in while the answer is on its way
   let viewer = await get("/viewer");
-  if (hasToken() && viewer.name === null) { // the token was revoked
+  if (hadToken && viewer.name === null) { // the token was revoked
     keepToken(null);
     viewer = await get("/viewer");
   }

@@ -98,12 +98,14 @@ async def test_the_metrics_of_a_dropped_bucket_go_and_its_successor_begins_at_ze
         assert world.put("old", at=node, level="LOCAL_ALL")
         figures = await estimated(world, node)
         assert metrics(node)["crdtkv_bucket_keys"] == metrics(node)["crdtkv_bucket_writes_total"] == 1
+    world.cores["eu-2"].host_status = dict  # nothing looks at its figures until the bucket is back
     assert world.change("drop") is None
     world.complete()
     assert metrics() == {}
     assert world.change("create") is None
     world.complete()
-    for node in ("eu-1", "eu-2"):  # only the first was scraped in between
+    world.cores["eu-2"].host_status = lambda: {"bucket_figures": figures.snapshot()}
+    for node in ("eu-1", "eu-2"):
         assert metrics(node) == {"crdtkv_bucket_reads_total": 0, "crdtkv_bucket_writes_total": 0}
     await figures.estimate_all()
     assert metrics("eu-2")["crdtkv_bucket_keys"] == 0
