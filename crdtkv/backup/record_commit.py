@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import from_wall_ms
-from crdtkv.client.arguments import ttl_ms
+from crdtkv.client.arguments import MAX_TIMEOUT_S, ttl_ms
 from crdtkv.client.core.guarded import GuardedWrite
 from crdtkv.client.core.writing import Mutation
 from crdtkv.client.entry import ValueEntry
@@ -37,6 +37,8 @@ FieldPath = tuple[Any, ...]
 _WITH_SEQUENCES = ("counter", "set", "board", "map", "hll")
 #: The most items in one request; a frame has room for 131,072.
 _ITEMS_MAX = 100_000
+#: The timeout of a write is extended by the client's timeout for each so many items.
+_MANY_ITEMS = 2_000
 #: How a node before 0.3.0 refuses a sketch. It does store one that a newer node coordinated.
 _NO_SKETCHES = "add takes one or more elements"
 
@@ -65,10 +67,12 @@ class Commit:
         self._view = ref.scope.executor.view
         self._present = present
         self._writes = writes
+        self._items = sum([len(write.arguments) + 4 for write in writes])
+        self._timeout_s = min(MAX_TIMEOUT_S, ref.scope.executor.timeout_s * (1 + self._items // _MANY_ITEMS))
 
     def check(self) -> None:
         """Raise what `send` would for an invalid or oversized record, without writing."""
-        self._check_least_size()
+        self._check_size(self._least_size)
         if self._ref.type_tag != "bcounter":  # its rights are known only to the nodes
             self._rehearse(is_joined=self._joined() is not None)
 
@@ -79,11 +83,13 @@ class Commit:
             InvalidRequest, ValueTooLarge: nothing was written.
             CrdtkvError: a write failed.
         """
-        self._check_least_size()
+        if self._items > _MANY_ITEMS and self._least_size > self._ref.entry_bytes / 3:
+            self.check()  # a node would be busy for a long time, only to refuse it
         if len(self._writes) > 1:
             joined = self._joined()
             if joined is not None and await self._send_joined(joined):
                 return True
+            self._check_size(self._least_size)
             self._rehearse(is_joined=False)
         left_out: set[FieldPath] = set()
         for write in self._writes:
@@ -106,7 +112,7 @@ class Commit:
             return None
         steps = [*(_batched(changes) if self._ref.type_tag == "map" else [one.step for one in changes]), *ending]
         life = last.life if ending else next(iter(lives), None)
-        if sum(len(write.arguments) + 4 for write in writes) > _ITEMS_MAX:
+        if self._items > _ITEMS_MAX:
             return None
         if len(steps) == 1:
             return Write((), steps[0][0], steps[0][1:], life)
@@ -117,13 +123,13 @@ class Commit:
         ref, executor = self._ref, self._ref.scope.executor
         level, life_ms = ref.scope.level(None), ttl_ms(_ttl_s(joined.life))
         if not any(write.is_causal for write in self._writes):
-            await executor.mutate(ref.identity, joined.operation, joined.arguments, None, level, None, life_ms)
+            await executor.mutate(
+                ref.identity, joined.operation, joined.arguments, None, level, self._timeout_s, life_ms
+            )
             return True
         mutation = Mutation(joined.operation, joined.arguments, guard_of(STATE, None, self._present.state), life_ms)
         try:
-            await executor.host.run(
-                GuardedWrite(ref.identity, mutation, level, executor.timeout_s, executor.observations)
-            )
+            await executor.host.run(GuardedWrite(ref.identity, mutation, level, self._timeout_s, executor.observations))
         except GuardFailed:
             return False
         return True
@@ -134,18 +140,19 @@ class Commit:
             ref = ref.field(*write.path[at : at + 2])
         context = self._present.context if write.is_causal else None
         try:
-            await ref.write(write.operation, write.arguments, None, None, context, _ttl_s(write.life))
+            await ref.write(write.operation, write.arguments, None, self._timeout_s, context, _ttl_s(write.life))
         except InvalidRequest as error:
             if ref.type_tag != "hll" or _NO_SKETCHES not in str(error):
                 raise
             return False
         return True
 
-    def _check_least_size(self) -> None:
-        """Refuse what cannot fit, which a node or a rehearsal would take seconds to find out."""
+    @property
+    def _least_size(self) -> int:
+        """The bytes of the written values and their dots; far quicker to find than the size of the entry."""
         dot_bytes = len(actor_name("n", 1)) + 4
         added = (part for write in self._writes if write.operation not in REMOVALS for part in write.arguments)
-        self._check_size(sum([len(part) + dot_bytes for part in added if type(part) is bytes]))
+        return sum([len(part) + dot_bytes for part in added if type(part) is bytes])
 
     def _check_size(self, size: int) -> None:
         limit = self._ref.entry_bytes

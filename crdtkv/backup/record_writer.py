@@ -70,14 +70,21 @@ async def write_record(
     if present is None:
         present = await handle.entry()
     uses_bucket_ttl = has_ttl and expiry is None and "expires_at_s" not in record
-    plan = _Plan(present, uses_bucket_ttl, cutoff, await cutoff_s_of(handle, present), handle._ref.changes_several)
-    writes = plan.writes_for(record, expiry)
-    if not writes:
-        return "unchanged"
-    commit = Commit(handle._ref, present, writes)
-    if is_dry:
-        commit.check()
-    return "written" if is_dry or await commit.send() else "left_out"
+    outcome: Outcome = "unchanged"
+    for is_first in (True, False):
+        plan = _Plan(present, uses_bucket_ttl, cutoff, await cutoff_s_of(handle, present), handle._ref.changes_several)
+        writes = plan.writes_for(record, expiry)
+        if not writes:
+            break
+        commit = Commit(handle._ref, present, writes)
+        if is_dry:
+            commit.check()
+            return "written"
+        outcome = "written" if await commit.send() else "left_out"
+        if not is_first or plan.old_cutoff is None:
+            break
+        present = await handle.entry()  # the old expiry of the key may have hidden those of its parts
+    return outcome
 
 
 class _Plan:
@@ -95,8 +102,8 @@ class _Plan:
         self._uses_bucket_ttl = uses_bucket_ttl
         self._cutoff = cutoff
         self._is_new_cutoff = not is_same(present_cutoff, cutoff)
-        #: A reader sees expiries shortened to the cutoff, so it cannot know what they will be without it.
-        self._knows_expiries = present_cutoff is None or not self._is_new_cutoff
+        #: The key's expiry if the writes replace it. A reader cannot see which parts have a later one of their own.
+        self.old_cutoff = present_cutoff if self._is_new_cutoff else None
         self._changes_several = changes_several
         self._writes: list[Write] = []
 
@@ -126,7 +133,9 @@ class _Plan:
         return FOREVER if expiry == self._cutoff else expiry
 
     def _matches(self, present: Expiry, wanted: Expiry) -> bool:
-        return (wanted is None and self._uses_bucket_ttl) or (self._knows_expiries and is_same(present, wanted))
+        if self.old_cutoff is not None:
+            present = self._cutoff if is_same(present, self.old_cutoff) else earliest(present, self._cutoff)
+        return (wanted is None and self._uses_bucket_ttl) or is_same(present, wanted)
 
     def _expires_at(self, state: Any, wanted: Expiry) -> bool:
         return state is not None and self._matches(expiry_of(state, self._present.expiries), wanted)

@@ -60,6 +60,7 @@ class RedisSource:
             self._redis: Any = redis.Redis.from_url(
                 url, password=password, protocol=2, socket_connect_timeout=timeout_s, socket_timeout=max(timeout_s, 30)
             )
+            self._redis.connection_pool.connection_kwargs["decode_responses"] = False
             self._redis.connection_pool.make_connection()  # checks the options
         except (ValueError, TypeError, redis.RedisError):
             raise ConfigError(

@@ -58,7 +58,7 @@ async def test_members_removals_and_the_expiry_are_one_write(eu, monkeypatch, ty
     monkeypatch.setattr(ClientHost, "begin", lambda host, call, *more: begun.append(call) or begin(host, call, *more))
     monkeypatch.setattr(lifetimes, "TOLERANCE_S", 3600)
     handle = eu.of_type(type_tag, "whole:one")
-    for first, days in ((0, 2), (60, 1), (30, None)):
+    for first, days in ((0, 2), (60, 1), (50, 3), (30, None)):
         names = [str(number) for number in range(first, first + 120)]
         record = {**collection(type_tag, "one", names), "key_expires_at_s": days and time.time() + days * DAY}
         begun.clear()
@@ -66,6 +66,14 @@ async def test_members_removals_and_the_expiry_are_one_write(eu, monkeypatch, ty
         assert sum(isinstance(call, Write) for call in begun) == 1
         assert len((await handle.entry()).value) == len(names)
         assert round((await handle.ttl() or 0) / DAY) == (days or 0)
+
+
+async def test_a_longer_expiry_of_the_key_also_outlasts_those_that_it_hid(eu):
+    members = eu.set("whole:hidden")
+    await members.add("a", ttl=2 * DAY)
+    await members.expire(DAY)
+    await write_record(eu, {**collection("set", "hidden", ["a"]), "key_expires_at_s": time.time() + 3 * DAY})
+    assert round(await members.ttl() / DAY) == 3
 
 
 async def test_writes_of_others_since_the_read_are_kept(eu):

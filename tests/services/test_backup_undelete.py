@@ -138,7 +138,7 @@ async def test_a_second_run_completes_a_key_wherever_the_first_was_interrupted(t
                 assert await cutoff_s_of(handle, after) == pytest.approx(time.time() + 9000, abs=600), key
                 if not was_killed:
                     break
-            assert writes > 1
+            assert (writes > 1) == (key[0] in ("set", "flag", "maxreg")), "the others are one atomic write"
 
         saved = await stored(identity)
         await handle.persist()  # by a user, so it stays
