@@ -58,7 +58,7 @@ def import_(
     file: Annotated[
         str | None,
         typer.Argument(
-            metavar="[SOURCE]",
+            metavar="SOURCE",
             help="JSON Lines, a JSON array, CSV, TSV or the output of `etcdctl get -w json`, optionally gzipped; "
             "or redis://HOST:PORT/DATABASE. Default: standard input.",
         ),
