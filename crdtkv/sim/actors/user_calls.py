@@ -38,6 +38,7 @@ class SharedBucket(Protocol):
     generations: dict[str, set[int]]
     unconfirmed_lag_s: dict[str, float]
     unconfirmed_time: UnconfirmedTime
+    filling_s: dict[str, float]
     contested_s: dict[bytes, float]
 
     @property
@@ -232,7 +233,8 @@ class UserCalls:
         now, later = self.world.now, self.bucket.generations_in_use
         generations = range(min(running.generations.start, later.start), later.stop)
         generation = generations[0] if len(generations) == 1 else None
-        site = asked if asked in self.holders(generation) else ""
+        was_filling = running.began <= self.bucket.filling_s.get(asked, -1.0)
+        site = asked if asked in self.holders(generation) and not was_filling else ""
         deciders = self._deciders(generation)
         is_named = bool(deciders) and deciders[-1] not in (None, PAUSED)
         has_one = is_named or (deciders == [None] and running.sole_holder == self.bucket.sole_holder != "")

@@ -20,7 +20,7 @@ from crdtkv.node.kernel.effects import Effects
 from crdtkv.node.kernel.events import Event, Received
 from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.replica.writes import MadeOperation
-from crdtkv.ring.catalog import Definition, definition_in, options_of
+from crdtkv.ring.catalog import FILLING, Definition, definition_in, options_of
 from crdtkv.ring.hash_ring import HashRing
 from crdtkv.ring.moves import unfinished
 from crdtkv.ring.token import bucket_in, identity_in, partition_in
@@ -51,6 +51,9 @@ class ChangingBucket(Monitor):
         #: By member: how far behind the time of its writer was, if no second clock had confirmed that time.
         self.unconfirmed_lag_s: dict[str, float] = {}
         self.unconfirmed_time = UnconfirmedTime()
+        #: By data center: when one of its nodes last forwarded requests because it was being filled.
+        self.filling_s: dict[str, float] = {}
+        self._filling: set[str] = set()
         #: By identity: when a conditional write last tried to supersede the decisions of two data centers at once.
         self.contested_s: dict[bytes, float] = {}
         self._adopted: dict[Definition, None] = {}
@@ -70,11 +73,17 @@ class ChangingBucket(Monitor):
         for message in (one for event in events if isinstance(event, Received) for one in event.messages):
             if isinstance(message, ConditionalRequest) and len({*message.expected[::2]}) > 1:
                 self.contested_s[message.identity] = self._world.now
-        topology = node.core.topology
-        if self._topology_of.get(node.place.node) is not topology:
-            self._topology_of[node.place.node] = topology
+        topology, datacenter, name = node.core.topology, node.place.datacenter, node.place.node
+        if name in self._filling:
+            self.filling_s[datacenter] = self._world.now
+        if self._topology_of.get(name) is not topology:
+            self._topology_of[name] = topology
+            self._filling.discard(name)
             if (definition := _definition_in(topology)) is not None:
                 self._in_use[definition] = None
+            held = definition_in(topology.buckets, CHANGING_BUCKET)
+            if held and any((one.datacenter, one.role) == (datacenter, FILLING) for one in held.holdings):
+                self._filling.add(name)
 
     def made(self, node: NodeView, key: PlacedKey, operation: MadeOperation) -> None:
         """Note the generation of a write, and the time that it was made by."""
