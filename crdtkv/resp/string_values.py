@@ -13,6 +13,7 @@ from fractions import Fraction
 from typing import Final, NamedTuple, TypeVar
 
 from crdtkv.causality.context import EMPTY, CausalContext
+from crdtkv.causality.dot import Dot
 from crdtkv.crdt.counter import Counter
 from crdtkv.crdt.register import Register, Version
 from crdtkv.encoding import cbor
@@ -24,6 +25,7 @@ from crdtkv.resp.trails import (
     Vector,
     extended,
     seen_of,
+    taken_over,
     trail_from_wire,
     trail_to_wire,
     vector_of,
@@ -149,13 +151,15 @@ def absorbed(string: String, counter: Counter | None) -> String:
     one entry: a reader must never see the delete without the note.
     """
     note = string.note
-    totals, reset = {**note.totals}, {**note.reset}
+    totals, reset, trails = {**note.totals}, {**note.reset}, {**note.trails}
     for actor, (serial, share) in _unseen(counter, note.seen).items():
         assert counter is not None
         reset.setdefault(actor, (counter.slots[actor].reset_counter, _ZERO))
-        totals[actor] = serial, totals.get(actor, reset[actor])[1] + share
-    note = note._replace(totals=totals, reset=reset, seen={})
-    return String(string.text, string.encoded, note, is_noted=string.is_noted)
+        mark = totals.get(actor, reset[actor])
+        totals[actor] = serial, mark[1] + share
+        trails[actor] = taken_over(trails.get(actor, ()), mark, share, Dot(actor, serial))
+    note = note._replace(totals=totals, reset=reset, seen={}, trails=trails)
+    return String(string.text, string.encoded, note, is_noted=string.is_noted or bool(trails))
 
 
 def stored_form(string: String) -> bytes:

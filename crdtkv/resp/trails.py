@@ -52,8 +52,7 @@ def extended(trail: Trail, mark: Mark, amount: Fraction) -> tuple[Trail, Mark]:
     serial, total = mark
     if trail and not trail[-1].counter:
         return (*trail[:-1], trail[-1]._replace(amount=trail[-1].amount + amount)), (serial, total + amount)
-    kept = trail if len(trail) < RUNS_MAX else trail[:1] + trail[2:]
-    return (*kept, Run(0, 0, 1, 1, serial, total, amount)), (serial + 1, total + amount)
+    return (*_with_room(trail), Run(0, 0, 1, 1, serial, total, amount)), (serial + 1, total + amount)
 
 
 def written_at(trail: Trail, dot: Dot) -> Trail:
@@ -68,6 +67,15 @@ def written_at(trail: Trail, dot: Dot) -> Trail:
         if stride > 0 and (last.actor, last.counter, last.serial, last.amount) == expected:
             return (*trail[:-2], run._replace(stride=stride, writes=run.writes + 1))
     return (*trail[:-1], last)
+
+
+def taken_over(trail: Trail, mark: Mark, amount: Fraction, dot: Dot) -> Trail:
+    """Return a trail after its mark has taken over increments of a counter, the last of which has a dot."""
+    return (*_with_room(trail), Run(crc32(dot.actor.encode()), dot.counter, 1, 1, *mark, amount))
+
+
+def _with_room(trail: Trail) -> Trail:
+    return trail if len(trail) < RUNS_MAX else trail[:1] + trail[2:]
 
 
 def seen_of(trail: Trail, mark: Mark, vector: Vector) -> Mark:

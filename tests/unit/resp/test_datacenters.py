@@ -93,6 +93,8 @@ async def test_a_string(before, in_eu, in_us, value):
         ("HSET k f 10; HINCRBY k f 3", "HSET k f 100", "HINCRBY k f 2", "102"),
         ("HSET k f 10; HINCRBY k f 3", "HDEL k f; HSET k f 100", "HINCRBY k f 2", "102"),
         ("HSET k f 10; HINCRBY k f 3", "HINCRBY k f 2", "DEL k; HSETNX k f 100", "102"),
+        ("HINCRBY k f 4", "HINCRBYFLOAT k f 1", "HDEL k f; HSET k f 100", "101"),
+        ("HINCRBY k f 4", "HINCRBYFLOAT k f 1", "HSET k f text; HSET k f 100", "101"),
         ("HSET k f 10; HINCRBYFLOAT k f 0.5", "HINCRBYFLOAT k f 0.5", "HSET k f text; HSET k f 100", "100.5"),
     ],
 )
