@@ -28,7 +28,7 @@ def crdtkv_store(request: pytest.FixtureRequest) -> "Iterator[Cluster]":
 
     buckets = _options(request).get("buckets", ())
     if isinstance(buckets, dict):  # so that one marker serves both fixtures
-        buckets = {name: {key: one[key] for key in one.keys() - _PLACEMENT} for name, one in buckets.items()}
+        buckets = {name: _unplaced(options) for name, options in buckets.items()}
     with Cluster(["local"], 1, buckets) as store:
         yield store
 
@@ -40,6 +40,10 @@ def crdtkv_cluster(request: pytest.FixtureRequest) -> "Iterator[Cluster]":
 
     with Cluster(**_options(request)) as cluster:
         yield cluster
+
+
+def _unplaced(options: Any) -> Any:
+    return {name: options[name] for name in options.keys() - _PLACEMENT} if isinstance(options, dict) else options
 
 
 def _options(request: pytest.FixtureRequest) -> dict[str, Any]:

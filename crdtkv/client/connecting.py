@@ -118,9 +118,9 @@ class Connecting:
         return await self._connected(host, addresses, failover)
 
     async def _open_embedded(self, store: Embedded) -> Client:
-        from crdtkv.inprocess.stores import Share  # noqa: PLC0415 - the node is slow to import
+        from crdtkv.inprocess.stores import share_of  # noqa: PLC0415 - the node is slow to import
 
-        share = Share(store, self._datacenter)
+        share = await share_of(store, self._datacenter)
         failover = self._failover if share.has_datacenters else Failover(None, None)
         return await self._connected(ClientHost(self._hello(""), None, share), share.addresses, failover, store.buckets)
 

@@ -50,7 +50,7 @@ class Embedded:
     """
 
     FORKED: ClassVar[str] = (
-        "the embedded store belongs to the parent process: open it after the fork, or let several processes share a "
+        "the embedded store belongs to the parent process: connect only after the fork, or let the processes share a "
         "cluster (`crdtkv up`)"
     )
 
@@ -69,6 +69,8 @@ class Embedded:
             raise InvalidRequest(f"the path of an embedded store must name a directory, not {path!r:.80}")
         if "://" in str(path):
             raise InvalidRequest(f"{path!r:.80} is a URL, not a directory: pass it to `connect`")
+        if path == ":memory:":
+            raise InvalidRequest("for a store in memory, pass no path")
         if isinstance(buckets, str) or not isinstance(buckets, Iterable):
             raise InvalidRequest(f"buckets must be a list of names, not {buckets!r:.80}")
         directory = None if path is None else Path(os.path.realpath(os.path.expanduser(path)))

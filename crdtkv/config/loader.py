@@ -50,7 +50,12 @@ def load(path: str | Path) -> ClusterConfig:
             f"{path}: there is no such file: pass --config, or run `crdtkv up` to create an example"
         ) from None
     except (OSError, UnicodeDecodeError) as error:
-        raise ConfigError(f"{path}: cannot be read: {error}") from None
+        advice = (
+            ": name a datacenters.yaml; only commands for data take an embedded store"
+            if isinstance(error, IsADirectoryError)
+            else ""
+        )
+        raise ConfigError(f"{path}: cannot be read: {error}{advice}") from None
     fields = parse(text, str(path)).model_dump(exclude_unset=True)
     paths = [(fields.get("security", {}), "certificates")]
     paths += [(datacenter["nats"], "credentials") for datacenter in fields["datacenters"].values()]

@@ -1,7 +1,9 @@
 """`InProcessCluster`: nodes in this process, and their links to each other and to clients."""
 
+import asyncio
 import contextlib
 import itertools
+import math
 import os
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -12,7 +14,7 @@ from typing import Any
 from crdtkv.client.core.effects import Dial
 from crdtkv.client.host import ClientHost
 from crdtkv.config.model import ClusterConfig
-from crdtkv.errors import CrdtkvError
+from crdtkv.errors import CrdtkvError, StorageError
 from crdtkv.inprocess import settling
 from crdtkv.inprocess.bus import MemoryBus
 from crdtkv.inprocess.connection import Connection
@@ -28,6 +30,8 @@ from crdtkv.wire.codec import Frame
 FIRST_TICK_S = 0.001
 LONGEST_TICK_S = 0.25
 PATIENCE_S = 120.0
+#: The least time between two restarts of nodes whose steps were cut short.
+RESTART_PAUSE_S = 0.25
 #: Few partitions make starts and scans cheap. A directory keeps the number that it was created with.
 PARTITIONS = 8
 
@@ -67,11 +71,12 @@ class InProcessCluster:
         self._connections: dict[Connection, None] = {}
         self._numbers = itertools.count(1)
         self._is_closed = False
+        self._restarted_s = -math.inf
         try:
             for datacenter, described in config.datacenters.items():
                 for name in [node.name for node in described.nodes]:
                     disk = self._disk(Owner(config.cluster, datacenter, name), path)
-                    self.nodes[name] = Node(config, datacenter, name, disk, self.driver, self.bus, self._relink)
+                    self.nodes[name] = Node(config, datacenter, name, disk, self.driver, self.bus, self._failed)
             self.driver.parts = [self.bus, *self.nodes.values()]
             self.driver.run(self._start, *self.nodes.values())
             if path is None:
@@ -89,9 +94,7 @@ class InProcessCluster:
         require("embedded")
         from crdtkv.inprocess.directory_disk import DirectoryDisk  # noqa: PLC0415 - an extra
 
-        disk = DirectoryDisk(path, self.config.storage, owner, self.driver)
-        self.bus.documents[owner.datacenter] = disk.topology(self.bus.documents[owner.datacenter])
-        return disk
+        return DirectoryDisk(path, self.config.storage, owner, self.driver)
 
     def connection(self, host: ClientHost, dial: Dial, datacenter: str) -> Connection:
         """Return the link to a node for a client that is in a data center, the first one if that is ""."""
@@ -156,7 +159,21 @@ class InProcessCluster:
             if node.failure is not None:
                 raise CrdtkvError(f"{node.name} has stopped: {node.failure}")
 
+    async def _restart(self, node: Node) -> None:
+        await asyncio.sleep(self._restarted_s + RESTART_PAUSE_S - time.monotonic())
+        self._restarted_s = time.monotonic()
+        try:
+            await node.disk.recover()
+            self.driver.run(self._start, node)
+        except StorageError as error:
+            self.driver.run(node.fail, error)
+
     # Under the driver's lock:
+
+    def _failed(self, node: Node) -> None:
+        if node.failure is None:
+            self.driver.spawn(self._restart(node))
+        self._relink()
 
     def attach(self, connection: Connection) -> None:
         """Keep the link of a client open whenever it can be."""

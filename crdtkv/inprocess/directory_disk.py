@@ -1,31 +1,36 @@
-"""`DirectoryDisk`: the `Disk` of a durable embedded store. It is the data directory of a server's node."""
+"""`DirectoryDisk`: the `Disk` of a durable embedded store. It is the data directory of a server's node.
+
+It has no other replica. So where a server's node would start empty and learn from the others, this refuses to open.
+"""
 
 import asyncio
 import contextlib
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 from crdtkv.config.model import StorageConfig
-from crdtkv.errors import StorageError
+from crdtkv.errors import DamagedStore, StorageError
 from crdtkv.inprocess.driver import Driver
 from crdtkv.node.kernel.events import Event
 from crdtkv.ring.topology import Topology
 from crdtkv.server.backups import Backups
 from crdtkv.server.compacting import Compacting
 from crdtkv.server.node_disk import NodeDisk
-from crdtkv.storage import identity
-from crdtkv.storage.directory_lock import holding
+from crdtkv.storage import directory_lock, identity
 from crdtkv.wire.client_messages import BackupRequest
 from crdtkv.wire.messages import Message
+
+HOLDER = "an embedded store"
 
 log = logging.getLogger("crdtkv.node")
 
 
 class DirectoryDisk:
-    """An open and locked directory. No other replica has its data, so a damaged store is never replaced."""
+    """An open and locked directory."""
 
     is_slow = True
 
@@ -33,27 +38,38 @@ class DirectoryDisk:
         """Open the directory.
 
         Raises:
-            StorageError: it is in use, unusable or damaged, or belongs to a node of a cluster.
+            StorageError: it is in use, unusable or damaged, or has other content.
         """
+        self._path, self._config, self._owner = path, config, owner
         self._driver = driver
+        self._tasks: set[asyncio.Task[None]] = set()
+        _check_is_own(path)
         with contextlib.ExitStack() as held:
-            held.enter_context(holding(path, "an embedded store"))
-            self._disk = disk = NodeDisk(path, config, owner, is_only_copy=True)
+            held.enter_context(directory_lock.holding(path, HOLDER))
+            self._open()
+            self._held = held.pop_all()
+
+    def _open(self) -> None:
+        self._is_open = False
+        try:
+            disk = NodeDisk(self._path, self._config, self._owner, is_only_copy=True)
+        except DamagedStore as damage:
+            raise DamagedStore(f"{str(damage).partition(': move the')[0]}: restore a copy") from None
+        with contextlib.ExitStack() as held:
             held.callback(disk.release)
+            if loss := identity.loss_in(identity.IdentityFile(self._path), disk.store):
+                raise DamagedStore(
+                    f"{self._path}: files are missing ({loss}): restore a copy, or delete {identity.FILE_NAME} to "
+                    "open what is left"
+                )
             disk.establish()
             disk.check_continuity(b"")
-            self._held = held.pop_all()
-        self.store = disk.store
-        self.keep_topology = disk.keep_topology
-        self.save_incarnation = disk.save_incarnation
-        self.note_position = disk.marker.note
-        self._backups = Backups(path, disk.store, owner)
+            held.pop_all()
+        self._disk, self.store, self._is_open = disk, disk.store, True
+        self._backups = Backups(self._path, disk.store, self._owner)
 
     def topology(self, first: Topology) -> Topology:
-        """Return the stored document, or else `first`, with this disk as a member.
-
-        A restored copy takes a new incarnation. In a cluster it would learn from the other replicas; here none exists.
-        """
+        """Return the stored document, or else `first`, with this disk as a member even if it is a restored copy."""
         known, incarnation = self._disk.topology() or first, f"{self._disk.who.incarnation:016x}"
         [node] = known.nodes
         member = replace(node, incarnation=incarnation, is_learner=False)
@@ -63,15 +79,29 @@ class DirectoryDisk:
         """See `Disk`."""
         run = self._driver.run
         compacting = Compacting(self.store, dropped_bytes, partial(run, self.store.put))
-
-        async def keep_up() -> None:
-            try:
-                await asyncio.gather(self._disk.watch_space(partial(run, put)), compacting.run(), self._backups.tidy())
-            except StorageError as error:
-                log.error("%s", error)
-
-        self._driver.spawn(keep_up())
+        for work in (partial(self._disk.watch_space, partial(run, put)), compacting.run, self._backups.tidy):
+            self._spawn(work)
         return self._disk.who
+
+    async def recover(self) -> None:
+        """See `Disk`."""
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+        self._close(is_sound=True)
+        self._open()
+
+    def keep_topology(self, topology: Topology) -> None:
+        """See `Disk`."""
+        self._disk.keep_topology(topology)
+
+    def save_incarnation(self, incarnation: int) -> None:
+        """See `Disk`."""
+        self._disk.save_incarnation(incarnation)
+
+    def note_position(self, position: bytes, is_durable: bool) -> None:
+        """See `Disk`."""
+        self._disk.marker.note(position, is_durable)
 
     def back_up(self, request: BackupRequest, answer: Callable[[Message], None]) -> None:
         """See `Disk`."""
@@ -82,12 +112,41 @@ class DirectoryDisk:
             finally:
                 await self._backups.close()
 
-        self._driver.spawn(carry_out())
+        self._spawn(carry_out)
 
     def close(self, is_sound: bool) -> None:
         """See `Disk`."""
         with self._held:
-            if is_sound:
-                self._disk.end_in_order()
-            else:
-                self._disk.mark_failed()
+            self._close(is_sound)
+
+    def _close(self, is_sound: bool) -> None:
+        if self._is_open:
+            self._is_open = False
+            try:
+                (self._disk.end_in_order if is_sound else self._disk.mark_failed)()
+            finally:
+                self._disk.release()
+
+    def _spawn(self, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        async def logged() -> None:
+            try:
+                await work()
+            except StorageError as error:
+                log.error("%s", error)
+
+        def begin() -> None:
+            self._tasks.add(task := asyncio.create_task(logged()))
+            task.add_done_callback(self._tasks.discard)
+
+        self._driver.in_background(begin)
+
+
+def _check_is_own(path: Path) -> None:
+    """Refuse a directory that has files of something else, and no store."""
+    with contextlib.suppress(OSError):  # it does not exist yet, or opening reports the error
+        lock = path / directory_lock.FILE_NAME
+        is_begun = lock.is_file() and lock.read_bytes()[: len(HOLDER)] in (b"", HOLDER.encode())
+        if is_begun or (path / identity.FILE_NAME).exists() or (path / "db" / "CURRENT").exists():
+            return
+        if any(not one.name.startswith(".") and one.name != "lost+found" for one in path.iterdir()):
+            raise StorageError(f"{path}: has other files, and no store: choose an empty or new directory")

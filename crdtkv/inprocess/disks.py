@@ -32,6 +32,14 @@ class Disk(Protocol):
         """Count a start and begin the upkeep; return the identity. Raises `StorageError`."""
         ...
 
+    async def recover(self) -> None:
+        """Drop the half-made writes of a step that was cut short, in the background thread. Raises `StorageError`."""
+        ...
+
+    def topology(self, first: Topology) -> Topology:
+        """Return the document to start with; `first` unless the disk knows better."""
+        ...
+
     def keep_topology(self, topology: Topology) -> None:
         """Store a topology document durably. Raises `StorageError`."""
         ...
@@ -82,6 +90,14 @@ class MemoryDisk:
         """See `Disk`."""
         self._who = identity.establish(self._record, self.store, self._owner, secrets.randbits(64))
         return self._who
+
+    async def recover(self) -> None:
+        """See `Disk`."""
+        self.store.crash(self.store.unsynced)
+
+    def topology(self, first: Topology) -> Topology:
+        """See `Disk`."""
+        return first
 
     def keep_topology(self, topology: Topology) -> None:
         """Do nothing: the bus keeps the document for as long."""

@@ -17,7 +17,7 @@ from crdtkv.node.kernel.effects import AckStream, EndedRequest, OperatorEvent, P
 from crdtkv.node.kernel.events import Durable, Event, Peer, Received
 from crdtkv.node.kernel.world import GroupCommit, carry_out, release
 from crdtkv.ring.topology import Topology
-from crdtkv.wire.client_messages import BackupRequest, ErrorReply
+from crdtkv.wire.client_messages import BackupRequest, DatacenterRequest, ErrorReply, RingRequest
 from crdtkv.wire.codec import Frame, decode_frame
 from crdtkv.wire.frames import LENGTH_BYTES
 from crdtkv.wire.messages import Message
@@ -25,6 +25,8 @@ from crdtkv.wire.outgoing import packed
 
 if TYPE_CHECKING:
     from crdtkv.inprocess.bus import MemoryBus
+
+_OF_MEMBERSHIP = (DatacenterRequest, RingRequest)
 
 log = logging.getLogger("crdtkv.node")
 
@@ -40,9 +42,9 @@ class Node:
 
     def __init__(
         self, config: ClusterConfig, datacenter: str, name: str, disk: Disk, driver: Driver, bus: "MemoryBus",
-        failed: Callable[[], None],
+        failed: Callable[["Node"], None],
     ) -> None:  # fmt: skip
-        """Prepare; `failed` is called when the node has stopped by itself, for the reason in `failure`."""
+        """Prepare; `failed` is called when the node has stopped by itself; for good if it has a `failure`."""
         self.datacenter = datacenter
         self.name = name
         self.disk = disk
@@ -59,7 +61,8 @@ class Node:
     def start(self) -> None:
         """Build a core on what the disk holds. Raises `StorageError`."""
         who = self.disk.start(self.put, lambda: self.core.parts.replica.entries.dropped_bytes if self.core else 0)
-        random, topology = Random(), self._bus.documents[self.datacenter]  # noqa: S311 - seeded by the system
+        random = Random()  # noqa: S311 - seeded by the system
+        topology = self._bus.documents[self.datacenter] = self.disk.topology(self._bus.documents[self.datacenter])
         self.disk.keep_topology(topology)
         settings = NodeSettings(
             self._config,
@@ -88,7 +91,12 @@ class Node:
 
     def received(self, peer: Peer, frame: Frame) -> None:
         """Add a frame for the next step."""
-        self.put(Received(peer, frame.epoch, frame.messages))
+        messages = frame.messages
+        if messages and any(type(message) in _OF_MEMBERSHIP for message in messages):
+            refusal = InvalidRequest("the nodes and data centers of a store in this process cannot be changed")
+            self.send(peer, [ErrorReply.of(one.id, refusal) for one in messages if isinstance(one, _OF_MEMBERSHIP)])
+            messages = [one for one in messages if not isinstance(one, _OF_MEMBERSHIP)]
+        self.put(Received(peer, frame.epoch, messages))
 
     def step(self) -> None:
         """See `Stepping`. A step that was cut short stops the node: its state may be half changed."""
@@ -102,13 +110,13 @@ class Node:
                 release(ready, self)
             self._sync()
         except (StorageError, ConfigError) as error:
-            self._fail(error)
-        except Exception as error:
-            log.exception("a step failed")
-            self._fail(CrdtkvError(f"unexpected {type(error).__name__}: this is a bug in crdtkv"))
-        except BaseException as error:
-            self._fail(CrdtkvError(f"a step was interrupted by {type(error).__name__}"))
-            raise
+            self.fail(error)
+        except BaseException as error:  # a bug, or a signal handler has raised it
+            self.stop()
+            self._failed(self)
+            log.error("%s restarts after %r in a step", self.name, error, exc_info=isinstance(error, Exception))
+            if not isinstance(error, Exception):
+                raise
 
     def next_timer(self) -> float:
         """See `Stepping`."""
@@ -137,16 +145,17 @@ class Node:
         except StorageError as later:
             error = later
         if error is not None:
-            self._fail(error)
+            self.fail(error)
         else:
             self.put(Durable(self._group.durable))
             self._sync()
 
-    def _fail(self, error: CrdtkvError) -> None:
+    def fail(self, error: CrdtkvError) -> None:
+        """Stop for good."""
         log.critical("%s has stopped: %s", self.name, error)
         self.stop()
         self.failure = error
-        self._failed()
+        self._failed(self)
 
     # The effects of the core (`World`):
 

@@ -16,6 +16,19 @@ from crdtkv.storage.files import PRIVATE_FILE, make_private_directory
 
 FILE_NAME = "lock"
 
+_descriptors: set[int] = set()
+
+
+def _after_fork() -> None:
+    """Leave the locks to the parent: a child's copy of a descriptor would hold its lock until the child ends."""
+    for descriptor in _descriptors:
+        nothing = os.open(os.devnull, os.O_RDWR)
+        os.dup2(nothing, descriptor, inheritable=False)
+        os.close(nothing)
+
+
+os.register_at_fork(after_in_child=_after_fork)
+
 
 @contextlib.contextmanager
 def holding(directory: Path, holder: str) -> Iterator[None]:
@@ -31,6 +44,7 @@ def holding(directory: Path, holder: str) -> Iterator[None]:
         raise StorageError(
             f"{directory}: not writable ({error.strerror}): choose another --data directory, or change its permissions"
         ) from None
+    _descriptors.add(descriptor)
     try:
         _lock(descriptor, directory)
         with contextlib.suppress(OSError):  # later writes report a full disk
@@ -38,6 +52,7 @@ def holding(directory: Path, holder: str) -> Iterator[None]:
             os.pwrite(descriptor, f"{holder}, process {os.getpid()}\n".encode(), 0)
         yield
     finally:
+        _descriptors.discard(descriptor)
         os.close(descriptor)
 
 

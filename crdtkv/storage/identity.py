@@ -105,6 +105,15 @@ def establish(record: IdentityRecord, store: Store, owner: Owner, fresh_incarnat
     return identity
 
 
+def loss_in(record: IdentityRecord, store: Store) -> str | None:
+    """Return why a store is not the one that its record describes; None if it is, or there is no record."""
+    recorded = record.read()
+    if not recorded:
+        return None
+    in_store, starts = _number(store.get(rows.IDENTITY)), _number(store.get(rows.STARTS)) or 0
+    return _doubt(in_store, starts, recorded.get("incarnation"), _starts(recorded))
+
+
 def outlive(
     record: IdentityRecord, store: Store, owner: Owner, who: Identity, remembered: int | None, fresh_incarnation: int
 ) -> Identity:

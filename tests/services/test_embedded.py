@@ -45,20 +45,60 @@ import os, sys, crdtkv.sync
 kv = crdtkv.sync.connect(sys.argv[1])
 kv.put("k", 1)
 if not os.fork():
-    for use in (lambda: kv.get("k"), lambda: crdtkv.sync.connect(sys.argv[1])):
+    for use in (lambda: kv.get("k"), lambda: crdtkv.sync.connect(sys.argv[1]).get("k")):
         try:
-            use()
+            print(use())
         except crdtkv.InvalidRequest as error:
-            print(error)
+            print(str(error)[:26])
     sys.exit()
 print(os.wait()[1], kv.counter("n").increment())
 """
 
 
-@pytest.mark.parametrize("query", ["", "?path=data"])
-def test_a_forked_child_is_refused_and_leaves_the_store_to_its_parent(tmp_path, query):
+@pytest.mark.parametrize(("query", "anew"), [("", "None"), ("?path=data", "the parent process had ope")])
+def test_a_forked_child_leaves_the_store_to_its_parent(tmp_path, query, anew):
     lines = python("-c", FORKING, f"crdtkv://embedded{query}", cwd=tmp_path).splitlines()
-    assert [line[:48] for line in lines] == [*2 * ["the embedded store belongs to the parent process"], "0 1"]
+    assert lines == ["the embedded store belongs", anew, "0 1"]
+
+
+REOPENING = """
+import atexit, multiprocessing, crdtkv.sync
+atexit.register(lambda: kv.counter("exits").increment())
+kv = crdtkv.sync.embedded("data")
+with multiprocessing.get_context("fork").Pool(1) as pool:
+    pool.apply(int)
+    kv.close()
+    kv = crdtkv.sync.embedded("data")
+print(kv.counter("exits").value())
+"""
+
+
+def test_a_pool_does_not_keep_the_directory_and_exit_functions_can_write(tmp_path):
+    assert [python("-W", "ignore", "-c", REOPENING, cwd=tmp_path) for _ in range(2)] == ["0\n", "1\n"]
+
+
+INTERRUPTED = """
+import asyncio, signal, sys, crdtkv
+loop = asyncio.new_event_loop()
+kv = loop.run_until_complete(crdtkv.connect(sys.argv[1]).open())
+signal.signal(signal.SIGUSR1, signal.default_int_handler)
+from crdtkv.inprocess.node import Node
+send = Node.send
+def interrupted(*arguments):
+    Node.send = send
+    signal.raise_signal(signal.SIGUSR1)
+loop.run_until_complete(kv.put("k", 1))
+Node.send = interrupted
+try:
+    loop.run_until_complete(kv.get("k"))
+except KeyboardInterrupt:
+    print(loop.run_until_complete(kv.get("k")))
+"""
+
+
+@pytest.mark.parametrize("query", ["", "?path=data"])
+def test_the_store_serves_again_after_a_keyboard_interrupt(tmp_path, query):
+    assert python("-c", INTERRUPTED, f"crdtkv://embedded{query}", cwd=tmp_path).startswith("1\n")
 
 
 def test_a_store_in_memory_loads_no_extra():

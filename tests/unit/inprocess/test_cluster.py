@@ -5,6 +5,7 @@ from datetime import timedelta
 import pytest
 
 import crdtkv
+import crdtkv.sync
 from crdtkv.adapters import shared_clients
 from crdtkv.testing import Cluster
 
@@ -91,6 +92,8 @@ def test_a_closed_cluster_leaves_no_client_behind():
     for use in (lambda: clients[0].get("k"), lambda: clients[1].get("k"), cluster.settle, cluster.connect):
         with pytest.raises(crdtkv.ClosedError):
             use()
+    with pytest.raises(crdtkv.InvalidRequest, match="is closed"):
+        crdtkv.sync.connect(url)
 
 
 @pytest.mark.parametrize(

@@ -1,6 +1,7 @@
 """An embedded store: who shares it, how long it lasts, and what is refused."""
 
 import asyncio
+import contextlib
 import json
 import shutil
 import threading
@@ -11,7 +12,8 @@ import crdtkv
 import crdtkv.sync
 from crdtkv import InvalidKey, InvalidRequest, StorageError
 from crdtkv.inprocess import stores
-from crdtkv.node.core import NodeCore
+from crdtkv.node.replica.commits import Commits
+from crdtkv.storage.directory_lock import holder_of
 
 
 async def test_stores_in_memory_are_separate_and_end_with_their_clients():
@@ -106,30 +108,76 @@ async def test_only_a_directory_has_backups(tmp_path):
 
 
 @pytest.mark.interpreted
-async def test_a_step_that_fails_stops_the_node_and_loses_no_acknowledged_write(tmp_path, monkeypatch, caplog):
-    async with crdtkv.embedded(tmp_path, timeout=0.1) as kv:
-        await kv.put("k", 1, timeout=30)
-        with monkeypatch.context() as patch:
-            patch.setattr(NodeCore, "handle", lambda *_: 1 / 0)
-            with pytest.raises(crdtkv.CrdtkvError):
-                await kv.put("k", 2)
-    assert "local-1 has stopped: unexpected ZeroDivisionError" in caplog.text
-    async with crdtkv.embedded(tmp_path) as kv:
-        assert await kv.get("k") == 1
+@pytest.mark.parametrize("is_durable", [False, True])
+async def test_a_step_that_is_cut_short_restarts_the_node_without_its_writes(tmp_path, monkeypatch, caplog, is_durable):
+    def cut_short(*_):
+        monkeypatch.undo()
+        raise TimeoutError
+
+    async with crdtkv.embedded(tmp_path if is_durable else None, buckets=["b"]) as kv:
+        counter = kv.bucket("b").counter("n")
+        await counter.increment(1)
+        monkeypatch.setattr(Commits, "commit", cut_short)
+        with contextlib.suppress(crdtkv.CrdtkvError):
+            await counter.increment(10)
+        assert await counter.increment(100) in (101, 111)
+    assert "local-1 restarts after TimeoutError()" in caplog.text
+
+
+@pytest.mark.parametrize("lost", ["db", "db/*.log"])
+async def test_a_directory_that_lacks_files_is_refused_until_the_loss_is_accepted(tmp_path, lost):
+    async with crdtkv.embedded(tmp_path / "data") as kv:
+        await kv.put("k", 1)
+        shutil.copytree(tmp_path / "data", tmp_path / "copy")
+    for one in (tmp_path / "copy").glob(lost):
+        shutil.rmtree(one) if one.is_dir() else one.unlink()
+    for _ in range(2):
+        with pytest.raises(StorageError, match="files are missing"):
+            await crdtkv.embedded(tmp_path / "copy")
+    (tmp_path / "copy" / "identity.json").unlink()
+    async with crdtkv.embedded(tmp_path / "copy") as kv:
+        assert await kv.get("k") is None
+
+
+async def test_a_directory_with_other_files_is_left_alone(tmp_path):
+    (tmp_path / "lock").write_text("mine")
+    with pytest.raises(StorageError, match="has other files"):
+        await crdtkv.embedded(tmp_path)
+    assert [(one.name, one.read_text()) for one in tmp_path.iterdir()] == [("lock", "mine")]
+
+
+async def test_its_data_centers_cannot_be_changed():
+    async with crdtkv.embedded() as kv:
+        with pytest.raises(InvalidRequest, match="cannot be changed"):
+            await kv.change_datacenter("leave", "local")
+
+
+def test_a_store_whose_event_loop_has_closed_is_released_by_the_next_opening():
+    async def forget_to_close():
+        await crdtkv.embedded()
+
+    before = len(stores._open)
+    for _ in range(3):
+        asyncio.run(forget_to_close())
+    crdtkv.sync.embedded().close()
+    assert len(stores._open) <= before
 
 
 async def test_a_canceled_opening_releases_the_directory(tmp_path):
     opening = asyncio.create_task(crdtkv.embedded(tmp_path, buckets=["b"]).open())
     await asyncio.sleep(0)
     opening.cancel()
-    await asyncio.wait([opening])
-    assert tmp_path.resolve() not in stores._open
+    async with asyncio.timeout(30):
+        while not (tmp_path / "identity.json").exists() or holder_of(tmp_path):  # noqa: ASYNC110
+            await asyncio.sleep(0.01)
+    assert opening.cancelled()
 
 
 @pytest.mark.parametrize(
     ("opening", "told"),
     [
         (lambda: crdtkv.embedded(""), "must name a directory"),
+        (lambda: crdtkv.embedded(":memory:"), "pass no path"),
         (lambda: crdtkv.embedded(7), "must name a directory"),
         (lambda: crdtkv.embedded("crdtkv://eu-1:7401"), "is a URL"),
         (lambda: crdtkv.embedded(buckets="cache"), "a list of names"),
