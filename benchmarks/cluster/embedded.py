@@ -3,7 +3,7 @@
 The start is measured in new processes, from the end of `import crdtkv` to the first answer. The node behind the socket
 is alone in its cluster, as the embedded one is. Prints the medians of the rounds.
 
-Run: python benchmarks embedded [--rounds 5] [--requests 5000]
+Run: python benchmarks embedded [--rounds 15] [--requests 1000]
 """
 
 import argparse
@@ -63,8 +63,8 @@ def took_ms(act: Callable[[], None]) -> float:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--requests", type=int, default=5000)
+    parser.add_argument("--rounds", type=int, default=15)
+    parser.add_argument("--requests", type=int, default=1000)
     options = parser.parse_args()
     rounds = range(options.rounds)
     starts = [[*map(float, subprocess.check_output([sys.executable, "-P", "-c", START]).split())] for _ in rounds]

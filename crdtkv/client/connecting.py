@@ -1,6 +1,7 @@
 """`connect` and `embedded`, the entry points: they check their arguments, and connect when awaited or entered."""
 
 import contextlib
+import gc
 import os
 from collections.abc import Generator, Iterable
 from pathlib import Path
@@ -118,7 +119,13 @@ class Connecting:
         return await self._connected(host, addresses, failover)
 
     async def _open_embedded(self, store: Embedded) -> Client:
-        from crdtkv.inprocess.stores import share_of  # noqa: PLC0415 - the node is slow to import
+        collects = gc.isenabled()
+        gc.disable()  # the import makes no garbage, and looking for some takes a fifth of its time
+        try:
+            from crdtkv.inprocess.stores import share_of  # noqa: PLC0415 - the node is slow to import
+        finally:
+            if collects:
+                gc.enable()
 
         share = await share_of(store, self._datacenter)
         failover = self._failover if share.has_datacenters else Failover(None, None)

@@ -264,15 +264,15 @@ class ClusterConfig(Section):
     buckets: dict[Name, BucketConfig] = Field(default_factory=dict)
     """Buckets by name. The bucket `default` always exists. Once `crdtkv bucket` has changed a bucket, its entry here is
     ignored; use that command to change the placement of a bucket with data."""
-    storage: StorageConfig = StorageConfig()
-    geo: GeoConfig = GeoConfig()
-    gossip: GossipConfig = GossipConfig()
-    membership: MembershipConfig = MembershipConfig()
-    handoff: HandoffConfig = HandoffConfig()
-    repair: RepairConfig = RepairConfig()
-    collection: CollectionConfig = CollectionConfig()
-    limits: LimitsConfig = LimitsConfig()
-    security: SecurityConfig = SecurityConfig()
+    storage: StorageConfig = StorageConfig.model_construct()
+    geo: GeoConfig = GeoConfig.model_construct()
+    gossip: GossipConfig = GossipConfig.model_construct()
+    membership: MembershipConfig = MembershipConfig.model_construct()
+    handoff: HandoffConfig = HandoffConfig.model_construct()
+    repair: RepairConfig = RepairConfig.model_construct()
+    collection: CollectionConfig = CollectionConfig.model_construct()
+    limits: LimitsConfig = LimitsConfig.model_construct()
+    security: SecurityConfig = SecurityConfig.model_construct()
 
     @model_validator(mode="after")
     def _check_whole(self) -> "ClusterConfig":
@@ -302,7 +302,7 @@ class ClusterConfig(Section):
     @property
     def all_buckets(self) -> dict[str, BucketConfig]:
         """The declared buckets and the default one, which always exists."""
-        return {DEFAULT_BUCKET: BucketConfig(), **self.buckets}
+        return {DEFAULT_BUCKET: BucketConfig.model_construct(), **self.buckets}
 
     def peers_of(self, datacenter: str) -> list[str]:
         """Return the other data centers, sorted."""

@@ -6,5 +6,5 @@
 - `settling`: whether replication has anything left to do.
 
 A cluster belongs to no thread. Whoever has an event for it takes its lock and runs the steps that follow, so a read
-switches no thread. Timers and fsyncs run in the background thread. Messages are encoded as they are for a socket.
+switches no thread. Timers and fsyncs run in the background thread. All messages but gets are encoded as for a socket.
 """

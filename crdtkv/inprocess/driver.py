@@ -10,6 +10,9 @@ from typing import Any, Protocol, TypeVar
 from crdtkv.node.kernel.events import Now
 from crdtkv.runtime import native
 
+#: How long after a step the timers that it has set are found.
+LOOK_AFTER_S = 0.005
+
 T = TypeVar("T")
 
 
@@ -48,15 +51,12 @@ class Driver:
         """Call a function under the lock, then make the steps for all events that follow from it."""
         with self._lock:
             result = act(*arguments)
-            wake_at = math.inf
-            while self._ready:
-                ready, self._ready = self._ready, {}
-                for part in ready:
-                    part.step()
-                    wake_at = min(wake_at, part.next_timer())
-            if wake_at < self._wake_at:
-                self._wake_at = wake_at
-                self.in_background(self._set_timer)
+            if self._ready:
+                self._step()
+                # Asking for the next timer costs a tenth of a read, so one look serves all steps of a moment.
+                if (wake_at := time.monotonic() + self.ahead_s + LOOK_AFTER_S) < self._wake_at:
+                    self._wake_at = wake_at
+                    self.in_background(self._set_timer)
             return result
 
     def has_events(self, part: Stepping) -> None:
@@ -66,12 +66,12 @@ class Driver:
     def advance(self, seconds: float) -> None:
         """Move the clocks forward, and run the timers that are then due; under the lock."""
         self.ahead_s += seconds
-        now_s, self._wake_at = self.now().monotonic_s, math.inf
+        now_s = self.now().monotonic_s
         for part in self.parts:
-            if (at_s := part.next_timer()) <= now_s:
+            if part.next_timer() <= now_s:
                 self.has_events(part)
-            else:
-                self._wake_at = min(self._wake_at, at_s)
+        self._step()
+        self._wake_at = min([part.next_timer() for part in self.parts], default=math.inf)
         self.in_background(self._set_timer)
 
     def in_background(self, act: Callable[[], object]) -> None:
@@ -87,6 +87,12 @@ class Driver:
         """End the background thread and wait for it; not under the lock."""
         self.in_background(self._stop.set)
         self._ended.wait()
+
+    def _step(self) -> None:
+        while self._ready:
+            ready, self._ready = self._ready, {}
+            for part in ready:
+                part.step()
 
     def _run_thread(self) -> None:
         try:

@@ -17,7 +17,14 @@ from crdtkv.node.kernel.effects import AckStream, EndedRequest, OperatorEvent, P
 from crdtkv.node.kernel.events import Durable, Event, Peer, Received
 from crdtkv.node.kernel.world import GroupCommit, carry_out, release
 from crdtkv.ring.topology import Topology
-from crdtkv.wire.client_messages import BackupRequest, DatacenterRequest, ErrorReply, RingRequest
+from crdtkv.wire.client_messages import (
+    BackupRequest,
+    DatacenterRequest,
+    EntriesReply,
+    ErrorReply,
+    GetRequest,
+    RingRequest,
+)
 from crdtkv.wire.codec import Frame, decode_frame
 from crdtkv.wire.frames import LENGTH_BYTES
 from crdtkv.wire.messages import Message
@@ -26,6 +33,8 @@ from crdtkv.wire.outgoing import packed
 if TYPE_CHECKING:
     from crdtkv.inprocess.bus import MemoryBus
 
+#: These hold only numbers, text and bytes that have been checked, so encoding them would change nothing.
+_PLAIN = (GetRequest, EntriesReply)
 _OF_MEMBERSHIP = (DatacenterRequest, RingRequest)
 
 log = logging.getLogger("crdtkv.node")
@@ -33,6 +42,8 @@ log = logging.getLogger("crdtkv.node")
 
 def carried(epoch: int, messages: list[Message]) -> tuple[list[Frame], list[Message]]:
     """Return the frames that the other end of a link gets, and the errors for messages that no link can carry."""
+    if len(messages) == 1 and type(messages[0]) in _PLAIN:
+        return [Frame(epoch, messages, 0)], []
     outgoing = packed(epoch, messages)
     return [decode_frame(frame[LENGTH_BYTES:]) for frame in outgoing.frames], outgoing.returned
 

@@ -14,7 +14,7 @@ from pathlib import Path
 from crdtkv.client.core.effects import Dial
 from crdtkv.client.host import ClientHost
 from crdtkv.client.targets import Embedded
-from crdtkv.config.model import ClusterConfig
+from crdtkv.config.model import ClusterConfig, DatacenterConfig, NatsConfig, NodeConfig
 from crdtkv.errors import InvalidRequest, StorageError
 from crdtkv.inprocess.cluster import InProcessCluster, fields_of
 from crdtkv.inprocess.connection import Connection
@@ -142,9 +142,18 @@ def _started(target: Embedded) -> InProcessCluster:
             "the parent process had opened a durable embedded store, so this forked one cannot: start it with `spawn`"
         )
     try:
-        return InProcessCluster(ClusterConfig.model_validate(fields_of([DATACENTER], 1, {})), target.path)
+        return InProcessCluster(_single_node(), target.path)
     except StorageError as error:
         raise type(error)(str(error).replace("--data directory", "path")) from None
+
+
+def _single_node() -> ClusterConfig:
+    """Return the configuration of a store. It is not validated: building the validators takes a fifth of the start."""
+    fields = fields_of([DATACENTER], 1, {})
+    described = fields["datacenters"][DATACENTER]
+    nats, node = NatsConfig.model_construct(**described["nats"]), NodeConfig.model_construct(**described["nodes"][0])
+    fields["datacenters"][DATACENTER] = DatacenterConfig.model_construct(nats=nats, nodes=[node])
+    return ClusterConfig.model_construct(**fields)
 
 
 def _after_fork() -> None:
