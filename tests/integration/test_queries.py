@@ -53,7 +53,8 @@ async def test_the_command_line(cluster: LocalCluster, eu: Client) -> None:
     run = partial(program.run, cwd=cluster.directory)
     await eu.board("query:cli").set_many({"ada": 3, "bob": 5})
     changes = ("--put", "a=b=c", "--increment", "n=2", "--add", "tags=x", "--add", "tags=1", "--delete", "old")
-    assert await run("update", "query:cli", *changes) == Outcome(0, "updated query:cli\n", "")
+    warning = "crdtkv: the map query:cli has no field old\n"
+    assert await run("update", "query:cli", *changes) == Outcome(0, "updated query:cli\n", warning)
     assert await eu.map("query:cli").value() == {"a": "b=c", "n": 2, "tags": {"x", 1}}
     assert await run("size", "query:cli", "--type", "map") == Outcome(0, "3\n", "")
     assert await run("contains", "query:cli", "n", "--type", "map") == Outcome(0, "yes\n", "")
