@@ -30,8 +30,14 @@ MODULES = [
     test_basics, test_codecs, test_conditional_writes, test_errors, test_key_expiry, test_lock, test_ranges,
     test_sessions, test_watching,
 ]  # fmt: skip
-#: Left out: the cases that count on three replicas.
-LEFT_OUT = ("Quorum(r=2, w=2)", "Quorum(r=1, w=3)", "more replicas than there are", "leave_nothing_to_replicate")
+#: Left out: the cases that count on three replicas, or on many partitions.
+LEFT_OUT = (
+    "Quorum(r=2, w=2)",
+    "Quorum(r=1, w=3)",
+    "more replicas than there are",
+    "leave_nothing_to_replicate",
+    "after_each_partition",
+)
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="session", params=["memory", "directory"])
