@@ -7,6 +7,7 @@ rejects. Callers, on the other hand, must yield while they wait.
 import _thread
 import asyncio
 import contextlib
+import importlib
 import socket
 import sys
 import threading
@@ -94,10 +95,8 @@ class _GreenletWakeup(Wakeup):
     """A `Wakeup` that lets the other greenlets of its thread run."""
 
     def __init__(self, hub: Any) -> None:
-        from gevent.event import Event  # noqa: PLC0415 - optional
-
         self._loop = hub.loop
-        self._event = Event()
+        self._event = importlib.import_module("gevent.event").Event()  # by name: the compiled build has no stubs for it
 
     def set(self) -> None:
         self._loop.run_callback_threadsafe(self._event.set)
