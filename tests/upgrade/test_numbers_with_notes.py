@@ -2,6 +2,7 @@
 
 import pytest
 
+from crdtkv.causality.context import EMPTY
 from crdtkv.resp.string_values import incremented, stored_form
 
 from .releases import COMMITS
@@ -22,5 +23,5 @@ if sys.argv[2] == "0.3.0":
 
 @pytest.mark.parametrize("version", COMMITS)
 async def test_a_release_reads_the_value_alone(releases, version, tmp_path):
-    stored = stored_form(incremented(None, b"12", "eu", 1))
+    stored = stored_form(incremented(None, b"12", EMPTY, "eu", 1))
     assert await releases[version].run("-c", READ, stored.hex(), version, cwd=tmp_path) == "'12'\n"
