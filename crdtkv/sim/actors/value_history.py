@@ -105,6 +105,7 @@ def _ordered(accesses: Sequence[Access], generation: int) -> Iterator[Swap]:
     """Yield the calls up to the first write that has no order with the others."""
     writes: list[Access] = []
     until = math.inf
+    each_decides = any(one.outcome.generation == generation and None in one.outcome.deciders for one in accesses)
     for access in sorted(accesses, key=lambda one: one.swap.began):
         is_late = access.swap.ended == math.inf and access.outcome.generations.start <= generation
         if access.is_write and (is_late or generation in access.outcome.generations):
@@ -112,7 +113,8 @@ def _ordered(accesses: Sequence[Access], generation: int) -> Iterator[Swap]:
             write = access if is_known else access._replace(swap=access.swap._replace(ended=math.inf), order="")
             # A conditional write of an uncertain generation is one of unknown outcome in each.
             is_uncertain = not is_known and write.outcome.use.kind not in PLAIN
-            if not is_uncertain and (not write.order or any(_merges(earlier, write) for earlier in writes)):
+            is_apart = each_decides and any(_may_be_apart(earlier, write) for earlier in writes)
+            if is_apart or (not is_uncertain and (not write.order or any(_merges(one, write) for one in writes))):
                 until = write.swap.began
                 break
             writes.append(write)
@@ -122,6 +124,11 @@ def _ordered(accesses: Sequence[Access], generation: int) -> Iterator[Swap]:
         is_placed = access.outcome.generation == generation and access.order == order != ""
         if not access.is_write and is_placed and access.swap.ended < until:
             yield access.swap
+
+
+def _may_be_apart(one: Access, other: Access) -> bool:
+    """Return whether two writes, not both of a known order, come from data centers that each decide for themselves."""
+    return not (one.order and other.order) and one.outcome.use.datacenter != other.outcome.use.datacenter
 
 
 def _merges(earlier: Access, later: Access) -> bool:
