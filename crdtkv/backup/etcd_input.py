@@ -34,11 +34,11 @@ def etcd_lines(
     """Yield a register for each key. A key with a lease expires after `lease_ttl_s`, and is refused without that.
 
     Raises:
-        ConfigError: the input is malformed or truncated, or has no values.
+        ConfigError: the input is malformed or truncated, or one output has no values.
     """
-    window, count, has_values, has_more = _Window(text, record_max), 0, False, False
+    window, count, has_more = _Window(text, record_max), 0, False
     while not window.is_at_end():
-        has_pairs = window.take(_HEAD, count)[1] is not None
+        has_pairs, has_values, before = window.take(_HEAD, count)[1] is not None, False, count
         while has_pairs:
             found = window.take(_PAIR, count)
             count, has_pairs = count + 1, found[2] == ","
@@ -46,8 +46,11 @@ def etcd_lines(
             has_values = has_values or bool(value)
             yield _line(key, value, is_leased, lease_ttl_s)
         has_more = re.search(r'"more"\s*:\s*true', window.take(_TAIL, count)[0]) is not None
-    if count and not has_values:
-        raise ConfigError("no key has a value: run `etcdctl get` without --keys-only")
+        if count > before and not has_values:
+            raise ConfigError(
+                f"none of the keys {before + 1:,} to {count:,} has a value: run `etcdctl get` without --keys-only, and "
+                "for at least one key whose value is not empty"
+            )
     if has_more:
         note(f"etcd has more keys than these {count:,}: `etcdctl get` was run with --limit")
 

@@ -66,11 +66,11 @@ class Import:
         client: Client,
         bucket: str,
         tally: Tally,
-        has_ttl: bool = False,
+        bucket_ttl_s: float = 0,
         is_dry: bool = False,
         on_failure: Callable[[str], None] = lambda _: None,
     ) -> None:
-        self._has_ttl = has_ttl
+        self._bucket_ttl_s = bucket_ttl_s
         self._is_dry = is_dry
         self._on_failure = on_failure
         self._target = client.bucket(bucket)
@@ -117,7 +117,7 @@ class Import:
                 self._fail(line.place, error)
 
     async def _write(self, record: Record) -> str:
-        return await write_record(self._target, record, self._has_ttl, is_dry=self._is_dry)
+        return await write_record(self._target, record, self._bucket_ttl_s, is_dry=self._is_dry)
 
     def _fail(self, place: str, error: CrdtkvError) -> None:
         self._tally.fail(place, error)

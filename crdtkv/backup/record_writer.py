@@ -4,6 +4,7 @@ All differences are found before anything is written; `record_commit` sends them
 kept. Grow-only types (gset, maxreg, minreg, hll) are joined with the current value instead of replacing it.
 """
 
+import math
 import time
 from collections.abc import Callable
 from typing import Any, Literal
@@ -25,6 +26,7 @@ from crdtkv.backup.records import (
     type_in,
     whole_in,
 )
+from crdtkv.causality.hybrid_clock import wall_ms_of
 from crdtkv.client.arguments import checked_whole
 from crdtkv.client.bucket import Bucket
 from crdtkv.client.codecs import CBOR
@@ -39,21 +41,24 @@ from crdtkv.crdt.map import Field
 from crdtkv.crdt.number import MAX_WHOLE, rank
 from crdtkv.ids import key_bytes
 
+#: How far the timestamp of a write may be from the time that its expiry was counted from.
+_STAMPED_WITHIN_S = 1.0
+
 Outcome = Literal["written", "unchanged", "expired", "left_out"]
 
 
 async def write_record(
     bucket: Bucket[Any],
     record: Record,
-    has_ttl: bool = False,
+    bucket_ttl_s: float = 0,
     present: ValueEntry[Any] | None = None,
     is_dry: bool = False,
 ) -> Outcome:
     """Make a key equal to a record; an expired record leaves the key alone.
 
-    If the bucket `has_ttl`, a record without `expires_at_s` gets that default; with null it never expires. `present`
-    is the key's entry, if the caller has read it: later writes of others then count as concurrent. A call that `is_dry`
-    has the same outcome, but writes nothing.
+    A record without `expires_at_s` gets the default `bucket_ttl_s` (infinity if it is unknown); with null it never
+    expires. `present` is the key's entry, if the caller has read it: later writes of others then count as concurrent.
+    A call that `is_dry` has the same outcome, but writes nothing.
 
     Raises:
         InvalidRequest, ValueTooLarge: the record is invalid or too large; nothing was written.
@@ -69,10 +74,10 @@ async def write_record(
         cutoff = None  # the writes get it as their time to live
     if present is None:
         present = await handle.entry()
-    uses_bucket_ttl = has_ttl and expiry is None and "expires_at_s" not in record
+    default_s = bucket_ttl_s if expiry is None and "expires_at_s" not in record else 0
     outcome: Outcome = "unchanged"
     for is_first in (True, False):
-        plan = _Plan(present, uses_bucket_ttl, cutoff, await cutoff_s_of(handle, present), handle._ref.changes_several)
+        plan = _Plan(present, default_s, cutoff, await cutoff_s_of(handle, present), handle._ref.changes_several)
         writes = plan.writes_for(record, expiry)
         if not writes:
             break
@@ -93,13 +98,14 @@ class _Plan:
     def __init__(
         self,
         present: ValueEntry[Any],
-        uses_bucket_ttl: bool,
+        default_s: float,
         cutoff: Expiry,
         present_cutoff: Expiry,
         changes_several: bool,
     ) -> None:
         self._present = present
-        self._uses_bucket_ttl = uses_bucket_ttl
+        self._default_s = default_s
+        self._uses_bucket_ttl = bool(default_s)
         self._cutoff = cutoff
         self._is_new_cutoff = not is_same(present_cutoff, cutoff)
         #: The key's expiry if the writes replace it. A reader cannot see which parts have a later one of their own.
@@ -135,7 +141,16 @@ class _Plan:
     def _matches(self, present: Expiry, wanted: Expiry) -> bool:
         if self.old_cutoff is not None:
             present = self._cutoff if is_same(present, self.old_cutoff) else earliest(present, self._cutoff)
-        return (wanted is None and self._uses_bucket_ttl) or is_same(present, wanted)
+        return self._is_default(present) if wanted is None and self._uses_bucket_ttl else is_same(present, wanted)
+
+    def _is_default(self, present: Expiry) -> bool:
+        """Return whether an expiry can be from the bucket's default. A single value shows when it was written."""
+        state = self._present.state
+        if self._default_s == math.inf:
+            return True
+        if present is None or state is None or state.type_tag not in REPLACED_WHOLE:
+            return present is not None
+        return abs(present - wall_ms_of(state.newest()) / 1000 - self._default_s) <= _STAMPED_WITHIN_S
 
     def _expires_at(self, state: Any, wanted: Expiry) -> bool:
         return state is not None and self._matches(expiry_of(state, self._present.expiries), wanted)

@@ -69,12 +69,23 @@ def table_lines(text: TextInput, table: Table, record_max: int, note: Callable[[
         if cells[0].lstrip("\ufeff").strip() == header[0] and _names(cells) == header:
             repeats += 1
             continue
+        if _is_another_header(cells, header, table):
+            raise ConfigError(f"line {number}: looks like the header of another table: import each table by itself")
         try:
             yield Line(_record_of(cells, header, table), f"line {number}")
         except InvalidRequest as error:
             yield Line(error, f"line {number}")
     if repeats:
         note(f"skipped rows that repeat the header: {repeats:,}")
+
+
+def _is_another_header(cells: list[str], header: list[str], table: Table) -> bool:
+    """Return whether a row has the names of the key columns as its key, or the header's names in another order."""
+    if not any(table.keys[0] in cell for cell in cells):
+        return False
+    names = _names(cells)
+    row = dict(zip(header, names, strict=False))
+    return len(header) > 1 and (sorted(names) == sorted(header) or all(row.get(key) == key for key in table.keys))
 
 
 def _checked(lines: Iterable[str], table: Table) -> Iterator[str]:

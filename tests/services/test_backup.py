@@ -255,5 +255,5 @@ async def test_imported_keys_get_the_default_ttl_unless_their_expiry_is_null(oth
         brief = kv.bucket("brief")
         for uses_bucket_ttl in (False, True):
             never = {} if uses_bucket_ttl else {"expires_at_s": None}
-            await write_record(brief, {"key": "k", "value": uses_bucket_ttl, **never}, has_ttl=True)
+            await write_record(brief, {"key": "k", "value": uses_bucket_ttl, **never}, 3600)
             assert ((await brief.entry("k")).expires_at_s is not None) == uses_bucket_ttl

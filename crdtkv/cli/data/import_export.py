@@ -1,6 +1,7 @@
 """`import`, `export`: fill a bucket from a file or a running Redis, and write it to JSON Lines."""
 
 import io
+import math
 import os
 import sys
 import time
@@ -105,7 +106,7 @@ def import_(
             _require_bucket(client, bucket)
             with progress_bar("comparing" if dry_run else "importing", source.count) as progress:
                 tally = Tally(progress)
-                job = Import(client, bucket, tally, await _has_ttl(client, bucket), dry_run, listed.add)
+                job = Import(client, bucket, tally, await _ttl_s(client, bucket), dry_run, listed.add)
                 try:
                     await (job.run(source.lines()) if isinstance(source, RecordFile) else job.run_pages(source.pages()))
                 except ConfigError as error:
@@ -151,7 +152,7 @@ def export(
         _require_bucket(client, bucket)
         with progress_bar("exporting") as progress:
             return await export_bucket(
-                client.bucket(bucket), os.fsencode(prefix), file, progress, await _has_ttl(client, bucket)
+                client.bucket(bucket), os.fsencode(prefix), file, progress, bool(await _ttl_s(client, bucket))
             )
 
     began = time.monotonic()
@@ -160,12 +161,12 @@ def export(
         report(json_output, time.monotonic() - began, {"exported": count})
 
 
-async def _has_ttl(client: Client, bucket: str) -> bool:
-    """Return whether a bucket may have a default TTL."""
+async def _ttl_s(client: Client, bucket: str) -> float:
+    """Return the default TTL of a bucket: 0 if it has none, infinity if that is unknown."""
     try:
-        return bool((await client.describe_bucket(bucket)).ttl_s)
+        return (await client.describe_bucket(bucket)).ttl_s
     except InvalidRequest:  # the nodes run an earlier release
-        return True
+        return math.inf
 
 
 def _require_bucket(client: Client, bucket: str) -> None:
@@ -235,6 +236,8 @@ class _FailureList:
     def __init__(self, path: Path | None) -> None:
         if path is not None and path.exists():
             raise ConfigError(f"{path}: already exists: --failures needs a new file")
+        if path is not None and not path.parent.is_dir():
+            raise ConfigError(f"{path}: the failures cannot be listed: there is no such directory")
         self._path = path
         self._file: TextIO | None = None
         self._error: OSError | None = None

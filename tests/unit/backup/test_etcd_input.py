@@ -65,3 +65,9 @@ def test_an_output_that_is_cut_off_anywhere_is_refused() -> None:
 def test_a_refusal_names_the_cause(pairs: list[Any], cause: str) -> None:
     with pytest.raises(ConfigError, match=cause):
         read(output(pairs))
+
+
+def test_an_output_without_values_is_refused_after_one_that_has_some() -> None:
+    outputs = [{"header": {}, "kvs": [pair]} for pair in ({"key": "YQ==", "value": "YQ=="}, {"key": "YQ=="})]
+    with pytest.raises(ConfigError, match="keys 2 to 2"):
+        read("\n".join(map(json.dumps, outputs)))

@@ -117,3 +117,9 @@ def test_backslashes_of_plain_csv_stay() -> None:
 def test_a_file_that_could_be_misread_is_refused(content: str | bytes, options: dict[str, Any], cause: str) -> None:
     with pytest.raises(ConfigError, match=cause):
         read(content, **options)
+
+
+@pytest.mark.parametrize("second", ["id,last,first", "last,id,first", "id,city,zip"])
+def test_the_header_of_a_second_table_stops_the_import(second: str) -> None:
+    with pytest.raises(ConfigError, match="line 3: looks like the header of another table"):
+        read(f"id,first,last\n1,Ada,L\n{second}\n2,Turing,Alan\n")
