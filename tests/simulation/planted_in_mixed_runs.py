@@ -7,6 +7,7 @@ from crdtkv.client.core.leasing import Acquire, Lease
 from crdtkv.client.core.subscription import Group, Subscription
 from crdtkv.node.conditional.proposer import Proposer
 from crdtkv.node.kernel.agreed_time import AgreedTime
+from crdtkv.node.replica.replica import Replica
 
 from .planting import Bug, replaced, together
 
@@ -42,6 +43,11 @@ def watch_that_outlives_its_bucket() -> Any:
     )
 
 
+def touch_that_removes_the_expiry() -> Any:
+    """A touch without a time to live makes its value permanent."""
+    return replaced(Replica, "renewal", lambda self, stored, observed: ("touch", 0))
+
+
 #: Bug: within how many seeds it must be found, all in runs of the class `mixed`.
 BUGS_OF_MIXED_RUNS: dict[Bug, int] = {
     turn_kept_for_a_caller_that_has_gone: 50,
@@ -49,5 +55,6 @@ BUGS_OF_MIXED_RUNS: dict[Bug, int] = {
     lock_held_beyond_its_lease: 50,
     wall_clock_never_overruled: 100,
     watch_that_outlives_its_bucket: 100,
+    touch_that_removes_the_expiry: 200,
 }
 CLASSES_OF_MIXED_RUNS: dict[Bug, str] = dict.fromkeys(BUGS_OF_MIXED_RUNS, "mixed")

@@ -40,8 +40,12 @@ class Contenders:
 
     def use(self, use: Call) -> None:
         """Begin a use, or let it wait."""
-        self._waiting.append((self._world.now, use))
-        self._admit()
+        if use.kind == "touch":
+            # It stays out of the history: no call may find that it has changed a value, or whether that expires.
+            self._calls.write(use, use.kind, [], None, lambda _: None)
+        else:
+            self._waiting.append((self._world.now, use))
+            self._admit()
 
     def give_up_turn(self, use: Call) -> None:
         """Begin a `modify` whose caller goes before it writes, but after its read has arrived."""

@@ -94,7 +94,7 @@ class Growers:
         early_s = max(read.clock_error_s, unconfirmed.shown_s(read.began)) + unconfirmed.relied_on_s
         for member, write in self._added:
             ttl_s = min(write.use.ttl_ms / 1000 or DEFAULT_TTL_S, LONG_MS / 1000)
-            lag_s = max(write.clock_error_s, self._calls.bucket.unconfirmed_lag_s.get(member, 0.0))
+            lag_s = max(write.clock_error_s, unconfirmed.lags_s.get(member, 0.0))
             lasts = read.ended + early_s + 0.01 < write.began + ttl_s - lag_s
             is_same = write.use.type == type_tag and self._calls.bucket.generations[member] == {read.generation}
             if lasts and is_same and write.ended < read.began and self._reaches(write, read):

@@ -36,7 +36,6 @@ class SharedBucket(Protocol):
     """What `monitors.changing_bucket` knows."""
 
     generations: dict[str, set[int]]
-    unconfirmed_lag_s: dict[str, float]
     unconfirmed_time: UnconfirmedTime
     filling_s: dict[str, float]
     contested_s: dict[bytes, float]

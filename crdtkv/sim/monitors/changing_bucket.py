@@ -29,7 +29,6 @@ from crdtkv.sim.monitors.monitor import Monitor
 from crdtkv.sim.monitors.monitors import Monitors
 from crdtkv.sim.plan.bucket_changes import CHANGING_BUCKET, is_changing
 from crdtkv.sim.plan.uses import GROWING
-from crdtkv.sim.world.host import EPOCH_MS
 from crdtkv.sim.world.shown import member_added_by, members_in
 from crdtkv.sim.world.stored import parse, violated
 from crdtkv.sim.world.unconfirmed_time import UnconfirmedTime
@@ -48,8 +47,6 @@ class ChangingBucket(Monitor):
         self._emptied = rows.EMPTIED_RANGE[0] + self._name.encode()
         #: By member: the generations in which a node has written it; several if its client has retried.
         self.generations: dict[str, set[int]] = {}
-        #: By member: how far behind the time of its writer was, if no second clock had confirmed that time.
-        self.unconfirmed_lag_s: dict[str, float] = {}
         self.unconfirmed_time = UnconfirmedTime()
         #: By data center: when one of its nodes last forwarded requests because it was being filled.
         self.filling_s: dict[str, float] = {}
@@ -92,10 +89,7 @@ class ChangingBucket(Monitor):
             middle = operation.arguments[1] if operation.operation == SEQUENCE else None
             member = member_added_by(middle[1:] if isinstance(middle, list) else operation.arguments)
             self.generations.setdefault(member, set()).add(_generation_in(node.core.topology))
-            step = node.core.parts.kernel.step
-            if not step.time.is_confirmed:
-                lag_s = self._world.now - (step.now.wall_ms - EPOCH_MS) / 1000
-                self.unconfirmed_lag_s[member] = max(lag_s, self.unconfirmed_lag_s.get(member, 0.0))
+            self.unconfirmed_time.wrote(node, member, self._world.now)
 
     @property
     def generations_in_use(self) -> range:

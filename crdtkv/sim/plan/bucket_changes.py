@@ -29,6 +29,11 @@ def drops_in(incidents: Iterable[Incident]) -> int:
     return sum(incident.kind == BUCKET_CHANGED and incident.other.startswith("drop") for incident in incidents)
 
 
+def sets_default_ttl(incidents: Iterable[Incident]) -> bool:
+    """Return whether a request gives the bucket a time to live."""
+    return any(one.kind == BUCKET_CHANGED and f'"ttl_s": {DEFAULT_TTL_S}' in one.other for one in incidents)
+
+
 def life(
     on: Collection[str], random: Random, shape: Shape, datacenters: tuple[str, ...], seconds: float
 ) -> Iterable[Incident]:

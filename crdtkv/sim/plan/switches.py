@@ -24,6 +24,7 @@ OPERATIONS: Odds = {
     "locks": 0.3,
     "ttl": 0.5,
     "expiry": 0.4,
+    "touch": 0.25,
     "sessions": 0.5,
     "scans": 0.4,
     "watch": 0.4,

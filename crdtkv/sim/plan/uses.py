@@ -14,6 +14,7 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import replace
 from random import Random
 
+from crdtkv.sim.plan.bucket_changes import sets_default_ttl
 from crdtkv.sim.plan.incidents import BUCKET_CHANGED, DATACENTER_LOST, REWEIGHED, Incident
 from crdtkv.sim.plan.shape import Shape
 from crdtkv.sim.plan.workload import LEVELS, NO_KEY, Call
@@ -31,6 +32,7 @@ _SWITCHES = {
     "lock": "locks",
     "set_expiry": "expiry",
     "scan": "scans",
+    "touch": "touch",
 }
 
 
@@ -53,6 +55,8 @@ def draw_uses(
     # For some milliseconds after a change, nodes have different epochs.
     times += [at_s + random.uniform(0, 0.015) for at_s in changes for _ in range(2)]
     uses = [use for at_s in sorted(times) for use in draws.at(min(max(0.0, at_s), last_s))]
+    if "touch" in on and not sets_default_ttl(incidents):
+        uses += [draws.touch_after(use) for use in uses if (use.type, use.key) == ("lww", VALUE)]
     if "types" in on:
         uses += [draws.repeated(call) for call in calls if call.kind not in NO_KEY and random.random() < 0.5]
     if "watch" in on:
@@ -94,7 +98,7 @@ class _Draws:
         is_global = shape.is_bucket_decided or random.random() < (0.8 if {"decider", "move"} & {*on} else 0.2)
         self._contenders = self._users if is_global else self._at_home
         self._growing = random.sample(("set", "set", "board", "map", "counter"), 2)
-        self._values = random.choice((("register",), ("register", "register", "lww")))
+        self._values = ("register", "register", "lww") if "touch" in on or random.random() < 0.4 else ("register",)
         self._counter_ttl_ms = self._ttl_ms(LONG_MS, LONG_MS)
         self._number = 0
         self._at_s = 0.0
@@ -126,6 +130,11 @@ class _Draws:
         """Return the only write of a key, which no later one can set right at a watcher."""
         self._at_s = max(0.0, at_s / 2)
         return replace(self._use(self._random.choice(self._users), "put", "register", f"once {at_s:.2f}"), argument="v")
+
+    def touch_after(self, use: Call) -> Call:
+        """Return a touch without a time to live, by any user, that races with a use or follows it."""
+        self._at_s = use.at_s + self._random.choice((0.0, 0.05, 0.4)) * self._random.random()
+        return self._use(self._random.choice(self._users), "touch", use.type, use.key, self._random.choice(LEVELS))
 
     def _grow(self) -> Iterator[Call]:
         random = self._random

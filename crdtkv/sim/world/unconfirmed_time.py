@@ -17,6 +17,8 @@ class UnconfirmedTime:
     def __init__(self) -> None:
         #: The largest error by which a node may have set or applied an expiry.
         self.relied_on_s = 0.0
+        #: By member of a growing key: how far behind the time of its writer was.
+        self.lags_s: dict[str, float] = {}
         self._largest_s = 0.0
         self._wrong_until_s = -math.inf
         self._processes: dict[str, int] = {}
@@ -36,6 +38,13 @@ class UnconfirmedTime:
             self._largest_s, self._wrong_until_s = max(self._largest_s, error_ms / 1000), now_s
             if not step.time.is_pending:
                 self.relied_on_s = max(self.relied_on_s, error_ms / 1000)
+
+    def wrote(self, node: NodeView, member: str, now_s: float) -> None:
+        """Note the time by which a node has added a member."""
+        assert node.core is not None
+        step = node.core.parts.kernel.step
+        if not step.time.is_confirmed:
+            self.lags_s[member] = max(now_s - (step.now.wall_ms - EPOCH_MS) / 1000, self.lags_s.get(member, 0.0))
 
     def shown_s(self, since_s: float) -> float:
         """Return the most by which a node may have hidden values early since a time."""
