@@ -54,16 +54,19 @@ class Cuts:
             if not any(file.exists() for file in wanted):
                 return
             await asyncio.sleep(LOOK_EVERY_S)
+        for file in wanted:
+            file.unlink(missing_ok=True)
         raise InvalidRequest(
-            f"the change was not applied: is `crdtkv up` still running under {self._directory.parent}?"
+            f"the change was not applied to every link: is `crdtkv up` running under {self._directory.parent}, "
+            "with the same data centers?"
         )
 
     async def carry_out(self, cluster: LocalCluster) -> None:
-        """Cut and heal the requested pairs, and remove their files; runs until cancelled."""
+        """Cut and heal the requested pairs until cancelled. Removing a file confirms it, so unknown pairs stay."""
         while True:
             for file in sorted(self._directory.iterdir()):
                 one, _, other = file.stem.partition("--")
                 if cluster.is_pair(one, other):
                     (cluster.cut if file.suffix == ".cut" else cluster.heal)(one, other)
-                file.unlink()
+                    file.unlink(missing_ok=True)
             await asyncio.sleep(LOOK_EVERY_S)
