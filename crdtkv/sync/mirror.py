@@ -133,11 +133,11 @@ def _made(mirror: Mirror, method: Callable[..., Any], args: tuple[Any, ...], opt
 
     made = method(mirror._plain(), *args, **options)
     if isinstance(made, AsyncGenerator):
-        return _items(mirror._thread, mirror._thread.generation, made)
+        return _items(mirror._thread, mirror._thread.generation, made, options.get("timeout"))
     return mirrored(type(made))(mirror._thread, made, again) if isinstance(made, _BASES) else made
 
 
-def _items(thread: ClientThread, generation: int, found: AsyncGenerator[T, None]) -> Iterator[T]:
+def _items(thread: ClientThread, generation: int, found: AsyncGenerator[T, None], timeout: Any) -> Iterator[T]:
     """Iterate over an asynchronous iterator that was made in this generation of its thread.
 
     The event loop closes an unfinished one when it is garbage collected.
@@ -160,7 +160,7 @@ def _items(thread: ClientThread, generation: int, found: AsyncGenerator[T, None]
     while True:
         if thread.generation != generation:
             raise InvalidRequest("a scan cannot continue in a forked process: begin it again")
-        items, error = thread.run(some())
+        items, error = thread.run(some(), None if timeout is None else checked_timeout(timeout, thread.timeout_s))
         yield from items
         if error is not None:
             raise error

@@ -12,6 +12,7 @@ import pytest
 import crdtkv
 import crdtkv.sync
 from crdtkv.local.cluster import LocalCluster
+from crdtkv.sync.loop_thread import LoopThread
 
 from .conftest import addresses
 
@@ -232,5 +233,15 @@ async def test_a_closed_client_fails_a_block_only_if_that_leaves_its_lease_behin
             kv.close()
         with crdtkv.sync.connect(address) as kv, pytest.raises(crdtkv.ClosedError), kv.lock("sync:left"):
             kv.close()
+
+    await elsewhere(use)
+
+
+async def test_a_scan_waits_for_a_blocked_loop_as_long_as_its_own_timeout(address: str, monkeypatch) -> None:
+    def use() -> None:
+        with crdtkv.sync.connect(address, timeout=5) as kv:
+            scan, waits, run = kv.scan("sync:none", timeout=7), [], LoopThread.run
+            monkeypatch.setattr(LoopThread, "run", lambda *given: waits.append(given[2]) or run(*given))
+            assert ([*scan], waits) == ([], [7])
 
     await elsewhere(use)
