@@ -17,7 +17,7 @@ async def truncate(scope: BucketScope, keep_bcounters: bool, timeout: float | No
         raise InvalidRequest(f"keep_bcounters must be True or False, not {keep_bcounters!r:.40}")
     if not keep_bcounters and await Keys(scope, [BoundedCounter.type_tag])._has_any(timeout):
         raise InvalidRequest(
-            "nothing was deleted: the bucket has bcounters, which cannot be deleted. Drop the bucket, or delete all "
-            "other keys with keep_bcounters=True (--keep-bcounters)"
+            "nothing was deleted: the bucket has bcounters, which cannot be deleted; to delete all other keys, "
+            "pass keep_bcounters=True (--keep-bcounters)"
         )
     return await Keys(scope, TYPES)._delete_all("", None, timeout)

@@ -81,7 +81,7 @@ def dropped(catalog: Catalog, name: str) -> Definition:
         InvalidRequest: it is the default bucket.
     """
     if name == DEFAULT_BUCKET:
-        raise InvalidRequest("the bucket 'default' cannot be dropped: delete its keys with `crdtkv delete-prefix`")
+        raise InvalidRequest("the bucket 'default' cannot be dropped: empty it with `crdtkv bucket truncate default`")
     before = definition_in(catalog, name)
     return Definition(name, (before.generation if before is not None else 0) + 1)
 

@@ -51,7 +51,7 @@ def load(path: str | Path) -> ClusterConfig:
         ) from None
     except (OSError, UnicodeDecodeError) as error:
         advice = (
-            ": name a datacenters.yaml; only commands for data take an embedded store"
+            ": name a datacenters.yaml; commands for data also take the directory of an existing embedded store"
             if isinstance(error, IsADirectoryError)
             else ""
         )
