@@ -29,12 +29,12 @@ def is_etcd(text: TextInput) -> bool:
 
 
 def etcd_lines(
-    text: TextInput, lease_ttl_s: float | None, record_max: int, note: Callable[[str], None]
+    text: TextInput, lease_ttl_s: float | None, record_max: int, note: Callable[[str], None], may_be_empty: bool = False
 ) -> Iterator[Line]:
     """Yield a register for each key. A key with a lease expires after `lease_ttl_s`, and is refused without that.
 
     Raises:
-        ConfigError: the input is malformed or truncated, or one output has no values.
+        ConfigError: the input is malformed or truncated, or one output has no values, unless they `may_be_empty`.
     """
     window, count, has_more = _Window(text, record_max), 0, False
     while not window.is_at_end():
@@ -46,10 +46,10 @@ def etcd_lines(
             has_values = has_values or bool(value)
             yield _line(key, value, is_leased, lease_ttl_s)
         has_more = re.search(r'"more"\s*:\s*true', window.take(_TAIL, count)[0]) is not None
-        if count > before and not has_values:
+        if count > before and not has_values and not may_be_empty:
             raise ConfigError(
-                f"none of the keys {before + 1:,} to {count:,} has a value: run `etcdctl get` without --keys-only, and "
-                "for at least one key whose value is not empty"
+                f"none of the keys {before + 1:,} to {count:,} has a value: run `etcdctl get` without --keys-only, or "
+                "pass --empty-values if they are really empty"
             )
     if has_more:
         note(f"etcd has more keys than these {count:,}: `etcdctl get` was run with --limit")

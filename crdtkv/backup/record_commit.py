@@ -3,7 +3,7 @@
 They are joined into one request, which a node carries out or refuses as a whole. A request has one time to live and no
 context, and only some types have sequences (`crdt.sequences`). Writes that cannot be joined are first rehearsed in
 memory, so that a record that is invalid or too large is refused before its first write. They are then sent one by one.
-Only an outage can interrupt that, and the next import writes the rest.
+If an outage or the user interrupts that, the next import writes the rest.
 """
 
 import time

@@ -36,6 +36,7 @@ class FileFormat(NamedTuple):
     table: Table | None = None
     encoding: str | None = None
     lease_ttl_s: float | None = None
+    may_be_empty: bool = False
 
 
 _JSON = FileFormat()
@@ -111,9 +112,9 @@ class RecordFile:
         if self._form.table is not None:
             return table_lines(text, self._form.table, self._record_max, note)
         if is_etcd(text):
-            return etcd_lines(text, self._form.lease_ttl_s, self._record_max, note)
-        if self._form.lease_ttl_s is not None:
-            raise ConfigError("--lease-ttl applies only to the output of `etcdctl get -w json`")
+            return etcd_lines(text, self._form.lease_ttl_s, self._record_max, note, self._form.may_be_empty)
+        if self._form.lease_ttl_s is not None or self._form.may_be_empty:
+            raise ConfigError("--lease-ttl and --empty-values apply only to the output of `etcdctl get -w json`")
         return json_lines(text, self._record_max)
 
     def _counted(self, line: Line, key: bytes, is_last: bool, earlier: dict[bytes, Record]) -> Line:

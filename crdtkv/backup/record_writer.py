@@ -105,7 +105,6 @@ class _Plan:
     ) -> None:
         self._present = present
         self._default_s = default_s
-        self._uses_bucket_ttl = bool(default_s)
         self._cutoff = cutoff
         self._is_new_cutoff = not is_same(present_cutoff, cutoff)
         #: The key's expiry if the writes replace it. A reader cannot see which parts have a later one of their own.
@@ -119,7 +118,7 @@ class _Plan:
         if not self._is_new_cutoff and (self._cutoff is None or not self._writes):
             return self._writes
         ending = Write((), SET_EXPIRY, [], self._cutoff or FOREVER)
-        if self._cutoff is None and (self._uses_bucket_ttl or any(write.life for write in self._writes)):
+        if self._cutoff is None and (self._default_s or any(write.life for write in self._writes)):
             return [ending, *self._writes]  # afterward, it would also remove the time to live of a single value
         return [*self._writes, ending]
 
@@ -134,14 +133,14 @@ class _Plan:
 
     def _life(self, expiry: Expiry) -> Life:
         if expiry is None:
-            return None if self._uses_bucket_ttl else FOREVER
+            return None if self._default_s else FOREVER
         # What expires with its key has no time of its own, so that `persist` and a later `expire` apply to it.
         return FOREVER if expiry == self._cutoff else expiry
 
     def _matches(self, present: Expiry, wanted: Expiry) -> bool:
         if self.old_cutoff is not None:
             present = self._cutoff if is_same(present, self.old_cutoff) else earliest(present, self._cutoff)
-        return self._is_default(present) if wanted is None and self._uses_bucket_ttl else is_same(present, wanted)
+        return self._is_default(present) if wanted is None and self._default_s else is_same(present, wanted)
 
     def _is_default(self, present: Expiry) -> bool:
         """Return whether an expiry can be from the bucket's default. A single value shows when it was written."""

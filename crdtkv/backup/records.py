@@ -41,7 +41,7 @@ from crdtkv.crdt.registry import TYPES
 from crdtkv.crdt.remove_wins_set import RemoveWinsSet
 from crdtkv.crdt.sets import AddWinsSet
 from crdtkv.encoding import cbor, strict_json
-from crdtkv.errors import CrdtkvError, InvalidRequest
+from crdtkv.errors import CrdtkvError, InvalidKey, InvalidRequest
 from crdtkv.ids import key_bytes
 
 Record = dict[str, Any]
@@ -107,7 +107,7 @@ def check_record(record: Record, named: str = "key") -> None:
     known = {named, f"{named}_hex", "type", *content} | (set() if type_tag == "bcounter" else {_EXPIRY})
     if named == "key" and type_tag != "bcounter":
         known.add(CUTOFF)
-    key_bytes(name_in(record, named))
+    _encoded_name(record, named)
     expiry_in(record)
     expiry_in(record, CUTOFF)
     read(record)
@@ -268,8 +268,15 @@ _READ: dict[str, tuple[tuple[str, ...], Callable[[Record], object]]] = {
 }
 
 
+def _encoded_name(record: Record, named: str) -> bytes:
+    try:
+        return key_bytes(name_in(record, named))
+    except InvalidKey as error:
+        raise (error if named == "key" else InvalidKey(f"a field name has the limits of a key: {error}")) from None
+
+
 def _field_key(field: Record) -> tuple[str, bytes]:
-    return type_in(field), key_bytes(name_in(field, "field"))
+    return type_in(field), _encoded_name(field, "field")
 
 
 def _succeeded_field(earlier: Record | None, later: Record) -> Record:

@@ -16,6 +16,7 @@ from urllib.parse import urlsplit
 import redis
 
 from crdtkv.backup.records import CUTOFF, Line, Record, name_form, value_form
+from crdtkv.client.arguments import MAX_TTL_S
 from crdtkv.errors import ConfigError, CrdtkvError, InvalidRequest
 from crdtkv.ids import printable
 
@@ -167,6 +168,8 @@ def _line(key: _Key, content: Any, ttl_ms: Any, field_ttls_ms: Any, now_s: float
             return _unread(key, answer)
     if content in (None, []) or ttl_ms == -2:
         return _unread(key, b"none")
+    if max([ttl_ms, *(field_ttls_ms or ())]) > MAX_TTL_S * 1000:
+        return Line(InvalidRequest("a TTL must be at most 100 years: shorten it in Redis"), key.place)
     try:
         record = {**name_form(key.name), **_content_of(key.kind, content)}
     except CrdtkvError as error:

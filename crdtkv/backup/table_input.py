@@ -30,7 +30,8 @@ class Table(NamedTuple):
     """How rows become records.
 
     The key is `prefix` and the cells of `keys`, joined by colons. The value is the cell of `value`, or else all cells
-    by column. `columns` are those of a file without a header. Without a `dialect`, a file must read the same in both.
+    by column. `columns` are those of a file without a header. In the `dialect` "plain", quotes are text.
+    Without a dialect, a file must read the same as "csv" and as "cassandra".
     """
 
     keys: tuple[str, ...]
@@ -39,7 +40,7 @@ class Table(NamedTuple):
     prefix: str = ""
     columns: tuple[str, ...] = ()
     delimiter: str | None = None
-    dialect: Literal["csv", "cassandra"] | None = None
+    dialect: Literal["csv", "cassandra", "plain"] | None = None
 
 
 def table_lines(text: TextInput, table: Table, record_max: int, note: Callable[[str], None]) -> Iterator[Line]:
@@ -103,7 +104,10 @@ def _checked(lines: Iterable[str], table: Table) -> Iterator[str]:
 
 def _reader(lines: Iterable[str], delimiter: str, table: Table, is_padded: bool = False) -> Any:
     escape = "\\" if table.dialect == "cassandra" else None
-    return csv.reader(lines, delimiter=delimiter, escapechar=escape, skipinitialspace=is_padded, strict=True)
+    quote = None if table.dialect == "plain" else '"'
+    return csv.reader(
+        lines, delimiter=delimiter, quotechar=quote, escapechar=escape, skipinitialspace=is_padded, strict=True
+    )
 
 
 def _rows(reader: Any, above: int, table: Table) -> Iterator[tuple[int, list[str]]]:
@@ -114,7 +118,10 @@ def _rows(reader: Any, above: int, table: Table) -> Iterator[tuple[int, list[str
             yield number, [*map(_unescaped, cells)] if table.dialect == "cassandra" else cells
             number = above + reader.line_num + 1
     except csv.Error as error:
-        raise ConfigError(f"line {number}: a quoted cell is malformed, not closed or too long ({error})") from None
+        raise ConfigError(
+            f"line {number}: a quoted cell is malformed, not closed or too long ({error}); if the file does not "
+            "quote its cells, pass --format plain"
+        ) from None
 
 
 def _unescaped(cell: str) -> str:

@@ -43,7 +43,7 @@ from crdtkv.cli.data import (
 )
 from crdtkv.cli.examples import example_of
 from crdtkv.cli.observe import cluster_status, doctor, hot_keys, inspect, ping, statistics, streams, tools, top, torture
-from crdtkv.cli.output import EXIT_CALL, EXIT_CLUSTER, EXIT_NO, complain, escaped, say
+from crdtkv.cli.output import EXIT_CALL, EXIT_CLUSTER, EXIT_INTERRUPTED, EXIT_NO, complain, escaped, say
 from crdtkv.errors import (
     ConfigError,
     CrdtkvError,
@@ -143,7 +143,7 @@ def main() -> None:
     try:
         app()
     except KeyboardInterrupt:
-        sys.exit(130)
+        sys.exit(EXIT_INTERRUPTED)
     except Exception as error:
         sys.exit(_told(_cause_of(error)))
 

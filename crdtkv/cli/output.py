@@ -21,6 +21,7 @@ from crdtkv.ids import printable
 EXIT_NO = 1
 EXIT_CALL = 2
 EXIT_CLUSTER = 3
+EXIT_INTERRUPTED = 130
 
 _console = Console(highlight=False)
 #: In a pipe or file a row is one line of any length; the columns after a wider cell are shifted.

@@ -1,6 +1,7 @@
-"""A large import survives the loss of a node."""
+"""A large import survives the loss of a node, and can be interrupted."""
 
 import json
+import signal
 from pathlib import Path
 
 import pytest
@@ -35,3 +36,16 @@ async def test_an_import_goes_on_while_a_node_is_killed_and_restarted(
     assert met == {key: {value} for key, value in values.items()}
     await nothing_lags(eu, us)
     assert await us.get_many(values) == values
+
+
+async def test_an_interrupted_import_says_how_far_it_got(cluster: LocalCluster, tmp_path: Path, eu: Client) -> None:
+    file, total = tmp_path / "records", 30_000
+    file.write_text("".join(json.dumps({"key": f"cut:{number}", "value": 1}) + "\n" for number in range(total)))
+    before = signal.signal(signal.SIGINT, signal.default_int_handler)  # a background job would pass on SIG_IGN
+    process = await program.start("import", file, "--json", "--dc", "eu", cwd=cluster.directory)
+    signal.signal(signal.SIGINT, before)
+    await eventually(lambda: eu.get("cut:300"), bool)
+    process.send_signal(signal.SIGINT)
+    out, err = await process.communicate()
+    assert (process.returncode, b"run the same command again" in err) == (130, True)
+    assert 0 < json.loads(out)["written"] <= len([key async for key, _ in eu.scan("cut:")]) < total

@@ -102,13 +102,16 @@ async def test_every_key_that_cannot_be_taken_is_named(eu, run, source, tmp_path
     await redis.pfadd("n:hll", "a")
     await redis.zadd("n:infinite", {"a": 1, "b": "inf"})
     await redis.sadd("n:large", *range(30_000))
+    await redis.set("n:ancient", 1, ex=200 * 365 * DAY)
+    await redis.hset("n:nameless", "", 1)
     await redis.move("other", 3)
     outcome = await run(url, "--match", "n:*", "--failures", tmp_path / "failures")
-    assert (outcome.code, outcome.json["written"], outcome.json["failed"]) == (1, 1100, 15)
+    assert (outcome.code, outcome.json["written"], outcome.json["failed"]) == (1, 1100, 17)
     assert "database 3 has 1 keys" in outcome.err
     causes = dict(line.split(": ", 1) for line in (tmp_path / "failures").read_text().splitlines())
     expected = {"list9": "list", "stream": "stream", "hll": "HyperLogLog", "infinite": "infinite", "huge": "in Redis"}
-    assert len(causes) == 15
+    expected |= {"ancient": "a TTL must be", "nameless": "a field name"}
+    assert len(causes) == 17
     assert all(cause in causes[f"key n:{name}"] for name, cause in expected.items()), causes
     assert await eu.set("n:large").members() == set()
     assert (await run(f"{url}/3", "--match", "o*", "--dry-run")).json["would_write"] == 1

@@ -1,5 +1,6 @@
 """`import`, `export`: fill a bucket from a file or a running Redis, and write it to JSON Lines."""
 
+import asyncio
 import io
 import math
 import os
@@ -21,7 +22,7 @@ from crdtkv.backup.table_input import Table
 from crdtkv.backup.tally import Tally
 from crdtkv.cli.data.progress import exit_on_failures, progress_bar, report
 from crdtkv.cli.options import CONFIG, BucketName, ConfigFile, Datacenter, Json, LevelText, Timeout
-from crdtkv.cli.output import EXIT_NO, complain, escaped
+from crdtkv.cli.output import EXIT_INTERRUPTED, EXIT_NO, complain, escaped
 from crdtkv.cli.session import is_embedded, with_client
 from crdtkv.client.arguments import ttl_ms
 from crdtkv.client.client import Client
@@ -47,6 +48,7 @@ class Dialect(Enum):
 
     CSV = "csv"
     CASSANDRA = "cassandra"
+    PLAIN = "plain"
 
 
 def register(app: typer.Typer) -> None:
@@ -82,11 +84,15 @@ def import_(
     columns: Annotated[str | None, typer.Option(help="CSV: the columns of a file without a header: id,name.")] = None,
     delimiter: Annotated[str | None, typer.Option(help="CSV: the delimiter. Default: comma, tab, ; or |.")] = None,
     dialect: Annotated[
-        Dialect | None, typer.Option("--format", help="CSV: with `cassandra`, backslashes are escapes.")
+        Dialect | None,
+        typer.Option("--format", help="CSV: with `cassandra`, backslashes are escapes; with `plain`, quotes are text."),
     ] = None,
     lease_ttl: Annotated[
         float | None, typer.Option(help="etcd: the time to live of keys with a lease, in seconds; 0 for none.")
     ] = None,
+    empty_values: Annotated[
+        bool, typer.Option("--empty-values", help="etcd: accept an output in which every value is empty.")
+    ] = False,
     match: Annotated[str | None, typer.Option(help="Redis: only keys that match this pattern.")] = None,
 ) -> None:
     """Import a file or a running Redis into a bucket.
@@ -99,10 +105,10 @@ def import_(
     record_max = longest_record((LimitsConfig() if is_embedded(config) else load(config).limits).entry_kib)
     with (
         closing(_FailureList(failures)) as listed,
-        _source(file, FileFormat(table, encoding, lease_ttl), match, record_max, timeout) as source,
+        _source(file, FileFormat(table, encoding, lease_ttl, empty_values), match, record_max, timeout) as source,
     ):
 
-        async def act(client: Client) -> tuple[Tally, ConfigError | None]:
+        async def act(client: Client) -> tuple[Tally, Exception | None]:
             _require_bucket(client, bucket)
             with progress_bar("comparing" if dry_run else "importing", source.count) as progress:
                 tally = Tally(progress)
@@ -111,6 +117,9 @@ def import_(
                     await (job.run(source.lines()) if isinstance(source, RecordFile) else job.run_pages(source.pages()))
                 except ConfigError as error:
                     return tally, error
+                except asyncio.CancelledError:  # Ctrl-C
+                    complain("interrupted" if dry_run else "interrupted: run the same command again to resume")
+                    return tally, typer.Exit(EXIT_INTERRUPTED)
                 return tally, None
 
         tally, interruption = with_client(config, dc, level, timeout, act)

@@ -21,9 +21,9 @@ def output(pairs: list[Any], indent: int | None = None, **more: Any) -> str:
     return json.dumps({**HEADER, "kvs": pairs, **more, "count": len(pairs)}, indent=indent) + "\n"
 
 
-def read(text: str, lease_ttl_s: float | None = None) -> tuple[list[Any], list[str]]:
+def read(text: str, lease_ttl_s: float | None = None, may_be_empty: bool = False) -> tuple[list[Any], list[str]]:
     stream = io.BufferedReader(io.BytesIO(text.encode()))
-    with closing(RecordFile(stream, "dump", 1000, form=FileFormat(lease_ttl_s=lease_ttl_s))) as file:
+    with closing(RecordFile(stream, "dump", 1000, form=FileFormat(None, None, lease_ttl_s, may_be_empty))) as file:
         file.survey()
         return [one if isinstance(one, dict) else f"{place}: {one}" for one, place in file.lines()], file.notes
 
@@ -65,6 +65,10 @@ def test_an_output_that_is_cut_off_anywhere_is_refused() -> None:
 def test_a_refusal_names_the_cause(pairs: list[Any], cause: str) -> None:
     with pytest.raises(ConfigError, match=cause):
         read(output(pairs))
+
+
+def test_an_output_without_values_is_accepted_on_request() -> None:
+    assert read(output(PAIRS[2:]), may_be_empty=True) == (RECORDS[2:], [])
 
 
 def test_an_output_without_values_is_refused_after_one_that_has_some() -> None:

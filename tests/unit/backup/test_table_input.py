@@ -123,3 +123,10 @@ def test_a_file_that_could_be_misread_is_refused(content: str | bytes, options: 
 def test_the_header_of_a_second_table_stops_the_import(second: str) -> None:
     with pytest.raises(ConfigError, match="line 3: looks like the header of another table"):
         read(f"id,first,last\n1,Ada,L\n{second}\n2,Turing,Alan\n")
+
+
+def test_quotes_and_backslashes_are_text_in_the_plain_format() -> None:
+    content = 'id\tsize\n"a\t5" \\\\ wide\nb\t"x"\n'
+    assert read(content, value="size", dialect="plain") == ([('"a', '5" \\\\ wide'), ("b", '"x"')], [])
+    with pytest.raises(ConfigError, match="--format plain"):
+        read(content, dialect="csv")
