@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from crdtkv.causality.seen import Seen
+from crdtkv.client.core.effects import Dial
 from crdtkv.ids import identity_of
 from crdtkv.node.kernel.events import Durable, TopologyChanged
 from crdtkv.ring.token import storage_key_of
@@ -12,6 +13,7 @@ from crdtkv.sim.actors.chaos import Chaos
 from crdtkv.sim.cluster import SimCluster
 from crdtkv.sim.plan.incidents import Incident
 from crdtkv.sim.runs.run import Run
+from crdtkv.sim.world.host import SimNode
 from crdtkv.storage import rows
 from tests.unit.checking.histories import broken, delete, final, get, put
 
@@ -123,3 +125,13 @@ def test_a_write_that_was_applied_twice_is_recognized_by_either_dot():
     read = get(["y"], 9, {"a": [1], "b": [1]})
     assert broken(first, replace(second, repeated=[("b", 1), ("c", 1)]), read, lost_disks=2) == []
     assert broken(first, second, read, lost_disks=2) == ["no-lost-write"]
+
+
+def test_a_node_learns_that_a_client_has_hung_up_to_dial_it_again(monkeypatch):
+    run, gone = Run(script(call(0.0, "get"))), []
+    run.execute()
+    host = run.cluster.clients[0].hosts["eu"]
+    monkeypatch.setattr(SimNode, "client_gone", lambda node, name: gone.append((node.place.node, name)))
+    host.given = ()
+    host._dial(Dial(99, "eu-1", "127.0.0.1", 2))
+    assert gone == [("eu-1", host.name)]

@@ -185,6 +185,7 @@ class ClientHost:
         if name in self._linked:  # the node has moved, and the core has hung up the old link
             self._linked.discard(name)
             self._world.network.reset(self.name, name)
+            self._world.nodes[name].client_gone(self.name)
         self._number_of[name] = dial.link
         self._node_of[dial.link] = name
         self.node_started(self._world.nodes[name])
