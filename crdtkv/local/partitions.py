@@ -54,11 +54,13 @@ class Cuts:
             if not any(file.exists() for file in wanted):
                 return
             await asyncio.sleep(LOOK_EVERY_S)
-        for file in wanted:
+        left = [file for file in wanted if file.exists()]
+        for file in left:
             file.unlink(missing_ok=True)
+        others = ", but to the other links" if len(left) < len(wanted) else ""
         raise InvalidRequest(
-            f"the change was not applied to every link: is `crdtkv up` running under {self._directory.parent}, "
-            "with the same data centers?"
+            f"the change was not applied to {', '.join(file.stem for file in left)}{others}: is `crdtkv up` running "
+            f"under {self._directory.parent}, with the same data centers?"
         )
 
     async def carry_out(self, cluster: LocalCluster) -> None:

@@ -16,8 +16,7 @@ async def test_a_pair_that_the_cluster_lacks_is_not_reported_as_cut(tmp_path, mo
     cuts.prepare()
     cluster = SimpleNamespace(is_pair=lambda *pair: pair == ("eu", "us"), cut=lambda *pair: made.append(pair))
     running = asyncio.create_task(cuts.carry_out(cluster))
-    await cuts.ask([("eu", "us")], is_cut=True)
-    with pytest.raises(InvalidRequest, match="same data centers"):
-        await cuts.ask([("ap", "eu")], is_cut=True)
+    with pytest.raises(InvalidRequest, match="not applied to ap--eu, but to the other links"):
+        await cuts.ask([("eu", "us"), ("ap", "eu")], is_cut=True)
     running.cancel()
     assert (made, [*(tmp_path / "cuts").iterdir()]) == ([("eu", "us")], [])
