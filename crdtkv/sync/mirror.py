@@ -157,10 +157,11 @@ def _items(thread: ClientThread, generation: int, found: AsyncGenerator[T, None]
             return items, error  # those before it are good
         return items, None
 
+    timeout_s = timeout if isinstance(timeout, (int, float)) and timeout > 0 else None  # the scan checks it
     while True:
         if thread.generation != generation:
             raise InvalidRequest("a scan cannot continue in a forked process: begin it again")
-        items, error = thread.run(some(), None if timeout is None else checked_timeout(timeout, thread.timeout_s))
+        items, error = thread.run(some(), timeout_s)
         yield from items
         if error is not None:
             raise error
