@@ -4,8 +4,10 @@ Only differences are written (`record_writer`), so running an interrupted import
 """
 
 import asyncio
+import threading
 import time
 from collections.abc import Awaitable, Callable, Iterable, Iterator
+from concurrent.futures import Future
 from contextlib import nullcontext
 
 from crdtkv.backup.record_writer import write_record
@@ -98,9 +100,9 @@ class Import:
 
     async def run_pages(self, pages: Iterator[list[Line]]) -> None:
         """Write the records of a source that blocks. A thread fetches its next page while one is written."""
-        fetching = asyncio.create_task(asyncio.to_thread(next, pages, None))
-        while (page := await fetching) is not None:
-            fetching = asyncio.create_task(asyncio.to_thread(next, pages, None))
+        fetching = _next_page(pages)
+        while (page := await asyncio.wrap_future(fetching)) is not None:
+            fetching = _next_page(pages)
             await self.run(page)
 
     async def _import(self, line: Line) -> None:
@@ -122,6 +124,21 @@ class Import:
     def _fail(self, place: str, error: CrdtkvError) -> None:
         self._tally.fail(place, error)
         self._on_failure(f"{place}: {error}")
+
+
+def _next_page(pages: Iterator[list[Line]]) -> Future[list[Line] | None]:
+    """Fetch in a daemon thread: an executor would keep an interrupted program waiting for a stalled source."""
+    fetching: Future[list[Line] | None] = Future()
+    fetching.set_running_or_notify_cancel()
+
+    def fetch() -> None:
+        try:
+            fetching.set_result(next(pages, None))
+        except Exception as error:
+            fetching.set_exception(error)
+
+    threading.Thread(target=fetch, name="import-source", daemon=True).start()
+    return fetching
 
 
 def _count_of_parts(record: Record) -> int:

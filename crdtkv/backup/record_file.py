@@ -109,12 +109,12 @@ class RecordFile:
             yield from self._lines_of(text, note)
 
     def _lines_of(self, text: TextInput, note: Callable[[str], None]) -> Iterator[Line]:
-        if self._form.table is not None:
-            return table_lines(text, self._form.table, self._record_max, note)
-        if is_etcd(text):
+        if self._form.table is None and is_etcd(text):
             return etcd_lines(text, self._form.lease_ttl_s, self._record_max, note, self._form.may_be_empty)
         if self._form.lease_ttl_s is not None or self._form.may_be_empty:
             raise ConfigError("--lease-ttl and --empty-values apply only to the output of `etcdctl get -w json`")
+        if self._form.table is not None:
+            return table_lines(text, self._form.table, self._record_max, note)
         return json_lines(text, self._record_max)
 
     def _counted(self, line: Line, key: bytes, is_last: bool, earlier: dict[bytes, Record]) -> Line:

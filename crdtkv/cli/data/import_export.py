@@ -118,7 +118,8 @@ def import_(
                 except ConfigError as error:
                     return tally, error
                 except asyncio.CancelledError:  # Ctrl-C
-                    complain("interrupted" if dry_run else "interrupted: run the same command again to resume")
+                    advice = ": the counts omit records in progress; run the same command again to resume"
+                    complain(f"interrupted{'' if dry_run else advice}")
                     return tally, typer.Exit(EXIT_INTERRUPTED)
                 return tally, None
 

@@ -130,3 +130,10 @@ def test_quotes_and_backslashes_are_text_in_the_plain_format() -> None:
     assert read(content, value="size", dialect="plain") == ([('"a', '5" \\\\ wide'), ("b", '"x"')], [])
     with pytest.raises(ConfigError, match="--format plain"):
         read(content, dialect="csv")
+
+
+@pytest.mark.parametrize("option", [{"lease_ttl_s": 1.0}, {"may_be_empty": True}])
+def test_an_option_for_etcd_is_refused(option: dict[str, Any]) -> None:
+    stream, form = io.BufferedReader(io.BytesIO(b"id\n1\n")), FileFormat(Table(("id",)), **option)
+    with closing(RecordFile(stream, "rows", form=form)) as file, pytest.raises(ConfigError, match="etcdctl"):
+        file.survey()
