@@ -11,7 +11,7 @@ from typing import Any, ClassVar, NamedTuple
 from crdtkv.client.core.calls import Owner
 from crdtkv.client.core.datacenter import DatacenterView
 from crdtkv.client.core.effects import SeveralWinners
-from crdtkv.client.core.failures import LinkLost, NoAnswer, Unsettled
+from crdtkv.client.core.failures import RETRIED, LinkLost, NoAnswer, Unsettled
 from crdtkv.client.core.node_link import GRACE_S, NodeLink
 from crdtkv.client.core.observations import Observations
 from crdtkv.client.core.operation import OperationCall, leaves_unknown
@@ -209,6 +209,11 @@ class ConditionalWrite(OperationCall):
         elif not isinstance(error, LinkLost):
             self._refusal = error
         super().failed(error)
+
+    def verdict(self, error: CrdtkvError) -> CrdtkvError:
+        """Return the error of the call. A read applies nothing, so a final refusal stands even after a lost attempt."""
+        is_final = self._condition.operation == GET and not isinstance(error, (*RETRIED, NoNodeReachable))
+        return error if is_final else super().verdict(error)
 
     def interruption(self) -> CrdtkvError:
         """Return the error for a caller that cannot wait any longer."""

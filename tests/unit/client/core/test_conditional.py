@@ -2,11 +2,13 @@
 
 from dataclasses import replace
 
+import pytest
+
 from crdtkv.client.core.conditional import Condition, ConditionalWrite, Decided
 from crdtkv.client.core.events import LinkUp, TopologySeen
 from crdtkv.client.core.failover import Failover
 from crdtkv.client.core.observations import Observations
-from crdtkv.errors import InvalidRequest, NoNodeReachable, Overloaded, Unavailable, WriteTimeout
+from crdtkv.errors import InvalidRequest, NoNodeReachable, Overloaded, Unavailable, UnknownBucket, WriteTimeout
 from crdtkv.ring.token import storage_key_of
 from crdtkv.wire.conditional_messages import ConditionalReply, ConditionalRequest
 from crdtkv.wire.messages import Hello
@@ -97,3 +99,14 @@ def test_a_suspected_node_at_a_given_address_is_used_if_there_is_no_other() -> N
     stage.sent.clear()
     write(stage)
     stage.take("published", ConditionalRequest)
+
+
+@pytest.mark.parametrize(("operation", "expected"), [("get", UnknownBucket), ("put", WriteTimeout)])
+def test_a_refusal_after_a_lost_attempt_is_the_answer_to_a_read_only(operation, expected):
+    stage = Stage(EU)
+    call = ConditionalWrite(KEY, Condition(operation, None, []), 5.0, Observations())
+    stage.begin(call)
+    stage.down(stage.take_any(ConditionalRequest)[0])
+    stage.advance(0.1)
+    stage.refuse(*stage.take_any(ConditionalRequest), UnknownBucket("dropped"))
+    assert isinstance(stage.ended[call], expected)
