@@ -7,7 +7,7 @@ answers. That node carries it out as if a client there had sent it, and its answ
 This node does not know which nodes of another data center are alive, so it *probes* them, for all waiting requests
 together, and sends these to the first that answers. The answer also has the clock of that node, which must not begin an
 operation after the client has given up the attempt (`MutateRequest.begin_by_ms`). A node that has answered lately is
-used without a probe.
+used at once, and probed meanwhile: a late answer makes its clock look slow, and it may have stopped serving.
 
 A read is sent again if there is no answer. An operation is not, because it may have been carried out. When the client
 retries one, the next coordinator has to ask the nodes that may have done that (`MutateRequest.tried`). Those are the
@@ -45,9 +45,11 @@ ATTEMPT_S = 1.0
 PROBE_EVERY_S = 0.25
 PROBE_ALL_AFTER_S = 0.5
 PROBE_WITHIN_S = 0.9
-#: How long after its last answer a node is used without a probe, and how long its clock counts as known.
+#: A node is used at once if it has answered within `ALIVE_S`, and within `SERVING_S` shown that it serves requests.
 ALIVE_S = 1.0
-CLOCK_KNOWN_S = 60.0
+SERVING_S = 3.0
+#: The pause between probes of a node that is in use.
+REPROBE_EVERY_S = 0.5
 #: After how long without any answer of its node a conditional write is given up.
 SILENT_S = 2.0
 #: How long after a move a retry may be that of an operation which was carried out here; clients retry half as long.
@@ -59,7 +61,7 @@ Answered = Callable[[str, float, Message], None]
 
 
 class _Contact(NamedTuple):
-    """A node of another data center that has answered: when its clock was read, and when it answered last."""
+    """A node of another data center that has answered: when it was probed, and when it answered last."""
 
     node: str
     probed_s: float
@@ -150,18 +152,24 @@ class RemoteForwarding(Call):
         contact = self._contact_for(forward)
         if contact is not None:
             forward.send(contact)
+            self._reprobe(contact)
             return
         self._waiting.append(forward)
         if not self.number:
             self.enter()
             self.timer("probe")
 
+    def _reprobe(self, node: str) -> None:
+        datacenter, now_s = self._bus.datacenter_of(node), self._step.now.monotonic_s
+        known = self._contacts[datacenter]
+        if now_s - known.probed_s >= REPROBE_EVERY_S:
+            self._contacts[datacenter] = known._replace(probed_s=now_s)
+            self._bus.send(node, Probe(0))  # `RemoteService` takes the answer
+
     def answered(self, replica: str, message: Message) -> None:
-        """Note a node that has answered a probe, with its clock then, and send it what waits."""
+        """Note a node that has answered a probe, and send it what waits."""
         if isinstance(message, Probed):
             now_s = self._step.now.monotonic_s
-            # A lower bound of the difference: the answer has travelled since.
-            self._cluster.clocks_ahead_s[replica] = message.clock_ms / 1000 - now_s
             self._contacts[self._bus.datacenter_of(replica)] = _Contact(replica, now_s, now_s)
             self._serve_waiting()
 
@@ -218,9 +226,10 @@ class RemoteForwarding(Call):
         now_s = self._step.now.monotonic_s
         for datacenter in forward.candidates:
             known = self._contacts.get(datacenter)
-            if known is None or now_s - known.heard_s > ALIVE_S or now_s - known.probed_s > CLOCK_KNOWN_S:
+            if known is None or now_s - known.heard_s > ALIVE_S:
                 continue
-            if self._bus.has_room(known.node):
+            is_serving = now_s - self._cluster.remote_liveness.heard_s(known.node) <= SERVING_S
+            if is_serving and self._bus.has_room(known.node):
                 return known.node
         return None
 

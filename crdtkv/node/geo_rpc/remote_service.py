@@ -51,8 +51,12 @@ class RemoteService:
             CrdtkvError: it is malformed.
         """
         if isinstance(message, _ANSWERS):
+            now_s = self._step.now.monotonic_s
             if _shows_service(message):
-                self._cluster.remote_liveness.heard(self._bus.datacenter_of(sender), sender, self._step.now.monotonic_s)
+                self._cluster.remote_liveness.heard(self._bus.datacenter_of(sender), sender, now_s)
+            if isinstance(message, Probed):
+                # A lower bound of the difference: the answer has travelled since.
+                self._cluster.clocks_ahead_s[sender] = message.clock_ms / 1000 - now_s
             call = self._calls.get(message.id)
             if call is not None:
                 call.answered(sender, message)

@@ -28,6 +28,10 @@ class RemoteLiveness:
         """Record that a node has served a request or answered a probe."""
         self._heard_s[node] = self._latest_s[datacenter] = now_s
 
+    def heard_s(self, node: str) -> float:
+        """Return when a node last served a request or answered a probe."""
+        return self._heard_s.get(node, _NEVER)
+
     def is_suspected(self, datacenter: str, node: str) -> bool:
         """Return whether a node has stayed silent while others in its data center answered."""
         return self._heard_s.get(node, _NEVER) < self._latest_s.get(datacenter, _NEVER) - SUSPECT_AFTER_S

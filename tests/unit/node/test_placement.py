@@ -160,6 +160,33 @@ def test_a_write_to_a_node_that_dies_with_it_has_an_unknown_outcome(world: World
     assert isinstance(answered(world, "eu-1", hit()), MutateReply)
 
 
+def test_a_late_answer_to_a_probe_does_not_keep_writes_expired(world):
+    ask(world, "eu-1", get())
+    for _ in range(len(world.bus)):
+        world.deliver_bus(0)
+    late = world.bus[:]
+    world.wait(2)
+    world.bus[:] = late  # the probes that were sent meanwhile are lost
+    world.flow()
+    answers = []
+    for _ in range(6):
+        answers.append(answered(world, "eu-1", hit()._replace(begin_by_ms=int((world.now_s + 1) * 1000))))
+        world.wait(0.3)
+    assert answers[0].code == "overloaded"
+    assert all(isinstance(answer, MutateReply) for answer in answers[3:]), answers
+
+
+def test_a_node_that_has_stopped_serving_is_left_although_it_answers(world):
+    answered(world, "eu-1", hit())
+    forwarding = world.cores["eu-1"].parts.remote_forwarding
+    first = forwarding._contacts["us"].node
+    world.cores[first].parts.remote_service._calls_max = 0
+    for _ in range(8):
+        answered(world, "eu-1", get())
+        world.wait(0.5)
+    assert forwarding._contacts["us"].node != first
+
+
 def test_a_retry_counts_once_whichever_node_had_carried_it_out(world: World) -> None:
     """The client has no answer of eu-1, and sends the same operation to eu-2."""
     operation_id = b"o" * 16
