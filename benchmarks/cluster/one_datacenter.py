@@ -31,14 +31,15 @@ def config_of(datacenters: int, nodes: int) -> ClusterConfig:
     """Return the example with so many data centers, and so many nodes in each."""
     whole = load(CONFIG)
     kept = {}
-    for name, datacenter in list(whole.datacenters.items())[:datacenters]:
+    examples = list(whole.datacenters.items())
+    examples += [(f"dc{number + 1}", examples[0][1]) for number in range(len(examples), datacenters)]
+    for name, datacenter in examples[:datacenters]:
         first = datacenter.nodes[0]
         named = [
             first.model_copy(update={"name": f"{name}-{number}", "zone": "default"}) for number in range(1, nodes + 1)
         ]
-        kept[name] = datacenter.model_copy(
-            update={"nodes": named if nodes != len(datacenter.nodes) else datacenter.nodes}
-        )
+        is_as_given = nodes == len(datacenter.nodes) and name in whole.datacenters
+        kept[name] = datacenter if is_as_given else datacenter.model_copy(update={"nodes": named})
     return on_free_ports(whole.model_copy(update={"datacenters": kept}))
 
 

@@ -13,6 +13,12 @@ def of_processes(pids: Iterable[int]) -> float:
     return sum(map(_of_process, pids))
 
 
+def wake_ups(pids: Iterable[int]) -> int:
+    """Return how often the main threads of these processes have waited. Unlike the others, this requires `/proc`."""
+    lines = [line for pid in pids for line in Path(f"/proc/{pid}/status").read_text().splitlines()]
+    return sum(int(line.split()[1]) for line in lines if line.startswith("voluntary_ctxt_switches"))
+
+
 def of_machine() -> float:
     """Return the CPU seconds that everything on the machine has used."""
     try:
