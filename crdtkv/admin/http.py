@@ -25,6 +25,8 @@ from crdtkv.errors import ConfigError
 
 CONNECTIONS_MAX = 64
 REQUEST_S = 10.0
+#: How often the `Date` header is renewed.
+TICK_S = 1.0
 _REFUSAL = b"too many HTTP connections to this node: close some\n"
 _FULL = (
     b"HTTP/1.1 503 Service Unavailable\r\ncontent-type: text/plain; charset=utf-8\r\nconnection: close\r\n"
@@ -105,7 +107,24 @@ class _BoundedProtocol(H11Protocol):
 
 
 class _Server(uvicorn.Server):
-    """uvicorn without signal handlers, because the node handles the signals of the process."""
+    """uvicorn without signal handlers, because the node handles the signals of the process.
+
+    `end` wakes it, so it need not look at `should_exit` ten times a second.
+    """
+
+    def __init__(self, config: uvicorn.Config) -> None:
+        super().__init__(config)
+        self._ending = asyncio.Event()
+
+    def end(self) -> None:
+        self.should_exit = True
+        self._ending.set()
+
+    async def main_loop(self) -> None:
+        while not await self.on_tick(0):  # tick 0 renews the headers of all responses
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(TICK_S):
+                    await self._ending.wait()
 
     @contextlib.contextmanager
     def capture_signals(self):  # type: ignore[no-untyped-def]
@@ -162,7 +181,7 @@ class HttpFace:
         """Ask the server to end."""
         self._is_stopped = True
         if self._server is not None:
-            self._server.should_exit = True
+            self._server.end()
         if self._accepting is not None:
             self._accepting.cancel()
 

@@ -66,6 +66,8 @@ class NodeLinks:
         self._links_changed = asyncio.Event()
         self._hello = Hello(config.cluster, datacenter, "node", node)
         self._links: dict[str, Link] = {}
+        #: The clock of each node, as the core was last told.
+        self._clocks_ahead_s: dict[str, float] = {}
         budget = config.storage.budget
         self._room = Room(budget.client_link_bytes, MAX_UNSENT_TO_CLIENT_BYTES)
         self._peer_room = Room(budget.peer_link_bytes)
@@ -198,7 +200,7 @@ class NodeLinks:
                 earlier.close("replaced by a new link")
                 self._put(PeerDown(hello.name))
             self._put(PeerUp(hello.name))
-            self._put(PeerClock(hello.name, link.clock_ahead_s))
+            self._tell_clock(hello.name, link)
         else:
             raise ProtocolError(f"role {hello.role!r} is neither node nor client")
 
@@ -226,7 +228,7 @@ class NodeLinks:
     def beat(self, link: Link) -> None:
         """Pass the clock of another node to the core."""
         if link.hello is not None and self._links.get(link.hello.name) is link:
-            self._put(PeerClock(link.hello.name, link.clock_ahead_s))
+            self._tell_clock(link.hello.name, link)
 
     def lost(self, link: Link, reason: str) -> None:
         """Report the loss of a link to its dialer and to the core."""
@@ -245,6 +247,12 @@ class NodeLinks:
             del self._links[link.hello.name]
             log.info("lost the link to %s: %s", link.hello.name, one_line(reason))
             self._put(PeerDown(link.hello.name))
+
+    def _tell_clock(self, node: str, link: Link) -> None:
+        """Tell the core if the estimate of a node's clock has changed: every event costs a step."""
+        if self._clocks_ahead_s.get(node) != link.clock_ahead_s:
+            self._clocks_ahead_s[node] = link.clock_ahead_s
+            self._put(PeerClock(node, link.clock_ahead_s))
 
     def _accept(self) -> Callable[[], asyncio.Protocol]:
         """Return what makes the protocol of each connection that is accepted."""
