@@ -1,8 +1,11 @@
 """`Link`: one TCP connection that carries frames.
 
 After the handshake both sides send heartbeats; a link that is silent for too long is considered dead and closed, so a
-black hole is detected as reliably as a reset. Nodes send one every half second, and must not be silent for two seconds.
-Clients may be for ten, and send fewer: a node may have thousands of them.
+black hole is detected as reliably as a reset. Nodes send each other one every half second, and must not be silent for
+two seconds. A node may have thousands of clients, so their links carry one every 2.5 seconds, and a client may be
+silent for ten. A client counts a node's two seconds from the first message that it has sent since it last heard from
+the node, and the node follows whatever it receives with a message within half a second: an answer, or else a heartbeat.
+Clients before wire version 3 count all silence, and get as many heartbeats as nodes.
 
 No queue is unbounded. Before the handshake a frame has at most 4 KiB. While a client does not read its answers, its
 requests are not read either (they wait in its own socket). Large messages for which a link has no room are dropped, and
@@ -37,6 +40,8 @@ CLIENT_HEARTBEAT_S = 2.5
 #: Heartbeats are sent at multiples of this: those of many links in one turn of the event loop.
 HEARTBEAT_SLOT_S = 1 / 32
 DEAD_AFTER_S = 2.0
+#: From this wire version on, a client expects to hear from a node only after it has sent something.
+PATIENT_CLIENTS_FROM = 3
 #: A client process may be busy for longer, and nothing on the node waits for its messages.
 CLIENT_DEAD_AFTER_S = 10.0
 HANDSHAKE_S = 5.0
@@ -108,13 +113,17 @@ class Link(asyncio.Protocol):
         self._splitter = FrameSplitter(HANDSHAKE_FRAME_BYTES)
         self._transport: asyncio.Transport | None = None
         self._reason = "closed by the other side"
-        self._heard_at = time.monotonic()
+        #: Since when the other side's silence counts.
+        self._silent_since = time.monotonic()
+        #: Whether this side has sent something since it last received anything.
+        self._has_sent_last = False
         self._timer: asyncio.TimerHandle | None = None
-        self._opened_at = self._beat_due_at = self._heard_at
+        self._opened_at = self._beat_due_at = self._silent_since
         self._beat_again_at = 0.0
+        self._beat_epoch = 0
         self._written_bytes = 0
         self._passed_bytes = 0
-        self._passing_at = self._heard_at
+        self._passing_at = self._silent_since
         #: The wire version of what this side sends; the other side may be older.
         self._version = BUS_VERSION
         self._peer_version: int | None = None
@@ -162,7 +171,7 @@ class Link(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         """Decode received data; malformed data ends the link."""
-        self._heard_at = time.monotonic()
+        self._silent_since, self._has_sent_last = time.monotonic(), False
         try:
             for payload in self._splitter.feed(data):
                 self.frame_bytes = len(payload)
@@ -207,6 +216,10 @@ class Link(asyncio.Protocol):
         if self._transport is None or not self.is_open:
             return
         outgoing = self._packed(messages)
+        if outgoing.frames and not self._has_sent_last:
+            self._has_sent_last = True
+            if self._own_hello.role == "client":
+                self._silent_since = time.monotonic()
         for frame in outgoing.frames:
             self._written_bytes += len(frame)
             self._write(frame)
@@ -280,7 +293,7 @@ class Link(asyncio.Protocol):
             self._transport.pause_reading()
         elif not self._transport.is_reading():
             self._transport.resume_reading()
-            self._heard_at = time.monotonic()
+            self._silent_since = time.monotonic()
 
     @property
     def address(self) -> str:
@@ -375,25 +388,36 @@ class Link(asyncio.Protocol):
         now = time.monotonic()
         assert self._transport is not None
         if now - self._beat_due_at > HEARTBEAT_S:
-            self._heard_at = now  # this process was paused: messages that arrived meanwhile are not read yet
-        is_client = self.hello is not None and self.hello.role == "client"
-        dead_after_s = CLIENT_DEAD_AFTER_S if is_client else DEAD_AFTER_S
+            self._silent_since = now  # this process was paused: messages that arrived meanwhile are not read yet
+        dead_after_s = CLIENT_DEAD_AFTER_S if self._is_with_client else DEAD_AFTER_S
+        is_expecting = self._has_sent_last or self.hello is None or self._own_hello.role != "client"
         if self.hello is None and now - self._opened_at > HANDSHAKE_S:
             self.close("no handshake")
-        elif now - self._heard_at > dead_after_s and self._transport.is_reading():
+        elif is_expecting and now - self._silent_since > dead_after_s and self._transport.is_reading():
             self.close(f"silent for {dead_after_s:g} s")
         elif self._is_stalled(now):
             self.close("the peer is reading too slowly")
         else:
-            if self.hello is not None and now >= self._beat_again_at:
+            if self.hello is not None and (now >= self._beat_again_at or self._owes_beat()):
                 self.send([Beat(int(now * 1000))])
-                if self._own_hello.role == "client":
-                    self._beat_again_at = now + CLIENT_HEARTBEAT_S - HEARTBEAT_S / 2
+                self._beat_again_at, self._beat_epoch = now + CLIENT_HEARTBEAT_S - HEARTBEAT_S / 2, self._epoch()
             self._beat_soon(now)
 
+    def _owes_beat(self) -> bool:
+        """Return whether the other side needs a heartbeat before the next regular one of a client's link."""
+        assert self._transport is not None
+        if self._own_hello.role == "client":
+            return False
+        if not self._is_with_client or self._version < PATIENT_CLIENTS_FROM:
+            return True
+        # A node that does not read cannot know whether the client has sent something.
+        return not self._has_sent_last or not self._transport.is_reading() or self._beat_epoch != self._epoch()
+
     def _beat_soon(self, now: float) -> None:
-        slot = int((now + HEARTBEAT_S) / HEARTBEAT_SLOT_S) + 1
-        self._beat_due_at = slot * HEARTBEAT_SLOT_S
+        if self.hello is not None and self.hello.role == self._own_hello.role == "node":
+            self._beat_due_at = (round(now / HEARTBEAT_S) + 1) * HEARTBEAT_S  # one wake-up for all peers
+        else:
+            self._beat_due_at = (int((now + HEARTBEAT_S) / HEARTBEAT_SLOT_S) + 1) * HEARTBEAT_SLOT_S
         self._timer = asyncio.get_running_loop().call_later(self._beat_due_at - now, self._beat)
 
     def _is_stalled(self, now: float) -> bool:
