@@ -324,14 +324,16 @@ class Entry:
         return cls._lazy(cbor.decode_own(data), data)
 
     @classmethod
-    def lasting(cls, data: bytes, type_tag: str) -> "Entry":
+    def lasting(cls, data: bytes, type_tag: str, context: CausalContext | None = None) -> "Entry":
         """Wrap the bytes of an entry of a known type that has a value and no expiries; nothing is parsed now.
+
+        `context` is that in the bytes, if the caller knows it.
 
         Raises:
             ProtocolError: the bytes do not begin like such an entry.
         """
         check_head(data, type_tag)
-        entry = cls(None, None, NEVER, data, None, type_tag, None)
+        entry = cls(None, context, NEVER, data, None, type_tag, None)
         entry._lasts = True
         return entry
 

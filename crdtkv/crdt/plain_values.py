@@ -3,13 +3,14 @@
 A *plain value* is a `register` or `lww` entry with one value and no expiry. Its *outline* is its encoding without the
 timestamp and the value, and depends only on who wrote the key and how often, so many keys share one. The parser checks
 the first entry of each outline. Another entry of that outline differs only in a number and a byte string, which are
-checked here. So exactly those plain values pass that the parser accepts.
+checked here. So exactly those plain values pass that the parser accepts. The outline includes the causal context, so
+that is known without parsing, too.
 """
 
 from collections.abc import Callable
 from typing import Final
 
-from crdtkv.causality.context import MAX_COUNTER
+from crdtkv.causality.context import EMPTY, MAX_COUNTER, CausalContext
 from crdtkv.causality.hybrid_clock import HybridTimestamp
 from crdtkv.crdt.entry import FORMAT, Entry, may_expire
 from crdtkv.encoding import cbor
@@ -32,7 +33,7 @@ class PlainValues:
 
     def __init__(self, parse: Callable[[bytes, str], Entry]) -> None:
         self._parse = parse
-        self._outlines: set[bytes] = set()
+        self._outlines: dict[bytes, CausalContext] = {}
 
     def timestamp(self, encoded: bytes, type_tag: str) -> HybridTimestamp:
         """Return the timestamp of a valid plain value of this type; 0 for anything else, which must be parsed.
@@ -40,9 +41,13 @@ class PlainValues:
         Raises:
             ProtocolError: it looks like a plain value, and the parser refuses it.
         """
+        return self.timestamp_and_context(encoded, type_tag)[0]
+
+    def timestamp_and_context(self, encoded: bytes, type_tag: str) -> tuple[HybridTimestamp, CausalContext]:
+        """Return what `timestamp` does, and the context of the value, which means nothing if that is 0."""
         head = VALUE_HEADS.get(type_tag)
         if head is None or not encoded.startswith(head):
-            return 0
+            return 0, EMPTY
         try:
             if type_tag == "register":
                 stamp_at = after_dot(encoded, len(head))
@@ -52,25 +57,28 @@ class PlainValues:
                 value_at = after_dot(encoded, stamp_at + 9)
             tail_at = after_bytes(encoded, value_at)
         except IndexError:
-            return 0
+            return 0, EMPTY
         timestamp = int.from_bytes(encoded[stamp_at + 1 : stamp_at + 9], "big")
         is_whole = tail_at < len(encoded) and encoded[stamp_at] == _TIMESTAMP_HEAD
         if not is_whole or not _TIMESTAMP_MIN <= timestamp <= MAX_COUNTER:
-            return 0
+            return 0, EMPTY
         outline = encoded[:stamp_at] + encoded[stamp_at + 9 : value_at] + encoded[tail_at:]
-        return timestamp if outline in self._outlines or self._learn(outline, encoded, type_tag, timestamp) else 0
+        context = self._outlines.get(outline)
+        if context is None:
+            context = self._learn(outline, encoded, type_tag, timestamp)
+        return (0, EMPTY) if context is None else (timestamp, context)
 
-    def _learn(self, outline: bytes, encoded: bytes, type_tag: str, timestamp: HybridTimestamp) -> bool:
-        """Parse an entry, and remember its outline if it is a plain value; return whether it is."""
+    def _learn(self, outline: bytes, encoded: bytes, type_tag: str, timestamp: HybridTimestamp) -> CausalContext | None:
+        """Parse an entry; if it is a plain value, remember its outline and return its context."""
         if len(outline) > OUTLINE_BYTES_MAX or may_expire(encoded):
-            return False
+            return None
         entry = self._parse(encoded, type_tag)
         if entry.expiries or entry.is_tombstone or entry.state.newest() != timestamp:
-            return False
+            return None
         if len(self._outlines) >= OUTLINES_MAX:
             self._outlines.clear()
-        self._outlines.add(outline)
-        return True
+        self._outlines[outline] = entry.context
+        return entry.context
 
 
 def after_dot(encoded: bytes, at: int) -> int:

@@ -12,7 +12,6 @@ a collection of tombstones is refused in the same way (`replica.fence`).
 
 from collections.abc import Sequence
 
-from crdtkv.crdt.entry import Entry
 from crdtkv.errors import CrdtkvError, ProtocolError
 from crdtkv.ids import Actor, actor_name, node_of, parse_identity
 from crdtkv.logs.log_text import LineRate
@@ -319,7 +318,7 @@ class GeoReplication(Scheduled):
             self._step.effects.held_acks.append(AckStream(handle, False))
             return
         try:
-            batch, parsed = _parse(payload, self._keys, self._cluster)
+            batch, parsed = _parse(payload, self._keys, self._cluster, self._applier)
             if sender not in ("", batch.node):
                 raise ProtocolError(f"node {sender!r} publishes for {batch.node!r}")
         except CrdtkvError as error:
@@ -383,7 +382,9 @@ class GeoReplication(Scheduled):
             self._store.put(rows.dead_letter_row(self._step.now.wall_ms * 1000 + len(kept)), payload)
 
 
-def _parse(payload: bytes, keys: KeyCheck, cluster: ClusterView) -> tuple[GeoBatch, list[tuple[int, ArrivedEntry]]]:
+def _parse(
+    payload: bytes, keys: KeyCheck, cluster: ClusterView, applier: Applier
+) -> tuple[GeoBatch, list[tuple[int, ArrivedEntry]]]:
     """Return a batch and its rows, without those of another generation of their bucket."""
     messages = decode_frame(payload).messages
     stamp = messages[0] if messages and isinstance(messages[0], Generations) else None
@@ -397,8 +398,7 @@ def _parse(payload: bytes, keys: KeyCheck, cluster: ClusterView) -> tuple[GeoBat
     for row in batch.rows:
         match row:
             case [int() as outbox_seq, bytes() as identity, bytes() as entry]:
-                key = keys.from_peer(identity)
-                parsed.append((outbox_seq, ArrivedEntry(key, Entry.from_peer(entry, key.type_tag))))
+                parsed.append((outbox_seq, applier.checked(keys.from_peer(identity), entry)))
             case _:
                 raise ProtocolError("a row is [outbox_seq, identity, entry]")
     outdated = outdated_in(cluster, stamp, batch)

@@ -2,8 +2,8 @@
 
 Entries arrive in messages of a stream (`geo_replication.replication`), in exchanges (`geo_replication.anti_entropy`)
 and in writes that wait for this data center (`remote_service`). This node merges those of which it is a home replica,
-and sends the results to the other home replicas, all in one message. A plain value (`crdt.plain_values`) of a key that
-is new here is stored and sent on as it is, so filling a data center and restoring a backup parse almost nothing.
+and sends the results to the other home replicas, all in one message. A plain value (`crdt.plain_values`) is stored and
+sent on as it is if its key is new here or it has seen the stored entry, so most values are not parsed at all.
 """
 
 from collections.abc import Callable, Sequence
@@ -59,8 +59,8 @@ class Applier:
         Raises:
             ProtocolError: it is not an entry, of another type, or not in canonical form.
         """
-        plain_at = self._plain.timestamp(encoded, key.type_tag)
-        entry = Entry.lasting(encoded, key.type_tag) if plain_at else Entry.from_peer(encoded, key.type_tag)
+        plain_at, context = self._plain.timestamp_and_context(encoded, key.type_tag)
+        entry = Entry.lasting(encoded, key.type_tag, context) if plain_at else Entry.from_peer(encoded, key.type_tag)
         return ArrivedEntry(key, entry, is_part, plain_at)
 
     def check_restorable(self, entry: Entry) -> None:
@@ -112,4 +112,5 @@ class Applier:
         if is_part and not base_digest:
             # The other replicas may not have seen the basis.
             result = self._replica.entries.get(key.storage_key) or result
-        return AppliedEntry(key, result.to_bytes(), base_digest, result.state.newest())
+        newest = arrived.newest if result is entry else result.state.newest()
+        return AppliedEntry(key, result.to_bytes(), base_digest, newest)

@@ -45,6 +45,7 @@ from crdtkv.node.replica.writes import (
     Part,
     Write,
     WriteObserver,
+    is_successor,
     may_adopt_merge,
     may_adopt_write,
 )
@@ -362,12 +363,15 @@ class Replica:
         if plain_at and self._store_new(key, incoming.to_bytes(), plain_at):
             return None
         held, before = self.entries.held(key.storage_key), self.entries.get(key.storage_key)
+        small_bytes, topology = self.limits.small_bytes(key.type_tag), self._cluster.ring.topology
+        if plain_at and is_successor(held, incoming, small_bytes, topology):
+            # A merge would store it as it is and find no conflict, after parsing both values.
+            self.clock.observe(plain_at, self._step.now.wall_ms)
+            self.entries.put_lasting(key, held, incoming.to_bytes())
+            return Merged(incoming, held.digest.to_bytes(DIGEST_BYTES, "big"))
         self.merge(key, incoming, reports=True)
         after = self.entries.get(key.storage_key)
-        if after is None or after is before:
-            return Merged(incoming, b"")
-        small_bytes = self.limits.small_bytes(key.type_tag)
-        if not may_adopt_merge(held, after, small_bytes, incoming, self._cluster.ring.topology):
+        if after is None or after is before or not may_adopt_merge(held, after, small_bytes, incoming, topology):
             return Merged(incoming, b"")
         return Merged(after, held.digest.to_bytes(DIGEST_BYTES, "big"))
 

@@ -81,6 +81,13 @@ def may_adopt_merge(before: Held, after: Entry, whole_bytes: int, incoming: Entr
     )
 
 
+def is_successor(before: Held, incoming: Entry, whole_bytes: int, topology: Topology) -> bool:
+    """Return whether an entry of another data center has seen more than `before`, and may be stored in its place."""
+    if not before.size or incoming.context == before.context or not incoming.context.descends(before.context):
+        return False
+    return may_adopt_merge(before, incoming, whole_bytes, incoming, topology)
+
+
 def _is_adoptable(before: Held, after: Entry, whole_bytes: int) -> bool:
     """Return whether two entries are small, and the one after is no tombstone and has nothing that expires."""
     if after.expires_at is not None or after.expiries or after.size > whole_bytes:

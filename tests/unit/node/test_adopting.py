@@ -15,6 +15,7 @@ from crdtkv.encoding import cbor
 from crdtkv.hashing import digest_of
 from crdtkv.ids import identity_of
 from crdtkv.node.replica.replica import Replica
+from crdtkv.node.replica.writes import is_successor
 from crdtkv.ring.token import storage_key_of
 from crdtkv.storage.memory import MemoryStore
 from crdtkv.wire.flat_rows import WRITE_WIDTH
@@ -109,9 +110,11 @@ def check_that_adopting_is_merging(
             return adopted[-1]
 
         monkeypatch.setattr(Replica, "_adopt", counted)
+        monkeypatch.setattr("crdtkv.node.replica.replica.is_successor", is_successor)
         adopting = begin()
         plays(adopting, seed, tags)
         monkeypatch.setattr(Replica, "_adopt", lambda *_: False)
+        monkeypatch.setattr("crdtkv.node.replica.replica.is_successor", lambda *_: False)
         merging = begin()
         plays(merging, seed, tags)
         assert adopting.everything() == merging.everything()

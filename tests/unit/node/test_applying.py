@@ -135,6 +135,37 @@ def test_evidence_of_lost_writes_is_not_adopted_unread() -> None:
     assert cluster.stored("eu-3", register("a")) == lost.to_bytes()
 
 
+@pytest.mark.interpreted
+@pytest.mark.parametrize("type_tag", ["register", "lww"])
+def test_a_value_that_has_seen_the_stored_one_is_neither_parsed_nor_merged(type_tag, monkeypatch):
+    cluster, first = Receiving(), put(b"\x01", before=Entry.empty(type_tag))
+    seconds = {identity_of("default", type_tag, key): put(key.encode(), 2, before=first) for key in "abcde"}
+    cluster.receive("eu-1", *[(key, first) for key in seconds])
+    parsed, from_wire = [], type(first.state).from_wire
+    monkeypatch.setattr(type(first.state), "from_wire", lambda wire: parsed.append(wire) or from_wire(wire))
+    assert cluster.applied(cluster.receive("eu-1", *seconds.items()))
+    assert len(parsed) == 1  # the first of its outline
+    for name in cluster.names:
+        assert [cluster.stored(name, key) for key in seconds] == [entry.to_bytes() for entry in seconds.values()]
+
+
+def test_a_value_that_replaces_another_one_advances_the_clocks_of_all_replicas():
+    cluster, first = Receiving(), put(b"\x01")
+    cluster.receive("eu-1", (register("a"), first))
+    ahead = (WALL_MS + 900) << 16
+    cluster.receive("eu-1", (register("a"), first.merge(first.delta("put", [b"\x02"], Made(Dot(US, 2), ahead)))))
+    assert all(core.parts.replica.clock.tick(WALL_MS) > ahead for core in cluster.cores.values())
+
+
+@pytest.mark.parametrize("loser", ["eu-1", "eu-3"])
+def test_evidence_of_lost_writes_is_found_in_a_value_that_has_seen_the_stored_one(loser):
+    cluster, first = Receiving(), put(b"\x01")
+    cluster.receive("eu-1", (register("a"), first))
+    actor = cluster.cores[loser].parts.replica.actor
+    cluster.receive("eu-1", (register("a"), put(b"\x03", 2, before=put(b"\x02", 1, actor, first))))
+    assert cluster.cores[loser].parts.replica.actor != actor
+
+
 @pytest.mark.parametrize("rows", [[1], [b"no key", b"", b"", 0], [register("a"), b"\x80", b"", 0]])
 def test_malformed_entries_are_refused(rows: list[object]) -> None:
     cluster = Receiving()
