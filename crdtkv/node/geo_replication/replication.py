@@ -2,8 +2,8 @@
 
 Sending: a batch of outbox rows, with the entries as they are now, goes to the stream when the stream is idle, or the
 batch full; at most `BATCHES_IN_FLIGHT` wait for the stream. So rows queue up, and hot keys coalesce, while the stream
-is busy. A batch leaves only when its entries are durable here. Receiving: when a majority has each entry of a message
-(`geo_rpc.applying`), the message is acknowledged and its sender gets a confirmation.
+or the machines on the way are busy (`pacing`). A batch leaves only when its entries are durable here. Receiving: when a
+majority has each entry of a message (`geo_rpc.applying`), it is acknowledged and its sender gets a confirmation.
 
 A message that cannot be decoded is counted, kept as a dead letter, and acknowledged, so that it does not block those
 behind it. This is safe: the sender keeps its rows until a confirmation, which never comes. A message that is older than
@@ -15,6 +15,7 @@ from collections.abc import Sequence
 from crdtkv.errors import CrdtkvError, ProtocolError
 from crdtkv.ids import Actor, actor_name, node_of, parse_identity
 from crdtkv.logs.log_text import LineRate
+from crdtkv.node.geo_replication.pacing import Gathering, Pacing
 from crdtkv.node.geo_rpc.applying import Applier, ArrivedEntry
 from crdtkv.node.kernel.cluster_view import ClusterView, Replicas
 from crdtkv.node.kernel.effects import AckStream, Publish, SendBus
@@ -78,37 +79,6 @@ class Delivery:
         return self._open == 0 and not self._failed
 
 
-FREE_BYTES = 16 * 1024
-BYTES_PER_S = 1024 * 1024
-
-
-class Pacing:
-    """Limits how often a large entry is sent to other data centers while it is written continuously.
-
-    Entries travel whole between data centers. A small one may be sent as often as the stream takes it. A large one
-    would fill the stream, and the nodes that apply it, with copies of itself. So after an entry of more than
-    `FREE_BYTES` was sent, its key rests for `size / BYTES_PER_S` seconds; writes in that time go with the next message.
-    """
-
-    def __init__(self) -> None:
-        self._until: dict[bytes, float] = {}
-
-    def sent(self, storage_key: bytes, size: int, now: float) -> None:
-        """Note that an entry of this size was sent."""
-        if size > FREE_BYTES:
-            self._until[storage_key] = now + size / BYTES_PER_S
-
-    def resting(self, now: float) -> frozenset[bytes]:
-        """Return the keys that must not be sent yet."""
-        if self._until:
-            self._until = {storage_key: until for storage_key, until in self._until.items() if until > now}
-        return frozenset(self._until)
-
-    def next_end(self) -> float | None:
-        """Return when the first rest ends, None if no key rests."""
-        return min(self._until.values(), default=None)
-
-
 BATCHES_IN_FLIGHT = 4
 BATCH_BYTES = 512 * 1024
 #: Space in a message for everything but its largest entry.
@@ -153,6 +123,7 @@ class GeoReplication(Scheduled):
         self._dead_letter_lines = LineRate()
         self._withheld_lines = LineRate()
         self._pacing = Pacing()
+        self._gathering = Gathering()
 
     @property
     def _sender(self) -> Actor:
@@ -182,10 +153,14 @@ class GeoReplication(Scheduled):
             self._not_before = self._step.now.monotonic_s + RETRY_S
 
     def next_timer(self) -> float | None:
-        """Return when to publish after a failure, or after a key has rested; None if there is nothing to wait for."""
+        """Return when to publish after a failure, gathering, or a key's rest; None if there is nothing to wait for."""
         if not self._bus_is_up or not self._outbox.queued or self._preread.is_waiting:
             return None
-        return self._not_before or (self._pacing.next_end() if self._may_publish() else None)
+        if self._not_before:
+            return self._not_before
+        if self._may_publish():
+            return self._pacing.next_end()
+        return None if self._in_flight else self._gathering.until
 
     def run_due(self) -> None:
         """Send queued rows, up to `BATCHES_IN_FLIGHT` batches; called at the end of every step."""
@@ -240,7 +215,7 @@ class GeoReplication(Scheduled):
 
         Every message costs the stream a sync, so while one is in flight the next one grows.
         """
-        if not self._in_flight:
+        if not self._in_flight and self._step.now.monotonic_s >= self._gathering.until:
             return True
         return self._outbox.queued >= self._batch_max and len(self._in_flight) < BATCHES_IN_FLIGHT
 
@@ -264,6 +239,7 @@ class GeoReplication(Scheduled):
                 size += len(entry)
                 self._pacing.sent(storage_key, len(entry), self._step.now.monotonic_s)
         if content:
+            self._gathering.sent(self._step.now.monotonic_s)
             message = GeoBatch(self._cluster.node, self._sender, content, self._fence.number)
             payload = encode_for_bus(*stamps_for(self._cluster, message), message)
             for receiver in self._receivers(batch[:taken]):
@@ -302,7 +278,10 @@ class GeoReplication(Scheduled):
             raise ProtocolError(f"{datacenter!r} confirms for {message.datacenter!r}")
         if message.actor == self._sender:
             self._fence.heard(message.fence)
-            self._outbox.confirm(message.datacenter, message.outbox_seqs)  # type: ignore[arg-type]
+            sent_at = self._outbox.confirm(datacenter, message.outbox_seqs)  # type: ignore[arg-type]
+            if sent_at is not None:
+                now_s = self._step.now.monotonic_s
+                self._gathering.confirmed(datacenter, now_s - sent_at, now_s)
 
     def consumer_idle(self, datacenter: str, as_of: float, grace_s: float) -> None:
         """Send rows again that a data center has not confirmed although its consumer has delivered all messages."""

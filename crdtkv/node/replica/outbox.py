@@ -190,12 +190,18 @@ class Outbox:
         """The storage keys of the rows that were set aside."""
         return [self._rows[outbox_seq].storage_key for outbox_seq in self._aside]
 
-    def confirm(self, datacenter: str, outbox_seqs: Iterable[int]) -> None:
-        """Note that a data center has these rows durably; delete rows that all data centers have confirmed."""
+    def confirm(self, datacenter: str, outbox_seqs: Iterable[int]) -> float | None:
+        """Note that a data center has these rows durably; delete rows that all data centers have confirmed.
+
+        Return when one of the rows that waited for it was last sent, None if none did.
+        """
+        sent_at: float | None = None
         for outbox_seq in outbox_seqs:
             row = self._rows.get(outbox_seq)
             if row is not None and row.sent_at is not None and datacenter in row.waiting_for:
+                sent_at = row.sent_at
                 self._confirmed(outbox_seq, row, datacenter)
+        return sent_at
 
     def republish_lost(self, datacenter: str, sent_before: float) -> int:
         """Queue rows again that `datacenter` has not confirmed and that were sent before a time; return their number.

@@ -1,7 +1,12 @@
 """When a batch leaves for the other data centers: at once to an idle stream, else when it is full."""
 
+import pytest
+
 from crdtkv.ids import identity_of
-from crdtkv.node.kernel.events import BusDown, BusUp, Published
+from crdtkv.node.geo_replication.pacing import GATHER_MAX_S
+from crdtkv.node.kernel.events import BusDown, BusMessage, BusUp, Durable, Published
+from crdtkv.wire.codec import decode_frame, encode_for_bus
+from crdtkv.wire.datacenter_messages import Confirm
 from tests.unit.node.several_nodes import Cluster, config
 
 BATCH_MAX = 3
@@ -35,6 +40,45 @@ def test_while_a_batch_is_in_flight_the_next_one_grows() -> None:
 
 def test_a_full_batch_does_not_wait() -> None:
     assert put(publishing(), "a", *"bcd", *"efg") == [1, BATCH_MAX, BATCH_MAX]
+
+
+def confirmed_after(cluster, *round_trips_s):
+    """Write a key for each round trip, and have it confirmed after that time; then rest."""
+    for round_trip_s in round_trips_s:
+        assert put(cluster, "earlier") == [1]
+        publish = cluster.published[-1]
+        cluster.handle("eu-1", Published(publish.number, True))
+        cluster.now_s += round_trip_s
+        batch = decode_frame(publish.payload).messages[-1]
+        confirm = Confirm("us", batch.actor, [row[0] for row in batch.rows])
+        cluster.handle("eu-1", BusMessage(encode_for_bus(confirm), "us"))
+        cluster.now_s += GATHER_MAX_S
+    assert put(cluster, "first") == [1], "a write after a pause never waits"
+    cluster.handle("eu-1", Published(cluster.published[-1].number, True))
+
+
+def test_distance_alone_delays_no_batch():
+    cluster = publishing()
+    confirmed_after(cluster, 0.3, 0.25)
+    assert put(cluster, "a") == [1]
+
+
+@pytest.mark.parametrize(("round_trip_s", "gap_s"), [(0.11, 0.03), (1.0, GATHER_MAX_S)])
+def test_batches_are_as_far_apart_as_the_last_one_was_late(round_trip_s, gap_s):
+    cluster = publishing()
+    confirmed_after(cluster, 0.08, round_trip_s)
+    assert put(cluster, "a", "b") == []
+    due_s = cluster.cores["eu-1"].parts.geo.next_timer()
+    assert due_s - cluster._now("eu-1").monotonic_s == pytest.approx(gap_s, abs=0.001)
+    cluster.now_s += gap_s + 0.001
+    cluster.handle("eu-1", Durable(0))
+    assert cluster.published[-1].entries == 2
+
+
+def test_a_full_batch_is_not_gathered():
+    cluster = publishing()
+    confirmed_after(cluster, 0.08, 1.0)
+    assert put(cluster, *"abc") == [BATCH_MAX]
 
 
 def test_the_status_says_why_nats_takes_no_messages_until_it_does() -> None:

@@ -1,6 +1,6 @@
 """Large entries rest between two transfers; small ones do not, and no waiting row is lost."""
 
-from crdtkv.node.geo_replication.replication import BYTES_PER_S, FREE_BYTES, Pacing
+from crdtkv.node.geo_replication.pacing import BYTES_PER_S, FREE_BYTES, Gathering, Pacing
 from crdtkv.node.kernel.events import BusUp
 from crdtkv.node.replica.comparison_marks import ComparisonMarks
 from crdtkv.node.replica.outbox import Outbox
@@ -39,3 +39,22 @@ def test_a_node_does_not_spin_when_a_rest_ends_while_a_batch_is_in_flight() -> N
     node.wait(0.5)
     assert node.core.parts.outbox.queued
     assert node.core.next_timer() > node.now_s
+
+
+def test_a_late_data_center_delays_no_batch_for_a_punctual_one():
+    gathering = Gathering()
+    for datacenter, round_trip_s in (("us", 0.1), ("ap", 0.2), ("us", 0.1), ("ap", 5.0)):
+        gathering.confirmed(datacenter, round_trip_s, 10.0)
+    gathering.sent(11.0)
+    assert gathering.until == 11.0
+
+
+def test_a_route_that_has_become_longer_stops_counting_as_a_queue():
+    gathering, gaps_s = Gathering(), []
+    gathering.confirmed("us", 0.05, 0.0)
+    for now in range(1, 601):
+        gathering.confirmed("us", 0.1, now)
+        gathering.sent(now)
+        gaps_s.append(gathering.until - now)
+    assert gaps_s[0] > 0.04
+    assert gaps_s[-1] == 0
