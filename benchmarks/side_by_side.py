@@ -8,7 +8,8 @@ generator of `crdtkv bench`; servers and client share the machine, which limits 
 
 The systems take turns, several rounds. Printed: medians over the rounds, with ratios to crdtkv in the same round, and
 CPU time per operation of the client and of all server processes (from /proc). `other cores` is what else the machine
-did. With --workload the core workloads of YCSB take the place of puts and gets.
+did. With --workload the core workloads of YCSB take the place of puts and gets. With as many --clients as workers, no
+client can batch requests, as in the processes of a web application.
 
 Needs: redis-server, etcd; the Python packages redis hiredis grpcio protobuf; for Cassandra a Java runtime, its jars
 and cassandra-driver. Programs are looked for beside this Python and on the PATH, or are where the options say.
@@ -103,6 +104,7 @@ def parsed() -> argparse.Namespace:
     parser.add_argument("--op", default="put,get", help="put, get, or both with a comma")
     parser.add_argument("--workload", help="core workloads of YCSB instead: a to f, with commas")
     parser.add_argument("--workers", default="1,64,256")
+    parser.add_argument("--clients", type=int, default=1, help="the most clients, each with its own connections")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=float, default=2.0, help="of each measurement")
     parser.add_argument("--records", type=int, default=10_000)
@@ -119,6 +121,8 @@ def parsed() -> argparse.Namespace:
         unknown = set((getattr(arguments, option) or "").split(",")) - set(allowed) - {""}
         if unknown:
             parser.error(f"--{option} takes {', '.join(allowed)}, not {', '.join(sorted(unknown))}")
+    if arguments.clients < 1:
+        parser.error("--clients must be at least 1")
     if arguments.plot is not None and importlib.util.find_spec("matplotlib") is None:
         parser.error("--plot requires matplotlib")
     return arguments
@@ -133,7 +137,15 @@ def main() -> None:
     for what, reason in skipped.items():
         tell(f"skipped: {what}: {reason}")
     workers = [int(number) for number in arguments.workers.split(",")]
-    extent = Extent(workloads, workers, arguments.rounds, arguments.seconds, arguments.records, arguments.value_bytes)
+    extent = Extent(
+        workloads,
+        workers,
+        arguments.rounds,
+        arguments.seconds,
+        arguments.records,
+        arguments.value_bytes,
+        arguments.clients,
+    )
     try:
         results = run_loop(run(systems, extent))
     except (KeyboardInterrupt, asyncio.CancelledError):

@@ -6,12 +6,16 @@ CPU is that of all nodes and NATS servers, less what they use when idle; for put
 data centers. Wake-ups are the times that a node's main thread has waited for work. Shapes take turns, each round on a
 fresh cluster; results are medians. Requires Linux.
 
-Run: python benchmarks shapes [SHAPE...] [--seconds 5] [--rounds 3] [--value-bytes 100]
+On few cores, a node of a large ring gets fewer requests a second than one of a small ring, so its batches are smaller.
+`--rate` removes that effect: each node of the first data center gets so many requests a second in every shape.
+
+Run: python benchmarks shapes [SHAPE...] [--seconds 5] [--rounds 3] [--value-bytes 100] [--rate 50] [--plot FILE.svg]
 """
 
 import argparse
 import asyncio
 import contextlib
+import importlib.util
 import os
 import statistics
 import tempfile
@@ -64,13 +68,23 @@ def shape_in(text: str) -> Shape:
     return Shape(*numbers)
 
 
-async def closed_loop(clients: Sequence[crdtkv.Client], in_flight: int, operation: Operation, seconds: float) -> int:
-    """Keep so many operations in flight, each given a random key number; return how many have ended."""
+async def closed_loop(
+    clients: Sequence[crdtkv.Client], in_flight: int, operation: Operation, seconds: float, per_s: float | None = None
+) -> int:
+    """Keep so many operations in flight, each given a random key number; return how many have ended.
+
+    With `per_s` they begin at random times, at most so many a second on average.
+    """
     until_s, random = time.monotonic() + seconds, Random()
 
     async def work(kv: crdtkv.Client) -> int:
-        count = 0
+        count, due_s = 0, time.monotonic()
         while time.monotonic() < until_s:
+            if per_s is not None:
+                due_s += random.expovariate(per_s / in_flight)
+                await asyncio.sleep(min(due_s, until_s) - time.monotonic())
+                if due_s >= until_s:
+                    break
             await operation(kv, random.randrange(KEYS))
             count += 1
         return count
@@ -109,7 +123,7 @@ class Meter:
         return Cost(per_s, cpu_s / count * 1e6, woken / count)
 
 
-async def measured(shape: Shape, seconds: float, value: bytes, directory: Path) -> list[float]:
+async def measured(shape: Shape, seconds: float, value: bytes, rate: float | None, directory: Path) -> list[float]:
     """Return the idle CPU of a node in percent, and the fields of the costs of a put and a get."""
     config = config_of(shape.datacenters, shape.nodes)
     async with LocalCluster(config, directory) as cluster, contextlib.AsyncExitStack() as opened:
@@ -125,10 +139,30 @@ async def measured(shape: Shape, seconds: float, value: bytes, directory: Path) 
             lambda kv, key: kv.put(f"key:{key}", value),
             lambda kv, key: kv.get(f"key:{key}"),
         ]
+        per_s = None if rate is None else rate * shape.nodes
         for operation in operations:
-            await meter.cost(closed_loop(clients, shape.in_flight, operation, WARM_UP_S))
-            figures += await meter.cost(closed_loop(clients, shape.in_flight, operation, seconds))
+            await meter.cost(closed_loop(clients, shape.in_flight, operation, WARM_UP_S, per_s))
+            figures += await meter.cost(closed_loop(clients, shape.in_flight, operation, seconds, per_s))
         return figures
+
+
+def draw(rounds: dict[Shape, list[list[float]]], file: Path) -> None:
+    """Plot the cost of a put and a get over the number of nodes; requires matplotlib."""
+    import matplotlib as mpl
+    from matplotlib.figure import Figure
+
+    figure = Figure(figsize=(6, 3.2), layout="constrained")
+    panel, shapes = figure.subplots(), sorted(rounds)
+    nodes = [shape.datacenters * shape.nodes for shape in shapes]
+    for name, column in (("Put", 2), ("Quorum get", 5)):
+        costs = [[result[column] for result in rounds[shape]] for shape in shapes]
+        panel.plot(nodes, [statistics.median(some) for some in costs], marker="o", label=name)
+        panel.fill_between(nodes, [min(some) for some in costs], [max(some) for some in costs], alpha=0.2)
+    panel.set(xlabel="Nodes", xticks=nodes, ylabel="Server CPU per operation (µs)", ylim=(0, None))
+    panel.spines[["top", "right"]].set_visible(False)
+    panel.legend(frameon=False, title="Median and range")
+    with mpl.rc_context({"svg.fonttype": "none"}):
+        figure.savefig(file)
 
 
 def main() -> None:
@@ -137,15 +171,19 @@ def main() -> None:
     parser.add_argument("--seconds", type=float, default=5.0)
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--value-bytes", type=int, default=100)
+    parser.add_argument("--rate", type=float, help="requests a second and node; by default as many as possible")
+    parser.add_argument("--plot", type=Path, metavar="FILE.svg", help="draw the costs; requires matplotlib")
     options = parser.parse_args()
-    if min(options.seconds, options.rounds, options.value_bytes) <= 0:
-        parser.error("times, counts and sizes must be above 0")
+    if min(options.seconds, options.rounds, options.value_bytes, 1 if options.rate is None else options.rate) <= 0:
+        parser.error("times, counts, rates and sizes must be above 0")
+    if options.plot is not None and importlib.util.find_spec("matplotlib") is None:
+        parser.error("--plot requires matplotlib")
     rounds: dict[Shape, list[list[float]]] = {shape: [] for shape in options.shapes}
     for _ in range(options.rounds):
         for shape, results in rounds.items():
             with tempfile.TemporaryDirectory() as directory, asyncio.Runner(loop_factory=new_event_loop) as runner:
                 value = os.urandom(options.value_bytes)
-                results.append(runner.run(measured(shape, options.seconds, value, Path(directory))))
+                results.append(runner.run(measured(shape, options.seconds, value, options.rate, Path(directory))))
     print("| Shape | Idle node (%) | Puts/s | µs a put (range) | Wake-ups | Gets/s | µs a get (range) | Wake-ups |")
     print("|---" * 8 + "|")
     for shape, results in rounds.items():
@@ -155,6 +193,8 @@ def main() -> None:
             spread = f"{statistics.median(cpu_us):,.0f} ({min(cpu_us):,.0f}-{max(cpu_us):,.0f})"
             cells += [f"{statistics.median(per_s):,.0f}", spread, f"{statistics.median(wake_ups):.2f}"]
         print("| " + " | ".join(cells) + " |")
+    if options.plot is not None:
+        draw(rounds, options.plot)
 
 
 if __name__ == "__main__":

@@ -2,12 +2,13 @@
 
 Closed-loop workers read and write at `LOCAL_QUORUM`, and the node that coordinates most of their writes is killed,
 paused, or black-holed. For crdtkv they put, increment and delete, and the history is checked after the node has
-returned. The other systems get puts and gets through a surviving server, without retries.
+returned. The other systems get puts and gets through a surviving server. Their workers give an attempt one
+second, the length of etcd's election timeout, and retry until it succeeds.
 
 A black hole drops every packet that the node sends. It requires root and nftables, and the benchmark then runs in a
 network namespace of its own. The fault `none` is the control: it shows how much the machine itself varies.
 
-Run: python benchmarks coordinator_loss kill pause blackhole none [--runs 20] [--peer-runs 3]
+Run: python benchmarks coordinator_loss kill pause blackhole none [--runs 20]
 """
 
 import argparse
@@ -41,7 +42,7 @@ from faults.node_failure import configuration
 
 BEFORE_S, AFTER_S, TIMEOUT_S = 1.5, 1.0, 5.0
 #: The others need time for an election and for their timeouts.
-PEER_FAULT_S = 8.0
+PEER_FAULT_S, ATTEMPT_S, RETRIED_FOR_S = 8.0, 1.0, 30.0
 KEYS = 100
 #: Some workers increment counters that nobody deletes, so that each increment must show in the total.
 COUNTING_WORKERS, TOTALS = 16, 8
@@ -201,16 +202,22 @@ async def run_peer(system: System, fault: str, directory: Path, workers: int) ->
     requests: list[Request] = []
     random, until = Random(0), time.monotonic() + 3600
 
+    async def succeeds(verbs: Verbs, key: str, is_get: bool, deadline: float) -> bool:
+        while time.monotonic() < deadline:
+            try:
+                async with asyncio.timeout(ATTEMPT_S):
+                    await (verbs.get(key) if is_get else verbs.put(key, b"value"))
+            except (TimeoutError, *system.failures):
+                await asyncio.sleep(system.retry_wait_s)
+            else:
+                return True
+        return False
+
     async def work(verbs: Verbs) -> None:
         while (began := time.monotonic()) < until:
-            key, is_ok = f"k{random.randrange(3 * KEYS)}", True
-            try:
-                async with asyncio.timeout(TIMEOUT_S):
-                    await (verbs.get(key) if random.random() < 0.4 else verbs.put(key, b"value"))
-            except (TimeoutError, *system.failures):
-                is_ok = False
+            key = f"k{random.randrange(3 * KEYS)}"
+            is_ok = await succeeds(verbs, key, random.random() < 0.4, began + RETRIED_FOR_S)
             requests.append(Request(began, time.monotonic(), is_ok))
-            await asyncio.sleep(0 if is_ok else 0.1)
 
     async with system.running(directory) as pids, system.follower_client([b""]) as (leader, verbs):
         working = asyncio.gather(*(work(verbs) for _ in range(workers)))
@@ -261,10 +268,12 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("faults", nargs="+", choices=("kill", "pause", "blackhole", "none"))
     parser.add_argument("--runs", type=int, default=3, help="of each fault")
-    parser.add_argument("--peer-runs", type=int, default=1, help="of each fault, for etcd and NATS KV")
+    parser.add_argument("--peer-runs", type=int, help="of each fault, for etcd and NATS KV; by default --runs")
     parser.add_argument("--workers", type=int, default=64)
     parser.add_argument("--fault-s", type=float, default=3.0, help="how long a crdtkv node stays failed")
     options = parser.parse_args()
+    if options.peer_runs is None:
+        options.peer_runs = options.runs
     if "blackhole" in options.faults:
         if IN_NAMESPACE not in os.environ:
             os.execvpe("unshare", ["unshare", "--net", sys.executable, *sys.argv], os.environ | {IN_NAMESPACE: "1"})

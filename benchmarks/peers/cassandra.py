@@ -74,6 +74,7 @@ class Cassandra(System):
 
     name = "Cassandra"
     warm_up_s = 4.0
+    compiles_while_running = True
 
     def __init__(self, jars: str | None, java: str | None) -> None:
         self._jars = jars

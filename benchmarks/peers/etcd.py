@@ -41,6 +41,7 @@ class Etcd(System):
     """Three members; the client has one gRPC channel, to the leader."""
 
     name = "etcd"
+    retry_wait_s = 0.025  # as in its Go client
 
     def __init__(self, server: str | None) -> None:
         self._server = server

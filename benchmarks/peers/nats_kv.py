@@ -29,6 +29,7 @@ class NatsKv(System):
 
     name = "NATS KV R3"
     lacks: ClassVar = {SCAN: "NATS KV reads one key at a time"}
+    retry_wait_s = 0.25  # NATS architecture decision record 22
 
     def __init__(self, server: str | None) -> None:
         self._server = server

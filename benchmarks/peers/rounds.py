@@ -6,7 +6,9 @@ backwards. A system's figure is compared with crdtkv's of the same round, and th
 
 import asyncio
 import tempfile
+from collections import deque
 from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
@@ -16,10 +18,12 @@ from crdtkv.loadgen.benchmark import values_of
 from crdtkv.loadgen.closed_loop import Sampled, Setting
 from crdtkv.loadgen.workloads import Call, Mix, Records, Workload
 from peers import cpu
-from peers.system import StartError, System
+from peers.system import CarryOut, StartError, System
 
 FILLING_WORKERS = 64
 FILLING_TRIES = 50
+#: A rate is steady when the mean of so many periods exceeds that of the ones before by at most this factor.
+STEADY_PERIODS, STEADY_FACTOR, PERIOD_S = 3, 1.05, 10.0
 
 
 class Extent(NamedTuple):
@@ -31,6 +35,8 @@ class Extent(NamedTuple):
     seconds: float
     records: int
     value_bytes: int
+    #: The most clients among which the workers are divided.
+    clients: int = 1
 
 
 class Cell(NamedTuple):
@@ -78,28 +84,65 @@ async def measure(systems: Sequence[System], extent: Extent, tell: Callable[[str
             with tempfile.TemporaryDirectory(prefix="crdtkv-side-by-side-") as directory:
                 try:
                     async with system.running(Path(directory)) as pids:
-                        async for cell, figures in _cells(system, extent, pids, number):
+                        async for cell, figures in _cells(system, extent, pids, number, tell):
                             yield Result(system.name, number, cell, figures)
                 except StartError as error:
                     tell(f"{system.name}: {error}")
 
 
-async def _cells(system: System, extent: Extent, pids: list[int], seed: int) -> AsyncIterator[tuple[Cell, Figures]]:
+async def _cells(
+    system: System, extent: Extent, pids: list[int], seed: int, tell: Callable[[str], None]
+) -> AsyncIterator[tuple[Cell, Figures]]:
     values = values_of(extent.value_bytes)
     records = Records(extent.records)
     await _fill(system, extent.records, values)
     for workload in extent.workloads:
         if lacking(system, workload) is not None:
             continue
-        for variant in system.variants(next(iter(workload.shares))):
+        variants = system.variants(next(iter(workload.shares)))
+        if system.compiles_while_running:
+            rates = await _warm_up(system, variants[-1], Mix(workload, records), values)
+            tell(f"{system.name} warmed up at {', '.join(f'{rate:,.0f}' for rate in rates)} operations a second")
+        for variant in variants:
             for workers in extent.workers:
                 meter = _Meter(pids)
                 setting = Setting(workers, system.warm_up_s, extent.seconds, seed=seed)
-                async with system.client(workers, variant, values) as carry_out:
+                async with _clients(system, min(extent.clients, workers), workers, variant, values) as carry_out:
                     mix = Mix(workload, records)
                     seen = await closed_loop.measure(mix, carry_out, setting, system.failures, meter.read)
                 for kind, sampled in _kinds(workload, seen):
                     yield Cell(workload.name, kind, variant, workers), _figures(sampled, seen, meter.busy_s)
+
+
+@asynccontextmanager
+async def _clients(
+    system: System, count: int, workers: int, variant: str, values: list[bytes]
+) -> AsyncIterator[CarryOut]:
+    """Connect so many clients; none gets more than its share of the requests in flight."""
+    share = -(-workers // count)
+    async with AsyncExitStack() as stack:
+        clients = [await stack.enter_async_context(system.client(share, variant, values)) for _ in range(count)]
+        idle = deque(clients * share)
+
+        async def carry_out(call: Call) -> object:
+            client = idle.popleft()
+            try:
+                return await client(call)
+            finally:
+                idle.append(client)
+
+        yield carry_out if count > 1 else clients[0]
+
+
+async def _warm_up(system: System, variant: str, mix: Mix, values: list[bytes]) -> list[float]:
+    """Run a workload until its rate is steady; return the rate of each period."""
+    rates: list[float] = []
+    count, setting = STEADY_PERIODS, Setting(FILLING_WORKERS, 0.0, PERIOD_S)
+    async with system.client(FILLING_WORKERS, variant, values) as carry_out:
+        while len(rates) < 2 * count or sum(rates[-count:]) > STEADY_FACTOR * sum(rates[-2 * count : -count]):
+            seen = await closed_loop.measure(mix, carry_out, setting, system.failures, lambda: 0.0)
+            rates.append(len(seen.all.latencies_s) / seen.seconds)
+    return rates
 
 
 class _Meter:

@@ -48,7 +48,7 @@ def processes_of(directory: Path) -> list[str]:
 async def test_it_measures_what_is_here_and_tells_what_it_skips(tmp_path: Path) -> None:
     file = tmp_path / "out.json"
     systems = ["--systems", "crdtkv,redis,nats", "--workload", "a,e", "--seconds", "1.5", "--json", str(file)]
-    process = await start(*systems, temporary=tmp_path)
+    process = await start(*systems, "--clients", "3", temporary=tmp_path)
     out, err = (text.decode() for text in await process.communicate())
     assert process.returncode == 0, err
     assert "skipped: Redis, WAIT 1: " in out
