@@ -54,6 +54,8 @@ class Features:
         self.range_skips = version >= 4
         #: Nodes carry out `crdt.sequences`, and answer the queries `names` and `versions`.
         self.sequences = version >= 4
+        #: One replica write may carry the records of several adds (`node.write.adds`).
+        self.combined_adds = version >= 4
         #: Backup manifests have format 2.
         self.backup_format_2 = version >= 4
 

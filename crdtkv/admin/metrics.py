@@ -100,6 +100,7 @@ COUNTERS = {
     "takeovers_proposed": "Proposals to take over the share of a node that stays down",
     "returns_proposed": "Proposals of this node to get its share back",
     "actors_renewed": "Times this node took a new actor for new keys, so that tombstones can be collected",
+    "adds_combined": "Adds to a large set that shared one write with others",
     "deltas_refused": "Changes of large entries refused because this replica lacked their basis",
     "clock_overruled": "Times this node began to ignore its wall clock, which had jumped or differed from the others",
     "clock_ahead": "Timestamps refused because they were too far in the future",

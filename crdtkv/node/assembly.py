@@ -284,6 +284,20 @@ def assemble(  # noqa: PLR0915
         ExpiredTraces(kernel, replica, upkeep),
         Pruning(kernel, replica, upkeep, collection),
     )
+    mutation_flow = MutationFlow(
+        kernel,
+        router,
+        replica,
+        local,
+        quorum_calls,
+        replication,
+        EarlierTries(kernel, local, operations, attempts, quorum_calls),
+        offers,
+        rights,
+        elsewhere,
+        cluster.ttls_ms,
+        proposer.postpone,
+    )
     return Parts(
         kernel=kernel,
         keys=keys,
@@ -324,19 +338,7 @@ def assemble(  # noqa: PLR0915
             elsewhere,
             BackgroundReadRepair(kernel, keys, quorum_calls, random, config.repair.read_share, calls_max),
         ),
-        mutation_flow=MutationFlow(
-            kernel,
-            router,
-            local,
-            quorum_calls,
-            replication,
-            EarlierTries(kernel, local, operations, attempts, quorum_calls),
-            offers,
-            rights,
-            elsewhere,
-            cluster.ttls_ms,
-            proposer.postpone,
-        ),
+        mutation_flow=mutation_flow,
         conditional=conditional,
         conditional_requests=ConditionalRequests(
             kernel, router, local, remote_forwarding, proposer, Fetching(kernel, keys, bus, applier)
@@ -359,6 +361,7 @@ def assemble(  # noqa: PLR0915
         scheduled=(
             clocks,
             offers,
+            mutation_flow.adds,
             # Early: what the requests of this step have begun is sent before a replica can be found lost.
             digest_reads,
             replication,
@@ -379,6 +382,7 @@ def assemble(  # noqa: PLR0915
             membership,
             rights,
             # Again, for the writes that have begun since.
+            mutation_flow.adds,
             digest_reads,
             replication,
             geo_anti_entropy,

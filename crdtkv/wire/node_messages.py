@@ -57,7 +57,8 @@ class WriteReplica(NamedTuple):
 
     With `basis`, a causal context, the entry is a partial delta: a replica that has not seen all of the basis refuses
     with `behind`, and then gets the whole entry. `record` is the operation record of the write
-    (`node.attempts.operations.Record`); the replica keeps it for a while.
+    (`node.attempts.operations.Record`); the replica keeps it for a while. A write that combines several operations has
+    the records of the others in `more_records`; the replica takes all or none.
     """
 
     id: int
@@ -66,6 +67,7 @@ class WriteReplica(NamedTuple):
     supersede_before: int
     basis: list[object] | None = None
     record: bytes = b""
+    more_records: list[object] | None = None
 
 
 class WriteReplicas(NamedTuple):

@@ -80,7 +80,8 @@ def of_condition(message: Any) -> int:
 
 def of_write(message: Any) -> int:
     """Return the size of a `WriteReplica`."""
-    return SMALL + len(message.identity) + len(message.entry) + len(message.record) + _of_optional(message.basis)
+    lists = _of_optional(message.basis) + _of_optional(message.more_records)
+    return SMALL + len(message.identity) + len(message.entry) + len(message.record) + lists
 
 
 def of_writes(message: Any) -> int:

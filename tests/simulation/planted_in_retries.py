@@ -47,8 +47,8 @@ def offer_kept_by_its_coordinator() -> Any:
     """A coordinator stores a put that no replica has accepted, so the value returns after its retry was replaced."""
     make = Offers.make
 
-    def wrong(self: Offers, mutation: Mutation) -> Offer:
-        offer = make(self, mutation)
+    def wrong(self: Offers, mutations: list[Mutation]) -> Offer:
+        offer, mutation = make(self, mutations), mutations[0]
         if mutation.request.operation == "put":
             self._replica.merge(mutation.key, offer.write.entry)
         return offer

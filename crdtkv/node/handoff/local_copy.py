@@ -199,7 +199,7 @@ class LocalCopy:
         )
         self.store_hint(key, responsible.targets, merged, is_unsent=True)
         self._step.stats.count("fallback_writes")
-        self._replica.note_made(key, write, stored, operation, arguments, seen, ttl_ms)
+        self._replica.note_made(key, write.event, stored, operation, arguments, seen, ttl_ms)
         return write
 
     def hint_delivered(self, hint: Hint) -> None:

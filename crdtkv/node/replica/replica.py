@@ -179,7 +179,7 @@ class Replica:
             operation, ttl_ms = self.renewal(stored, observed)
         write, merged = self.prepare(actor, stored, operation, arguments, seen, observed, ttl_ms, before)
         self.commit(key, stored, write, merged, ttl_ms)
-        self.note_made(key, write, stored, operation, arguments, seen, ttl_ms)
+        self.note_made(key, write.event, stored, operation, arguments, seen, ttl_ms)
         return write
 
     def renewal(self, stored: Entry, observed: HybridTimestamp) -> tuple[str, int]:
@@ -219,7 +219,7 @@ class Replica:
     def note_made(
         self,
         key: PlacedKey,
-        write: Write,
+        event: Event,
         stored: Entry,
         operation: str,
         arguments: list[object],
@@ -228,7 +228,7 @@ class Replica:
     ) -> None:
         """Report an operation to the observer, if there is one."""
         if self.observer is not None:
-            made = MadeOperation(write.event, self.expiry_now, stored, operation, arguments, seen, ttl_ms)
+            made = MadeOperation(event, self.expiry_now, stored, operation, arguments, seen, ttl_ms)
             self.observer.made(key, made)
 
     def prepare(

@@ -95,12 +95,13 @@ class ClientWrite:
     `record` is what replicas store of the operation (`node.attempts.operations`), b"" if it has no id. They drop
     versions older than `supersede_before`; 0 stands for none. `value` is the number that the operation has produced, as
     CBOR. `remote` is set if the write waits for other data centers, too. If it `is_tentative`, this node does not
-    store it before another replica has, and `record` is an offer (`wire.compat.attempts`).
+    store it before another replica has, and `record` is an offer (`wire.compat.attempts`). `combined` are the later
+    operations that the same entry carries out; they succeed or fail with this one (`adds`).
     """
 
     __slots__ = (
-        "deadline_s", "entry", "event", "is_stranded", "is_tentative", "key", "record", "remote", "requester",
-        "supersede_before", "value",
+        "combined", "deadline_s", "entry", "event", "is_stranded", "is_tentative", "key", "record", "remote",
+        "requester", "supersede_before", "value",
     )  # fmt: skip
 
     def __init__(
@@ -128,6 +129,7 @@ class ClientWrite:
         self.is_tentative = is_tentative
         #: Whether it builds on a tentative write that has failed, so that it is not worth sending again.
         self.is_stranded = False
+        self.combined: Sequence[ClientWrite] = ()
 
     @property
     def is_exclusive(self) -> bool:

@@ -4,6 +4,7 @@
     _find      if it is a retry: was an earlier try carried out? (`earlier_tries`)
     _read      if the operation depends on the current state: read a quorum first
     _make      mint the dot, at this node; it may have to wait for tentative writes of the key (`offers`), or for rights
+               (the adds of a step to one large set become one write: `adds`)
     _offer     by default: offer the write to the other replicas, and store it once one has accepted it (`offers`)
     _replicate otherwise: send the stored entry to them (`replication`), and to other data centers (`geo_rpc`)
     stored     enough replicas have it on disk: answer the client with its dot (`failed`: with an error)
@@ -36,7 +37,7 @@ from crdtkv.errors import (
 )
 from crdtkv.features import NEEDS_CLUSTER_VERSION, SEVERAL_AT_ONCE
 from crdtkv.node.attempts.earlier_tries import EarlierTries, Search
-from crdtkv.node.attempts.operations import ID_BYTES, Record, encoded_record
+from crdtkv.node.attempts.operations import ID_BYTES, Record
 from crdtkv.node.geo_rpc.remote_calls import RemoteQuorums
 from crdtkv.node.handoff.local_copy import LocalCopy
 from crdtkv.node.kernel.events import Peer
@@ -46,11 +47,13 @@ from crdtkv.node.kernel.requester import Requester, reply_all, requester_of
 from crdtkv.node.kernel.responsible import WriteQuorum
 from crdtkv.node.kernel.step import Step
 from crdtkv.node.quorum_calls.quorum_calls import QuorumCalls
+from crdtkv.node.replica.replica import Replica
 from crdtkv.node.replica.writes import Part
 from crdtkv.node.requests.router import UNKNOWN, RequestRouter, check_linearizable, deadline_of
 from crdtkv.node.rights.rights import Rights, Waiting
+from crdtkv.node.write.adds import Adds
 from crdtkv.node.write.mutation import ClientWrite, Mutation
-from crdtkv.node.write.offers import Offers
+from crdtkv.node.write.offers import Offer, Offers
 from crdtkv.node.write.replication import Replication
 from crdtkv.quorum.level import majority
 from crdtkv.wire.client_messages import MutateReply, MutateRequest
@@ -110,6 +113,7 @@ class MutationFlow:
         self,
         kernel: Kernel,
         router: RequestRouter,
+        replica: Replica,
         local: LocalCopy,
         quorum_calls: QuorumCalls,
         replication: Replication,
@@ -132,6 +136,7 @@ class MutationFlow:
         self._elsewhere = elsewhere
         self._bucket_ttls_ms = bucket_ttls_ms
         self._postpone = postpone
+        self.adds = Adds(kernel, replica, self._make_together)
 
     def mutate(self, peer: Peer, request: MutateRequest) -> None:
         """Carry out an operation of a client."""
@@ -254,12 +259,43 @@ class MutationFlow:
 
     def _resume(self, mutation: Mutation) -> None:
         """Continue a write that has waited for its key; place it again if the live replicas have changed."""
-        if self._cluster.write_quorums.get((mutation.key.shard, mutation.request.level)) is mutation.quorum:
+        if self._has_same_replicas(mutation):
             self._make(mutation)
         else:
             self.begin(mutation.requester, mutation.request)
 
+    def _has_same_replicas(self, mutation: Mutation) -> bool:
+        return self._cluster.write_quorums.get((mutation.key.shard, mutation.request.level)) is mutation.quorum
+
     def _make(self, mutation: Mutation) -> None:
+        """Make the write of an operation now, or later in this step together with others."""
+        if not self.adds.gathers(mutation):
+            self._make_alone(mutation)
+
+    def _can_begin(self, mutation: Mutation) -> bool:
+        """Return whether nothing about its key or its replicas delays a write, or refuses it."""
+        if self._cluster.takes_no_writes or mutation.quorum.ring_version != self._cluster.ring_version:
+            return False
+        return self._has_same_replicas(mutation) and not self._offers.must_wait(mutation)
+
+    def _make_together(self, mutations: list[Mutation]) -> None:
+        """Make one write of a group of adds. If anything is in the way, each continues alone, to its own answer."""
+        now_s = self._step.now.monotonic_s
+        if self._can_begin(mutations[0]) and not any(mutation.is_expired(now_s) for mutation in mutations):
+            try:
+                offer = self._prepare_offer(mutations)
+            except CrdtkvError:
+                pass  # nothing was made
+            else:
+                self._offer(mutations, offer)
+                return
+        for mutation in mutations:
+            if self._has_same_replicas(mutation):
+                self._make_alone(mutation)
+            else:
+                self.begin(mutation.requester, mutation.request)
+
+    def _make_alone(self, mutation: Mutation) -> None:
         """Mint the dot, unless the client has given up this try by now."""
         if self._is_outdated(mutation):
             return
@@ -279,7 +315,7 @@ class MutationFlow:
                     return  # behind a conditional write
                 self._offers.check_guard(mutation, mutation.guard)
             if mutation.attempt.number:
-                self._offer(mutation)
+                self._offer([mutation], self._prepare_offer([mutation]))
                 return
             before = self._local.entry(mutation.key)[0] if request.operation == "remove" else None
             write = self._local.mutate(
@@ -300,27 +336,37 @@ class MutationFlow:
             return
         self._replicate(mutation, write.event, write.entry, write.part, write.base_digest, before)
 
-    def _offer(self, mutation: Mutation) -> None:
-        """Make a tentative write, and send it to the other replicas."""
-        attempt = mutation.attempt
-        self._earlier_tries.check_unfenced(attempt)
-        offer = self._offers.make(mutation)
-        made = offer.write
-        offer.record = encoded_record(attempt.operation_id, made.event)
-        write = ClientWrite(
-            mutation.requester,
-            mutation.key,
-            made.entry,
-            made.event,
-            Offered(offer.record, attempt.number, offer.builds_on).to_wire(),
-            self._supersedes_before(mutation, made.event),
-            mutation.deadline_s,
-            self._outcome(mutation, offer.result, offer.base),
-            None,
-            True,
-        )
-        offer.sent = write
-        self._replication.send(write, mutation.quorum, self, made.part, made.base_digest)
+    def _prepare_offer(self, mutations: list[Mutation]) -> Offer:
+        """Make one tentative write of operations, unless one of their attempts is fenced."""
+        for mutation in mutations:
+            self._earlier_tries.check_unfenced(mutation.attempt)
+        return self._offers.make(mutations)
+
+    def _offer(self, mutations: list[Mutation], offer: Offer) -> None:
+        """Send the tentative write of operations to the other replicas."""
+        first, made = mutations[0], offer.write
+        supersede_before = self._supersedes_before(first, made.event)
+        value = self._outcome(first, offer.result, offer.base)
+        writes = [
+            ClientWrite(
+                mutation.requester,
+                mutation.key,
+                made.entry,
+                offer.events[at],
+                Offered(offer.records[at], mutation.attempt.number, 0 if at else offer.builds_on).to_wire(),
+                supersede_before,
+                mutation.deadline_s,
+                value,
+                None,
+                True,
+            )
+            for at, mutation in enumerate(mutations)
+        ]
+        write = offer.sent = writes[0]
+        if len(writes) > 1:
+            write.combined = writes[1:]
+            self._step.stats.count("adds_combined", len(writes))
+        self._replication.send(write, first.quorum, self, made.part, made.base_digest)
 
     def _waits_for_rights(self, mutation: Mutation, amount: int) -> bool:
         """Queue a decrement until rights arrive, or most of its timeout has passed; return False if too many wait."""

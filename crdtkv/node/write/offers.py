@@ -13,11 +13,12 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
+from crdtkv.crdt.causal import Event
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.guards import check_guard
 from crdtkv.errors import InsufficientStorage, Overloaded
 from crdtkv.node.attempts.open_offers import Batch, OpenOffers
-from crdtkv.node.attempts.operations import Operations
+from crdtkv.node.attempts.operations import Operations, encoded_record
 from crdtkv.node.attempts.settling import Settling
 from crdtkv.node.handoff.local_copy import LocalCopy
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
@@ -39,9 +40,10 @@ class Offer:
     """One tentative write: `base` is the entry that it was made on, None for a new key, and `result` the entry after.
 
     `builds_on` is the counter of its predecessor in the batch, 0 for the first. `sent` is what its call carries.
+    `events` and `records` are those of its operations: one, or several adds (`adds`).
     """
 
-    __slots__ = ("base", "builds_on", "is_failed", "record", "result", "sent", "ttl_ms", "write")
+    __slots__ = ("base", "builds_on", "events", "is_failed", "records", "result", "sent", "ttl_ms", "write")
 
     sent: ClientWrite
 
@@ -51,7 +53,8 @@ class Offer:
         self.result = result
         self.builds_on = builds_on
         self.ttl_ms = ttl_ms
-        self.record = b""
+        self.events: list[Event] = []
+        self.records: list[bytes] = []
         self.is_failed = False
 
 
@@ -152,12 +155,13 @@ class Offers(Scheduled):
         entry = self._local.entry(key)[0] if pending is None else pending.offers[-1].result
         check_guard(guard, entry or Entry.empty(key.type_tag), self._replica.expiry_now)
 
-    def make(self, mutation: Mutation) -> Offer:
-        """Make a tentative write that need not wait.
+    def make(self, mutations: list[Mutation]) -> Offer:
+        """Make a tentative write that need not wait, of one operation or of a group of adds (`adds`).
 
         Raises:
             InvalidRequest, StaleReplica, InsufficientStorage, ValueTooLarge: nothing was made.
         """
+        mutation = mutations[0]
         replica, key, request, quorum = self._replica, mutation.key, mutation.request, mutation.quorum
         self._local.check_disk_space()
         pending = self._pending.get(key.storage_key)
@@ -172,13 +176,23 @@ class Offers(Scheduled):
         operation, arguments, seen, ttl_ms = request.operation, request.arguments, mutation.seen, mutation.ttl_ms
         if ttl_ms is None:
             operation, ttl_ms = replica.renewal(stored, request.observed)
-        write, result = replica.prepare(actor, stored, operation, arguments, seen, request.observed, ttl_ms, before)
+        observed = request.observed
+        if len(mutations) > 1:
+            arguments = [element for one in mutations for element in one.request.arguments]
+            observed = max([one.request.observed for one in mutations])
+        write, result = replica.prepare(actor, stored, operation, arguments, seen, observed, ttl_ms, before)
         if pending is None:
             pending = self._pending[key.storage_key] = _Pending(self._open.open(key, actor, quorum.others), quorum)
         offer = Offer(base, write, result, builds_on, ttl_ms)
         pending.offers.append(offer)
-        pending.batch.attempt_ids.append(request.operation_id)
-        replica.note_made(key, write, stored, operation, arguments, seen, ttl_ms)
+        counter = write.event.dot.counter
+        for one in mutations:
+            event = write.event if one is mutation else write.event.under(counter)
+            counter += len(one.request.arguments)  # each element of an add takes a dot
+            offer.events.append(event)
+            offer.records.append(encoded_record(one.attempt.operation_id, event))
+            pending.batch.attempt_ids.append(one.request.operation_id)
+            replica.note_made(key, event, stored, operation, one.request.arguments, seen, ttl_ms)
         return offer
 
     def accepted(self, writes: Sequence[ClientWrite], numbers: list[int], missed: Sequence[str]) -> bool:
@@ -249,7 +263,8 @@ class Offers(Scheduled):
                 replica.commit(key, offer.base, offer.write, offer.result, offer.ttl_ms, is_stale)
             except InsufficientStorage:
                 return False
-            self._operations.note(offer.record)
+            for record in offer.records:
+                self._operations.note(record)
             pending.stored += 1
         return True
 

@@ -60,11 +60,15 @@ class ReplicaWrites:
         if not self._is_home(key):
             self._step.effects.send(node, Refusal(request.id, MOVED, []))
             return
-        offer = offer_in(request.record)
-        record = request.record if offer is None else offer.record
-        if offer is not None and (code := self._attempts.refusal(key, offer)):
-            self._step.effects.send(node, Refusal(request.id, code, []))
-            return
+        records: list[bytes] = []
+        for field in [request.record, *(request.more_records or ())]:
+            if type(field) is not bytes:
+                raise ProtocolError("an operation record is bytes")
+            offer = offer_in(field)
+            if offer is not None and (code := self._attempts.refusal(key, offer)):
+                self._step.effects.send(node, Refusal(request.id, code, []))
+                return
+            records.append(field if offer is None else offer.record)
         if request.basis is not None and not self._replica.has_seen(
             key.storage_key, parsed(CausalContext.from_wire, request.basis)
         ):
@@ -72,7 +76,9 @@ class ReplicaWrites:
             self._step.effects.send(node, Refusal(request.id, BEHIND, []))
             return
         superseded = self._replica.receive(key, request.entry, supersede_before=request.supersede_before)
-        self._stored(node, request.id, record, superseded)
+        for record in records:
+            self._operations.note(record)
+        self._stored(node, request.id, superseded)
 
     def write_replicas(self, node: str, request: WriteReplicas) -> None:
         """Store the writes of another node's step; each fails alone.
@@ -93,7 +99,8 @@ class ReplicaWrites:
                     superseded = self._replica.receive(
                         key, row.entry, row.base_digest, row.newest, row.supersede_before
                     )
-                    self._stored(node, row.id, record, superseded)
+                    self._operations.note(record)
+                    self._stored(node, row.id, superseded)
             except StorageError:
                 raise
             except CrdtkvError as error:
@@ -119,8 +126,7 @@ class ReplicaWrites:
         """Return whether this node is a home replica; the requester may have begun before the ring has changed."""
         return not self._cluster.ring_version or self._cluster.is_home(key.shard)
 
-    def _stored(self, node: str, number: int, record: bytes, superseded: bytes | None) -> None:
-        self._operations.note(record)
+    def _stored(self, node: str, number: int, superseded: bytes | None) -> None:
         if superseded is None:
             self._written.append(number)
         else:

@@ -4,8 +4,8 @@ Most writes of a step that go to the same replicas end together: each replica st
 message. So they share one message and one call, with one tally and one deadline (`SharedPutCall`). If a replica refuses
 a write, drops older versions on its own, is lost, or does not answer in time, the call is *divided*: each write
 continues under its number as a `PutCall`, from where it stands. Only that repeats messages and reports errors. A large
-write, a partial one, or one with a fallback replica is a `PutCall` from the start. A home replica that is absent, or
-lost on the way, gets a hint (`node.kernel.responsible` defines at which node).
+write, a partial or combined one, or one with a fallback replica is a `PutCall` from the start. A home replica that is
+absent, or lost on the way, gets a hint (`node.kernel.responsible` defines at which node).
 
 A shared message leaves at the end of the step, while this node still syncs the writes; their clients are answered only
 when they are durable here, too. So a power loss may take writes that other replicas have (`enrollment.power_loss`).
@@ -76,7 +76,7 @@ class Replication(Scheduled):
         This node's store must hold the entry unless it is tentative. A large one, or one with a fallback replica, gets
         a call of its own.
         """
-        if part is not None or quorum.has_fallbacks or write.entry.size >= MESSAGE_BYTES:
+        if part is not None or write.combined or quorum.has_fallbacks or write.entry.size >= MESSAGE_BYTES:
             PutCall(self._kernel, self._replica, self._local, write, quorum, writer).start(part)
             return
         if not write.is_tentative:
@@ -277,6 +277,7 @@ class PutCall(ReplicateCall):
         """
         write, quorum = self._write, self._quorum
         self.enter(write.deadline_s)
+        self._calls.batched += len(write.combined)
         self._may_be_answered = self._may_be_answered or part is not None
         is_unsent = not any(responsible.is_home for responsible in quorum.responsibles)
         for name, is_home, _, targets in quorum.responsibles:
@@ -323,18 +324,20 @@ class PutCall(ReplicateCall):
             self.linger()
 
     def succeeded(self) -> None:
-        """Answer the client."""
-        self._writer.stored([self._write])
+        """Answer the clients."""
+        self._writer.stored(self._settled())
 
     def failed(self, error: CrdtkvError) -> None:
         """Fail the write."""
-        self._writer.failed(self._write, error)
+        for write in self._settled():
+            self._writer.failed(write, error)
 
     def linger(self) -> None:
         """Count the largest message among what lingers."""
         if self._calls.get(self.number) is self:
             sent = [len(message.entry) for message in self._messages.values()]
-            self._calls.linger(self.number, WRITE_BYTES + (max(sent) if sent else self._write.entry.size))
+            overhead = WRITE_BYTES * (1 + len(self._write.combined))
+            self._calls.linger(self.number, overhead + (max(sent) if sent else self._write.entry.size))
 
     def answered(self, replica: str, message: Message) -> None:
         """Count the answer of a replica; merge the entry of one that superseded older versions."""
@@ -350,7 +353,7 @@ class PutCall(ReplicateCall):
                 self._tally.fail(self._cluster.node)
         if isinstance(message, ReplicaSuperseded):
             self._learn(message.entry)
-        self.stored(replica)
+        self.stored(replica, 1 + len(self._write.combined))
 
     def refused(self, replica: str, code: str) -> None:
         """Send more to a replica that has not seen the basis; ask again after a transient refusal; else give it up."""
@@ -379,6 +382,14 @@ class PutCall(ReplicateCall):
         elif replica in self._cluster.replicas(self._key.shard):
             super().remember(replica)
 
+    def _settled(self) -> list[ClientWrite]:
+        """Return the operations of the write, whose clients wait no longer."""
+        combined = self._write.combined
+        self._calls.batched -= len(combined)
+        for write in combined:
+            write.requester.waits.extend(self.waits)
+        return [self._write, *combined]
+
     def _send(self, replica: str, message: WriteReplica | KeepHint) -> None:
         self._messages[replica] = message
         is_between_homes = self._is_held_here and isinstance(message, WriteReplica)
@@ -391,7 +402,8 @@ class PutCall(ReplicateCall):
 
     def _message(self, entry: bytes, basis: list[object] | None) -> WriteReplica:
         write = self._write
-        return WriteReplica(self.number, write.key.identity, entry, write.supersede_before, basis, write.record)
+        more: list[object] | None = [other.record for other in write.combined] if write.combined else None
+        return WriteReplica(self.number, write.key.identity, entry, write.supersede_before, basis, write.record, more)
 
     def _has_more_for(self, replica: str) -> bool:
         """Extend the message for a replica that has not seen its basis: the recent changes, then the whole entry."""

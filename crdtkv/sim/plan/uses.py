@@ -63,6 +63,7 @@ def draw_uses(
         uses += [draws.once(at_s) for at_s in random.sample(times, 4)]
     if "cancels" in on:
         uses = [replace(use, cancel_s=_patience_s(random)) if random.random() < 0.15 else use for use in uses]
+    uses += draws.bursts_of_adds(uses)
     return tuple(sorted(uses, key=lambda use: use.at_s))
 
 
@@ -135,6 +136,16 @@ class _Draws:
         """Return a touch without a time to live, by any user, that races with a use or follows it."""
         self._at_s = use.at_s + self._random.choice((0.0, 0.05, 0.4)) * self._random.random()
         return self._use(self._random.choice(self._users), "touch", use.type, use.key, self._random.choice(LEVELS))
+
+    def bursts_of_adds(self, uses: Sequence[Call]) -> list[Call]:
+        """Return more adds at the very time of some adds to the set, so that a coordinator combines them."""
+        more: list[Call] = []
+        for use in uses:
+            if (use.kind, use.type) == ("grow", "set"):
+                for _ in range(self._random.choice((0, 3, 6))):
+                    self._number += 1
+                    more.append(replace(use, argument=self._number, level="LOCAL_QUORUM"))
+        return more
 
     def _grow(self) -> Iterator[Call]:
         random = self._random
