@@ -19,6 +19,8 @@ Pieces = Sequence[bytes]
 #: How many pieces are compared at once, and how many following pieces are searched before all are searched.
 _RUN = 32
 _NEAR = 4
+#: The bytes of a typical change.
+_SHORT = 8
 
 
 class Splice(NamedTuple):
@@ -114,12 +116,12 @@ def _meet(before: Pieces, old: int, after: Pieces, new: int) -> bool:
 def _trimmed(offset: int, replaced: bytes, replacement: bytes) -> Splice:
     """Return the splice without the bytes that are equal at both ends."""
     shorter = min(len(replaced), len(replacement))
-    head = _equal_until(replaced, replacement, shorter)
-    tail = _equal_until(replaced[head:][::-1], replacement[head:][::-1], shorter - head)
+    head = _equal_head(replaced, replacement, shorter)
+    tail = _equal_tail(replaced, replacement, shorter - head)
     return Splice(offset + head, offset + len(replaced) - tail, replacement[head : len(replacement) - tail])
 
 
-def _equal_until(one: bytes, other: bytes, limit: int) -> int:
+def _equal_head(one: bytes, other: bytes, limit: int) -> int:
     """Return the number of equal bytes from the start, at most `limit`."""
     low, high = 0, limit
     while low < high:
@@ -128,4 +130,16 @@ def _equal_until(one: bytes, other: bytes, limit: int) -> int:
             low = middle
         else:
             high = middle - 1
+    return low
+
+
+def _equal_tail(one: bytes, other: bytes, limit: int) -> int:
+    """Return the number of equal bytes at the end, at most `limit`. Most changes are short, so it starts near that."""
+    low, high, step = 0, limit, _SHORT
+    while low < high:
+        middle = max((low + high + 1) // 2, high - step)
+        if one.endswith(other[len(other) - middle :]):
+            low = middle
+        else:
+            high, step = middle - 1, step * _SHORT
     return low
