@@ -86,7 +86,7 @@ class CausalContext:
             return None
         if sum(counter for _, counter in self.vector.items()) + len(self.cloud) > limit:
             return None
-        return frozenset(self.dots())
+        return self.cloud.union(self._covered())
 
     def highest(self, actor: Actor) -> int:
         """Return the highest counter of `actor` in the set, 0 if there is none."""

@@ -35,7 +35,9 @@ def survivors(
 ) -> dict[Dot, P]:
     """Join two groups of dotted values."""
     kept = {dot: value for dot, value in mine.items() if dot in theirs or dot not in their_context}
-    kept.update((dot, value) for dot, value in theirs.items() if dot not in my_context)
+    for dot, value in theirs.items():
+        if dot not in my_context:
+            kept[dot] = value
     return kept
 
 

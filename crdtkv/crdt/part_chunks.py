@@ -70,14 +70,23 @@ class Chunk(Generic[K, S]):
 class PartChunks(Mapping[K, S], Generic[K, S]):
     """Parts by key, immutable; iteration is in the order of keys."""
 
-    __slots__ = ("_firsts", "_length", "_starts", "chunks")
+    __slots__ = ("_firsts", "_known_starts", "_length", "chunks")
 
-    def __init__(self, chunks: list[Chunk[K, S]]) -> None:
+    def __init__(self, chunks: list[Chunk[K, S]], firsts: list[Any] | None = None, length: int = 0) -> None:
+        """Wrap chunks; a caller that knows their first keys and the number of parts saves a pass over them."""
+        if firsts is None:
+            firsts, length = [chunk.keys[0] for chunk in chunks], sum([len(chunk.keys) for chunk in chunks])
         self.chunks = chunks
-        self._firsts: list[Any] = [chunk.keys[0] for chunk in chunks]
-        #: The position of the first part of each chunk, and the length.
-        self._starts: list[int] = [0, *accumulate([len(chunk.keys) for chunk in chunks])]
-        self._length = self._starts[-1]
+        self._firsts: list[Any] = firsts
+        self._length = length
+        self._known_starts: list[int] | None = None
+
+    @property
+    def _starts(self) -> list[int]:
+        """The position of the first part of each chunk, and the length."""
+        if self._known_starts is None:
+            self._known_starts = [0, *accumulate([len(chunk.keys) for chunk in self.chunks])]
+        return self._known_starts
 
     @classmethod
     def of(cls, parts: Mapping[K, S], encodings: Mapping[K, bytes]) -> "PartChunks[K, S]":
@@ -92,14 +101,14 @@ class PartChunks(Mapping[K, S], Generic[K, S]):
         by_chunk: dict[int, list[tuple[K, S | None]]] = {}
         for change in changes.items():
             by_chunk.setdefault(max(0, bisect_right(self._firsts, change[0]) - 1), []).append(change)
-        chunks: list[Chunk[K, S]] = []
-        done = 0
-        for number in sorted(by_chunk):
-            chunks += self.chunks[done:number]
-            chunks += self.chunks[number].changed(by_chunk[number])
-            done = number + 1
-        chunks += self.chunks[done:]
-        return PartChunks(chunks)
+        chunks, firsts, length = self.chunks.copy(), self._firsts.copy(), self._length
+        for number in sorted(by_chunk, reverse=True):  # so that earlier chunks keep their numbers
+            old = chunks[number]
+            new = old.changed(by_chunk[number])
+            chunks[number : number + 1] = new
+            firsts[number : number + 1] = [chunk.keys[0] for chunk in new]
+            length += sum([len(chunk.keys) for chunk in new]) - len(old.keys)
+        return PartChunks(chunks, firsts, length)
 
     def count_below(self, key: K) -> int:
         """Return the number of parts with a smaller key."""

@@ -130,21 +130,19 @@ class Parts(Generic[K, S]):
             changed = [key for key, part in other.parts.items() if self.parts.get(key) != part]
             changed += [key for key in self.parts if key not in other.parts]
             return self._with({key: join(key, self.parts.get(key), other.parts.get(key)) for key in changed}, dots_of)
-        touched = dict.fromkeys(other.parts)
-        touched.update(
-            dict.fromkeys(self._standing_elsewhere(frozenset(filter(mine.__contains__, told)), touched, dots_of))
-        )
-        changes = {key: join(key, self.parts.get(key), other.parts.get(key)) for key in touched}
+        changes: dict[K, S | None] = {}
+        elsewhere = {dot for dot in told if dot in mine}
+        for key, part in other.parts.items():
+            own = self.parts.get(key)
+            if own is not None:
+                elsewhere.difference_update(dots_of(own))
+            changes[key] = join(key, own, part)
+        for key in self._containing(elsewhere, dots_of):
+            changes[key] = join(key, self.parts[key], other.parts.get(key))
         return self._with(changes, dots_of)
 
-    def _standing_elsewhere(
-        self, known: frozenset[Dot], touched: Iterable[K], dots_of: Callable[[S], Iterable[Dot]]
-    ) -> Iterable[K]:
-        """Return the keys, without `touched`, of the parts that contain one of these dots."""
-        for key in touched:
-            part = self.parts.get(key)
-            if known and part is not None:
-                known = known.difference(dots_of(part))
+    def _containing(self, known: set[Dot], dots_of: Callable[[S], Iterable[Dot]]) -> Iterable[K]:
+        """Return the keys of the parts that contain one of these dots."""
         if not known:
             return ()
         if self.chunked is None:
