@@ -48,9 +48,12 @@ REPEATABLE: dict[str, frozenset[str]] = {
     MinRegister.type_tag: frozenset(("set",)),
 }
 
-#: The types whose writes of a key should all go through one node: of two writes the later one wins, or a write returns
-#: a count. All others keep what is written at the same time, wherever it was.
-ORDERED = frozenset(state_type.type_tag for state_type in (LastWriterWins, Counter, BoundedCounter, Board, Map))
+#: The types whose values are sets: each element of an add takes a dot.
+SETS = frozenset(state_type.type_tag for state_type in (AddWinsSet, GrowOnlySet, RemoveWinsSet))
+
+#: The types whose writes of a key should all go through one node: of two writes the later one wins, a write returns a
+#: count, or, for a large set, the deltas of several nodes would overtake each other and be refused.
+ORDERED = SETS.union(state_type.type_tag for state_type in (LastWriterWins, Counter, BoundedCounter, Board, Map))
 
 #: The types whose writes use up what only the writing node has, its rights: it must not forget one that others have.
 EXCLUSIVE = frozenset((BoundedCounter.type_tag,))

@@ -12,15 +12,13 @@ from collections.abc import Callable
 from typing import Final
 
 from crdtkv.crdt.parts import FEW_DOTS
-from crdtkv.crdt.remove_wins_set import RemoveWinsSet
-from crdtkv.crdt.sets import AddWinsSet, GrowOnlySet
+from crdtkv.crdt.registry import SETS
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.replica.recent_deltas import CHANGE_BYTES_MAX
 from crdtkv.node.replica.replica import Replica
 from crdtkv.node.write.mutation import Mutation
 
-_SETS: Final = frozenset((AddWinsSet.type_tag, GrowOnlySet.type_tag, RemoveWinsSet.type_tag))
 #: The limits of a group. With the dots that it replaces, its delta is still merged without a pass over the whole set,
 #: and kept among the recent changes.
 ELEMENTS_MAX: Final = FEW_DOTS // 4
@@ -73,7 +71,7 @@ class Adds(Scheduled):
 
     def gathers(self, mutation: Mutation) -> bool:
         """Return whether an operation has joined a group. If not, the earlier adds of its key are made by now."""
-        if mutation.key.type_tag not in _SETS:
+        if mutation.key.type_tag not in SETS:
             return False
         storage_key, is_plain = mutation.key.storage_key, self._is_plain_add(mutation)
         group = self._groups.get(storage_key)

@@ -112,3 +112,8 @@ def test_another_node_takes_the_place_of_the_first_one_while_it_is_away() -> Non
     assert second != first
     stage.up(first)
     assert list(asked(stage, 10)) == [first]
+
+
+@pytest.mark.parametrize("type_tag", ["set", "gset", "rwset"])
+def test_all_clients_send_a_set_to_one_node_which_combines_their_adds(type_tag: str) -> None:
+    assert len({node for seed in range(8) for node in asked(Stage(seed=seed), 1, type_tag)}) == 1
