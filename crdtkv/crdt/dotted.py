@@ -35,9 +35,7 @@ def survivors(
 ) -> dict[Dot, P]:
     """Join two groups of dotted values."""
     kept = {dot: value for dot, value in mine.items() if dot in theirs or dot not in their_context}
-    for dot, value in theirs.items():
-        if dot not in my_context:
-            kept[dot] = value
+    kept.update({dot: value for dot, value in theirs.items() if dot not in my_context})
     return kept
 
 
