@@ -6,15 +6,18 @@ from typing import Any, Generic
 from crdtkv.causality.context import EMPTY, CausalContext, WireContext
 from crdtkv.causality.hybrid_clock import HybridTimestamp, wall_ms_of
 from crdtkv.client.codecs import CBOR, Codec, V
-from crdtkv.client.values import Read, Undecodable, read_of
+from crdtkv.client.values import Read, Undecodable, read_of, read_of_version
 from crdtkv.crdt.causal import CausalState
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.expiries import NEVER, Expiries
+from crdtkv.crdt.plain_values import PlainValues, register_value
+from crdtkv.crdt.visibility import unless_tombstone
 from crdtkv.encoding import cbor
 from crdtkv.errors import InvalidRequest, ProtocolError
 from crdtkv.ids import is_identity, parse_identity
 
 _FORMAT = 1
+_PLAIN = PlainValues(lambda encoded, _: Entry.from_bytes(encoded))
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,7 +73,6 @@ class ValueEntry(Generic[V]):
     - `exists`: False for a key that was never written, was deleted or has expired.
     - `timestamp`: the highest hybrid timestamp of the value, 0 if there is none.
     - `expires_at_s`: the Unix time in seconds at which the value expires, None if it never does.
-    - `state`: the CRDT state, for tools; None if there is none.
     - `expiries`: the expiry of each dot of the key that has one, for tools.
 
     Values are decoded on access. A value that the codec rejects raises an error only then, and does not hide the
@@ -83,15 +85,18 @@ class ValueEntry(Generic[V]):
         "_entry",
         "_identity",
         "_read",
+        "_state",
+        "_unparsed",
         "exists",
         "expires_at_s",
         "expiries",
-        "state",
         "timestamp",
     )
 
     def __init__(self, identity: bytes, entry: Entry | None, state: CausalState | None, codec: Codec[V] = CBOR) -> None:
-        self.state = state
+        self._state = state
+        #: The bytes of a plain register (`crdt.plain_values`), until its entry or state is needed.
+        self._unparsed: bytes | None = None
         self.expiries: Expiries = entry.expiries if entry is not None else NEVER
         self._codec = codec
         self._read: Read[V] | None = None
@@ -111,9 +116,25 @@ class ValueEntry(Generic[V]):
         return f"ValueEntry({'undecodable' if read.winner_refused else repr(self.value)}{more})"
 
     @property
+    def state(self) -> CausalState | None:
+        """The CRDT state, for tools; None if there is none."""
+        self._parse()
+        return self._state
+
+    @state.setter
+    def state(self, state: CausalState | None) -> None:
+        self._state, self._unparsed = state, None
+
+    def _parse(self) -> None:
+        if (encoded := self._unparsed) is not None:
+            self._entry = Entry.from_bytes(encoded)
+            self.state = self._entry.state
+
+    @property
     def context(self) -> ReadContext:
         """The causal context of the read; `put(context=…)` replaces exactly what was read."""
         if self._context is None:
+            self._parse()
             self._context = ReadContext(self._identity, self._entry.context if self._entry is not None else EMPTY)
         return self._context
 
@@ -162,13 +183,29 @@ class ValueEntry(Generic[V]):
     @property
     def _decoded(self) -> "Read[V]":
         if self._read is None:
-            self._read = read_of(self.state, self._codec)
+            encoded, codec = self._unparsed, self._codec
+            self._read = read_of_version(register_value(encoded), codec) if encoded else read_of(self._state, codec)
         return self._read
 
     @property
     def written_at_s(self) -> float:
         """The Unix time of the last write in seconds, by the coordinator's hybrid clock; 0 if there is no value."""
         return wall_ms_of(self.timestamp) / 1000
+
+
+def entry_of_row(identity: bytes, encoded: bytes, codec: Codec[V]) -> ValueEntry[V] | None:
+    """Return the entry in a row of a page, None if it shows nothing. A plain register is checked, but not parsed.
+
+    Raises:
+        ProtocolError: it is malformed.
+    """
+    timestamp = _PLAIN.timestamp(encoded, "register")
+    if not timestamp:
+        entry = unless_tombstone(encoded)
+        return None if entry is None else ValueEntry(identity, entry, entry.state, codec)
+    plain = ValueEntry(identity, None, None, codec)
+    plain.exists, plain.timestamp, plain._unparsed = True, timestamp, encoded
+    return plain
 
 
 def _expires_at(entry: Entry, state: CausalState) -> HybridTimestamp | None:

@@ -8,10 +8,9 @@ from collections.abc import AsyncIterator
 from typing import Any, NamedTuple
 
 from crdtkv.client import scanning
-from crdtkv.client.codecs import Codec
+from crdtkv.client.codecs import CBOR, Codec
 from crdtkv.client.entry import ValueEntry
 from crdtkv.client.request_executor import RequestExecutor
-from crdtkv.crdt.entry import Entry
 from crdtkv.quorum.level import ConsistencyLevel
 from crdtkv.ring.token import identity_in
 from crdtkv.wire.key_range import MAX_PAGE_ROWS, KeyRange, prefix_end
@@ -19,7 +18,7 @@ from crdtkv.wire.key_range import MAX_PAGE_ROWS, KeyRange, prefix_end
 #: The keys that one scan yields in the absence of an index. Up to twice as many entries are in memory.
 UNINDEXED_PAGE_ROWS = 10_000
 
-_Rows = list[tuple[bytes, Entry | None]]
+_Rows = list[tuple[bytes, ValueEntry[Any] | None]]
 
 
 def narrowed(keys: KeyRange) -> KeyRange:
@@ -47,27 +46,27 @@ class RangeRead(NamedTuple):
 
     async def items(self, codec: Codec[Any]) -> AsyncIterator[tuple[str | bytes, ValueEntry[Any]]]:
         """Yield the keys with their entries."""
-        async for page in self._pages(keys_only=False):
+        async for page in self._pages(codec, keys_only=False):
             for identity, entry in page:
                 assert entry is not None
-                yield scanning.key_in(identity), ValueEntry(identity, entry, entry.state, codec)
+                yield scanning.key_in(identity), entry
 
     async def names(self) -> AsyncIterator[str | bytes]:
         """Yield the keys. A session needs their entries nevertheless, to compare them with what it has seen."""
-        async for page in self._pages(keys_only=self.executor.observations.seen is None):
+        async for page in self._pages(CBOR, keys_only=self.executor.observations.seen is None):
             for identity, _ in page:
                 yield scanning.key_in(identity)
 
-    async def _pages(self, keys_only: bool) -> AsyncIterator[_Rows]:
+    async def _pages(self, codec: Codec[Any], keys_only: bool) -> AsyncIterator[_Rows]:
         self.executor.host.check_loop()
         keys, left, skips = self.keys, self.limit, False
         page_rows = min(scanning.PAGE_ROWS, left or scanning.PAGE_ROWS)
         while True:
             page = await self.executor.range_page(keys, page_rows, keys_only, self.level, self.timeout_s, skips)
             if page is None:
-                found, end = await self._by_scan(keys, min(UNINDEXED_PAGE_ROWS, left or UNINDEXED_PAGE_ROWS))
+                found, end = await self._by_scan(keys, min(UNINDEXED_PAGE_ROWS, left or UNINDEXED_PAGE_ROWS), codec)
             else:
-                found = [(row[0], None) for row in page.rows] if keys_only else [*scanning.live(page.rows)]
+                found = [(row[0], None) for row in page.rows] if keys_only else [*scanning.live(page.rows, codec)]
                 end = identity_in(page.end or b"")
             yield found[:left]
             if not end or (left is not None and (left := left - len(found)) <= 0):
@@ -77,7 +76,7 @@ class RangeRead(NamedTuple):
             skips = not found
             page_rows = min(scanning.PAGE_ROWS if found else MAX_PAGE_ROWS, 2 * page_rows)
 
-    async def _by_scan(self, keys: KeyRange, count: int) -> tuple[_Rows, bytes]:
+    async def _by_scan(self, keys: KeyRange, count: int, codec: Codec[Any]) -> tuple[_Rows, bytes]:
         """Return the first keys of a range, and the last of them if more may follow."""
 
         def first(rows: _Rows) -> _Rows:
@@ -85,7 +84,7 @@ class RangeRead(NamedTuple):
 
         found: _Rows = []
         extent = scanning.Extent(keys.prefixes)
-        async for identity, entry in scanning.by_partition(self.executor, extent, self.level, self.timeout_s):
+        async for identity, entry in scanning.by_partition(self.executor, extent, self.level, self.timeout_s, codec):
             if keys.includes(identity):
                 found.append((identity, entry))
                 if len(found) == 2 * count:

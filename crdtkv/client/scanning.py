@@ -14,11 +14,9 @@ from contextlib import aclosing
 from typing import Any, NamedTuple
 
 from crdtkv.client.codecs import CBOR, Codec
-from crdtkv.client.entry import ValueEntry
+from crdtkv.client.entry import ValueEntry, entry_of_row
 from crdtkv.client.request_executor import RequestExecutor
 from crdtkv.client.values import shown_key
-from crdtkv.crdt.entry import Entry
-from crdtkv.crdt.visibility import unless_tombstone
 from crdtkv.errors import Unavailable
 from crdtkv.quorum.level import ConsistencyLevel
 from crdtkv.ring.token import partition_at, storage_key_of
@@ -30,7 +28,7 @@ PAGE_ROWS = 500
 FEW_KEYS = 128
 PAGE_TIMEOUT_S = 10.0
 
-_Found = list[tuple[bytes, Entry]]
+_Rows = list[tuple[bytes, bytes]]
 
 
 class Extent(NamedTuple):
@@ -52,18 +50,18 @@ async def scan(
     executor.host.check_loop()
     few = await _read_if_few(executor, extent, level, timeout_s)
     if few is not None:
-        for identity, entry in few[: extent.limit]:
-            yield key_in(identity), ValueEntry(identity, entry, entry.state, codec)
+        for identity, entry in live(few, codec)[: extent.limit]:
+            yield key_in(identity), entry
         return
-    async with aclosing(by_partition(executor, extent, level, timeout_s)) as found:
+    async with aclosing(by_partition(executor, extent, level, timeout_s, codec)) as found:
         async for identity, entry in found:
-            yield key_in(identity), ValueEntry(identity, entry, entry.state, codec)
+            yield key_in(identity), entry
 
 
 async def _read_if_few(
     executor: RequestExecutor, extent: Extent, level: ConsistencyLevel, timeout_s: float
-) -> _Found | None:
-    """Return all keys of the extent in ring order, or None if they must be read by partition."""
+) -> _Rows | None:
+    """Return all rows of the extent in ring order, or None if they must be read by partition."""
     is_limited_session = extent.limit is not None and executor.observations.seen is not None
     if extent.after is not None or is_limited_session:  # a session has to remember every key that it reads
         return None
@@ -73,18 +71,18 @@ async def _read_if_few(
         return None  # each partition may still be available in some data center
     if page is None or page.end is not None:
         return None
-    return sorted(live(page.rows), key=lambda row: storage_key_of(row[0]))
+    return sorted(page.rows, key=lambda row: storage_key_of(row[0]))
 
 
 async def by_partition(
-    executor: RequestExecutor, extent: Extent, level: ConsistencyLevel, timeout_s: float
-) -> AsyncGenerator[tuple[bytes, Entry], None]:
+    executor: RequestExecutor, extent: Extent, level: ConsistencyLevel, timeout_s: float, codec: Codec[Any]
+) -> AsyncGenerator[tuple[bytes, ValueEntry[Any]], None]:
     """Yield the identities and entries of the extent that are not tombstones, one partition after another."""
     partitions = executor.view.ring.partitions
     _, after, limit = extent
     unread = iter(range(0 if after is None else partition_at(after, partitions), partitions))
     behind = b"" if after is None else storage_key_of(after)
-    reading: deque[asyncio.Task[_Found]] = deque()
+    reading: deque[asyncio.Task[_Rows]] = deque()
     count = partitions_read = 0
     try:
         while True:
@@ -97,7 +95,7 @@ async def by_partition(
                 behind = b""
             if not reading:
                 return
-            for identity, entry in await reading.popleft():
+            for identity, entry in live(await reading.popleft(), codec):
                 if count == limit:
                     return
                 count += 1
@@ -130,9 +128,8 @@ async def _read_partition(
     page_rows: int,
     level: ConsistencyLevel,
     timeout_s: float,
-) -> _Found:
-    rows = await executor.scan(partition, extent.prefixes, page_rows, level, timeout_s, after, extent.limit)
-    return live(rows)
+) -> _Rows:
+    return await executor.scan(partition, extent.prefixes, page_rows, level, timeout_s, after, extent.limit)
 
 
 def key_in(identity: bytes) -> str | bytes:
@@ -140,7 +137,6 @@ def key_in(identity: bytes) -> str | bytes:
     return shown_key(identity.split(b"\0", 2)[2])
 
 
-def live(rows: list[tuple[bytes, bytes]]) -> _Found:
-    """Parse the entries of a page, and drop the tombstones."""
-    entries = [(identity, unless_tombstone(encoded)) for identity, encoded in rows]
-    return [(identity, entry) for identity, entry in entries if entry is not None]
+def live(rows: _Rows, codec: Codec[Any]) -> list[tuple[bytes, ValueEntry[Any]]]:
+    """Return the entries of a page, without the tombstones."""
+    return [(name, entry) for name, encoded in rows if (entry := entry_of_row(name, encoded, codec)) is not None]

@@ -79,10 +79,7 @@ def values_of(state: CausalState, codec: Codec[Any] = CBOR) -> list[Any]:
 def read_of(state: CausalState | None, codec: Codec[V]) -> Read[V]:
     """Return all values of a state, and the stored values that the codec refuses."""
     if type(state) is Register and len(state.versions) == 1:
-        try:
-            return Read([decoded(codec, state.versions[0].value)], [], None, True)
-        except CrdtkvError as error:
-            return Read([], [Undecodable(state.versions[0].value, error)], error, True)
+        return read_of_version(state.versions[0].value, codec)
     if state is None or state.is_empty:
         return Read([], [])
     values: list[Any] = []
@@ -103,6 +100,14 @@ def read_of(state: CausalState | None, codec: Codec[V]) -> Read[V]:
         return Read(values, refused, refused[0].error if is_refused else None, isinstance(state, Register))
     values = [_VALUES[state.type_tag](state, lambda element: tolerant(element, _element), codec)]
     return Read(values, refused, refused[0].error if refused else None)
+
+
+def read_of_version(stored: bytes, codec: Codec[V]) -> Read[V]:
+    """As `read_of`, for a register whose only version has this value."""
+    try:
+        return Read([decoded(codec, stored)], [], None, True)
+    except CrdtkvError as error:
+        return Read([], [Undecodable(stored, error)], error, True)
 
 
 def fields_of(state: Map) -> dict[str | bytes, Any]:

@@ -23,6 +23,7 @@ VALUE_HEADS: Final = {
     type_tag: cbor.array_head(6) + cbor.encode(FORMAT) + cbor.encode(type_tag) + cbor.array_head(4)
     for type_tag in ("register", "lww")
 }
+_REGISTER_HEAD_BYTES: Final = len(VALUE_HEADS["register"])
 #: A timestamp is this byte and eight more; a lower one than `_TIMESTAMP_MIN` has a shorter encoding.
 _TIMESTAMP_HEAD: Final = 0x1B
 _TIMESTAMP_MIN: Final = 1 << 32
@@ -79,6 +80,13 @@ class PlainValues:
             self._outlines.clear()
         self._outlines[outline] = entry.context
         return entry.context
+
+
+def register_value(encoded: bytes) -> bytes:
+    """Return the value of a `register` that `PlainValues` has accepted."""
+    at = after_dot(encoded, _REGISTER_HEAD_BYTES) + 9
+    head_bytes = 1 if encoded[at] < 0x58 else 2 if encoded[at] == 0x58 else 3
+    return encoded[at + head_bytes : after_bytes(encoded, at)]
 
 
 def after_dot(encoded: bytes, at: int) -> int:

@@ -56,7 +56,7 @@ async def test_a_range_does_not_receive_a_run_of_deleted_keys(eu, monkeypatch):
         await eu.delete(f"skipped:{number:02}", consistency="LOCAL_ALL")
     await eu.put("skipped:live", 1)
     live, received = scanning.live, []
-    monkeypatch.setattr(scanning, "live", lambda rows: received.extend(rows) or live(rows))
+    monkeypatch.setattr(scanning, "live", lambda rows, codec: received.extend(rows) or live(rows, codec))
     assert [key async for key, _ in eu.range(prefix="skipped:", limit=1)] == ["skipped:live"]
     assert len(received) < 20
 
