@@ -10,6 +10,7 @@ from crdtkv.node.quorum_calls.reading import Failed
 from crdtkv.node.read.paging import Page, PageCall, Rows, ScanThen, Sources
 from crdtkv.node.replica.disk_gate import DiskGate
 from crdtkv.node.replica.key_index import entries_of, first_not_ended, identities_between, is_indexed, matching
+from crdtkv.node.replica.stored_entries import StoredEntries
 from crdtkv.quorum.read_call import join
 from crdtkv.ring.token import TOKEN_BYTES, identity_in, storage_key_of, token_in
 from crdtkv.storage import rows
@@ -55,7 +56,8 @@ def read_page(
         identities = matching(store, index, prefixes, few * INDEX_ROWS_PER_ROW)
         if identities is None:
             return page, end
-    return entries_of(store, sorted([key for key in map(storage_key_of, identities) if key > after]), limit)
+    storage_keys = sorted([key for key in map(storage_key_of, identities) if key > after])
+    return entries_of(lambda key: store.get(rows.data_row(key)), storage_keys, limit)
 
 
 def _filtered_page(
@@ -144,17 +146,20 @@ class RangePage(NamedTuple):
     first_shard: int
 
 
-def read_range(cluster: ClusterView, store: Store, keys: KeyRange, limit: int) -> Page:
+def read_range(cluster: ClusterView, store: Store, entries: StoredEntries, keys: KeyRange, limit: int) -> Page:
     """Return this node's first rows of a range, and the storage key at which they end (None: the end of the range)."""
     if not is_indexed(store):
         return [], UNINDEXED
-    found: set[bytes] = set()
+    found: list[bytes] = []
     for prefix in keys.prefixes:
         start, stop = max(keys.start, prefix), min(keys.stop, prefix_end(prefix))
-        found.update(identities_between(store, rows.KEY_INDEX, start, stop, limit + 1, keys.reverse))
-    first = [storage_key_of(identity) for identity in sorted(found, reverse=keys.reverse)[:limit]]
+        found += identities_between(store, rows.KEY_INDEX, start, stop, limit + 1, keys.reverse)
+    if len(keys.prefixes) > 1:
+        found = sorted(set(found), reverse=keys.reverse)
+    first = [storage_key_of(identity) for identity in found[:limit]]
     # Entries left over from an earlier ring get no more writes, so they may have been deleted since.
-    page, end = entries_of(store, [key for key in first if cluster.serves(cluster.shards.shard_of(key))], limit)
+    served = [key for key in first if cluster.serves(cluster.shards.shard_of(key))]
+    page, end = entries_of(entries.encoded, served, limit)
     return page, first[-1] if end is None and len(found) > limit else end
 
 
@@ -206,7 +211,7 @@ class RangeCall(PageCall):
 
     def read_own(self) -> Page:
         """Return the rows of this node."""
-        return read_range(self._cluster, self._sources.store, self._page.keys, self._share)
+        return read_range(self._cluster, self._sources.store, self._sources.entries, self._page.keys, self._share)
 
     def merged(self, pages: list[Page]) -> tuple[Rows, bytes | None]:
         """Merge in the order of the range."""
@@ -274,9 +279,11 @@ class SkipCall(RangeCall):
 class Pages:
     """The pages that one node coordinates. All deadlines are monotonic."""
 
-    def __init__(self, kernel: Kernel, store: Store, gate: DiskGate, quorum_calls: QuorumCalls) -> None:
+    def __init__(
+        self, kernel: Kernel, store: Store, entries: StoredEntries, gate: DiskGate, quorum_calls: QuorumCalls
+    ) -> None:
         self._kernel = kernel
-        self._sources = Sources(store, gate, quorum_calls.selector, quorum_calls.read)
+        self._sources = Sources(store, entries, gate, quorum_calls.selector, quorum_calls.read)
         self._gate = gate
         self._replica_sets = ReplicaSets(kernel.cluster)
 

@@ -24,6 +24,7 @@ from crdtkv.node.quorum_calls.asking import overload_of
 from crdtkv.node.quorum_calls.reading import Failed, Then
 from crdtkv.node.quorum_calls.replica_selector import ReplicaSelector
 from crdtkv.node.replica.disk_gate import DiskGate
+from crdtkv.node.replica.stored_entries import StoredEntries
 from crdtkv.quorum.tally import Outcome, tally_of
 from crdtkv.ring.token import storage_key_of
 from crdtkv.storage.store import Store
@@ -46,6 +47,7 @@ class Sources(NamedTuple):
     """What pages are read from; `get` is `QuorumCalls.read`."""
 
     store: Store
+    entries: StoredEntries
     gate: DiskGate
     selector: ReplicaSelector
     get: Callable[[PlacedKey, tuple[Responsible, ...], int, float, Then, Failed], None]

@@ -10,6 +10,7 @@ from crdtkv.node.kernel.events import Peer
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import KeyCheck, PlacedKey, prefixes_in
 from crdtkv.node.read.pages import read_page, read_range, skip_range
+from crdtkv.node.replica.stored_entries import StoredEntries
 from crdtkv.ring.token import bucket_in
 from crdtkv.storage.store import Store
 from crdtkv.wire.client_messages import EntriesReply, ErrorReply, InspectRequest
@@ -32,11 +33,12 @@ _DIGEST_TYPES: Final = (bytes, bytes)
 class ReplicaReads:
     """The reads of other nodes, and the inspection requests of clients."""
 
-    def __init__(self, kernel: Kernel, local: LocalCopy, store: Store, keys: KeyCheck) -> None:
+    def __init__(self, kernel: Kernel, local: LocalCopy, store: Store, entries: StoredEntries, keys: KeyCheck) -> None:
         self._cluster = kernel.cluster
         self._step = kernel.step
         self._local = local
         self._store = store
+        self._entries = entries
         self._keys = keys
 
     def read_replica(self, node: str, request: ReadReplica) -> None:
@@ -109,7 +111,8 @@ class ReplicaReads:
         """Answer with a page of a key range."""
         keys = KeyRange(prefixes_in(request.prefixes), request.start, request.stop, request.reverse)
         if request.skips_at is None:
-            page, end = read_range(self._cluster, self._store, keys, min(max(request.limit, 1), MAX_PAGE_ROWS))
+            limit = min(max(request.limit, 1), MAX_PAGE_ROWS)
+            page, end = read_range(self._cluster, self._store, self._entries, keys, limit)
         else:
             page, end = skip_range(self._store, keys, request.skips_at)
         answer = PartitionRows(request.id, [[storage_key, entry] for storage_key, entry in page], end)

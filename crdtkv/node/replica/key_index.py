@@ -166,14 +166,16 @@ def partitions_with(store: Store, prefixes: tuple[bytes, ...], partitions: int) 
     return -1 if found is None else mask_of([partition_at(identity, partitions) for identity in found])
 
 
-def entries_of(store: Store, storage_keys: list[bytes], limit: int) -> tuple[list[tuple[bytes, bytes]], bytes | None]:
+def entries_of(
+    read: Callable[[bytes], bytes | None], storage_keys: list[bytes], limit: int
+) -> tuple[list[tuple[bytes, bytes]], bytes | None]:
     """Return a page of `(storage key, entry)` in the given order, and its last key if it lacks the remaining ones."""
     page: list[tuple[bytes, bytes]] = []
     size = 0
     for storage_key in storage_keys:
         if len(page) >= limit or size >= SCAN_BYTES:
             return page, page[-1][0]
-        entry = store.get(rows.data_row(storage_key))
+        entry = read(storage_key)
         if entry is not None:
             page.append((storage_key, entry))
             size += len(entry)

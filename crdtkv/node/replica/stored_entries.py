@@ -115,9 +115,10 @@ class StoredEntries:
 
     def encoded(self, storage_key: bytes) -> bytes | None:
         """Return the stored bytes of a key without caching the entry."""
-        if self._cache.get(storage_key) is not None:
-            return self.read(storage_key)[0]
-        return self._store.get(rows.data_row(storage_key))
+        held = self._cache.get(storage_key)
+        if held is None:
+            return self._store.get(rows.data_row(storage_key))
+        return held.encoded or self.read(storage_key)[0]
 
     def lacking(self, storage_key: bytes, seen: CausalContext) -> Entry | None:
         """Return the part of an entry that a replica that has seen `seen` lacks; None if that is not known."""

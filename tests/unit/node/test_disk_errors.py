@@ -33,6 +33,7 @@ def test_a_damaged_row_stops_the_node_instead_of_being_answered(kind: str, monke
     key = node.key_here()
     if kind in ("scan", "range"):
         node.put(key, "v")
+        node.core.parts.replica.entries.forget_cached()
     get = node.store.get
 
     def damaged(row: bytes) -> bytes | None:

@@ -114,10 +114,31 @@ def test_small_reads_touch_only_their_own_entries(large):
         lambda: keys_in(large.ask(watch)),
         lambda: keys_in(large.ask(request(KeyRange((HEAD,), HEAD + b"few"), limit=10))),
     ):
+        large.parts.replica.entries.forget_cached()
         large.reads.clear()
         assert sorted(read()) == few
         assert large.reads[b"d"] == 10
         assert large.reads.total() < 50
+
+
+def test_a_range_reads_only_uncached_entries_from_the_stores_and_caches_none():
+    cluster = Counted(3)
+    cluster.fill([b"cold"])
+    for core in cluster.cores.values():
+        core.parts.replica.entries.forget_cached()
+    cluster.fill(KEYS)
+    for _ in range(2):
+        cluster.reads.clear()
+        assert ranged(cluster, level="LOCAL_ALL") == sorted([b"cold", *KEYS])
+        assert cluster.reads[b"d"] == 3
+
+
+@pytest.mark.parametrize("step", [1, -1])
+def test_a_range_of_overlapping_prefixes_is_in_order(step):
+    cluster = Counted()
+    cluster.fill([b"a", b"b", b"bb", b"c", b"d"])
+    keys = KeyRange((HEAD + b"d", HEAD + b"bb", HEAD + b"a", HEAD + b"b"), reverse=step < 0)
+    assert ranged(cluster, keys, limit=3, level="ONE") == [b"a", b"b", b"bb", b"d"][::step]
 
 
 @pytest.mark.parametrize(("prefix", "count"), [(b"some", 400), (b"bulk", 4000)])
