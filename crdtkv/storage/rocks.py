@@ -194,10 +194,10 @@ class RocksStore:
         found: list[bytes] = []
         try:
             iterator = self._iterator(start, stop, reverse)
-            advance = iterator.prev if reverse else iterator.next
-            while len(found) < limit + len(buffered) and iterator.valid():
-                row = iterator.key()
-                if row < start:
+            advance, key = iterator.prev if reverse else iterator.next, iterator.key
+            for _ in range(limit + len(buffered)):
+                row: bytes | None = key()  # None at the end, and at damage
+                if row is None or (reverse and row < start):
                     break
                 found.append(row)
                 advance()

@@ -101,6 +101,14 @@ def test_our_scan_raises_at_damage_instead_of_being_short(damaged_table: Path) -
     store.close()
 
 
+@pytest.mark.parametrize("reverse", [False, True])
+def test_our_scan_of_keys_raises_at_damage_instead_of_being_short(damaged_table: Path, reverse: bool) -> None:
+    store = RocksStore(damaged_table)
+    with pytest.raises(StorageError, match="a scan is incomplete"):
+        store.scan_keys(*ALL, ROWS, reverse)
+    store.close()
+
+
 def test_our_scan_before_the_damage_is_answered(damaged_table: Path) -> None:
     store = RocksStore(damaged_table)
     assert [name for name, _ in store.scan(*ALL, 100)] == [row(number) for number in range(100)]
