@@ -50,16 +50,20 @@ class Gathering:
     def __init__(self) -> None:
         #: By data center: the shortest round trip, how much longer the last one was, and when that ended.
         self._trips: dict[str, tuple[float, float, float]] = {}
-        #: The earliest time for the next batch, unless it is full.
-        self.until = 0.0
+        self._sent_at = self._gap_s = 0.0
+
+    @property
+    def until(self) -> float:
+        """The earliest time for the next batch, unless it is full."""
+        return self._sent_at + self._gap_s
 
     def sent(self, now: float) -> None:
         """Note that a batch has left."""
-        if self._trips:
-            self.until = now + min(GATHER_MAX_S, *[delay_s for _, delay_s, _ in self._trips.values()])
+        self._sent_at = now
 
     def confirmed(self, datacenter: str, round_trip_s: float, now: float) -> None:
         """Note that a data center has confirmed a batch, so long after it left."""
         shortest_s, _, at = self._trips.get(datacenter, (round_trip_s, 0.0, now))
         shortest_s = min(round_trip_s, shortest_s + (now - at) * FORGOTTEN_PER_S)
         self._trips[datacenter] = (shortest_s, round_trip_s - shortest_s, now)
+        self._gap_s = min(GATHER_MAX_S, *[delay_s for _, delay_s, _ in self._trips.values()])

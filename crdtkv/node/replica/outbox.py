@@ -32,14 +32,18 @@ ROW_BYTES = 600
 
 
 class OutboxRow:
-    """One row in memory. `sent_at` is when it was last sent, None if it was certainly never sent."""
+    """One row in memory. `sent_at` is when it was last sent, None if it was certainly never sent.
 
-    __slots__ = ("recorded_at", "sent_at", "storage_key", "waiting_for")
+    Unless it `is_sent_once`, a confirmation may be of an earlier message.
+    """
+
+    __slots__ = ("is_sent_once", "recorded_at", "sent_at", "storage_key", "waiting_for")
 
     def __init__(self, storage_key: bytes, recorded_at: float, waiting_for: set[str]) -> None:
         self.storage_key = storage_key
         self.recorded_at = recorded_at
         self.sent_at: float | None = None
+        self.is_sent_once = False
         self.waiting_for = waiting_for
 
 
@@ -153,7 +157,7 @@ class Outbox:
                 holders = self._holders(row.storage_key)
             elif self._holders(row.storage_key) != holders:
                 continue
-            row.sent_at = now
+            row.is_sent_once, row.sent_at = row.sent_at is None, now
             batch.append((outbox_seq, row.storage_key))
         for outbox_seq, _ in batch:
             del self._queued[outbox_seq]
@@ -193,13 +197,13 @@ class Outbox:
     def confirm(self, datacenter: str, outbox_seqs: Iterable[int]) -> float | None:
         """Note that a data center has these rows durably; delete rows that all data centers have confirmed.
 
-        Return when one of the rows that waited for it was last sent, None if none did.
+        Return when they were sent, None if that is not known.
         """
         sent_at: float | None = None
         for outbox_seq in outbox_seqs:
             row = self._rows.get(outbox_seq)
             if row is not None and row.sent_at is not None and datacenter in row.waiting_for:
-                sent_at = row.sent_at
+                sent_at = row.sent_at if row.is_sent_once else None
                 self._confirmed(outbox_seq, row, datacenter)
         return sent_at
 

@@ -75,6 +75,20 @@ def test_batches_are_as_far_apart_as_the_last_one_was_late(round_trip_s, gap_s):
     assert cluster.published[-1].entries == 2
 
 
+def test_the_confirmation_of_a_row_that_was_sent_twice_is_not_timed():
+    cluster = publishing()
+    put(cluster, "old")
+    batch = decode_frame(cluster.published[-1].payload).messages[-1]
+    cluster.handle("eu-1", Published(cluster.published[-1].number, False, "timeout"))
+    cluster.now_s += 2
+    cluster.handle("eu-1", Durable(0))
+    cluster.handle("eu-1", Published(cluster.published[-1].number, True))
+    confirm = Confirm("us", batch.actor, [row[0] for row in batch.rows])
+    cluster.handle("eu-1", BusMessage(encode_for_bus(confirm), "us"))
+    confirmed_after(cluster, 0.08, 0.08)
+    assert put(cluster, "a") == [1]
+
+
 def test_a_full_batch_is_not_gathered():
     cluster = publishing()
     confirmed_after(cluster, 0.08, 1.0)

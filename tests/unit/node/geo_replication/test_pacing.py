@@ -58,3 +58,12 @@ def test_a_route_that_has_become_longer_stops_counting_as_a_queue():
         gaps_s.append(gathering.until - now)
     assert gaps_s[0] > 0.04
     assert gaps_s[-1] == 0
+
+
+def test_a_punctual_confirmation_ends_the_gathering_at_once():
+    gathering = Gathering()
+    gathering.confirmed("us", 0.01, 1.0)
+    gathering.confirmed("us", 30.0, 40.0)  # after an outage
+    gathering.sent(41.0)
+    gathering.confirmed("us", 0.01, 41.01)
+    assert gathering.until == 41.0
