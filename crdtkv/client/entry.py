@@ -123,12 +123,14 @@ class ValueEntry(Generic[V]):
 
     @state.setter
     def state(self, state: CausalState | None) -> None:
+        if hasattr(self, "_unparsed"):  # not while it is unpickled
+            self._parse()
         self._state, self._unparsed = state, None
 
     def _parse(self) -> None:
         if (encoded := self._unparsed) is not None:
             self._entry = Entry.from_bytes(encoded)
-            self.state = self._entry.state
+            self._state, self._unparsed = self._entry.state, None
 
     @property
     def context(self) -> ReadContext:

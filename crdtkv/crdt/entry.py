@@ -327,13 +327,13 @@ class Entry:
     def lasting(cls, data: bytes, type_tag: str, context: CausalContext | None = None) -> "Entry":
         """Wrap the bytes of an entry of a known type that has a value and no expiries; nothing is parsed now.
 
-        `context` is that in the bytes, if the caller knows it.
+        A caller that has checked the bytes as a plain value passes their `context`; then nothing needs decoding.
 
         Raises:
             ProtocolError: the bytes do not begin like such an entry.
         """
         check_head(data, type_tag)
-        entry = cls(None, context, NEVER, data, None, type_tag, None)
+        entry = cls(None, context, NEVER, data, None, type_tag, None if context is None else NO_CUTOFFS)
         entry._lasts = True
         return entry
 

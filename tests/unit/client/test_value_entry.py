@@ -13,7 +13,7 @@ from crdtkv.crdt.causal import Event
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.visibility import unless_tombstone
 from crdtkv.encoding import cbor
-from crdtkv.errors import CrdtkvError
+from crdtkv.errors import CrdtkvError, ProtocolError
 from crdtkv.ids import identity_of
 
 KEY = identity_of("default", "register", "k")
@@ -84,7 +84,9 @@ def test_a_damaged_row_fails_as_its_parsed_entry_does():
     whole = put(b"\x63abc").to_bytes()
     damaged = [whole[:at] + bytes([byte]) + whole[at + 1 :] for at in range(len(whole)) for byte in range(256)]
     for encoded in (whole, whole + b"\0", *(whole[:at] for at in range(len(whole))), *damaged):
-        assert outcome(entry_of_row, encoded) == outcome(parsed_row, encoded)
+        plain, parsed = outcome(entry_of_row, encoded), outcome(parsed_row, encoded)
+        # The check of a plain value includes its context, which the parser reads only on demand.
+        assert plain == parsed or (plain is ProtocolError and parsed[SHOWN.index("context")] is ProtocolError)
 
 
 def test_an_unparsed_row_can_be_pickled_and_keeps_its_decoded_value():
@@ -94,3 +96,10 @@ def test_an_unparsed_row_can_be_pickled_and_keeps_its_decoded_value():
     copied = pickle.loads(pickle.dumps(row))
     assert (copied.value, copied.context, copied.state.newest()) == ([7], ReadContext(KEY, entry.context), AT)
     assert row.value is value
+
+
+def test_a_row_keeps_its_context_when_its_state_is_replaced():
+    stored = put(b"\x07")
+    entry = entry_of_row(KEY, stored.to_bytes(), CBOR)
+    entry.state = None
+    assert (entry.state, entry.context) == (None, ReadContext(KEY, stored.context))
