@@ -25,8 +25,8 @@ from crdtkv.wire.node_messages import FindOperation, OperationFound
 
 PATIENCE_S = 0.25
 
-#: Called with `(record, entry)`: found, and the entry has its dot; `(record, None)`: known, but no node that knows it
-#: holds the entry any more; or `(None, None)`: unknown.
+#: Called with `(record, entry)`: found, and the entry has its dot; `(record, None)`: known, and this node holds
+#: the write by now, or no node that knows it does any more; or `(None, None)`: unknown.
 Found = Callable[[Record | None, bytes | None], None]
 
 
@@ -45,8 +45,11 @@ class FindCall(Call):
     accepts has the record, and a coordinator that is in doubt refuses to answer.
     """
 
-    def __init__(self, kernel: Kernel, key: PlacedKey, then: Found, failed: Callable[[CrdtkvError], None]) -> None:
+    def __init__(
+        self, kernel: Kernel, local: LocalCopy, key: PlacedKey, then: Found, failed: Callable[[CrdtkvError], None]
+    ) -> None:
         super().__init__(kernel)
+        self._local = local
         self._key = key
         self._then = then
         self._failed = failed
@@ -87,10 +90,11 @@ class FindCall(Call):
         self._asked.discard(replica)
         known = parsed_record(message.record) if message.record else None
         if isinstance(known, Record) and message.entry is not None:
-            entry = Entry.from_replica(message.entry, self._key.type_tag)
-            if known.dot in entry.context:
+            # The entry that one retry has brought usually has the writes of many others, and may be large.
+            is_held = _has(self._local, self._key, known)
+            if is_held or known.dot in Entry.from_replica(message.entry, self._key.type_tag).context:
                 self.end()
-                self._then(known, message.entry)
+                self._then(known, None if is_held else message.entry)
                 return
         self._take(replica, known)
         self._progress()
@@ -208,7 +212,7 @@ class EarlierTries:
         key, attempt = search.key, search.attempt
         self._step.stats.count("operations_retried")
         own = self._attempts.recall(attempt)
-        if isinstance(own, Record) and self._has(key, own):
+        if isinstance(own, Record) and _has(self._local, key, own):
             search.applied(own)
             return
 
@@ -219,7 +223,7 @@ class EarlierTries:
                 self._fetch(search, record)
 
         is_certain = isinstance(own, Record) or self._attempts.vouches(key, attempt)
-        call = FindCall(self._kernel, key, known, search.unknown)
+        call = FindCall(self._kernel, self._local, key, known, search.unknown)
         call.start(attempt, search.tried, own, is_certain, search.responsibles, search.deadline_s)
 
     def _merged(self, search: Search, entry: bytes | None) -> bool:
@@ -234,7 +238,7 @@ class EarlierTries:
     def _fetch(self, search: Search, record: Record) -> None:
         """Read a write that was carried out to this node, if a majority can be read and has it."""
         key = search.key
-        if self._has(key, record):
+        if _has(self._local, key, record):
             search.applied(record)
             return
         required = majority(self._cluster.factor(key.shard))
@@ -242,14 +246,15 @@ class EarlierTries:
         def read(entry: bytes | None, _: bool) -> None:
             if not self._merged(search, entry):
                 return
-            if self._has(key, record):
+            if _has(self._local, key, record):
                 search.applied(record)
             else:
                 search.failed(Unavailable(required, required - 1))
 
         self._quorum_calls.read(key, search.responsibles, required, search.deadline_s, read, search.unknown)
 
-    def _has(self, key: PlacedKey, record: Record) -> bool:
-        """Return whether this node holds an entry that has seen a write."""
-        held = self._local.entry(key)[0]
-        return held is not None and record.dot in held.context
+
+def _has(local: LocalCopy, key: PlacedKey, record: Record) -> bool:
+    """Return whether this node holds an entry that has seen a write."""
+    held = local.entry(key)[0]
+    return held is not None and record.dot in held.context

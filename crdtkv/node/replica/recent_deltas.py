@@ -14,7 +14,6 @@ Source: Almeida, Shoker, Baquero, "Delta State Replicated Data Types" (2018), se
 """
 
 from collections import OrderedDict, deque
-from functools import reduce
 from typing import NamedTuple
 
 from crdtkv.causality.context import CausalContext
@@ -87,7 +86,7 @@ class RecentDeltas:
         for basis, delta in reversed(self._changes.get(storage_key, ())):
             wanted.append(delta)
             if seen.descends(basis):
-                return reduce(Entry.merge, reversed(wanted))
+                return _joined(wanted[::-1])
         return None
 
     def all_of(self, storage_key: bytes, last: int = CHANGES_MAX) -> Change | None:
@@ -95,4 +94,10 @@ class RecentDeltas:
         changes = [*self._changes.get(storage_key, ())][-last:]
         if not changes:
             return None
-        return Change(changes[0].basis, reduce(Entry.merge, (delta for _, delta in changes)))
+        return Change(changes[0].basis, _joined([delta for _, delta in changes]))
+
+
+def _joined(deltas: list[Entry]) -> Entry:
+    """Join deltas by halves: a merge takes time for both sides, so adding one after the other would be quadratic."""
+    middle = len(deltas) // 2
+    return _joined(deltas[:middle]).merge(_joined(deltas[middle:])) if middle else deltas[0]

@@ -269,7 +269,8 @@ class MutationFlow:
 
     def _make(self, mutation: Mutation) -> None:
         """Make the write of an operation now, or later in this step together with others."""
-        if not self.adds.gathers(mutation):
+        # An add in a group would overtake the waiting writes, if they are resumed in this step.
+        if self._offers.has_waiters(mutation.key) or not self.adds.gathers(mutation):
             self._make_alone(mutation)
 
     def _can_begin(self, mutation: Mutation) -> bool:
@@ -386,7 +387,11 @@ class MutationFlow:
         assert whole is not None
         # The node of the earlier try may have lost its row in the outbox.
         self._local.send_elsewhere(mutation.key)
-        self._replicate(mutation, Event(record.dot, record.timestamp), whole)
+        part = None
+        if whole.state.has_partial_deltas and self._local.is_large(whole):
+            # Most replicas lack nothing. Many retries of one key would otherwise send and parse it whole, each time.
+            part = Part(Entry.empty(whole.type_tag).to_bytes(), whole.context.to_wire())
+        self._replicate(mutation, Event(record.dot, record.timestamp), whole, part)
 
     def _replicate(
         self,

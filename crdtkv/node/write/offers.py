@@ -126,6 +126,10 @@ class Offers(Scheduled):
             and self._replica.entries.get(storage_key) is pending.offers[0].base
         )
 
+    def has_waiters(self, key: PlacedKey) -> bool:
+        """Return whether any write of a key waits for its batch."""
+        return key.storage_key in self._waiting
+
     def wait(self, mutation: Mutation, resume: Callable[[Mutation], None]) -> None:
         """Resume a write when the batch of its key is closed.
 

@@ -21,7 +21,8 @@ too many linger (`CallTable.linger`). Any other call ends when it settles, so th
 accumulate.
 
 Only the changed part of a large entry is sent. A replica that has not seen the basis of the part refuses it, and gets
-the join of the recent changes; if it has not seen the basis of that either, it gets the whole entry.
+the join of the recent changes; if it has not seen the basis of that either, it gets the whole entry. One write
+does that for all that are in flight (`catch_ups`).
 
 Source: Ongaro, "Consensus: Bridging Theory and Practice" (2014), section 10.2.1, for writing to all disks in parallel.
 """
@@ -40,6 +41,7 @@ from crdtkv.node.quorum_calls.replicating import ReplicateCall
 from crdtkv.node.replica.recent_deltas import Change
 from crdtkv.node.replica.replica import Replica
 from crdtkv.node.replica.writes import Part
+from crdtkv.node.write.catch_ups import CatchUps
 from crdtkv.node.write.mutation import ClientWrite, Writer
 from crdtkv.quorum.tally import tally_of
 from crdtkv.wire.flat_rows import append_write
@@ -65,6 +67,7 @@ class Replication(Scheduled):
         self._kernel = kernel
         self._replica = replica
         self._local = local
+        self._catch_ups = CatchUps()
         #: The calls of this step.
         self._open: dict[tuple[WriteQuorum, bool], SharedPutCall] = {}
 
@@ -77,7 +80,7 @@ class Replication(Scheduled):
         a call of its own.
         """
         if part is not None or write.combined or quorum.has_fallbacks or write.entry.size >= MESSAGE_BYTES:
-            PutCall(self._kernel, self._replica, self._local, write, quorum, writer).start(part)
+            PutCall(self._kernel, self._replica, self._local, self._catch_ups, write, quorum, writer).start(part)
             return
         if not write.is_tentative:
             for target in quorum.own.targets:
@@ -85,7 +88,8 @@ class Replication(Scheduled):
         kind = (quorum, write.is_tentative)
         call = self._open.get(kind)
         if call is None or call.is_sent:
-            call = self._open[kind] = SharedPutCall(self._kernel, self._replica, self._local, quorum, writer)
+            call = SharedPutCall(self._kernel, self._replica, self._local, self._catch_ups, quorum, writer)
+            self._open[kind] = call
         call.add(write, base_digest)
         if call.size >= MESSAGE_BYTES:
             del self._open[kind]
@@ -108,10 +112,19 @@ class SharedPutCall(ReplicateCall):
 
     is_shared: ClassVar[bool] = True
 
-    def __init__(self, kernel: Kernel, replica: Replica, local: LocalCopy, quorum: WriteQuorum, writer: Writer) -> None:
+    def __init__(
+        self,
+        kernel: Kernel,
+        replica: Replica,
+        local: LocalCopy,
+        catch_ups: CatchUps,
+        quorum: WriteQuorum,
+        writer: Writer,
+    ) -> None:
         super().__init__(kernel, local, tally_of(quorum.counted, quorum.required, quorum.joint), quorum.own.is_home)
         self._kernel = kernel
         self._replica = replica
+        self._catch_ups = catch_ups
         self._quorum = quorum
         self._writer = writer
         self._numbers: list[int] = []
@@ -208,7 +221,9 @@ class SharedPutCall(ReplicateCall):
             if self._is_settled and not write.supersede_before:
                 self._calls.end(number)
             else:
-                call = PutCall(self._kernel, self._replica, self._local, write, self._quorum, self._writer)
+                call = PutCall(
+                    self._kernel, self._replica, self._local, self._catch_ups, write, self._quorum, self._writer
+                )
                 self._calls.replace(number, call)
                 call.resume(number, stored, self._waiting, self._is_settled, self._is_offered, self._started_s)
         return self._numbers
@@ -247,6 +262,7 @@ class PutCall(ReplicateCall):
         kernel: Kernel,
         replica: Replica,
         local: LocalCopy,
+        catch_ups: CatchUps,
         write: ClientWrite,
         quorum: WriteQuorum,
         writer: Writer,
@@ -265,6 +281,9 @@ class PutCall(ReplicateCall):
         #: By replica: what it was sent, if that was no row of `WriteReplicas`.
         self._messages: dict[str, WriteReplica | KeepHint] = {}
         self._sent_recent: set[str] = set()
+        self._catch_ups = catch_ups
+        #: By replica: the count of catch-ups when its message left.
+        self._sent_at: dict[str, int] = {}
 
     def keys(self) -> list[PlacedKey]:
         """Return the key."""
@@ -392,6 +411,7 @@ class PutCall(ReplicateCall):
 
     def _send(self, replica: str, message: WriteReplica | KeepHint) -> None:
         self._messages[replica] = message
+        self._sent_at[replica] = self._catch_ups.count
         is_between_homes = self._is_held_here and isinstance(message, WriteReplica)
         is_early = self._write.may_precede_fsync(self._cluster, is_between_homes)
         self._step.answer(replica, message, is_durable=is_early)
@@ -410,6 +430,9 @@ class PutCall(ReplicateCall):
         sent = self._messages.get(replica)
         if not isinstance(sent, WriteReplica) or sent.basis is None:
             return False
+        if self._catch_ups.any_since(self._sent_at[replica], replica, self._key.storage_key):
+            return True
+        self._catch_ups.note(replica, self._key.storage_key)
         recent = (
             self._replica.entries.recent.all_of(self._key.storage_key) if replica not in self._sent_recent else None
         )

@@ -240,3 +240,15 @@ def test_nodes_of_cluster_version_3_get_single_writes_in_their_own_form(cluster)
     assert outcomes(cluster.send(K, *cluster.adds("a", "b"))) == [201, 202]
     assert [offer.more_records for offer in cluster.offers()] == [None, None]
     assert encode_frame(1, [WriteReplica(1, b"k", b"e", 0)]).endswith(b"\x96\x01\xc4\x01k\xc4\x01e\x00\xc0\xc4\x00")
+
+
+def test_an_add_stays_behind_a_remove_that_is_resumed_in_its_step(cluster):
+    cluster.hold(lambda _, __, message: isinstance(message, ReplicaWritten))
+    cluster.send(K, cluster.add("x")._replace(timeout_ms=9000))
+    cluster.send(K, cluster.add("impatient")._replace(timeout_ms=100))
+    cluster.send(K, cluster.request("r", key=cluster.key, what=("remove", encode_value("a"))))
+    cluster.now_s += 0.2  # one waiter has expired, so the next step resumes all
+    cluster.send(K, cluster.add("later", "a"))
+    cluster.release()
+    cluster.run(1)
+    assert encode_value("a") in cluster.added()
