@@ -2,6 +2,7 @@
 
 import asyncio
 import signal
+from collections import Counter
 
 import pytest
 
@@ -14,14 +15,16 @@ NEEDS_OWN_CLUSTER = True
 
 
 async def test_no_write_fails_and_each_is_applied_once(cluster, eu):
-    coordinator = node_of((await eu.put("probe", 0, consistency=LOCAL_ALL)).dot[0])
-    others = sorted({"eu-1", "eu-2", "eu-3"} - {coordinator})
+    await eu.put("probe", 0, consistency=LOCAL_ALL)
     members = eu.set("members")
 
     def add(numbers):
         return asyncio.gather(*(members.add(number, timeout=PATIENCE_S) for number in numbers))
 
     await add(range(32))
+    dots = (await members.entry(consistency=LOCAL_ALL)).context.seen.dots()
+    [(coordinator, _)] = Counter(node_of(dot.actor) for dot in dots).most_common(1)
+    others = sorted({"eu-1", "eu-2", "eu-3"} - {coordinator})
     cluster.nodes[coordinator].send_signal(signal.SIGSTOP)
     in_flight = add(range(32, 64))
     await asyncio.sleep(0.01)  # lets the client send them
