@@ -89,6 +89,7 @@ def test_a_damaged_row_fails_as_its_parsed_entry_does():
         assert plain == parsed or (plain is ProtocolError and parsed[SHOWN.index("context")] is ProtocolError)
 
 
+@pytest.mark.interpreted
 def test_an_unparsed_row_can_be_pickled_and_keeps_its_decoded_value():
     entry = put(cbor.encode_value([7]))
     row = entry_of_row(KEY, entry.to_bytes(), CBOR)
