@@ -104,7 +104,7 @@ class Adds(Scheduled):
         request = mutation.request
         if request.operation != "add" or request.context is not None or not mutation.attempt.number:
             return False
-        if self._cluster.write_quorums.get((mutation.key.shard, request.level)) is not mutation.quorum:
+        if not mutation.has_same_replicas(self._cluster):
             return False
         # A timestamp from the far future is ignored, and would take those of the other adds with it.
         return not self._replica.clock.is_ahead(request.observed, self._step.now.wall_ms)

@@ -61,6 +61,10 @@ class Mutation:
         self.deadline_s = deadline_s
         self.attempt = attempt
 
+    def has_same_replicas(self, cluster: ClusterView) -> bool:
+        """Return whether the live replicas of the key are still those on which the operation was placed."""
+        return cluster.write_quorums.get((self.key.shard, self.request.level)) is self.quorum
+
     def is_expired(self, now_s: float) -> bool:
         """Return whether it is too late to begin the write."""
         return now_s > self.deadline_s or 0 < self.request.begin_by_ms < now_s * 1000

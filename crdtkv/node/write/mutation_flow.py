@@ -259,13 +259,10 @@ class MutationFlow:
 
     def _resume(self, mutation: Mutation) -> None:
         """Continue a write that has waited for its key; place it again if the live replicas have changed."""
-        if self._has_same_replicas(mutation):
+        if mutation.has_same_replicas(self._cluster):
             self._make(mutation)
         else:
             self.begin(mutation.requester, mutation.request)
-
-    def _has_same_replicas(self, mutation: Mutation) -> bool:
-        return self._cluster.write_quorums.get((mutation.key.shard, mutation.request.level)) is mutation.quorum
 
     def _make(self, mutation: Mutation) -> None:
         """Make the write of an operation now, or later in this step together with others."""
@@ -277,7 +274,7 @@ class MutationFlow:
         """Return whether nothing about its key or its replicas delays a write, or refuses it."""
         if self._cluster.takes_no_writes or mutation.quorum.ring_version != self._cluster.ring_version:
             return False
-        return self._has_same_replicas(mutation) and not self._offers.must_wait(mutation)
+        return mutation.has_same_replicas(self._cluster) and not self._offers.must_wait(mutation)
 
     def _make_together(self, mutations: list[Mutation]) -> None:
         """Make one write of a group of adds. If anything is in the way, each continues alone, to its own answer."""
@@ -291,7 +288,7 @@ class MutationFlow:
                 self._offer(mutations, offer)
                 return
         for mutation in mutations:
-            if self._has_same_replicas(mutation):
+            if mutation.has_same_replicas(self._cluster):
                 self._make_alone(mutation)
             else:
                 self.begin(mutation.requester, mutation.request)

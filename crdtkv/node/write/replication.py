@@ -28,7 +28,7 @@ Source: Ongaro, "Consensus: Bridging Theory and Practice" (2014), section 10.2.1
 """
 
 from collections.abc import Collection, Sequence
-from typing import ClassVar
+from typing import ClassVar, NamedTuple
 
 from crdtkv.crdt.entry import Entry
 from crdtkv.errors import CrdtkvError, InsufficientStorage, ProtocolError
@@ -60,14 +60,21 @@ OFFERED_FOR_S = 30.0
 _SENT = WriteReplicas([])
 
 
+class _Parts(NamedTuple):
+    """The parts of the node that all its calls use."""
+
+    kernel: Kernel
+    replica: Replica
+    local: LocalCopy
+    catch_ups: CatchUps
+
+
 class Replication(Scheduled):
     """Begins the calls for the writes that one node coordinates."""
 
     def __init__(self, kernel: Kernel, replica: Replica, local: LocalCopy) -> None:
-        self._kernel = kernel
-        self._replica = replica
+        self._parts = _Parts(kernel, replica, local, CatchUps())
         self._local = local
-        self._catch_ups = CatchUps()
         #: The calls of this step.
         self._open: dict[tuple[WriteQuorum, bool], SharedPutCall] = {}
 
@@ -80,7 +87,7 @@ class Replication(Scheduled):
         a call of its own.
         """
         if part is not None or write.combined or quorum.has_fallbacks or write.entry.size >= MESSAGE_BYTES:
-            PutCall(self._kernel, self._replica, self._local, self._catch_ups, write, quorum, writer).start(part)
+            PutCall(self._parts, write, quorum, writer).start(part)
             return
         if not write.is_tentative:
             for target in quorum.own.targets:
@@ -88,8 +95,7 @@ class Replication(Scheduled):
         kind = (quorum, write.is_tentative)
         call = self._open.get(kind)
         if call is None or call.is_sent:
-            call = SharedPutCall(self._kernel, self._replica, self._local, self._catch_ups, quorum, writer)
-            self._open[kind] = call
+            call = self._open[kind] = SharedPutCall(self._parts, quorum, writer)
         call.add(write, base_digest)
         if call.size >= MESSAGE_BYTES:
             del self._open[kind]
@@ -112,19 +118,10 @@ class SharedPutCall(ReplicateCall):
 
     is_shared: ClassVar[bool] = True
 
-    def __init__(
-        self,
-        kernel: Kernel,
-        replica: Replica,
-        local: LocalCopy,
-        catch_ups: CatchUps,
-        quorum: WriteQuorum,
-        writer: Writer,
-    ) -> None:
-        super().__init__(kernel, local, tally_of(quorum.counted, quorum.required, quorum.joint), quorum.own.is_home)
-        self._kernel = kernel
-        self._replica = replica
-        self._catch_ups = catch_ups
+    def __init__(self, parts: _Parts, quorum: WriteQuorum, writer: Writer) -> None:
+        tally = tally_of(quorum.counted, quorum.required, quorum.joint)
+        super().__init__(parts.kernel, parts.local, tally, quorum.own.is_home)
+        self._parts = parts
         self._quorum = quorum
         self._writer = writer
         self._numbers: list[int] = []
@@ -221,9 +218,7 @@ class SharedPutCall(ReplicateCall):
             if self._is_settled and not write.supersede_before:
                 self._calls.end(number)
             else:
-                call = PutCall(
-                    self._kernel, self._replica, self._local, self._catch_ups, write, self._quorum, self._writer
-                )
+                call = PutCall(self._parts, write, self._quorum, self._writer)
                 self._calls.replace(number, call)
                 call.resume(number, stored, self._waiting, self._is_settled, self._is_offered, self._started_s)
         return self._numbers
@@ -257,19 +252,11 @@ class SharedPutCall(ReplicateCall):
 class PutCall(ReplicateCall):
     """One write in flight."""
 
-    def __init__(
-        self,
-        kernel: Kernel,
-        replica: Replica,
-        local: LocalCopy,
-        catch_ups: CatchUps,
-        write: ClientWrite,
-        quorum: WriteQuorum,
-        writer: Writer,
-    ) -> None:
-        super().__init__(kernel, local, tally_of(quorum.counted, quorum.required, quorum.joint), quorum.own.is_home)
+    def __init__(self, parts: _Parts, write: ClientWrite, quorum: WriteQuorum, writer: Writer) -> None:
+        tally = tally_of(quorum.counted, quorum.required, quorum.joint)
+        super().__init__(parts.kernel, parts.local, tally, quorum.own.is_home)
         self.waits = write.requester.waits
-        self._replica = replica
+        self._replica = parts.replica
         self._write = write
         self._key = write.key
         self._quorum = quorum
@@ -281,7 +268,7 @@ class PutCall(ReplicateCall):
         #: By replica: what it was sent, if that was no row of `WriteReplicas`.
         self._messages: dict[str, WriteReplica | KeepHint] = {}
         self._sent_recent: set[str] = set()
-        self._catch_ups = catch_ups
+        self._catch_ups = parts.catch_ups
         #: By replica: the count of catch-ups when its message left.
         self._sent_at: dict[str, int] = {}
 
