@@ -11,6 +11,7 @@ from crdtkv.node.kernel.events import Received
 from crdtkv.node.replica.recent_deltas import CHANGES_MAX, RecentDeltas
 from crdtkv.wire.client_messages import MutateReply
 from crdtkv.wire.node_messages import WriteReplica
+from crdtkv.wire.table import weight_of
 from tests.unit.node.several_nodes import is_write
 from tests.unit.node.test_combined_adds import HotSet, members, outcomes
 from tests.unit.node.test_offers import B, C, K
@@ -20,7 +21,7 @@ LARGE = 2000
 
 
 def large_writes(cluster):
-    return [to for _, to, sent in cluster.sent if isinstance(sent, WriteReplica) and len(sent.entry) > LARGE]
+    return [to for _, to, sent in cluster.sent if is_write(sent) and weight_of(sent) > LARGE]
 
 
 def retry_all(cluster, at):
@@ -70,6 +71,7 @@ def test_one_write_brings_a_replica_up_to_date_for_all_that_it_has_refused():
     cluster.sent.clear()
     cluster.handle(C, Received(K, cluster.topology.epoch, held))
     assert large_writes(cluster) == [C]
+    assert [sent for _, _, sent in cluster.sent if isinstance(sent, WriteReplica)][1:] == held[1:]
     assert len(cluster.added()) == 1 + len(NAMES)
 
 
