@@ -272,11 +272,11 @@ active [ATTEMPTS * 4] proctype participant() {
 
     /* It arrives. A node may refuse it for many reasons, until it makes the write. */
     :: d_step { LEADS(SENT) && !K.tried -> MOVE(k, READY) }
-    :: d_step { LEADS(SENT) && K.tried -> MOVE(k, SEARCHING); recall() }
+    :: d_step { LEADS(SENT) && K.tried -> MOVE(k, SEARCHING) }
     :: d_step { LEADS(SENT) || LEADS(SEARCHING) || LEADS(READY) -> MOVE(k, REFUSED) }
 
-    /* The search. As `FindCall`. */
-    :: d_step { K.phase == SEARCHING && K.coordinator != n && ((HOMES(K.ring) | K.tried) & BIT(n)) -> recall() }
+    /* The search. As `FindCall`. The coordinator may ask itself at any point. */
+    :: d_step { K.phase == SEARCHING && ((HOMES(K.ring) | K.tried) & BIT(n)) -> recall() }
     :: d_step {
         LEADS(SEARCHING) && K.is_found ->
         PROPERTY(applied_if_acknowledged, applied != 0);

@@ -67,6 +67,7 @@ from crdtkv.node.replica.fence import CollectionFence
 from crdtkv.node.replica.held_shards import HeldShards
 from crdtkv.node.replica.key_index import KeyIndex
 from crdtkv.node.replica.outbox import Outbox
+from crdtkv.node.replica.own_answers import OwnAnswers
 from crdtkv.node.replica.replica import Replica
 from crdtkv.node.replica.stored_entries import StoredEntries
 from crdtkv.node.replica.summaries import Summaries
@@ -134,6 +135,7 @@ class Parts:
     replica_reads: ReplicaReads
     replica_writes: ReplicaWrites
     attempts: AttemptService
+    own_answers: OwnAnswers
     offers: Offers
     bus: BusLink
     all_nodes: AllNodes
@@ -214,7 +216,8 @@ def assemble(  # noqa: PLR0915
     attempt_fences = AttemptFences(kernel, store)
     open_offers = OpenOffers(kernel, store, keys, replica.write_actor, attempt_fences)
     attempts = AttemptService(kernel, local, operations, attempt_fences, open_offers, store, keys)
-    offers = Offers(kernel, replica, local, operations, open_offers, calls_max)
+    own_answers = OwnAnswers(kernel, entries.commits)
+    offers = Offers(kernel, replica, local, operations, open_offers, own_answers, calls_max)
     fence = CollectionFence(store, bool(peers))
     bus = BusLink(kernel, fence)
     catalog_exchange = CatalogExchange(kernel, bus, newcomers)
@@ -267,7 +270,7 @@ def assemble(  # noqa: PLR0915
     remote_forwarding = RemoteForwarding(kernel, bus, operations)
     router = RequestRouter(kernel, keys, selector, operations, remote_forwarding, entries, calls_max)
     acceptor = Acceptor(kernel, store, replica, keys, operations, attempt_fences)
-    proposer = Proposer(kernel, replica, local, keys, acceptor, random, calls_max)
+    proposer = Proposer(kernel, replica, local, keys, acceptor, own_answers, random, calls_max)
     conditional = ConditionalService(kernel, acceptor, proposer, random)
     watching = Watching(kernel, replica, store, keys, random, gate)
     followers = [summaries.follow, collection.follow, catalog_exchange.follow, watching.follow]
@@ -291,7 +294,7 @@ def assemble(  # noqa: PLR0915
         local,
         quorum_calls,
         replication,
-        EarlierTries(kernel, local, operations, attempts, quorum_calls),
+        EarlierTries(kernel, local, operations, attempts, quorum_calls, own_answers),
         offers,
         rights,
         elsewhere,
@@ -318,6 +321,7 @@ def assemble(  # noqa: PLR0915
         replica_reads=ReplicaReads(kernel, local, store, entries, keys),
         replica_writes=ReplicaWrites(kernel, replica, local, operations, attempts, keys),
         attempts=attempts,
+        own_answers=own_answers,
         offers=offers,
         bus=bus,
         all_nodes=all_nodes,
@@ -360,6 +364,7 @@ def assemble(  # noqa: PLR0915
         watching=watching,
         scheduled=(
             clocks,
+            own_answers,
             offers,
             mutation_flow.adds,
             # Early: what the requests of this step have begun is sent before a replica can be found lost.

@@ -182,7 +182,7 @@ class NodeCore:
     @property
     def awaits_commit(self) -> bool:
         """Whether `Durable` should cause a step; otherwise it need only precede the next event."""
-        return self.parts.offers.awaits_commit or self.parts.conditional.proposer.awaits_commit
+        return self.parts.own_answers.awaits_commit
 
     @property
     def held_bytes(self) -> int:

@@ -145,7 +145,7 @@ class Dispatch:
     def _from_peer(self, node: str, epoch: int, message: Message) -> None:
         kind = type(message)
         if kind is ReplicaWritten:
-            self._calls.written(node, message)  # type: ignore[arg-type]
+            self._calls.answer_all(message.ids, node, message)  # type: ignore[union-attr]
         elif kind in _ANSWERS:
             call = self._calls.alone(message.id)  # type: ignore[union-attr]
             if call is not None:

@@ -4,6 +4,7 @@ If it was, that write is completed under its own dot; it is never carried out tw
 """
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import NamedTuple
 
 from crdtkv.crdt.causal import Event
@@ -18,6 +19,7 @@ from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.kernel.responsible import Responsible
 from crdtkv.node.quorum_calls.quorum_calls import QuorumCalls
+from crdtkv.node.replica.own_answers import OwnAnswers
 from crdtkv.quorum.level import majority
 from crdtkv.wire.compat.attempts import Attempt
 from crdtkv.wire.messages import Message
@@ -43,14 +45,24 @@ class FindCall(Call):
     If all attempts were tentative, the search fences them at each node that answers, and one silent home replica does
     not matter. An attempt takes effect only through two of them, its coordinator and one that accepts it. The one that
     accepts has the record, and a coordinator that is in doubt refuses to answer.
+
+    This node fences last, by `ask_own`, and only if its answer completes the search. If the third replica has died, a
+    slow coordinator can end its doubt only through this node, which must not refuse its offer in vain.
     """
 
     def __init__(
-        self, kernel: Kernel, local: LocalCopy, key: PlacedKey, then: Found, failed: Callable[[CrdtkvError], None]
+        self,
+        kernel: Kernel,
+        local: LocalCopy,
+        key: PlacedKey,
+        ask_own: Callable[[int], bool],
+        then: Found,
+        failed: Callable[[CrdtkvError], None],
     ) -> None:
         super().__init__(kernel)
         self._local = local
         self._key = key
+        self._ask_own = ask_own
         self._then = then
         self._failed = failed
         self._is_patient = True
@@ -78,7 +90,9 @@ class FindCall(Call):
         self.enter()
         self.set_timer(step.now.monotonic_s + PATIENCE_S, "patience")
         self.set_timer(deadline_s, "deadline")
-        if is_certain:
+        #: Whether this node has yet to be asked: what it denies before it has fenced does not count.
+        self._is_own_last = bool(self._homes) and not isinstance(own, Record)
+        if is_certain and not self._is_own_last:
             self._take(self._cluster.node, own)
         self._ask(self._counted | self._suspects | self._homes)
         self._progress()
@@ -124,22 +138,29 @@ class FindCall(Call):
     def _ask(self, nodes: set[str]) -> None:
         for name in sorted((nodes & self._cluster.alive) - self._asked - self._denied - {self._cluster.node}):
             self._asked.add(name)
-            # This node counts as fenced only once its own fence is durable.
-            request = FindOperation(self.number, self._key.identity, self._operation_id)
-            self._step.answer(name, request, is_durable=not self._homes)
+            self._step.effects.send(name, FindOperation(self.number, self._key.identity, self._operation_id))
+
+    def _is_fenced(self, denied: set[str]) -> bool:
+        return bool(self._homes) and len(self._homes - denied) <= 1
+
+    def _is_unknown(self, denied: set[str]) -> bool:
+        """Return whether no earlier attempt can take effect if these nodes deny the operation."""
+        return len(denied & self._counted) >= self._required and (self._is_fenced(denied) or self._suspects <= denied)
 
     def _progress(self) -> None:
-        denied = len(self._denied & self._counted)
-        is_fenced = bool(self._homes) and len(self._homes - self._denied) <= 1
-        is_unknown = denied >= self._required and (is_fenced or self._suspects <= self._denied)
-        is_settled = is_unknown or self._known is not None
-        if self._asked and ((self._is_patient and not is_fenced) or not is_settled):
+        me = self._cluster.node
+        if self._is_own_last and self._known is None and self._is_unknown(self._denied | {me}):
+            self._is_own_last = False
+            if self._ask_own(self.number):
+                self._asked.add(me)
+        is_settled = self._is_unknown(self._denied) or self._known is not None
+        if self._asked and ((self._is_patient and not self._is_fenced(self._denied)) or not is_settled):
             return
         self.end()
         if is_settled:
             self._then(self._known, None)
         else:
-            self._failed(Unavailable(self._required, denied))
+            self._failed(Unavailable(self._required, len(self._denied & self._counted)))
 
 
 class Search(NamedTuple):
@@ -170,7 +191,9 @@ class EarlierTries:
         operations: Operations,
         attempts: AttemptService,
         quorum_calls: QuorumCalls,
+        own_answers: OwnAnswers,
     ) -> None:
+        self._own_answers = own_answers
         self._kernel = kernel
         self._cluster = kernel.cluster
         self._step = kernel.step
@@ -211,7 +234,7 @@ class EarlierTries:
         """Search an earlier try, here and then at the other nodes."""
         key, attempt = search.key, search.attempt
         self._step.stats.count("operations_retried")
-        own = self._attempts.recall(attempt)
+        own = self._operations.find(attempt.operation_id)
         if isinstance(own, Record) and _has(self._local, key, own):
             search.applied(own)
             return
@@ -223,8 +246,17 @@ class EarlierTries:
                 self._fetch(search, record)
 
         is_certain = isinstance(own, Record) or self._attempts.vouches(key, attempt)
-        call = FindCall(self._kernel, self._local, key, known, search.unknown)
+        call = FindCall(self._kernel, self._local, key, partial(self._ask_own, search), known, search.unknown)
         call.start(attempt, search.tried, own, is_certain, search.responsibles, search.deadline_s)
+
+    def _ask_own(self, search: Search, number: int) -> bool:
+        """Fence the earlier attempts here, and answer a search once that is durable; return False to refuse."""
+        attempts, attempt = self._attempts, search.attempt
+        own = attempts.recall(attempt)
+        if not isinstance(own, Record) and (attempts.is_fenced(attempt) or not attempts.vouches(search.key, attempt)):
+            return False
+        self._own_answers.add((number,), OperationFound(number, b"" if own is None else own.to_bytes(), None))
+        return True
 
     def _merged(self, search: Search, entry: bytes | None) -> bool:
         """Merge an entry of other replicas into this node's; if that fails, end the search and return False."""

@@ -9,7 +9,6 @@ see such a write nor be seen by it, and so could undo a delete or an expiry.
 """
 
 import heapq
-from collections import deque
 from collections.abc import Callable
 from random import Random
 from typing import Final
@@ -26,6 +25,7 @@ from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import KeyCheck, PlacedKey
 from crdtkv.node.kernel.requester import WITHDRAWN_TEXT, Requester, Withdrawals
 from crdtkv.node.replica.entry_limits import disk_is_full
+from crdtkv.node.replica.own_answers import OwnAnswers
 from crdtkv.node.replica.replica import Replica
 from crdtkv.quorum.level import majority
 from crdtkv.wire.client_messages import ErrorReply
@@ -52,15 +52,15 @@ class Proposer(RoundOwner):
         local: LocalCopy,
         keys: KeyCheck,
         acceptor: Acceptor,
+        own_answers: OwnAnswers,
         random: Random,
         requests_max: int,
     ) -> None:
         self._kernel = kernel
         self._cluster = kernel.cluster
         self._step = kernel.step
-        self._calls = kernel.calls
         self._replica = replica
-        self._commits = replica.entries.commits
+        self._own_answers = own_answers
         self._local = local
         self._keys = keys
         self._acceptor = acceptor
@@ -77,13 +77,6 @@ class Proposer(RoundOwner):
         self._requests: dict[tuple[bytes, int], QueuedRequest] = {}
         #: A heap of the times at which to look at queues again.
         self._alarms: list[tuple[float, bytes]] = []
-        #: This node's own answers, each with the commit that it waits for and the number of its call.
-        self._syncing: deque[tuple[int, int, Message]] = deque()
-
-    @property
-    def awaits_commit(self) -> bool:
-        """Whether a round may go on by this node's next fsync."""
-        return bool(self._syncing)
 
     def add(self, key: PlacedKey, queued: QueuedRequest) -> None:
         """Queue a request, or refuse it if too many wait or are undecided."""
@@ -140,12 +133,7 @@ class Proposer(RoundOwner):
         return self._alarms[0][0] if self._alarms else None
 
     def run_due(self) -> None:
-        """Count this node's durable answers, then begin a round for each group of keys with the same replicas."""
-        while self._syncing and self._syncing[0][0] <= self._commits.last_durable:
-            _, number, answer = self._syncing.popleft()
-            call = self._calls.get(number)
-            if call is not None:
-                call.answered(self._cluster.node, answer)
+        """Begin a round for each group of keys with the same replicas."""
         now_s = self._step.now.monotonic_s
         while self._alarms and self._alarms[0][0] <= now_s:
             storage_key = heapq.heappop(self._alarms)[1]
@@ -204,7 +192,7 @@ class Proposer(RoundOwner):
 
     def answer_when_durable(self, number: int, answer: Message) -> None:
         """See `RoundOwner`."""
-        self._syncing.append((self._commits.covering, number, answer))
+        self._own_answers.add((number,), answer)
 
     def _queue_of(self, key: PlacedKey) -> KeyQueue:
         queue = self._queues.get(key.storage_key)

@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, ClassVar
 
 from crdtkv.errors import CrdtkvError
 from crdtkv.wire.messages import Message
-from crdtkv.wire.node_messages import ReplicaWritten
 from crdtkv.wire.outgoing import CONGESTED
 
 if TYPE_CHECKING:
@@ -163,10 +162,10 @@ class CallTable:
             return self._calls.get(number)
         return call
 
-    def written(self, replica: str, message: ReplicaWritten) -> None:
-        """Pass the acknowledgment of several writes to each of their calls."""
+    def answer_all(self, numbers: Sequence[object], replica: str, message: Message) -> None:
+        """Pass one answer to several requests to each of their calls."""
         last: Call | None = None
-        for number in message.ids:
+        for number in numbers:
             call = self._calls.get(number) if type(number) is int else None
             if call is not None and call is not last:
                 last = call

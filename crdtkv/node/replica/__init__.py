@@ -10,6 +10,7 @@ tombstone note and its place in the Merkle trees into one commit.
 - What is stored here: `bucket_layout`, `generations`, `held_shards`.
 - For other data centers: `outbox`, `comparison_marks`, `fence`.
 - For slow disks: `disk_gate`.
+- `own_answers`: this node's share in its own quorums.
 
 Invariant: a dot is used once; a result is either durable, or marked as not durable yet. It depends on no other node.
 """

@@ -9,7 +9,6 @@ predecessor (`Offered.builds_on`). Later writes of the key wait until the batch 
 have accepted its last write, the batch is *unsettled*, and `settling` finds out what became of it.
 """
 
-from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
@@ -26,6 +25,7 @@ from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.kernel.requester import Withdrawals
 from crdtkv.node.kernel.responsible import WriteQuorum
 from crdtkv.node.replica.entry_cache import Held
+from crdtkv.node.replica.own_answers import OwnAnswers
 from crdtkv.node.replica.replica import Replica
 from crdtkv.node.replica.writes import Write
 from crdtkv.node.write.mutation import ClientWrite, Mutation
@@ -87,11 +87,12 @@ class Offers(Scheduled):
         local: LocalCopy,
         operations: Operations,
         open_offers: OpenOffers,
+        own_answers: OwnAnswers,
         waiting_max: int,
     ) -> None:
         self._cluster = kernel.cluster
         self._step = kernel.step
-        self._calls = kernel.calls
+        self._own_answers = own_answers
         self._replica = replica
         self._local = local
         self._operations = operations
@@ -101,13 +102,6 @@ class Offers(Scheduled):
         self._waiting: dict[bytes, list[_Waiter]] = {}
         self._room = waiting_max
         self._check_at_s = 0.0
-        #: Commits that store accepted writes and are not durable yet, each with the numbers of the writes' calls.
-        self._syncing: deque[tuple[int, list[int]]] = deque()
-
-    @property
-    def awaits_commit(self) -> bool:
-        """Whether a write in flight may reach its quorum by this node's next fsync."""
-        return any(self._calls.get(number) is not None for _, numbers in self._syncing for number in numbers)
 
     def must_wait(self, mutation: Mutation) -> bool:
         """Return whether the key of a write has an open batch that the write cannot join."""
@@ -219,7 +213,7 @@ class Offers(Scheduled):
                 for target in missed:
                     self._local.add_hint_ref(write.key, target)
         if is_stored:
-            self._syncing.append((self._replica.entries.commits.covering, numbers))
+            self._own_answers.add(numbers, ReplicaWritten([*numbers]))
         if self._waiting:
             for storage_key in closed:
                 self._wake(storage_key)
@@ -240,9 +234,7 @@ class Offers(Scheduled):
         return self._check_at_s if self._waiting or self._settling.has_work else None
 
     def run_due(self) -> None:
-        """Count this node for the writes that it has synced, settle batches, and end overlong waits."""
-        while self._syncing and self._syncing[0][0] <= self._replica.entries.commits.last_durable:
-            self._calls.written(self._cluster.node, ReplicaWritten([*self._syncing.popleft()[1]]))
+        """Settle batches, and end overlong waits."""
         now_s = self._step.now.monotonic_s
         if now_s < self._check_at_s:
             return

@@ -359,12 +359,23 @@ def test_a_node_that_enters_a_new_topology_has_lost_no_records(cluster):
 
 
 def test_a_retry_that_a_later_one_has_fenced_elsewhere_offers_nothing(cluster):
-    cluster.hold(lambda sender, receiver, _: sender == C or K in (sender, receiver))
-    cluster.send(C, cluster.request("x", 3, [K, B]))
+    cluster.hold(lambda sender, receiver, _: (sender, receiver) != (K, C))
+    cluster.send(K, cluster.request("x", 3, [K, B]))
     cluster.heal()
     cluster.stop(K)
     assert refusal(cluster.send(B, cluster.request("x", 2, [K]))) == "unavailable"
     assert cluster.writes_sent() == []
+
+
+def test_a_search_that_cannot_end_leaves_a_slow_coordinator_its_last_replica(cluster):
+    cluster.hold(lambda sender, receiver, message: C in (sender, receiver) or is_write(message))
+    assert cluster.send(K, cluster.request("x")) == []
+    assert cluster.send(B, cluster.request("x", 2, [K])) == []
+    cluster.held = [held for held in cluster.held if C not in held[:2]]
+    cluster.stop(C)
+    cluster.release()
+    assert writer(cluster.send(B, cluster.request("x", 3, [K, B]))) == K
+    assert [Entry.from_bytes(cluster.stored(name, HITS)).state.value for name in (K, B)] == [1, 1]
 
 
 def test_the_note_of_an_offer_shares_the_next_fsync(cluster):
