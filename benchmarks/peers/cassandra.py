@@ -149,6 +149,7 @@ class Cassandra(System):
 
     def _command(self, java: Path, home: Path, jmx_port: int) -> list[str | Path]:
         command: list[str | Path] = [java, f"-Xms{HEAP}", f"-Xmx{HEAP}", "-XX:+UseG1GC"]
+        command += ["-XX:-UseDynamicNumberOfCompilerThreads"]  # a thread that ends takes its CPU time with it
         command += [f"-Dcassandra.jmx.local.port={jmx_port}", f"-Dcassandra.storagedir={home}"]
         command += [f"-Dcassandra.config=file://{home}/conf/cassandra.yaml"]
         command += [f"-Dlogback.configurationFile={home}/conf/logback.xml", "-Djdk.attach.allowAttachSelf=true"]

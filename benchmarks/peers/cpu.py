@@ -1,5 +1,6 @@
 """CPU time of processes and of the whole machine, from `/proc`; NaN where there is none."""
 
+import contextlib
 import math
 import os
 from collections.abc import Iterable
@@ -11,6 +12,16 @@ _TICKS_A_SECOND = os.sysconf("SC_CLK_TCK")
 def of_processes(pids: Iterable[int]) -> float:
     """Return the CPU seconds that these processes have used together."""
     return sum(map(_of_process, pids))
+
+
+def of_jvm_compilers(pids: Iterable[int]) -> float:
+    """Return the CPU seconds that the just-in-time compiler threads of these JVMs have used together."""
+    used_s = 0.0
+    for thread in [thread for pid in pids for thread in Path(f"/proc/{pid}/task").glob("*")]:
+        with contextlib.suppress(OSError):  # other threads come and go
+            if "CompilerThre" in (thread / "comm").read_text():
+                used_s += _used_s(thread)
+    return used_s
 
 
 def wake_ups(pids: Iterable[int]) -> int:
@@ -30,7 +41,11 @@ def of_machine() -> float:
 
 def _of_process(pid: int) -> float:
     try:
-        fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+        return _used_s(Path(f"/proc/{pid}"))
     except OSError:
         return math.nan
+
+
+def _used_s(task: Path) -> float:
+    fields = (task / "stat").read_text().rpartition(")")[2].split()
     return (int(fields[11]) + int(fields[12])) / _TICKS_A_SECOND

@@ -2,15 +2,19 @@
 
 Systems take turns, so that what else the machine does meets all of them; every second round goes through them
 backwards. A system's figure is compared with crdtkv's of the same round, and the medians over the rounds are reported.
+A system that takes minutes to warm up is started only once, and paused between its turns.
 """
 
 import asyncio
+import os
 import tempfile
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
+from signal import SIGCONT, SIGSTOP
 from typing import NamedTuple
 
 from crdtkv.loadgen import closed_loop
@@ -24,6 +28,8 @@ FILLING_WORKERS = 64
 FILLING_TRIES = 50
 #: A rate is steady when the mean of so many periods exceeds that of the ones before by at most this factor.
 STEADY_PERIODS, STEADY_FACTOR, PERIOD_S = 3, 1.05, 10.0
+#: The most CPU that the compilers of a warm system use together.
+COMPILING_CORES = 0.05
 
 
 class Extent(NamedTuple):
@@ -78,31 +84,64 @@ def lacking(system: System, workload: Workload) -> str | None:
 
 async def measure(systems: Sequence[System], extent: Extent, tell: Callable[[str], None]) -> AsyncIterator[Result]:
     """Yield results as they come. A system that does not start is told of, and has none in that round."""
-    for number in range(extent.rounds):
-        for system in systems if number % 2 == 0 else systems[::-1]:
-            tell(f"round {number + 1} of {extent.rounds}: {system.name}")
-            with tempfile.TemporaryDirectory(prefix="crdtkv-side-by-side-") as directory:
+    async with AsyncExitStack() as run:
+        kept: dict[System, _Servers] = {}
+        for number in range(extent.rounds):
+            for system in systems if number % 2 == 0 else systems[::-1]:
+                tell(f"round {number + 1} of {extent.rounds}: {system.name}")
                 try:
-                    async with system.running(Path(directory)) as pids:
-                        async for cell, figures in _cells(system, extent, pids, number, tell):
+                    async with AsyncExitStack() as turn:
+                        if system.compiles_while_running:
+                            if system not in kept:
+                                kept[system] = await run.enter_async_context(_started(system, extent, tell))
+                            servers = kept[system]
+                            servers.signal(SIGCONT)
+                            turn.callback(servers.signal, SIGSTOP)
+                        else:
+                            servers = await turn.enter_async_context(_started(system, extent, tell))
+                        async for cell, figures in _cells(system, extent, servers, number):
                             yield Result(system.name, number, cell, figures)
                 except StartError as error:
                     tell(f"{system.name}: {error}")
 
 
-async def _cells(
-    system: System, extent: Extent, pids: list[int], seed: int, tell: Callable[[str], None]
-) -> AsyncIterator[tuple[Cell, Figures]]:
+class _Servers(NamedTuple):
+    """The processes of a system, and the records that they store."""
+
+    pids: list[int]
+    records: Records
+
+    def signal(self, number: int) -> None:
+        """Send a signal to those that still exist."""
+        for pid in self.pids:
+            with suppress(ProcessLookupError):
+                os.kill(pid, number)
+
+
+@asynccontextmanager
+async def _started(system: System, extent: Extent, tell: Callable[[str], None]) -> AsyncIterator[_Servers]:
+    """Run a system for the time of a block, filled and warmed up."""
     values = values_of(extent.value_bytes)
-    records = Records(extent.records)
-    await _fill(system, extent.records, values)
+    with tempfile.TemporaryDirectory(prefix="crdtkv-side-by-side-") as directory:
+        async with system.running(Path(directory)) as pids:
+            servers = _Servers(pids, Records(extent.records))
+            await _fill(system, extent.records, values)
+            for workload in extent.workloads:
+                if system.compiles_while_running and lacking(system, workload) is None:
+                    await _warm_up(system, workload, servers, values, tell)
+            try:
+                yield servers
+            finally:
+                servers.signal(SIGCONT)
+
+
+async def _cells(system: System, extent: Extent, servers: _Servers, seed: int) -> AsyncIterator[tuple[Cell, Figures]]:
+    values = values_of(extent.value_bytes)
+    pids, records = servers
     for workload in extent.workloads:
         if lacking(system, workload) is not None:
             continue
         variants = system.variants(next(iter(workload.shares)))
-        if system.compiles_while_running:
-            rates = await _warm_up(system, variants[-1], Mix(workload, records), values)
-            tell(f"{system.name} warmed up at {', '.join(f'{rate:,.0f}' for rate in rates)} operations a second")
         for variant in variants:
             for workers in extent.workers:
                 meter = _Meter(pids)
@@ -134,15 +173,27 @@ async def _clients(
         yield carry_out if count > 1 else clients[0]
 
 
-async def _warm_up(system: System, variant: str, mix: Mix, values: list[bytes]) -> list[float]:
-    """Run a workload until its rate is steady; return the rate of each period."""
+async def _warm_up(
+    system: System, workload: Workload, servers: _Servers, values: list[bytes], tell: Callable[[str], None]
+) -> None:
+    """Run a workload until its rate is steady and the JVMs have all but stopped compiling.
+
+    On few cores the rate alone misleads: it stays level for minutes while the compilers take much of the CPU.
+    """
     rates: list[float] = []
-    count, setting = STEADY_PERIODS, Setting(FILLING_WORKERS, 0.0, PERIOD_S)
+    count, setting, compiling = STEADY_PERIODS, Setting(FILLING_WORKERS, 0.0, PERIOD_S), 1.0
+    mix, variant = Mix(workload, servers.records), system.variants(next(iter(workload.shares)))[-1]
+    compilers_s = partial(cpu.of_jvm_compilers, servers.pids)
     async with system.client(FILLING_WORKERS, variant, values) as carry_out:
-        while len(rates) < 2 * count or sum(rates[-count:]) > STEADY_FACTOR * sum(rates[-2 * count : -count]):
-            seen = await closed_loop.measure(mix, carry_out, setting, system.failures, lambda: 0.0)
+        while (
+            compiling > COMPILING_CORES
+            or len(rates) < 2 * count
+            or sum(rates[-count:]) > STEADY_FACTOR * sum(rates[-2 * count : -count])
+        ):
+            seen = await closed_loop.measure(mix, carry_out, setting, system.failures, compilers_s)
             rates.append(len(seen.all.latencies_s) / seen.seconds)
-    return rates
+            compiling = seen.server_cpu_s / seen.seconds
+            tell(f"{system.name} warms up: {rates[-1]:,.0f} operations a second, {compiling:.2f} cores compiling")
 
 
 class _Meter:

@@ -43,7 +43,7 @@ class System(ABC):
     lacks: ClassVar[dict[str, str]] = {}
     #: How long it works before it is measured.
     warm_up_s: ClassVar[float] = 0.5
-    #: Whether it gets faster for minutes, as on a JVM; it then works until its rate is steady before each workload.
+    #: Whether it gets faster for minutes, as on a JVM; it is then warmed up once for all rounds.
     compiles_while_running: ClassVar[bool] = False
     #: How long a client waits before it retries a request during an election.
     retry_wait_s: ClassVar[float] = 0.0
