@@ -88,14 +88,15 @@ class RemoteBus:
         try:
             while True:
                 await self._look(js)
-                await self._pull_until_refused(self._pulling)
+                await self._pull_until_refused(js, self._pulling)
                 await asyncio.sleep(RETRY_S)
         finally:
             await canceled([following])
 
-    async def _pull_until_refused(self, pulling: Pulling) -> None:
+    async def _pull_until_refused(self, js: JetStreamContext, pulling: Pulling) -> None:
         def accepted() -> None:
             self._failures = 0
+            self._run(self._look(js))  # the consumer may be newer than the last look
 
         timer = asyncio.get_running_loop().call_later(ACCEPTED_S, accepted)
         try:

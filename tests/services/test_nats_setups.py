@@ -9,6 +9,7 @@ import pytest
 
 import crdtkv
 from crdtkv.bus.connection import Connection
+from crdtkv.bus.pulling import Pulling
 from crdtkv.config.loader import dump
 from crdtkv.config.model import NatsConfig
 from crdtkv.errors import BusError
@@ -62,6 +63,24 @@ class Site(contextlib.AsyncExitStack):
 async def site(tmp_path):
     async with Site(tmp_path) as site:
         yield site
+
+
+async def test_a_data_center_that_is_added_between_a_look_and_a_pull_learns_that_it_is_known(site, monkeypatch):
+    buses = await site.buses(await site.server())
+    await until(lambda: buses.standing)
+    pull = Pulling.run
+
+    async def add_and_pull(pulling):
+        if buses.standing.was_removed:
+            buses.home.follow_peers(["us"], [])
+            await until(lambda: buses.home._is_prepared)
+        return await pull(pulling)
+
+    monkeypatch.setattr(Pulling, "run", add_and_pull)
+    buses.home.follow_peers([], ["us"])
+    await until(lambda: buses.standing.was_removed)
+    await until(lambda: buses.standing.is_known)
+    await buses.assert_delivers()
 
 
 async def test_replication_continues_when_the_leader_of_three_servers_is_killed(site):

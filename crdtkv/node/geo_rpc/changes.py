@@ -7,6 +7,8 @@ repeating it.
 A data center that was removed may come back with its disks. The others ignore it, because deleted keys on its disks
 would come back everywhere; and a note in their streams tells it, so that its nodes stop and say what to do. While it is
 added again, one after the other forgets that note; a node that is being filled stops only if no data center does.
+Entries can arrive before the node sees that a note is gone, so one that started empty does not stop while it is filled
+until some data center has known it.
 """
 
 from crdtkv.config.checks import check_added
@@ -32,6 +34,8 @@ class DatacenterChanges:
         self._marks = marks
         #: What the other data centers say of this one.
         self._standings: dict[str, StandingElsewhere] = {}
+        #: Whether this node started empty, and has not yet seen that another data center knows this one.
+        self._is_new = not self.has_entries
 
     @property
     def has_entries(self) -> bool:
@@ -56,13 +60,15 @@ class DatacenterChanges:
     def stands(self, standing: StandingElsewhere) -> None:
         """Stop this node if its data center was removed, and it has entries from before; an empty one waits."""
         self._standings[standing.datacenter] = standing
+        if standing.is_known:
+            self._is_new = False
         removers = [name for name, one in self._standings.items() if one.was_removed and name in self._cluster.peers]
         if not removers or any(one.is_known for one in self._standings.values()) or not self.has_entries:
             return
-        if (
-            any(self._marks.kind(name) != EXCHANGE for name in removers)
-            or self._standings.keys() >= self._cluster.peers.keys()
-        ):
+        filling = [name for name in removers if self._marks.kind(name) == EXCHANGE]
+        if filling and self._is_new:
+            return
+        if filling != removers or self._standings.keys() >= self._cluster.peers.keys():
             self._step.effects.stop = self._why_it_stops(removers[0])
 
     def _why_it_stops(self, remover: str) -> str:

@@ -231,6 +231,23 @@ def test_a_data_center_that_is_added_again_goes_on_while_not_all_others_have_fol
     assert stands(world, "eu", is_known=False, was_removed=False) is not None
 
 
+@pytest.mark.parametrize("is_filled_by_eu", [False, True])
+def test_entries_that_arrive_before_the_news_of_being_added_again_stop_no_node(is_filled_by_eu: bool) -> None:
+    world = World()
+    change(world, "us-1", "add", "ap", "nats://ap:4222", [["ap-1", "127.0.0.1", 7601]])
+    for other in ("eu", "ap"):
+        assert stands(world, other, is_known=False, was_removed=True) is None
+    world.is_cut = True
+    change(world, "us-1", "fill", "us")
+    put(world, "us-1", "new")
+    if is_filled_by_eu:
+        world.cores["us-1"].parts.marks.clear("eu")
+    for other in ("ap", "eu"):
+        assert stands(world, other, is_known=False, was_removed=True) is None
+    assert stands(world, "eu", is_known=True, was_removed=False) is None
+    assert stands(world, "eu", is_known=False, was_removed=True) is not None, "it was removed once more"
+
+
 def test_a_node_that_loses_its_disk_while_its_data_center_is_being_filled_waits_to_be_filled_too() -> None:
     world = World(geo=OFTEN, repair={"interval_s": 1})
     world.is_cut = True
