@@ -35,11 +35,19 @@ class AttemptService:
         self._store = store
         self._keys = keys
 
-    def recall(self, attempt: Attempt) -> Record | HandedOn | None:
-        """Return what this node knows of an operation. If the attempt is tentative, fence the earlier ones first."""
+    def recall(self, key: PlacedKey, attempt: Attempt) -> tuple[Record | HandedOn | None, str]:
+        """Return what this node knows of an operation, and the code with which it refuses to tell; "" if it does not.
+
+        If the attempt is tentative, the earlier ones are fenced first.
+        """
         if attempt.number:
             self._fences.fence(attempt.operation_id, attempt.number)
-        return self._operations.find(attempt.operation_id)
+        known = self._operations.find(attempt.operation_id)
+        if isinstance(known, Record):
+            return known, ""
+        if attempt.number and self.is_fenced(attempt):
+            return known, FENCED  # its offer could only end in doubt
+        return known, "" if self.vouches(key, attempt) else IN_DOUBT
 
     def vouches(self, key: PlacedKey, attempt: Attempt) -> bool:
         """Return whether an operation of which this node has no record was not carried out through it."""
@@ -68,12 +76,9 @@ class AttemptService:
     def find_operation(self, node: str, request: FindOperation) -> None:
         """Answer with the record of an operation, and the entry of its key; refuse if this node cannot know."""
         key, attempt = self._keys.from_peer(request.identity), Attempt(request.operation_id)
-        known = self.recall(attempt)
-        if not isinstance(known, Record) and attempt.number and self.is_fenced(attempt):
-            self._step.effects.send(node, Refusal(request.id, FENCED, []))  # its offer could only end in doubt
-            return
-        if not isinstance(known, Record) and not self.vouches(key, attempt):
-            self._step.effects.send(node, Refusal(request.id, IN_DOUBT, []))
+        known, refusal = self.recall(key, attempt)
+        if refusal:
+            self._step.effects.send(node, Refusal(request.id, refusal, []))
             return
         record, entry = (known.to_bytes(), self._local.read(key)[0]) if known is not None else (b"", None)
         self._step.effects.send_when_durable(node, OperationFound(request.id, record, entry))

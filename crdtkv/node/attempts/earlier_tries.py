@@ -91,8 +91,8 @@ class FindCall(Call):
         self.set_timer(step.now.monotonic_s + PATIENCE_S, "patience")
         self.set_timer(deadline_s, "deadline")
         #: Whether this node has yet to be asked: what it denies before it has fenced does not count.
-        self._is_own_last = bool(self._homes) and not isinstance(own, Record)
-        if is_certain and not self._is_own_last:
+        self._must_ask_own = bool(self._homes) and not isinstance(own, Record)
+        if is_certain and not self._must_ask_own:
             self._take(self._cluster.node, own)
         self._ask(self._counted | self._suspects | self._homes)
         self._progress()
@@ -143,17 +143,17 @@ class FindCall(Call):
     def _is_fenced(self, denied: set[str]) -> bool:
         return bool(self._homes) and len(self._homes - denied) <= 1
 
-    def _is_unknown(self, denied: set[str]) -> bool:
+    def _is_ruled_out(self, denied: set[str]) -> bool:
         """Return whether no earlier attempt can take effect if these nodes deny the operation."""
         return len(denied & self._counted) >= self._required and (self._is_fenced(denied) or self._suspects <= denied)
 
     def _progress(self) -> None:
         me = self._cluster.node
-        if self._is_own_last and self._known is None and self._is_unknown(self._denied | {me}):
-            self._is_own_last = False
+        if self._must_ask_own and self._known is None and self._is_ruled_out(self._denied | {me}):
+            self._must_ask_own = False
             if self._ask_own(self.number):
                 self._asked.add(me)
-        is_settled = self._is_unknown(self._denied) or self._known is not None
+        is_settled = self._is_ruled_out(self._denied) or self._known is not None
         if self._asked and ((self._is_patient and not self._is_fenced(self._denied)) or not is_settled):
             return
         self.end()
@@ -251,9 +251,8 @@ class EarlierTries:
 
     def _ask_own(self, search: Search, number: int) -> bool:
         """Fence the earlier attempts here, and answer a search once that is durable; return False to refuse."""
-        attempts, attempt = self._attempts, search.attempt
-        own = attempts.recall(attempt)
-        if not isinstance(own, Record) and (attempts.is_fenced(attempt) or not attempts.vouches(search.key, attempt)):
+        own, refusal = self._attempts.recall(search.key, search.attempt)
+        if refusal:
             return False
         self._own_answers.add((number,), OperationFound(number, b"" if own is None else own.to_bytes(), None))
         return True

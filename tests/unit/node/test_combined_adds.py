@@ -14,7 +14,7 @@ from crdtkv.ring.token import storage_key_of
 from crdtkv.storage import rows
 from crdtkv.wire.client_messages import MutateReply
 from crdtkv.wire.codec import encode_frame
-from crdtkv.wire.compat.attempts import Attempt, attempt_id
+from crdtkv.wire.compat.attempts import attempt_id
 from crdtkv.wire.node_messages import FindOperation, Refusal, ReplicaWritten, WriteReplica
 from tests.unit.node.several_nodes import WALL_MS, is_write
 from tests.unit.node.test_offers import B, C, K, Offering
@@ -51,7 +51,7 @@ class HotSet(Offering):
         return [message for receiver, message in self.writes_sent() if receiver == B]
 
     def recorded(self, node, name):
-        return self.cores[node].parts.attempts.recall(Attempt(name.encode().ljust(16))).counter
+        return self.cores[node].parts.attempts._operations.find(name.encode().ljust(16)).counter
 
     def in_flight(self):
         return len(self.cores[K].parts.kernel.calls)
