@@ -11,7 +11,6 @@ Needs: redis-benchmark; Linux, for the CPU times.
 
 import argparse
 import asyncio
-import os
 import random
 import resource
 import tempfile
@@ -20,6 +19,8 @@ from collections import defaultdict
 from collections.abc import Awaitable
 from pathlib import Path
 from statistics import median
+
+from peers.cpu import of_processes
 
 import crdtkv
 from cluster.one_datacenter import config_of
@@ -41,11 +42,8 @@ COMMANDS = {
 def cpu_s() -> float:
     """Return the CPU time of this process and of its children, running or ended."""
     total = sum(sum(resource.getrusage(who)[:2]) for who in (resource.RUSAGE_SELF, resource.RUSAGE_CHILDREN))
-    for file in Path("/proc/self/task").glob("*/children"):
-        for child in file.read_text().split():
-            fields = Path(f"/proc/{child}/stat").read_text().rpartition(")")[2].split()
-            total += (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-    return total
+    running = [int(pid) for file in Path("/proc/self/task").glob("*/children") for pid in file.read_text().split()]
+    return total + of_processes(running)
 
 
 async def native(kv: crdtkv.Client, name: str, count: int, workers: int) -> float:

@@ -90,15 +90,9 @@ async def measure(systems: Sequence[System], extent: Extent, tell: Callable[[str
             for system in systems if number % 2 == 0 else systems[::-1]:
                 tell(f"round {number + 1} of {extent.rounds}: {system.name}")
                 try:
-                    async with AsyncExitStack() as turn:
-                        if system.compiles_while_running:
-                            if system not in kept:
-                                kept[system] = await run.enter_async_context(_started(system, extent, tell))
-                            servers = kept[system]
-                            servers.signal(SIGCONT)
-                            turn.callback(servers.signal, SIGSTOP)
-                        else:
-                            servers = await turn.enter_async_context(_started(system, extent, tell))
+                    if system.compiles_while_running and system not in kept:
+                        kept[system] = await run.enter_async_context(_started(system, extent, tell))
+                    async with _resumed(kept[system]) if system in kept else _started(system, extent, tell) as servers:
                         async for cell, figures in _cells(system, extent, servers, number):
                             yield Result(system.name, number, cell, figures)
                 except StartError as error:
@@ -133,6 +127,16 @@ async def _started(system: System, extent: Extent, tell: Callable[[str], None]) 
                 yield servers
             finally:
                 servers.signal(SIGCONT)
+
+
+@asynccontextmanager
+async def _resumed(servers: _Servers) -> AsyncIterator[_Servers]:
+    """Let servers that are paused between their turns run for the time of a block."""
+    servers.signal(SIGCONT)
+    try:
+        yield servers
+    finally:
+        servers.signal(SIGSTOP)
 
 
 async def _cells(system: System, extent: Extent, servers: _Servers, seed: int) -> AsyncIterator[tuple[Cell, Figures]]:
