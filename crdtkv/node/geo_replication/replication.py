@@ -281,7 +281,7 @@ class GeoReplication(Scheduled):
             sent_at = self._outbox.confirm(datacenter, message.outbox_seqs)  # type: ignore[arg-type]
             if sent_at is not None:
                 now_s = self._step.now.monotonic_s
-                self._gathering.confirmed(datacenter, now_s - sent_at, now_s)
+                self._pacing.delayed(self._gathering.confirmed(datacenter, now_s - sent_at, now_s), now_s)
 
     def consumer_idle(self, datacenter: str, as_of: float, grace_s: float) -> None:
         """Send rows again that a data center has not confirmed although its consumer has delivered all messages."""

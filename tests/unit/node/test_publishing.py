@@ -2,6 +2,7 @@
 
 import pytest
 
+from crdtkv.encoding import cbor
 from crdtkv.ids import identity_of
 from crdtkv.node.geo_replication.pacing import GATHER_MAX_S
 from crdtkv.node.kernel.events import BusDown, BusMessage, BusUp, Durable, Published
@@ -73,6 +74,18 @@ def test_batches_are_as_far_apart_as_the_last_one_was_late(round_trip_s, gap_s):
     cluster.now_s += gap_s + 0.001
     cluster.handle("eu-1", Durable(0))
     assert cluster.published[-1].entries == 2
+
+
+@pytest.mark.parametrize(("round_trip_s", "is_sent"), [(0.08, True), (1.0, False)])
+def test_a_large_entry_is_sent_less_often_to_a_data_center_that_confirms_late(round_trip_s, is_sent):
+    cluster = publishing()
+    confirmed_after(cluster, 0.08, round_trip_s)
+    for _ in range(2):
+        cluster.now_s += 0.3
+        before = len(cluster.published)
+        cluster.mutate("put", cbor.encode_value("v" * 50_000), at="eu-1", key=identity_of("default", "lww", "large"))
+        cluster.handle("eu-1", Published(cluster.published[-1].number, True))
+    assert (len(cluster.published) > before) == is_sent
 
 
 def test_the_confirmation_of_a_row_that_was_sent_twice_is_not_timed():

@@ -1,5 +1,7 @@
 """Large entries rest between two transfers; small ones do not, and no waiting row is lost."""
 
+import pytest
+
 from crdtkv.node.geo_replication.pacing import BYTES_PER_S, FREE_BYTES, Gathering, Pacing
 from crdtkv.node.kernel.events import BusUp
 from crdtkv.node.replica.comparison_marks import ComparisonMarks
@@ -18,6 +20,19 @@ def test_an_entry_rests_for_as_long_as_its_bytes_take() -> None:
     assert pacing.next_end() == 10.5
     assert pacing.resting(10.5) == frozenset()
     assert pacing.next_end() is None
+
+
+@pytest.mark.parametrize(
+    ("delay_s", "ago_s", "rest_s"), [(0.01, 0, 0.25), (0.5, 0, 2), (0.5, 2.5, 1), (3600, 0, 4), (3600, 20, 0.25)]
+)
+def test_an_entry_rests_longer_while_confirmations_are_late(delay_s, ago_s, rest_s):
+    pacing = Pacing()
+    pacing.delayed(delay_s, 100.0 - ago_s)
+    pacing.delayed(0.0, 100.0)
+    pacing.sent(HOT, BYTES_PER_S // 4, 100.0)
+    pacing.sent(COLD, FREE_BYTES, 100.0)
+    assert pacing.resting(100.0) == {HOT}
+    assert pacing.next_end() == pytest.approx(100 + rest_s)
 
 
 def test_rows_of_keys_that_rest_stay_in_the_outbox_and_the_others_pass_them() -> None:
