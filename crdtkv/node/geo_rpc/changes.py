@@ -5,10 +5,10 @@ An operator sends the same request to all data centers (`crdtkv datacenter`). Ea
 repeating it.
 
 A data center that was removed may come back with its disks. The others ignore it, because deleted keys on its disks
-would come back everywhere; and a note in their streams tells it, so that its nodes stop and say what to do. While it is
-added again, one after the other forgets that note; a node that is being filled stops only if no data center does.
-Entries can arrive before the node sees that a note is gone, so one that started empty does not stop while it is filled
-until some data center has known it.
+would come back everywhere; and a note in their streams tells it, so that its nodes stop and say what to do. Empty nodes
+refuse clients instead, whose writes would reach nobody. While it is added again, one after the other forgets that note;
+a node that is being filled stops only if no data center does. Entries can arrive before the node sees that a note is
+gone, so one that started empty does not stop while it is filled until some data center has known it.
 """
 
 from crdtkv.config.checks import check_added
@@ -58,18 +58,30 @@ class DatacenterChanges:
             self._step.effects.held_proposal = Proposal(known, wanted)
 
     def stands(self, standing: StandingElsewhere) -> None:
-        """Stop this node if its data center was removed, and it has entries from before; an empty one waits."""
+        """Refuse clients while this data center is removed, and stop this node if it has entries from before."""
         self._standings[standing.datacenter] = standing
         if standing.is_known:
             self._is_new = False
-        removers = [name for name, one in self._standings.items() if one.was_removed and name in self._cluster.peers]
-        if not removers or any(one.is_known for one in self._standings.values()) or not self.has_entries:
-            return
-        filling = [name for name in removers if self._marks.kind(name) == EXCHANGE]
-        if filling and self._is_new:
-            return
-        if filling != removers or self._standings.keys() >= self._cluster.peers.keys():
+        removers = self._removers()
+        self._cluster.note_removers(removers)
+        if removers and self.has_entries and not self._may_be_added_again(removers):
             self._step.effects.stop = self._why_it_stops(removers[0])
+
+    def _removers(self) -> list[str]:
+        """Return the data centers that have removed this one; none if one that they have not removed knows it."""
+        standings = [one for name, one in self._standings.items() if name in self._cluster.peers]
+        removers = [one for one in standings if one.was_removed]
+        removed = {name for one in removers for name in one.also_removed}
+        if any(one.is_known and one.datacenter not in removed for one in standings):
+            return []
+        return [one.datacenter for one in removers]
+
+    def _may_be_added_again(self, removers: list[str]) -> bool:
+        """Return whether the entries of this node may be those of a fill, from a data center that knows it by now."""
+        filling = [name for name in removers if self._marks.kind(name) == EXCHANGE]
+        if self._is_new:
+            return bool(filling)
+        return filling == removers and not self._standings.keys() >= self._cluster.peers.keys()
 
     def _why_it_stops(self, remover: str) -> str:
         here = self._cluster.datacenter

@@ -94,6 +94,9 @@ class ShardMap:
         self.fingerprint = b""
         self._use(ring)
         self._configured = list(configured)
+        self._removers: Sequence[str] = ()
+        #: Whether this data center takes no writes of clients, because it was removed or is about to be.
+        self.takes_no_writes = False
         #: By other data center: the nodes that its own topology document has.
         self._peer_nodes: dict[str, tuple[PeerNode, ...]] = {}
         #: By shard.
@@ -184,8 +187,6 @@ class ShardMap:
         #: The step of the ring's changes, and whether one is under way (`ring.changes`).
         self.ring_version = ring.topology.ring_version
         self.is_changing = bool(ring.topology.phase)
-        #: Whether this data center takes no more writes of clients, because it is about to be removed.
-        self.takes_no_writes = ring.topology.is_leaving
         self.features = ring.topology.features
         mine = ring.topology.node(self.node)
         #: Whether this node has lost data and is catching up; not true of one that has yet to enter the topology.
@@ -355,6 +356,12 @@ class ShardMap:
         self.peers = {name: replace(peer, nodes=self._peer_nodes.get(name, peer.nodes)) for name, peer in peers.items()}
         self.peer_of = {node.name: peer.name for peer in self.peers.values() for node in peer.nodes}
         self._holders = {}
+        self.note_removers(self._removers)
+
+    def note_removers(self, datacenters: Sequence[str]) -> None:
+        """Note the data centers that have removed this one from the cluster."""
+        self._removers = [name for name in datacenters if name in self.peers]
+        self.takes_no_writes = self._ring.topology.is_leaving or bool(self._removers)
 
 
 __all__ = ["ClusterView", "Replicas"]

@@ -144,6 +144,8 @@ class StandingElsewhere(NamedTuple):
     datacenter: str
     is_known: bool
     was_removed: bool
+    #: The other data centers that it has removed.
+    also_removed: tuple[str, ...] = ()
 
 
 class DiskSpace(NamedTuple):

@@ -204,20 +204,49 @@ def test_a_data_center_that_leaves_serves_no_client_and_empties_its_outboxes() -
     assert isinstance(put(world, "us-1", "after"), MutateReply)
 
 
-def stands(world: World, datacenter: str, is_known: bool, was_removed: bool) -> str | None:
+def stands(world: World, datacenter: str, is_known: bool, was_removed: bool, also_removed=()) -> str | None:
     """Return why us-1 stops when it hears what another data center says of its own."""
-    standing = StandingElsewhere(datacenter, is_known, was_removed)
+    standing = StandingElsewhere(datacenter, is_known, was_removed, also_removed)
     return world.cores["us-1"].handle([standing], world._now()).stop
 
 
-def test_a_removed_data_center_that_comes_back_with_its_data_stops_and_an_empty_one_waits() -> None:
+def test_a_removed_data_center_that_comes_back_with_its_data_stops() -> None:
     world = World()
-    assert stands(world, "eu", is_known=False, was_removed=True) is None
     put(world, "us-1", "old")
     stopped = stands(world, "eu", is_known=False, was_removed=True)
     assert stopped is not None
     assert "data center us was removed from the cluster, according to eu" in stopped
     assert "crdtkv datacenter add us" in stopped
+
+
+def test_a_removed_data_center_with_empty_disks_refuses_clients_until_it_is_added_again() -> None:
+    world = World()
+    assert stands(world, "eu", is_known=False, was_removed=True) is None
+    for answer in (put(world, "us-1", "k"), put(world, "us-1", "k", "ONE"), get(world, "us-1", "k", "ONE")):
+        assert isinstance(answer, ErrorReply)
+        assert answer.code == "unavailable"
+    assert stands(world, "eu", is_known=False, was_removed=True) is None
+    assert stands(world, "eu", is_known=True, was_removed=False) is None
+    assert isinstance(put(world, "us-1", "k"), MutateReply)
+
+
+def test_the_removal_by_a_data_center_that_is_itself_removed_no_longer_counts() -> None:
+    world = World()
+    stands(world, "eu", is_known=False, was_removed=True)
+    change(world, "us-1", "remove", "eu")
+    assert isinstance(put(world, "us-1", "k"), MutateReply)
+
+
+@pytest.mark.parametrize("who_removed_ap", ["eu", "us", None])
+def test_only_a_data_center_that_is_in_the_cluster_keeps_a_removed_one_running(who_removed_ap) -> None:
+    world = World()
+    change(world, "us-1", "add", "ap", "nats://ap:4222", [["ap-1", "127.0.0.1", 7601]])
+    put(world, "us-1", "old")
+    assert stands(world, "ap", is_known=True, was_removed=False) is None
+    if who_removed_ap == "us":
+        change(world, "us-1", "remove", "ap")
+    stopped = stands(world, "eu", False, True, also_removed=("ap",) if who_removed_ap == "eu" else ())
+    assert (stopped is None) == (who_removed_ap is None)
 
 
 def test_a_data_center_that_is_added_again_goes_on_while_not_all_others_have_followed() -> None:
@@ -237,11 +266,14 @@ def test_entries_that_arrive_before_the_news_of_being_added_again_stop_no_node(i
     change(world, "us-1", "add", "ap", "nats://ap:4222", [["ap-1", "127.0.0.1", 7601]])
     for other in ("eu", "ap"):
         assert stands(world, other, is_known=False, was_removed=True) is None
-    world.is_cut = True
     change(world, "us-1", "fill", "us")
-    put(world, "us-1", "new")
+    put(world, "eu-1", "new")
+    world.settle(1)
+    assert world.cores["us-1"].status()["has_entries"]
+    marks = world.cores["us-1"].parts.marks
+    marks.set("eu", EXCHANGE)
     if is_filled_by_eu:
-        world.cores["us-1"].parts.marks.clear("eu")
+        marks.clear("eu")
     for other in ("ap", "eu"):
         assert stands(world, other, is_known=False, was_removed=True) is None
     assert stands(world, "eu", is_known=True, was_removed=False) is None
