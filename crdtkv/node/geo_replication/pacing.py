@@ -1,13 +1,22 @@
 """When outbox rows wait although the stream would take them: `Pacing` for large entries, `Gathering` under load."""
 
+from collections.abc import Iterable
+from dataclasses import dataclass
+
 FREE_BYTES = 16 * 1024
 BYTES_PER_S = 1024 * 1024
 LEAST_BYTES_PER_S = 64 * 1024
-#: A key rests this many times as long as confirmations are late.
-RESTS_PER_DELAY = 4
-#: The longest delay that counts, and how fast a delay is forgotten, in seconds per second.
-DELAY_MAX_S = 2.0
-DELAY_FORGOTTEN_PER_S = 0.1
+#: How many round trips of a transfer pass before the next one of that key.
+ROUND_TRIPS = 4
+
+
+@dataclass(slots=True)
+class _Transfer:
+    storage_key: bytes
+    size: int
+    sent_at: float
+    waiting_for: set[str]
+    until: float
 
 
 class Pacing:
@@ -15,37 +24,44 @@ class Pacing:
 
     Entries travel whole between data centers. A small one may be sent as often as the stream takes it. A large one
     would fill the stream, and the nodes that apply it, with copies of itself. So after an entry of more than
-    `FREE_BYTES` was sent, its key rests for `size / BYTES_PER_S` seconds; writes in that time go with the next message.
+    `FREE_BYTES` was sent, its key rests; writes in that time go with the next message.
 
-    Merging a collection at that rate can take a whole core of the receiver. Its confirmations are late then, and the
-    key rests for a multiple of that delay, so that the receiver has time for its clients.
+    The rest lasts `ROUND_TRIPS` times as long as the receivers take to confirm, so that they have time for their
+    clients. The resulting rate is kept between `LEAST_BYTES_PER_S` and `BYTES_PER_S`. The outbox cannot time these
+    transfers: the next write replaces their row.
     """
 
     def __init__(self) -> None:
-        self._until: dict[bytes, float] = {}
-        #: When the recent delays will be forgotten.
-        self._delayed_until = 0.0
+        #: By `outbox_seq`.
+        self._transfers: dict[int, _Transfer] = {}
 
-    def delayed(self, delay_s: float, now: float) -> None:
-        """Note by how much a confirmation was late."""
-        self._delayed_until = max(self._delayed_until, now + min(delay_s, DELAY_MAX_S) / DELAY_FORGOTTEN_PER_S)
-
-    def sent(self, storage_key: bytes, size: int, now: float) -> None:
-        """Note that an entry of this size was sent."""
+    def sent(self, outbox_seq: int, storage_key: bytes, size: int, receivers: Iterable[str], now: float) -> None:
+        """Note that an entry of this size was sent to some data centers."""
         if size > FREE_BYTES:
-            delay_s = (self._delayed_until - now) * DELAY_FORGOTTEN_PER_S
-            rest_s = max(size / BYTES_PER_S, RESTS_PER_DELAY * delay_s)
-            self._until[storage_key] = now + min(rest_s, size / LEAST_BYTES_PER_S)
+            until = now + size / LEAST_BYTES_PER_S
+            self._transfers[outbox_seq] = _Transfer(storage_key, size, now, set(receivers), until)
+
+    def confirmed(self, datacenter: str, outbox_seqs: Iterable[int], now: float) -> None:
+        """Shorten the rest of the keys that all their receivers have confirmed by now."""
+        if not self._transfers:
+            return
+        for outbox_seq in outbox_seqs:
+            one = self._transfers.get(outbox_seq)
+            if one is not None:
+                one.waiting_for.discard(datacenter)
+                if not one.waiting_for:
+                    rest_s = max(one.size / BYTES_PER_S, ROUND_TRIPS * (now - one.sent_at))
+                    one.until = min(one.until, one.sent_at + rest_s)
 
     def resting(self, now: float) -> frozenset[bytes]:
         """Return the keys that must not be sent yet."""
-        if self._until:
-            self._until = {storage_key: until for storage_key, until in self._until.items() if until > now}
-        return frozenset(self._until)
+        if self._transfers:
+            self._transfers = {outbox_seq: one for outbox_seq, one in self._transfers.items() if one.until > now}
+        return frozenset([one.storage_key for one in self._transfers.values()])
 
     def next_end(self) -> float | None:
         """Return when the first rest ends, None if no key rests."""
-        return min(self._until.values(), default=None)
+        return min([one.until for one in self._transfers.values()], default=None)
 
 
 #: The longest time between two batches while rows wait.
@@ -78,10 +94,9 @@ class Gathering:
         """Note that a batch has left."""
         self._sent_at = now
 
-    def confirmed(self, datacenter: str, round_trip_s: float, now: float) -> float:
-        """Note that a data center has confirmed a batch, so long after it left; return by how much that is late."""
+    def confirmed(self, datacenter: str, round_trip_s: float, now: float) -> None:
+        """Note that a data center has confirmed a batch, so long after it left."""
         shortest_s, _, at = self._trips.get(datacenter, (round_trip_s, 0.0, now))
         shortest_s = min(round_trip_s, shortest_s + (now - at) * FORGOTTEN_PER_S)
         self._trips[datacenter] = (shortest_s, round_trip_s - shortest_s, now)
         self._gap_s = min(GATHER_MAX_S, *[delay_s for _, delay_s, _ in self._trips.values()])
-        return round_trip_s - shortest_s

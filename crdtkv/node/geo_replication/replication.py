@@ -11,6 +11,7 @@ a collection of tombstones is refused in the same way (`replica.fence`).
 """
 
 from collections.abc import Sequence
+from typing import cast
 
 from crdtkv.errors import CrdtkvError, ProtocolError
 from crdtkv.ids import Actor, actor_name, node_of, parse_identity
@@ -224,6 +225,7 @@ class GeoReplication(Scheduled):
         content: list[object] = []
         size = 0
         taken = 0
+        holders = self._cluster.holders(self._cluster.shards.shard_of(batch[0][1]))
         for outbox_seq, storage_key in batch:
             entry = self._replica.entries.encoded(storage_key)
             if entry is not None and content and size + len(entry) > BATCH_BYTES:
@@ -237,7 +239,7 @@ class GeoReplication(Scheduled):
             else:
                 content.append([outbox_seq, identity_in(storage_key), entry])
                 size += len(entry)
-                self._pacing.sent(storage_key, len(entry), self._step.now.monotonic_s)
+                self._pacing.sent(outbox_seq, storage_key, len(entry), holders, self._step.now.monotonic_s)
         if content:
             self._gathering.sent(self._step.now.monotonic_s)
             message = GeoBatch(self._cluster.node, self._sender, content, self._fence.number)
@@ -278,10 +280,11 @@ class GeoReplication(Scheduled):
             raise ProtocolError(f"{datacenter!r} confirms for {message.datacenter!r}")
         if message.actor == self._sender:
             self._fence.heard(message.fence)
-            sent_at = self._outbox.confirm(datacenter, message.outbox_seqs)  # type: ignore[arg-type]
+            now_s, outbox_seqs = self._step.now.monotonic_s, cast("list[int]", message.outbox_seqs)
+            self._pacing.confirmed(datacenter, outbox_seqs, now_s)
+            sent_at = self._outbox.confirm(datacenter, outbox_seqs)
             if sent_at is not None:
-                now_s = self._step.now.monotonic_s
-                self._pacing.delayed(self._gathering.confirmed(datacenter, now_s - sent_at, now_s), now_s)
+                self._gathering.confirmed(datacenter, now_s - sent_at, now_s)
 
     def consumer_idle(self, datacenter: str, as_of: float, grace_s: float) -> None:
         """Send rows again that a data center has not confirmed although its consumer has delivered all messages."""

@@ -76,16 +76,21 @@ def test_batches_are_as_far_apart_as_the_last_one_was_late(round_trip_s, gap_s):
     assert cluster.published[-1].entries == 2
 
 
-@pytest.mark.parametrize(("round_trip_s", "is_sent"), [(0.08, True), (1.0, False)])
-def test_a_large_entry_is_sent_less_often_to_a_data_center_that_confirms_late(round_trip_s, is_sent):
+@pytest.mark.parametrize(("round_trip_s", "rest_s"), [(0.01, 0.25), (0.5, 2.0)])
+def test_a_large_entry_that_is_written_again_waits_longer_for_a_slow_receiver(round_trip_s, rest_s):
     cluster = publishing()
-    confirmed_after(cluster, 0.08, round_trip_s)
-    for _ in range(2):
-        cluster.now_s += 0.3
-        before = len(cluster.published)
-        cluster.mutate("put", cbor.encode_value("v" * 50_000), at="eu-1", key=identity_of("default", "lww", "large"))
-        cluster.handle("eu-1", Published(cluster.published[-1].number, True))
-    assert (len(cluster.published) > before) == is_sent
+    value, key = cbor.encode_value("v" * 256 * 1024), identity_of("default", "lww", "large")
+    cluster.mutate("put", value, at="eu-1", key=key)
+    (publish,) = cluster.published
+    cluster.handle("eu-1", Published(publish.number, True))
+    cluster.mutate("put", value, at="eu-1", key=key)
+    cluster.now_s += round_trip_s
+    batch = decode_frame(publish.payload).messages[-1]
+    cluster.handle("eu-1", BusMessage(encode_for_bus(Confirm("us", batch.actor, [batch.rows[0][0]])), "us"))
+    for wait_s, published in ((rest_s - round_trip_s - 0.02, 1), (0.04, 2)):
+        cluster.now_s += wait_s
+        cluster.handle("eu-1", Durable(0))
+        assert len(cluster.published) == published
 
 
 def test_the_confirmation_of_a_row_that_was_sent_twice_is_not_timed():

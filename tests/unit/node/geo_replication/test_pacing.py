@@ -14,24 +14,22 @@ HOT, COLD = b"hot", b"cold"
 
 def test_an_entry_rests_for_as_long_as_its_bytes_take() -> None:
     pacing = Pacing()
-    pacing.sent(HOT, BYTES_PER_S // 2, 10.0)
-    pacing.sent(COLD, FREE_BYTES, 10.0)
+    pacing.sent(1, HOT, BYTES_PER_S // 2, ["us"], 10.0)
+    pacing.sent(2, COLD, FREE_BYTES, ["us"], 10.0)
+    pacing.confirmed("us", [1, 2], 10.01)
     assert pacing.resting(10.4) == {HOT}
     assert pacing.next_end() == 10.5
     assert pacing.resting(10.5) == frozenset()
     assert pacing.next_end() is None
 
 
-@pytest.mark.parametrize(
-    ("delay_s", "ago_s", "rest_s"), [(0.01, 0, 0.25), (0.5, 0, 2), (0.5, 2.5, 1), (3600, 0, 4), (3600, 20, 0.25)]
-)
-def test_an_entry_rests_longer_while_confirmations_are_late(delay_s, ago_s, rest_s):
+@pytest.mark.parametrize(("round_trip_s", "rest_s"), [(0.02, 0.25), (0.5, 2), (3, 4), (None, 4)])
+def test_the_slowest_receiver_sets_the_rest_within_bounds(round_trip_s, rest_s):
     pacing = Pacing()
-    pacing.delayed(delay_s, 100.0 - ago_s)
-    pacing.delayed(0.0, 100.0)
-    pacing.sent(HOT, BYTES_PER_S // 4, 100.0)
-    pacing.sent(COLD, FREE_BYTES, 100.0)
-    assert pacing.resting(100.0) == {HOT}
+    pacing.sent(1, HOT, BYTES_PER_S // 4, ["us", "ap"], 100.0)
+    pacing.confirmed("us", [1], 100.01)
+    if round_trip_s is not None:
+        pacing.confirmed("ap", [1], 100 + round_trip_s)
     assert pacing.next_end() == pytest.approx(100 + rest_s)
 
 
