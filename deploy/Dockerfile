@@ -2,7 +2,7 @@
 #     docker build --file deploy/Dockerfile --target node --tag crdtkv .
 # The base images and pip's options are arguments, so that a site without internet builds from what it has
 # (deploy/README.md). The target `client` is the same with the `nats` CLI beside it.
-ARG PYTHON_IMAGE=python:3.12-slim-bookworm
+ARG PYTHON_IMAGE=python:3.14-slim-bookworm
 ARG NATS_BOX_IMAGE=natsio/nats-box:0.20.2
 
 FROM ${PYTHON_IMAGE} AS build

@@ -14,7 +14,7 @@ x-build: &build
   context: ..
   dockerfile: deploy/Dockerfile
   args:
-    PYTHON_IMAGE: ${CRDTKV_PYTHON_IMAGE:-python:3.12-slim-bookworm}
+    PYTHON_IMAGE: ${CRDTKV_PYTHON_IMAGE:-python:3.14-slim-bookworm}
     NATS_BOX_IMAGE: ${CRDTKV_NATS_BOX_IMAGE:-natsio/nats-box:0.20.2}
     PIP_OPTIONS: ${CRDTKV_PIP_OPTIONS:-}
     PACKAGE: ${CRDTKV_PACKAGE:-compiled}
