@@ -8,7 +8,7 @@ A data center that was removed may come back with its disks. The others ignore i
 would come back everywhere; and a note in their streams tells it, so that its nodes stop and say what to do. Empty nodes
 refuse clients instead, whose writes would reach nobody. While it is added again, one after the other forgets that note;
 a node that is being filled stops only if no data center does. Entries can arrive before the node sees that a note is
-gone, so one that started empty does not stop while it is filled until some data center has known it.
+gone, so one that saw the note while empty does not stop during its fill until some data center has known it.
 """
 
 from crdtkv.config.checks import check_added
@@ -34,8 +34,8 @@ class DatacenterChanges:
         self._marks = marks
         #: What the other data centers say of this one.
         self._standings: dict[str, StandingElsewhere] = {}
-        #: Whether this node started empty, and has not yet seen that another data center knows this one.
-        self._is_new = not self.has_entries
+        #: Whether this node was empty when it saw a note of the removal, and no data center has known it since.
+        self._is_new = False
 
     @property
     def has_entries(self) -> bool:
@@ -64,7 +64,11 @@ class DatacenterChanges:
             self._is_new = False
         removers = self._removers()
         self._cluster.note_removers(removers)
-        if removers and self.has_entries and not self._may_be_added_again(removers):
+        if not removers:
+            return
+        if not self.has_entries:
+            self._is_new = True
+        elif not self._may_be_added_again(removers):
             self._step.effects.stop = self._why_it_stops(removers[0])
 
     def _removers(self) -> list[str]:

@@ -8,6 +8,7 @@ from crdtkv.crdt.entry import Entry
 from crdtkv.encoding import cbor
 from crdtkv.errors import ValueTooLarge
 from crdtkv.ids import identity_of
+from crdtkv.node.geo_replication.pacing import LEAST_BYTES_PER_S
 from crdtkv.node.kernel.events import BusUp, Published
 from crdtkv.ring.token import storage_key_of
 from crdtkv.storage import rows
@@ -218,7 +219,7 @@ def test_a_large_entry_that_is_written_without_end_goes_to_other_data_centers_no
         cluster.mutate("add", cbor.encode_value(number), key=SET)
         cluster.handle(first, Published(len(cluster.published), True))
     assert len(cluster.published) == 1
-    cluster.run(1)
+    cluster.run(size / LEAST_BYTES_PER_S)  # nobody confirms it
     assert len(cluster.published) == 2
     assert size < len(cluster.published[1].payload)
     assert all_equal(cluster, SET) in cluster.published[1].payload
