@@ -149,7 +149,7 @@ async def test_the_audit_log_has_what_operators_change_and_what_is_forbidden(sec
 
     async def audited() -> dict[tuple[str, str], str]:
         lines = "".join(node.log_file.read_text() for node in secure.cluster.nodes.values()).splitlines()
-        told = [json.loads(line[line.index("{") :]) for line in lines if '"key_hash"' in line]
+        told = [json.loads(line[line.index("{") :]) for line in lines if '"action": ' in line]
         assert "order:audited" not in str(told)
         return {(one["user"].rpartition("/")[2], one["action"]): one["outcome"] for one in told}
 
