@@ -3,13 +3,14 @@
 One data center of three nodes is filled with incompressible values up to each size in `--keys`. At each size the nodes
 are killed and restarted before anything is read. Restart CPU is the total of all nodes until their Merkle trees are
 ready. Write amplification counts the bytes that one node sends to the disk, log included, per byte of value (Linux
-only). The operating system's page cache stays warm.
+only). The operating system's page cache stays warm. Each round has a new cluster.
 
-Run: python benchmarks growth [--keys 20000 200000 2000000] [--value-bytes 1000] [--memory-mib 412] [--plot FILE.svg]
+Run: python benchmarks growth [--keys 20000 200000 2000000] [--rounds 5] [--value-bytes 1000] [--plot FILE.svg]
 """
 
 import argparse
 import asyncio
+import importlib.util
 import random
 import shutil
 import statistics
@@ -20,6 +21,7 @@ from pathlib import Path
 
 import crdtkv
 from cluster.one_datacenter import config_of
+from cluster.spread import spread
 from crdtkv.autoscale.utilisation import cpu_seconds
 from crdtkv.cli.processes import run_loop
 from crdtkv.client.for_each import for_each
@@ -34,6 +36,9 @@ PANELS = {
     "Milliseconds": ("one quorum get, ms", "scan of 10 keys, ms", "range of 10 keys, ms"),
     "CPU seconds, three nodes": ("restart CPU, s",),
 }
+
+#: By name of the figure and number of keys: its value in each round.
+Results = dict[str, dict[int, list[float]]]
 
 
 def key_of(number: int) -> str:
@@ -125,7 +130,7 @@ async def read(kv: crdtkv.Client, keys: int) -> dict[str, float]:
     }
 
 
-def draw(results: dict[int, dict[str, float]], file: Path) -> None:
+def draw(results: Results, file: Path) -> None:
     """Plot rates, latencies and the cost of a restart over the number of keys; requires matplotlib."""
     import matplotlib as mpl
     from matplotlib.figure import Figure
@@ -133,7 +138,9 @@ def draw(results: dict[int, dict[str, float]], file: Path) -> None:
     figure = Figure(figsize=(11, 3.2), layout="constrained")
     for panel, (unit, names) in zip(figure.subplots(1, len(PANELS)), PANELS.items(), strict=True):
         for name in names:
-            panel.plot([*results], [one[name] for one in results.values()], marker="o", label=name.split(",")[0])
+            sizes, rounds = [*results[name]], results[name].values()
+            panel.plot(sizes, [*map(statistics.median, rounds)], marker="o", label=name.split(",")[0])
+            panel.fill_between(sizes, [*map(min, rounds)], [*map(max, rounds)], alpha=0.2)
         panel.set(xscale="log", xlabel="Keys", ylabel=unit, ylim=(0, 1.5 * panel.get_ylim()[1]))
         panel.spines[["top", "right"]].set_visible(False)
         panel.legend(frameon=False, loc="upper left")
@@ -141,9 +148,8 @@ def draw(results: dict[int, dict[str, float]], file: Path) -> None:
         figure.savefig(file)
 
 
-async def main(sizes: list[int], value_bytes: int, memory_mib: int) -> dict[int, dict[str, float]]:
-    """Print the figures of each size as soon as they are known, and return them all."""
-    results = {}
+async def measure(sizes: list[int], value_bytes: int, memory_mib: int, results: Results) -> None:
+    """Add one round to the results, and print the figures of each size as soon as they are known."""
     config = config_of(1, NODES).model_copy(update={"storage": StorageConfig(memory_mib=memory_mib)})
     with tempfile.TemporaryDirectory(prefix="crdtkv-growth-") as directory:
         needed = 1.5 * NODES * sizes[-1] * (value_bytes + 200)
@@ -157,19 +163,32 @@ async def main(sizes: list[int], value_bytes: int, memory_mib: int) -> dict[int,
                 print(f"{keys:,} keys")
                 for name, figure in figures.items():
                     print(f"  {name:<34}{figure:>12,.2f}", flush=True)
-                results[keys] = figures
-    return results
+                    results.setdefault(name, {}).setdefault(keys, []).append(figure)
 
 
-if __name__ == "__main__":
+def main() -> None:
+    """Run the rounds, then print their medians and ranges."""
     parser = argparse.ArgumentParser(description=(__doc__ or "").split("\n", 1)[0])
     parser.add_argument("--keys", type=int, nargs="+", default=[20_000, 200_000, 2_000_000])
+    parser.add_argument("--rounds", type=int, default=1)
     parser.add_argument("--value-bytes", type=int, default=1000)
     parser.add_argument("--memory-mib", type=int, default=412)
     parser.add_argument("--plot", type=Path, metavar="FILE.svg")
-    arguments = parser.parse_args()
-    if min(arguments.keys) <= FEW or arguments.value_bytes < 1:
-        parser.error(f"--keys must be above {FEW}, and --value-bytes above 0")
-    measured = run_loop(main(sorted(set(arguments.keys)), arguments.value_bytes, arguments.memory_mib))
-    if arguments.plot:
-        draw(measured, arguments.plot)
+    options = parser.parse_args()
+    if min(options.keys) <= FEW or min(options.value_bytes, options.rounds) < 1:
+        parser.error(f"--keys must be above {FEW}, and --rounds and --value-bytes above 0")
+    if options.plot and importlib.util.find_spec("matplotlib") is None:
+        parser.error("--plot requires matplotlib")
+    sizes, results = sorted(set(options.keys)), Results()
+    for _ in range(options.rounds):
+        run_loop(measure(sizes, options.value_bytes, options.memory_mib, results))
+    print("\n| Keys | " + " | ".join(f"{keys:,}" for keys in sizes) + " |\n" + "|---" * (1 + len(sizes)) + "|")
+    for name, by_size in results.items():
+        cells = [spread(rounds, ",.0f" if min(rounds) >= 25 else ".1f") for rounds in by_size.values()]
+        print(f"| {name} | " + " | ".join(cells) + " |")
+    if options.plot:
+        draw(results, options.plot)
+
+
+if __name__ == "__main__":
+    main()

@@ -17,6 +17,7 @@ from random import Random
 import crdtkv
 from cluster.one_datacenter import config_of
 from cluster.shapes import KEYS, Cost, Meter, Operation, closed_loop
+from cluster.spread import spread
 from crdtkv.local.cluster import LocalCluster
 from crdtkv.runtime.event_loop import new_event_loop
 
@@ -47,8 +48,7 @@ async def run(options: argparse.Namespace, directory: Path) -> None:
     for name, rounds in costs.items():
         ratios = [own.per_s / base.per_s for own, base in zip(rounds, first_load, strict=True)]
         per_s, cpu_us, _ = map(statistics.median, zip(*rounds, strict=True))
-        relative = f"{statistics.median(ratios):.2f} ({min(ratios):.2f}-{max(ratios):.2f})"
-        print(f"| {name} | {per_s:,.0f} | {relative} | {cpu_us:,.0f} |")
+        print(f"| {name} | {per_s:,.0f} | {spread(ratios, '.2f')} | {cpu_us:,.0f} |")
 
 
 def main() -> None:

@@ -2,8 +2,9 @@
 
 Each scenario gets a new data center of three nodes, whose caches and memtables are first filled with large values.
 Then the pressure lasts for `--seconds`. The last columns count the calls that succeeded and failed meanwhile.
+The scenarios take turns for `--rounds`; the final table has the median and range of the highest peak of each round.
 
-Run: python benchmarks memory [SCENARIO...] [--memory-mib 256] [--seconds 5] [--clients 100] [--in-flight 2000]
+Run: python benchmarks memory [SCENARIO...] [--memory-mib 256] [--seconds 5] [--rounds 5] [--in-flight 2000]
 """
 
 import argparse
@@ -21,6 +22,7 @@ from pathlib import Path
 import crdtkv
 from cluster.growth import peak_mib
 from cluster.one_datacenter import config_of
+from cluster.spread import spread
 from crdtkv.cli.processes import run_loop
 from crdtkv.client.for_each import for_each
 from crdtkv.config.model import StorageConfig
@@ -161,8 +163,8 @@ def connect(cluster: LocalCluster, timeout: float) -> AbstractAsyncContextManage
     return crdtkv.connect(cluster.config, datacenter="eu", timeout=timeout, failover=False)
 
 
-async def measure(scenario: str, options: argparse.Namespace) -> None:
-    """Run a scenario on a new cluster, and print its line."""
+async def measure(scenario: str, options: argparse.Namespace) -> float:
+    """Run a scenario on a new cluster, print its line, and return the highest ratio of any node."""
     is_geo = scenario == "cut_datacenter"
     storage = StorageConfig(memory_mib=options.memory_mib)
     config = config_of(2 if is_geo else 1, 3).model_copy(update={"storage": storage})
@@ -173,16 +175,23 @@ async def measure(scenario: str, options: argparse.Namespace) -> None:
             await pressure.fill()
             began = time.monotonic()
             await getattr(pressure, scenario)()
-            ratios = " ".join(f"{peak_mib(node.pid) / options.memory_mib:.2f}" for node in cluster.nodes.values())
+            peaks = [peak_mib(node.pid) / options.memory_mib for node in cluster.nodes.values()]
+            ratios = " ".join(f"{peak:.2f}" for peak in peaks)
             ok, failed, took_s = pressure.ended["ok"], pressure.ended["failed"], time.monotonic() - began
             print(f"{scenario:<17}{ratios:<31}{took_s:>8.0f}{ok:>9,}{failed:>9,}", flush=True)
+            return max(peaks)
 
 
 async def main(options: argparse.Namespace) -> None:
     """Run the chosen scenarios."""
     print(f"{'scenario':<17}{f'peak of each node / {options.memory_mib} MiB':<31}{'seconds':>8}{'ok':>9}{'failed':>9}")
-    for scenario in options.scenarios or SCENARIOS:
-        await measure(scenario, options)
+    peaks = {scenario: list[float]() for scenario in options.scenarios or SCENARIOS}
+    for _ in range(options.rounds):
+        for scenario, rounds in peaks.items():
+            rounds.append(await measure(scenario, options))
+    print("\n| Scenario | Peak (range) |\n|---|---|")
+    for scenario, rounds in peaks.items():
+        print(f"| {scenario} | {spread(rounds, '.0%')} |")
 
 
 if __name__ == "__main__":
@@ -190,6 +199,7 @@ if __name__ == "__main__":
     parser.add_argument("scenarios", nargs="*", metavar="SCENARIO", help=", ".join(SCENARIOS))
     parser.add_argument("--memory-mib", type=int, default=256)
     parser.add_argument("--seconds", type=float, default=5.0)
+    parser.add_argument("--rounds", type=int, default=1)
     parser.add_argument("--value-kib", type=int, default=256)
     parser.add_argument("--fill-mib", type=int, default=128, help="total size of the large values")
     parser.add_argument("--clients", type=int, default=100, help="stalled readers per node")
@@ -200,4 +210,6 @@ if __name__ == "__main__":
         parser.error(f"SCENARIO must be one of {', '.join(SCENARIOS)}, not {min(unknown)}")
     if not 0 < arguments.value_kib <= min(500, arguments.fill_mib * 1024):
         parser.error("--value-kib must be from 1 to 500, and fit into --fill-mib")
+    if arguments.rounds < 1:
+        parser.error("--rounds must be above 0")
     run_loop(main(arguments))

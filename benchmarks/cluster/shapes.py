@@ -29,6 +29,7 @@ from peers import cpu
 
 import crdtkv
 from cluster.one_datacenter import config_of
+from cluster.spread import spread
 from crdtkv.local.cluster import LocalCluster
 from crdtkv.operations.lag import is_behind, lag_after
 from crdtkv.runtime.event_loop import new_event_loop
@@ -190,8 +191,7 @@ def main() -> None:
         idle, *columns = zip(*results, strict=True)
         cells = [str(shape), f"{statistics.median(idle):.2f}"]
         for per_s, cpu_us, wake_ups in (columns[:3], columns[3:]):
-            spread = f"{statistics.median(cpu_us):,.0f} ({min(cpu_us):,.0f}-{max(cpu_us):,.0f})"
-            cells += [f"{statistics.median(per_s):,.0f}", spread, f"{statistics.median(wake_ups):.2f}"]
+            cells += [f"{statistics.median(per_s):,.0f}", spread(cpu_us, ",.0f"), f"{statistics.median(wake_ups):.2f}"]
         print("| " + " | ".join(cells) + " |")
     if options.plot is not None:
         draw(rounds, options.plot)
