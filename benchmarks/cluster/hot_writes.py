@@ -18,11 +18,14 @@ import crdtkv
 from cluster.one_datacenter import config_of
 from cluster.shapes import KEYS, Cost, Meter, Operation, closed_loop
 from cluster.spread import spread
+from crdtkv.config.model import LimitsConfig
 from crdtkv.local.cluster import LocalCluster
 from crdtkv.runtime.event_loop import new_event_loop
 
 VALUE = bytes(100)
 FILLED_AT_ONCE = 1000
+#: More than a member takes in an entry.
+MEMBER_BYTES = 50
 
 
 async def run(options: argparse.Namespace, directory: Path) -> None:
@@ -33,7 +36,10 @@ async def run(options: argparse.Namespace, directory: Path) -> None:
         "Increments of one counter": lambda kv, _: kv.counter("hot").increment(),
         "Adds to one set": lambda kv, _: kv.set("hot").add(f"member:{random.randrange(options.members)}"),
     }
-    async with LocalCluster(config_of(1, 3), directory) as cluster, contextlib.AsyncExitStack() as opened:
+    config = config_of(1, 3)
+    entry_kib = max(config.limits.entry_kib, options.members * MEMBER_BYTES // 1024)
+    config = config.model_copy(update={"limits": LimitsConfig(entry_kib=entry_kib)})
+    async with LocalCluster(config, directory) as cluster, contextlib.AsyncExitStack() as opened:
         clients = [await opened.enter_async_context(crdtkv.connect(cluster.config)) for _ in range(options.clients)]
         await clients[0].put_many({f"key:{number}": VALUE for number in range(KEYS)})
         members = [f"member:{number}" for number in range(options.members)]

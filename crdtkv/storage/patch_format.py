@@ -8,7 +8,9 @@ A patch is `[length before, length after, start, end, bytes, start, end, …]`: 
 `start` to `end` are replaced. Places are in order and do not overlap.
 """
 
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Sequence
+from itertools import accumulate
 from typing import NamedTuple
 
 from crdtkv.encoding import cbor
@@ -21,6 +23,8 @@ _RUN = 32
 _NEAR = 4
 #: The bytes of a typical change.
 _SHORT = 8
+#: A value is patched in blocks of this size, because a splice moves all bytes behind it.
+BLOCK_BYTES = 16 * 1024
 
 
 class Splice(NamedTuple):
@@ -58,23 +62,41 @@ def encoded(splices: Iterable[Splice], length_before: int, length_after: int) ->
     return cbor.encode([length_before, length_after, *(part for splice in splices for part in splice)])
 
 
-def apply(value: bytearray, patch: bytes) -> None:
-    """Apply a patch to the value before it, in place.
+def patched(base: bytes, patches: Iterable[bytes]) -> bytes:
+    """Return a value after some patches, each made for the result of the one before.
 
     Raises:
-        DamagedStore: the patch is malformed, or was not made for this value.
+        DamagedStore: a patch is malformed, or was not made for its value.
     """
-    try:
-        length_before, length_after, *parts = cbor.decode_own(patch)
-        splices = [Splice(*parts[at : at + 3]) for at in range(0, len(parts), 3)]
-        is_for_this = length_before == len(value)
-        # From the end on, so that earlier places stay where they are.
-        for start, end, replacement in reversed(splices if is_for_this else []):
-            value[start:end] = replacement
-    except (ProtocolError, ValueError, TypeError) as error:
-        raise DamagedStore(f"a patch of a stored entry cannot be read: {error}") from None
-    if not is_for_this or len(value) != length_after:
-        raise DamagedStore("a patch of a stored entry does not fit what it changes")
+    blocks = [bytearray(base[at : at + BLOCK_BYTES]) for at in range(0, len(base) + 1, BLOCK_BYTES)]
+    for patch in patches:
+        try:
+            fits = _apply(blocks, patch)
+        except (ProtocolError, ValueError, TypeError) as error:
+            raise DamagedStore(f"a patch of a stored entry cannot be read: {error}") from None
+        if not fits:
+            raise DamagedStore("a patch of a stored entry does not fit what it changes")
+    return b"".join(blocks)
+
+
+def _apply(blocks: list[bytearray], patch: bytes) -> bool:
+    """Apply a patch to the blocks of a value, in place; return whether it was made for that value."""
+    length_before, length_after, *parts = cbor.decode_own(patch)
+    offsets = [0, *accumulate(map(len, blocks))]
+    untouched = offsets.pop()
+    if length_before != untouched:
+        return False
+    # From the end on, so that earlier places stay where they are.
+    for at in reversed(range(0, len(parts), 3)):
+        start, end, replacement = parts[at : at + 3]
+        if not 0 <= start <= end <= untouched:
+            return False
+        first = bisect_right(offsets, start) - 1
+        for later in range(first + 1, bisect_left(offsets, end)):
+            del blocks[later][: end - offsets[later]]
+        blocks[first][start - offsets[first] : end - offsets[first]] = replacement
+        untouched = start
+    return bool(length_after == sum(map(len, blocks)))
 
 
 def _equal_pieces(before: Pieces, old: int, after: Pieces, new: int) -> int:

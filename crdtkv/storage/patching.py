@@ -234,12 +234,10 @@ class PatchingStore:
         written = self._patches_of(storage_key)
         if not written:
             return value[_HEAD_BYTES:]
-        whole = bytearray(value[_HEAD_BYTES:])
         for number, (patch_row, patch) in enumerate(written, 1):
             if patch_row != rows.patch_row(storage_key, number) or patch[:TAG_BYTES] != tag:
                 raise DamagedStore("a patch of a stored entry is missing, or belongs to another one")
-            patch_format.apply(whole, patch[TAG_BYTES:])
-        return bytes(whole)
+        return patch_format.patched(value[_HEAD_BYTES:], [patch[TAG_BYTES:] for _, patch in written])
 
     def _patches_of(self, storage_key: bytes) -> list[Row]:
         # Most entries have no patches, and a Bloom filter answers a get, but not a scan. The second get finds a gap.

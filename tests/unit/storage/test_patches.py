@@ -1,5 +1,7 @@
 """Patches: whatever changed, the value before and the patch give exactly the value after, and nothing else is taken."""
 
+from itertools import accumulate, pairwise
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -21,10 +23,20 @@ def edited(before: list[bytes], changes: list[tuple[int, str, bytes]]) -> list[b
     return after
 
 
-def patched(before: list[bytes], after: list[bytes]) -> bytes:
-    value, wanted = bytearray(b"".join(before)), b"".join(after)
-    patches.apply(value, patches.encoded(patches.differences(before, after), len(value), len(wanted)))
-    return bytes(value)
+def patched(*versions: list[bytes]) -> bytes:
+    written = [
+        patches.encoded(patches.differences(before, after), sum(map(len, before)), sum(map(len, after)))
+        for before, after in pairwise(versions)
+    ]
+    return patches.patched(b"".join(versions[0]), written)
+
+
+@given(pieces, st.lists(edits, max_size=4), st.integers(1, 9))
+def test_successive_patches_may_span_empty_and_fill_blocks(base, rounds, block_bytes):
+    versions = list(accumulate(rounds, edited, initial=base))
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(patches, "BLOCK_BYTES", block_bytes)
+        assert patched(*versions) == b"".join(versions[-1])
 
 
 @given(pieces, edits)
@@ -71,6 +83,8 @@ GOOD = patches.encoded([patches.Splice(1, 2, b"xy")], 3, 4)
         cbor.encode([3, 4, 1, 2]),
         cbor.encode([3, 4, 1, 2, "xy"]),
         cbor.encode([3, 4, None, 2, b"xy"]),
+        cbor.encode([3, 4, 7, 9, b"x"]),
+        cbor.encode([3, 3, 2, 3, b"x", 0, 1, b"y"]),
         cbor.encode(3),
         b"\xff",
         GOOD[:-1],
@@ -78,8 +92,6 @@ GOOD = patches.encoded([patches.Splice(1, 2, b"xy")], 3, 4)
     ids=lambda patch: patch.hex(),
 )
 def test_a_patch_that_does_not_fit_is_damage(patch: bytes) -> None:
-    good = bytearray(b"abc")
-    patches.apply(good, GOOD)
-    assert good == b"axyc"
+    assert patches.patched(b"abc", [GOOD]) == b"axyc"
     with pytest.raises(DamagedStore):
-        patches.apply(bytearray(b"abc"), patch)
+        patches.patched(b"abc", [patch])
