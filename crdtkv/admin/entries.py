@@ -101,7 +101,7 @@ def description_of(encoded: bytes) -> dict[str, Any]:
         "siblings": [{**one, "value": json_text(one["value"])} for one in siblings_in(entry)],
         "seen": [
             {"actor": actor, "until": context.vector[actor], "also": sorted(c for a, c in context.cloud if a == actor)}
-            for actor in sorted(set(context.actors()))
+            for actor in context.actors()
         ],
         "written": [[dot.actor, dot.counter] for dot in sorted(state.dots())],
     }

@@ -74,11 +74,10 @@ class CausalContext:
                 yield Dot(actor, number)
 
     def actors(self) -> list[Actor]:
-        """Return the actors; one may occur twice."""
-        actors = sorted(self.vector.counters)
-        for dot in self.cloud:
-            actors.append(dot.actor)
-        return actors
+        """Return the actors, each once and sorted."""
+        if not self.cloud:
+            return sorted(self.vector.counters)
+        return sorted({dot.actor for dot in self.cloud}.union(self.vector.counters))
 
     def few(self, limit: int) -> frozenset[Dot] | None:
         """Return all dots of the set if there are at most `limit`, else None."""
@@ -145,11 +144,11 @@ def from_client(wire: object) -> CausalContext:
         InvalidRequest: it is malformed, or larger than any context that a node returns.
     """
     context = CausalContext.from_wire(wire)
-    counters = [counter for _, counter in context.vector.items()] + [dot.counter for dot in context.cloud]
-    if max(counters, default=0) > MAX_CLIENT_COUNTER:
+    pairs = [*context.vector.items(), *[(dot.actor, dot.counter) for dot in context.cloud]]
+    if max([counter for _, counter in pairs], default=0) > MAX_CLIENT_COUNTER:
         raise InvalidRequest("the context refers to writes that never happened: read the key again")
     # An actor's length and a counter take at most 12 bytes.
-    size = sum(len(actor) + 12 for actor in context.actors())
+    size = sum(len(actor) + 12 for actor, _ in pairs)
     if size > MAX_CLIENT_BYTES:
         raise InvalidRequest(f"a context must be at most {MAX_CLIENT_BYTES} bytes, not {size}: read the key again")
     return context

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from crdtkv.causality.context import EMPTY, MAX_ACTOR_LENGTH, MAX_COUNTER, CausalContext
+from crdtkv.causality.context import EMPTY, MAX_ACTOR_LENGTH, MAX_COUNTER, CausalContext, from_client
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.version_vector import VersionVector
 from crdtkv.encoding import cbor
@@ -212,3 +212,14 @@ def test_a_further_dot_leaves_the_context_it_is_added_to_alone() -> None:
     assert repr(before.with_dot(Dot("a", 2))) == "{a:2}"
     assert repr(before.with_dot(Dot("b", 1))) == "{a:1, b:1}"
     assert repr(before) == "{a:1}"
+
+
+def test_an_actor_with_many_dots_is_listed_once():
+    context = CausalContext(cloud=[Dot("b", 1), *(Dot(actor, counter) for actor in "ba" for counter in range(3, 9))])
+    assert context.actors() == ["a", "b"]
+
+
+def test_each_dot_of_a_cloud_counts_for_the_size_of_a_clients_context():
+    context = CausalContext(cloud=[Dot("a", counter) for counter in range(2, 2002)])
+    with pytest.raises(InvalidRequest, match="not 26000"):
+        from_client(context.to_wire())
