@@ -21,7 +21,7 @@ from crdtkv.encoding import cbor
 K = TypeVar("K")
 S = TypeVar("S")
 
-#: A context of at most this many dots is treated as that of a delta.
+#: A context of at most this many dots, or half as many as the state has parts, is treated as that of a delta.
 FEW_DOTS = 256
 #: The number of parts from which on they are stored in chunks.
 CHUNKED_PARTS = 64
@@ -124,11 +124,13 @@ class Parts(Generic[K, S]):
         join: Callable[[K, S | None, S | None], S | None],
     ) -> Self:
         """Join part by part; return the state, without the parts for which `join` returns None."""
-        told = theirs.few(FEW_DOTS) if len(other.parts) <= FEW_DOTS else None
+        few = max(FEW_DOTS, len(self.parts) // 2)
+        told = theirs.few(few) if len(other.parts) <= few else None
         if told is None:
             # A part that is equal on both sides stays as it is, with its encoding.
-            changed = [key for key, part in other.parts.items() if self.parts.get(key) != part]
-            changed += [key for key in self.parts if key not in other.parts]
+            unmatched = dict(self.parts.items())  # a lookup in chunks takes several times as long
+            changed = [key for key, part in other.parts.items() if unmatched.pop(key, None) != part]
+            changed += unmatched
             return self._with({key: join(key, self.parts.get(key), other.parts.get(key)) for key in changed}, dots_of)
         changes: dict[K, S | None] = {}
         elsewhere = {dot for dot in told if dot in mine}

@@ -19,6 +19,7 @@ from crdtkv.crdt import part_chunks, parts
 from crdtkv.crdt.causal import Event
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.part_chunks import PartChunks
+from crdtkv.crdt.part_views import PartItems
 from crdtkv.crdt.registry import TYPES
 from crdtkv.encoding import cbor
 from crdtkv.node.replica.recent_deltas import RecentDeltas
@@ -157,3 +158,15 @@ def test_chunks_hold_what_a_dictionary_would() -> None:
             assert list(chunks.values()) == [model[one] for one in sorted(model)]
             assert (len(chunks), key in chunks, chunks.get(-1)) == (len(model), key in model, None)
             assert all(1 <= len(chunk.keys) <= 3 for chunk in chunks.chunks)
+
+
+def test_adding_hundreds_of_members_takes_no_pass_over_a_much_larger_set(monkeypatch):
+    members = [cbor.encode_value(number) for number in range(2300)]
+    stored = Entry.empty("set").delta("add", members[:2000], Event(Dot("a", 1), 1))
+    assert stored.state.chunked
+    delta = stored.delta("add", members[2000:], Event(Dot("a", 2001), 2))
+    passes, iterate = [], PartItems.__iter__
+    monkeypatch.setattr(PartItems, "__iter__", lambda items: passes.append(len(items)) or iterate(items))
+    merged = stored.merge(delta)
+    assert 2000 not in passes
+    assert merged.state.members == sorted(members)
