@@ -147,8 +147,11 @@ class MutationFlow:
             requester.hold(self._step, self._step.arrived_bytes)
         self.begin(requester, request)
 
-    def begin(self, requester: Requester, request: MutateRequest) -> None:
-        """Check and place an operation, then continue with it unless it was forwarded."""
+    def begin(self, requester: Requester, request: MutateRequest, is_searched: bool = False) -> None:
+        """Check and place an operation, then continue with it unless it was forwarded.
+
+        If it `is_searched`, its earlier attempts are ruled out already.
+        """
         try:
             self._local.check_arguments(request.operation, request.arguments)
             mutation = self._placed(requester, request)
@@ -157,7 +160,7 @@ class MutationFlow:
         except CrdtkvError as error:
             requester.refuse(self._step, error)
             return
-        if request.tried is None:
+        if request.tried is None or is_searched:
             self._read(mutation)
         else:
             self._find(mutation)
@@ -262,7 +265,14 @@ class MutationFlow:
         if mutation.has_same_replicas(self._cluster):
             self._make(mutation)
         else:
-            self.begin(mutation.requester, mutation.request)
+            self._place_again(mutation)
+
+    def _place_again(self, mutation: Mutation) -> None:
+        """Place a write that was about to be made on the replicas that are alive now.
+
+        The fences of a tentative retry still hold. A second search could fail for want of the replica that has died.
+        """
+        self.begin(mutation.requester, mutation.request, is_searched=mutation.attempt.number > 0)
 
     def _make(self, mutation: Mutation) -> None:
         """Make the write of an operation now, or later in this step together with others."""
@@ -291,7 +301,7 @@ class MutationFlow:
             if mutation.has_same_replicas(self._cluster):
                 self._make_alone(mutation)
             else:
-                self.begin(mutation.requester, mutation.request)
+                self._place_again(mutation)
 
     def _make_alone(self, mutation: Mutation) -> None:
         """Mint the dot, unless the client has given up this try by now."""

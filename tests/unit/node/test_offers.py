@@ -378,6 +378,37 @@ def test_a_search_that_cannot_end_leaves_a_slow_coordinator_its_last_replica(clu
     assert [Entry.from_bytes(cluster.stored(name, HITS)).state.value for name in (K, B)] == [1, 1]
 
 
+def test_a_write_whose_retry_dies_with_its_node_stays_in_doubt_and_holds_up_no_other(cluster):
+    cluster.hold(lambda sender, receiver, _: K in (sender, receiver) or receiver == B)
+    cluster.send(K, cluster.request("x"))
+    cluster.send(B, cluster.request("x", 2, [K]))
+    cluster.stop(B)
+    cluster.held = [(sender, receiver, message) for sender, receiver, message in cluster.held if receiver == C]
+    cluster.release()
+    cluster.run(3)
+    assert cluster.counted("offers_fenced") == 1, "C has fenced the first attempt, but B may have accepted it"
+    assert refusal(cluster.send(C, cluster.request("x", 3, [K, B]))) == "unavailable"
+    assert writer(cluster.send(C, cluster.request("y", what=("increment", 10)))) == C
+    cluster.start(B)
+    writer(cluster.send(C, cluster.request("x", 4, [K, B])))
+    assert cluster.counts() == [11, 11, 11]
+
+
+def test_a_retry_that_waits_for_its_key_keeps_the_result_of_its_search_when_a_replica_dies(cluster):
+    cluster.hold(lambda sender, receiver, message: K in (sender, receiver) or is_write(message))
+    cluster.send(K, cluster.request("x"))
+    cluster.send(B, cluster.request("y", what=("increment", 10)))
+    retry = cluster.request("x", 2, [K])
+    assert cluster.send(B, retry) == []
+    cluster.stop(C)
+    cluster.held = [(sender, receiver, message) for sender, receiver, message in cluster.held if receiver != C]
+    cluster.release()
+    assert writer([answer for answer in cluster.answers if answer.id == retry.id]) == B
+    cluster.start(C)
+    cluster.run(3)
+    assert cluster.counts() == [11, 11, 11]
+
+
 def test_the_note_of_an_offer_shares_the_next_fsync(cluster):
     core, group = cluster.cores[K], GroupCommit()
     noted = core.handle([Received(CLIENT, 0, [cluster.request("x")])], cluster._now(K))
