@@ -124,11 +124,9 @@ class RemoteBus:
         except FAULTS as error:
             log.debug("looking at the stream of %s: %s", self._remote, error or type(error).__name__)
             return
-        removed = metadata.get(subjects.REMOVED_DATACENTERS, "").split()
-        was_removed = self._datacenter in removed
-        is_known = not was_removed and subjects.consumer_of(self._datacenter) in consumers
-        others = tuple([name for name in removed if name != self._datacenter])
-        self._put(StandingElsewhere(self._remote, is_known, was_removed, others))
+        removed = tuple(metadata.get(subjects.REMOVED_DATACENTERS, "").split())
+        is_known = self._datacenter not in removed and subjects.consumer_of(self._datacenter) in consumers
+        self._put(StandingElsewhere(self._remote, is_known, removed))
 
     async def _follow_nodes(self, js: JetStreamContext, client: Session) -> None:
         """Tell the core which nodes that data center has, until the connection is closed."""

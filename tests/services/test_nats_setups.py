@@ -71,14 +71,14 @@ async def test_a_data_center_that_is_added_between_a_look_and_a_pull_learns_that
     pull = Pulling.run
 
     async def add_and_pull(pulling):
-        if buses.standing.was_removed:
+        if buses.standing.removed:
             buses.home.follow_peers(["us"], [])
             await until(lambda: buses.home._is_prepared)
         return await pull(pulling)
 
     monkeypatch.setattr(Pulling, "run", add_and_pull)
     buses.home.follow_peers([], ["us"])
-    await until(lambda: buses.standing.was_removed)
+    await until(lambda: buses.standing.removed)
     await until(lambda: buses.standing.is_known)
     await buses.assert_delivers()
 

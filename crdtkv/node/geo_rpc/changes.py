@@ -4,11 +4,12 @@ An operator sends the same request to all data centers (`crdtkv datacenter`). Ea
 (`ring.peers`), and its nodes follow that. So a request may be repeated, and one that is interrupted is completed by
 repeating it.
 
-A data center that was removed may come back with its disks. The others ignore it, because deleted keys on its disks
-would come back everywhere; and a note in their streams tells it, so that its nodes stop and say what to do. Empty nodes
-refuse clients instead, whose writes would reach nobody. While it is added again, one after the other forgets that note;
-a node that is being filled stops only if no data center does. Entries can arrive before the node sees that a note is
-gone, so one that saw the note while empty does not stop during its fill until some data center has known it.
+The nodes of a removed data center may start again. The others ignore them, and a note in their streams says why. A
+node that reads the note refuses clients, whose writes would reach nobody. If it has entries it stops, because they may
+include keys that were deleted since.
+
+A data center that is added again receives entries before its nodes have seen every note disappear. So a node that is
+being filled keeps running if it was empty when it read a note, or if it has not heard from all data centers yet.
 """
 
 from crdtkv.config.checks import check_added
@@ -35,12 +36,12 @@ class DatacenterChanges:
         #: What the other data centers say of this one.
         self._standings: dict[str, StandingElsewhere] = {}
         #: Whether this node was empty when it saw a note of the removal, and no data center has known it since.
-        self._is_new = False
+        self._returned_empty = False
 
     @property
     def has_entries(self) -> bool:
         """Whether this node stores any entry."""
-        return bool(self._store.scan(*rows.DATA_RANGE, 1))
+        return bool(self._store.scan_keys(*rows.DATA_RANGE, 1))
 
     def requested(self, request: DatacenterRequest) -> None:
         """Propose a change to the topology document, or begin to fetch what the other data centers hold.
@@ -61,29 +62,32 @@ class DatacenterChanges:
         """Refuse clients while this data center is removed, and stop this node if it has entries from before."""
         self._standings[standing.datacenter] = standing
         if standing.is_known:
-            self._is_new = False
+            self._returned_empty = False
         removers = self._removers()
         self._cluster.note_removers(removers)
         if not removers:
             return
         if not self.has_entries:
-            self._is_new = True
+            self._returned_empty = True
         elif not self._may_be_added_again(removers):
             self._step.effects.stop = self._why_it_stops(removers[0])
 
     def _removers(self) -> list[str]:
-        """Return the data centers that have removed this one; none if one that they have not removed knows it."""
+        """Return the data centers whose removal of this one is in force.
+
+        None is in force while a member of the cluster knows this data center, which is then being added or removed.
+        """
         standings = [one for name, one in self._standings.items() if name in self._cluster.peers]
-        removers = [one for one in standings if one.was_removed]
-        removed = {name for one in removers for name in one.also_removed}
-        if any(one.is_known and one.datacenter not in removed for one in standings):
+        removers = [one for one in standings if self._cluster.datacenter in one.removed]
+        former_members = {name for one in removers for name in one.removed}
+        if any(one.is_known and one.datacenter not in former_members for one in standings):
             return []
         return [one.datacenter for one in removers]
 
     def _may_be_added_again(self, removers: list[str]) -> bool:
         """Return whether the entries of this node may be those of a fill, from a data center that knows it by now."""
         filling = [name for name in removers if self._marks.kind(name) == EXCHANGE]
-        if self._is_new:
+        if self._returned_empty:
             return bool(filling)
         return filling == removers and not self._standings.keys() >= self._cluster.peers.keys()
 

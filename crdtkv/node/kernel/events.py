@@ -139,13 +139,11 @@ class PeerNodes(NamedTuple):
 
 
 class StandingElsewhere(NamedTuple):
-    """Whether another data center has a consumer for this one, and whether it notes that this one was removed."""
+    """Whether another data center has a consumer for this one, and the data centers that it has removed."""
 
     datacenter: str
     is_known: bool
-    was_removed: bool
-    #: The other data centers that it has removed.
-    also_removed: tuple[str, ...] = ()
+    removed: tuple[str, ...]
 
 
 class DiskSpace(NamedTuple):
