@@ -31,12 +31,15 @@ class Pacing:
     transfers: the next write replaces their row.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, scale: int = 1) -> None:
+        """Count each byte `scale` times, so that the small entries of a simulation can be paced."""
+        self._scale = scale
         #: By `outbox_seq`.
         self._transfers: dict[int, _Transfer] = {}
 
     def sent(self, outbox_seq: int, storage_key: bytes, size: int, receivers: Iterable[str], now: float) -> None:
         """Note that an entry of this size was sent to some data centers."""
+        size *= self._scale
         if size > FREE_BYTES:
             until = now + size / LEAST_BYTES_PER_S
             self._transfers[outbox_seq] = _Transfer(storage_key, size, now, set(receivers), until)
@@ -68,6 +71,8 @@ class Pacing:
 GATHER_MAX_S = 0.1
 #: How fast the shortest round trip is forgotten, in seconds per second: a route may become longer.
 FORGOTTEN_PER_S = 0.0001
+#: The delay of a data center counts for this long after its last confirmation: it may be down, or removed.
+COUNTS_FOR_S = 5.0
 
 
 class Gathering:
@@ -99,4 +104,5 @@ class Gathering:
         shortest_s, _, at = self._trips.get(datacenter, (round_trip_s, 0.0, now))
         shortest_s = min(round_trip_s, shortest_s + (now - at) * FORGOTTEN_PER_S)
         self._trips[datacenter] = (shortest_s, round_trip_s - shortest_s, now)
-        self._gap_s = min(GATHER_MAX_S, *[delay_s for _, delay_s, _ in self._trips.values()])
+        delays_s = [delay_s for _, delay_s, ended_at in self._trips.values() if now - ended_at <= COUNTS_FOR_S]
+        self._gap_s = min(GATHER_MAX_S, *delays_s)

@@ -123,7 +123,7 @@ class GeoReplication(Scheduled):
         self._not_before = 0.0
         self._dead_letter_lines = LineRate()
         self._withheld_lines = LineRate()
-        self._pacing = Pacing()
+        self.pacing = Pacing()
         self._gathering = Gathering()
 
     @property
@@ -160,7 +160,7 @@ class GeoReplication(Scheduled):
         if self._not_before:
             return self._not_before
         if self._may_publish():
-            return self._pacing.next_end()
+            return self.pacing.next_end()
         return None if self._in_flight else self._gathering.until
 
     def run_due(self) -> None:
@@ -174,12 +174,12 @@ class GeoReplication(Scheduled):
             self._preread.run(self._upcoming_rows, self._publish_next)
 
     def _upcoming_rows(self) -> list[bytes]:
-        return self._outbox.upcoming_rows(self._batch_max, self._pacing.resting(self._step.now.monotonic_s))
+        return self._outbox.upcoming_rows(self._batch_max, self.pacing.resting(self._step.now.monotonic_s))
 
     def _publish_next(self) -> None:
         now_s = self._step.now.monotonic_s
         if self._bus_is_up and not self._not_before:
-            batch = self._outbox.next_batch(self._batch_max, now_s, self._pacing.resting(now_s))
+            batch = self._outbox.next_batch(self._batch_max, now_s, self.pacing.resting(now_s))
             batch = self._without_undeclared(batch)
             while batch:
                 batch = self._publish_some(batch)
@@ -201,14 +201,13 @@ class GeoReplication(Scheduled):
                 self._step.effects.notes.append(line)
         return declared
 
-    def _receivers(self, batch: list[tuple[int, bytes]]) -> Sequence[str]:
+    def _receivers(self, batch: list[tuple[int, bytes]], holders: Sequence[str]) -> Sequence[str]:
         """Return the data centers to address a batch to; "" stands for all, including any that are added later."""
         shards = self._cluster.shards
         for _, storage_key in batch:
-            shard = shards.shard_of(storage_key)
-            placement = shards.placement_of(shard)
+            placement = shards.placement_of(shards.shard_of(storage_key))
             if placement is not None and placement.datacenters:
-                return self._cluster.holders(shard)
+                return holders
         return ("",)
 
     def _may_publish(self) -> bool:
@@ -239,12 +238,12 @@ class GeoReplication(Scheduled):
             else:
                 content.append([outbox_seq, identity_in(storage_key), entry])
                 size += len(entry)
-                self._pacing.sent(outbox_seq, storage_key, len(entry), holders, self._step.now.monotonic_s)
+                self.pacing.sent(outbox_seq, storage_key, len(entry), holders, self._step.now.monotonic_s)
         if content:
             self._gathering.sent(self._step.now.monotonic_s)
             message = GeoBatch(self._cluster.node, self._sender, content, self._fence.number)
             payload = encode_for_bus(*stamps_for(self._cluster, message), message)
-            for receiver in self._receivers(batch[:taken]):
+            for receiver in self._receivers(batch[:taken], holders):
                 self._publishes += 1
                 self._in_flight[self._publishes] = [row[0] for row in content]  # type: ignore[index]
                 self._step.effects.held_publishes.append(
@@ -281,7 +280,7 @@ class GeoReplication(Scheduled):
         if message.actor == self._sender:
             self._fence.heard(message.fence)
             now_s, outbox_seqs = self._step.now.monotonic_s, cast("list[int]", message.outbox_seqs)
-            self._pacing.confirmed(datacenter, outbox_seqs, now_s)
+            self.pacing.confirmed(datacenter, outbox_seqs, now_s)
             sent_at = self._outbox.confirm(datacenter, outbox_seqs)
             if sent_at is not None:
                 self._gathering.confirmed(datacenter, now_s - sent_at, now_s)

@@ -8,6 +8,7 @@ from crdtkv.causality.hybrid_clock import from_wall_ms
 from crdtkv.crdt.entry import Entry
 from crdtkv.encoding.cbor import encode_value
 from crdtkv.ids import identity_of
+from crdtkv.node.attempts.operations import Operations
 from crdtkv.node.kernel.events import PeerDown, Received
 from crdtkv.node.write.adds import ELEMENTS_MAX
 from crdtkv.ring.token import storage_key_of
@@ -51,7 +52,8 @@ class HotSet(Offering):
         return [message for receiver, message in self.writes_sent() if receiver == B]
 
     def recorded(self, node, name):
-        return self.cores[node].parts.attempts._operations.find(name.encode().ljust(16)).counter
+        on_disk = Operations(self.cores[node].parts.kernel, self.stores[node])
+        return on_disk.find(name.encode().ljust(16)).counter
 
     def in_flight(self):
         return len(self.cores[K].parts.kernel.calls)

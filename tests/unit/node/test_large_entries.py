@@ -8,11 +8,13 @@ from crdtkv.crdt.entry import Entry
 from crdtkv.encoding import cbor
 from crdtkv.errors import ValueTooLarge
 from crdtkv.ids import identity_of
-from crdtkv.node.geo_replication.pacing import LEAST_BYTES_PER_S
-from crdtkv.node.kernel.events import BusUp, Published
+from crdtkv.node.geo_replication.pacing import BYTES_PER_S
+from crdtkv.node.kernel.events import BusMessage, BusUp, Published
 from crdtkv.ring.token import storage_key_of
 from crdtkv.storage import rows
 from crdtkv.wire.client_messages import ErrorReply, MutateRequest
+from crdtkv.wire.codec import decode_frame, encode_for_bus
+from crdtkv.wire.datacenter_messages import Confirm
 from crdtkv.wire.node_messages import LeafReply, ReadReplica, ReplicaEntry, WriteReplica
 from tests.unit.node.one_node import CLIENT, OneNode, to
 from tests.unit.node.several_nodes import Cluster, config, is_write
@@ -215,11 +217,13 @@ def test_a_large_entry_that_is_written_without_end_goes_to_other_data_centers_no
     cluster.mutate("add", *elements, key=SET)
     assert len(cluster.published) == 1
     size = len(cluster.published[0].payload)
+    batch = decode_frame(cluster.published[0].payload).messages[-1]
+    cluster.handle(first, BusMessage(encode_for_bus(Confirm("us", batch.actor, [batch.rows[0][0]])), "us"))
     for number in range(20):
         cluster.mutate("add", cbor.encode_value(number), key=SET)
         cluster.handle(first, Published(len(cluster.published), True))
     assert len(cluster.published) == 1
-    cluster.run(size / LEAST_BYTES_PER_S)  # nobody confirms it
+    cluster.run(size / BYTES_PER_S)
     assert len(cluster.published) == 2
     assert size < len(cluster.published[1].payload)
     assert all_equal(cluster, SET) in cluster.published[1].payload

@@ -62,6 +62,15 @@ def test_a_late_data_center_delays_no_batch_for_a_punctual_one():
     assert gathering.until == 11.0
 
 
+def test_a_data_center_that_has_gone_does_not_keep_batches_small():
+    gathering = Gathering()
+    for datacenter in ("us", "ap"):
+        gathering.confirmed(datacenter, 0.1, 10.0)
+    gathering.confirmed("us", 0.5, 20.0)
+    gathering.sent(20.0)
+    assert gathering.until == 20.1
+
+
 def test_a_route_that_has_become_longer_stops_counting_as_a_queue():
     gathering, gaps_s = Gathering(), []
     gathering.confirmed("us", 0.05, 0.0)
