@@ -4,13 +4,14 @@ from dataclasses import replace
 
 import pytest
 
-from crdtkv.sim.plan.incidents import BUCKET_CHANGED, CLOCK_WRONG, Incident
+from crdtkv.sim.plan.incidents import AGAIN, BUCKET_CHANGED, CLOCK_WRONG, DATACENTER_ADDED, Incident
 from crdtkv.sim.plan.plan import Plan
 from crdtkv.sim.plan.switches import MIXED, OPERATIONS, pairs_of
 from crdtkv.sim.plan.uses import GROWING, LOCK, LONG_MS, VALUE
 from crdtkv.sim.runs.runner import run_plan
 
 from . import planted_in_mixed_runs as planted
+from .planted_in_datacenters import writes_in_a_removed_data_center
 from .scripts import call, script
 
 
@@ -36,6 +37,19 @@ def test_features_meet_only_if_their_operations_succeed():
     assert set(pairs_of(OPERATIONS)) - set(coverage.pairs_apart()) == {"conditional + modify"}
 
 
+def grow(at_s, member):
+    return call(at_s, "grow", member, type="set", key=GROWING)
+
+
+@pytest.mark.long
+def test_bursts_of_adds_are_combined_and_their_set_is_paced():
+    adds = [grow(0.1 * (number // 4), 3 * number) for number in range(12)]
+    verdict = run_plan(mixed((), *adds, datacenters=2, whole_entry_bytes=0))
+    assert verdict.failure is None
+    assert verdict.coverage.counts["adds_combined"] == 8, "the first burst creates the set"
+    assert verdict.coverage.counts["entries_paced"]
+
+
 LOCKS = [lock(0.3 * number, number % 3) for number in range(8)]
 JUMPED = mixed(
     (),
@@ -53,7 +67,9 @@ RECREATED = mixed(
     nodes=1,
     watchers=1,
 )
+ADDED_AGAIN = mixed((), grow(0.0, 1), incidents=[Incident(3.0, DATACENTER_ADDED, "us", AGAIN)], datacenters=2, nodes=1)
 DETECTED = [
+    (writes_in_a_removed_data_center, ADDED_AGAIN, "no-lost-write"),
     (planted.wall_clock_never_overruled, JUMPED, "no-lost-write"),
     (planted.watch_that_outlives_its_bucket, RECREATED, "watch"),
     (

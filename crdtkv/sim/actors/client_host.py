@@ -241,7 +241,8 @@ def host_in_turn(world: SimWorld, number: int, name: str, seed: str) -> ClientHo
     """Return the host of one of several clients, which take the data centers in turn as their home."""
     random, names = Random(f"{seed} {number} {world.plan.seed}"), world.plan.datacenters
     home = names[number % len(names)]
-    host = ClientHost(f"{name}-{number}", world, random, [home, *(other for other in names if other != home)])
+    others = [other for other in names if other not in (home, world.plan.newcomer)]
+    host = ClientHost(f"{name}-{number}", world, random, [home, *others])
     if random.random() < 0.3:
         host.given = tuple(random.sample(sorted(world.nodes), len(world.nodes)))
     return host

@@ -2,16 +2,21 @@
 
 It sends the same requests to the nodes, again while a node does not answer or does not follow, and lets clients use the
 data center as soon as that refuses the reads that it cannot answer yet.
+
+`no-lost-write`: until then, a node that knows that its data center was removed refuses writes.
 """
 
 from collections.abc import Iterable
 
+from crdtkv.ids import DEFAULT_BUCKET, identity_of
 from crdtkv.node.kernel.events import Received
 from crdtkv.sim.plan.bucket_changes import CHANGING_BUCKET
 from crdtkv.sim.world.host import SimNode
 from crdtkv.sim.world.sim_world import SimWorld
+from crdtkv.sim.world.stored import violated
 from crdtkv.wire.bucket_messages import BucketRequest
-from crdtkv.wire.client_messages import DatacenterRequest, RingRequest
+from crdtkv.wire.client_messages import DatacenterRequest, MutateReply, MutateRequest, RingRequest
+from crdtkv.wire.codec import decode_frame
 
 ACCEPTS_EVERY_S = 10.0
 LOOKS_EVERY_S = 0.5
@@ -19,6 +24,8 @@ LOOKS_EVERY_S = 0.5
 TRIES = 60
 #: The weights that a node may get.
 WEIGHTS = (0.0, 0.0, 0.0, 0.5, 1.0, 1.0, 3.0)
+#: A write to a removed data center. All other requests have the id 0.
+STRAY_WRITE = MutateRequest(1, identity_of(DEFAULT_BUCKET, "register", "stray"), "put", [b"v"], None, 0, "ONE", 100)
 
 
 class Operator:
@@ -31,7 +38,7 @@ class Operator:
         datacenter = self.datacenter = world.plan.newcomer
         self._new = [node for node in world.nodes.values() if node.place.datacenter == datacenter]
         self._old = [node for node in world.nodes.values() if node.place.datacenter != datacenter]
-        self._steps = [self._fill, self._add, self._fill, self._admit]
+        self._steps = [self._write_while_removed, self._fill, self._add, self._fill, self._admit]
         #: The nodes that have answered in this step.
         self._answered: set[str] = set()
         #: The nodes whose weights are requested, again while another change is under way or a node is down.
@@ -49,7 +56,13 @@ class Operator:
 
     def receive(self, sender: str, payload: bytes) -> None:
         """Note an answer: what was asked for is durable."""
-        self._answered.add(sender)
+        for message in decode_frame(payload).messages:
+            if isinstance(message, MutateReply):
+                violated("no-lost-write", f"{sender} acknowledges a write, although its data center was removed")
+            elif getattr(message, "id", 0) == STRAY_WRITE.id:
+                self._world.count("refused_while_removed")
+            else:
+                self._answered.add(sender)
 
     def node_started(self, node: SimNode) -> None:
         """See `Endpoint.node_started`."""
@@ -100,7 +113,7 @@ class Operator:
     def change_bucket(self, name: str, change: str) -> None:
         """Ask a node once for a change of `plan.bucket_changes`."""
         node, (action, _, options) = self._world.nodes[name], change.partition(" ")
-        if node.core is not None:
+        if node.core is not None and node.place.datacenter != self._world.hidden:
             request = BucketRequest(0, action, CHANGING_BUCKET, options.encode(), name, node.core.topology.epoch)
             node.put(Received(node.number_of(self.name), 0, [request]))
 
@@ -114,6 +127,14 @@ class Operator:
             if node.place.datacenter == datacenter and node.is_up and not node.is_paused:
                 node.put(Received(node.number_of(self.name), 0, [request]))
                 return
+
+    def _write_while_removed(self) -> bool:
+        """Send a write to the new nodes if all know of their removal, since one may forward it; return True."""
+        if all(map(self._world.nats.removal_notes.has_told, self._new)):
+            request = STRAY_WRITE._replace(begin_by_ms=int(1000 * self._world.now) + STRAY_WRITE.timeout_ms)
+            for node in self._new:
+                node.put(Received(node.number_of(self.name), 0, [request]))
+        return True
 
     def _fill(self) -> bool:
         """Let all new nodes fetch what the others hold; return whether all have answered."""

@@ -4,7 +4,8 @@ Guarantees hold within one generation of a bucket, and most within one data cent
 `Outcome` has what the definitions of all nodes allow; a check leaves out what it cannot place.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from itertools import pairwise
 from random import Random
 from typing import Any, NamedTuple, Protocol
@@ -120,6 +121,8 @@ class UserCalls:
         self.hosts = [host_in_turn(world, number, "user", "user") for number in range(plan.shape.users)]
         self.observations = [Observations(Seen() if "sessions" in plan.switches else None) for _ in self.hosts]
         self._running: dict[CoreCall, _Running] = {}
+        self._burst: list[CoreCall] | None = None
+        self._burst_timeout_s = 0.0
         self.is_healed = False
         self.failures: list[Outcome] = []
         #: The switches of the operations that have succeeded before that.
@@ -139,7 +142,9 @@ class UserCalls:
         )
 
     def timeout_s(self) -> float:
-        """Draw a timeout."""
+        """Draw a timeout; the calls of a burst share one."""
+        if self._burst is not None:
+            return self._burst_timeout_s
         return max(TIMEOUTS_S) if self.is_healed else self.random.choice(TIMEOUTS_S)
 
     def identity(self, use: Call) -> bytes:
@@ -164,7 +169,8 @@ class UserCalls:
         self.begin(use, call, then)
         host, key = self.hosts[use.client], f"{self.world.plan.bucket}/{use.key}"
         begun = Operation(host.name, host.datacenter, operation, use.type, key, self.world.now)
-        self.world.observer.begun(call.operation_id, begun)
+        # A call of a burst gets its id when the burst begins.
+        self.world.scheduler.after(0.0, lambda: self.world.observer.begun(call.operation_id, begun))
 
     def begin(self, use: Call, call: CoreCall, then: Then) -> None:
         """Begin a call; `then` gets its pages and its end, also if the user cancels it."""
@@ -173,7 +179,20 @@ class UserCalls:
         )
         if use.cancel_s:
             self.world.scheduler.after(use.cancel_s, lambda: None if call.is_over else self.cancel(use, call))
-        self.hosts[use.client].begin(self, call)
+        if self._burst is None:
+            self.hosts[use.client].begin(self, call)
+        else:
+            self._burst.append(call)
+
+    @contextmanager
+    def together(self, user: int) -> Iterator[None]:
+        """Begin the calls that a user makes in this block in one step of its client, so that they share frames."""
+        self._burst_timeout_s = self.timeout_s()
+        burst = self._burst = list[CoreCall]()
+        yield
+        self._burst = None
+        if burst:
+            self.hosts[user].begin(self, *burst)
 
     def cancel(self, use: Call, call: CoreCall) -> None:
         """Let the caller of a call go; if that has not ended, its outcome is unknown."""

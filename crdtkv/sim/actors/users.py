@@ -7,6 +7,7 @@
 from collections.abc import Iterator
 from dataclasses import replace
 from functools import partial
+from itertools import groupby
 
 from crdtkv.causality.hybrid_clock import wall_ms_of
 from crdtkv.checking.violation import Violation
@@ -69,8 +70,8 @@ class Users:
 
     def start(self) -> None:
         """Schedule the uses."""
-        for use in self._world.plan.uses:
-            self._world.scheduler.after(use.at_s, partial(self._use, use))
+        for (at_s, _), uses in groupby(self._world.plan.uses, lambda use: (use.at_s, use.client)):
+            self._world.scheduler.after(at_s, partial(self._use_all, [*uses]))
 
     def why_not_settled(self) -> str:
         """Return what has not converged in the bucket, "" if all has."""
@@ -113,9 +114,22 @@ class Users:
     def _reads(self) -> Iterator[Call]:
         """Yield a quorum read without a key for one user in each data center."""
         for user, host in enumerate(self.hosts[: len(self._world.plan.datacenters)]):
-            yield Call(0.0, user, host.datacenter, "get", "", "", None, "LOCAL_QUORUM", False)
+            if host.datacenter != self._world.hidden:
+                yield Call(0.0, user, host.datacenter, "get", "", "", None, "LOCAL_QUORUM", False)
+
+    def _use_all(self, uses: list[Call]) -> None:
+        """Begin the simultaneous uses of one user; its adds reach their coordinator in one step."""
+        with self._calls.together(uses[0].client):
+            for use in uses:
+                if use.kind == "grow":
+                    self._use(use)
+        for use in uses:
+            if use.kind != "grow":
+                self._use(use)
 
     def _use(self, use: Call) -> None:
+        if use.datacenter == self._world.hidden:
+            return
         if not self._calls.is_healed:
             self._restorer.after(use, self._world.plan.bucket)
         if use.kind == "scan":

@@ -12,6 +12,8 @@ from crdtkv.checking.specification.operation import PRUNE
 from crdtkv.checking.specification.operation import Operation as Made
 from crdtkv.checking.verdict import AllMade
 from crdtkv.node.core import NodeCore
+from crdtkv.node.kernel.effects import Effects
+from crdtkv.node.kernel.events import Event
 from crdtkv.sim.plan.switches import MIXED, pairs_of
 from crdtkv.sim.world.observer import WorldObserver
 from crdtkv.sim.world.view import NodeView
@@ -99,6 +101,8 @@ REQUIRED: Mapping[str, str] = {
     "geo_reads": "a read at a level of several data centers was answered elsewhere",
     "keys_hot": "clients read keys at all their home replicas, because many read them",
     "datacenters_added": "a data center was added to the others, and was given what they hold",
+    "refused_while_removed": "a node of a removed data center refused a write",
+    "entries_paced": "a node waited before it sent a large entry to other data centers again",
     "bucket_purged_events": "a node deleted the entries of a bucket that was dropped or moved away",
     "recreated_buckets_read": "a bucket that had the name of a dropped one ended with entries",
     "lww_fields_pruned": "a node pruned a deleted or expired lww field of a map",
@@ -120,6 +124,12 @@ class Coverage(WorldObserver):
         """Add the counters of a process that ends."""
         assert node.core is not None
         self.take(node.core)
+
+    def stepped(self, node: NodeView, events: list[Event], effects: Effects) -> None:
+        """Count a step after which a key waits for its next transfer."""
+        assert node.core is not None
+        parts = node.core.parts
+        self.counts["entries_paced"] += bool(parts.outbox.queued) and parts.geo.pacing.next_end() is not None
 
     def take(self, core: NodeCore) -> None:
         """Add the counters of a node."""

@@ -51,8 +51,8 @@ KINDS: dict[str, tuple[str, float]] = {
     "rolling_restart": ("datacenter", 0.5),
 }
 
-#: An operator adds a data center that did not belong to the cluster; only the class `added` draws it.
-DATACENTER_ADDED = "datacenter_added"
+#: An operator adds a data center that did not belong to the cluster; `other` is `AGAIN` if it was removed before.
+DATACENTER_ADDED, AGAIN = "datacenter_added", "again"
 
 #: An operator gives a node another weight, so that data moves, or takes that back.
 REWEIGHED, RING_ABORTED = "reweighed", "ring_aborted"

@@ -17,6 +17,7 @@ from crdtkv.sim.plan.bucket_changes import CHANGING_BUCKET, STEADY_BUCKET
 from crdtkv.sim.plan.fault_classes import AT_LARGE, CLASSES, FaultClass
 from crdtkv.sim.plan.guards import with_guards
 from crdtkv.sim.plan.incidents import (
+    AGAIN,
     BUCKET_CHANGED,
     CLOCK_WRONG,
     DATA_LOSSES,
@@ -96,6 +97,11 @@ class Plan:
     def newcomer(self) -> str:
         """The data center that does not belong to the cluster before it is added; "" if there is none."""
         return next((incident.target for incident in self.incidents if incident.kind == DATACENTER_ADDED), "")
+
+    @property
+    def newcomer_was_removed(self) -> bool:
+        """Whether the others have removed that data center before the run; it returns with empty disks."""
+        return any((one.kind, one.other) == (DATACENTER_ADDED, AGAIN) for one in self.incidents)
 
     @property
     def ends_equal(self) -> bool:

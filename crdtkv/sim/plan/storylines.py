@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from random import Random
 
-from crdtkv.sim.plan.incidents import DATACENTER_ADDED, HOT_KEYS, REWEIGHED, RING_ABORTED, Incident
+from crdtkv.sim.plan.incidents import AGAIN, DATACENTER_ADDED, HOT_KEYS, REWEIGHED, RING_ABORTED, Incident
 from crdtkv.sim.plan.shape import Shape
 
 
@@ -23,8 +23,8 @@ def forgetful_streams(random: Random, _: Shape, datacenters: tuple[str, ...], se
 
 
 def one_is_added(random: Random, _: Shape, datacenters: tuple[str, ...], seconds: float) -> Iterable[Incident]:
-    """Let the last data center be added to the others, at any time."""
-    yield Incident(round(random.uniform(0, seconds), 4), DATACENTER_ADDED, datacenters[-1], "", 0.0)
+    """Let the last data center be added to the others, at any time; in half of the runs they have removed it before."""
+    yield Incident(round(random.uniform(0, seconds), 4), DATACENTER_ADDED, datacenters[-1], random.choice(("", AGAIN)))
 
 
 def _split(random: Random, shape: Shape, datacenter: str, at_s: float) -> Iterable[Incident]:

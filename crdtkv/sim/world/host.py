@@ -193,7 +193,7 @@ class SimNode:
         self._inbox.append(event)
         if not self._step_is_due:
             self._step_is_due = True
-            self._later(0.0, self._step)
+            self.later(0.0, self._step)
 
     def receive(self, sender: str, payload: bytes) -> None:
         """Handle a frame from a node or client."""
@@ -298,10 +298,10 @@ class SimNode:
     def fetch(self, rows: list[bytes]) -> None:
         """See `World.fetch`: each row is read after a while, and reported after another."""
         for row in rows:
-            self._later(self.gauge.delay_s(), partial(self._read, row))
+            self.later(self.gauge.delay_s(), partial(self._read, row))
 
     def halt(self, reason: str) -> None:
-        """See `World.halt`: there is one process of each name, so no node has a reason to."""
+        """See `World.halt`: no name has two processes, and no removed data center returns with entries."""
         raise AssertionError(reason)
 
     # The process.
@@ -312,7 +312,7 @@ class SimNode:
         self._sync()
         if effects.after_commit and self.ambush is not None:
             ambush, self.ambush = self.ambush, None
-            self._later(self._random.uniform(0, self._network.weather.fsync_max_s / 2), ambush)
+            self.later(self._random.uniform(0, self._network.weather.fsync_max_s / 2), ambush)
 
     def _release(self, released: list[Effects]) -> None:
         for effects in released:
@@ -339,7 +339,7 @@ class SimNode:
             self._sync()
 
         longest_s = self._network.weather.fsync_max_s * self.disk.slowness
-        self._later(self._random.uniform(0, longest_s), synced)
+        self.later(self._random.uniform(0, longest_s), synced)
 
     def _read(self, row: bytes) -> None:
         try:
@@ -347,7 +347,7 @@ class SimNode:
         except StorageError as error:
             self._stop_because(error)
             return
-        self._later(self.gauge.delay_s(), partial(self.put, fetched))
+        self.later(self.gauge.delay_s(), partial(self.put, fetched))
 
     def _stop_because(self, error: StorageError) -> None:
         self._environment.note(f"{self.place.node} stops: {error}")
@@ -369,9 +369,9 @@ class SimNode:
                 self._step_is_due = True
                 self._step()
 
-        self._later(at_s - self._scheduler.now, wake)
+        self.later(at_s - self._scheduler.now, wake)
 
-    def _later(self, delay_s: float, act: Callable[[], None]) -> None:
+    def later(self, delay_s: float, act: Callable[[], None]) -> None:
         """Call `act` later: never if this process has ended by then, and after its pause if it is paused."""
         process = self.process
 

@@ -24,10 +24,12 @@ from crdtkv.node.kernel.events import (
     TopologyChanged,
 )
 from crdtkv.ring.agreement import document_to_write
+from crdtkv.ring.peers import without_peer
 from crdtkv.ring.topology import Topology
 from crdtkv.sim.world.bucket import TopologyBucket
 from crdtkv.sim.world.environment import Environment
 from crdtkv.sim.world.host import SimNode
+from crdtkv.sim.world.removal_notes import RemovalNotes
 from crdtkv.sim.world.stream import UNFINISHED_MAX, Stream
 
 POLL_S = 1.0
@@ -56,6 +58,10 @@ class SimNats:
             for dc in plan.datacenters
         }
         self.buckets = {dc: TopologyBucket() for dc in plan.datacenters}
+        if plan.newcomer_was_removed:
+            for dc in self._config.peers_of(plan.newcomer):
+                self.buckets[dc].write(without_peer(self._config.first_topology(dc), plan.newcomer), 0)
+        self.removal_notes = RemovalNotes(environment, nodes, self._reaches)
         self._cuts: dict[tuple[str, str], int] = {}
         self._numbers = itertools.count(1)
         #: By the handle that a node gets: the data center, sequence number and payload of a message.
@@ -80,6 +86,7 @@ class SimNats:
         if self.streams[dc].is_up:
             node.put(BusUp())
         self._tell_reach([node])
+        self.removal_notes.connect(node)
         self.pull(dc)
 
     def turn(self, datacenter: str, is_up: bool) -> None:

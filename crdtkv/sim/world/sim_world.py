@@ -9,6 +9,7 @@ from typing import Protocol
 
 from crdtkv.errors import StorageError
 from crdtkv.node.core import NodeCore
+from crdtkv.node.geo_replication.pacing import Pacing
 from crdtkv.ring.topology import Topology
 from crdtkv.sim.plan.plan import Plan
 from crdtkv.sim.world.environment import Environment
@@ -131,6 +132,8 @@ class SimWorld(Environment):
         assert node.core is not None
         expiring = node.core.parts.replica.entries.expiring
         expiring.entry_bytes_min, expiring.margin_ms = 0, 1000  # values are small, and runs are short
+        if not self.plan.shape.whole_entry_bytes:  # all entries count as large
+            node.core.parts.geo.pacing = Pacing(scale=256)
         for other in self.neighbors(node):
             self.update_link(node, other)
         for endpoint in self._endpoints.values():
