@@ -2,12 +2,15 @@
 
 from collections.abc import Iterable
 from dataclasses import dataclass
+from math import inf
 
 FREE_BYTES = 16 * 1024
 BYTES_PER_S = 1024 * 1024
 LEAST_BYTES_PER_S = 64 * 1024
 #: How many round trips of a transfer pass before the next one of that key.
 ROUND_TRIPS = 4
+#: A data center that confirms nothing for this long is ignored: it may be down, or removed.
+SILENT_S = 5.0
 
 
 @dataclass(slots=True)
@@ -16,6 +19,7 @@ class _Transfer:
     size: int
     sent_at: float
     waiting_for: set[str]
+    #: When the rest ends for the receivers that have confirmed so far.
     until: float
 
 
@@ -28,7 +32,7 @@ class Pacing:
 
     The rest lasts `ROUND_TRIPS` times as long as the receivers take to confirm, so that they have time for their
     clients. The resulting rate is kept between `LEAST_BYTES_PER_S` and `BYTES_PER_S`. The outbox cannot time these
-    transfers: the next write replaces their row.
+    transfers: the next write replaces their row. A silent data center does not slow down the others.
     """
 
     def __init__(self, scale: int = 1) -> None:
@@ -36,43 +40,48 @@ class Pacing:
         self._scale = scale
         #: By `outbox_seq`.
         self._transfers: dict[int, _Transfer] = {}
+        #: By data center that has confirmed nothing since a transfer: from when it counts as silent.
+        self._silent_from: dict[str, float] = {}
 
     def sent(self, outbox_seq: int, storage_key: bytes, size: int, receivers: Iterable[str], now: float) -> None:
         """Note that an entry of this size was sent to some data centers."""
         size *= self._scale
         if size > FREE_BYTES:
-            until = now + size / LEAST_BYTES_PER_S
-            self._transfers[outbox_seq] = _Transfer(storage_key, size, now, set(receivers), until)
+            transfer = self._transfers[outbox_seq] = _Transfer(storage_key, size, now, set(receivers), inf)
+            for datacenter in transfer.waiting_for:
+                self._silent_from.setdefault(datacenter, now + SILENT_S)
 
     def confirmed(self, datacenter: str, outbox_seqs: Iterable[int], now: float) -> None:
-        """Shorten the rest of the keys that all their receivers have confirmed by now."""
+        """Note that a data center has confirmed some rows."""
+        self._silent_from.pop(datacenter, None)
         if not self._transfers:
             return
         for outbox_seq in outbox_seqs:
             one = self._transfers.get(outbox_seq)
-            if one is not None:
-                one.waiting_for.discard(datacenter)
-                if not one.waiting_for:
-                    rest_s = max(one.size / BYTES_PER_S, ROUND_TRIPS * (now - one.sent_at))
-                    one.until = min(one.until, one.sent_at + rest_s)
+            if one is not None and datacenter in one.waiting_for:
+                one.waiting_for.remove(datacenter)
+                one.until = one.sent_at + max(one.size / BYTES_PER_S, ROUND_TRIPS * (now - one.sent_at))
 
     def resting(self, now: float) -> frozenset[bytes]:
         """Return the keys that must not be sent yet."""
         if self._transfers:
-            self._transfers = {outbox_seq: one for outbox_seq, one in self._transfers.items() if one.until > now}
+            self._transfers = {number: one for number, one in self._transfers.items() if self._end_of(one) > now}
         return frozenset([one.storage_key for one in self._transfers.values()])
 
     def next_end(self) -> float | None:
         """Return when the first rest ends, None if no key rests."""
-        return min([one.until for one in self._transfers.values()], default=None)
+        return min([self._end_of(one) for one in self._transfers.values()], default=None)
+
+    def _end_of(self, one: _Transfer) -> float:
+        """Return when a rest ends unless another confirmation arrives."""
+        awaited_until = [self._silent_from.get(datacenter, inf) for datacenter in one.waiting_for]
+        return min(max([one.until, *awaited_until]), one.sent_at + one.size / LEAST_BYTES_PER_S)
 
 
 #: The longest time between two batches while rows wait.
 GATHER_MAX_S = 0.1
 #: How fast the shortest round trip is forgotten, in seconds per second: a route may become longer.
 FORGOTTEN_PER_S = 0.0001
-#: The delay of a data center counts for this long after its last confirmation: it may be down, or removed.
-COUNTS_FOR_S = 5.0
 
 
 class Gathering:
@@ -104,5 +113,5 @@ class Gathering:
         shortest_s, _, at = self._trips.get(datacenter, (round_trip_s, 0.0, now))
         shortest_s = min(round_trip_s, shortest_s + (now - at) * FORGOTTEN_PER_S)
         self._trips[datacenter] = (shortest_s, round_trip_s - shortest_s, now)
-        delays_s = [delay_s for _, delay_s, ended_at in self._trips.values() if now - ended_at <= COUNTS_FOR_S]
+        delays_s = [delay_s for _, delay_s, ended_at in self._trips.values() if now - ended_at <= SILENT_S]
         self._gap_s = min(GATHER_MAX_S, *delays_s)

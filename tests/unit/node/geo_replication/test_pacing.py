@@ -33,6 +33,21 @@ def test_the_slowest_receiver_sets_the_rest_within_bounds(round_trip_s, rest_s):
     assert pacing.next_end() == pytest.approx(100 + rest_s)
 
 
+def test_a_silent_data_center_slows_the_others_only_once():
+    pacing = Pacing()
+
+    def rest_of(outbox_seq, now):
+        assert not pacing.resting(now)
+        pacing.sent(outbox_seq, HOT, BYTES_PER_S, ["us", "ap"], now)
+        assert pacing.next_end() == now + 16, "nobody may be there"
+        pacing.confirmed("us", [outbox_seq], now + 0.01)
+        return pacing.next_end() - now
+
+    assert [rest_of(1, 100.0), rest_of(2, 105.0), rest_of(3, 106.0)] == [5, 1, 1]
+    pacing.confirmed("ap", [1], 106.5)
+    assert pacing.next_end() == 106 + 16, "it is back, and busy with its backlog"
+
+
 def test_rows_of_keys_that_rest_stay_in_the_outbox_and_the_others_pass_them() -> None:
     store = MemoryStore()
     outbox = Outbox(store, ComparisonMarks(store, ["us"]), 100, 0.0)
