@@ -194,9 +194,11 @@ def _slow_disks(statuses: Statuses) -> Iterator[str]:
                 )
 
 
-def _being_filled(statuses: Statuses) -> Iterator[str]:
+def _not_serving(statuses: Statuses) -> Iterator[str]:
     for dc in dict.fromkeys(dc for dc, _, node in answering(statuses) if node.get("is_being_filled")):
         yield f"{dc} refuses reads until it has caught up with the other data centers: see `crdtkv lag`"
+    for dc in dict.fromkeys(dc for dc, _, node in answering(statuses) if node.get("is_removed")):
+        yield f"{dc} was removed from the cluster and refuses clients: stop it, or run `crdtkv datacenter add {dc}`"
 
 
 def _tombstones_waiting(statuses: Statuses) -> list[str]:
@@ -308,7 +310,7 @@ URGENT: dict[str, Examine] = {
     "all shards have an intact replica": _lost_shards,
     "disks have room for writes": _full_disks,
     "disks are fast": _slow_disks,
-    "data centers serve reads": _being_filled,
+    "data centers serve reads": _not_serving,
 }
 OTHERS: dict[str, Examine] = {
     "NATS is configured correctly": _bus_warnings,

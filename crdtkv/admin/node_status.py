@@ -188,6 +188,7 @@ class NodeStatus(_Checked):
     taken_over: Texts = []
     config_differs: Texts = []
     is_being_filled: bool = False
+    is_removed: bool = False
     peers_up: Texts = []
     bus_up: bool = True
     bus_problem: Text = ""

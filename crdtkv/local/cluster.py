@@ -17,6 +17,7 @@ import time
 from collections.abc import Collection, Mapping
 from pathlib import Path
 from types import TracebackType
+from typing import Any
 from urllib.parse import urlsplit
 
 from crdtkv.config.loader import dump
@@ -115,13 +116,16 @@ class LocalCluster:
         await asyncio.gather(*(self._ready_or_outside(name) for name in self.nodes))
 
     async def _ready_or_outside(self, name: str) -> None:
-        """Wait until a node is ready, or until another one says that it is not in the ring: it waits to join then."""
+        """Wait until a node is ready, or waits for an operator: to join the ring, or to add its data center again."""
         found = self.config.find_node(name)
         assert found is not None
         others = [node for node in self.config.datacenters[found[0]].nodes if node.name != name]
         ready = asyncio.ensure_future(self.ready(name))
         try:
             while not (await asyncio.wait([ready], timeout=1.0))[0]:
+                status = await asyncio.to_thread(_status_of, found[1], self.config.security)
+                if status.get("is_removed") and not status["has_entries"]:  # with entries, it is about to stop
+                    return
                 rings = [await asyncio.to_thread(_ring_of, other, self.config.security) for other in others]
                 if any(ring and name not in ring for ring in rings):
                     self.outside.append(name)
@@ -252,11 +256,14 @@ class LocalCluster:
 
 def _ring_of(node: NodeConfig, security: SecurityConfig) -> Mapping[str, float]:
     """Return the weights of the nodes in the ring, as a node that is ready knows it; empty if it is not."""
-    if not _is_good(node, security, "/readyz"):
-        return {}
+    return dict(_status_of(node, security).get("ring", {})) if _is_good(node, security, "/readyz") else {}
+
+
+def _status_of(node: NodeConfig, security: SecurityConfig) -> dict[str, Any]:
+    """Return the status of a node; empty if it does not answer."""
     try:
-        return dict(json.loads(node_http.get(node, security, "/status", 1))["ring"])
-    except (ConnectionError, ValueError, KeyError):
+        return dict(json.loads(node_http.get(node, security, "/status", 1)))
+    except (ConnectionError, ValueError):
         return {}
 
 

@@ -22,7 +22,8 @@ class Health(NamedTuple):
 
     `standing` is `member` if the node counts in quorums. `linked` is the number of other nodes it can send to.
     `learners` are the learners of its ring, sorted. While other data centers fill this one, reads are refused.
-    A node that `awaits_time` waits for another one to confirm its clock.
+    A node that `awaits_time` waits for another one to confirm its clock. If its data center `is_removed`, it refuses
+    all clients.
     """
 
     standing: str
@@ -31,6 +32,7 @@ class Health(NamedTuple):
     has_disk_space: bool
     is_being_filled: bool
     awaits_time: bool = False
+    is_removed: bool = False
 
 
 def health_of(parts: Parts) -> Health:
@@ -44,6 +46,7 @@ def health_of(parts: Parts) -> Health:
         parts.replica.entries.has_disk_space,
         cluster.is_being_filled,
         parts.kernel.step.time.is_pending,
+        bool(cluster.removers),
     )
 
 
@@ -81,6 +84,7 @@ def status_of(parts: Parts, config: ClusterConfig, requests_waiting: int, starte
         "unreached_datacenters": parts.bus.unreached,
         "removed_datacenters": [*cluster.ring.topology.removed],
         "is_leaving": cluster.ring.topology.is_leaving,
+        "is_removed": bool(cluster.removers),
         "is_being_filled": cluster.is_being_filled,
         "has_entries": parts.datacenter_changes.has_entries,
         "uptime_s": round(now_s - started_s, 3),

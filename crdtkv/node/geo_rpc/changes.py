@@ -8,8 +8,9 @@ The nodes of a removed data center may start again. The others ignore them, and 
 node that reads the note refuses clients, whose writes would reach nobody. If it has entries it stops, because they may
 include keys that were deleted since.
 
-A data center that is added again receives entries before its nodes have seen every note disappear. So a node that is
-being filled keeps running if it was empty when it read a note, or if it has not heard from all data centers yet.
+A data center that is added again receives entries before its nodes have seen every note disappear. So a node that was
+empty keeps running until some data center has known it. One that restarts while it is being filled keeps running until
+it has heard from all data centers.
 """
 
 from crdtkv.config.checks import check_added
@@ -35,8 +36,8 @@ class DatacenterChanges:
         self._marks = marks
         #: What the other data centers say of this one.
         self._standings: dict[str, StandingElsewhere] = {}
-        #: Whether this node was empty when it saw a note of the removal, and no data center has known it since.
-        self._returned_empty = False
+        #: Whether this node was empty at its start or at a note of the removal, and no data center has known it since.
+        self._returned_empty = marks.started_empty
 
     @property
     def has_entries(self) -> bool:
@@ -64,6 +65,10 @@ class DatacenterChanges:
         if standing.is_known:
             self._returned_empty = False
         removers = self._removers()
+        if removers and not self._cluster.removers:
+            self._step.effects.notes.append(
+                f"{removers[0]} has removed this data center: clients are refused until `crdtkv datacenter add` adds it"
+            )
         self._cluster.note_removers(removers)
         if not removers:
             return
@@ -86,10 +91,9 @@ class DatacenterChanges:
 
     def _may_be_added_again(self, removers: list[str]) -> bool:
         """Return whether the entries of this node may be those of a fill, from a data center that knows it by now."""
-        filling = [name for name in removers if self._marks.kind(name) == EXCHANGE]
-        if self._returned_empty:
-            return bool(filling)
-        return filling == removers and not self._standings.keys() >= self._cluster.peers.keys()
+        is_being_filled = all(self._marks.kind(name) == EXCHANGE for name in removers)
+        has_heard_all = self._standings.keys() >= self._cluster.peers.keys()
+        return self._returned_empty or (is_being_filled and not has_heard_all)
 
     def _why_it_stops(self, remover: str) -> str:
         here = self._cluster.datacenter

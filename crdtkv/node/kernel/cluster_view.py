@@ -94,7 +94,8 @@ class ShardMap:
         self.fingerprint = b""
         self._use(ring)
         self._configured = list(configured)
-        self._removers: Sequence[str] = ()
+        #: The data centers that have removed this one from the cluster.
+        self.removers: Sequence[str] = ()
         #: Whether this data center takes no writes of clients, because it was removed or is about to be.
         self.takes_no_writes = False
         #: By other data center: the nodes that its own topology document has.
@@ -356,12 +357,12 @@ class ShardMap:
         self.peers = {name: replace(peer, nodes=self._peer_nodes.get(name, peer.nodes)) for name, peer in peers.items()}
         self.peer_of = {node.name: peer.name for peer in self.peers.values() for node in peer.nodes}
         self._holders = {}
-        self.note_removers(self._removers)
+        self.note_removers(self.removers)
 
     def note_removers(self, datacenters: Sequence[str]) -> None:
         """Note the data centers that have removed this one from the cluster."""
-        self._removers = [name for name in datacenters if name in self.peers]
-        self.takes_no_writes = self._ring.topology.is_leaving or bool(self._removers)
+        self.removers = [name for name in datacenters if name in self.peers]
+        self.takes_no_writes = self._ring.topology.is_leaving or bool(self.removers)
 
 
 __all__ = ["ClusterView", "Replicas"]

@@ -33,7 +33,9 @@ class ComparisonMarks:
         #: The data centers that may hold what no majority of any data center has given to this one.
         self._not_given_by = {datacenter for datacenter, kind in self._kinds.items() if kind == EXCHANGE}
         self._fills_begun: dict[str, int] = {}
-        self._follow(peers, has_entries=bool(store.scan(*rows.DATA_RANGE, 1)))
+        #: Whether the store had no entries when the node started.
+        self.started_empty = not store.scan(*rows.DATA_RANGE, 1)
+        self._follow(peers, has_entries=not self.started_empty)
 
     def follow(self, peers: Sequence[str]) -> None:
         """Use other data centers from now on, in the store's current batch.

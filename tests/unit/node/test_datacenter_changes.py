@@ -4,6 +4,7 @@ from typing import Any
 
 import pytest
 
+from crdtkv.admin.routes import why_not_ready
 from crdtkv.encoding import cbor
 from crdtkv.ids import identity_of
 from crdtkv.node.kernel.events import Received, StandingElsewhere
@@ -213,6 +214,8 @@ def stands(world: World, datacenter: str, is_known: bool, was_removed: bool, als
 def test_a_removed_data_center_that_comes_back_with_its_data_stops() -> None:
     world = World()
     put(world, "us-1", "old")
+    world.crash("us-1")
+    world.start("us-1")
     stopped = stands(world, "eu", is_known=False, was_removed=True)
     assert stopped is not None
     assert "data center us was removed from the cluster, according to eu" in stopped
@@ -225,8 +228,10 @@ def test_a_removed_data_center_with_empty_disks_refuses_clients_until_it_is_adde
     for answer in (put(world, "us-1", "k"), put(world, "us-1", "k", "ONE"), get(world, "us-1", "k", "ONE")):
         assert isinstance(answer, ErrorReply)
         assert answer.code == "unavailable"
+    assert "crdtkv datacenter add" in why_not_ready(world.cores["us-1"], was_ready=True)
     assert stands(world, "eu", is_known=False, was_removed=True) is None
     assert stands(world, "eu", is_known=True, was_removed=False) is None
+    assert why_not_ready(world.cores["us-1"], was_ready=True) is None
     assert isinstance(put(world, "us-1", "k"), MutateReply)
 
 
@@ -254,6 +259,8 @@ def test_a_data_center_that_is_added_again_goes_on_while_not_all_others_have_fol
     change(world, "us-1", "add", "ap", "nats://ap:4222", [["ap-1", "127.0.0.1", 7601]])
     change(world, "us-1", "fill", "us")
     put(world, "us-1", "new")
+    world.crash("us-1")
+    world.start("us-1")
     assert stands(world, "ap", is_known=False, was_removed=True) is None, "eu may know it"
     assert stands(world, "eu", is_known=True, was_removed=False) is None
     assert stands(world, "ap", is_known=False, was_removed=True) is None
@@ -278,6 +285,17 @@ def test_entries_that_arrive_before_the_news_of_being_added_again_stop_no_node(i
         assert stands(world, other, is_known=False, was_removed=True) is None
     assert stands(world, "eu", is_known=True, was_removed=False) is None
     assert stands(world, "eu", is_known=False, was_removed=True) is not None, "it was removed once more"
+
+
+@pytest.mark.parametrize("has_read_a_note", [False, True])
+def test_a_note_that_the_whole_fill_has_overtaken_stops_no_node(has_read_a_note):
+    world = World()
+    if has_read_a_note:
+        stands(world, "eu", is_known=False, was_removed=True)
+    put(world, "eu-1", "new")
+    world.settle(1)
+    assert "us-1" in holders(world, "new")
+    assert stands(world, "eu", is_known=False, was_removed=True) is None
 
 
 def test_a_node_that_loses_its_disk_while_its_data_center_is_being_filled_waits_to_be_filled_too() -> None:
