@@ -25,10 +25,11 @@ QUERIED = script(
     nodes=1,
     query_share=1.0,
 )
+#: The puts continue through all steps of the operator.
 FILLED = script(
     call(0.0, "put", "first", key="old"),
     Incident(0.5, DATACENTER_ADDED, "us", "", 0.0),
-    *(call(0.5 + 0.02 * number, "put", f"v{number}") for number in range(60)),
+    *(call(0.5 + 0.02 * number, "put", f"v{number}") for number in range(150)),
     datacenters=2,
     nodes=1,
 )
