@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from crdtkv.client.core.early_retries import FIRST_LIMIT
 from crdtkv.sim.plan.incidents import AGAIN, BUCKET_CHANGED, CLOCK_WRONG, DATACENTER_ADDED, Incident
 from crdtkv.sim.plan.plan import Plan
 from crdtkv.sim.plan.switches import MIXED, OPERATIONS, pairs_of
@@ -48,6 +49,19 @@ def test_bursts_of_adds_are_combined_and_their_set_is_paced():
     assert verdict.failure is None
     assert verdict.coverage.counts["adds_combined"] == 8, "the first burst creates the set"
     assert verdict.coverage.counts["entries_paced"]
+
+
+@pytest.mark.long
+def test_writes_beyond_the_limit_of_early_retries_count_once_through_a_pause():
+    writes = [call(0.2, "increment", 1, type="counter", key=f"k{number % 20}") for number in range(FIRST_LIMIT + 36)]
+    retried = []
+    for node in ("eu-1", "eu-2", "eu-3"):
+        plan = mixed((), grow(0.2, 1), incidents=[Incident(0.1, "pause", node, "", 2.5)])
+        verdict = run_plan(replace(plan, calls=(*plan.calls, *writes)))
+        assert verdict.failure is None
+        assert verdict.outcomes["fail"] == verdict.outcomes["info"] == 0
+        retried.append(verdict.coverage.counts["operations_retried"])
+    assert max(retried) >= len(writes)
 
 
 LOCKS = [lock(0.3 * number, number % 3) for number in range(8)]

@@ -16,15 +16,16 @@ import math
 from collections.abc import Callable, Mapping
 from functools import partial
 from heapq import heappush
-from typing import Any, Protocol
+from typing import Any, Protocol, cast
 
+from crdtkv.client.core.early_retries import EarlyRetries
 from crdtkv.client.core.effects import Break
 from crdtkv.client.core.failures import LinkLost, NoAnswer
 from crdtkv.client.core.hot_reads import HotReads
 from crdtkv.client.core.silence import Silence
 from crdtkv.client.core.step import Step
 from crdtkv.client.core.timers import Timer, Timers
-from crdtkv.client.core.window import Window
+from crdtkv.client.core.window import Waiter, Window
 from crdtkv.errors import CrdtkvError, Overloaded, error_from_wire
 from crdtkv.wire.client_messages import EntriesReply, ErrorReply, GetRequest, MutateReply
 from crdtkv.wire.codec import MAX_INT, check_outgoing
@@ -100,6 +101,7 @@ class NodeLink:
         #: The requests that were given up, and that the node has not answered yet.
         self._owed: dict[int, Asker] = {}
         self._on_late_refusal: dict[int, Callable[[], None]] = {}
+        self._early_retries = EarlyRetries()
         #: The askers whose callers have gone in this step.
         self._gone: set[object] = set()
         #: The reads of this step by (level, timeout in ms, generation): identities and readers.
@@ -134,10 +136,13 @@ class NodeLink:
         self._last_id += 1
         return self._last_id
 
-    def ask(self, request: Message, asker: Asker, timeout_s: float, patience_s: float = math.inf) -> None:
+    def ask(
+        self, request: Message, asker: Asker, timeout_s: float, patience_s: float = math.inf, is_tentative: bool = False
+    ) -> None:
         """Send a request (its first field is an id from `next_id`); `asker` gets the answer or the error.
 
         The request ends with `NoAnswer` after `timeout_s`, or when the node is suspected and `patience_s` has passed.
+        The asker of a write that `is_tentative` must be a `Waiter` too.
 
         Raises:
             LinkLost: the link is not open; nothing was sent.
@@ -149,7 +154,7 @@ class NodeLink:
         number: int = request[0]  # type: ignore[assignment]
         self._waiting[number] = asker
         self.window.used += 1
-        self._expect(number, number, timeout_s, patience_s)
+        self._expect(number, number, timeout_s, patience_s, is_tentative)
         sends = self._step.effects.sends.setdefault(self.number, [])
         sends.append(request)
         if asker in self._traces:
@@ -233,6 +238,7 @@ class NodeLink:
         unsent = {message[0] for message in self._step.effects.sends.pop(self.number, ())}
         self._owed.clear()
         self._on_late_refusal.clear()
+        self._early_retries = EarlyRetries()
         self._probe = self.window.used = 0
         waiting, self._waiting = self._waiting | self._polls, {}
         self._polls = {}
@@ -292,7 +298,9 @@ class NodeLink:
             return
         if number == self._probe:
             self._probe = 0
-            self.window.measured(self._silence.quiet_since - self._probe_sent_at)
+            # A late answer that beats its retry shows that the whole cluster is slow, and not only this node.
+            if not self._early_retries.has_ended(number):
+                self.window.measured(self._silence.quiet_since - self._probe_sent_at)
         late = self._owed.pop(number, None)
         asker = self._waiting.pop(number, None) or self._polls.pop(number, None)
         if late is not None:
@@ -308,6 +316,7 @@ class NodeLink:
 
     def _take_late_answer(self, number: int, asker: Asker, message: Message, error: CrdtkvError | None) -> None:
         """Handle the answer to a request that was given up: it counts only if it says whether a write was applied."""
+        self._early_retries.discard(number)
         refused = self._on_late_refusal.pop(number, None)
         if type(message) is MutateReply:
             asker.answered(message)
@@ -347,10 +356,10 @@ class NodeLink:
         if self._is_up and not (self._waiting or self._owed or self._reads):
             self._step.effects.changes += (Break(self.number),)
 
-    def _expect(self, first: int, last: int, timeout_s: float, patience_s: float) -> None:
+    def _expect(self, first: int, last: int, timeout_s: float, patience_s: float, is_tentative: bool = False) -> None:
         """Set the deadline of the requests `first` to `last`; start the sweep timer if it is not running."""
         now = self._step.now
-        heappush(self._silence.deadlines, (now + timeout_s, first, last, now + patience_s))
+        heappush(self._silence.deadlines, (now + timeout_s, first, last, now + patience_s, is_tentative))
         if not self._probe:
             self._probe, self._probe_sent_at = first, now
         if self._sweeper is None:
@@ -370,8 +379,7 @@ class NodeLink:
             given_up = self._silence.given_up(now, self.window.round_trip_s)
             if self._silence.is_suspected and not was_suspected:
                 self._changed()
-            for first, last in given_up:
-                self._give_up(first, last)
+            self._retry_elsewhere(given_up)
         self._give_places()
         if self._waiting:
             self._sweep_soon()
@@ -380,11 +388,23 @@ class NodeLink:
         if self._is_leaving:
             self._leave_when_done()
 
+    def _retry_elsewhere(self, requests: list[tuple[int, int, bool]]) -> None:
+        """Give up the requests that `Silence.given_up` returned; of those that are limited, the oldest."""
+        limited = []
+        for first, last, is_limited in requests:
+            if not is_limited:
+                self._give_up(first, last)
+            elif first in self._waiting:
+                limited.append(first)
+        for number in sorted(limited)[: self._early_retries.room()]:
+            self._early_retries.add(number, cast(Waiter, self._waiting[number]))
+            self._give_up(number, number)
+
     def _give_up(self, first: int, last: int) -> None:
         owed = []
         for number in range(first, last + 1):
             asker = self._waiting.pop(number, None)
-            if number == self._probe:
+            if number == self._probe and number not in self._early_retries:
                 self._probe = 0
             if asker is not None:
                 self._owed[number] = asker
@@ -397,6 +417,9 @@ class NodeLink:
         for number in numbers:
             self._owed.pop(number, None)
             self._on_late_refusal.pop(number, None)
+            self._early_retries.discard(number)
+            if number == self._probe:
+                self._probe = 0
         self._give_places()
         if self._is_leaving:
             self._leave_when_done()

@@ -155,7 +155,7 @@ class Write(OperationCall):
         self._sent_at = now
         # Each retry fences the one before, so on slow disks none would end unless they get more and more time.
         patience_s = BEGIN_WITHIN_S if ring_version is None else BEGIN_WITHIN_S * self._unknown_attempts
-        link.ask(tuple.__new__(MutateRequest, fields), self, left_s + GRACE_S, patience_s)
+        link.ask(tuple.__new__(MutateRequest, fields), self, left_s + GRACE_S, patience_s, ring_version is not None)
 
     def _tentative_under(self, level: str) -> int | None:
         """Return the ring version under which the next attempt is tentative, None if it is not."""
