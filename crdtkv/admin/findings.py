@@ -198,7 +198,10 @@ def _not_serving(statuses: Statuses) -> Iterator[str]:
     for dc in dict.fromkeys(dc for dc, _, node in answering(statuses) if node.get("is_being_filled")):
         yield f"{dc} refuses reads until it has caught up with the other data centers: see `crdtkv lag`"
     for dc in dict.fromkeys(dc for dc, _, node in answering(statuses) if node.get("is_removed")):
-        yield f"{dc} was removed from the cluster and refuses clients: stop it, or run `crdtkv datacenter add {dc}`"
+        yield (
+            f"{dc} was removed from the cluster and refuses clients: stop it, or run `crdtkv datacenter add {dc}`, "
+            "which requires its nodes to be empty"
+        )
 
 
 def _tombstones_waiting(statuses: Statuses) -> list[str]:

@@ -61,7 +61,7 @@ def why_not_ready(core: NodeCore, was_ready: bool = False) -> str | None:  # noq
     if not was_ready and health.awaits_time:
         return f"no other node has confirmed the time, waiting up to {STARTING_S:g} s"
     if health.is_removed:
-        return "the data center was removed from the cluster: run `crdtkv datacenter add` to add it again"
+        return "the data center was removed from the cluster: `crdtkv datacenter add` adds it again if it is empty"
     if health.is_being_filled or core.topology.is_leaving:
         change = "removed" if core.topology.is_leaving else "filled by the others"
         return f"the data center is being {change}: reads are refused"

@@ -124,7 +124,7 @@ class LocalCluster:
         try:
             while not (await asyncio.wait([ready], timeout=1.0))[0]:
                 status = await asyncio.to_thread(_status_of, found[1], self.config.security)
-                if status.get("is_removed") and not status["has_entries"]:  # with entries, it is about to stop
+                if status.get("is_removed") and not status["has_entries"]:  # with entries, it cannot be added
                     return
                 rings = [await asyncio.to_thread(_ring_of, other, self.config.security) for other in others]
                 if any(ring and name not in ring for ring in rings):
