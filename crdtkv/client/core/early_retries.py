@@ -10,6 +10,8 @@ Source: RFC 5681, section 3.1 (slow start).
 from crdtkv.client.core.window import Waiter
 
 FIRST_LIMIT = 64
+#: A write with a shorter timeout cannot wait for its round, and is exempt.
+LIMITED_FROM_S = 1.0
 
 
 class EarlyRetries:

@@ -137,12 +137,12 @@ class NodeLink:
         return self._last_id
 
     def ask(
-        self, request: Message, asker: Asker, timeout_s: float, patience_s: float = math.inf, is_tentative: bool = False
+        self, request: Message, asker: Asker, timeout_s: float, patience_s: float = math.inf, is_limited: bool = False
     ) -> None:
         """Send a request (its first field is an id from `next_id`); `asker` gets the answer or the error.
 
         The request ends with `NoAnswer` after `timeout_s`, or when the node is suspected and `patience_s` has passed.
-        The asker of a write that `is_tentative` must be a `Waiter` too.
+        If it `is_limited`, it also waits for its turn among the `early_retries`; its asker must be a `Waiter` too.
 
         Raises:
             LinkLost: the link is not open; nothing was sent.
@@ -154,7 +154,7 @@ class NodeLink:
         number: int = request[0]  # type: ignore[assignment]
         self._waiting[number] = asker
         self.window.used += 1
-        self._expect(number, number, timeout_s, patience_s, is_tentative)
+        self._expect(number, number, timeout_s, patience_s, is_limited)
         sends = self._step.effects.sends.setdefault(self.number, [])
         sends.append(request)
         if asker in self._traces:
@@ -298,7 +298,7 @@ class NodeLink:
             return
         if number == self._probe:
             self._probe = 0
-            # A late answer that beats its retry shows that the whole cluster is slow, and not only this node.
+            # If a retry was faster, the node is slower than the others, and must not be given more time for that.
             if not self._early_retries.has_ended(number):
                 self.window.measured(self._silence.quiet_since - self._probe_sent_at)
         late = self._owed.pop(number, None)
@@ -356,10 +356,10 @@ class NodeLink:
         if self._is_up and not (self._waiting or self._owed or self._reads):
             self._step.effects.changes += (Break(self.number),)
 
-    def _expect(self, first: int, last: int, timeout_s: float, patience_s: float, is_tentative: bool = False) -> None:
+    def _expect(self, first: int, last: int, timeout_s: float, patience_s: float, is_limited: bool = False) -> None:
         """Set the deadline of the requests `first` to `last`; start the sweep timer if it is not running."""
         now = self._step.now
-        heappush(self._silence.deadlines, (now + timeout_s, first, last, now + patience_s, is_tentative))
+        heappush(self._silence.deadlines, (now + timeout_s, first, last, now + patience_s, is_limited))
         if not self._probe:
             self._probe, self._probe_sent_at = first, now
         if self._sweeper is None:
@@ -389,16 +389,22 @@ class NodeLink:
             self._leave_when_done()
 
     def _retry_elsewhere(self, requests: list[tuple[int, int, bool]]) -> None:
-        """Give up the requests that `Silence.given_up` returned; of those that are limited, the oldest."""
+        """Give up the requests that `Silence.given_up` returned; of those that are limited, the oldest.
+
+        The queue of the window follows the last of them. Moving it at each short silence would starve its oldest items.
+        """
+        in_flight, room = len(self._waiting), self._early_retries.room()
         limited = []
         for first, last, is_limited in requests:
             if not is_limited:
                 self._give_up(first, last)
             elif first in self._waiting:
                 limited.append(first)
-        for number in sorted(limited)[: self._early_retries.room()]:
+        for number in sorted(limited)[:room]:
             self._early_retries.add(number, cast(Waiter, self._waiting[number]))
             self._give_up(number, number)
+        if len(self._waiting) < in_flight and len(limited) <= room:
+            self.window.fail(lambda: LinkLost(was_sent=False))
 
     def _give_up(self, first: int, last: int) -> None:
         owed = []

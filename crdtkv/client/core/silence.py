@@ -28,7 +28,7 @@ class Silence:
         self.is_suspected = False
         self.quiet_since = 0.0
         #: A heap of (deadline, first id, last id, time from which the requests do not wait for a suspected node,
-        #: whether it is a tentative write).
+        #: whether the limit on early retries applies).
         self.deadlines: list[tuple[float, int, int, float, bool]] = []
         self._sweep_due_at = 0.0
 
@@ -54,8 +54,8 @@ class Silence:
             self.is_suspected = True
             may_be_busy = now - self.quiet_since <= SUSPECT_MAX_S
             return [
-                (first, last, is_tentative and may_be_busy)
-                for _, first, last, patience_until, is_tentative in self.deadlines
+                (first, last, is_limited and may_be_busy)
+                for _, first, last, patience_until, is_limited in self.deadlines
                 if now >= patience_until
             ]
         return []

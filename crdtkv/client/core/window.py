@@ -1,7 +1,7 @@
 """`Window`: limits the requests in flight to one node; other requests wait in the client.
 
 A burst that is sent at once waits in queues of the network and of the node until its answers are too late. A request
-that waits in the client can go to another node if this one fails. The window follows the round trip of requests,
+that waits in the client goes elsewhere if this node fails or is silent. The window follows the round trip of requests,
 sampled once per round trip: it shrinks while that is longer than `TARGET_S` and when the node refuses a request, and
 grows while the round trip is short and requests wait.
 

@@ -23,6 +23,7 @@ client has given up; when all such attempts are refused, the client knows that n
 from typing import Any, NamedTuple
 
 from crdtkv.client.core.datacenter import DatacenterView
+from crdtkv.client.core.early_retries import LIMITED_FROM_S
 from crdtkv.client.core.failures import NoAnswer, Unsettled
 from crdtkv.client.core.node_link import GRACE_S, NodeLink
 from crdtkv.client.core.observations import Observations
@@ -155,7 +156,8 @@ class Write(OperationCall):
         self._sent_at = now
         # Each retry fences the one before, so on slow disks none would end unless they get more and more time.
         patience_s = BEGIN_WITHIN_S if ring_version is None else BEGIN_WITHIN_S * self._unknown_attempts
-        link.ask(tuple.__new__(MutateRequest, fields), self, left_s + GRACE_S, patience_s, ring_version is not None)
+        is_limited = ring_version is not None and self.timeout_s >= LIMITED_FROM_S
+        link.ask(tuple.__new__(MutateRequest, fields), self, left_s + GRACE_S, patience_s, is_limited)
 
     def _tentative_under(self, level: str) -> int | None:
         """Return the ring version under which the next attempt is tentative, None if it is not."""

@@ -17,8 +17,8 @@ from tests.unit.client.core.test_tentative_writes import RING
 WRITES = 7 * FIRST_LIMIT
 
 
-def write(stage, count):
-    stage.begin(*(Write(KEY, Mutation("put", [b"v"]), LOCAL_QUORUM, 30.0, Observations()) for _ in range(count)))
+def write(stage, count, timeout_s=30.0):
+    stage.begin(*(Write(KEY, Mutation("put", [b"v"]), LOCAL_QUORUM, timeout_s, Observations()) for _ in range(count)))
     return taken(stage)
 
 
@@ -88,6 +88,23 @@ def test_all_writes_leave_a_node_that_is_lost_or_silent_for_long(is_killed):
     stage.down(first[0][0]) if is_killed else stage.advance(SUSPECT_MAX_S + SWEEP_S)
     stage.advance(2 * FIRST_PAUSE_S)
     assert operations(taken(stage)) == operations(first)
+
+
+def test_writes_with_a_short_timeout_are_all_retried_at_once():
+    stage = Stage(RING)
+    first = write(stage, WRITES, timeout_s=0.3)
+    assert operations(next_retries(stage)) == operations(first)
+
+
+def test_queued_writes_leave_a_silent_node_after_those_in_flight():
+    stage = Stage(RING)
+    [(node, _), *_] = write(stage, FIRST_LIMIT + 1)
+    stage.link(node).window.limit = FIRST_LIMIT + 1.0
+    assert not write(stage, 10)
+    retries = next_retries(stage)
+    assert len(retries) == FIRST_LIMIT
+    acknowledge(stage, retries)
+    assert [name != node for name, request in next_retries(stage) if request.tried is None] == [True] * 10
 
 
 def test_reads_do_not_wait_behind_the_writes():
