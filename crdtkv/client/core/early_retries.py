@@ -4,7 +4,7 @@ A busy node is silent too. A retry costs more than its write and fences the atte
 flight would make a slow cluster slower, until writes time out. The limit therefore starts low and grows by one for each
 write that has ended without the node. It doubles in each round if the other nodes are fast, and stays if they are not.
 
-Source: RFC 5681, section 3.1 (slow start).
+This resembles the slow start of TCP.
 """
 
 from crdtkv.client.core.window import Waiter
