@@ -5,10 +5,11 @@ from dataclasses import replace
 import pytest
 
 from crdtkv.client.core.early_retries import FIRST_LIMIT
-from crdtkv.sim.plan.incidents import AGAIN, BUCKET_CHANGED, CLOCK_WRONG, DATACENTER_ADDED, Incident
+from crdtkv.sim.plan.incidents import AGAIN, BUCKET_CHANGED, CLOCK_WRONG, DATACENTER_ADDED, DATACENTER_LOST, Incident
 from crdtkv.sim.plan.plan import Plan
 from crdtkv.sim.plan.switches import MIXED, OPERATIONS, pairs_of
 from crdtkv.sim.plan.uses import GROWING, LOCK, LONG_MS, VALUE
+from crdtkv.sim.runs.run import Run
 from crdtkv.sim.runs.runner import run_plan
 
 from . import planted_in_mixed_runs as planted
@@ -62,6 +63,17 @@ def test_writes_beyond_the_limit_of_early_retries_count_once_through_a_pause():
         assert verdict.outcomes["fail"] == verdict.outcomes["info"] == 0
         retried.append(verdict.coverage.counts["operations_retried"])
     assert max(retried) >= len(writes)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("lost_s", "final"), [(0.6, ()), (20.0, ("v",))], ids=["before the fill", "after the fill"])
+def test_a_lost_data_center_recovers_what_an_added_one_has_received(lost_s, final):
+    incidents = [Incident(0.5, DATACENTER_ADDED, "us", AGAIN), Incident(lost_s, DATACENTER_LOST, "eu", "", 0.5)]
+    plan = mixed((), replace(grow(0.0, 1), level="EACH_QUORUM"), incidents=incidents, datacenters=2, nodes=1)
+    run = Run(replace(plan, calls=(call(0.0, "put", "v"),)))
+    run.execute()
+    read = {(one.datacenter, tuple(one.values)) for one in run.history if one.kind == "final"}
+    assert read == {("eu", final), ("us", final)}
 
 
 LOCKS = [lock(0.3 * number, number % 3) for number in range(8)]

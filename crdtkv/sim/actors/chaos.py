@@ -194,7 +194,8 @@ class Chaos:
                 self._wipe(replace(incident, target=name, strength=1.0))
         self._stream_wipe(incident)
         self._bucket_wipe(incident)
-        self._world.observer.lost_datacenter(incident.target)
+        self._operator.rebuild(incident.target)
+        self._world.note_loss(incident.target)
 
     def _stop_to_restore(self, node: SimNode, incident: Incident) -> None:
         """End a process before a backup is restored; the machine boots, too, or runs on."""

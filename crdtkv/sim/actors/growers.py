@@ -105,6 +105,7 @@ class Growers:
         holders = self._calls.holders(read.generation)
         is_everywhere = write.use.level == "EACH_QUORUM" and bool(write.site and holders)
         if self._plan.loses_data:
-            return is_everywhere and self._loses_one_datacenter and len(holders) > 1
+            keepers = set(holders) - self._calls.world.may_lack_write(write.began)
+            return is_everywhere and self._loses_one_datacenter and len(holders) > 1 and bool(keepers)
         is_here = write.use.level in ("LOCAL_QUORUM", "LOCAL_ALL") and write.site == read.site != ""
         return self._calls.is_healed or is_everywhere or is_here

@@ -78,6 +78,15 @@ class Operator:
         if self._steps:
             self._world.scheduler.after(LOOKS_EVERY_S, self.begin)
 
+    def rebuild(self, datacenter: str) -> None:
+        """Prepare the restart of a lost data center, which has forgotten the newcomer's removal and addition."""
+        lost = [node for node in self._old if node.place.datacenter == datacenter]
+        if lost and self._write_while_removed in self._steps:
+            self._steps.remove(self._write_while_removed)
+        if self._add not in self._steps:
+            for node in lost:
+                node.config = self._world.config
+
     def reweigh(self, node: str, strength: float) -> None:
         """Give a node another weight, chosen by `strength` (0 to 1), as soon as that can begin."""
         is_idle = not self._reweighing
@@ -150,6 +159,8 @@ class Operator:
         described = self._world.config.description_of(self.datacenter, self._old[0].place.datacenter)
         nodes: list[object] = [[node.name, node.host, node.port] for node in described.nodes]
         self._ask(strangers, "add", described.nats_url, nodes)
+        if not strangers:
+            self._world.newcomer_known_s = self._world.now
         return not strangers
 
     def _admit(self) -> bool:

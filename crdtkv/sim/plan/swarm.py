@@ -78,7 +78,7 @@ def incidents(
         drawn = [replace(one, kind="rollback") if one.kind == "restored_copy" else one for one in drawn]
         at_s, for_s = round(random.uniform(0.3, 0.8) * seconds, 4), round(random.uniform(0.1, 1), 4)
         drawn.append(Incident(at_s, DATACENTER_LOST, random.choice(datacenters), "", for_s))
-    elif "datacenter added" in on:
+    if "datacenter added" in on:
         drawn += storylines.one_is_added(random, shape, datacenters, seconds / 2)
     return drawn
 

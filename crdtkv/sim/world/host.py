@@ -49,11 +49,11 @@ class SimNode:
         self._environment = environment
         self._bus = bus
         self._surroundings = surroundings
-        self._config = environment.config_of(place.datacenter)
+        self.config = environment.config_of(place.datacenter)
         self._scheduler = environment.scheduler
         self._network = environment.network
         self._random = Random(f"node {environment.plan.seed} {place.node}")
-        self._owner = identity.Owner(self._config.cluster, place.datacenter, place.node)
+        self._owner = identity.Owner(self.config.cluster, place.datacenter, place.node)
         self.disk = SimDisk(place.node, self._random)
         self.disk.on_commit = lambda batch: environment.observer.committing(self, batch)
         self.disk.on_durable = lambda batch: environment.observer.durable(self, batch)
@@ -121,7 +121,7 @@ class SimNode:
         self.durable_position = b""
         self._starts_to_note = self._who.starts if remembered is not None else 0
         self._bus.note_start(self, self._starts_to_note)
-        if identity.is_fenced(self._who, disk, self._now().wall_ms, self._config.collection.gc_grace_s):
+        if identity.is_fenced(self._who, disk, self._now().wall_ms, self.config.collection.gc_grace_s):
             self._environment.note(f"{self.place.node} sets an old copy aside")
             disk.wipe(with_record=False)
             self._who = check.establish(disk, self._random.getrandbits(64), self._boot)
@@ -133,7 +133,7 @@ class SimNode:
         self.disk.commit()
         self.disk.sync()
         settings = NodeSettings(
-            self._config,
+            self.config,
             self.place.datacenter,
             self.place.node,
             topology,

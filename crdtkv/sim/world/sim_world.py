@@ -4,6 +4,7 @@ It starts and stops processes, and links nodes that can reach each other. Client
 injects no faults (`actors.chaos` does) and checks nothing (`monitors` and `checking` do).
 """
 
+import math
 from collections.abc import Callable, Iterable
 from typing import Protocol
 
@@ -67,6 +68,10 @@ class SimWorld(Environment):
         self._endpoints: dict[str, Endpoint] = {}
         #: The data center that no client uses yet, "" if there is none.
         self.hidden = plan.newcomer
+        #: Since when all nodes know the newcomer, and whether it was filled when a data center was lost.
+        self.newcomer_known_s = math.inf
+        self._was_filled_in_time = False
+        self._lost = ""
         self._linked: dict[tuple[str, str], None] = {}
         #: When a clock was set, and the largest error of all clocks before that.
         self._clock_errors: list[tuple[float, float]] = []
@@ -94,6 +99,18 @@ class SimWorld(Environment):
         for endpoint in self._endpoints.values():
             if endpoint.datacenter == datacenter:
                 endpoint.connect()
+
+    def note_loss(self, datacenter: str) -> None:
+        """Note that a data center has lost all its disks."""
+        cores = [node.core for node in self.nodes.values() if node.place.datacenter == self.plan.newcomer]
+        is_filled = all(core is not None and not core.parts.kernel.cluster.is_being_filled for core in cores)
+        self._lost, self._was_filled_in_time = datacenter, is_filled and not self.hidden
+        self.observer.lost_datacenter(datacenter)
+
+    def may_lack_write(self, began_s: float) -> set[str]:
+        """Return the data centers that need not have kept an `EACH_QUORUM` write through the loss of one."""
+        has_reached_newcomer = began_s >= self.newcomer_known_s or self._was_filled_in_time
+        return {self._lost} if has_reached_newcomer else {self._lost, self.plan.newcomer}
 
     def topology_of(self, datacenter: str) -> Topology:
         """Return the newest topology that a running node of a data center has."""
