@@ -9,8 +9,8 @@ node that reads the note refuses clients, whose writes would reach nobody. If it
 include keys that were deleted since.
 
 A data center that is added again receives entries before its nodes have seen every note disappear. So a node that was
-empty keeps running until some data center has known it. One that restarts while it is being filled keeps running until
-it has heard from all data centers.
+empty keeps running until a data center that has known it since removes it, or leaves the cluster. One that restarts
+while it is being filled keeps running until it has heard from all data centers.
 """
 
 from crdtkv.config.checks import check_added
@@ -36,8 +36,9 @@ class DatacenterChanges:
         self._marks = marks
         #: What the other data centers say of this one.
         self._standings: dict[str, StandingElsewhere] = {}
-        #: Whether this node was empty at its start or at a note of the removal, and no data center has known it since.
+        #: Whether this node was empty at its start or at a note of the removal, and who has known it since.
         self._returned_empty = marks.started_empty
+        self._known_by: set[str] = set()
 
     @property
     def has_entries(self) -> bool:
@@ -63,7 +64,7 @@ class DatacenterChanges:
         """Refuse clients while this data center is removed, and stop this node if it has entries from before."""
         self._standings[standing.datacenter] = standing
         if standing.is_known:
-            self._returned_empty = False
+            self._known_by.add(standing.datacenter)
         removers = self._removers()
         if removers and not self._cluster.removers:
             self._step.effects.notes.append(
@@ -73,7 +74,7 @@ class DatacenterChanges:
         if not removers:
             return
         if not self.has_entries:
-            self._returned_empty = True
+            self._returned_empty, self._known_by = True, set()
         elif not self._may_be_added_again(removers):
             self._step.effects.stop = self._why_it_stops(removers[0])
 
@@ -93,7 +94,10 @@ class DatacenterChanges:
         """Return whether the entries of this node may be those of a fill, from a data center that knows it by now."""
         is_being_filled = all(self._marks.kind(name) == EXCHANGE for name in removers)
         has_heard_all = self._standings.keys() >= self._cluster.peers.keys()
-        return self._returned_empty or (is_being_filled and not has_heard_all)
+        former_members = {name for remover in removers for name in self._standings[remover].removed}
+        may_know_it = set(self._cluster.peers) - former_members - set(removers)
+        are_notes_old = self._returned_empty and self._known_by <= may_know_it
+        return are_notes_old or (is_being_filled and not has_heard_all)
 
     def _why_it_stops(self, remover: str) -> str:
         here = self._cluster.datacenter

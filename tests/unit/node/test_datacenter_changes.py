@@ -298,6 +298,21 @@ def test_a_note_that_the_whole_fill_has_overtaken_stops_no_node(has_read_a_note)
     assert stands(world, "eu", is_known=False, was_removed=True) is None
 
 
+@pytest.mark.parametrize("has_ap_followed", [False, True])
+def test_an_old_note_stops_no_node_when_the_data_center_that_filled_it_forgets_it(has_ap_followed):
+    world = World()
+    change(world, "us-1", "add", "ap", "nats://ap:4222", [["ap-1", "127.0.0.1", 7601]])
+    stands(world, "ap", is_known=False, was_removed=True)
+    stands(world, "eu", is_known=True, was_removed=False)
+    assert isinstance(put(world, "us-1", "new"), MutateReply)
+    if has_ap_followed:
+        stands(world, "ap", is_known=True, was_removed=False)
+        stands(world, "ap", is_known=False, was_removed=True)
+    stopped = stands(world, "eu", is_known=False, was_removed=False)
+    assert (stopped is not None) == has_ap_followed, "only a second removal stops it"
+    assert put(world, "us-1", "refused").code == "unavailable"
+
+
 def test_a_node_that_loses_its_disk_while_its_data_center_is_being_filled_waits_to_be_filled_too() -> None:
     world = World(geo=OFTEN, repair={"interval_s": 1})
     world.is_cut = True
