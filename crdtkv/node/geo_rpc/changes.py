@@ -66,11 +66,12 @@ class DatacenterChanges:
         if standing.is_known:
             self._known_by.add(standing.datacenter)
         removers = self._removers()
-        if removers and not self._cluster.removers:
+        refusers = removers or self._first_removers()
+        if refusers and not self._cluster.removers:
             self._step.effects.notes.append(
-                f"{removers[0]} has removed this data center: clients are refused until `crdtkv datacenter add` adds it"
+                f"{refusers[0]} has removed this data center: clients are refused until `crdtkv datacenter add` adds it"
             )
-        self._cluster.note_removers(removers)
+        self._cluster.note_removers(refusers)
         if not removers:
             return
         if not self.has_entries:
@@ -89,6 +90,16 @@ class DatacenterChanges:
         if any(one.is_known and one.datacenter not in former_members for one in standings):
             return []
         return [one.datacenter for one in removers]
+
+    def _first_removers(self) -> list[str]:
+        """Return the members that have known this data center and then removed it.
+
+        Others that seem to know it may just be unreachable, so one such member is enough to refuse clients.
+        """
+        standings = [one for name, one in self._standings.items() if name in self._cluster.peers]
+        members = self._known_by - {name for one in standings for name in one.removed}
+        here = self._cluster.datacenter
+        return [one.datacenter for one in standings if one.datacenter in members and here in one.removed]
 
     def _may_be_added_again(self, removers: list[str]) -> bool:
         """Return whether the entries of this node may be those of a fill, from a data center that knows it by now."""

@@ -254,6 +254,21 @@ def test_only_a_data_center_that_is_in_the_cluster_keeps_a_removed_one_running(w
     assert (stopped is None) == (who_removed_ap is None)
 
 
+@pytest.mark.parametrize("is_ap_a_member", [True, False])
+def test_the_first_member_that_removes_a_data_center_ends_its_service(is_ap_a_member):
+    """What eu has said may be outdated: it need not be reachable."""
+    world = World()
+    change(world, "us-1", "add", "ap", "nats://ap:4222", [["ap-1", "127.0.0.1", 7601]])
+    put(world, "us-1", "old")
+    stands(world, "eu", True, False, also_removed=() if is_ap_a_member else ("ap",))
+    stands(world, "ap", is_known=True, was_removed=False)
+    assert stands(world, "ap", is_known=False, was_removed=True) is None, "the removal may yet be aborted"
+    for answer in (put(world, "us-1", "new"), get(world, "us-1", "old")):
+        assert isinstance(answer, ErrorReply) == is_ap_a_member
+    stands(world, "ap", is_known=True, was_removed=False)
+    assert isinstance(put(world, "us-1", "new"), MutateReply)
+
+
 def test_a_data_center_that_is_added_again_goes_on_while_not_all_others_have_followed() -> None:
     world = World()
     change(world, "us-1", "add", "ap", "nats://ap:4222", [["ap-1", "127.0.0.1", 7601]])
