@@ -125,7 +125,7 @@ class ClientCore:
         match event:
             case LinkUp(_, hello, clock_ahead_s, may_have_restarted):
                 link.up(hello, clock_ahead_s)
-                if may_have_restarted:
+                if may_have_restarted or self.routing.is_late(link):
                     self.routing.reopened(link)
             case LinkDown(_, refused):
                 link.down(refused)

@@ -36,6 +36,7 @@ class DatacenterView:
         #: Links to addresses passed to `connect`, if no node was reached at its address in the ring.
         self.contacts: list[NodeLink] = []
         self.is_refreshing = False
+        self.refreshed_at = -math.inf
         self._silent_since = math.inf
         self.learn(reply)
 

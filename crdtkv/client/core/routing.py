@@ -30,6 +30,7 @@ from crdtkv.ring.token import partition_at
 from crdtkv.wire.client_messages import TopologyReply, TopologyRequest
 
 TOPOLOGY_TIMEOUT_S = 5.0
+LATE_LINK_S = 0.25
 _ORDERED = frozenset(type_tag.encode() for type_tag in ORDERED)
 
 
@@ -235,6 +236,11 @@ class Routing:
         if view is not None and link.is_open:
             self.refresh(view, link)
 
+    def is_late(self, link: NodeLink) -> bool:
+        """Return whether the first link to a data center took so long that it may have been rebuilt meanwhile."""
+        view = self._view_of.get(link.number)
+        return view is not None and link.connected_in_s > LATE_LINK_S and len(view.linked) == 1
+
     def reopened(self, link: NodeLink) -> None:
         """Request the topology again over a link that is back: its node may have been restarted with other buckets."""
         view = self._view_of.get(link.number)
@@ -256,6 +262,7 @@ class Routing:
     def relearn(self, view: DatacenterView, reply: TopologyReply) -> None:
         """Replace the description of a data center, and connect to its new nodes."""
         view.learn(reply)
+        view.refreshed_at = self._step.now
         self._connect_to_nodes(view)
         self._belong_to(view, view.contacts)
         self._links_changed()

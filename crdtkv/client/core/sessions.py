@@ -110,7 +110,8 @@ class SessionRead(Call):
             self.end(
                 error=StaleReplica(
                     f"this data center has not received the version of {parse_identity(self.identity)!r} that the "
-                    "session has seen: retry later, or read in the data center where it was written"
+                    "session has seen: retry later, or read in the data center where it was written. If the "
+                    "cluster was restored from a backup, start a new session"
                 )
             )
             return

@@ -9,7 +9,8 @@ with all partitions, if that has a replica of each; it stays there until that on
 returns all keys again. If its data center does not hold one of the watched buckets, it moves at once.
 
 The first page ties a watch to one generation of its bucket, which all polls name from then on. When that is dropped,
-the watch ends with `UnknownBucket`: no node can say any more which keys it had.
+the watch ends with `UnknownBucket`: no node can say any more which keys it had. So it does if all data centers have an
+earlier generation, as in a cluster that was rebuilt.
 
 Pages that were fetched but not read are bounded: a group polls again after its page was taken (`PageTaken`). The token
 has the cursors behind the pages that were read completely (`PageDelivered`).
@@ -24,7 +25,7 @@ from crdtkv.client.core.failures import LinkLost
 from crdtkv.client.core.node_link import NodeLink
 from crdtkv.client.core.parts import ClientParts
 from crdtkv.client.core.timers import Timer
-from crdtkv.errors import CrdtkvError, InvalidRequest, Overloaded, Unavailable
+from crdtkv.errors import CrdtkvError, InvalidRequest, Overloaded, Unavailable, UnknownBucket
 from crdtkv.ring.catalog import watched_bucket_dropped
 from crdtkv.ring.partition_set import each_in, mask_of, to_bits
 from crdtkv.wire.client_messages import WatchReply, WatchRequest
@@ -328,8 +329,16 @@ class Subscription(Call):
     def _refusal(self) -> CrdtkvError:
         """Return the error of a watch that no data center can serve."""
         here = f"data center {self.view.name}"
+        anew = "discard the bucket's keys, then watch again without a token"
+        assert self._stuck_since is not None
+        answering = [view for view in self.parts.routing.views if view.refreshed_at >= self._stuck_since]
+        if {view.name for view in answering if self._is_behind(view)} >= {self.view.name, *self.view.datacenters}:
+            return UnknownBucket(f"no data center has the watched generation of bucket {self._bucket!r}: {anew}")
         if self._is_behind(self.view):
-            return InvalidRequest(f"{here} has yet to learn that this bucket was created again: retry later")
+            return InvalidRequest(
+                f"{here} has yet to learn that this bucket was created again: retry later. "
+                f"If the cluster was rebuilt, {anew}"
+            )
         return InvalidRequest(f"{here} does not store this bucket, and no data center that does is reachable")
 
     def _move(self) -> bool:
@@ -368,12 +377,12 @@ class Subscription(Call):
     def _refresh_rings(self) -> None:
         """Request the topologies, at most every `REFRESH_S`: a client that only polls sees no frame of a newer epoch.
 
-        Those of other data centers are needed only if this one does not hold the bucket.
+        Those of other data centers tell whether the watch can move there, or its generation is lost.
         """
         now, routing = self.parts.step.now, self.parts.routing
         if now < self._refresh_at:
             return
-        for view in [self.view] if self._factor_in(self.view) else routing.views:
+        for view in routing.views:
             if linked := [*view.linked.values()]:
                 self._refresh_at = now + REFRESH_S
                 routing.refresh(view, self.parts.random.choice(linked))

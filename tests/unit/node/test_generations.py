@@ -163,6 +163,45 @@ def test_a_watch_does_not_fail_over_to_a_data_center_that_has_not_heard_of_its_b
     assert (running.error, running.view) == (None, home)
 
 
+def test_a_watch_fails_over_before_a_heartbeat_has_announced_the_new_generation_there(world):
+    recreate(world)
+    assert world.put("new", level="EACH_QUORUM")
+    running = watch(world)
+    world.settle(2)
+    world.tell(*[LinkDown(link.number, None) for link in running.view.links.values()])
+    assert world.put("later", at="us-1")
+    world.settle(4)
+    assert (running.error, keys(world, running)) == (None, {"new", "later"})
+
+
+def test_a_watch_of_a_generation_that_no_data_center_has_ends_as_lost(world):
+    resumed = watch(world, generation=1)
+    world.settle(4)
+    assert isinstance(resumed.error, UnknownBucket)
+    assert "without a token" in str(resumed.error)
+
+
+def test_a_watch_ends_as_lost_while_a_later_topology_request_is_in_flight(world):
+    resumed = watch(world, generation=1)
+    world.settle(0.5)
+    world.holds = lambda message: isinstance(message, TopologyReply)
+    world.settle(4)
+    assert isinstance(resumed.error, UnknownBucket)
+
+
+@pytest.mark.parametrize("us", ["unused", "down", "silent"])
+def test_a_generation_is_not_lost_while_a_data_center_may_have_it(world, us):
+    if us == "unused":
+        world.connect(["eu"])
+    elif us == "down":
+        world.tell(*[LinkDown(link.number, None) for link in world.client.routing.views[1].links.values()])
+    else:
+        world.holds = lambda message: isinstance(message, TopologyReply) and b'"us-1"' in message.document
+    resumed = watch(world, generation=1)
+    world.settle(4)
+    assert type(resumed.error) is InvalidRequest
+
+
 def test_a_new_watch_of_a_client_that_missed_the_drop_follows_the_new_bucket(world):
     recreate(world)
     assert world.put("new")

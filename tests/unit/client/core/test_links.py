@@ -159,6 +159,16 @@ def test_a_link_to_a_given_address_that_is_back_learns_of_a_rebuilt_datacenter()
     assert view.ring.topology.epoch == 2
 
 
+def test_a_datacenter_that_was_rebuilt_before_its_first_link_opened_is_learned():
+    stage = Stage(topology("us"))
+    stage.step(TopologySeen("eu", 1, topology_reply(topology(nodes=1, epoch=6))))
+    stage.advance(1)
+    stage.up("eu-1")
+    request = stage.take("eu-1", TopologyRequest)
+    stage.answer("eu-1", topology_reply(topology(nodes=1, epoch=2), request.id), epoch=2)
+    assert stage.core.routing.views[1].ring.topology.epoch == 2
+
+
 def test_a_rebuilt_datacenter_is_learned_although_the_first_answer_is_lost() -> None:
     stage = Stage(topology(nodes=1, epoch=6))
     stage.down("eu-1")
