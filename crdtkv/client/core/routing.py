@@ -237,12 +237,12 @@ class Routing:
             self.refresh(view, link)
 
     def is_late(self, link: NodeLink) -> bool:
-        """Return whether the first link to a data center took so long that it may have been rebuilt meanwhile."""
+        """Return whether a data center's only open link connected so late that its topology may predate a rebuild."""
         view = self._view_of.get(link.number)
         return view is not None and link.connected_in_s > LATE_LINK_S and len(view.linked) == 1
 
     def reopened(self, link: NodeLink) -> None:
-        """Request the topology again over a link that is back: its node may have been restarted with other buckets."""
+        """Request the topology over a link that is back or late: its node may have restarted with other buckets."""
         view = self._view_of.get(link.number)
         if view is not None:
             link.ask(TopologyRequest(link.next_id()), _TopologyRefresh(self, view, link, False), TOPOLOGY_TIMEOUT_S)

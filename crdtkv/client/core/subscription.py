@@ -9,8 +9,8 @@ with all partitions, if that has a replica of each; it stays there until that on
 returns all keys again. If its data center does not hold one of the watched buckets, it moves at once.
 
 The first page ties a watch to one generation of its bucket, which all polls name from then on. When that is dropped,
-the watch ends with `UnknownBucket`: no node can say any more which keys it had. So it does if all data centers have an
-earlier generation, as in a cluster that was rebuilt.
+the watch ends with `UnknownBucket`: no node can say any more which keys it had. The same error ends it if all data
+centers have an earlier generation, as in a cluster that was rebuilt.
 
 Pages that were fetched but not read are bounded: a group polls again after its page was taken (`PageTaken`). The token
 has the cursors behind the pages that were read completely (`PageDelivered`).

@@ -9,7 +9,7 @@ node that reads the note refuses clients, whose writes would reach nobody. If it
 include keys that were deleted since.
 
 A data center that is added again receives entries before its nodes have seen every note disappear. So a node that was
-empty keeps running until a data center that has known it since removes it, or leaves the cluster. One that restarts
+empty keeps running until a data center first knows it, and then removes it or leaves the cluster. One that restarts
 while it is being filled keeps running until it has heard from all data centers.
 """
 
@@ -36,8 +36,9 @@ class DatacenterChanges:
         self._marks = marks
         #: What the other data centers say of this one.
         self._standings: dict[str, StandingElsewhere] = {}
-        #: Whether this node was empty at its start or at a note of the removal, and who has known it since.
+        #: Whether this node was empty at its start or at a note of the removal.
         self._returned_empty = marks.started_empty
+        #: The data centers that have known this one since that start or note.
         self._known_by: set[str] = set()
 
     @property
@@ -65,8 +66,9 @@ class DatacenterChanges:
         self._standings[standing.datacenter] = standing
         if standing.is_known:
             self._known_by.add(standing.datacenter)
-        removers = self._removers()
-        refusers = removers or self._first_removers()
+        standings = [one for name, one in self._standings.items() if name in self._cluster.peers]
+        removers = self._removers(standings)
+        refusers = removers or self._first_removers(standings)
         if refusers and not self._cluster.removers:
             self._step.effects.notes.append(
                 f"{refusers[0]} has removed this data center: clients are refused until `crdtkv datacenter add` adds it"
@@ -79,25 +81,23 @@ class DatacenterChanges:
         elif not self._may_be_added_again(removers):
             self._step.effects.stop = self._why_it_stops(removers[0])
 
-    def _removers(self) -> list[str]:
+    def _removers(self, standings: list[StandingElsewhere]) -> list[str]:
         """Return the data centers whose removal of this one is in force.
 
         None is in force while a member of the cluster knows this data center, which is then being added or removed.
         """
-        standings = [one for name, one in self._standings.items() if name in self._cluster.peers]
         removers = [one for one in standings if self._cluster.datacenter in one.removed]
-        former_members = {name for one in removers for name in one.removed}
+        former_members = _removed_by(removers)
         if any(one.is_known and one.datacenter not in former_members for one in standings):
             return []
         return [one.datacenter for one in removers]
 
-    def _first_removers(self) -> list[str]:
+    def _first_removers(self, standings: list[StandingElsewhere]) -> list[str]:
         """Return the members that have known this data center and then removed it.
 
         Others that seem to know it may just be unreachable, so one such member is enough to refuse clients.
         """
-        standings = [one for name, one in self._standings.items() if name in self._cluster.peers]
-        members = self._known_by - {name for one in standings for name in one.removed}
+        members = self._known_by - _removed_by(standings)
         here = self._cluster.datacenter
         return [one.datacenter for one in standings if one.datacenter in members and here in one.removed]
 
@@ -105,7 +105,7 @@ class DatacenterChanges:
         """Return whether the entries of this node may be those of a fill, from a data center that knows it by now."""
         is_being_filled = all(self._marks.kind(name) == EXCHANGE for name in removers)
         has_heard_all = self._standings.keys() >= self._cluster.peers.keys()
-        former_members = {name for remover in removers for name in self._standings[remover].removed}
+        former_members = _removed_by([self._standings[name] for name in removers])
         may_know_it = set(self._cluster.peers) - former_members - set(removers)
         are_notes_old = self._returned_empty and self._known_by <= may_know_it
         return are_notes_old or (is_being_filled and not has_heard_all)
@@ -143,3 +143,8 @@ class DatacenterChanges:
 
     def _is_elsewhere(self, node: str, datacenter: str) -> bool:
         return self._cluster.peer_of.get(node, datacenter) != datacenter
+
+
+def _removed_by(standings: list[StandingElsewhere]) -> set[str]:
+    """Return the data centers that any of these has removed."""
+    return {name for one in standings for name in one.removed}
