@@ -7,9 +7,10 @@ from typing import Final, NamedTuple
 
 from crdtkv.crdt.causal import CausalState
 from crdtkv.crdt.lww import LastWriterWins
+from crdtkv.safety_windows import RETRY_WITHIN_S
 
-#: No attempt is proposed later than this after the first one; nodes remember operations for twice as long.
-RETRY_WITHIN_MS: Final = 60_000
+#: No attempt is proposed later than this after the first one.
+RETRY_WITHIN_MS: Final = int(RETRY_WITHIN_S * 1000)
 #: The longest turn (`node.conditional.key_queue`).
 TURN_MAX_MS: Final = 1_000
 GET, PUT, DELETE, WITHDRAW = "get", "put", "delete", "withdraw"

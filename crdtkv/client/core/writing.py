@@ -40,13 +40,10 @@ from crdtkv.errors import (
 )
 from crdtkv.ids import parse_identity
 from crdtkv.quorum.level import ConsistencyLevel
+from crdtkv.safety_windows import BEGIN_WITHIN_S, RETRY_WITHIN_S
 from crdtkv.wire.client_messages import MutateReply, MutateRequest
 from crdtkv.wire.compat.attempts import attempt_id
 
-#: A node may begin an attempt this long after it was sent.
-BEGIN_WITHIN_S = 1.0
-#: Retries end this long after the first attempt; nodes remember operations for twice as long.
-RETRY_WITHIN_S = 60.0
 #: The `begin_by_ms` of an attempt that must not begin the operation: it has passed on every node.
 _ONLY_SEARCHED = 1
 

@@ -1,7 +1,7 @@
 """`AttemptFences`: the attempts at operations that this node has promised neither to begin nor to accept.
 
-A retry fences all earlier attempts before it starts afresh. A fence is kept for at least two minutes in which the node
-runs, twice as long as a client retries, and is stored because the promise must survive a restart.
+A retry fences all earlier attempts before it starts afresh. A fence is kept for at least `FENCED_MINUTES` in which
+the node runs, and is stored because the promise must survive a restart.
 
 The same table marks operations that are *in doubt*: this node offered them and will never learn the outcome.
 """
@@ -9,8 +9,8 @@ The same table marks operations that are *in doubt*: this node offered them and 
 from collections import deque
 from typing import Final
 
-from crdtkv.node.attempts.operations import KEPT_MINUTES, MINUTE_S
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
+from crdtkv.safety_windows import FENCED_MINUTES, MINUTE_S
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store, scan_all
 from crdtkv.wire.compat.attempts import OPERATION_ID_BYTES
@@ -68,7 +68,7 @@ class AttemptFences(Scheduled):
             return
         self._minute_ends_at = now_s + MINUTE_S
         self._minutes.append(set())
-        if len(self._minutes) > KEPT_MINUTES + 2:
+        if len(self._minutes) > FENCED_MINUTES + 1:
             for name in sorted(self._minutes.popleft()):
                 if name in self._first and not any(name in later for later in self._minutes):
                     del self._first[name]

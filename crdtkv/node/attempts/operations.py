@@ -3,7 +3,7 @@
 A client that gets no answer retries through another node, under the same operation id. Every node that takes a write
 stores the id with the write's dot, in the same commit; so a node that is asked about a retry can answer whether the
 operation was carried out, and under which dot. Records are stored by the minute in which they arrived, for at least
-`KEPT_MINUTES`; a client retries for one minute (`client.core`). A minute is one in which the node ran, counted
+`KEPT_MINUTES`; a client retries for one minute (`safety_windows`). A minute is one in which the node ran, counted
 since its first start, because a wall clock that jumps would lose records.
 
 All records of a step share one row, because the cost of a commit grows with its rows. An index in memory (24 bytes a
@@ -24,12 +24,11 @@ from crdtkv.crdt.causal import Event, is_counter
 from crdtkv.errors import ProtocolError
 from crdtkv.ids import Actor, is_actor
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
+from crdtkv.safety_windows import KEPT_MINUTES, MINUTE_S, VOUCHES_AFTER_S
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store, scan_all
 
 ID_BYTES: Final = 16
-KEPT_MINUTES: Final = 2
-MINUTE_S: Final = 60.0
 DROPPED_AT_ONCE: Final = 2000
 DROP_EVERY_S: Final = 0.1
 
@@ -141,7 +140,7 @@ class Operations(Scheduled):
         self._has_lost_records = store.get(rows.OPERATIONS_LOST) is not None
         is_forgetful = self._has_lost_records or store.get(rows.POWER_LOSS) == rows.IS_RECENT
         if is_forgetful and len(kernel.cluster.ring.topology.nodes) > 1:
-            self.vouches_from_s = kernel.step.now.monotonic_s + MINUTE_S
+            self.vouches_from_s = kernel.step.now.monotonic_s + VOUCHES_AFTER_S
         self._drop_at = 0.0
         #: By minute, oldest first, until its rows are deleted.
         self._indexes: dict[int, _Index] = {}
@@ -225,7 +224,7 @@ class Operations(Scheduled):
     def _note_lost_records(self) -> None:
         """Keep a node from vouching while it is a learner, and for a minute after that, through restarts."""
         if self._cluster.is_learner:
-            self.vouches_from_s = self._step.now.monotonic_s + MINUTE_S
+            self.vouches_from_s = self._step.now.monotonic_s + VOUCHES_AFTER_S
             if not self._has_lost_records:
                 self._has_lost_records = True
                 self._store.put(rows.OPERATIONS_LOST, b"")

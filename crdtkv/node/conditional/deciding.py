@@ -22,11 +22,9 @@ from crdtkv.node.kernel.calls import FENCED
 from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.replica.replica import Replica
 from crdtkv.node.replica.writes import may_adopt_write
+from crdtkv.safety_windows import DRIFT
 from crdtkv.wire.client_messages import ErrorReply
 from crdtkv.wire.conditional_messages import GET, RETRY_WITHIN_MS, ConditionalReply, ConditionalRequest, writes_in
-
-#: A tenure must exceed an operation's age by this factor, because the two are measured by different clocks.
-DRIFT: Final = 1.25
 
 
 class Findings:

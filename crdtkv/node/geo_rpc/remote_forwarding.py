@@ -32,6 +32,7 @@ from crdtkv.node.kernel.calls import Call
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.requester import Requester
 from crdtkv.ring.shards import Layout
+from crdtkv.safety_windows import MOVED_LATELY_S
 from crdtkv.wire.client_messages import MutateRequest, WaitRequest
 from crdtkv.wire.conditional_messages import ConditionalRequest, is_withdrawal
 from crdtkv.wire.datacenter_messages import Probe, Probed
@@ -52,8 +53,6 @@ SERVING_S = 3.0
 REPROBE_EVERY_S = 0.5
 #: After how long without any answer of its node a conditional write is given up.
 SILENT_S = 2.0
-#: How long after a move a retry may be that of an operation which was carried out here; clients retry half as long.
-MOVED_LATELY_S = 120.0
 
 _Request = Forwardable | WaitRequest | ConditionalRequest
 #: Called with the node that has answered, when the request was forwarded, and the answer.

@@ -12,12 +12,12 @@ from crdtkv.crdt.entry import Entry
 from crdtkv.errors import CrdtkvError, InvalidRequest, Overloaded, ProtocolError
 from crdtkv.node.geo_rpc.applying import Applier, ArrivedEntry
 from crdtkv.node.geo_rpc.bus_link import BusLink
-from crdtkv.node.kernel.calls import MAX_TIMEOUT_MS
 from crdtkv.node.kernel.events import Peer
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import KeyCheck, PlacedKey
 from crdtkv.node.quorum_calls.quorum_calls import QuorumCalls
 from crdtkv.quorum.level import majority
+from crdtkv.safety_windows import MAX_TIMEOUT_MS
 from crdtkv.wire.client_messages import EntriesReply, ErrorReply, MutateReply, QueryReply, ScanReply, StatusReply
 from crdtkv.wire.conditional_messages import ConditionalReply
 from crdtkv.wire.datacenter_messages import GeoEntry, GeoRead, GeoWrite, GeoWritten, Probe, Probed

@@ -10,12 +10,12 @@ from crdtkv.crdt.merge_outcome import UNCHANGED, WRITTEN, merge_outcome
 from crdtkv.crdt.plain_values import PlainValues
 from crdtkv.errors import CrdtkvError, InvalidRequest, Overloaded, ProtocolError, StorageError
 from crdtkv.node.geo_rpc.applying import Applier, ArrivedEntry
-from crdtkv.node.kernel.calls import MAX_TIMEOUT_MS
 from crdtkv.node.kernel.events import Peer
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import KeyCheck
 from crdtkv.node.replica.entry_pages import Arrival, EntryPages
 from crdtkv.node.replica.replica import Replica
+from crdtkv.safety_windows import MAX_TIMEOUT_MS
 from crdtkv.wire.bulk_messages import PAGE_ROWS, EntriesRestored, RestoreEntries
 from crdtkv.wire.client_messages import ErrorReply
 from crdtkv.wire.flat_rows import rows_of

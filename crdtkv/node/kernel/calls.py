@@ -18,8 +18,6 @@ if TYPE_CHECKING:
     from crdtkv.node.kernel.kernel import Kernel
 
 TICK_S = 0.001
-#: The longest timeout of a request.
-MAX_TIMEOUT_MS = 10 * 60 * 1000
 
 #: The memory of a write in flight beyond its entry. At this size, lingering writes are at most half the calls allowed.
 WRITE_BYTES = 2048

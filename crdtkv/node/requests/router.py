@@ -11,7 +11,6 @@ from crdtkv.errors import CrdtkvError, InvalidRequest, Overloaded, Unavailable
 from crdtkv.node.attempts.forwarding import Forwardable, ForwardedRead, ForwardedWrite
 from crdtkv.node.attempts.operations import Operations
 from crdtkv.node.geo_rpc.remote_forwarding import RemoteForwarding
-from crdtkv.node.kernel.calls import MAX_TIMEOUT_MS
 from crdtkv.node.kernel.holdings import FULL_TEXT, LARGE_BYTES
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import KeyCheck, PlacedKey
@@ -20,6 +19,7 @@ from crdtkv.node.kernel.responsible import WriteQuorum
 from crdtkv.node.quorum_calls.replica_selector import ReplicaSelector
 from crdtkv.node.replica.stored_entries import StoredEntries
 from crdtkv.quorum.level import ConsistencyLevel, level_named
+from crdtkv.safety_windows import MAX_TIMEOUT_MS
 from crdtkv.wire.client_messages import MutateRequest, ScanRequest, WaitRequest
 from crdtkv.wire.conditional_messages import ConditionalRequest, is_withdrawal
 

@@ -44,9 +44,8 @@ from crdtkv.node.replica.replica import Replica
 from crdtkv.node.replica.tombstones import Noted
 from crdtkv.ring.catalog import definition_in
 from crdtkv.ring.token import bucket_in
+from crdtkv.safety_windows import SETTLE_MAX_S
 
-#: Longer than any request (10 minutes) and any message between two nodes of a data center, added up.
-SETTLE_MAX_S = 900.0
 #: Above this number the oldest agreement is dropped; its tombstone settles later.
 AGREEMENTS_MAX = 200_000
 #: In place of a digest: the key may be live, and the question is only whether a node is free of hints for it.

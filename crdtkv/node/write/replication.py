@@ -44,6 +44,7 @@ from crdtkv.node.replica.writes import Part
 from crdtkv.node.write.catch_ups import CatchUps
 from crdtkv.node.write.mutation import ClientWrite, Writer
 from crdtkv.quorum.tally import tally_of
+from crdtkv.safety_windows import OFFERED_FOR_S
 from crdtkv.wire.flat_rows import append_write
 from crdtkv.wire.frames import TARGET_FRAME_BYTES
 from crdtkv.wire.messages import Message
@@ -55,8 +56,6 @@ from crdtkv.wire.sizes import SMALL
 MESSAGE_BYTES = TARGET_FRAME_BYTES // 2
 #: The purpose of the timer of a shared call.
 SHARED = "shared"
-#: No offer is sent again after this long, so that none outlives the fences against it.
-OFFERED_FOR_S = 30.0
 _SENT = WriteReplicas([])
 
 
