@@ -59,6 +59,9 @@ class Features:
         #: Backup manifests have format 2.
         self.backup_format_2 = version >= 4
 
+        #: A read repair may ask a full disk to use its reserve (`WriteReplica.is_needed`).
+        self.needed_repairs = version >= 5
+
 
 @lru_cache(maxsize=16)
 def features_of(version: int) -> Features:

@@ -72,7 +72,7 @@ class RemoteBuses:
         """Acknowledge a message of a stream, or request its redelivery."""
         for remote, _ in self._remotes.values():
             if remote.owns(ack.handle):
-                remote.ack(ack.handle, ack.applied)
+                remote.ack(ack.handle, ack.applied or ack.is_declined)
 
     async def close(self) -> None:
         """Close all connections."""

@@ -29,6 +29,7 @@ MonitorUrl = Annotated[str, BeforeValidator(comma_separated), AfterValidator(che
 LevelName = Literal[
     "ANY", "ONE", "SLOPPY_QUORUM", "LOCAL_QUORUM", "LOCAL_ALL", "LINEARIZABLE", "REMOTE_QUORUM", "EACH_QUORUM", "ALL"
 ]
+_CENTURY_S = 100 * 365 * 86_400
 
 
 class NodeConfig(Section):
@@ -78,7 +79,7 @@ class BucketConfig(Section):
 
     consistency: LevelName = "LOCAL_QUORUM"
     """Default consistency level of requests."""
-    ttl_s: float = Field(default=0, ge=0, le=100 * 365 * 86_400)
+    ttl_s: float = Field(default=0, ge=0, le=_CENTURY_S)
     """Default time to live of written values. 0 means no expiry."""
     datacenters: list[ShortName] | None = Field(default=None, min_length=1)
     """Data centers that store the bucket, in order of preference for forwarding; all if unset."""
@@ -124,8 +125,16 @@ class StorageConfig(Section):
     write_buffer_mib: int = Field(default=32, ge=1)
     """Size of a RocksDB memtable."""
     free_space_floor_mib: int = Field(default=256, ge=0)
-    """A node with less free disk space than this, plus a reserve for compactions, refuses writes. 0 disables the
-    check."""
+    """A node with less free disk space than this, plus a reserve for compactions, refuses writes other than
+    removals. 0 disables the check."""
+    erase_within_s: float = Field(default=1_209_600.0, ge=0, le=_CENTURY_S)
+    """Time within which deleted and overwritten values leave a node's files. The node rewrites its store when the
+    oldest has waited for half of this. 0 disables the deadline."""
+    set_aside_max_age_s: float = Field(default=1_209_600.0, ge=0, le=_CENTURY_S)
+    """Time for which a damaged or outdated store is kept after other replicas have rebuilt the node. 0 means no
+    limit."""
+    backup_max_age_s: float = Field(default=0.0, ge=0, le=_CENTURY_S)
+    """Age at which a node deletes a backup in its data directory. 0 means no limit."""
 
     @property
     def sized(self) -> "StorageConfig":
@@ -150,6 +159,9 @@ class GeoConfig(Section):
     """Maximum number of entries in one stream message."""
     stream_max_mib: int = Field(default=1024, ge=1)
     """Maximum size of the JetStream stream. A node applies this value to the existing stream when it starts."""
+    stream_max_age_s: int = Field(default=86_400, ge=0, le=_CENTURY_S)
+    """Age at which a message leaves the stream; unconfirmed writes are then published again. 0 means no limit. A node
+    applies this value to the existing stream when it starts."""
     outbox_max: int = Field(default=1_000_000, ge=100)
     """Maximum number of unconfirmed writes a node queues. Above it, the node drops the oldest rows for the data center
     that is furthest behind, and runs a full comparison with it later. `storage.memory_mib` may lower this limit."""

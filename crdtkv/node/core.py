@@ -231,6 +231,7 @@ class NodeCore:
             parts.membership.new_incarnation(effects.new_incarnation)
         parts.bus.take_answers()
         parts.summaries.save()
+        parts.replica.entries.remnants.save(parts.kernel.step.now.wall_ms)
         parts.continuity.run_due()
         last_commit = parts.replica.entries.commits.commit()
         effects.after_commit = last_commit if parts.replica.entries.commits.has_undurable else 0
@@ -288,7 +289,8 @@ class NodeCore:
                 self.parts.enrollment.position_recorded(position)
             case TopologyChanged(topology):
                 self.parts.ring.follow(topology)
-            case DiskSpace(is_sufficient, used_percent):
+            case DiskSpace(is_sufficient, used_percent, reserve):
+                self.parts.replica.entries.reserve.left = reserve
                 self.parts.replica.entries.has_disk_space = is_sufficient
                 self.parts.replica.entries.index.is_paused = not is_sufficient
                 self.parts.load.disk_used_percent = used_percent

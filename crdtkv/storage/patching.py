@@ -23,6 +23,7 @@ from crdtkv.hashing import digest_of
 from crdtkv.storage import patch_format, rows
 from crdtkv.storage.gauge import Gauge, NeverBlocks
 from crdtkv.storage.read_ahead import KEPT_BYTES, ReadAhead
+from crdtkv.storage.remnants import Remnants
 from crdtkv.storage.store import SCAN_BYTES, Row, Store, is_whole
 
 #: The first byte of a base row; an entry is a CBOR array and never begins with it.
@@ -90,6 +91,7 @@ class PatchingStore:
         self.ahead = ReadAhead(ahead_bytes_max)
         #: The size of all entries that were deleted since the start.
         self.deleted_bytes = 0
+        self.remnants = Remnants(store)
 
     def put_entry(self, storage_key: bytes, pieces: Sequence[bytes], size: int, was_large: bool) -> None:
         """Buffer a write of an entry, given in pieces of `size` bytes together.
@@ -152,6 +154,7 @@ class PatchingStore:
     def delete_unpatched(self, row: bytes, size: int) -> None:
         """Buffer the deletion of an entry of this size that is known to be no base row."""
         self.deleted_bytes += size
+        self.remnants.are_new = True
         if self.ahead.slots:
             self.ahead.written(row)
         self._store.delete(row)
@@ -174,6 +177,7 @@ class PatchingStore:
         """Buffer a deletion; for an entry, also of its patches."""
         value = (self._stored(row) or b"") if rows.is_data(row) else b""
         self.deleted_bytes += len(value)
+        self.remnants.are_new = self.remnants.are_new or rows.may_hold_values(row)
         if value[:1] == MARK:
             storage_key = rows.storage_key_in(row)
             self._forget(storage_key)

@@ -16,7 +16,8 @@ m <name>                 metadata of the node (identity, starts, those noted in 
                          a power loss, outbox numbering, fence, last topology, incarnations of other nodes, other data
                          centers, those to compare with, targets that need repair, the shards of which it may have
                          entries, commit positions, progress of the key index, basis of the trees, tombstone count,
-                         open offers, fenced attempts, bytes dropped since the last full compaction, running time)
+                         open offers, fenced attempts, bytes dropped since the last full compaction, running time,
+                         the age of deleted values in the files, the progress of their erasure)
 p <minute 4> <number 8>  the operation records of one step, each its dot and timestamp, or the nodes it was forwarded
                          to; only minutes in which the node ran count (earlier versions: one row per operation id)
 z <time 8> <storage key>   when to look at a value that this node wrote with a time to live (`expiry_queue`);
@@ -64,6 +65,8 @@ SUMMARY_BASIS: Final = _META + b"summary-basis"
 TOMBSTONE_COUNT: Final = _META + b"tombstone-count"
 SCRUBBED: Final = _META + b"scrubbed"
 DROPPED_BYTES: Final = _META + b"dropped-bytes"
+REMNANTS_SINCE: Final = _META + b"remnants-since"
+ERASURE: Final = _META + b"erasure"
 RUNNING_TIME: Final = _META + b"running-time"
 HELD_SHARDS: Final = _META + b"held-shards"
 COPIED_UNTIL: Final = _META + b"copied-until"
@@ -101,6 +104,7 @@ ATTEMPT_FENCE_RANGE: Final = (_ATTEMPT_FENCE, _META + b"attempt-fence!")
 
 PROMISE_RANGE: Final = (b"cp", b"cq")
 PROPOSAL_RANGE: Final = (b"ca", b"cb")
+_WITH_VALUES: Final = (_DATA, _HINT, PROPOSAL_RANGE[0])
 
 
 def promise_row(partition: int) -> bytes:
@@ -196,6 +200,11 @@ def pending_row(shard: int, storage_key: bytes) -> bytes:
 def is_data(row: bytes) -> bool:
     """Return whether a row is that of an entry."""
     return row[:1] == _DATA
+
+
+def may_hold_values(row: bytes) -> bool:
+    """Return whether a row is an entry, a hint or a proposal."""
+    return row.startswith(_WITH_VALUES)
 
 
 def patches_of(storage_key: bytes) -> tuple[bytes, bytes]:

@@ -57,7 +57,7 @@ def encode_frame(epoch: int, messages: list[Message], version: int = WIRE_VERSIO
 
 
 def _fields_of(message: Any) -> Any:
-    """Leave out the fields of cluster version 4 that are not used: older nodes reject them."""
+    """Leave out the fields of cluster version 4 and later that are not used: older nodes reject them."""
     for _ in range(_NEWER_FIELDS.get(type(message), 0)):
         if message and message[-1] is None:
             message = message[:-1]

@@ -59,6 +59,8 @@ class WriteReplica(NamedTuple):
     with `behind`, and then gets the whole entry. `record` is the operation record of the write
     (`node.attempts.operations.Record`); the replica keeps it for a while. A write that combines several operations has
     the records of the others in `more_records`; the replica takes all or none.
+
+    A read repair `is_needed` if the read has failed without it, because of full disks (`node.replica.reserve`).
     """
 
     id: int
@@ -68,6 +70,7 @@ class WriteReplica(NamedTuple):
     basis: list[object] | None = None
     record: bytes = b""
     more_records: list[object] | None = None
+    is_needed: bool | None = None
 
 
 class WriteReplicas(NamedTuple):

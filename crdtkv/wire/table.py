@@ -201,7 +201,7 @@ TABLE: Final[dict[str, list[Row]]] = {
         Row(25, PartitionRows, LOCAL, ANSWER | CAN_WAIT, sizes.of_rows),
     ],
     "Replica writes": [
-        Row(22, WriteReplica, LOCAL, REQUEST | RELIED_ON | WRITES | CAN_WAIT, sizes.of_write, keys.of_one, newer=1),
+        Row(22, WriteReplica, LOCAL, REQUEST | RELIED_ON | WRITES | CAN_WAIT, sizes.of_write, keys.of_one, newer=2),
         Row(38, WriteReplicas, LOCAL, REQUEST | RELIED_ON | WRITES | CAN_WAIT, sizes.of_writes, write_identities),
         Row(
             49,

@@ -25,7 +25,6 @@ from crdtkv.node.conditional.tenure import Tenure
 from crdtkv.node.kernel.calls import FENCED, IN_DOUBT
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import KeyCheck, PlacedKey
-from crdtkv.node.replica.entry_limits import disk_is_full
 from crdtkv.node.replica.replica import Replica
 from crdtkv.ring.token import partition_in
 from crdtkv.storage import rows
@@ -230,7 +229,8 @@ class Acceptor:
         """
         offered = [(self._served(row[0]), proposal_from(row[1])) for row in rows_of(request.proposals, _PROPOSAL_TYPES)]
         if not self._replica.entries.has_disk_space:
-            raise disk_is_full()
+            for key, proposal in offered:
+                self._check_space(key, proposal)
         if self.open_bytes >= OPEN_BYTES_MAX and any(key.storage_key not in self.open for key, _ in offered):
             raise Overloaded("too many conditional writes are undecided: back off and retry")
         for key, proposal in offered:
@@ -257,7 +257,8 @@ class Acceptor:
             proposal = (
                 held.proposal if held is not None and held.proposal.encoded == encoded else proposal_from(encoded)
             )
-            self._replica.receive(key, proposal.entry, base_digest, newest)
+            with self._replica.entries.reserve.needed(held is not None):
+                self._replica.receive(key, proposal.entry, base_digest, newest)
             self.learned(key, proposal)
         return Acknowledged(request.id)
 
@@ -308,6 +309,13 @@ class Acceptor:
             return False
         self._close(held, entry_rank, [])
         return True
+
+    def _check_space(self, key: PlacedKey, proposal: Proposal) -> None:
+        """Judge a proposal as the entry that it will be. One without a write of its own settles the key for a read."""
+        entries = self._replica.entries
+        stored, proposed = entries.get(key.storage_key), Entry.from_replica(proposal.entry, key.type_tag)
+        with entries.reserve.needed(all(effect.counter != proposal.rank for effect in proposal.effects)):
+            entries.reserve.check(key.storage_key, stored, proposed)
 
     def _served(self, identity: bytes) -> PlacedKey:
         key = self._keys.from_peer(identity)

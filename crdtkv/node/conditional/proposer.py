@@ -24,9 +24,9 @@ from crdtkv.node.kernel.cluster_view import Replicas
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import KeyCheck, PlacedKey
 from crdtkv.node.kernel.requester import WITHDRAWN_TEXT, Requester, Withdrawals
-from crdtkv.node.replica.entry_limits import disk_is_full
 from crdtkv.node.replica.own_answers import OwnAnswers
 from crdtkv.node.replica.replica import Replica
+from crdtkv.node.replica.reserve import disk_is_full
 from crdtkv.quorum.level import majority
 from crdtkv.wire.client_messages import ErrorReply
 from crdtkv.wire.conditional_messages import ConditionalReply, ConditionalRequest
@@ -238,10 +238,10 @@ class Proposer(RoundOwner):
             return Unavailable(required, 0)
         if (error := lack_of_majority(homes, voters)) is not None:
             return error
-        return None if self._replica.entries.has_disk_space else disk_is_full()
+        return None if self._replica.entries.takes_removals else disk_is_full()
 
     def _take(self, queue: KeyQueue, now_s: float) -> list[QueuedRequest]:
-        """Return the requests of a queue's next round; refuse those whose time is up, or whose bucket was dropped."""
+        """Return the requests of a queue's next round; refuse those that are late, outdated or find no space."""
         while taken := queue.take(now_s):
             valid: list[QueuedRequest] = []
             for queued in taken:
@@ -249,6 +249,8 @@ class Proposer(RoundOwner):
                     self.refuse(queued, Overloaded("the conditional write expired before it was proposed: retry"))
                 elif error := self._cluster.generation_error(queue.key.identity, queued.request.generation):
                     self.refuse(queued, error)
+                elif queued.request.value is not None and not self._replica.entries.has_disk_space:
+                    self.refuse(queued, disk_is_full())
                 else:
                     valid.append(queued)
             if valid:

@@ -8,7 +8,15 @@ ring epoch and fails with it, so nothing is decided on the votes of replicas tha
 from collections.abc import Collection
 from typing import ClassVar, Final, Protocol
 
-from crdtkv.errors import CrdtkvError, InvalidRequest, Overloaded, ProtocolError, StorageError, Unavailable
+from crdtkv.errors import (
+    CrdtkvError,
+    InsufficientStorage,
+    InvalidRequest,
+    Overloaded,
+    ProtocolError,
+    StorageError,
+    Unavailable,
+)
 from crdtkv.node.conditional.acceptor import BALLOT_MAX, MESSAGE_BYTES, Acceptor, ballot_elsewhere, ballot_of
 from crdtkv.node.conditional.deciding import Decision, Findings, Term
 from crdtkv.node.conditional.key_queue import KeyQueue, QueuedRequest
@@ -286,7 +294,12 @@ class Round(Call):
             return
         self._begin(_ACCEPTING, voters_of(self._cluster, self._homes))
         request = Accept(self.number, self._term.owner, proposals)
-        answer = self._acceptor.accept(request)
+        try:
+            answer = self._acceptor.accept(request)
+        except InsufficientStorage as error:  # another replica may be able to propose
+            for round_key in self._round_keys:
+                self._refuse(round_key, [*round_key.requests], error)
+            raise
         if isinstance(answer, Acknowledged):
             for round_key in self._round_keys:
                 assert round_key.decision is not None
@@ -338,7 +351,8 @@ class Round(Call):
             assert decision.proposal is not None
             if not cluster.serves(key.shard):
                 raise Unavailable(1, 0)
-            rows += (key.identity, decision.proposal.encoded, decision.store(), decision.entry.state.newest())
+            with self._replica.entries.reserve.needed():
+                rows += (key.identity, decision.proposal.encoded, decision.store(), decision.entry.state.newest())
             self._replica.send_elsewhere(key)
             self._acceptor.learned(key, decision.proposal)
             is_shipped = is_shipped or bool(cluster.holders(key.shard))

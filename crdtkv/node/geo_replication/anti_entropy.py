@@ -31,7 +31,7 @@ from crdtkv.node.repair.exchange import Bounds, ExchangeCall, Findings, Taken, a
 from crdtkv.node.repair.tree_comparison import Item, TreeComparison
 from crdtkv.node.replica.comparison_marks import EXCHANGE, GIVE, ComparisonMarks
 from crdtkv.node.replica.replica import Replica
-from crdtkv.ring.token import identity_in
+from crdtkv.ring.token import bucket_in, identity_in
 from crdtkv.storage.store import Store
 from crdtkv.wire.bulk_messages import ReadShard
 from crdtkv.wire.messages import Message
@@ -301,11 +301,13 @@ class GeoAntiEntropy(Scheduled):
             then(Taken(0, 0, is_whole=False))
             return
 
+        is_open = self._cluster.closed.isdisjoint([bucket_in(one.key.storage_key) for one in arrived])
+
         def applied() -> None:
             then(Taken(len(arrived), size_bytes, len(arrived) == len(items), overdue))
 
         def failed(_: CrdtkvError) -> None:
-            then(Taken(0, 0, is_whole=False))
+            then(Taken(0, 0, is_whole=False, lacks_only_space=len(arrived) == len(items) and is_open))
 
         self._applier.apply(homes, arrived, applied, failed)
 

@@ -7,7 +7,8 @@ majority has each entry of a message (`geo_rpc.applying`), it is acknowledged an
 
 A message that cannot be decoded is counted, kept as a dead letter, and acknowledged, so that it does not block those
 behind it. This is safe: the sender keeps its rows until a confirmation, which never comes. A message that is older than
-a collection of tombstones is refused in the same way (`replica.fence`).
+a collection of tombstones is refused in the same way (`replica.fence`). A message for which full disks have no space is
+*declined*: it leaves the consumer too, so that the deletes behind it arrive, and only its applied rows are confirmed.
 """
 
 from collections.abc import Sequence
@@ -47,7 +48,7 @@ from crdtkv.wire.messages import Message
 class Delivery:
     """One stream message that is not applied yet, in several writes. `handle` is the host's number of the message."""
 
-    __slots__ = ("_failed", "_open", "actor", "datacenter", "handle", "node", "outbox_seqs")
+    __slots__ = ("_failed", "_open", "actor", "datacenter", "declined_seqs", "handle", "node", "outbox_seqs")
 
     def __init__(
         self, handle: int, datacenter: str, node: str, actor: str, outbox_seqs: list[int], writes: int
@@ -57,6 +58,7 @@ class Delivery:
         self.node = node
         self.actor = actor
         self.outbox_seqs = outbox_seqs
+        self.declined_seqs: set[int] = set()
         self._open = writes
         self._failed = False
 
@@ -69,14 +71,19 @@ class Delivery:
         self._open -= 1
         self._failed = True
 
+    def declined(self, outbox_seqs: list[int]) -> None:
+        """Count one write, of these rows, for which there is no space."""
+        self._open -= 1
+        self.declined_seqs.update(outbox_seqs)
+
     @property
     def is_finished(self) -> bool:
-        """Whether every write was applied or failed."""
+        """Whether every write has ended."""
         return self._open == 0
 
     @property
     def is_applied(self) -> bool:
-        """Whether every write was applied."""
+        """Whether every write was applied, except for the `declined_seqs`."""
         return self._open == 0 and not self._failed
 
 
@@ -316,16 +323,18 @@ class GeoReplication(Scheduled):
         if len(held) < len(parsed):
             self._step.stats.count("geo_entries_of_other_placements", len(parsed) - len(held))
             parsed = held
-        by_homes: dict[Replicas, list[ArrivedEntry]] = {}
-        for _, arrived in parsed:
-            by_homes.setdefault(self._cluster.homes(arrived.key.shard), []).append(arrived)
+        # Tombstones go separately, so that full disks can confirm them.
+        writes: dict[tuple[Replicas, bool], list[tuple[int, ArrivedEntry]]] = {}
+        for outbox_seq, arrived in parsed:
+            is_tombstone = not arrived.plain_at and arrived.entry.is_tombstone
+            writes.setdefault((self._cluster.homes(arrived.key.shard), is_tombstone), []).append((outbox_seq, arrived))
         outbox_seqs = [outbox_seq for outbox_seq, _ in parsed]
-        delivery = Delivery(handle, datacenter, batch.node, batch.actor, outbox_seqs, len(by_homes))
+        delivery = Delivery(handle, datacenter, batch.node, batch.actor, outbox_seqs, len(writes))
         self._finish(delivery)
-        for homes, some in by_homes.items():
+        for (homes, _), some in writes.items():
             self._apply(delivery, homes, some)
 
-    def _apply(self, delivery: Delivery, homes: Replicas, entries: list[ArrivedEntry]) -> None:
+    def _apply(self, delivery: Delivery, homes: Replicas, some: list[tuple[int, ArrivedEntry]]) -> None:
         """Apply the entries of a message that have the same home replicas."""
 
         def applied() -> None:
@@ -336,16 +345,22 @@ class GeoReplication(Scheduled):
             delivery.failed()
             self._finish(delivery)
 
-        self._applier.apply(homes, entries, applied, failed)
+        def declined() -> None:
+            delivery.declined([outbox_seq for outbox_seq, _ in some])
+            self._finish(delivery)
+
+        self._applier.deliver(homes, [arrived for _, arrived in some], applied, failed, declined)
 
     def _finish(self, delivery: Delivery) -> None:
         if not delivery.is_finished:
             return
-        effects = self._step.effects
-        if delivery.is_applied:
-            self._confirm(delivery.datacenter, delivery.node, delivery.actor, delivery.outbox_seqs)
-            self._step.stats.count("geo_applied_rows", len(delivery.outbox_seqs))
-        effects.held_acks.append(AckStream(delivery.handle, delivery.is_applied))
+        is_declined = delivery.is_applied and bool(delivery.declined_seqs)
+        applied = [outbox_seq for outbox_seq in delivery.outbox_seqs if outbox_seq not in delivery.declined_seqs]
+        if delivery.is_applied and (applied or not is_declined):
+            self._confirm(delivery.datacenter, delivery.node, delivery.actor, applied)
+            self._step.stats.count("geo_applied_rows", len(applied))
+        ack = AckStream(delivery.handle, delivery.is_applied and not is_declined, is_declined)
+        self._step.effects.held_acks.append(ack)
 
     def _confirm(self, datacenter: str, node: str, actor: Actor, outbox_seqs: Sequence[int]) -> None:
         confirm = Confirm(self._cluster.datacenter, actor, list(outbox_seqs), self._fence.number)
@@ -361,6 +376,7 @@ class GeoReplication(Scheduled):
         kept = self._store.scan(*rows.DEAD_LETTER_RANGE, MAX_DEAD_LETTERS)
         if len(kept) < MAX_DEAD_LETTERS:
             self._store.put(rows.dead_letter_row(self._step.now.wall_ms * 1000 + len(kept)), payload)
+            self._replica.entries.remnants.are_new = True  # the next erasure deletes it
 
 
 def _parse(

@@ -22,6 +22,7 @@ from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.quorum_calls.quorum_calls import QuorumCalls
 from crdtkv.node.quorum_calls.replicating import AppliedEntry
 from crdtkv.node.replica.replica import Replica
+from crdtkv.ring.token import bucket_in
 
 APPLY_TIMEOUT_S = 5.0
 
@@ -92,15 +93,49 @@ class Applier:
 
         What `then` sends must wait until this node's own commit is durable. `stored` are more, which it has already.
         """
-        is_home = self._cluster.node in homes.nodes
-        try:
-            merged = [self._merged(arrived, is_home) for arrived in entries]
-        except InsufficientStorage as error:
-            failed(error)
+        merged, refusal = self._merged_all(homes, entries)
+        if refusal is not None:
+            failed(refusal)
             return
         merged += [AppliedEntry(key, encoded, b"", 0) for key, encoded in stored]
         until_s = self._step.now.monotonic_s + APPLY_TIMEOUT_S if deadline_s is None else deadline_s
         self._quorum_calls.apply(merged, homes, until_s, then, failed, required)
+
+    def deliver(
+        self,
+        homes: Replicas,
+        entries: Sequence[ArrivedEntry],
+        then: Callable[[], None],
+        failed: Callable[[CrdtkvError], None],
+        declined: Callable[[], None],
+    ) -> None:
+        """As `apply`, for whole entries and any majority, also one without this node.
+
+        If full disks prevent that, `declined` is called. They have still taken the removals.
+        """
+        merged, refusal = self._merged_all(homes, entries)
+        if refusal is not None:
+            is_closed = any(bucket_in(one.key.storage_key) in self._cluster.closed for one in entries)
+            if is_closed or not self._replica.entries.takes_removals:  # not even the hints of the call would fit
+                failed(refusal)
+                return
+        until_s = self._step.now.monotonic_s + APPLY_TIMEOUT_S
+        self._quorum_calls.apply(merged, homes, until_s, then, failed, None, declined, refusal is not None)
+
+    def _merged_all(
+        self, homes: Replicas, entries: Sequence[ArrivedEntry]
+    ) -> tuple[list[AppliedEntry], InsufficientStorage | None]:
+        """Merge all entries that this node accepts; return what the others must store, and why any was refused."""
+        is_home = self._cluster.node in homes.nodes
+        merged: list[AppliedEntry] = []
+        refusal: InsufficientStorage | None = None
+        for arrived in entries:
+            try:
+                merged.append(self._merged(arrived, is_home))
+            except InsufficientStorage as error:
+                refusal = error
+                merged.append(self._merged(arrived, False))
+        return merged, refusal
 
     def _merged(self, arrived: ArrivedEntry, is_home: bool) -> AppliedEntry:
         """Merge an entry here, if this node is a home replica; return what the others must store."""

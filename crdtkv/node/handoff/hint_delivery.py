@@ -92,6 +92,7 @@ class HintDelivery(Scheduled):
         """Handle the end of one delivery."""
         self._under_way -= 1
         if not is_taken:
+            self._hints.postpone(hint)  # a full disk may take the removals behind it
             self._next_at = self._step.now.monotonic_s + RETRY_S
             return
         self._local.hint_delivered(hint)

@@ -189,7 +189,7 @@ class Hints:
         return [rows.hint_row(key, target) for key in keys] + [rows.data_row(key) for key in keys]
 
     def first(self, target: str, limit: int) -> list[Hint]:
-        """Return the first `limit` hints of a target, in the order in which they were stored."""
+        """Return the first `limit` hints of a target, in the order in which they were stored or postponed."""
         found: list[Hint] = []
         for storage_key, row in self._of.get(target, {}).items():
             if len(found) == limit:
@@ -213,6 +213,12 @@ class Hints:
         if not self._of[hint.target]:
             del self._of[hint.target]
         return True
+
+    def postpone(self, hint: Hint) -> None:
+        """Move a hint behind the others of its target."""
+        kept = self._of.get(hint.target, {})
+        if hint.storage_key in kept:
+            kept[hint.storage_key] = kept.pop(hint.storage_key)
 
     def repaired(self, target: str) -> None:
         """Remove the mark of a target that holds again all that this node holds."""

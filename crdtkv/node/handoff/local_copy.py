@@ -19,9 +19,10 @@ from crdtkv.node.handoff.hints import Hint, Hints
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.kernel.responsible import Responsible
-from crdtkv.node.replica.entry_limits import disk_is_full
+from crdtkv.node.replica.entry_limits import only_removes
 from crdtkv.node.replica.recent_deltas import Change
 from crdtkv.node.replica.replica import Replica
+from crdtkv.node.replica.reserve import disk_is_full
 from crdtkv.node.replica.writes import Write
 
 
@@ -87,13 +88,14 @@ class LocalCopy:
         """
         self._replica.limits.check_arguments(operation, arguments)
 
-    def check_disk_space(self) -> None:
-        """Check that the disk accepts entries.
+    def check_disk_space(self, operation: str, arguments: list[object]) -> None:
+        """Check that the disk has space for a client's operation.
 
         Raises:
             InsufficientStorage: it is almost full.
         """
-        if not self._replica.entries.has_disk_space:
+        entries = self._replica.entries
+        if not entries.has_disk_space and not (entries.takes_removals and only_removes(operation, arguments)):
             raise disk_is_full()
 
     def merge_read(self, key: PlacedKey, encoded: bytes | None, responsibles: Sequence[Responsible]) -> None:
@@ -103,7 +105,7 @@ class LocalCopy:
             ProtocolError, InsufficientStorage, Overloaded: it was not merged.
         """
         if encoded is not None and encoded != self.read(key)[0]:
-            self.merge_local(key, Entry.from_replica(encoded, key.type_tag), responsibles)
+            self.merge_local(key, Entry.from_replica(encoded, key.type_tag), responsibles, is_needed=True)
 
     def add_hint_ref(self, key: PlacedKey, target: str) -> None:
         """Store a hint by reference: an absent home replica lacks this node's entry of a key."""
@@ -119,8 +121,12 @@ class LocalCopy:
         Raises:
             InsufficientStorage, Overloaded: it was not stored.
         """
-        self.check_disk_space()
-        self._replica.entries.check_open(key)
+        entries = self._replica.entries
+        if not entries.has_disk_space:
+            entries.reserve.check(key.storage_key, None, entry)
+        entries.check_open(key)
+        if self._hints.has(key.storage_key):
+            entries.remnants.are_new = True
         self._hints.store(key.storage_key, targets, entry, is_unsent, self._step.now.monotonic_s, is_bounded)
         self._step.stats.count("hints_kept")
 
@@ -156,18 +162,23 @@ class LocalCopy:
         if self._cluster.is_home(key.shard):
             self._replica.send_elsewhere(key)
 
-    def merge_local(self, key: PlacedKey, entry: Entry, responsibles: Sequence[Responsible]) -> None:
+    def merge_local(
+        self, key: PlacedKey, entry: Entry, responsibles: Sequence[Responsible], is_needed: bool = False
+    ) -> None:
         """Merge an entry into this node's entry, or into its hints if it is a fallback replica.
+
+        One that `is_needed` may use the `Reserve`.
 
         Raises:
             InsufficientStorage, Overloaded: it was not merged.
         """
         for responsible in responsibles:
             if responsible.node == self._cluster.node:
-                if responsible.is_home:
-                    self._replica.merge(key, entry)
-                else:
-                    self.store_hint(key, responsible.targets, entry, is_unsent=True)
+                with self._replica.entries.reserve.needed(is_needed):
+                    if responsible.is_home:
+                        self._replica.merge(key, entry)
+                    else:
+                        self.store_hint(key, responsible.targets, entry, is_unsent=True)
 
     def mutate(
         self,

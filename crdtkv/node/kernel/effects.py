@@ -44,10 +44,14 @@ class SendBus(NamedTuple):
 
 
 class AckStream(NamedTuple):
-    """Acknowledge a stream message (`applied`), or request its redelivery after a pause."""
+    """Acknowledge a stream message (`applied`), or request its redelivery after a pause.
+
+    One that `is_declined` was not applied, and need not be redelivered: its sender will publish its rows again.
+    """
 
     handle: int
     applied: bool
+    is_declined: bool = False
 
 
 class Proposal(NamedTuple):

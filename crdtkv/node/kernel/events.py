@@ -1,6 +1,6 @@
 """The events of a node. A host passes all events that have arrived to `NodeCore.handle` as one step."""
 
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from crdtkv.ring.topology import PeerNode, Topology
 from crdtkv.wire.messages import Message
@@ -146,11 +146,21 @@ class StandingElsewhere(NamedTuple):
     removed: tuple[str, ...]
 
 
+#: What is left of the space below the floor (`replica.reserve`).
+SPENT: Final = 0
+SCARCE: Final = 1
+AMPLE: Final = 2
+
+
 class DiskSpace(NamedTuple):
-    """Whether the free space of the disk is above the floor, and how full the disk is, in percent."""
+    """Whether the free space of the disk is above the floor, and how full the disk is, in percent.
+
+    `reserve` matters only below the floor.
+    """
 
     is_sufficient: bool
     used_percent: int = 0
+    reserve: int = SPENT
 
 
 class PositionRecorded(NamedTuple):

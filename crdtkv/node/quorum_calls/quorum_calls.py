@@ -62,8 +62,17 @@ class QuorumCalls:
         then: Callable[[], None],
         failed: Callable[[CrdtkvError], None],
         required: int | None = None,
+        declined: Callable[[], None] | None = None,
+        is_full_here: bool = False,
     ) -> None:
-        """Store entries of another data center on `required` (a majority) of the home replicas that they share."""
+        """Store entries of another data center on `required` (a majority) of the home replicas that they share.
+
+        `declined` is called in place of `failed` if a full disk is among the reasons.
+        """
         if required is None:
             required = majority(len(homes.before))
-        ApplyCall(self._kernel, self._local, homes, required, then, failed).start(entries, deadline_s)
+        call = ApplyCall(self._kernel, self._local, homes, required, then, failed)
+        call.declined = declined
+        if is_full_here:
+            call.full.add(self._kernel.cluster.node)
+        call.start(entries, deadline_s)

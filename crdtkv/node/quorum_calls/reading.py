@@ -70,6 +70,8 @@ class RepairCall(Call):
         self._repaired = repaired
         self._refused_by = refused_by
         self._then = then
+        #: Whether a replica has refused for lack of space.
+        self.has_met_full_disk = False
         self.enter()
 
     @property
@@ -82,14 +84,17 @@ class RepairCall(Call):
         """The number of replicas that hold the result."""
         return self._tally.received
 
-    def start(self, stale: Sequence[str], merged: bytes, is_durable: bool) -> None:
+    def start(self, stale: Sequence[str], merged: bytes, is_durable: bool, is_needed: bool = False) -> None:
         """Send the result to the replicas that lack it; `is_durable` says whether this node's part is durable."""
         step = self._step
         step.stats.count("read_repairs", len(stale))
         if self._cluster.node in stale:
             try:
-                self._local.merge_local(self._key, Entry.from_bytes(merged), [self._responsibles[self._cluster.node]])
-            except (InsufficientStorage, Overloaded):
+                self._local.merge_local(
+                    self._key, Entry.from_bytes(merged), [self._responsibles[self._cluster.node]], is_needed
+                )
+            except (InsufficientStorage, Overloaded) as error:
+                self.has_met_full_disk = isinstance(error, InsufficientStorage)
                 self._refused_by(self._cluster.node)
                 return
             self._holds(self._cluster.node)
@@ -100,7 +105,8 @@ class RepairCall(Call):
             if replica == self._cluster.node:
                 continue
             if responsible.is_home:
-                step.answer(replica, WriteReplica(self.number, self._key.identity, merged, 0), is_durable)
+                write = WriteReplica(self.number, self._key.identity, merged, 0, is_needed=is_needed or None)
+                step.answer(replica, write, is_durable)
             else:
                 hint = KeepHint(self.number, responsible.targets[0], self._key.identity, merged, is_unsent)
                 step.answer(replica, hint, is_durable)
@@ -111,6 +117,11 @@ class RepairCall(Call):
         if isinstance(message, (ReplicaWritten, ReplicaSuperseded)):
             self._holds(replica)
             self._progress()
+
+    def refused(self, replica: str, code: str) -> None:
+        """Treat a refusal as a loss."""
+        self.has_met_full_disk = self.has_met_full_disk or code == InsufficientStorage.code
+        self.lost(replica)
 
     def lost(self, replica: str) -> None:
         """Report a replica that refused or is lost, if it still counts."""
@@ -201,6 +212,7 @@ class LargeRepairCall(RepairCall):
                     if not local.has_seen(key, sent.context):
                         local.merge_local(key, sent, [self._responsibles[me]])
             except InsufficientStorage:
+                self.has_met_full_disk = True
                 self._refused_by(me)
                 return
             self._holds(me)
@@ -214,7 +226,7 @@ class LargeRepairCall(RepairCall):
         if code == BEHIND and replica in self._tries:
             self._send_changes(replica, self._tries.pop(replica), None)
         else:
-            self.lost(replica)
+            super().refused(replica, code)
 
     def _send_changes(self, replica: str, tries: int, seen: CausalContext | None) -> None:
         """Send changes that lead to the result, or else the whole result; `seen` is the replica's context, if known."""
@@ -274,6 +286,10 @@ class GetCall(AskingCall[ReadCall]):
         self.then_large: ThenEntry | None = None
         self._is_own_durable = True
         self._own_seen: list[object] | None = None
+        self._has_met_full_disk = False
+        self._needs_repairs = False
+        self._until_s = 0.0
+        self._of_epoch = kernel.cluster.epoch
 
     def start(
         self, responsibles: Sequence[Responsible], required: int, deadline_s: float, first: Sequence[str] = ()
@@ -287,10 +303,11 @@ class GetCall(AskingCall[ReadCall]):
             self._failed(Unavailable(required, len(self._responsibles)))
             return
         self.enter()
+        self._until_s = deadline_s
         order = self._selector.ordered(tuple(self._responsibles), required)
         if first:
             order.sort(key=lambda name: name not in first)
-        if self._is_for_write or self._cluster.node in self._responsibles:
+        if self._is_for_write or (self._cluster.node in self._responsibles and not self._needs_repairs):
             own, self._is_own_durable = self._local.entry(self._key)
             if own is not None and self._local.is_large(own):
                 self._own, self._own_seen = own, list(own.context.to_wire())
@@ -360,7 +377,23 @@ class GetCall(AskingCall[ReadCall]):
         elif spare is not None:
             self.ask(spare)
         elif self._read.outcome is Outcome.IMPOSSIBLE:
-            self.too_late()
+            may_insist = self._cluster.features.needed_repairs and self._of_epoch == self._cluster.epoch
+            if may_insist and self._has_met_full_disk and not self._needs_repairs:
+                self._insist()
+            else:
+                self.too_late()
+
+    def _insist(self) -> None:
+        """Read again, with repairs that full disks accept: a key that cannot be read could not be found and deleted."""
+        self.wait_no_more()
+        self._end()
+        again = GetCall(self._kernel, self._local, self._selector, self._hedging, self._key, self._then, self._failed)
+        again.then_large, again.waits, again._needs_repairs = self.then_large, self.waits, True
+        again.start(
+            [one for one in self._responsibles.values() if self._cluster.is_alive(one.node)],
+            self._read.required,
+            self._until_s,
+        )
 
     def too_late(self) -> None:
         """Fail: too few replicas have answered in time, or can."""
@@ -416,7 +449,7 @@ class GetCall(AskingCall[ReadCall]):
             repair.start_with(stale, self._large, self._is_durable)
         else:
             assert merged is not None
-            repair.start(stale, merged, self._is_durable)
+            repair.start(stale, merged, self._is_durable, self._needs_repairs)
 
     def _repaired(self, replica: str) -> None:
         if self._large is not None and self._merged_large is not None:
@@ -430,6 +463,7 @@ class GetCall(AskingCall[ReadCall]):
     def _ask_instead_of(self, replica: str) -> None:
         """Continue without a replica that cannot be repaired: it is lost, or its disk is full."""
         assert self._repair is not None
+        self._has_met_full_disk = self._has_met_full_disk or self._repair.has_met_full_disk
         self._repair.end()
         self._repair = None
         self._step.stats.count("read_repairs_refused")

@@ -9,7 +9,7 @@ from collections.abc import Callable, Collection, Sequence
 from typing import ClassVar, NamedTuple
 
 from crdtkv.causality.hybrid_clock import HybridTimestamp
-from crdtkv.errors import CrdtkvError, WriteTimeout
+from crdtkv.errors import CrdtkvError, InsufficientStorage, WriteTimeout
 from crdtkv.node.handoff.local_copy import LocalCopy
 from crdtkv.node.kernel.calls import AGAIN_S, TRANSIENT_REFUSALS, Call
 from crdtkv.node.kernel.cluster_view import Replicas
@@ -166,13 +166,17 @@ class ApplyCall(ReplicateCall):
         self._failed = failed
         self._keys: list[PlacedKey] = []
         self._rows: list[object] = []
+        #: The replicas that have no space for some of the entries; this node may be among them from the start.
+        self.full: set[str] = set()
+        #: Called in place of `failed` if there are any.
+        self.declined: Then | None = None
 
     def keys(self) -> list[PlacedKey]:
         """Return the keys of the entries."""
         return self._keys
 
     def start(self, entries: Sequence[AppliedEntry], deadline_s: float) -> None:
-        """Send the entries to all home replicas that are alive; this node has stored them if it is one of them."""
+        """Send the entries to all home replicas that are alive; if this node is one, it has them or is `full`."""
         cluster = self._cluster
         self._keys = [entry.key for entry in entries]
         self._rows = [
@@ -180,7 +184,9 @@ class ApplyCall(ReplicateCall):
         ]
         self.enter(deadline_s)
         for name in self._homes.nodes:
-            if name == cluster.node:
+            if name in self.full:
+                self._tally.fail(name)
+            elif name == cluster.node:
                 self._tally.ok(name)
             elif cluster.is_alive(name):
                 self._waiting.add(name)
@@ -194,6 +200,12 @@ class ApplyCall(ReplicateCall):
         if replica in self._waiting and isinstance(message, ReplicaWritten):
             self.stored(replica)
 
+    def refused(self, replica: str, code: str) -> None:
+        """Note a full disk."""
+        if code == InsufficientStorage.code:
+            self.full.add(replica)
+        super().refused(replica, code)
+
     def send_to(self, replica: str) -> None:
         """Send all entries."""
         self._step.effects.send_when_durable(replica, ApplyEntries(self.number, self._rows))
@@ -204,4 +216,7 @@ class ApplyCall(ReplicateCall):
 
     def failed(self, error: CrdtkvError) -> None:
         """Give the caller the error."""
-        self._failed(error)
+        if self.full and self.declined is not None:
+            self.declined()
+        else:
+            self._failed(error)

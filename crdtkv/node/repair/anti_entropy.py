@@ -189,9 +189,10 @@ class AntiEntropy(Scheduled):
         if not self._cluster.is_home(shard):  # the ring has changed since the exchange began
             then(Taken(0, 0, is_whole=False))
             return
-        if len(items) >= FIRST_PAGE_ROWS and self._take_page(shard, items, then):
+        has_space = self._replica.entries.has_disk_space
+        if has_space and len(items) >= FIRST_PAGE_ROWS and self._take_page(shard, items, then):
             return
-        merged = size_bytes = 0
+        merged = refused = size_bytes = 0
         for item in map(Item.from_wire, items):
             key = self._comparison.keys.from_peer(identity_in(item.storage_key))
             if item.basis is not None and not self._replica.has_seen(item.storage_key, item.basis):
@@ -200,10 +201,12 @@ class AntiEntropy(Scheduled):
             try:
                 self._replica.receive(key, item.entry)
             except InsufficientStorage:
+                refused += 1
                 continue
             merged += 1
             size_bytes += len(item.entry)
-        then(Taken(merged, size_bytes, is_whole=merged == len(items)))
+        lacks_only_space = not has_space and merged + refused == len(items)
+        then(Taken(merged, size_bytes, is_whole=merged == len(items), lacks_only_space=lacks_only_space))
 
     def _take_page(self, shard: int, items: list[object], then: Callable[[Taken], None]) -> bool:
         """Merge many entries as one page; return False, and merge none, unless all are whole and of this shard."""

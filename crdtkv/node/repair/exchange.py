@@ -98,12 +98,14 @@ class Taken(NamedTuple):
     """The result of storing entries of the other node.
 
     `is_whole` is False if one was not stored. `overdue` are those so old that they cannot be on their way anyway.
+    `lacks_only_space` says that this node has merged all of them that its disk had space for.
     """
 
     entries: int
     size_bytes: int
     is_whole: bool
     overdue: int = 0
+    lacks_only_space: bool = False
 
 
 class Channel(Protocol):
@@ -198,6 +200,7 @@ class ExchangeCall(ListeningCall):
         self._shards = kernel.cluster.shards
         self._bookmarks = comparison.bookmarks.of(peer, kernel.cluster.epoch)
         self._completed = comparison.bookmarks.completed(peer)
+        self._shown = comparison.bookmarks.shown(peer)
         #: The shards of which the other node is known to store nothing.
         self._lacked: set[int] = set()
         self._began_s = kernel.step.now.monotonic_s
@@ -210,6 +213,8 @@ class ExchangeCall(ListeningCall):
         #: The shards that are equal or whose passes this exchange continues, and those in which it left something out.
         self._taken_up: set[int] = set()
         self._incomplete: set[int] = set()
+        #: The shards in which all entries were exchanged, but one side could not store some.
+        self._unstored: set[int] = set()
         #: A heap of the spans still to be compared, each with the rank of its shard in the request, and the shard.
         self._spans: list[tuple[int, bytes, bytes, int, int]] = []
         self._ranks: dict[int, int] = {}
@@ -225,6 +230,7 @@ class ExchangeCall(ListeningCall):
     def start(self, shards: list[int]) -> None:
         """Send the roots of these shards."""
         self.listen()
+        shards = self._comparison.bookmarks.in_turn(self._findings.peer, shards)
         trees = [self._trees.tree(shard) for shard in shards]
         asked = self._findings.asked = [shard for shard, tree in zip(shards, trees, strict=True) if tree is not None]
         roots = b"".join(tree.root_bytes for tree in trees if tree is not None)
@@ -244,7 +250,7 @@ class ExchangeCall(ListeningCall):
                 if message.is_whole:
                     self._findings.has_repaired = True
                 else:
-                    self._incomplete.add(message.shard)
+                    self._unstored.add(message.shard)
             case _:
                 return
         self._done()
@@ -369,7 +375,7 @@ class ExchangeCall(ListeningCall):
         self._findings.overdue += taken.overdue
         self._findings.moved_bytes += taken.size_bytes
         if not taken.is_whole:
-            self._incomplete.add(shard)
+            (self._unstored if taken.lacks_only_space else self._incomplete).add(shard)
         self._done()
 
     def _give(self, shard: int, wishes: list[object]) -> None:
@@ -405,14 +411,19 @@ class ExchangeCall(ListeningCall):
             self._stop_at(shard, after)
         for shard in sorted(self._taken_up):
             before = self._bookmarks.pop(shard, Bookmark(began_s=self._began_s))
-            is_whole = before.is_whole and shard not in self._incomplete
+            is_shown = before.is_shown and shard not in self._incomplete
+            has_gaps = shard in self._incomplete or shard in self._unstored
+            is_whole = before.is_whole and not has_gaps
             if shard in self._stopped_at:
-                self._bookmarks[shard] = Bookmark(self._stopped_at[shard], is_whole, before.began_s)
-                if self._stopped_at[shard] > before.after and shard not in self._incomplete:
+                self._bookmarks[shard] = Bookmark(self._stopped_at[shard], is_whole, before.began_s, is_shown)
+                if self._stopped_at[shard] > before.after and not has_gaps:
                     self._findings.has_advanced = True
             elif is_whole:
                 self._findings.compared.add(shard)
                 self._completed[shard] = before.began_s
+                self._shown.pop(shard, None)
+            elif is_shown:
+                self._shown[shard] = before.began_s
         self._completed.update(dict.fromkeys(self._lacked, self._began_s))
 
     def _end(self) -> None:

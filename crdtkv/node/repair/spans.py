@@ -3,6 +3,7 @@
 An exchange is bounded, but a shard's differences, and even one leaf, are not. So a shard is compared in a *pass* from
 its first key to its last, which may take many exchanges. A bookmark says where the next one continues. The shard counts
 as compared when a pass ends that has left nothing out; each side then holds what the other held when the pass began.
+With a full disk on either side, a pass may only have *shown* this node all that the other held.
 
 Bookmarks live in memory, and are dropped whenever a caller needs a comparison "from now on".
 """
@@ -48,6 +49,7 @@ class Bookmark(NamedTuple):
     after: bytes = b""
     is_whole: bool = True
     began_s: float = NEVER_S
+    is_shown: bool = True
 
 
 class Bookmarks:
@@ -57,6 +59,7 @@ class Bookmarks:
         self._epoch = 0
         self._by_peer: dict[str, dict[int, Bookmark]] = {}
         self._completed: dict[str, dict[int, float]] = {}
+        self._shown: dict[str, dict[int, float]] = {}
 
     def completed(self, peer: str) -> dict[int, float]:
         """Return by shard when the last complete pass with a peer began, for an exchange to update."""
@@ -65,6 +68,20 @@ class Bookmarks:
     def known_until_s(self, peer: str, shard: int) -> float:
         """Return the monotonic time up to which this node holds all that a peer has held of a shard."""
         return self.completed(peer).get(shard, NEVER_S)
+
+    def shown(self, peer: str) -> dict[int, float]:
+        """As `completed`, for the shards whose last pass has left out only entries that one side could not store."""
+        return self._shown.setdefault(peer, {})
+
+    def shown_until_s(self, peer: str, shard: int) -> float:
+        """As `known_until_s`, but this node may have refused some entries for lack of space (`replica.reserve`)."""
+        return max(self.known_until_s(peer, shard), self.shown(peer).get(shard, NEVER_S))
+
+    def in_turn(self, peer: str, shards: list[int]) -> list[int]:
+        """Order the shards of an exchange so that those that cannot be made equal do not keep the others waiting."""
+        if self.shown(peer).keys().isdisjoint(shards):
+            return shards
+        return sorted(shards, key=lambda shard: self.shown_until_s(peer, shard))
 
     def of(self, peer: str, epoch: int) -> dict[int, Bookmark]:
         """Return the bookmarks for a peer, by shard, for an exchange to update. A new epoch drops all of them."""

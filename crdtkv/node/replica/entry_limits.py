@@ -8,9 +8,10 @@ nodes do not send, write or read the whole entry.
 from typing import Final
 
 from crdtkv.config.model import LimitsConfig
-from crdtkv.crdt.deltas import OF_NODES
+from crdtkv.crdt.cutoffs import SET_EXPIRY
+from crdtkv.crdt.deltas import OF_NODES, SEQUENCE
 from crdtkv.crdt.entry import Entry
-from crdtkv.errors import InsufficientStorage, ValueTooLarge
+from crdtkv.errors import ValueTooLarge
 from crdtkv.ids import MAX_VALUE_BYTES
 
 #: Space for an entry's context and the names in it, in addition to the limit.
@@ -21,9 +22,16 @@ REMOVALS: Final = frozenset(("delete", "remove", "disable", *OF_NODES))
 REPLACED_WHOLE_FACTOR: Final = 16
 
 
-def disk_is_full() -> InsufficientStorage:
-    """Return the error that refuses an entry while free disk space is below the floor."""
-    return InsufficientStorage("the node's disk is almost full: writes resume automatically once you free space")
+def only_removes(operation: object, arguments: list[object]) -> bool:
+    """Return whether an operation writes no value: it removes something, or says when a key expires."""
+    if operation == "update" and len(arguments) > 1:
+        operation, arguments = arguments[1], arguments[2:]
+    if operation not in (SEQUENCE, "batch"):
+        return type(operation) is str and (operation in REMOVALS or operation == SET_EXPIRY)
+    at = 0 if operation == SEQUENCE else 2  # a step of a batch begins with its field
+    return all(
+        isinstance(step, list) and len(step) > at and only_removes(step[at], step[at + 1 :]) for step in arguments
+    )
 
 
 class EntryLimits:

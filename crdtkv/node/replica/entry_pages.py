@@ -16,8 +16,8 @@ from crdtkv.hashing import digest_of, entry_digest
 from crdtkv.merkle.forest import LEAF_BITS, MerkleForest
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import PlacedKey
-from crdtkv.node.replica.entry_limits import disk_is_full
 from crdtkv.node.replica.replica import Replica
+from crdtkv.node.replica.reserve import disk_is_full
 from crdtkv.storage import rows
 from crdtkv.storage.patching import PatchingStore, page_rows
 from crdtkv.storage.store import Row

@@ -29,6 +29,8 @@ _LOOKED_AT = 4
 _GIVEN_UP_MAX = 10_000
 #: The memory of a row beyond its key.
 ROW_BYTES = 600
+#: By how often a row was lost: how much longer it waits to be sent again. A full data center declines it every time.
+_RESEND_PAUSES_S = (0.0, 0.0, 0.0, 5.0, 15.0, 30.0, 60.0, 120.0, 300.0)
 
 
 class OutboxRow:
@@ -37,13 +39,14 @@ class OutboxRow:
     Unless it `is_sent_once`, a confirmation may be of an earlier message.
     """
 
-    __slots__ = ("is_sent_once", "recorded_at", "sent_at", "storage_key", "waiting_for")
+    __slots__ = ("is_sent_once", "losses", "recorded_at", "sent_at", "storage_key", "waiting_for")
 
     def __init__(self, storage_key: bytes, recorded_at: float, waiting_for: set[str]) -> None:
         self.storage_key = storage_key
         self.recorded_at = recorded_at
         self.sent_at: float | None = None
         self.is_sent_once = False
+        self.losses = 0
         self.waiting_for = waiting_for
 
 
@@ -216,10 +219,13 @@ class Outbox:
             outbox_seq
             for outbox_seq, row in self._rows.items()
             if row.sent_at is not None
-            and row.sent_at < sent_before
+            and row.sent_at + _RESEND_PAUSES_S[row.losses] < sent_before
             and datacenter in row.waiting_for
             and outbox_seq not in self._queued
         ]
+        for outbox_seq in lost:
+            row = self._rows[outbox_seq]
+            row.losses = min(row.losses + 1, len(_RESEND_PAUSES_S) - 1)
         self.give_back(lost)
         return len(lost)
 

@@ -16,16 +16,18 @@ from crdtkv.errors import InsufficientStorage
 from crdtkv.hashing import entry_digest
 from crdtkv.ids import type_in
 from crdtkv.merkle.forest import MerkleForest
+from crdtkv.node.kernel.events import SPENT
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.replica.change_log import ChangeLog
 from crdtkv.node.replica.commits import Commits
 from crdtkv.node.replica.entry_cache import NOTHING, EntryCache, Held
-from crdtkv.node.replica.entry_limits import EntryLimits, disk_is_full
+from crdtkv.node.replica.entry_limits import EntryLimits
 from crdtkv.node.replica.expiry_queue import ExpiryQueue
 from crdtkv.node.replica.expiry_windows import ExpiryWindows
 from crdtkv.node.replica.key_index import KeyIndex
 from crdtkv.node.replica.recent_deltas import Change, RecentDeltas
+from crdtkv.node.replica.reserve import Reserve
 from crdtkv.node.replica.tombstones import Tombstones
 from crdtkv.node.replica.traced_keys import TracedKeys
 from crdtkv.ring.token import bucket_in, identity_in
@@ -69,8 +71,20 @@ class StoredEntries:
         self._cache = EntryCache(cache_mib * 1024 * 1024)
         self._forest = forest
         forest.read = lambda storage_key: self.read(storage_key)[0]
-        #: Whether the disk accepts entries; below its free-space floor it accepts none, whatever their origin.
+        #: Whether the disk is above its free-space floor; below, the `reserve` decides which entries it accepts.
         self.has_disk_space = True
+        self.reserve = Reserve(kernel)
+        self.remnants = store.remnants
+
+    @property
+    def store(self) -> PatchingStore:
+        """The rows, for a host that erases between steps."""
+        return self._store
+
+    @property
+    def takes_removals(self) -> bool:
+        """Whether the disk has space at least for removals."""
+        return self.has_disk_space or self.reserve.left != SPENT
 
     @property
     def dropped_bytes(self) -> int:
@@ -147,7 +161,7 @@ class StoredEntries:
             InsufficientStorage: the disk is almost full; nothing was written.
         """
         if not self.has_disk_space:
-            raise disk_is_full()
+            self.reserve.check(key.storage_key, self.get(key.storage_key), entry)
         if self._cluster.closed:
             self.check_open(key)
         storage_key = key.storage_key
@@ -162,7 +176,9 @@ class StoredEntries:
         whole_bytes = self.limits.small_bytes(key.type_tag)
         if entry.size > whole_bytes or before.size > whole_bytes:
             self._put_large(key, entry, change, before.may_be_patched)
-            if not before.size:
+            if before.size:
+                self.remnants.are_new = True
+            else:
                 self.index.add(storage_key)
             held = Held(entry.size, 0, None, False, entry)
             held.may_be_patched = entry.size > self.limits.whole_entry_bytes
@@ -180,7 +196,7 @@ class StoredEntries:
             InsufficientStorage: the disk is almost full; nothing was written.
         """
         if not self.has_disk_space:
-            raise disk_is_full()
+            self.reserve.check(key.storage_key, self.get(key.storage_key), Entry.from_replica(encoded, key.type_tag))
         if self._cluster.closed:
             self.check_open(key)
         if before.is_noted:
@@ -217,7 +233,9 @@ class StoredEntries:
             self._store.put_plain(storage_key, encoded, True)
         else:
             self._store.put(rows.data_row(storage_key), encoded)
-        if not before.size:
+        if before.size:
+            self.remnants.are_new = True
+        else:
             self.index.add(storage_key)
         self._stored(storage_key, Held(len(encoded), digest, encoded, is_noted, entry))
 

@@ -83,7 +83,7 @@ class Upkeep:
         cluster = self._cluster
         if not cluster.counts or cluster.takes_no_writes or cluster.is_changing or self._replica.unconfirmed_by:
             return False
-        return self.is_supported and self._replica.entries.has_disk_space and not self._step.time.is_pending
+        return self.is_supported and self._replica.entries.takes_removals and not self._step.time.is_pending
 
     def serves(self, storage_key: bytes) -> bool:
         """Return whether this node is a replica of a key, and still stores its bucket."""
@@ -92,14 +92,36 @@ class Upkeep:
 
     def is_compared_since(self, storage_key: bytes, since_s: float) -> bool:
         """Return whether this node and every other replica of a key each have all that the other had at a time."""
+        shard = self._cluster.shards.shard_of(storage_key)
+        times = [bookmarks.known_until_s(name, shard) for bookmarks, name in self._others(shard)]
+        return min(times, default=since_s) >= since_s and not self._misses_a_node
+
+    def has_renewals_until(self, storage_key: bytes, until_s: float) -> bool:
+        """Return whether this node has every renewal of a stored key that another replica had at a time.
+
+        This does not need equal replicas, which a full disk prevents.
+        """
+        if self.is_compared_since(storage_key, until_s):
+            return True
+        shard = self._cluster.shards.shard_of(storage_key)
+        times = [bookmarks.shown_until_s(name, shard) for bookmarks, name in self._others(shard)]
+        shown_s = min(times, default=until_s)
+        if shown_s < until_s or self._misses_a_node:
+            return False
+        return not self._replica.entries.reserve.has_refused_renewal(shard, shown_s)
+
+    @property
+    def _misses_a_node(self) -> bool:
+        """Whether a node was taken over: it is no replica, but may hold the only copy of a write."""
+        return any(node.weight_back for node in self._cluster.ring.topology.nodes)
+
+    def _others(self, shard: int) -> list[tuple[Bookmarks, str]]:
+        """Return the other nodes that may be replicas of a shard, each with the bookmarks of its comparisons."""
         cluster = self._cluster
-        if any(node.weight_back for node in cluster.ring.topology.nodes):
-            return False  # a node that was taken over is no replica, but may hold the only copy of a write
-        shard = cluster.shards.shard_of(storage_key)
-        times = [self._local.known_until_s(name, shard) for name in cluster.replicas(shard) if name != cluster.node]
+        others = [(self._local, name) for name in cluster.replicas(shard) if name != cluster.node]
         for datacenter in cluster.holders(shard):
-            times += [self._remote.known_until_s(node.name, shard) for node in cluster.peers[datacenter].nodes]
-        return min(times, default=since_s) >= since_s
+            others += [(self._remote, node.name) for node in cluster.peers[datacenter].nodes]
+        return others
 
     def begin(self, storage_keys: list[bytes], work: Callable[[], None]) -> None:
         """Call `work`, which may `make` operations, when these entries are read; not if that takes too long."""
@@ -245,7 +267,7 @@ class ExpiredValues(Rule):
     def _is_settled(self, storage_key: bytes, since_s: float) -> bool:
         """Return whether no other node can have a renewal, or an increment or field whose time has not passed."""
         entry = self._replica.entries.get(storage_key)
-        if entry is None or not self._upkeep.is_compared_since(storage_key, since_s):
+        if entry is None or not self._upkeep.has_renewals_until(storage_key, since_s):
             return False
         if entry.type_tag not in TRACED:
             return True

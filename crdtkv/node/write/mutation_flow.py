@@ -479,7 +479,7 @@ class MutationFlow:
     def _check_writable(self, request: MutateRequest, attempt: Attempt) -> None:
         if request.operation in OF_NODES:
             raise InvalidRequest(f"unknown operation {request.operation!r}")
-        self._local.check_disk_space()
+        self._local.check_disk_space(request.operation, request.arguments)
         if request.operation in NEEDS_CLUSTER_VERSION:
             self._check_version(request.operation)
         has_id = request.tried is not None or request.operation_id != b""

@@ -161,7 +161,7 @@ class Offers(Scheduled):
         """
         mutation = mutations[0]
         replica, key, request, quorum = self._replica, mutation.key, mutation.request, mutation.quorum
-        self._local.check_disk_space()
+        self._local.check_disk_space(request.operation, request.arguments)
         pending = self._pending.get(key.storage_key)
         if pending is None:
             before = replica.entries.held(key.storage_key)
@@ -179,6 +179,8 @@ class Offers(Scheduled):
             arguments = [element for one in mutations for element in one.request.arguments]
             observed = max([one.request.observed for one in mutations])
         write, result = replica.prepare(actor, stored, operation, arguments, seen, observed, ttl_ms, before)
+        if not replica.entries.has_disk_space:
+            replica.entries.reserve.check(key.storage_key, base, result)
         if pending is None:
             pending = self._pending[key.storage_key] = _Pending(self._open.open(key, actor, quorum.others), quorum)
         offer = Offer(base, write, result, builds_on, ttl_ms)

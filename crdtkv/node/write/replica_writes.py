@@ -8,7 +8,7 @@ from typing import Final
 
 from crdtkv.causality.context import CausalContext
 from crdtkv.crdt.entry import Entry, parsed
-from crdtkv.errors import CrdtkvError, ProtocolError, StorageError
+from crdtkv.errors import CrdtkvError, InsufficientStorage, ProtocolError, StorageError
 from crdtkv.node.attempts.attempt_service import AttemptService
 from crdtkv.node.attempts.operations import Operations
 from crdtkv.node.handoff.local_copy import LocalCopy
@@ -75,7 +75,8 @@ class ReplicaWrites:
             self._step.stats.count("deltas_refused")
             self._step.effects.send(node, Refusal(request.id, BEHIND, []))
             return
-        superseded = self._replica.receive(key, request.entry, supersede_before=request.supersede_before)
+        with self._replica.entries.reserve.needed(bool(request.is_needed)):
+            superseded = self._replica.receive(key, request.entry, supersede_before=request.supersede_before)
         for record in records:
             self._operations.note(record)
         self._stored(node, request.id, superseded)
@@ -112,14 +113,21 @@ class ReplicaWrites:
         """Merge the entries of another data center, or adopt the results of merging them; all count, or none.
 
         Raises:
-            ProtocolError, InsufficientStorage: an entry was not stored; those before it were.
+            ProtocolError: an entry was not stored; those before it were.
+            InsufficientStorage: some were not stored; the removals among them may have been.
         """
+        refusal: InsufficientStorage | None = None
         for identity, entry, base_digest, newest in rows_of(request.rows, _APPLY_TYPES):
             key = self._keys.from_peer(identity)
             if not self._is_home(key):
                 self._step.effects.send(node, Refusal(request.id, MOVED, []))
                 return
-            self._replica.receive(key, entry, base_digest, newest)
+            try:
+                self._replica.receive(key, entry, base_digest, newest)
+            except InsufficientStorage as error:
+                refusal = error
+        if refusal is not None:
+            raise refusal
         self._written.append(request.id)
 
     def _is_home(self, key: PlacedKey) -> bool:

@@ -145,7 +145,8 @@ def test_a_read_does_not_wait_for_a_replica_that_was_lost_before_another_could_n
     reader = OneReader("LOCAL_QUORUM")
     first, other = _first_and_other(reader)
     reader.cluster.handle("eu-1", PeerDown(first))
-    reader.show(other, None)
-    reader.answer(other, Refusal(reader.asked(other, WriteReplica), "insufficient_storage", []))
+    for _ in ("the repair", "the repair that may use the reserve"):
+        reader.show(other, None)
+        reader.answer(other, Refusal(reader.asked(other, WriteReplica), "insufficient_storage", []))
     (reply,) = reader.cluster.answers
     assert isinstance(reply, ErrorReply)
