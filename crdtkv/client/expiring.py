@@ -89,6 +89,10 @@ async def cutoff_s_of(handle: Expiring, entry: ValueEntry[Any]) -> float | None:
     return (await _expiry_of(handle._ref, None, None)).cutoff_s
 
 
+#: The name in release 0.3.0.
+deadline_s_of = cutoff_s_of
+
+
 async def _expiry_of(ref: ValueRef, consistency: Level, timeout: float | None) -> _Expiry:
     """Read the expiry of a key."""
     now_ms, end_ms, cutoff_ms = await ref.query("expiry", (), consistency, timeout)

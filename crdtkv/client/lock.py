@@ -7,9 +7,23 @@ from typing import Self
 
 from crdtkv.client.arguments import checked_timeout, ttl_ms
 from crdtkv.client.block_exit import block_exit, holder_of
-from crdtkv.client.core.leasing import Acquire, Lease, LeaseCall, Leave, Release, Renew
+from crdtkv.client.core.leasing import (
+    FIRST_PAUSE_S,
+    LAPSES,
+    LAST_PAUSE_S,
+    RENEWALS,
+    Acquire,
+    Lease,
+    LeaseCall,
+    Leave,
+    Release,
+    Renew,
+)
 from crdtkv.client.value_ref import Ttl, ValueRef
 from crdtkv.errors import CrdtkvError, InvalidRequest, LockLost, LockTimeout
+
+#: Release 0.3.0 defined all of these here.
+__all__ = ["FIRST_PAUSE_S", "LAPSES", "LAST_PAUSE_S", "RENEWALS", "Lock", "LockLost", "LockTimeout"]
 
 
 class Lock:

@@ -14,10 +14,12 @@ import yaml
 from yaml.nodes import MappingNode, Node, ScalarNode, SequenceNode
 
 from crdtkv.config.access import AccessConfig
-from crdtkv.config.checks import M, validated
+from crdtkv.config.checks import M, check_added, checked_options, validated
 from crdtkv.config.contradictions import contradictions
 from crdtkv.config.model import ClusterConfig
 from crdtkv.errors import ConfigError
+
+__all__ = ["check_added", "checked_options", "dump", "example", "load", "load_access", "parse"]
 
 
 class _Loader(yaml.SafeLoader):

@@ -95,7 +95,7 @@ class LoopThread:
                 raise InvalidRequest(
                     "a callback or finalizer in the client's thread must not call the client: it would wait for itself"
                 )
-            self._post(self._begin, job)
+            self.post(self._begin, job)
             self._wait(job, timeout_s)
             if job.outcome is None:
                 closed = ClosedError("the client was closed during the call")
@@ -114,7 +114,7 @@ class LoopThread:
     def stop(self) -> None:
         """Ask the thread to end. This never blocks, so finalizers may call it."""
         self._is_stopping = True
-        self._post(self._stop.set)
+        self.post(self._stop.set)
 
     def join(self) -> None:
         """Wait for the end of the thread, unless it cannot end while the caller waits."""
@@ -125,7 +125,7 @@ class LoopThread:
         """Park now, and after every further call."""
         if not self.is_inherited:
             self._is_exiting = True
-            self._post(self._park_if_idle)
+            self.post(self._park_if_idle)
             self._wait_until_parked()
 
     @property
@@ -133,7 +133,8 @@ class LoopThread:
         worker_id = getattr(sys.modules.get("uwsgi"), "worker_id", None)
         return self._is_exiting or (worker_id is not None and worker_id() == 0)
 
-    def _post(self, callback: Callable[..., object], *args: Any) -> None:
+    def post(self, callback: Callable[..., object], *args: Any) -> None:
+        """Schedule a callback in the thread, unless that has ended or is a parent's. This never blocks."""
         if self._loop is None or self.is_inherited or sys.is_finalizing():
             return
         try:
@@ -168,7 +169,7 @@ class LoopThread:
         job.is_abandoned = True
         self._jobs.discard(job)
         if job.is_started:
-            self._post(lambda: job.task.cancel() if job.task is not None else job.work.close())
+            self.post(lambda: job.task.cancel() if job.task is not None else job.work.close())
         else:
             job.work.close()
 
