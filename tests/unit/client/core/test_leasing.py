@@ -272,3 +272,17 @@ def test_a_lock_object_has_one_holder_and_a_refused_second_one_changes_nothing()
     stage.cancel(second)
     stage.run()
     assert stage.is_taken
+
+
+@pytest.mark.parametrize("delayed", [Acquire, Renew])
+def test_a_lease_counts_from_its_request_however_late_the_answer_is(delayed):
+    stage, lease = Locks(), lease_of(ttl_s=3)
+    if delayed is Renew:
+        assert stage.call(Acquire(lease), 1)
+    stage.begin(call := delayed(lease))
+    stage.decide()
+    stage.advance(0.1)
+    stage.reply()
+    assert stage.ended[call] is True
+    assert lease.is_held(stage.ends_s - 0.001)
+    assert not lease.is_held(stage.ends_s)
