@@ -10,14 +10,16 @@ from itertools import takewhile
 from pathlib import Path
 
 from .mixed_cluster import NODES, MixedCluster
-from .releases import extract
+from .releases import COMMITS, extract
 
 RECORDS = Path(__file__).parent / "surface"
 
 
 async def surface_of(release, cluster):
     """Start a release on an unused cluster and return the lines of its surface."""
-    text, _ = await asyncio.gather(cluster.program(release, "declared_surface"), cluster.start(release, *NODES))
+    earlier = [RECORDS / f"{version}.txt" for version in takewhile(release.version.__ne__, COMMITS)]
+    declaring = cluster.program(release, "declared_surface", *earlier)
+    text, _ = await asyncio.gather(declaring, cluster.start(release, *NODES))
     await cluster.program(release, "every_type", "write:s")
     await cluster.converged()
     text += await cluster.program(release, "served_surface")

@@ -2,12 +2,15 @@
 
 import json
 
+import pytest
+
 from .mixed_cluster import NODES, MixedCluster
-from .releases import CURRENT
+from .releases import COMMITS, CURRENT
 
 
-async def test_a_destination_of_0_3_0_is_shared_until_the_upgrade_and_restores_its_buckets(cluster, releases, tmp_path):
-    old, place = releases["0.3.0"], str(tmp_path / "backups")
+@pytest.mark.parametrize("version", [*COMMITS][2:])
+async def test_a_destination_is_shared_until_the_upgrade_and_restores_its_buckets(cluster, releases, version, tmp_path):
+    old, place = releases[version], str(tmp_path / "backups")
     (tmp_path / "source").mkdir()
     async with MixedCluster(tmp_path / "source") as source:
         await source.start(old, *NODES)
@@ -25,7 +28,11 @@ async def test_a_destination_of_0_3_0_is_shared_until_the_upgrade_and_restores_i
     assert "diagnosis" in await cluster.cli(CURRENT, "get", "ada", "--bucket", "patients")
 
     await cluster.cli(CURRENT, "backup", "create", "new", "--to", place)
-    assert "later version" in await cluster.cli(old, "backup", "prune", place, "--keep", "1", exit_code=2)
+    if version == "0.3.0":
+        assert "later version" in await cluster.cli(old, "backup", "prune", place, "--keep", "1", exit_code=2)
+    else:
+        await cluster.cli(old, "backup", "prune", place, "--keep", "3")
+        await cluster.cli(CURRENT, "backup", "verify", place, "--name", "new")
     listed = json.loads(await cluster.cli(CURRENT, "backup", "list", "--from", place, "--json"))
     assert [one["name"] for one in listed] == ["old", "rolling", "new"]
 

@@ -10,10 +10,11 @@ from .releases import COMMITS
 READ = """
 import sys
 from importlib import import_module
-cbor = import_module("crdtkv.encoding.cbor" if sys.argv[2] == "0.3.0" else "crdtkv.cbor")
+has_gateway = sys.argv[2] not in ("0.1.0", "0.2.0")
+cbor = import_module("crdtkv.encoding.cbor" if has_gateway else "crdtkv.cbor")
 stored = bytes.fromhex(sys.argv[1])
 print(repr(cbor.decode_value(stored)))
-if sys.argv[2] == "0.3.0":
+if has_gateway:
     from crdtkv.causality.dot import Dot
     from crdtkv.crdt.register import Register, Version
     from crdtkv.resp.values import shown_value

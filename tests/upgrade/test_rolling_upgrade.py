@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import re
 import subprocess
+from itertools import zip_longest
 
 import pytest
 
@@ -60,9 +61,10 @@ async def test_no_request_fails_during_an_upgrade_and_a_rollback(cluster, releas
     ):
 
         async def roll(release, *names):
-            for name in names:
+            """Restart one node of each data center at a time."""
+            for turn in zip_longest(*([name for name in names if name in nodes] for nodes in DATACENTERS.values())):
                 await asyncio.gather(one.progress(), two.progress())
-                await cluster.start(release, name)
+                await cluster.start(release, *filter(None, turn))
 
         await cluster.program(CURRENT, "every_type", "write,touch:before")
         await roll(CURRENT, "eu-1", "eu-2")

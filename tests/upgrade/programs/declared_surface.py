@@ -1,9 +1,12 @@
 """Print the Python names, commands, flags and settings of any release, one per line.
 
 A tab separates a name from its parameters, in which `=` marks an optional one and `*` starts the named-only ones.
+The arguments are the records of earlier releases, whose names a module may now import or resolve on demand.
 """
 
+import ast
 import contextlib
+import dis
 import importlib
 import importlib.util
 import inspect
@@ -11,35 +14,40 @@ import io
 import re
 import runpy
 import sys
+from itertools import pairwise
+from pathlib import Path
 
 import typer
 
 from crdtkv.cli.app import app
 from crdtkv.config.model import ClusterConfig
 
-#: Every import path that the documentation or an `__all__` has offered. None: all public names of the module.
-MODULES = {
-    "crdtkv": None,
-    "crdtkv.cachelib": ["Cache"],
-    "crdtkv.celery": ["Backend"],
-    "crdtkv.cli.app": ["app", "main"],
-    "crdtkv.client.client": ["connect", "Connecting", "Held"],
-    "crdtkv.client.container": None,
-    "crdtkv.client.expiring": ["Expiring"],
-    "crdtkv.client.handles": None,
-    "crdtkv.client.lock": ["Lock", "LockLost", "LockTimeout"],
-    "crdtkv.config.loader": ["load"],
-    "crdtkv.django": ["Cache"],
-    "crdtkv.errors": None,
-    "crdtkv.event_loop": None,
-    "crdtkv.ids": ["identity_of"],
-    "crdtkv.langgraph": ["Checkpointer"],
-    "crdtkv.starsessions": ["Store"],
-    "crdtkv.sync": None,
-}
+#: Every module from which the manual or an example has offered a name. All of its public names count.
+MODULES = [
+    "crdtkv",
+    "crdtkv.cachelib",
+    "crdtkv.celery",
+    "crdtkv.cli.app",
+    "crdtkv.client.client",
+    "crdtkv.client.container",
+    "crdtkv.client.expiring",
+    "crdtkv.client.handles",
+    "crdtkv.client.lock",
+    "crdtkv.config.loader",
+    "crdtkv.django",
+    "crdtkv.errors",
+    "crdtkv.event_loop",
+    "crdtkv.ids",
+    "crdtkv.langgraph",
+    "crdtkv.pytest_plugin",
+    "crdtkv.starsessions",
+    "crdtkv.sync",
+    "crdtkv.testing",
+]
 #: Applications receive instances of these classes and never construct them.
 RETURNED = re.compile(r".*Handle|Buckets?|Client|Connecting|Container|Expiring|Keys|Lock|Session|Watch")
 PROTOCOLS = re.compile(r"__(a?enter|a?exit|a?iter|a?next|await|len|contains|getitem)__")
+RECORDED = "".join(Path(record).read_text() for record in sys.argv[1:])
 
 
 def is_ours(thing):
@@ -67,6 +75,27 @@ def describe(path, thing):
     print(f"python {path}" + (f"\t{parameters(thing)}" if inspect.isroutine(thing) and is_ours(thing) else ""))
 
 
+def attributes_of(cls):
+    """Return the names in the body of a class, and those that its constructor sets."""
+    code = getattr(vars(cls).get("__init__"), "__code__", "")
+    steps = pairwise(dis.get_instructions(code))
+    assigned = [step.argval for owner, step in steps if step.opname == "STORE_ATTR" and "self" in owner.argrepr]
+    return [*vars(cls), *inspect.get_annotations(cls), *assigned]
+
+
+def names_of(module):
+    """Return the names that a module exports, defines, takes from its submodules, or had in an earlier release."""
+    path = module.__name__
+    names = {*getattr(module, "__all__", ()), *re.findall(rf"(?m)^python {re.escape(path)}\.(\w+)(?:\t|$)", RECORDED)}
+    names |= {name for name, thing in vars(module).items() if getattr(thing, "__module__", "").startswith(path)}
+    for statement in ast.parse(inspect.getsource(module)).body:
+        if isinstance(statement, ast.FunctionDef | ast.AsyncFunctionDef):  # a wrapper has another `__module__`
+            names.add(statement.name)
+        for target in getattr(statement, "targets", ()):
+            names |= {node.id for node in ast.walk(target) if isinstance(node, ast.Name)}
+    return names | {*inspect.get_annotations(module)}
+
+
 def describe_class(path, cls):
     if inspect.isfunction(cls.__init__) and not RETURNED.fullmatch(cls.__name__):
         describe(f"{path}.__init__", cls.__init__)
@@ -75,18 +104,17 @@ def describe_class(path, cls):
         for base in cls.__mro__[1:-3]:
             if not base.__name__.startswith("_"):
                 print(f"python {path} is a {base.__name__}")
-    for name in {name for base in cls.__mro__ if is_ours(base) for name in vars(base)}:
+    for name in {name for base in cls.__mro__ if is_ours(base) for name in attributes_of(base)}:
         if PROTOCOLS.fullmatch(name):
             print(f"python {path}.{name}")
         elif not name.startswith("_"):
-            describe(f"{path}.{name}", getattr(cls, name))
+            describe(f"{path}.{name}", getattr(cls, name, None))
 
 
-def describe_module(path, names):
+def describe_module(path):
     module = importlib.import_module(path)
-    defined = [name for name, thing in vars(module).items() if getattr(thing, "__module__", "").startswith(path)]
-    for name in names or getattr(module, "__all__", defined):
-        if name.startswith("_") or not hasattr(module, name) or name in ("ClientThread", "mirrored"):
+    for name in names_of(module):
+        if name.startswith("_") or not hasattr(module, name):
             continue
         thing = getattr(module, name)
         if type(thing).__name__ != "TypeVar":
@@ -132,9 +160,9 @@ def describe_settings(path, schema, definitions=None):
             describe_settings(path, inner, definitions)
 
 
-for module_path, offered in MODULES.items():
+for module_path in MODULES:
     if importlib.util.find_spec(module_path):
-        describe_module(module_path, offered)
+        describe_module(module_path)
 describe_command("crdtkv", typer.main.get_command(app))
 for tool in ("crdtkv.sim", "crdtkv.sim scale", "crdtkv.checking"):
     describe_tool(*tool.split())

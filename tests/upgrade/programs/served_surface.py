@@ -9,6 +9,7 @@ import json
 import re
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 from prometheus_client.parser import text_string_to_metric_families
@@ -34,11 +35,14 @@ COMMANDS = [
     "range --prefix s.", "contains s.key a", "size s.key", "rank s.key ada", "update k --put name=1",
     "expire s.document 3600", "ttl s.document", "persist s.document", "modify k --default 0 cat",
     "bucket create made", "bucket alter made --ttl 60", "bucket show made", "bucket list",
+    "bucket truncate made --yes", "ping", "backup undelete us-1 --bucket default --prefix s.document --yes",
 ]  # fmt: skip
 ROUTES = ["/", "/healthz", "/readyz", "/metrics", "/status", "/cluster", "/key?key=s.siblings"]
-ROUTES += ["/viewer", "/buckets", "/keys?bucket=default", "/value?bucket=default&key=s.siblings"]
+ROUTES += ["/history", "/events", "/viewer", "/buckets", "/keys?bucket=default", "/value?bucket=default&key=s.siblings"]
 #: Fields that hold user data, or whose content depends on timing.
 OPAQUE = {"value", "values", "counters", "comparing", "comparing_elsewhere", "latencies", "waiting_for", "findings"}
+#: The same for all fields of these objects.
+OPAQUE_PATHS = ("/hot_keys", "/conflicts", "GET /history: ", "GET /events: ")
 
 
 def describe(path, document):
@@ -49,8 +53,8 @@ def describe(path, document):
                 describe(path, item)
     elif isinstance(document, dict):
         for name, value in document.items():
-            field = "*" if re.fullmatch(r"(eu|us)(-\d.*)?", name) else name
-            is_opaque = name in OPAQUE or path.endswith(("/hot_keys", "/conflicts"))
+            field = "*" if re.fullmatch(r"(eu|us)(-\d.*)?", name) or path.endswith("/bucket_figures") else name
+            is_opaque = name in OPAQUE or path.endswith(OPAQUE_PATHS)
             describe(f"{path}/{field}", None if is_opaque else value)
 
 
@@ -96,10 +100,20 @@ def describe_watch():
                 watch.terminate()
 
 
-def describe_route(port, route):
+def get(port, route):
     connection = http.client.HTTPConnection("127.0.0.1", port, timeout=30)
     connection.request("GET", route)
-    response = connection.getresponse()
+    return connection.getresponse()
+
+
+def has_bucket_figures(port):
+    """Return whether a node has measured a bucket by now, or is of a release that measures none."""
+    figures = json.load(get(port, "/status")).get("bucket_figures")
+    return figures is None or any("keys" in one for one in figures.values())
+
+
+def describe_route(port, route):
+    response = get(port, route)
     if response.status != 200:
         return
     content_type, body = response.headers.get_content_type(), response.read().decode()
@@ -118,6 +132,8 @@ if sys.argv[1:] == ["degraded"]:
         describe_command(one)
 else:
     asyncio.run(cause_conflict())
+    while not all(has_bucket_figures(node["http_port"]) for node in DATACENTERS["eu"]["nodes"]):
+        time.sleep(0.1)
     for one in COMMANDS:
         describe_command(one)
     describe_command("decode", encode_frame(0, [Confirm("eu", "actor", [1])]))
