@@ -9,7 +9,7 @@ from crdtkv.node.handoff.hint_delivery import BATCH_HINTS
 from crdtkv.node.kernel.events import AMPLE, SCARCE, SPENT, ConsumerIdle, DiskSpace
 from crdtkv.ring.token import storage_key_of
 from crdtkv.wire.client_messages import MutateReply, MutateRequest
-from crdtkv.wire.conditional_messages import Commit
+from crdtkv.wire.conditional_messages import Acknowledged
 from tests.unit.node.bucket_world import BucketWorld
 from tests.unit.node.several_nodes import KEY, Cluster, config, is_write
 from tests.unit.node.test_applying import QUIET, Receiving, put, register
@@ -129,7 +129,7 @@ def test_the_hint_of_a_delete_passes_hints_that_are_refused():
 @pytest.mark.parametrize("is_committed", [True, False])
 def test_a_conditional_delete_works_and_a_conditional_put_does_not(is_committed):
     cluster = Paxos(repair=QUIET)
-    cluster.loses = lambda sender, receiver, message: isinstance(message, Commit) and not is_committed
+    cluster.loses = lambda sender, receiver, message: isinstance(message, Acknowledged) and not is_committed
     cluster.send(cluster.request("put", VALUE))
     fill(cluster)
     cluster.loses = lambda *_: False
