@@ -145,6 +145,8 @@ class AntiEntropy(Scheduled):
 
     def next_timer(self) -> float:
         """Return when the next work is due."""
+        if self._comparison.queue.has_waiters:
+            return self._step.now.monotonic_s
         if self._is_exchanging or self._copying.is_waiting:
             return self._builder.due_at
         return min(self._builder.due_at, max(self._exchange_at, self._copying.due_at))
@@ -158,6 +160,7 @@ class AntiEntropy(Scheduled):
         is_due = now_s >= self._exchange_at and now_s >= self._copying.due_at and not self._is_exchanging
         if is_due and not self._copy(now_s):
             self._begin_exchange(now_s)
+        self._comparison.queue.end_step()
 
     def asked(self, node: str, request: Message) -> None:
         """Answer a request of another node's exchange.

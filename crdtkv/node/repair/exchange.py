@@ -14,6 +14,7 @@ here (`anti_entropy`), between data centers at a majority of the home replicas (
 from abc import abstractmethod
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
+from functools import partial
 from heapq import heappop, heappush
 from typing import ClassVar, NamedTuple, Protocol
 
@@ -139,8 +140,7 @@ def answer(channel: Channel, comparison: TreeComparison, node: str, request: Mes
         case RootsRequest():
             channel.send(node, comparison.roots_reply(request, channel.bounds.trees))
         case LeafRequest():
-            # An entry that differs may have been written in this very step.
-            channel.send(node, comparison.leaf_reply(request, channel.bounds.entry_bytes), comparison.is_durable)
+            comparison.queue.add(partial(_answer_leaf, channel, comparison, node, request))
         case SegmentsRequest():
             channel.send(node, comparison.trees.reply(request), comparison.is_durable)
         case GiveEntries(number, shard, entries):
@@ -151,6 +151,11 @@ def answer(channel: Channel, comparison: TreeComparison, node: str, request: Mes
             channel.take(shard, entries, taken)
         case _:
             raise ProtocolError(f"a {type(request).__name__} is no request of an exchange")
+
+
+def _answer_leaf(channel: Channel, comparison: TreeComparison, node: str, request: LeafRequest) -> None:
+    # An entry that differs may have been written in this very step.
+    channel.send(node, comparison.leaf_reply(request, channel.bounds.entry_bytes), comparison.is_durable)
 
 
 @dataclass(slots=True)

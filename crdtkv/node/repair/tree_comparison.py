@@ -20,6 +20,7 @@ from crdtkv.merkle.segments import LEAF_WIDTH, POSITIONS, SEGMENT_BYTES, positio
 from crdtkv.node.kernel.cluster_view import ClusterView
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import KeyCheck
+from crdtkv.node.repair.leaf_queue import LeafQueue
 from crdtkv.node.repair.spans import Bookmarks, spans_of
 from crdtkv.node.replica.entry_pages import EntryPages
 from crdtkv.node.replica.held_shards import HeldShards
@@ -232,13 +233,16 @@ class TreeComparison:
         self.trees = ComparedTrees(kernel.cluster, forest, is_local)
         self.pages = EntryPages(kernel, replica, store, forest)
         self.bookmarks = Bookmarks()
+        self.queue = LeafQueue(kernel.cluster, self.takes_long)
         self._lines = LineRate(lines_max=1, interval_s=60.0)
 
     def for_other_datacenters(self) -> "TreeComparison":
         """Return the comparison that leaves out undeclared buckets."""
-        return TreeComparison(
+        remote = TreeComparison(
             self._kernel, self._replica, self._store, self.keys, self.forest, self.held, is_local=False
         )
+        remote.queue = self.queue
+        return remote
 
     @property
     def uses_spans(self) -> bool:
@@ -448,6 +452,7 @@ class TreeComparison:
         else:
             found = self._store.scan(start, stop, limit, limit_bytes) if start < stop else []
             is_all = is_whole(found, limit, limit_bytes)
+        self.queue.scanned += len(found) + 1  # the seek costs a row
         until = None if is_all else rows.storage_key_in(found[-1][0])
         if until is not None and not self.trees.covers(shard, until):
             # The other node may not be allowed to see this key: stop after its token instead.
