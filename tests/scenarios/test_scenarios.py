@@ -6,7 +6,6 @@ A scenario file holds commands (lines that begin with `> `), each followed by wh
 
 import os
 from collections import deque
-from dataclasses import replace
 from pathlib import Path
 from random import Random
 
@@ -20,15 +19,12 @@ from crdtkv.crdt.entry import Entry
 from crdtkv.ids import actor_name, identity_of, parse_identity
 from crdtkv.node.assembly import NodeSettings
 from crdtkv.node.conditional.acceptor import proposal_from
-from crdtkv.node.core import NodeCore
-from crdtkv.node.kernel.effects import Effects, Proposal
+from crdtkv.node.kernel.effects import AckStream, Effects, Proposal, Publish, SendBus
 from crdtkv.node.kernel.events import (
     BusMessage,
     BusUp,
     ConsumerIdle,
-    Durable,
     Event,
-    Now,
     PeerDown,
     PeerUp,
     Published,
@@ -61,6 +57,7 @@ from crdtkv.wire.node_messages import (
     MembersReply,
     SegmentsRequest,
 )
+from tests.scripted_host import ScriptedHost, enrolled
 
 FILES = sorted(Path(__file__).parent.glob("*.txt"))
 # Replicas compare notes and gossip every hour, so that nothing but what a scenario tells about is going on.
@@ -75,37 +72,29 @@ CONFIG = load(Path(__file__).parents[2] / "datacenters.yaml").model_copy(
 CLIENT = 1
 
 
-def entered(topology: Topology) -> Topology:
-    """Return the topology once all nodes have entered themselves, with incarnation 0."""
-    return replace(topology, nodes=tuple(replace(node, incarnation="0" * 16) for node in topology.nodes))
-
-
-class Stage:
+class Stage(ScriptedHost):
     """Three nodes of eu and three of us; nothing moves unless a command says so."""
 
     def __init__(self) -> None:
-        self.now_s = 100.0
+        super().__init__({node.name: MemoryStore() for node in CONFIG.nodes})
         self.lines: list[str] = []
-        self.stores = {node.name: MemoryStore() for node in CONFIG.nodes}
         self.links: dict[tuple[str, str], deque[Message]] = {}
-        self.held: dict[str, list[Effects]] = {name: [] for name in self.stores}
         self.stream: dict[str, deque[bytes]] = {"eu": deque(), "us": deque()}
         self.bus: deque[tuple[str, bytes]] = deque()
-        self.cores: dict[str, NodeCore] = {}
         self.published: dict[str, int] = {}
         self.proposals: dict[str, Proposal] = {}
         self.request = 0
         for dc, dc_config in CONFIG.datacenters.items():
             for node in dc_config.nodes:
-                settings = NodeSettings(CONFIG, dc, node.name, entered(CONFIG.first_topology(dc)), 0)
+                settings = NodeSettings(CONFIG, dc, node.name, enrolled(CONFIG.first_topology(dc), lambda _: 0), 0)
                 begin_at_zero(self.stores[node.name])
-                self.cores[node.name] = NodeCore(settings, self.stores[node.name], Random(0), self._now())
+                self.boot(settings, Random(0))
         wall_ms = self._now().wall_ms
         clocks = ClockReply(int(self.now_s * 1000), wall_ms, wall_ms, True)
         for one in self.cores:
             for other in self.cores:
                 if one != other and one[:2] == other[:2]:
-                    self._step(one, PeerUp(other), Received(other, 1, [MembersReply([]), clocks]))
+                    self.step(one, PeerUp(other), Received(other, 1, [MembersReply([]), clocks]))
 
     def do(self, command: str) -> list[str]:
         """Carry out one command; return what it caused."""
@@ -117,6 +106,10 @@ class Stage:
     def do_put(self, node: str, key: str, value: str, level: str, context: str = "") -> None:
         """Put; `seeing-nothing` hands in the context of a key that was never written."""
         self._ask(node, "put", key, [value.encode()], level, [[], []] if context == "seeing-nothing" else None)
+
+    def do_old_client(self) -> None:
+        """From now on, writes have no attempt IDs."""
+        self.adds_ids = False
 
     def do_attempt(self, node: str, key: str, value: str, number: str, *tried: str) -> None:
         """Make an attempt of a put as today's client does by default; the value serves as the operation id."""
@@ -140,7 +133,7 @@ class Stage:
         """Accept the topology document that a node has proposed, and tell it to that node and some others."""
         topology = self.proposals.pop(node).wanted
         for name in (node, *followers):
-            self._step(name, TopologyChanged(topology))
+            self.step(name, TopologyChanged(topology))
 
     def do_stored(self, key: str, *nodes: str) -> None:
         for node in nodes:
@@ -156,18 +149,13 @@ class Stage:
 
     def do_sync(self, node: str) -> None:
         """Let a node's fsync finish."""
-        self.stores[node].sync()
-        released, self.held[node] = self.held[node], []
-        for effects in released:
-            self._release(node, effects)
-        if released:
-            self._step(node, Durable(released[-1].after_commit))
+        self.sync(node)
 
     def do_deliver(self, sender: str, receiver: str) -> None:
         """Deliver everything under way on a link."""
         messages = list(self.links.pop((sender, receiver), []))
         epoch = self.cores[sender].topology.epoch
-        self._step(receiver, Received(sender, epoch, decode_frame(encode_frame(epoch, messages)).messages))
+        self.step(receiver, Received(sender, epoch, decode_frame(encode_frame(epoch, messages)).messages))
 
     def do_drop(self, sender: str, receiver: str) -> None:
         self.links.pop((sender, receiver), None)
@@ -176,29 +164,29 @@ class Stage:
         """Break a link: what is under way is lost, both sides hear of it."""
         for pair in ((one, other), (other, one)):
             self.links.pop(pair, None)
-            self._step(pair[0], PeerDown(pair[1]))
+            self.step(pair[0], PeerDown(pair[1]))
 
     def do_wait(self, seconds: str) -> None:
         self.now_s += float(seconds)
         for name in self.cores:
-            self._step(name)
+            self.step(name)
 
     def do_bus(self, node: str) -> None:
         """Connect a node to its NATS."""
-        self._step(node, BusUp())
+        self.step(node, BusUp())
 
     def do_taken(self, node: str) -> None:
         """Let the stream acknowledge a node's last batch."""
-        self._step(node, Published(self.published[node], True))
+        self.step(node, Published(self.published[node], True))
 
     def do_pull(self, node: str, datacenter: str) -> None:
         """Let a node fetch the next message of another data center's stream."""
-        self._step(node, StreamMessage(datacenter, 1, self.stream[datacenter].popleft()))
+        self.step(node, StreamMessage(datacenter, 1, self.stream[datacenter].popleft()))
 
     def do_confirm(self) -> None:
         """Carry the next confirmation to the node it is for."""
         node, payload = self.bus.popleft()
-        self._step(node, BusMessage(payload, "eu" if node.startswith("us") else "us"))
+        self.step(node, BusMessage(payload, "eu" if node.startswith("us") else "us"))
 
     def do_carry(self) -> None:
         """Carry all messages between data centers that are under way."""
@@ -211,7 +199,7 @@ class Stage:
         event = Operation(Dot(actor_name("eu-9", 0), 1), 1_600_000_000_000 << 16)
         entry = Entry.empty("register").delta("put", [b"Ada"], event, None, None, 0)
         self.cores[node].parts.replica.merge(placed, entry)
-        self._step(node)
+        self.step(node)
 
     def do_lose(self, what: str) -> None:
         """Lose everything in a stream, or all confirmations under way."""
@@ -219,7 +207,7 @@ class Stage:
 
     def do_idle(self, node: str, datacenter: str) -> None:
         """Tell a node that a data center's consumer has nothing left."""
-        self._step(node, ConsumerIdle(datacenter, self.now_s))
+        self.step(node, ConsumerIdle(datacenter, self.now_s))
 
     def do_outbox(self, node: str) -> None:
         self.lines.append(f"{node} has {len(self.cores[node].parts.outbox)} rows in its outbox")
@@ -237,42 +225,37 @@ class Stage:
         self._request(node, MutateRequest(self.request, _identity(key), operation, arguments, context, 0, level, 5000))
 
     def _request(self, node: str, request: Message) -> None:
-        self._step(node, Received(CLIENT, 1, [request]))
+        self.step(node, Received(CLIENT, 1, [request]))
 
-    def _step(self, node: str, *events: Event) -> None:
-        self._carry_out(node, self.cores[node].handle(events, self._now()))
-
-    def _carry_out(self, node: str, effects: Effects) -> None:
-        self.lines += [f"{node} notes: {note}" for note in effects.notes]
-        for peer, messages in effects.at_once.items():
-            self._send(node, peer, messages)
+    def step(self, node: str, *events: Event) -> Effects:
+        effects = super().step(node, *events)
         waits = sum(map(len, effects.held.values())) + len(effects.held_publishes) + len(effects.held_acks)
-        if effects.after_commit:
-            self.held[node].append(effects)
-            if waits:
-                self.lines.append(f"{node} holds {waits} until commit {effects.after_commit} is durable")
-        else:
-            self._release(node, effects)
+        if waits and effects.after_commit:
+            self.lines.append(f"{node} holds {waits} until commit {effects.after_commit} is durable")
+        return effects
 
-    def _release(self, node: str, effects: Effects) -> None:
-        for peer, messages in effects.held.items():
-            self._send(node, peer, messages)
-        if effects.held_proposal is not None:
-            self.proposals[node] = effects.held_proposal
-            self.lines.append(f"{node} proposes {_catalog(effects.held_proposal.wanted)}")
-        for publish in effects.held_publishes:
-            self.stream[node[:2]].append(publish.payload)
-            self.published[node] = publish.number
-            self.lines.append(f"{node} publishes {publish.entries} entries, the first {publish.first_key}")
-        for send in effects.held_bus:
-            self.bus.append((send.node, send.payload))
-            messages = decode_frame(send.payload).messages
-            if isinstance(messages[0], BusSender):
-                self.lines.append(f"{node} ⇒ {send.node}: {_shown(messages[1])}")
-            else:
-                self.lines.append(f"{node} confirms to {send.node}")
-        for ack in effects.held_acks:
-            self.lines.append(f"{node} {'acknowledges' if ack.applied else 'asks again for'} the stream's message")
+    def _note(self, node: str, text: str) -> None:
+        self.lines.append(f"{node} notes: {text}")
+
+    def _propose(self, node: str, proposal: Proposal) -> None:
+        self.proposals[node] = proposal
+        self.lines.append(f"{node} proposes {_catalog(proposal.wanted)}")
+
+    def _publish(self, node: str, publish: Publish) -> None:
+        self.stream[node[:2]].append(publish.payload)
+        self.published[node] = publish.number
+        self.lines.append(f"{node} publishes {publish.entries} entries, the first {publish.first_key}")
+
+    def _send_bus(self, node: str, send: SendBus) -> None:
+        self.bus.append((send.node, send.payload))
+        messages = decode_frame(send.payload).messages
+        if isinstance(messages[0], BusSender):
+            self.lines.append(f"{node} ⇒ {send.node}: {_shown(messages[1])}")
+        else:
+            self.lines.append(f"{node} confirms to {send.node}")
+
+    def _ack(self, node: str, ack: AckStream) -> None:
+        self.lines.append(f"{node} {'acknowledges' if ack.applied else 'asks again for'} the stream's message")
 
     def _send(self, node: str, peer: str | int, messages: list[Message]) -> None:
         for message in messages:
@@ -282,9 +265,6 @@ class Stage:
             self.lines += [f"{node} → {receiver}: {_shown_digests(one) or _shown(one)}" for one in expanded([message])]
             if isinstance(peer, str):
                 self.links.setdefault((node, peer), deque()).append(message)
-
-    def _now(self) -> Now:
-        return Now(self.now_s, 1_700_000_000_000 + int(self.now_s * 1000))
 
 
 def _identity(key: str) -> bytes:

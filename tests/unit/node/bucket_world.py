@@ -30,11 +30,11 @@ def hold_up_purge(core):
 
 
 class BucketWorld(World):
+    happenings_max = 5000
+
     def __init__(self, seed=0, **sections):
         self.isolated = set()
-        self.notes = []
         super().__init__(seed, REPAIRING, **{"geo": {"compare_interval_s": 2.0}, **sections})
-        self.happenings_max = 5000
         self.loses = lambda sender, receiver, _: not self.isolated.isdisjoint((sender, receiver))
 
     def request(self, at, message):
@@ -106,11 +106,6 @@ class BucketWorld(World):
             if not self.streams[name[:2]]:
                 self.step(name, ConsumerIdle("us" if name in EU else "eu", self.now_s))
 
-    def step(self, name, *events):
-        if name in self.isolated:
-            events = [event for event in events if not isinstance(event, TopologyChanged)]
-        super().step(name, *events)
-
     def deliver_bus(self, index):
         if self.bus[index][0] in self.isolated:
             del self.bus[index]
@@ -120,11 +115,12 @@ class BucketWorld(World):
     def _pullers(self, datacenter):
         return [name for name in super()._pullers(datacenter) if name not in self.isolated]
 
-    def _release(self, name, effects):
-        self.notes += effects.notes
-        if name in self.isolated:
-            effects.held_bus.clear()
-        super()._release(name, effects)
+    def _watchers(self, datacenter):
+        return [name for name in super()._watchers(datacenter) if name not in self.isolated]
+
+    def _send_bus(self, name, send):
+        if name not in self.isolated:
+            super()._send_bus(name, send)
 
     def _epoch(self, name):
         """Stamp a frame as late as possible, as a link does after an fsync."""

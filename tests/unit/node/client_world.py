@@ -93,6 +93,8 @@ class ClientWorld(BucketWorld):
             if isinstance(page, WatchPage):
                 self.tell(PageTaken(page), PageDelivered(page))
 
-    def _send(self, name, sends):
-        self._frames += [(name, self._epoch(name), message) for message in sends.get(USER, [])]
-        super()._send(name, {peer: messages for peer, messages in sends.items() if peer != USER})
+    def _send(self, name, peer, messages):
+        if peer == USER:
+            self._frames += [(name, self._epoch(name), message) for message in messages]
+        else:
+            super()._send(name, peer, messages)

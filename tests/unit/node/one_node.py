@@ -1,26 +1,37 @@
 """One real node, `eu-1`, among others that are played by the test: what they send goes in, what it sends comes out."""
 
-from dataclasses import replace
 from random import Random
 from typing import Any, TypeVar
 
 from crdtkv.config.model import ClusterConfig
 from crdtkv.ids import identity_of
 from crdtkv.node.assembly import NodeSettings
-from crdtkv.node.core import NodeCore
-from crdtkv.node.kernel.effects import Effects, EndedRequest
-from crdtkv.node.kernel.events import Durable, Event, Now, Peer, PeerUp, Received
+from crdtkv.node.kernel.events import Event, Now, Peer, PeerUp, Received
+from crdtkv.node.kernel.world import carry_out, release
 from crdtkv.node.replica.fence import begin_at_zero
 from crdtkv.ring.token import storage_key_of
+from crdtkv.sim.world.expanded import expanded
 from crdtkv.storage.memory import MemoryStore
 from crdtkv.wire.client_messages import GetRequest, MutateRequest
+from crdtkv.wire.compat.attempts import offer_in
 from crdtkv.wire.messages import Message
-from crdtkv.wire.node_messages import ClockReply, MembersReply
+from crdtkv.wire.node_messages import ClockReply, MembersReply, ReadReplica, ReplicaEntry, ReplicaWritten, WriteReplica
+from tests.scripted_host import WALL_MS, Process, ScriptedHost, enrolled
 
 ME = "eu-1"
 CLIENT = 1
 
 M = TypeVar("M", bound=Message)
+
+
+class _Host(ScriptedHost):
+    def __init__(self, node: "OneNode") -> None:
+        super().__init__({ME: node.store})
+        self.sent: dict[Peer, list[Message]] = {}
+        self._now = lambda name: node._now()
+
+    def _send(self, name: str, peer: Peer, messages: list[Message]) -> None:
+        self.sent.setdefault(peer, []).extend(messages)
 
 
 class OneNode:
@@ -46,19 +57,15 @@ class OneNode:
         for section, settings in {**quiet, **sections}.items():
             document[section] = {**quiet.get(section, {}), **settings}
         config = ClusterConfig.model_validate(document)
-        first = config.first_topology("eu")
-        topology = replace(first, nodes=tuple(replace(node, incarnation=f"{incarnation:016x}") for node in first.nodes))
+        topology = enrolled(config.first_topology("eu"), lambda _: incarnation)
         self.now_s = 100.0
         self.store = MemoryStore()
         begin_at_zero(self.store)
-        settings = NodeSettings(config, "eu", ME, topology, incarnation)
-        self.core = NodeCore(settings, self.store, Random(7), self._now(), gauge)
-        #: The rows that the node wants read in the background.
-        self.wanted: list[bytes] = []
+        self.host = _Host(self)
+        self.host.boot(NodeSettings(config, "eu", ME, topology, incarnation), Random(7), gauge)
+        self.core, process = self.host.cores[ME], self.host.processes[ME]
+        self.wanted, self.described = process.wanted, process.described
         self.others = names[1:]
-        self._commit = 0
-        #: The requests that were described to operators.
-        self.described: list[EndedRequest] = []
         self._request = 0
         self.step(*[PeerUp(name) for name in self.others])
         for name in self.others:
@@ -71,24 +78,23 @@ class OneNode:
 
     def step(self, *events: Event) -> dict[Peer, list[Message]]:
         """Take a step; return what it sends, whether it leaves at once or waits for the disk."""
-        effects: Effects = self.core.handle(events, self._now())
-        self._commit = max(self._commit, effects.after_commit)
-        self.wanted += effects.fetch
-        self.described += effects.ended + effects.held_ended
-        sent: dict[Peer, list[Message]] = {}
-        for sends in (effects.at_once, effects.held):
-            for peer, messages in sends.items():
-                sent.setdefault(peer, []).extend(messages)
-        return sent
+        effects = self.host.step(ME, *events)
+        preview = _Host(self)
+        world = Process(preview, ME)
+        carry_out(effects, world)
+        release(effects, world)
+        self.host.sent.clear()
+        return preview.sent
 
     def wait(self, seconds: float) -> dict[Peer, list[Message]]:
         self.now_s += seconds
         return self.step()
 
     def sync(self) -> dict[Peer, list[Message]]:
-        """Make everything durable."""
-        self.store.sync()
-        return self.step(Durable(self._commit))
+        """End the syncs; return what the next step sends."""
+        while self.host.is_syncing(ME):
+            self.host.end_sync(ME)
+        return self.step()
 
     def from_node(self, node: str, *messages: Message) -> dict[Peer, list[Message]]:
         return self.step(Received(node, 1, list(messages)))
@@ -97,9 +103,31 @@ class OneNode:
         first, self._request = self._request + 1, self._request + len(keys)
         return self.ask(GetRequest(first, [identity(key) for key in keys], level, 5000))
 
-    def put(self, key: str, value: str, level: str = "ONE") -> dict[Peer, list[Message]]:
+    def put(self, key: str, value: str, level: str = "") -> dict[Peer, list[Message]]:
+        return self.mutate(identity(key), "put", value.encode(), level=level)
+
+    def mutate(
+        self, key: bytes, operation: str, *arguments: object, ttl_ms: int | None = None, level: str = ""
+    ) -> dict[Peer, list[Message]]:
+        """Make the default write, which the other replicas accept. With a `level`, the test answers for them."""
         self._request += 1
-        return self.ask(MutateRequest(self._request, identity(key), "put", [value.encode()], None, 0, level, 5000))
+        request = MutateRequest(
+            self._request, key, operation, [*arguments], None, 0, level or "LOCAL_QUORUM", 5000, ttl_ms
+        )
+        sent = self.ask(request)
+        return sent if level else self.accept(sent)
+
+    def accept(self, sent: dict[Peer, list[Message]]) -> dict[Peer, list[Message]]:
+        """Answer the reads and offers in `sent` as empty replicas do; return it with what the node sends then."""
+        answers = []
+        for peer, messages in sent.items():
+            for one in expanded(messages):
+                if isinstance(one, ReadReplica):
+                    answers.append(Received(peer, 1, [ReplicaEntry(one.id, None)]))
+                elif isinstance(one, WriteReplica) and offer_in(one.record):
+                    answers.append(Received(peer, 1, [ReplicaWritten([one.id])]))
+        then = self.accept(self.step(*answers)) if answers else {}
+        return {peer: sent.get(peer, []) + then.get(peer, []) for peer in sent | then}
 
     def ask(self, request: Message) -> dict[Peer, list[Message]]:
         return self.step(Received(CLIENT, 1, [request]))
@@ -112,7 +140,7 @@ class OneNode:
         return list(self.core.parts.kernel.cluster.ring.preference_list(storage_key_of(identity(key))))
 
     def _now(self) -> Now:
-        return Now(self.now_s, 1_700_000_000_000 + int(self.now_s * 1000))
+        return Now(self.now_s, WALL_MS + int(self.now_s * 1000))
 
 
 def identity(key: str) -> bytes:

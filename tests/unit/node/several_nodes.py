@@ -1,7 +1,7 @@
 """The nodes of one data center, linked by a network that a test may break, with a grace that ends within a test."""
 
-from collections import deque
 from collections.abc import Callable
+from dataclasses import replace
 from random import Random
 from typing import Any
 
@@ -10,9 +10,8 @@ from crdtkv.config.model import ClusterConfig, CollectionConfig
 from crdtkv.crdt.entry import Entry
 from crdtkv.ids import identity_of
 from crdtkv.node.assembly import NodeSettings
-from crdtkv.node.core import NodeCore
-from crdtkv.node.kernel.effects import AckStream, Proposal, Publish
-from crdtkv.node.kernel.events import Durable, Event, Now, PeerDown, PeerUp, Received, TopologyChanged
+from crdtkv.node.kernel.effects import AckStream, Proposal, Publish, SendBus
+from crdtkv.node.kernel.events import Event, Now, Peer, PeerDown, PeerUp, Received, TopologyChanged
 from crdtkv.node.replica.fence import begin_at_zero
 from crdtkv.ring.token import storage_key_of
 from crdtkv.sim.world.expanded import expanded
@@ -22,29 +21,27 @@ from crdtkv.storage.patching import PatchingStore
 from crdtkv.wire.client_messages import EntriesReply, GetRequest, MutateReply, MutateRequest, RingRequest
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import ClockReply, ClockRequest, WriteReplica, WriteReplicas
+from tests.scripted_host import WALL_MS, ScriptedHost
 
 GRACE_S = 10.0
 CLIENT = 1
 KEY = identity_of("default", "register", "cart")
 STEP_S = 0.25
-WALL_MS = 1_700_000_000_000
+
+
+def default_config(nodes: int, datacenters: tuple[str, ...], **sections: Any) -> ClusterConfig:
+    described = {
+        dc: {
+            "nats": {"url": "nats://x"},
+            "nodes": [{"name": f"{dc}-{n}", "port": 1, "http_port": 1} for n in range(1, nodes + 1)],
+        }
+        for dc in datacenters
+    }
+    return ClusterConfig.model_validate({**sections, "datacenters": described})
 
 
 def config(nodes: int = 4, datacenters: tuple[str, ...] = ("eu",), **sections: Any) -> ClusterConfig:
-    model = ClusterConfig.model_validate(
-        {
-            "partitions": 1,
-            "gossip": {"interval_s": 3600},
-            **sections,
-            "datacenters": {
-                dc: {
-                    "nats": {"url": "nats://x"},
-                    "nodes": [{"name": f"{dc}-{n}", "port": 1, "http_port": 1} for n in range(1, nodes + 1)],
-                }
-                for dc in datacenters
-            },
-        }
-    )
+    model = default_config(nodes, datacenters, **{"partitions": 1, "gossip": {"interval_s": 3600}, **sections})
     # A grace that ends within a test.
     fast = CollectionConfig().model_copy(update={"gc_grace_s": GRACE_S, "interval_s": 1.0})
     return model.model_copy(update={"collection": fast})
@@ -55,15 +52,13 @@ def is_write(message: Message) -> bool:
     return isinstance(message, WriteReplica | WriteReplicas)
 
 
-class Cluster:
+class Cluster(ScriptedHost):
     """The nodes of eu, linked by a network that is perfect unless `loses` says otherwise."""
 
     def __init__(self, model: ClusterConfig | None = None) -> None:
         self.config = model or config()
-        self.now_s = 100.0
         self.names = [node.name for node in self.config.datacenters["eu"].nodes]
-        self.stores = {name: MemoryStore() for name in self.names}
-        self.cores: dict[str, NodeCore] = {}
+        super().__init__({name: MemoryStore() for name in self.names})
         self.starts = dict.fromkeys(self.names, 0)
         self.wall_offset_ms = dict.fromkeys(self.names, 0)
         self.loses: Callable[[str, str, Message], bool] = lambda sender, receiver, message: False
@@ -71,10 +66,11 @@ class Cluster:
         self.answers: list[Message] = []
         self.published: list[Publish] = []
         self.acknowledged: list[AckStream] = []
+        self.bus: list[SendBus] = []
         self._requests = 0
         topology = self.config.first_topology("eu")
         for node in topology.nodes:
-            topology = topology.with_node(type(node)(**{**fields_of(node), "incarnation": "0" * 15 + node.name[-1]}))
+            topology = topology.with_node(replace(node, incarnation="0" * 15 + node.name[-1]))
         self.topology = topology
         for name in self.names:
             self.start(name)
@@ -97,7 +93,7 @@ class Cluster:
         self.starts[name] += 1
         settings = NodeSettings(self.config, "eu", name, self.topology, incarnation or int(name[-1]), self.starts[name])
         begin_at_zero(self.stores[name])
-        self.cores[name] = NodeCore(settings, self.stores[name], Random(name), self._now(name))
+        self.boot(settings, Random(name))
         for other in self.cores:
             if other != name:
                 self.handle(name, PeerUp(other))
@@ -110,48 +106,22 @@ class Cluster:
 
     def handle(self, name: str, *events: Event) -> None:
         """Make a step, and deliver all that comes of it."""
-        queue: deque[tuple[str, Event]] = deque((name, event) for event in events)
-        while queue:
-            at, event = queue.popleft()
-            if at not in self.cores:
-                continue
-            effects = self.cores[at].handle([event], self._now(at))
-            self.stores[at].sync()
-            if effects.after_commit and self.cores[at].awaits_commit:
-                queue.append((at, Durable(effects.after_commit)))
-            elif effects.after_commit:
-                self.cores[at].handle([Durable(effects.after_commit)], self._now(at))
-            if effects.held_proposal is not None:
-                queue.extend(self.proposed(effects.held_proposal))
-            self.published += effects.held_publishes
-            self.acknowledged += effects.held_acks
-            for sends in (effects.at_once, effects.held):
-                for peer, messages in sends.items():
-                    for message in messages:
-                        if isinstance(peer, int):
-                            self.answers.append(message)
-                        elif not self.loses(at, peer, message):
-                            if not isinstance(message, ClockRequest | ClockReply):
-                                self.sent.append((at, peer, message))
-                            queue.append((peer, Received(at, self.cores[at].topology.epoch, [message])))
-
-    def proposed(self, proposal: Proposal) -> list[tuple[str, Event]]:
-        """Return what comes of a proposal: nothing, because there is no topology bucket."""
-        return []
+        self.arrive(name, *events)
+        self.flow()
 
     def run(self, seconds: float) -> None:
         until_s = self.now_s + seconds
         while self.now_s < until_s:
             self.now_s += STEP_S
             for name in list(self.cores):
-                self.handle(name, Durable(0))
+                self.handle(name)
 
     def jump(self, seconds: float, *names: str) -> None:
         """Set the wall clocks of some nodes forward, or of all, and let them notice."""
         for name in names or self.names:
             self.wall_offset_ms[name] += int(seconds * 1000)
         for name in list(self.cores):
-            self.handle(name, Durable(0))
+            self.handle(name)
 
     def mutate(
         self,
@@ -161,7 +131,7 @@ class Cluster:
         key: bytes = KEY,
         seen: CausalContext | None = None,
         ttl_ms: int | None = None,
-        level: str = "LOCAL_ALL",
+        level: str = "LOCAL_QUORUM",
     ) -> MutateReply:
         reply = self.try_to_mutate(operation, *arguments, at=at, key=key, seen=seen, ttl_ms=ttl_ms, level=level)
         assert isinstance(reply, MutateReply), reply
@@ -175,7 +145,7 @@ class Cluster:
         key: bytes = KEY,
         seen: CausalContext | None = None,
         ttl_ms: int | None = None,
-        level: str = "LOCAL_ALL",
+        level: str = "LOCAL_QUORUM",
     ) -> Message:
         """Return the answer, whatever it is."""
         self._requests += 1
@@ -200,8 +170,21 @@ class Cluster:
     def holders(self, key: bytes = KEY) -> list[str]:
         return [name for name in self.names if self.stored(name, key) is not None]
 
-    def counted(self, name: str) -> int:
-        return sum(core.parts.kernel.step.stats.counters.get(name, 0) for core in self.cores.values())
+    def _send(self, name: str, peer: Peer, messages: list[Message]) -> None:
+        if isinstance(peer, int):
+            self.answers += messages
+        elif kept := [message for message in messages if not self.loses(name, peer, message)]:
+            self.sent += [(name, peer, one) for one in kept if not isinstance(one, ClockRequest | ClockReply)]
+            self.arrive(peer, Received(name, self.cores[name].topology.epoch, kept))
+
+    def _send_bus(self, name: str, send: SendBus) -> None:
+        self.bus.append(send)
+
+    def _publish(self, name: str, publish: Publish) -> None:
+        self.published.append(publish)
+
+    def _ack(self, name: str, ack: AckStream) -> None:
+        self.acknowledged.append(ack)
 
     def _now(self, name: str) -> Now:
         return Now(self.now_s, WALL_MS + int(self.now_s * 1000) + self.wall_offset_ms[name])
@@ -221,11 +204,11 @@ class Ring(Cluster):
         self.phases.append(self.topology.phase)
         return [(name, TopologyChanged(self.topology)) for name in self.cores]
 
+    def _propose(self, name: str, proposal: Proposal) -> None:
+        for node, event in self.proposed(proposal):
+            self.arrive(node, event)
+
     def change(self, change: str, name: str = "", weight: int = 1000, by: str = "") -> Message:
         request = RingRequest(1, change, name, [[name, weight]] if change == "weight" else None, by, "10.0.0.9", 1)
         self.handle(next(node for node in self.names if node in self.cores), Received(CLIENT, 0, [request]))
         return self.answers.pop()
-
-
-def fields_of(node: Any) -> dict[str, Any]:
-    return {field: getattr(node, field) for field in node.__dataclass_fields__}

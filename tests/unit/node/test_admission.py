@@ -46,8 +46,8 @@ class Overload:
         """Make a step, the one before having taken so long; return what leaves for the client."""
         self.now_s += max(took_s, 0.001)
         now = Now(self.now_s, 1_700_000_000_000 + int(self.now_s * 1000), took_s)
-        effects = self.core.handle([Received(CLIENT, 0, messages)] if messages else [], now)
-        sent = effects.at_once.get(CLIENT, []) + effects.held.get(CLIENT, [])
+        self.node._now = lambda: now
+        sent = (self.node.step(Received(CLIENT, 0, messages)) if messages else self.node.step()).get(CLIENT, [])
         self.answers += sent
         return sent
 

@@ -14,6 +14,7 @@ from crdtkv.crdt.entry import Entry
 from crdtkv.encoding import cbor
 from crdtkv.hashing import digest_of
 from crdtkv.ids import identity_of
+from crdtkv.node.attempts.operations import records_in
 from crdtkv.node.replica.replica import Replica
 from crdtkv.node.replica.writes import is_successor
 from crdtkv.ring.token import storage_key_of
@@ -85,7 +86,12 @@ class Playing(Cluster):
         return {
             name: (
                 # The journal and snapshots of the trees depend on how writes were grouped into commits.
-                [row for row in self.stores[name].scan(b"", b"\xff", 10_000) if row[0][:1] not in b"rs"],
+                # The order of the operation records of a step depends on how they were grouped into messages.
+                [
+                    (row, sorted(records_in(value)) if row[:1] == b"p" else value)
+                    for row, value in self.stores[name].scan(b"", b"\xff", 10_000)
+                    if row[:1] not in b"rs"
+                ],
                 core.parts.anti_entropy.roots(),
                 core.parts.replica.clock.last,
                 sorted((held.digest, held.is_noted) for held in core.parts.replica.entries._cache._held.values()),

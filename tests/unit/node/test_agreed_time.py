@@ -159,7 +159,7 @@ def test_a_node_that_is_alone_in_its_datacenter_has_witnesses_in_another():
     for name in ("us-1", "us-2", "us-3"):
         world.crash(name)
     right = world._now
-    world._now = lambda: Now(right().monotonic_s, right().wall_ms + HOUR_S * 1000)
+    world._now = lambda name: Now(right().monotonic_s, right().wall_ms + HOUR_S * 1000)
     world.start("us-1")
     world._now = right
     world.step("us-1", DatacenterReached("eu", True))  # from here on, its wall clock seems to have jumped back

@@ -10,7 +10,6 @@ from crdtkv.config.model import ClusterConfig
 from crdtkv.crdt.causal import Event as Made
 from crdtkv.crdt.entry import Entry
 from crdtkv.ids import actor_name, identity_of
-from crdtkv.node.kernel.effects import SendBus
 from crdtkv.node.kernel.events import Received, StreamMessage
 from crdtkv.ring.token import storage_key_of
 from crdtkv.wire.codec import decode_frame, encode_frame
@@ -218,19 +217,9 @@ def test_adopting_what_another_data_center_sent_comes_to_what_merging_it_comes_t
     check_that_adopting_is_merging(monkeypatch, PlayingTwo, play, type_tags)
 
 
-@pytest.mark.interpreted
 def test_a_confirmation_names_the_rows() -> None:
     cluster = Receiving()
-    sent: list[SendBus] = []
-    core = cluster.cores["eu-1"]
-    right = core.handle
-    core.handle = lambda events, now: _noted(right(events, now), sent)  # type: ignore[method-assign]
     cluster.receive("eu-1", (register("a"), put(b"\x01")), (register("b"), put(b"\x02")))
-    ((datacenter, node, payload),) = sent
+    ((datacenter, node, payload),) = cluster.bus
     assert (datacenter, node) == ("us", "us-1")
     assert decode_frame(payload).messages == [Confirm("eu", US, [1, 2])]
-
-
-def _noted(effects: Any, sent: list[SendBus]) -> Any:
-    sent += effects.held_bus
-    return effects

@@ -21,7 +21,7 @@ from tests.unit.node.test_datacenter_changes import add_us
 @pytest.mark.parametrize("has_heard", [False, True])
 def test_a_backup_has_no_entries_from_before_a_drop(tmp_path, has_heard):
     world = BucketWorld(buckets=CONFIGURED)
-    world.put("old", level="LOCAL_ALL")
+    world.put("old")
     world.put("other", bucket="default")
     world.isolate("eu-3")
     recreate(world)

@@ -95,7 +95,7 @@ async def test_the_metrics_of_a_dropped_bucket_go_and_its_successor_begins_at_ze
 
     world = BucketWorld(buckets={BUCKET: {}})
     for node in ("eu-1", "eu-2"):
-        assert world.put("old", at=node, level="LOCAL_ALL")
+        assert world.put("old", at=node)
         figures = await estimated(world, node)
         assert metrics(node)["crdtkv_bucket_keys"] == metrics(node)["crdtkv_bucket_writes_total"] == 1
     world.cores["eu-2"].host_status = dict  # nothing looks at its figures until the bucket is back

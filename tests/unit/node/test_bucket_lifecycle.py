@@ -153,7 +153,7 @@ def assert_only_new(world):
 @pytest.mark.parametrize("is_restarted", [False, True])
 def test_a_node_that_missed_a_drop_brings_nothing_back(is_restarted):
     world = BucketWorld(buckets=CONFIGURED)
-    world.put("old", level="LOCAL_ALL")
+    world.put("old")
     world.isolate("eu-3")
     assert world.put("hinted", at="eu-3", level="ONE")
     recreate(world)
@@ -168,7 +168,7 @@ def test_a_node_that_missed_a_drop_brings_nothing_back(is_restarted):
 
 def test_a_node_shows_no_old_entry_while_it_deletes_them():
     world = BucketWorld(buckets=CONFIGURED)
-    world.put("old", level="LOCAL_ALL")
+    world.put("old")
     world.isolate("eu-3")
     recreate(world)
     hold_up_purge(world.cores["eu-3"])
@@ -187,7 +187,7 @@ def test_a_node_shows_no_old_entry_while_it_deletes_them():
 
 def test_a_write_that_gets_its_epoch_after_a_drop_is_refused():
     world = BucketWorld(buckets=CONFIGURED)
-    world.put("old", level="LOCAL_ALL")
+    world.put("old")
     write = WriteReplica(7, identity_of(BUCKET, "register", "old"), world.get("old").to_bytes(), 0)
     world.isolate("eu-3")
     recreate(world)

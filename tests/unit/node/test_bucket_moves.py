@@ -55,7 +55,7 @@ def test_the_replication_factor_changes_in_every_data_center(before, after):
 
 def test_a_copy_stays_until_the_new_data_center_has_it():
     world = BucketWorld(buckets={BUCKET: {"datacenters": ["eu"]}})
-    world.put("k", level="LOCAL_ALL")
+    world.put("k")
     world.is_cut = True
     world.change("alter", datacenters=["us"])
     world.settle(10)

@@ -73,7 +73,7 @@ def test_a_purge_goes_on_after_a_crash(monkeypatch):
     monkeypatch.setattr(bucket_follower, "PAGE_ROWS", 1)
     world = BucketWorld(buckets=CONFIGURED)
     for number in range(6):
-        world.put(f"old{number}", level="LOCAL_ALL")
+        world.put(f"old{number}")
     world.change("drop")
     world.settle(0.25)
     assert 0 < len(world.keys_on("eu-3")) < 6
@@ -108,7 +108,7 @@ def test_no_catalog_drops_the_default_bucket():
 @pytest.mark.parametrize("before", [["eu"], None])
 def test_a_bucket_does_not_move_to_a_data_center_that_is_being_removed(before):
     world = BucketWorld(buckets={BUCKET: {"datacenters": before}})
-    world.put("k", level="LOCAL_ALL")
+    world.put("k")
     world.request("us-1", DatacenterRequest(0, "leave", "us"))
     world.change("alter", datacenters=["us"])
     world.settle(15)
@@ -129,7 +129,7 @@ def test_a_bucket_still_moves_away_from_a_data_center_that_is_being_removed():
 
 def test_a_disk_from_before_a_drop_counts_only_when_it_has_the_new_bucket():
     world = BucketWorld(buckets=CONFIGURED)
-    world.put("old", level="LOCAL_ALL")
+    world.put("old")
     restored = deepcopy(world.stores["eu-3"])
     world.change("drop")
     world.change("create", datacenters=["eu"])
@@ -172,7 +172,7 @@ def test_a_ring_change_waits_until_a_new_replica_can_store_the_new_bucket():
 
 def restore_from_before_a_drop(world, begin=lambda world: None):
     """Let eu-3 report its purge, then start it alone on a copy of its disk from before the drop."""
-    world.put("old", level="LOCAL_ALL")
+    world.put("old")
     begin(world)
     disk, document = deepcopy(world.stores["eu-3"]), world.cores["eu-3"].topology
     recreate(world)
@@ -235,8 +235,8 @@ def test_hints_outbox_and_proposals_on_a_disk_from_before_a_drop_stay_out_of_the
 def test_a_drop_frees_a_full_disk_whose_index_is_incomplete(indexed_until):
     world = BucketWorld(buckets=CONFIGURED)
     for number in range(4):
-        world.put(f"k{number}", level="LOCAL_ALL")
-        world.put(f"k{number}", level="LOCAL_ALL", bucket="default")
+        world.put(f"k{number}")
+        world.put(f"k{number}", bucket="default")
     store = world.stores["eu-3"]
     world.crash("eu-3")
     if indexed_until is None:

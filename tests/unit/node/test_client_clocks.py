@@ -13,7 +13,7 @@ OTHER = identity_of("default", "lww", "other")
 def put(
     cluster: Cluster, key: bytes, observed: int = 0, ttl_ms: int = 0, context: list[object] | None = None
 ) -> object:
-    request = MutateRequest(500, key, "put", [b"\x01"], context, observed, "LOCAL_ALL", 1000, ttl_ms)
+    request = MutateRequest(500, key, "put", [b"\x01"], context, observed, "LOCAL_QUORUM", 1000, ttl_ms)
     cluster.handle("eu-1", Received(CLIENT, 0, [request]))
     return cluster.answers.pop()
 
@@ -64,7 +64,7 @@ def test_a_write_that_is_stamped_ahead_does_not_clear_what_has_not_expired() -> 
     carts = identity_of("default", "set", "cart")
     cluster.mutate("add", b"\x01", key=carts, ttl_ms=40_000)
     ahead = from_wall_ms(wall_ms(cluster) + AHEAD_MS)
-    request = MutateRequest(500, carts, "add", [b"\x02"], None, ahead, "LOCAL_ALL", 1000)
+    request = MutateRequest(500, carts, "add", [b"\x02"], None, ahead, "LOCAL_QUORUM", 1000)
     cluster.handle("eu-1", Received(CLIENT, 0, [request]))
     cluster.answers.clear()
     cluster.run(30)

@@ -1,5 +1,7 @@
 """Tombstones of one data center: which nodes must agree before collection, and what a node may do afterwards."""
 
+from dataclasses import replace
+
 import pytest
 
 from crdtkv.crdt.entry import Entry
@@ -11,7 +13,7 @@ from crdtkv.ring.token import storage_key_of
 from crdtkv.storage import rows
 from crdtkv.wire.client_messages import ErrorReply
 from crdtkv.wire.node_messages import DropTombstones, KeepHint, TombstonesRequest, WriteReplica
-from tests.unit.node.several_nodes import GRACE_S, KEY, STEP_S, Cluster, fields_of, is_write
+from tests.unit.node.several_nodes import GRACE_S, KEY, STEP_S, Cluster, is_write
 
 
 @pytest.fixture
@@ -105,7 +107,7 @@ def test_a_learner_among_the_home_replicas_is_waited_for(cluster: Cluster) -> No
     learner = cluster.topology.node(cluster.homes[1])
     assert learner is not None
     for core in cluster.cores.values():
-        core.parts.ring.follow(cluster.topology.with_node(type(learner)(**{**fields_of(learner), "is_learner": True})))
+        core.parts.ring.follow(cluster.topology.with_node(replace(learner, is_learner=True)))
         core.parts.enrollment._learn = lambda: None  # type: ignore[method-assign]
     cluster.topology = core.topology
     cluster.run(4 * GRACE_S)

@@ -30,7 +30,7 @@ LONG_S = 5 * GRACE_S
 def mutate(world: World, operation: str, *arguments: object, at: str = "eu-1") -> None:
     number = len(world.outcomes) + 1
     outcome = world.expect(number)
-    request = MutateRequest(number, KEY, operation, list(arguments), None, 0, "LOCAL_ALL", 4000)
+    request = MutateRequest(number, KEY, operation, list(arguments), None, 0, "LOCAL_QUORUM", 4000)
     world.step(at, Received(CLIENT, 0, [request]))
     world.flow()
     assert repr(outcome) == "ok"

@@ -219,7 +219,7 @@ def test_adds_are_placed_again_if_a_replica_is_lost_in_their_step(cluster):
     cluster.send(K, cluster.add("a"))
     cluster.send(K, *cluster.adds("b", "c"))
     written = Received(B, cluster.topology.epoch, [cluster.held[0][2]])
-    effects = cluster.cores[K].handle([written, PeerDown(C)], cluster._now(K))
+    effects = cluster.step(K, written, PeerDown(C))
     offered = {peer: [len(one.more_records) for one in sent if is_write(one)] for peer, sent in effects.at_once.items()}
     assert (offered[B], offered.get(C, [])) == ([1], [])
 

@@ -174,14 +174,13 @@ def at_the_end_of_a_move():
     """Return a world in which us has begun to serve the bucket of eu, and eu does not hear of it."""
     world = BucketWorld(buckets={BUCKET: {"datacenters": ["eu"]}})
     world.change("alter", datacenters=["us"])
-    release = world._release
+    send_bus = world._send_bus
 
-    def never_tells_eu(name, effects):
-        if name in US and world.cores[name].topology.buckets[0].holding("us").role == "serving":
-            effects.held_bus.clear()
-        release(name, effects)
+    def never_tells_eu(name, send):
+        if name not in US or world.cores[name].topology.buckets[0].holding("us").role != "serving":
+            send_bus(name, send)
 
-    world._release = never_tells_eu
+    world._send_bus = never_tells_eu
     world.settle(20)
     assert [world.cores[f"{dc}-1"].topology.buckets[0].holding(dc).role for dc in ("eu", "us")] == ["serving"] * 2
     return world
@@ -190,7 +189,7 @@ def at_the_end_of_a_move():
 def test_the_successor_decides_nothing_while_the_datacenter_that_gives_a_bucket_up_still_may():
     world = at_the_end_of_a_move()
     assert [world.request(at, swap_of(world)).code for at in ("eu-1", "us-1")] == ["overloaded"] * 2
-    del world._release
+    del world._send_bus
     world.complete()
     assert world.request("eu-1", swap_of(world)).revision
 

@@ -11,7 +11,6 @@ from crdtkv.node.kernel.events import BusDown, Received
 from crdtkv.ring.token import storage_key_of
 from crdtkv.storage import rows
 from crdtkv.wire.client_messages import MutateRequest
-from crdtkv.wire.compat.attempts import attempt_id
 from crdtkv.wire.conditional_messages import RETRY_WITHIN_MS, Commit, ConditionalRequest, writes_in
 
 from .several_nodes import CLIENT
@@ -127,8 +126,7 @@ def test_no_round_undoes_a_guarded_delete(steps: int, is_tentative: bool) -> Non
     begin_by_ms = int(world.now_s * 1000) + RETRY_WITHIN_MS
     swap = ConditionalRequest(2, KEY, "put", b"2", expected, 0, 9000, None, False, bytes(16), 1, begin_by_ms)
     delete = MutateRequest(3, KEY, "delete", [], guard_of(EXISTS, None, True), 0, "LOCAL_QUORUM", 9000)
-    if is_tentative:
-        delete = delete._replace(operation_id=attempt_id(b"d" * 16, 1, cluster.ring_version))
+    world.adds_ids = is_tentative
     world.expect(2)
     deleted = world.expect(3)
     # The delete arrives from two steps before the conditional write to three after it.

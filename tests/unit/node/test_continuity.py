@@ -8,7 +8,6 @@ from crdtkv.config import model
 from crdtkv.errors import DamagedStore
 from crdtkv.ids import identity_of
 from crdtkv.node.assembly import NodeSettings
-from crdtkv.node.core import NodeCore
 from crdtkv.node.enrollment.continuity import WAIT_S
 from crdtkv.node.kernel.events import PeerUp, PositionRecorded, Received, TopologyChanged
 from crdtkv.ring.changes import reweighted
@@ -28,7 +27,7 @@ class Witnesses(Ring):
         self.starts[name] += 1
         run = self.starts[name]
         settings = NodeSettings(self.config, "eu", name, self.topology, incarnation or int(name[-1]), run, run=run)
-        self.cores[name] = NodeCore(settings, self.stores[name], Random(f"{name} {run}"), self._now(name))
+        self.boot(settings, Random(f"{name} {run}"))
         for other in [other for other in self.cores if other != name]:
             self.handle(other, PeerUp(name))
             self.handle(name, PeerUp(other))

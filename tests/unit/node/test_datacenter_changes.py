@@ -208,7 +208,7 @@ def test_a_data_center_that_leaves_serves_no_client_and_empties_its_outboxes() -
 def stands(world: World, datacenter: str, is_known: bool, was_removed: bool, also_removed=()) -> str | None:
     """Return why us-1 stops when it hears what another data center says of its own."""
     standing = StandingElsewhere(datacenter, is_known, ("us", *also_removed) if was_removed else also_removed)
-    return world.cores["us-1"].handle([standing], world._now()).stop
+    return world.step("us-1", standing).stop
 
 
 def test_a_removed_data_center_that_comes_back_with_its_data_stops() -> None:

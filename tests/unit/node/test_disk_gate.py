@@ -90,8 +90,8 @@ class SlowNode(OneNode):
     def __init__(self):
         self.disk = Disk()
         super().__init__(gauge=self.disk)
-        self.put("cold", "old")
-        self.put("hot", "hot")
+        self.put("cold", "old", "ONE")  # no other replica answers
+        self.put("hot", "hot", "ONE")
         self.sync()
         self.entry = self.store.get(row_of(COLD))
         self.core.parts.replica.entries.forget_cached()
@@ -105,7 +105,7 @@ class SlowNode(OneNode):
 
     def read(self):
         """Read the wanted rows, as the host does."""
-        wanted, self.wanted = self.wanted, []
+        wanted, self.wanted[:] = [*self.wanted], []
         return Fetched(wanted, [self.committed(row) for row in wanted])
 
     def value(self, key=COLD):
@@ -322,7 +322,7 @@ def test_the_scrub_checks_cold_index_rows_when_they_have_been_read(node):
     node.store.commit()
     node.disk.cold.add(index_row)
     assert node.core.parts.replica.entries.index.restore_missing([storage_key_of(HOT)]) == 0
-    node.wanted = node.core.parts.kernel.step.effects.fetch
+    node.wanted[:] = node.core.parts.kernel.step.effects.fetch
     node.step(node.read())
     assert node.committed(index_row) == b""
 

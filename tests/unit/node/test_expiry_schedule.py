@@ -10,7 +10,6 @@ from crdtkv.crdt.entry import Entry
 from crdtkv.encoding import cbor
 from crdtkv.ids import identity_of
 from crdtkv.node.watch.expiry_schedule import ExpirySchedule
-from crdtkv.wire.client_messages import MutateRequest
 from tests.unit.node.one_node import OneNode
 from tests.unit.node.test_watching import Watcher
 
@@ -23,13 +22,13 @@ def node() -> OneNode:
 
 
 def put(node: OneNode, key: str, ttl_ms: int) -> None:
-    node.ask(MutateRequest(900, identity_of("default", "register", key), "put", [b"v"], None, 0, "ONE", 4000, ttl_ms))
+    node.mutate(identity_of("default", "register", key), "put", b"v", ttl_ms=ttl_ms)
     node.sync()
 
 
 def add(node: OneNode, member: str, ttl_ms: int) -> None:
     cart = identity_of("default", "set", "cart")
-    node.ask(MutateRequest(900, cart, "add", [cbor.encode_value(member)], None, 0, "ONE", 4000, ttl_ms))
+    node.mutate(cart, "add", cbor.encode_value(member), ttl_ms=ttl_ms)
     node.sync()
 
 

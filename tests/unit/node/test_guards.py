@@ -12,7 +12,6 @@ from crdtkv.node.write.offers import SETTLE_WAIT_S
 from crdtkv.security.gate import Gate
 from crdtkv.security.principal import Principal
 from crdtkv.wire.client_messages import MutateRequest
-from crdtkv.wire.compat.attempts import attempt_id
 
 from .several_nodes import CLIENT, Cluster, config, is_write
 
@@ -20,13 +19,11 @@ SET, BOARD, COUNTER, HLL = (identity_of("default", type_tag, "k") for type_tag i
 LACKS_M = guard_of(ANSWER, Query((), "has", (b"m",)), [False])
 
 
-def outcomes(cluster, identity, guard, *changes, is_tentative=False):
+def outcomes(cluster, identity, guard, *changes, is_tentative=True):
     """Send guarded writes to one node in one step; return their error codes, or "ok"."""
-    version = cluster.cores["eu-1"].parts.kernel.cluster.ring_version
+    cluster.adds_ids = is_tentative
     requests = [
-        MutateRequest(number, identity, operation, arguments, guard, 0, "LOCAL_QUORUM", 1000)._replace(
-            operation_id=attempt_id(bytes([number]) * 16, 1, version) if is_tentative else b""
-        )
+        MutateRequest(number, identity, operation, arguments, guard, 0, "LOCAL_QUORUM", 1000)
         for number, (operation, *arguments) in enumerate(changes)
     ]
     cluster.answers.clear()
@@ -123,8 +120,8 @@ def test_a_guard_of_the_expiry_ignores_increments_but_not_a_cutoff_or_a_delete(c
 
 def test_a_write_that_overtakes_a_stuck_tentative_one_is_guarded_by_the_stored_entry(cluster):
     cluster.loses = lambda _, __, message: is_write(message)
-    assert outcomes(cluster, SET, None, ("add", b"other"), is_tentative=True) == []
+    assert outcomes(cluster, SET, None, ("add", b"other")) == []
     cluster.loses = lambda *_: False
-    assert outcomes(cluster, SET, LACKS_M, *2 * [("add", b"m")]) == []
+    assert outcomes(cluster, SET, LACKS_M, *2 * [("add", b"m")], is_tentative=False) == []
     cluster.run(SETTLE_WAIT_S + 0.2)
     assert sorted(getattr(answer, "code", "ok") for answer in cluster.answers) == ["guard_failed", "ok"]

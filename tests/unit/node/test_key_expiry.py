@@ -37,7 +37,7 @@ class Key:
 
     def do(self, *call, at="eu-1", ttl_s=0, missed_by=()):
         self.cluster.loses = lambda _, receiver, message: receiver in missed_by and is_write(message)
-        level = ("LOCAL_ALL", "LOCAL_QUORUM", "ONE")[len(missed_by)]
+        level = "LOCAL_QUORUM" if len(missed_by) < 2 else "ONE"
         reply = self.cluster.mutate(*call, key=self.identity, at=at, ttl_ms=ttl_s * 1000, level=level)
         self.cluster.loses = lambda *_: False
         return reply

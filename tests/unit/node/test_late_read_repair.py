@@ -11,7 +11,6 @@ def test_a_former_replica_gives_away_what_a_late_read_has_repaired():
     entry, former = cluster.read(), cluster.fallback
     parts = cluster.cores[former].parts
     parts.local.merge_local(parts.keys.from_peer(KEY), entry, [Responsible(former, True, True, ())])
-    cluster.handle(former)
     assert former in cluster.holders()
     cluster.run(3)
     assert sorted(cluster.holders()) == sorted(cluster.homes)

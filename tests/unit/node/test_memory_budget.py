@@ -184,8 +184,9 @@ def test_watches_leave_room_for_reads_and_are_answered_in_later_steps(filled: On
 def test_a_silent_replica_gets_hints_and_does_not_hold_up_writes(node: OneNode, size: int, writes: int) -> None:
     calls = node.core.parts.kernel.calls
     for number in range(writes):
-        node.ask(put(number, str(number), bytes(size)))
-        assert count(node.from_node("eu-2", ReplicaWritten([calls.last_number])), MutateReply) == 1
+        node.accept({"eu-2": node.ask(put(number, str(number), bytes(size)))["eu-2"]})
+        assert count(node.sync(), MutateReply) == 1
+    node.step()  # the timers that the last answer made due
     assert 0 < calls.of_clients <= BUDGET.lingering_bytes // size
     assert node.core.parts.hints.targets == ["eu-3"]
     assert len(node.core.parts.hints) == writes - calls.of_clients
@@ -220,7 +221,8 @@ def test_a_congested_replica_gets_a_write_with_a_context_after_it_was_answered(n
     node.ask(put(2, "k")._replace(context=seen.to_wire()))
     number = node.core.parts.kernel.calls.last_number
     node.from_node("eu-3", Refusal(number, CONGESTED, []))
-    assert count(node.from_node("eu-2", ReplicaWritten([number])), MutateReply) == 1
+    node.from_node("eu-2", ReplicaWritten([number]))
+    assert count(node.sync(), MutateReply) == 1
     assert len(node.wait(0.1)["eu-3"]) == 1
 
 

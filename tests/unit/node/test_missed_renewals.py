@@ -66,7 +66,7 @@ class FarKey:
     def do(self, at, operation, *arguments, ttl_ms=0):
         world = self.world
         outcome = world.expect(number := len(world.outcomes) + 1)
-        request = MutateRequest(number, self.identity, operation, [*arguments], None, 0, "LOCAL_ALL", 1000, ttl_ms)
+        request = MutateRequest(number, self.identity, operation, [*arguments], None, 0, "LOCAL_QUORUM", 1000, ttl_ms)
         world.step(at, Received(CLIENT, 0, [request]))
         world.settle(0.5)
         assert isinstance(outcome.answer, MutateReply)

@@ -1,7 +1,5 @@
 """What nodes report to operators: conflicts once per data center, changes of nodes and data centers, not too much."""
 
-from typing import Any
-
 import pytest
 
 from crdtkv.causality.dot import Dot
@@ -19,16 +17,6 @@ from tests.unit.node.two_datacenters import NAMES, World
 
 class Reporting(World):
     """The two data centers, with the events that their nodes report."""
-
-    def __init__(self, **sections: Any) -> None:
-        self.reported: list[tuple[str, OperatorEvent]] = []
-        super().__init__(**sections)
-
-    def _send(self, name: str, sends: Any) -> None:
-        effects = self.cores[name].parts.kernel.step.effects
-        self.reported += [(name, event) for event in effects.events]
-        effects.events.clear()
-        super()._send(name, sends)
 
     def kinds(self, kind: str) -> list[tuple[str, OperatorEvent]]:
         return [(name, event) for name, event in self.reported if event.kind == kind]

@@ -112,16 +112,18 @@ def test_a_replica_that_missed_a_write_refuses_a_part_and_is_sent_what_changed_l
     assert cluster.counted("deltas_refused") == 1
 
 
-def test_a_replica_that_missed_more_than_what_changed_lately_is_sent_the_whole(cluster: Cluster) -> None:
+@pytest.mark.parametrize(("level", "lately"), [("LOCAL_ALL", CHANGES_MAX), ("LOCAL_QUORUM", CHANGES_MAX + 1)])
+def test_a_replica_that_missed_more_than_what_changed_lately_is_sent_the_whole(cluster, level, lately):
+    """An offer is not stored yet, so it comes in addition to the last changes."""
     first, _, deaf = cluster.homes
     cluster.loses = lambda _, receiver, message: receiver == deaf and is_write(message)
     for number in range(CHANGES_MAX + 1):
         cluster.mutate("add", bytes([0x18, 100 + number]), key=TAGS, at=first, level="LOCAL_QUORUM")
     cluster.loses = lambda *_: False
     writes(cluster)
-    cluster.mutate("add", Y, key=TAGS, at=first)
+    cluster.mutate("add", Y, key=TAGS, at=first, level=level)
     to_deaf = [message for receiver, message in writes(cluster) if receiver == deaf]
-    assert [members(message.entry) for message in to_deaf] == [1, CHANGES_MAX, len(MANY) + CHANGES_MAX + 2]
+    assert [members(message.entry) for message in to_deaf] == [1, lately, len(MANY) + CHANGES_MAX + 2]
     assert [message.basis is None for message in to_deaf] == [False, False, True]
     assert members(same_bytes(cluster)) == len(MANY) + CHANGES_MAX + 2
     assert cluster.counted("deltas_refused") == 2

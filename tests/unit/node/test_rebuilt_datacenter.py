@@ -6,7 +6,6 @@ from random import Random
 import pytest
 
 from crdtkv.node.assembly import NodeSettings
-from crdtkv.node.core import NodeCore
 from crdtkv.node.kernel.events import BusUp, PeerNodes, PeerUp, Received
 from crdtkv.wire.bucket_messages import CatalogNews
 from crdtkv.wire.client_messages import RingRequest
@@ -33,7 +32,7 @@ class Rebuilt(BucketWorld):
         first = self._topologies["us"] = self.config.first_topology("us")
         for name in US:
             settings = NodeSettings(self.config, "us", name, first, self.incarnations[name], is_replacement=True)
-            self.cores[name] = NodeCore(settings, self.stores[name], Random(name), self._now())
+            self.boot(settings, Random(name))
         for name in US:
             for other in self._neighbors(name):
                 self.step(name, PeerUp(other), Received(other, first.epoch, [MembersReply([])]))

@@ -49,6 +49,19 @@ def shared(node: OneNode, *requests: Message) -> tuple[dict[Any, list[Message]],
     return sent, numbers_in(sent)
 
 
+@pytest.fixture(params=["tentative", "ordinary"])
+def node(request) -> OneNode:
+    node = OneNode()
+    node.host.adds_ids = request.param == "tentative"
+    return node
+
+
+def written(node: OneNode, peer: str, numbers: list[int]) -> list[Message]:
+    """Let one replica store writes; return the answers. Those of tentative writes are made after the node's sync."""
+    replies = answers(node.from_node(peer, ReplicaWritten([*numbers])))
+    return replies + answers(node.sync()) if node.host.adds_ids else replies
+
+
 def hints(node: OneNode) -> int:
     return node.counters.get("hints_kept", 0)
 
@@ -75,13 +88,12 @@ def test_an_answer_to_several_shared_calls_counts_for_each() -> None:
     assert sorted(reply.id for reply in replies if isinstance(reply, MutateReply)) == [1, 2, 3, 4]
 
 
-def test_writes_at_other_levels_do_not_wait_for_each_other() -> None:
-    node = OneNode()
+def test_writes_at_other_levels_do_not_wait_for_each_other(node) -> None:
     sent = node.step(Received(CLIENT, 1, [put(1, "a", "LOCAL_QUORUM"), put(2, "b"), put(3, "c", "ONE")]))
     assert [reply.id for reply in answers(sent) if isinstance(reply, MutateReply)] == [3]
     numbers = [message.rows[0] for message in sent["eu-2"] if isinstance(message, WriteReplicas)]
     assert len(numbers) == 3
-    replies = answers(node.from_node("eu-2", ReplicaWritten([*numbers])))
+    replies = written(node, "eu-2", numbers)
     assert [reply.id for reply in replies if isinstance(reply, MutateReply)] == [1]
 
 
@@ -112,10 +124,10 @@ def test_a_write_that_is_refused_for_now_is_sent_again_alone() -> None:
     assert [reply.id for reply in replies if isinstance(reply, MutateReply)] == [1]
 
 
-def test_a_replica_that_drops_older_versions_reports_the_entry_after_the_client_was_answered() -> None:
-    node, other = OneNode(), OneNode()
+def test_a_replica_that_drops_older_versions_reports_the_entry_after_the_client_was_answered(node) -> None:
+    other = OneNode()
     _, numbers = shared(node, put(1, "a", "LOCAL_QUORUM"), put(2, "b", "LOCAL_QUORUM"))
-    assert len(answers(node.from_node("eu-2", ReplicaWritten([*numbers])))) == 2
+    assert len(written(node, "eu-2", numbers)) == 2
     mine = node.core.parts.replica.entries.get(node.core.parts.keys.from_peer(identity("a")).storage_key)
     other.put("a", "x")
     theirs = other.core.parts.replica.entries.get(node.core.parts.keys.from_peer(identity("a")).storage_key)
@@ -126,24 +138,24 @@ def test_a_replica_that_drops_older_versions_reports_the_entry_after_the_client_
 
 
 @pytest.mark.parametrize("lost", ["eu-2", "eu-3"])
-def test_each_write_gets_a_hint_when_a_replica_is_lost(lost: str) -> None:
-    node = OneNode()
+def test_each_write_gets_a_hint_when_a_replica_is_lost(node, lost: str) -> None:
     _, numbers = shared(node, *[put(number, key, "LOCAL_QUORUM") for number, key in enumerate(KEYS)])
     node.step(PeerDown(lost))
-    assert hints(node) == 3
+    assert hints(node) == (0 if node.host.adds_ids else 3), "an offer gets a hint once it is accepted"
     (left,) = {"eu-2", "eu-3"} - {lost}
-    replies = answers(node.from_node(left, ReplicaWritten([*numbers])))
+    replies = written(node, left, numbers)
     assert [reply.id for reply in replies if isinstance(reply, MutateReply)] == [0, 1, 2]
     assert len(node.core.parts.kernel.calls) == 0
+    assert hints(node) == 3
 
 
-def test_writes_for_an_absent_replica_share_a_call_and_leave_hints() -> None:
-    node = OneNode()
+def test_writes_for_an_absent_replica_share_a_call_and_leave_hints(node) -> None:
     node.step(PeerDown("eu-3"))
     sent, numbers = shared(node, *[put(number, key, "LOCAL_QUORUM") for number, key in enumerate(KEYS)])
     assert set(sent) == {"eu-2"}
+    assert hints(node) == (0 if node.host.adds_ids else 3), "an offer gets a hint once it is accepted"
+    assert len(written(node, "eu-2", numbers)) == 3
     assert hints(node) == 3
-    assert len(answers(node.from_node("eu-2", ReplicaWritten([*numbers])))) == 3
 
 
 def test_each_write_has_its_own_deadline() -> None:
@@ -166,10 +178,9 @@ def test_a_deadline_of_the_others_does_not_end_a_write_that_has_left_them() -> N
 
 
 @pytest.mark.parametrize("level", ["ONE", "LOCAL_QUORUM"])
-def test_a_replica_may_be_lost_in_the_step_of_the_writes(level: str) -> None:
+def test_a_replica_may_be_lost_in_the_step_of_the_writes(node, level: str) -> None:
     """The read before a delete ends, and then a link breaks: the delete is made, but was not sent yet."""
-    node = OneNode()
-    node.put("a", "x")
+    node.put("a", "x", "ONE")
     delete = MutateRequest(9, identity("a"), "delete", [], None, 0, "LOCAL_QUORUM", 5000)
     read = next(message for message in node.ask(delete)["eu-2"] if isinstance(message, ReadReplica))
     sent = node.step(
@@ -181,7 +192,7 @@ def test_a_replica_may_be_lost_in_the_step_of_the_writes(level: str) -> None:
         if isinstance(message, WriteReplicas)
         for number in message.rows[::WRITE_WIDTH]
     ]
-    replies = answers(sent) + answers(node.from_node("eu-2", ReplicaWritten([*numbers])))
+    replies = answers(sent) + written(node, "eu-2", numbers)
     assert sorted(reply.id for reply in replies if isinstance(reply, MutateReply)) == [9, 10]
     assert not answers(node.wait(6))
     assert not any(isinstance(reply, ErrorReply) for reply in replies)

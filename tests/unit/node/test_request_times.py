@@ -21,6 +21,7 @@ def test_a_slow_write_names_the_replicas_it_has_waited_for() -> None:
     for replica, after_s in ((first, 0.1), (last, 0.9)):
         node.now_s += after_s
         node.from_node(str(replica), ReplicaWritten([sent[replica].rows[0]]))
+    node.sync()
     (told,) = node.described
     assert (told.operation, told.level, told.outcome, told.identity) == ("put", "LOCAL_ALL", "ok", identity(key))
     assert (told.began_s, told.traceparent) == (began_s, "")

@@ -78,8 +78,10 @@ def test_a_former_replica_refuses_writes_and_passes_requests_on(ring: Ring) -> N
     assert ring.read(at=former) is not None
 
 
-def test_a_write_that_has_read_under_the_ring_before_is_placed_again(ring: Ring) -> None:
-    """It reads before it writes; meanwhile another node becomes a replica."""
+@pytest.mark.parametrize("is_tentative", [False, True])
+def test_a_write_that_has_read_under_the_ring_before_is_placed_again(ring: Ring, is_tentative: bool) -> None:
+    """It reads before it writes; meanwhile another node becomes a replica. An attempt goes back to its client."""
+    ring.adds_ids = is_tentative
     coordinator, held = ring.homes[0], list[tuple[str, Message]]()
 
     def holds(sender: str, receiver: str, message: Message) -> bool:
@@ -96,6 +98,9 @@ def test_a_write_that_has_read_under_the_ring_before_is_placed_again(ring: Ring)
     ring.sent.clear()
     for sender, message in held:
         ring.handle(coordinator, Received(sender, ring.topology.epoch, [message]))
+    if is_tentative:
+        assert (ring.answers.pop().code, ring.writes_sent()) == ("stale_replica", [])
+        ring.handle(coordinator, Received(CLIENT, 0, [write]))
     assert {receiver for receiver, _ in ring.writes_sent()} == set(ring.names) - {coordinator}
 
 

@@ -46,7 +46,7 @@ def test_a_document_is_sent_once_to_a_node_that_speaks_often_under_an_older_epoc
     cluster.sent.clear()
     newer = raised(cluster.topology, cluster.topology.epoch + 1)
     events: list[Event] = [TopologyChanged(newer), *(Received("eu-2", 1, []) for _ in range(50))]
-    effects = [cluster.cores["eu-1"].handle([event], cluster._now("eu-1")) for event in events]
+    effects = [cluster.step("eu-1", event) for event in events]
     told = [message for one in effects for message in one.at_once.get("eu-2", []) if isinstance(message, TopologyNews)]
     assert told == [TopologyNews(newer.to_json())]
 
@@ -68,14 +68,14 @@ def test_the_document_of_another_ring_is_dropped(cluster: Cluster, field: str) -
 def test_a_document_in_which_an_unknown_disk_counts_is_not_followed(cluster: Cluster) -> None:
     stranger = replace(cluster.topology.nodes[0], incarnation="ab" * 8)
     found = replace(cluster.topology.with_node(stranger), epoch=99)
-    effects = cluster.cores["eu-2"].handle([TopologyChanged(found)], cluster._now("eu-2"))
+    effects = cluster.step("eu-2", TopologyChanged(found))
     assert effects.refresh_topology
     assert cluster.cores["eu-2"].topology == cluster.topology
 
 
 def test_a_node_with_another_address_than_the_document_says_enters_its_own(cluster: Cluster) -> None:
     moved = replace(cluster.topology.nodes[1], host="elsewhere", port=99)
-    effects = cluster.cores["eu-2"].handle([TopologyChanged(cluster.topology.with_node(moved))], cluster._now("eu-2"))
+    effects = cluster.step("eu-2", TopologyChanged(cluster.topology.with_node(moved)))
     proposal = effects.held_proposal
     assert proposal is not None
     wanted = proposal.wanted.node("eu-2")
@@ -99,5 +99,5 @@ def test_a_node_that_another_process_of_its_name_replaces_again_and_again_stops(
 
 
 def test_a_client_is_not_sent_the_document_unasked(cluster: Cluster) -> None:
-    effects = cluster.cores["eu-1"].handle([Received(CLIENT, 0, [])], cluster._now("eu-1"))
+    effects = cluster.step("eu-1", Received(CLIENT, 0, []))
     assert effects.at_once == {}

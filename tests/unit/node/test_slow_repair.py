@@ -1,12 +1,15 @@
 """On a slow disk, no step of a repair or a scrub scans many entries."""
 
+from dataclasses import replace
+
 import pytest
 
+from crdtkv.node.kernel.events import Received, TopologyChanged
 from crdtkv.ring.token import storage_key_of
 from crdtkv.storage import rows
 from crdtkv.storage.short_pages import FIRST_PIECE_ROWS, scan_page
 from crdtkv.wire.compat.repair import ANY_LEAF
-from crdtkv.wire.node_messages import LeafRequest
+from crdtkv.wire.node_messages import LeafReply, LeafRequest
 from tests.unit.node.counted_rows import HEAD, QUIET, Counted, numbered
 from tests.unit.node.test_disk_gate import COLD, Disk, SlowNode
 from tests.unit.node.test_growing_trees import compare, pair, store
@@ -78,3 +81,23 @@ def test_on_a_fast_disk_the_pieces_add_up_to_one_scan(limit, limit_bytes):
     disk, (start, stop) = cluster.parts.gate._store, rows.partition_range(0, 1)
     whole = disk.scan(start, stop, limit, limit_bytes)
     assert scan_page(disk, start, stop, limit, 1, limit_bytes) == (whole, limit > 100 and limit_bytes == 1 << 20)
+
+
+@pytest.mark.parametrize(("epochs", "answered"), [(0, [0, 1, 2]), (1, [0])], ids=["same topology", "new topology"])
+def test_the_leaf_requests_of_one_frame_are_answered_in_turn_under_their_topology(epochs, answered):
+    cluster, one, _ = pair()
+    store(one, KEYS[:50])
+    cluster.handle("eu-1")
+    core = cluster.cores["eu-1"]
+    core.parts.gate._store.gauge = SlowScans()
+    cluster.sent.clear()
+
+    def replies():
+        return [message.id for _, _, message in cluster.sent if isinstance(message, LeafReply)]
+
+    requests = [LeafRequest(number, 0, ANY_LEAF, ANY_LEAF, b"", None, []) for number in range(3)]
+    cluster.handle("eu-1", Received("eu-2", core.topology.epoch, requests))
+    assert (replies(), core.next_timer()) == ([0], cluster.now_s)
+    cluster.handle("eu-1", TopologyChanged(replace(core.topology, epoch=core.topology.epoch + epochs)))
+    cluster.handle("eu-1")
+    assert replies() == answered

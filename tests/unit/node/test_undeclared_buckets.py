@@ -32,9 +32,13 @@ class Tapped(World):
 
     crossed = b""
 
-    def _release(self, name, effects):
-        self.crossed += b"".join(one.payload for one in (*effects.held_bus, *effects.held_publishes))
-        super()._release(name, effects)
+    def _send_bus(self, name, send):
+        self.crossed += send.payload
+        super()._send_bus(name, send)
+
+    def _publish(self, name, publish):
+        self.crossed += publish.payload
+        super()._publish(name, publish)
 
     def restart(self, names, buckets):
         self.config = self._eu_config = self.config.model_copy(update={"buckets": config(buckets=buckets).buckets})
@@ -47,10 +51,10 @@ class Tapped(World):
 def test_neither_values_nor_tombstones_leave_during_a_rolling_restart():
     world = Tapped(geo=OFTEN)
     world.restart(["eu-1"], EU_ONLY)
-    assert isinstance(answered(world, "eu-1", put(KEY, "LOCAL_ALL")), MutateReply)
+    assert isinstance(answered(world, "eu-1", put(KEY)), MutateReply)
     world.settle(5)
     assert holders(world, KEY) == EU
-    answered(world, "eu-1", MutateRequest(0, KEY, "delete", [], None, 0, "LOCAL_ALL", 4000))
+    answered(world, "eu-1", MutateRequest(0, KEY, "delete", [], None, 0, "LOCAL_QUORUM", 4000))
     world.settle(2 * GRACE_S)
     assert b"private-key" not in world.crossed
 
@@ -101,14 +105,19 @@ def test_a_data_center_outside_the_placement_is_not_answered(kind):
 def test_a_batch_is_addressed_so_that_a_data_center_added_later_cannot_replay_it():
     world = World(buckets={"patients": {"datacenters": ["eu", "us"]}})
     writes = [put(identity_of("default", "register", "k"))._replace(id=1), put(KEY)._replace(id=2)]
-    effects = world.cores["eu-1"].handle([Received(CLIENT, 0, writes)], world._now())
-    assert [(one.receiver, one.entries) for one in effects.held_publishes] == [("us", 2)]
+    published = []
+    world._publish = lambda name, publish: published.append(publish)
+    for write in writes:
+        world.expect(write.id)
+    world.step("eu-1", Received(CLIENT, 0, writes))
+    world.flow()
+    assert [(one.receiver, one.entries) for one in published] == [("us", 2)]
 
 
 def test_a_leaving_node_hands_over_undeclared_buckets():
     ring = Ring(buckets=EVERYWHERE)
     leaving = ring.homes[0]
-    ring.handle(leaving, Received(CLIENT, 0, [put(KEY, "LOCAL_ALL")]))
+    ring.handle(leaving, Received(CLIENT, 0, [put(KEY)]))
     ring.config = config()
     for name in ring.names:
         ring.stop(name)

@@ -131,7 +131,7 @@ def test_several_prefixes_are_watched_at_once(node: OneNode) -> None:
     counter = identity_of("default", "counter", "hits")
     for number, key in enumerate((identity("abc"), counter, identity("b"))):
         write: tuple[str, list[object]] = ("increment", [1]) if key == counter else ("put", [b"v"])
-        node.ask(MutateRequest(number, key, *write, None, 0, "ONE", 1000))
+        node.accept(node.ask(MutateRequest(number, key, *write, None, 0, "LOCAL_QUORUM", 1000)))
     assert watcher.catch_up() == [identity("abc"), counter]
 
 
@@ -162,7 +162,7 @@ def test_what_is_written_while_the_initial_state_is_told_is_not_skipped(node: On
 
 def test_a_deleted_key_is_told_as_a_tombstone_by_the_initial_state_and_as_a_change(node: OneNode) -> None:
     write(node, "gone")
-    node.ask(MutateRequest(90, identity("gone"), "delete", [], None, 0, "ONE", 1000))
+    node.mutate(identity("gone"), "delete")
     watcher = Watcher(node)
     watcher.catch_up()
     ((key, entry),) = watcher.told
@@ -171,7 +171,7 @@ def test_a_deleted_key_is_told_as_a_tombstone_by_the_initial_state_and_as_a_chan
     assert Entry.from_bytes(entry).is_tombstone
     write(node, "next", counter=7)
     watcher.catch_up()
-    node.ask(MutateRequest(91, identity("next"), "delete", [], None, 0, "ONE", 1000))
+    node.mutate(identity("next"), "delete")
     watcher.catch_up()
     assert Entry.from_bytes(watcher.told[-1][1] or b"").is_tombstone
 
@@ -190,7 +190,7 @@ def test_a_tombstone_that_was_collected_before_it_was_told_is_told_as_nothing(no
 
 
 def test_an_expired_value_is_told_as_readers_see_it(node: OneNode) -> None:
-    node.ask(MutateRequest(90, identity("k"), "put", [b"v"], None, 0, "ONE", 1000, 5_000))
+    node.mutate(identity("k"), "put", b"v", ttl_ms=5_000)
     watcher = Watcher(node)
     watcher.catch_up()
     assert not Entry.from_bytes(watcher.told[-1][1] or b"").is_tombstone
@@ -242,7 +242,7 @@ def test_a_write_in_the_same_step_as_the_poll_is_told(node: OneNode) -> None:
     watcher.catch_up()
     everything = to_bits((1 << 64) - 1, 64)
     poll = WatchRequest(50, [REGISTERS], everything, watcher.cursor, 10, 10_000)
-    put = MutateRequest(51, identity("k"), "put", [b"v"], None, 0, "ONE", 1000)
+    put = MutateRequest(51, identity("k"), "put", [b"v"], None, 0, "ONE", 1000)  # stored in the step of the poll
     watcher.take(node.step(Received(CLIENT, 1, [poll, put])))
     assert [key for key, _ in watcher.told] == [identity("k")]
 
@@ -392,8 +392,8 @@ def test_a_waiting_poll_is_told_the_whole_state_when_one_step_changes_more_than_
     watcher = Watcher(node, REGISTERS + b"k1")
     watcher.catch_up()
     watcher.ask(wait_ms=10_000)
-    puts = [MutateRequest(n, identity(f"k{n}"), "put", [b"v"], None, 0, "ONE", 1000) for n in range(1, 6)]
-    assert len(watcher.take(node.step(Received(CLIENT, 1, list(puts))))) == 1
+    puts = [MutateRequest(n, identity(f"k{n}"), "put", [b"v"], None, 0, "LOCAL_QUORUM", 1000) for n in range(1, 6)]
+    assert len(watcher.take(node.accept(node.step(Received(CLIENT, 1, list(puts)))))) == 1
     watcher.catch_up()
     assert {key for key, _ in watcher.told} == {identity("k1")}
 

@@ -5,22 +5,20 @@ centers does not. `settle` lets everything arrive, as time passes.
 """
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from random import Random
 from typing import Any
 
+from crdtkv.config.model import ClusterConfig
 from crdtkv.crdt.bounded_counter import BoundedCounter
 from crdtkv.crdt.entry import Entry
 from crdtkv.ids import actor_name, identity_of
 from crdtkv.node.assembly import NodeSettings
-from crdtkv.node.core import NodeCore
-from crdtkv.node.kernel.effects import Effects, Proposal
+from crdtkv.node.kernel.effects import AckStream, Proposal, Publish, SendBus
 from crdtkv.node.kernel.events import (
     BusMessage,
     BusUp,
-    Durable,
-    Event,
-    Now,
+    Peer,
     PeerDown,
     PeerUp,
     Published,
@@ -33,10 +31,11 @@ from crdtkv.ring.topology import Topology
 from crdtkv.storage import rows
 from crdtkv.storage.memory import MemoryStore
 from crdtkv.wire.client_messages import ErrorReply, MutateReply, MutateRequest
-from crdtkv.wire.codec import decode_frame, encode_frame
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import MembersPush, MembersReply
-from tests.unit.node.several_nodes import CLIENT, STEP_S, WALL_MS, config
+from crdtkv.wire.outgoing import packed
+from tests.scripted_host import ScriptedHost, received
+from tests.unit.node.several_nodes import CLIENT, STEP_S, config
 
 STOCK = identity_of("default", "bcounter", "stock")
 TIMEOUT_MS = 4000
@@ -63,8 +62,10 @@ class Outcome:
         return "unanswered"
 
 
-class World:
+class World(ScriptedHost):
     """The nodes of eu and us, and all that is under way between them."""
+
+    happenings_max = 2000
 
     def __init__(
         self,
@@ -72,20 +73,18 @@ class World:
         repair: dict[str, Any] | None = None,
         entry_cache_mib: int = 32,
         is_us_added: bool = True,
+        model: ClusterConfig | None = None,
         **sections: dict[str, Any],
     ) -> None:
         self.random = Random(seed)
         storage = {"entry_cache_mib": entry_cache_mib}
         defaults: dict[str, dict[str, Any]] = {"repair": repair or QUIET, "storage": storage, "geo": NO_COMPARISONS}
-        self.config = config(3, ("eu", "us"), **(defaults | sections))
+        self.config = model or config(3, ("eu", "us"), **(defaults | sections))
         #: What the nodes of eu are configured with: not with us, if it is still to be added.
         alone = {"eu": self.config.datacenters["eu"]}
         self._eu_config = self.config if is_us_added else self.config.model_copy(update={"datacenters": alone})
-        self.now_s = 100.0
-        self.stores = {name: MemoryStore() for name in NAMES}
+        super().__init__({name: MemoryStore() for name in NAMES})
         self.incarnations = {name: _incarnation(name) for name in NAMES}
-        self.cores: dict[str, NodeCore] = {}
-        self.held: dict[str, deque[Effects]] = {}
         self.links: dict[tuple[str, str], deque[Message]] = {}
         self.bus: list[tuple[str, bytes]] = []
         self.streams: dict[str, list[bytes]] = {"eu": [], "us": []}
@@ -98,8 +97,6 @@ class World:
         self.loses: Callable[[str, str, Message], bool] = lambda sender, receiver, message: False
         self.sent: list[tuple[str, str, Message]] = []
         self.outcomes: dict[int, Outcome] = {}
-        #: How much may come of what is under way at one time.
-        self.happenings_max = 2000
         self._handles = 0
         self._topologies = {datacenter: self._topology(datacenter) for datacenter in ("eu", "us")}
         for name in NAMES:
@@ -112,8 +109,7 @@ class World:
         """Start a node, for the first time or after a crash."""
         here = self._eu_config if name[:2] == "eu" else self.config
         settings = NodeSettings(here, name[:2], name, self._topologies[name[:2]], self.incarnations[name])
-        self.held[name] = deque()
-        self.cores[name] = NodeCore(settings, self.stores[name], Random(name), self._now())
+        self.boot(settings, Random(name))
         for other in self._neighbors(name):
             self.step(name, PeerUp(other), Received(other, self._epoch(name), [MembersReply([])]))
             self.step(other, PeerUp(name))
@@ -122,7 +118,6 @@ class World:
     def crash(self, name: str) -> None:
         """Stop a node; what it had not synced is lost, and what was under way to it and from it."""
         del self.cores[name]
-        self.held[name].clear()
         self.stores[name].crash()
         for other in NAMES:
             self.links.pop((name, other), None)
@@ -169,48 +164,19 @@ class World:
             self.wait(STEP_S)
         self.flow()
 
-    def flow(self) -> None:
-        """Let everything arrive that is under way now, and what comes of it."""
-        for _ in range(self.happenings_max):
-            busy = [name for name in NAMES if self.held[name]]
-            if busy:
-                self.sync(busy[0])
-            elif any(self.links.values()):
-                self.deliver(*next(pair for pair, messages in self.links.items() if messages))
-            elif self.bus:
-                self.deliver_bus(0)
-            elif not self.is_cut and any(pulled := [name for name in self.streams if self._is_pulled(name)]):
-                self.pull(pulled[0], 0)
-            else:
-                return
-        raise AssertionError("the nodes do not come to rest")
-
     def wait(self, seconds: float) -> None:
         """Let time pass."""
         self.now_s += seconds
-        for datacenter, payload in self.late:
-            self.streams[datacenter].append(payload)
-        self.late = []
+        self._redeliver()
         for name in list(self.cores):
             self.step(name)
 
     # What happens, one thing at a time.
 
-    def sync(self, name: str) -> None:
-        """Let all that a node has written become durable."""
-        released, self.held[name] = self.held[name], deque()
-        self.stores[name].sync()
-        for effects in released:
-            self._release(name, effects)
-        if released and name in self.cores:
-            self.step(name, Durable(max(effects.after_commit for effects in released)))
-
     def deliver(self, sender: str, receiver: str) -> None:
         """Deliver the next message of a link, unless it loses that."""
-        message = self.links[sender, receiver].popleft()
-        if receiver in self.cores and not self.loses(sender, receiver, message):
-            frame = decode_frame(encode_frame(self._epoch(sender), [message]))
-            self.step(receiver, Received(sender, frame.epoch, frame.messages))
+        if frames := self._frames_of(sender, receiver, [self.links[sender, receiver].popleft()]):
+            self.step(receiver, *frames)
 
     def deliver_bus(self, index: int) -> None:
         """Deliver a message of the bus; a cut loses it."""
@@ -242,20 +208,11 @@ class World:
         for here, there in ((one, other), (other, one)):
             self.step(here, PeerDown(there), PeerUp(there), Received(there, self._epoch(here), [MembersReply([])]))
 
-    def step(self, name: str, *events: Event) -> None:
-        """Let a node take a step."""
-        effects = self.cores[name].handle(events, self._now())
-        self._send(name, effects.at_once)
-        if effects.after_commit:
-            self.held[name].append(effects)
-        else:
-            self._release(name, effects)
-
     # What a test looks at.
 
-    def stored(self, name: str) -> Entry | None:
+    def stored(self, name: str, key: bytes = STOCK) -> Entry | None:
         """Return what a node holds."""
-        encoded = self.stores[name].get(rows.data_row(storage_key_of(STOCK)))
+        encoded = self.stores[name].get(rows.data_row(storage_key_of(key)))
         return Entry.from_bytes(encoded) if encoded is not None else None
 
     def counter(self, name: str) -> BoundedCounter:
@@ -270,40 +227,63 @@ class World:
         counter = self.counter(at)
         return {owner.partition(".")[0]: counter.rights_of(owner) for owner in counter.holders()}
 
-    def counted(self, name: str) -> int:
-        """Return the sum of one figure over all nodes."""
-        return sum(core.parts.kernel.step.stats.counters.get(name, 0) for core in self.cores.values())
+    def _deliver(self) -> bool:
+        """Deliver all that is on the links; if they are empty, one message between the data centers."""
+        links, self.links = self.links, {}
+        for (sender, receiver), messages in links.items():
+            for frame in self._frames_of(sender, receiver, messages):
+                self.arrive(receiver, frame)
+        if super()._deliver():
+            return True
+        if self.bus:
+            self.deliver_bus(0)
+        elif not self.is_cut and (pulled := [name for name in self.streams if self._is_pulled(name)]):
+            self.pull(pulled[0], 0)
+        else:
+            return False
+        return True
 
-    def _release(self, name: str, effects: Effects) -> None:
-        self._send(name, effects.held)
-        for publish in effects.held_publishes:
-            self.streams[name[:2]].append(publish.payload)
-            self.step(name, Published(publish.number, True))
-        for ack in effects.held_acks:
-            payload = self.pulled.pop((name, ack.handle))
-            if not ack.applied:
-                self.late.append(("us" if name[:2] == "eu" else "eu", payload))
-        self.bus += [(send.node, send.payload) for send in effects.held_bus]
-        if effects.held_proposal is not None and name not in self.unheard:
-            self._agree(name[:2], effects.held_proposal)
+    def _redeliver(self) -> None:
+        for datacenter, payload in self.late:
+            self.streams[datacenter].append(payload)
+        self.late = []
 
-    def _agree(self, datacenter: str, proposal: Proposal) -> None:
+    def _frames_of(self, sender: str, receiver: str, messages: Iterable[Message]) -> list[Received]:
+        kept = [one for one in messages if receiver in self.cores and not self.loses(sender, receiver, one)]
+        return received(sender, b"".join(packed(self._epoch(sender), kept).frames)) if kept else []
+
+    def _send(self, name: str, peer: Peer, messages: list[Message]) -> None:
+        for message in messages:
+            if isinstance(peer, int):
+                outcome = self.outcomes[message.id]  # type: ignore[union-attr]
+                assert outcome.answer is None, "a request is answered once"
+                outcome.answer, outcome.took_s = message, self.now_s - outcome.asked_at
+            elif not isinstance(message, (MembersPush, MembersReply)):
+                self.sent.append((name, peer, message))
+                self.links.setdefault((name, peer), deque()).append(message)
+
+    def _send_bus(self, name: str, send: SendBus) -> None:
+        self.bus.append((send.node, send.payload))
+
+    def _publish(self, name: str, publish: Publish) -> None:
+        self.streams[name[:2]].append(publish.payload)
+        self.arrive(name, Published(publish.number, True))
+
+    def _ack(self, name: str, ack: AckStream) -> None:
+        payload = self.pulled.pop((name, ack.handle))
+        if not ack.applied:
+            self.late.append(("us" if name[:2] == "eu" else "eu", payload))
+
+    def _propose(self, name: str, proposal: Proposal) -> None:
         """Change a topology document by compare-and-set."""
-        if self._topologies[datacenter] == proposal.known:
-            self._topologies[datacenter] = proposal.wanted
-            for name in [name for name in self.cores if name[:2] == datacenter]:
-                self.step(name, TopologyChanged(proposal.wanted))
+        if name not in self.unheard and self._topologies[name[:2]] == proposal.known:
+            self._topologies[name[:2]] = proposal.wanted
+            for node in self._watchers(name[:2]):
+                self.arrive(node, TopologyChanged(proposal.wanted))
 
-    def _send(self, name: str, sends: dict[str | int, list[Message]]) -> None:
-        for peer, messages in sends.items():
-            for message in messages:
-                if isinstance(peer, int):
-                    outcome = self.outcomes[message.id]  # type: ignore[union-attr]
-                    assert outcome.answer is None, "a request is answered once"
-                    outcome.answer, outcome.took_s = message, self.now_s - outcome.asked_at
-                elif not isinstance(message, (MembersPush, MembersReply)):
-                    self.sent.append((name, peer, message))
-                    self.links.setdefault((name, peer), deque()).append(message)
+    def _watchers(self, datacenter: str) -> list[str]:
+        """Return the nodes that hear of a new topology document."""
+        return [name for name in self.cores if name[:2] == datacenter]
 
     def _topology(self, datacenter: str) -> Topology:
         topology = self.config.first_topology(datacenter)
@@ -317,9 +297,6 @@ class World:
 
     def _neighbors(self, name: str) -> list[str]:
         return [other for other in NAMES if other[:2] == name[:2] and other != name and other in self.cores]
-
-    def _now(self) -> Now:
-        return Now(self.now_s, WALL_MS + int(self.now_s * 1000))
 
 
 def owner_of(name: str) -> str:
