@@ -110,7 +110,7 @@ def run(arguments: argparse.Namespace, directory: Path) -> None:
     began = time.perf_counter()
     entry_bytes = fill(stores.values(), arguments.keys, arguments.value_bytes)
     print(f"{arguments.keys:,} keys of {entry_bytes} bytes on {len(names)} nodes: {time.perf_counter() - began:.1f} s")
-    replicas = Replicas(config, "eu", stores)
+    replicas = Replicas(config, stores)
     build(replicas)
     lacking = names[-1]
     # No key twice: a repaired entry is in the node's cache of entries, from which this script removes nothing.

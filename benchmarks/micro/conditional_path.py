@@ -14,7 +14,6 @@ from pathlib import Path
 from random import Random
 from secrets import token_bytes
 
-from crdtkv.node.kernel.events import Durable
 from crdtkv.ring.token import storage_key_of
 from crdtkv.wire.conditional_messages import PUT, RETRY_WITHIN_MS, ConditionalRequest, writes_in
 from crdtkv.wire.messages import Message
@@ -42,8 +41,7 @@ def measure_swaps(nodes: Nodes, operations: int, batch: int) -> float:
         requests = swaps(nodes, name, first, random.sample(nodes.keys[name], batch))
         began, answers = time.process_time(), nodes.answers + batch
         nodes.run(name, requests)
-        while nodes.answers < answers:  # the proposer waits for its own fsync
-            nodes.step(name, [Durable(0)])
+        assert nodes.answers == answers
         spent_s += time.process_time() - began
     return spent_s / operations * 1e6
 

@@ -13,7 +13,6 @@ import cProfile
 import pstats
 import tempfile
 import time
-from dataclasses import replace
 from pathlib import Path
 from random import Random
 from secrets import token_bytes
@@ -22,9 +21,8 @@ from crdtkv.config.loader import load
 from crdtkv.config.model import ClusterConfig
 from crdtkv.ids import identity_of
 from crdtkv.node.assembly import NodeSettings
-from crdtkv.node.core import NodeCore
-from crdtkv.node.kernel.effects import Effects, Sends
-from crdtkv.node.kernel.events import Durable, Event, Now, PeerUp, Received
+from crdtkv.node.kernel.effects import Effects, Publish, SendBus
+from crdtkv.node.kernel.events import Event, Now, Peer, PeerUp, Received
 from crdtkv.node.replica.fence import begin_at_zero
 from crdtkv.ring.hash_ring import HashRing
 from crdtkv.ring.token import storage_key_of
@@ -33,8 +31,8 @@ from crdtkv.wire.client_messages import GetRequest, MutateRequest
 from crdtkv.wire.codec import decode_frame, encode_frame
 from crdtkv.wire.compat.attempts import attempt_id
 from crdtkv.wire.messages import Message
-from crdtkv.wire.node_messages import MembersReply
 from micro.function_calls import Calls
+from tests.scripted_host import ScriptedHost, enrolled
 
 CONFIG = Path(__file__).parents[2] / "datacenters.yaml"
 CLIENT = 1
@@ -46,27 +44,25 @@ def config_of(*datacenters: str) -> ClusterConfig:
     return whole.model_copy(update={"datacenters": {name: whole.datacenters[name] for name in datacenters}})
 
 
-class Nodes:
+class Nodes(ScriptedHost):
     """The three nodes of a data center, which exchange frames directly."""
 
+    adds_ids = False  # `puts` makes them, so that they are decoded too
+
     def __init__(self, directory: Path, config: ClusterConfig, datacenter: str = "eu") -> None:
-        first = config.first_topology(datacenter)
-        entered = [replace(node, incarnation=f"{number:016x}") for number, node in enumerate(first.nodes)]
-        topology = replace(first, nodes=tuple(entered))
-        self.cores: dict[str, NodeCore] = {}
-        for number, node in enumerate(topology.nodes):
-            settings = NodeSettings(config, datacenter, node.name, topology, number)
-            store = RocksStore(directory / node.name)
-            begin_at_zero(store)
-            self.cores[node.name] = NodeCore(settings, store, Random(number), now())
-        for name, core in self.cores.items():
-            others = [other for other in self.cores if other != name]
-            core.handle([PeerUp(other) for other in others], now())
-            core.handle([Received(other, 1, [MembersReply([])]) for other in others], now())
-        self.answers = 0
-        self._durable: dict[str, list[Event]] = {}
-        #: The effects of all steps that go to other data centers.
-        self.outside: list[tuple[str, Effects]] = []
+        names = [node.name for node in config.datacenters[datacenter].nodes]
+        super().__init__({name: RocksStore(directory / name) for name in names})
+        self.answers = self.sent_bytes = 0
+        #: What goes to other data centers.
+        self.published: list[tuple[str, Publish]] = []
+        self.bus: list[SendBus] = []
+        topology = enrolled(config.first_topology(datacenter), names.index)
+        for number, name in enumerate(names):
+            begin_at_zero(self.stores[name])
+            self.boot(NodeSettings(config, datacenter, name, topology, number), Random(number))
+            self.processes[name].finish_sync = lambda: None
+            self.arrive(name, *[PeerUp(other) for other in names if other != name])
+        self.flow()
         ring = HashRing(topology)
         self.keys: dict[str, list[bytes]] = {name: [] for name in self.cores}
         for number in range(2000):
@@ -76,38 +72,36 @@ class Nodes:
     def run(self, name: str, requests: list[Message]) -> None:
         """Give a node client requests, and carry frames until all is quiet."""
         frame = decode_frame(encode_frame(1, requests))
-        self.step(name, [Received(CLIENT, frame.epoch, frame.messages)])
+        self.handle(name, Received(CLIENT, frame.epoch, frame.messages))
 
-    def step(self, name: str, events: list[Event]) -> None:
+    def handle(self, name: str, *events: Event) -> None:
         """Give a node events, and carry frames until all is quiet."""
-        arrived = {name: events}
-        while arrived:
-            waiting: list[tuple[str, str | int, bytes]] = []
-            for receiver, some in arrived.items():
-                effects = self.cores[receiver].handle([*self._durable.pop(receiver, ()), *some], now())
-                self.cores[receiver].next_timer()
-                waiting += self._frames(receiver, effects.at_once) + self._release(receiver, effects)
-                if effects.held_publishes or effects.held_bus:
-                    self.outside.append((receiver, effects))
-            arrived = {}
-            for receiver, sender, payload in waiting:
-                frame = decode_frame(payload)
-                arrived.setdefault(receiver, []).append(Received(sender, frame.epoch, frame.messages))
+        self.step(name, *events)
+        self.flow()
 
-    def _release(self, name: str, effects: Effects) -> list[tuple[str, str | int, bytes]]:
-        if effects.after_commit:
-            self._durable[name] = [Durable(effects.after_commit)]  # causes no step of its own, as in `Stepper`
-        return self._frames(name, effects.held)
+    def step(self, name: str, *events: Event) -> Effects:
+        """Make a step, and look for the next timer as the server does."""
+        effects = super().step(name, *events)
+        self.cores[name].next_timer()
+        return effects
 
-    def _frames(self, name: str, sends: Sends) -> list[tuple[str, str | int, bytes]]:
-        frames: list[tuple[str, str | int, bytes]] = []
-        for peer, messages in sends.items():
-            payload = encode_frame(1, messages)
-            if isinstance(peer, int):
-                self.answers += len(decode_frame(payload).messages)
-            else:
-                frames.append((peer, name, payload))
-        return frames
+    def _now(self, name: str = "") -> Now:
+        return now()
+
+    def _send(self, name: str, peer: Peer, messages: list[Message]) -> None:
+        payload = encode_frame(1, messages)
+        frame = decode_frame(payload)
+        if isinstance(peer, int):
+            self.answers += len(frame.messages)
+        else:
+            self.sent_bytes += len(payload)
+            self.arrive(peer, Received(name, frame.epoch, frame.messages))
+
+    def _send_bus(self, name: str, send: SendBus) -> None:
+        self.bus.append(send)
+
+    def _publish(self, name: str, publish: Publish) -> None:
+        self.published.append((name, publish))
 
 
 def now() -> Now:

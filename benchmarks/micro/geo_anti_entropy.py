@@ -11,23 +11,19 @@ Run: python benchmarks geo_anti_entropy [--keys 1000000] [--differences 10,1000,
 """
 
 import argparse
-import heapq
-import time
+import math
 from collections.abc import Mapping
-from dataclasses import replace
-from itertools import count
 from random import Random
 
 from crdtkv.config.model import ClusterConfig
-from crdtkv.node.assembly import NodeSettings
-from crdtkv.node.core import NodeCore
-from crdtkv.node.kernel.events import BusMessage, BusUp, Durable, Event, Now, PeerUp, Received
+from crdtkv.node.kernel.effects import SendBus
+from crdtkv.node.kernel.events import BusMessage, BusUp
 from crdtkv.node.replica.comparison_marks import GIVE
 from crdtkv.node.replica.fence import begin_at_zero
 from crdtkv.node.replica.key_index import is_indexed
 from crdtkv.storage.memory import MemoryStore
 from crdtkv.storage.store import Store
-from crdtkv.wire.codec import decode_frame, encode_frame
+from micro.repair.replicas import Replicas
 from micro.repair.rows import differing, fill, lose
 
 COLUMNS = ("us lacks", "bytes", "messages", "exchanges", "CPU", "elapsed")
@@ -46,43 +42,24 @@ def configuration(names: list[str], **sections: object) -> ClusterConfig:
     return ClusterConfig.model_validate({"datacenters": datacenters, **quiet, **sections})
 
 
-class DataCenters:
+class DataCenters(Replicas):
     """The nodes of `eu` and `us`, and the messages under way."""
 
     def __init__(self, config: ClusterConfig, delay_s: float, stores: Mapping[str, Store]) -> None:
-        self.stores = stores
+        for store in stores.values():
+            begin_at_zero(store)
+        super().__init__(config, {**stores})
         self.delay_s = delay_s
         self.bytes_sent = self.messages = 0
-        self.cpu_s = 0.0
-        self._began, self._skipped_s = time.perf_counter(), 0.0
-        self._numbers = count()
-        self._arriving: list[tuple[float, int, str, Event]] = []
-        self.cores: dict[str, NodeCore] = {}
-        for number, name in enumerate(stores, 1):
-            topology = config.first_topology(name[:2])
-            for node in topology.nodes:
-                incarnation = f"{list(stores).index(node.name) + 1:016x}"
-                topology = topology.with_node(replace(node, incarnation=incarnation))
-            settings = NodeSettings(config, name[:2], name, topology, number)
-            begin_at_zero(stores[name])
-            self.cores[name] = NodeCore(settings, stores[name], Random(number), self._now())
         for name in stores:
-            for other in stores:
-                if other[:2] == name[:2] and other != name:
-                    self._put(0.0, name, PeerUp(other))
-            self._put(0.0, name, BusUp())
-        self._run(lambda: all(core.parts.anti_entropy.is_built for core in self.cores.values()))
-        self._run(lambda: all(map(is_indexed, stores.values())))
-
-    @property
-    def elapsed_s(self) -> float:
-        """Seconds on the nodes' clock."""
-        return time.perf_counter() - self._began + self._skipped_s
+            self.arrive(name, BusUp())
+        self.run_until(lambda: all(core.parts.anti_entropy.is_built for core in self.cores.values()), math.inf)
+        self.run_until(lambda: all(map(is_indexed, stores.values())), math.inf)
 
     @property
     def exchanges(self) -> int:
         """How many exchanges have begun."""
-        return sum(core.stats.counters.get("geo_exchanges", 0) for core in self.cores.values())
+        return self.counted("geo_exchanges")
 
     def repair(self, numbers: list[int], what: str) -> str:
         """Let every node of `eu` hold a session; return a row of the table."""
@@ -92,7 +69,7 @@ class DataCenters:
         mine = [core.parts.marks for name, core in self.cores.items() if name[:2] == "eu"]
         for marks in mine:
             marks.set("us", GIVE)
-        self._run(lambda: not any(map(len, mine)))
+        self.run_until(lambda: not any(map(len, mine)), math.inf)
         elapsed_s = self.elapsed_s - began_s
         left = sum(1 for _ in differing(self.stores.values(), numbers))
         assert not left, f"{left} keys differ"
@@ -106,40 +83,10 @@ class DataCenters:
         )
         return f"| {' | '.join(cells)} |"
 
-    def _now(self) -> Now:
-        return Now(self.elapsed_s, time.time_ns() // 1_000_000)
-
-    def _put(self, after_s: float, name: str, event: Event) -> None:
-        heapq.heappush(self._arriving, (self.elapsed_s + after_s, next(self._numbers), name, event))
-
-    def _run(self, is_done) -> None:  # type: ignore[no-untyped-def]
-        while not is_done():
-            timers = {name: at_s for name, core in self.cores.items() if (at_s := core.next_timer()) is not None}
-            next_s = min([*timers.values(), *(item[0] for item in self._arriving[:1])])
-            self._skipped_s += max(0.0, next_s - self.elapsed_s)
-            events: dict[str, list[Event]] = {name: [] for name, at_s in timers.items() if at_s <= self.elapsed_s}
-            while self._arriving and self._arriving[0][0] <= self.elapsed_s:
-                _, _, name, event = heapq.heappop(self._arriving)
-                events.setdefault(name, []).append(event)
-            for name, some in events.items():
-                self._step(name, some)
-
-    def _step(self, name: str, events: list[Event]) -> None:
-        began = time.process_time()
-        effects = self.cores[name].handle(events, self._now())
-        self.stores[name].sync()
-        self.cpu_s += time.process_time() - began
-        if effects.after_commit:
-            self._put(0.0, name, Durable(effects.after_commit))
-        for sends in (effects.at_once, effects.held):
-            for peer, messages in sends.items():
-                if isinstance(peer, str):
-                    frame = decode_frame(encode_frame(1, messages))
-                    self._put(0.0, peer, Received(name, self.cores[name].topology.epoch, frame.messages))
-        for send in effects.held_bus:
-            self.bytes_sent += len(send.payload)
-            self.messages += 1
-            self._put(self.delay_s, send.node, BusMessage(send.payload, name[:2]))
+    def _send_bus(self, name: str, send: SendBus) -> None:
+        self.bytes_sent += len(send.payload)
+        self.messages += 1
+        self._delayed.append((self.elapsed_s + self.delay_s, send.node, BusMessage(send.payload, name[:2])))
 
 
 def main() -> None:

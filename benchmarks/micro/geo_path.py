@@ -17,7 +17,7 @@ from itertools import cycle
 from pathlib import Path
 from random import Random
 
-from crdtkv.node.kernel.events import BusMessage, BusUp, Event, Published, StreamMessage
+from crdtkv.node.kernel.events import BusMessage, BusUp, Published, StreamMessage
 from crdtkv.wire.messages import Message
 from micro.core_path import Nodes, config_of, measure, puts
 from micro.function_calls import Calls
@@ -35,20 +35,20 @@ class DataCenters:
         self.seconds = {"eu": 0.0, "us": 0.0}
         for nodes in (self.eu, self.us):
             for name in nodes.cores:
-                nodes.step(name, [BusUp()])
+                nodes.handle(name, BusUp())
 
     def put(self, name: str, requests: list[Message]) -> None:
         """Give a node of `eu` puts; let both data centers work until all is confirmed."""
         began = time.process_time()
         self.eu.run(name, requests)
         self.seconds["eu"] += time.process_time() - began
-        while self.eu.outside:
+        while self.eu.published:
             began = time.process_time()
             sent = self._published()
             between = time.process_time()
             self.seconds["eu"] += between - began
             for message in sent:
-                self.us.step(next(self._appliers), [message])
+                self.us.handle(next(self._appliers), message)
             ended = time.process_time()
             self.seconds["us"] += ended - between
             self._confirm()
@@ -57,21 +57,18 @@ class DataCenters:
     def _published(self) -> list[StreamMessage]:
         """Let the stream take all batches; return them as its messages."""
         sent: list[StreamMessage] = []
-        outside, self.eu.outside = self.eu.outside, []
-        for name, effects in outside:
-            answers: list[Event] = []
-            for publish in effects.held_publishes:
-                self._handles += 1
-                sent.append(StreamMessage("eu", self._handles, publish.payload))
-                answers.append(Published(publish.number, True))
-            self.eu.step(name, answers)
+        published, self.eu.published = self.eu.published, []
+        for name, publish in published:
+            self._handles += 1
+            sent.append(StreamMessage("eu", self._handles, publish.payload))
+            self.eu.arrive(name, Published(publish.number, True))
+        self.eu.flow()
         return sent
 
     def _confirm(self) -> None:
-        outside, self.us.outside = self.us.outside, []
-        for _, effects in outside:
-            for confirmation in effects.held_bus:
-                self.eu.step(confirmation.node, [BusMessage(confirmation.payload, "us")])
+        confirmations, self.us.bus = self.us.bus, []
+        for confirmation in confirmations:
+            self.eu.handle(confirmation.node, BusMessage(confirmation.payload, "us"))
 
 
 def measure_both(both: DataCenters, operations: int, batch: int) -> dict[str, float]:
@@ -81,7 +78,7 @@ def measure_both(both: DataCenters, operations: int, batch: int) -> dict[str, fl
     for first in range(0, operations, batch):
         name = names[first // batch % len(names)]
         keys = [random.choice(both.eu.keys[name]) for _ in range(batch)]
-        both.put(name, puts(first, keys, without_ids=True))
+        both.put(name, puts(first, keys, without_ids=False))
     return {name: seconds / operations * 1e6 for name, seconds in both.seconds.items()}
 
 
@@ -95,10 +92,10 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as directory:
         alone = Nodes(Path(directory) / "alone", config_of("eu"))
         both = DataCenters(Path(directory))
-        measure(alone, "put", 4000, arguments.batch, True)
+        measure(alone, "put", 4000, arguments.batch, False)
         measure_both(both, 4000, arguments.batch)
         profile = cProfile.Profile()
-        print(f"eu alone: {measure(alone, 'put', arguments.operations, arguments.batch, True):.1f} µs per put")
+        print(f"eu alone: {measure(alone, 'put', arguments.operations, arguments.batch, False):.1f} µs per put")
         if arguments.profile:
             profile.enable()
         cost = measure_both(both, arguments.operations, arguments.batch)

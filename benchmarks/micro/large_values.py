@@ -24,7 +24,6 @@ from crdtkv.encoding import cbor
 from crdtkv.ids import identity_of
 from crdtkv.local.cluster import LocalCluster
 from crdtkv.local.ports import on_free_ports
-from crdtkv.node.kernel.effects import Sends
 from crdtkv.ring.token import storage_key_of
 from crdtkv.wire.client_messages import MutateRequest
 from micro.core_path import CONFIG, Nodes, config_of
@@ -41,21 +40,11 @@ KINDS: dict[str, Arguments] = {
 }
 
 
-class Counted(Nodes):
-    """Three nodes, and the bytes they send each other."""
-
-    sent_bytes = 0
-
-    def _frames(self, name: str, sends: Sends) -> list[tuple[str, str | int, bytes]]:
-        frames = super()._frames(name, sends)
-        self.sent_bytes += sum(len(payload) for _, _, payload in frames)
-        return frames
-
-
 def in_process(kind: str, size: int, operations: int) -> str:
     """Return a row: entry bytes, CPU per operation, bytes between nodes per operation."""
     with tempfile.TemporaryDirectory() as directory:
-        nodes = Counted(Path(directory), config_of("eu"))
+        nodes = Nodes(Path(directory), config_of("eu"))
+        nodes.adds_ids = True
         identity = identity_of("default", kind, "large")
         first = nodes.cores["eu-1"].parts.kernel.cluster.ring.preference_list(storage_key_of(identity))[0]
 

@@ -76,7 +76,7 @@ def _median_cost(lacking: NodeCore, stores: dict[str, CountingStore], mend: Mend
 
 
 def _local(config: ClusterConfig, stores: dict[str, CountingStore]) -> tuple[dict[str, NodeCore], Mend]:
-    replicas = Replicas(config, "eu", {**stores})
+    replicas = Replicas(config, {**stores})
     parts = [core.parts.anti_entropy for core in replicas.cores.values()]
     replicas.run_until(lambda: all(part.is_built for part in parts) and all(map(is_indexed, stores.values())), 3000)
 

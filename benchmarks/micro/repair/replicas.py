@@ -1,28 +1,26 @@
-"""`Replicas`: the cores of one data center in one process, which exchange encoded frames.
+"""`Replicas`: node cores in one process, which exchange encoded frames, on a clock that measures their work.
 
-It is a host as the server is one: all frames that have arrived are one step, held effects leave after a commit and a
-sync, frames are cut and checked by the real codec. It has no network and no waiting: the clock advances with the work
-that is really done here, and skips every pause in which no node has work. So timeouts occur as they would, `busy` is
-the work, and `elapsed_s` is what one machine would need, pauses included.
+There is no network and no waiting: the clock advances with the work that is really done here, and skips every pause in
+which no node has work. So timeouts occur as they would, `busy` is the work, and `elapsed_s` is what one machine would
+need, pauses included.
 """
 
 import time
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, field, replace
+from contextlib import contextmanager
+from dataclasses import dataclass, field
 from random import Random
 
 from crdtkv.config.model import ClusterConfig
 from crdtkv.node.assembly import NodeSettings
-from crdtkv.node.core import NodeCore
-from crdtkv.node.kernel.effects import Sends
-from crdtkv.node.kernel.events import Durable, Event, Now, PeerUp, Received
+from crdtkv.node.kernel.effects import Effects
+from crdtkv.node.kernel.events import Event, Now, Peer, PeerUp
 from crdtkv.storage.store import Store
-from crdtkv.wire.codec import decode_frame
-from crdtkv.wire.frames import FrameSplitter
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import GiveEntries, LeafReply, MembersPush, MembersReply
 from crdtkv.wire.outgoing import packed
+from tests.scripted_host import ScriptedHost, enrolled, received
 
 GOSSIP = (MembersPush, MembersReply)
 
@@ -48,28 +46,22 @@ class Traffic:
                     self.entry_bytes += sum(map(_entry_bytes, entries))
 
 
-class Replicas:
-    """The nodes of one data center, whose replicas all hold everything."""
+class Replicas(ScriptedHost):
+    """Nodes that all hold everything. The name of each begins with its data center."""
 
-    def __init__(self, config: ClusterConfig, datacenter: str, stores: dict[str, Store]) -> None:
-        self.stores = stores
-        self.traffic = Traffic()
-        self.busy_s = dict.fromkeys(stores, 0.0)
-        self.cpu_s = 0.0
-        self.longest_step_s = 0.0
+    def __init__(self, config: ClusterConfig, stores: dict[str, Store]) -> None:
+        super().__init__(stores)
+        self.forget_measured()
+        #: Messages between data centers, in the order of their arrival times.
+        self._delayed: deque[tuple[float, str, Event]] = deque()
         self._began = time.perf_counter()
         self._skipped_s = 0.0
         self._looked_at = 0
-        first = config.first_topology(datacenter)
-        entered = [replace(node, incarnation=f"{number:016x}") for number, node in enumerate(first.nodes, 1)]
-        topology = replace(first, nodes=tuple(entered))
-        self.cores: dict[str, NodeCore] = {}
-        for number, (name, store) in enumerate(stores.items(), 1):
-            settings = NodeSettings(config, datacenter, name, topology, number)
-            self.cores[name] = NodeCore(settings, store, Random(number), self._now())
-        self._inbox: dict[str, list[Event]] = {
-            name: [PeerUp(other) for other in stores if other != name] for name in stores
-        }
+        numbers = {node.name: number for number, node in enumerate(config.nodes, 1)}
+        for name in stores:
+            topology = enrolled(config.first_topology(name[:2]), numbers.__getitem__)
+            self.boot(NodeSettings(config, name[:2], name, topology, numbers[name]), Random(numbers[name]))
+            self.arrive(name, *[PeerUp(other) for other in stores if other != name and other[:2] == name[:2]])
 
     @property
     def elapsed_s(self) -> float:
@@ -79,7 +71,7 @@ class Replicas:
     @property
     def exchanges(self) -> int:
         """How many exchanges have begun on all nodes."""
-        return sum(core.parts.kernel.step.stats.counters.get("merkle_exchanges", 0) for core in self.cores.values())
+        return self.counted("merkle_exchanges")
 
     @property
     def are_equal(self) -> bool:
@@ -103,11 +95,16 @@ class Replicas:
         while not is_done():
             if self.elapsed_s > give_up_s:
                 raise TimeoutError(f"not so after {within_s:g} s")
-            due = [name for name in self.cores if self._inbox[name] or self._timer(name) <= self.elapsed_s]
-            if not due:
-                self._skipped_s += max(0.0, min(map(self._timer, self.cores)) - self.elapsed_s)
-            for name in due:
-                self._step(name)
+            timers = self.timers()
+            for name, at_s in timers.items():
+                if at_s <= self.elapsed_s:
+                    self.arrive(name)
+            while self._delayed and self._delayed[0][0] <= self.elapsed_s:
+                self.arrive(*self._delayed.popleft()[1:])
+            has_synced = self._end_syncs()
+            if not (self._deliver() or has_synced):
+                next_s = min(*timers.values(), self._delayed[0][0] if self._delayed else give_up_s)
+                self._skipped_s += max(0.0, next_s - self.elapsed_s)
 
     def forget_measured(self) -> None:
         """Begin to count anew."""
@@ -116,34 +113,33 @@ class Replicas:
         self.cpu_s = 0.0
         self.longest_step_s = 0.0
 
-    def _timer(self, name: str) -> float:
-        at_s = self.cores[name].next_timer()
-        return at_s if at_s is not None else float("inf")
+    def step(self, name: str, *events: Event) -> Effects:
+        """Make a step, and measure it."""
+        with self._measuring(name):
+            return super().step(name, *events)
 
-    def _now(self) -> Now:
+    def end_sync(self, name: str) -> None:
+        """Sync a store, and measure it."""
+        with self._measuring(name):
+            super().end_sync(name)
+
+    def _now(self, name: str = "") -> Now:
         return Now(self.elapsed_s, time.time_ns() // 1_000_000)
 
-    def _step(self, name: str) -> None:
+    @contextmanager
+    def _measuring(self, name: str) -> Iterator[None]:
         began, cpu_s = time.perf_counter(), time.process_time()
-        core = self.cores[name]
-        events, self._inbox[name] = self._inbox[name], []
-        effects = core.handle(events, self._now())
-        self._send(name, effects.at_once)
-        if effects.after_commit:
-            self.stores[name].sync()
-            self._inbox[name].append(Durable(effects.after_commit))
-        self._send(name, effects.held)
+        yield
         took_s = time.perf_counter() - began
         self.busy_s[name] += took_s
         self.cpu_s += time.process_time() - cpu_s
         self.longest_step_s = max(self.longest_step_s, took_s)
 
-    def _send(self, sender: str, sends: Sends) -> None:
-        for receiver, messages in sends.items():
-            if isinstance(receiver, str):
-                data = b"".join(packed(self.cores[sender].topology.epoch, messages).frames)
-                self.traffic.note(sender, receiver, messages, len(data))
-                self._inbox[receiver] += _received(sender, data)
+    def _send(self, name: str, peer: Peer, messages: list[Message]) -> None:
+        if isinstance(peer, str):
+            data = b"".join(packed(self.cores[name].topology.epoch, messages).frames)
+            self.traffic.note(name, peer, messages, len(data))
+            self.arrive(peer, *received(name, data))
 
 
 def _entry_bytes(item: object) -> int:
@@ -151,9 +147,3 @@ def _entry_bytes(item: object) -> int:
         case [_, bytes() as entry]:
             return len(entry)
     return 0
-
-
-def _received(sender: str, data: bytes) -> Iterator[Received]:
-    for payload in FrameSplitter().feed(data):
-        frame = decode_frame(payload)
-        yield Received(sender, frame.epoch, frame.messages)
