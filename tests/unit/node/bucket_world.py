@@ -13,6 +13,7 @@ from crdtkv.storage import rows
 from crdtkv.storage.store import scan_all
 from crdtkv.wire.bucket_messages import BucketRequest
 from crdtkv.wire.client_messages import EntriesReply, ErrorReply, GetRequest, MutateReply, MutateRequest
+from crdtkv.wire.conditional_messages import RETRY_WITHIN_MS, ConditionalRequest, writes_in
 from crdtkv.wire.node_messages import MembersReply
 from tests.unit.node.several_nodes import CLIENT, STEP_S
 from tests.unit.node.two_datacenters import NAMES, World
@@ -125,3 +126,36 @@ class BucketWorld(World):
     def _epoch(self, name):
         """Stamp a frame as late as possible, as a link does after an fsync."""
         return self.cores[name].topology.epoch if name in self.cores else super()._epoch(name)
+
+
+CONFIGURED = {BUCKET: {}}
+
+
+def traces_on(world, name):
+    """Return the rows that name the bucket, other than metadata."""
+    found = scan_all(world.stores[name], b"", b"\xff")
+    return [row for row, value in found if row[:1] not in b"mu" and BUCKET.encode() + b"\0" in row + value]
+
+
+def recreate(world, at="eu-1"):
+    assert world.change("drop", at=at) is None
+    assert world.change("create", at=at) is None
+    world.settle(2)
+    assert world.put("new", at=at)
+
+
+def assert_only_new(world):
+    world.complete()
+    world.settle(10)
+    assert [world.keys_on(name) for name in NAMES] == [["new"]] * 6
+    assert not any(core.status()["hints"] or core.status()["outbox_rows"] for core in world.cores.values())
+
+
+KEY = identity_of(BUCKET, "register", "k")
+
+
+def swap_of(world, shown=None, keeps_ttl=False, key=KEY):
+    """Return a conditional put that expects an entry, or none."""
+    operation_id = len(world.outcomes).to_bytes(16, "big")
+    expected, begin_by_ms = writes_in(shown and shown.state), int(world.now_s * 1000) + RETRY_WITHIN_MS
+    return ConditionalRequest(0, key, "put", b"\1", expected, 0, 5000, None, keeps_ttl, operation_id, 1, begin_by_ms)

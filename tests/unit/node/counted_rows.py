@@ -3,12 +3,14 @@
 from collections import Counter
 from dataclasses import replace
 
-from crdtkv.ids import identity_prefix
+from crdtkv.causality.dot import Dot
+from crdtkv.crdt.causal import Event
+from crdtkv.crdt.entry import Entry
+from crdtkv.ids import identity_of, identity_prefix
 from crdtkv.node.kernel.events import Durable, Received, TopologyChanged
 from crdtkv.sim.monitors.derived_rows import mismatch
 from crdtkv.storage.memory import MemoryStore
-from tests.unit.node.several_nodes import CLIENT, Cluster, config
-from tests.unit.node.test_scanning import entry
+from tests.unit.node.several_nodes import CLIENT, WALL_MS, Cluster, config
 
 HEAD = identity_prefix("default", "register")
 QUIET = {"interval_s": 3600, "rebuild_s": 3600, "read_share": 0}
@@ -85,3 +87,34 @@ class Counted(Cluster):
 
 def numbered(prefix, count):
     return [b"%s%05d" % (prefix, number) for number in range(count)]
+
+
+def entry(name: str, number: int) -> Entry:
+    event = Event(Dot("us-1.00000000000000aa", number), (WALL_MS << 16) + number)
+    return Entry.empty("register").delta("put", [f"{name}{number}".encode()], event, None)
+
+
+def hold(cluster: Cluster, node: str, name: str, number: int) -> None:
+    core = cluster.cores[node]
+    core.parts.replica.merge(core.parts.keys.from_peer(identity_of("default", "register", name)), entry(name, number))
+    core.parts.replica.entries.commits.commit()
+    cluster.stores[node].sync()
+
+
+def store(core, keys, value=None):
+    value = value or entry("v", 1)
+    for key in keys:
+        core.parts.replica.merge(core.parts.keys.from_peer(HEAD + key), value)
+
+
+def compare(cluster, asking, asked, seconds=1):
+    cluster.reads.clear()
+    cluster.cores[asking].parts.anti_entropy.begin_full_comparison(asked)
+    cluster.run(seconds)
+    return not cluster.cores[asking].parts.anti_entropy.full_comparisons
+
+
+def pair(version=3):
+    cluster = Counted(3, version, partitions=1)
+    cluster.stop("eu-3")
+    return cluster, cluster.cores["eu-1"], cluster.cores["eu-2"]

@@ -3,7 +3,7 @@
 import pytest
 
 from crdtkv.wire.client_messages import ErrorReply
-from tests.unit.node.test_datacenter_changes import US_NODES, change
+from tests.unit.node.changing_datacenters import US_NODES, change
 from tests.unit.node.two_datacenters import World
 
 URLS = "nats://a:4222,nats://b:4222"

@@ -2,46 +2,27 @@
 
 from collections.abc import Callable
 from random import Random
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 
 from crdtkv.causality.context import CausalContext
 from crdtkv.causality.dot import Dot
-from crdtkv.config.model import ClusterConfig
 from crdtkv.crdt.causal import Event
 from crdtkv.crdt.entry import Entry
-from crdtkv.encoding import cbor
 from crdtkv.hashing import digest_of
 from crdtkv.ids import identity_of
-from crdtkv.node.attempts.operations import records_in
 from crdtkv.node.replica.replica import Replica
-from crdtkv.node.replica.writes import is_successor
 from crdtkv.ring.token import storage_key_of
 from crdtkv.storage.memory import MemoryStore
 from crdtkv.wire.flat_rows import WRITE_WIDTH
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import Refusal, ReplicaWritten, WriteReplica, WriteReplicas
 from tests.unit.node.one_node import OneNode, identity, to
+from tests.unit.node.playing import OPERATIONS, Playing, check_that_adopting_is_merging, every_mixture
 from tests.unit.node.several_nodes import Cluster, config, is_write
 
-ELEMENTS = [cbor.encode_value(f"e{number}") for number in range(4)]
 NOTHING = bytes(16)
-
-OPERATIONS: dict[str, list[Callable[[Random], tuple[str, list[Any]]]]] = {
-    "register": [lambda random: ("put", [bytes([0x18, random.randrange(24, 256)])]), lambda _: ("delete", [])],
-    "lww": [lambda random: ("put", [bytes([0x18, random.randrange(24, 256)])]), lambda _: ("delete", [])],
-    "counter": [lambda random: ("increment", [random.randint(-3, 3)]), lambda _: ("delete", [])],
-    "set": [lambda random: ("add", [random.choice(ELEMENTS)]), lambda random: ("remove", [random.choice(ELEMENTS)])],
-    "flag": [lambda _: ("enable", []), lambda _: ("disable", [])],
-    "dwflag": [lambda _: ("enable", []), lambda _: ("disable", [])],
-    "map": [
-        lambda random: ("update", [["counter", b"hits"], "increment", random.randint(1, 3)]),
-        lambda random: ("update", [["register", b"name"], "put", random.choice(ELEMENTS)]),
-    ],
-}
-
-every_mixture = pytest.mark.parametrize("type_tags", [*([tag] for tag in OPERATIONS), list(OPERATIONS)], ids="-".join)
 
 
 def play(cluster: Cluster, seed: int, type_tags: list[str]) -> None:
@@ -73,58 +54,6 @@ def play(cluster: Cluster, seed: int, type_tags: list[str]) -> None:
             stored = cluster.stored(random.choice(cluster.homes), key)
             if stored:
                 contexts[key] = Entry.from_bytes(stored).context
-
-
-class Playing(Cluster):
-    """A data center without read repair and anti-entropy, which would bring other messages."""
-
-    def __init__(self, model: ClusterConfig | None = None) -> None:
-        super().__init__(model or config(3, repair={"interval_s": 3600, "rebuild_s": 3600, "read_share": 0}))
-
-    def everything(self) -> dict[str, object]:
-        """Return all rows of all nodes, their Merkle roots and their clocks."""
-        return {
-            name: (
-                # The journal and snapshots of the trees depend on how writes were grouped into commits.
-                # The order of the operation records of a step depends on how they were grouped into messages.
-                [
-                    (row, sorted(records_in(value)) if row[:1] == b"p" else value)
-                    for row, value in self.stores[name].scan(b"", b"\xff", 10_000)
-                    if row[:1] not in b"rs"
-                ],
-                core.parts.anti_entropy.roots(),
-                core.parts.replica.clock.last,
-                sorted((held.digest, held.is_noted) for held in core.parts.replica.entries._cache._held.values()),
-            )
-            for name, core in self.cores.items()
-        }
-
-
-P = TypeVar("P", bound=Playing)
-
-
-def check_that_adopting_is_merging(
-    monkeypatch: pytest.MonkeyPatch, begin: Callable[[], P], plays: Callable[[P, int, list[str]], None], tags: list[str]
-) -> None:
-    """Play the same with and without adopting; check that all nodes hold the same, and that most writes are adopted."""
-    adopt = Replica._adopt
-    for seed in range(6):
-        adopted: list[bool] = []
-
-        def counted(self: Replica, *arguments: Any, adopted: list[bool] = adopted) -> bool:
-            adopted.append(adopt(self, *arguments))
-            return adopted[-1]
-
-        monkeypatch.setattr(Replica, "_adopt", counted)
-        monkeypatch.setattr("crdtkv.node.replica.replica.is_successor", is_successor)
-        adopting = begin()
-        plays(adopting, seed, tags)
-        monkeypatch.setattr(Replica, "_adopt", lambda *_: False)
-        monkeypatch.setattr("crdtkv.node.replica.replica.is_successor", lambda *_: False)
-        merging = begin()
-        plays(merging, seed, tags)
-        assert adopting.everything() == merging.everything()
-        assert adopted.count(True) >= 10, "most writes find the entry that they were made on"
 
 
 @pytest.mark.long

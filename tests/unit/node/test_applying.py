@@ -16,8 +16,8 @@ from crdtkv.wire.codec import decode_frame, encode_frame
 from crdtkv.wire.datacenter_messages import Confirm, GeoBatch
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import APPLY_WIDTH, ApplyEntries, MembersPush, Refusal, ReplicaWritten, WriteReplica
+from tests.unit.node.playing import OPERATIONS, Playing, check_that_adopting_is_merging, every_mixture
 from tests.unit.node.several_nodes import WALL_MS, Cluster, config
-from tests.unit.node.test_adopting import OPERATIONS, Playing, check_that_adopting_is_merging, every_mixture
 
 QUIET = {"interval_s": 3600, "rebuild_s": 3600, "read_share": 0}
 US = actor_name("us-1", 7)

@@ -13,9 +13,8 @@ from crdtkv.operations.host_checks import highest_bucket_factor
 from crdtkv.server.backups import ABOUT, STORE
 from crdtkv.storage.rocks import RocksStore
 from crdtkv.storage.store import scan_all
-from tests.unit.node.bucket_world import EU, US, BucketWorld, hold_up_purge
-from tests.unit.node.test_bucket_lifecycle import CONFIGURED, recreate
-from tests.unit.node.test_datacenter_changes import add_us
+from tests.unit.node.bucket_world import CONFIGURED, EU, US, BucketWorld, hold_up_purge, recreate
+from tests.unit.node.changing_datacenters import add_us
 
 
 @pytest.mark.parametrize("has_heard", [False, True])

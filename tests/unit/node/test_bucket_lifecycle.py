@@ -6,27 +6,28 @@ import pytest
 
 from crdtkv.ids import identity_of, identity_prefix
 from crdtkv.node.kernel.events import Received, TopologyChanged
-from crdtkv.storage.store import scan_all
 from crdtkv.wire.bucket_messages import BucketRequest
 from crdtkv.wire.client_messages import InspectRequest, MutateRequest, ScanRequest
 from crdtkv.wire.node_messages import ReadPartition, Refusal, WriteReplica
-from tests.unit.node.bucket_world import BUCKET, EU, US, BucketWorld, hold_up_purge
+from tests.unit.node.bucket_world import (
+    BUCKET,
+    CONFIGURED,
+    EU,
+    US,
+    BucketWorld,
+    assert_only_new,
+    hold_up_purge,
+    recreate,
+    traces_on,
+)
 from tests.unit.node.several_nodes import CLIENT
 from tests.unit.node.two_datacenters import NAMES
-
-CONFIGURED = {BUCKET: {}}
 
 
 def options_on_all(world):
     (first, *others) = [world.described(name)["options"] for name in NAMES]
     assert others == [first] * 5
     return first
-
-
-def traces_on(world, name):
-    """Return the rows that name the bucket, other than metadata."""
-    found = scan_all(world.stores[name], b"", b"\xff")
-    return [row for row, value in found if row[:1] not in b"mu" and BUCKET.encode() + b"\0" in row + value]
 
 
 def test_a_new_bucket_reaches_all_nodes_and_survives_their_restart():
@@ -134,20 +135,6 @@ def test_a_drop_deletes_entries_hints_and_outbox_rows_of_its_bucket_only():
     assert [traces_on(world, name) for name in NAMES] == [[]] * 6
     assert [world.keys_on(name, "orders2") for name in NAMES] == [["kept"]] * 6
     assert not world.counted("merkle_trees_corrected")
-
-
-def recreate(world, at="eu-1"):
-    assert world.change("drop", at=at) is None
-    assert world.change("create", at=at) is None
-    world.settle(2)
-    assert world.put("new", at=at)
-
-
-def assert_only_new(world):
-    world.complete()
-    world.settle(10)
-    assert [world.keys_on(name) for name in NAMES] == [["new"]] * 6
-    assert not any(core.status()["hints"] or core.status()["outbox_rows"] for core in world.cores.values())
 
 
 @pytest.mark.parametrize("is_restarted", [False, True])

@@ -19,9 +19,18 @@ from crdtkv.wire.bucket_messages import BucketRequest
 from crdtkv.wire.client_messages import DatacenterRequest, ErrorReply, MutateReply, MutateRequest
 from crdtkv.wire.conditional_messages import RETRY_WITHIN_MS, Accept, Commit, ConditionalRequest, Inherit
 from crdtkv.wire.node_messages import HandOff
-from tests.unit.node.bucket_world import BUCKET, EU, US, BucketWorld, hold_up_purge
+from tests.unit.node.bucket_world import (
+    BUCKET,
+    CONFIGURED,
+    EU,
+    US,
+    BucketWorld,
+    assert_only_new,
+    hold_up_purge,
+    recreate,
+    traces_on,
+)
 from tests.unit.node.several_nodes import CLIENT, Ring
-from tests.unit.node.test_bucket_lifecycle import CONFIGURED, assert_only_new, recreate, traces_on
 from tests.unit.node.two_datacenters import NAMES
 
 

@@ -12,9 +12,8 @@ from crdtkv.node.replica.recent_deltas import CHANGES_MAX, RecentDeltas
 from crdtkv.wire.client_messages import MutateReply
 from crdtkv.wire.node_messages import WriteReplica
 from crdtkv.wire.table import weight_of
+from tests.unit.node.offering import B, C, HotSet, K, members, outcomes
 from tests.unit.node.several_nodes import is_write
-from tests.unit.node.test_combined_adds import HotSet, members, outcomes
-from tests.unit.node.test_offers import B, C, K
 
 NAMES = "abcdefgh"
 LARGE = 2000

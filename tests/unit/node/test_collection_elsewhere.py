@@ -18,8 +18,8 @@ from crdtkv.wire.client_messages import MutateRequest
 from crdtkv.wire.codec import decode_frame, encode_frame
 from crdtkv.wire.datacenter_messages import BusSender, Confirm, GeoBatch, GeoWrite
 from crdtkv.wire.node_messages import DropTombstones, GiveEntries, TombstonesReply, TombstonesRequest
+from tests.unit.node.changing_datacenters import change
 from tests.unit.node.several_nodes import CLIENT, GRACE_S
-from tests.unit.node.test_datacenter_changes import change
 from tests.unit.node.two_datacenters import NAMES, World
 
 KEY = identity_of("default", "register", "cart")

@@ -5,74 +5,21 @@ from dataclasses import replace
 import pytest
 
 from crdtkv.causality.hybrid_clock import from_wall_ms
-from crdtkv.crdt.entry import Entry
 from crdtkv.encoding.cbor import encode_value
-from crdtkv.ids import identity_of
-from crdtkv.node.attempts.operations import Operations
 from crdtkv.node.kernel.events import PeerDown, Received
 from crdtkv.node.write.adds import ELEMENTS_MAX
 from crdtkv.ring.token import storage_key_of
 from crdtkv.storage import rows
-from crdtkv.wire.client_messages import MutateReply
 from crdtkv.wire.codec import encode_frame
 from crdtkv.wire.compat.attempts import attempt_id
 from crdtkv.wire.node_messages import FindOperation, Refusal, ReplicaWritten, WriteReplica
+from tests.unit.node.offering import B, C, HotSet, K, members, outcomes
 from tests.unit.node.several_nodes import WALL_MS, is_write
-from tests.unit.node.test_offers import B, C, K, Offering
-
-FILLING = [encode_value(f"member-{number:03}") for number in range(200)]
-
-
-class HotSet(Offering):
-    """Three nodes that hold a large set."""
-
-    def __init__(self, type_tag="set"):
-        super().__init__()
-        self.key = identity_of("default", type_tag, "hot")
-        self.mutate("add", *FILLING, key=self.key, at=K)
-        self.sent.clear()
-
-    def add(self, name, *elements, **options):
-        """Return a request that adds elements, by default its own name."""
-        return self.request(name, key=self.key, what=("add", *map(encode_value, elements or [name])), **options)
-
-    def adds(self, *names):
-        return [self.add(name) for name in names]
-
-    def entry(self):
-        [stored] = {self.stored(name, self.key) for name in self.cores}
-        return Entry.from_bytes(stored)
-
-    def added(self):
-        """Return the counters of the new members, which all replicas must agree on."""
-        groups = self.entry().state.groups
-        return {member: [dot.counter for dot in groups[member]] for member in groups if member not in FILLING}
-
-    def offers(self):
-        return [message for receiver, message in self.writes_sent() if receiver == B]
-
-    def recorded(self, node, name):
-        on_disk = Operations(self.cores[node].parts.kernel, self.stores[node])
-        return on_disk.find(name.encode().ljust(16)).counter
-
-    def in_flight(self):
-        return len(self.cores[K].parts.kernel.calls)
 
 
 @pytest.fixture
 def cluster():
     return HotSet()
-
-
-def outcomes(answers):
-    """Return the counter or the error code of each answer, in the order of the requests."""
-    return [
-        one.counter if isinstance(one, MutateReply) else one.code for one in sorted(answers, key=lambda one: one.id)
-    ]
-
-
-def members(**counters):
-    return {encode_value(name): [counter] for name, counter in counters.items()}
 
 
 @pytest.mark.parametrize("type_tag", ["set", "gset"])

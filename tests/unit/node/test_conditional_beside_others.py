@@ -11,20 +11,12 @@ from crdtkv.crdt.entry import Entry
 from crdtkv.ids import identity_of
 from crdtkv.node.kernel.events import Received
 from crdtkv.wire.client_messages import GetRequest, MutateReply, MutateRequest
-from crdtkv.wire.conditional_messages import RETRY_WITHIN_MS, ConditionalReply, ConditionalRequest, writes_in
+from crdtkv.wire.conditional_messages import ConditionalReply
+from tests.unit.node.bucket_world import KEY, swap_of
 
 from .bucket_world import BUCKET, EU, US, BucketWorld
 from .several_nodes import CLIENT, WALL_MS
 from .two_datacenters import NAMES
-
-KEY = identity_of(BUCKET, "register", "k")
-
-
-def swap_of(world, shown=None, keeps_ttl=False, key=KEY):
-    """Return a conditional put that expects an entry, or none."""
-    operation_id = len(world.outcomes).to_bytes(16, "big")
-    expected, begin_by_ms = writes_in(shown and shown.state), int(world.now_s * 1000) + RETRY_WITHIN_MS
-    return ConditionalRequest(0, key, "put", b"\1", expected, 0, 5000, None, keeps_ttl, operation_id, 1, begin_by_ms)
 
 
 def write(world, at, operation, ttl_s=0, key=KEY):

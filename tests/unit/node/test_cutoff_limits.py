@@ -9,8 +9,8 @@ from crdtkv.wire.bulk_messages import RestoreEntries
 from crdtkv.wire.client_messages import ErrorReply
 from crdtkv.wire.datacenter_messages import GeoWrite
 
+from .expiring_keys import Key
 from .several_nodes import CLIENT
-from .test_key_expiry import Key
 
 
 @pytest.mark.parametrize(

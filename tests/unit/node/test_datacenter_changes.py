@@ -12,7 +12,6 @@ from crdtkv.node.replica.comparison_marks import EXCHANGE, GIVE
 from crdtkv.ring.token import storage_key_of
 from crdtkv.storage import rows
 from crdtkv.wire.client_messages import (
-    DatacenterRequest,
     EntriesReply,
     ErrorReply,
     GetRequest,
@@ -25,11 +24,10 @@ from crdtkv.wire.client_messages import (
     WatchRequest,
 )
 from crdtkv.wire.messages import Message
+from tests.unit.node.changing_datacenters import EU, US, US_NODES, add_us, ask, change, identity, put
 from tests.unit.node.several_nodes import CLIENT
 from tests.unit.node.two_datacenters import NAMES, World
 
-EU, US = NAMES[:3], NAMES[3:]
-US_NODES = [[name, "127.0.0.1", 7500 + number] for number, name in enumerate(US, 1)]
 OFTEN = {"compare_interval_s": 1}
 
 
@@ -39,37 +37,8 @@ def world() -> World:
     return World(is_us_added=False, geo=OFTEN)
 
 
-def ask(world: World, name: str, request: Any, *fields: Any) -> Message:
-    number = len(world.outcomes) + 1
-    outcome = world.expect(number)
-    world.step(name, Received(CLIENT, 0, [request(number, *fields)]))
-    world.flow()
-    assert outcome.answer is not None
-    return outcome.answer
-
-
-def change(world: World, name: str, kind: str, of: str, *described: Any) -> Message:
-    return ask(world, name, DatacenterRequest, kind, of, *described)
-
-
-def add_us(world: World) -> None:
-    for name in US:
-        assert isinstance(change(world, name, "fill", "us"), StatusReply)
-    for name in EU:  # all of them, as an operator's program does: one of them makes the change
-        assert isinstance(change(world, name, "add", "us", "nats://us:4222", US_NODES), StatusReply)
-
-
-def put(world: World, name: str, key: str, level: str = "LOCAL_QUORUM") -> Message:
-    value = cbor.encode_value("books")
-    return ask(world, name, MutateRequest, identity(key), "put", [value], None, 0, level, 4000)
-
-
 def get(world: World, name: str, key: str, level: str = "LOCAL_QUORUM") -> Message:
     return ask(world, name, GetRequest, [identity(key)], level, 4000)
-
-
-def identity(key: str) -> bytes:
-    return identity_of("default", "register", key)
 
 
 def holders(world: World, key: str) -> list[str]:

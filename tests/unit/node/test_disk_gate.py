@@ -4,12 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from crdtkv.crdt.entry import Entry
 from crdtkv.node.kernel.effects import AckStream
 from crdtkv.node.kernel.events import (
     BusUp,
     ClientGone,
-    Fetched,
     PeerDown,
     PeerUp,
     Received,
@@ -20,14 +18,12 @@ from crdtkv.node.replica import disk_gate
 from crdtkv.ring.partition_set import to_bits
 from crdtkv.ring.token import partition_at, storage_key_of
 from crdtkv.storage import rows
-from crdtkv.storage.gauge import NeverBlocks
 from crdtkv.wire.client_messages import (
     EntriesReply,
     ErrorReply,
     GetRequest,
     InspectRequest,
     MutateReply,
-    MutateRequest,
     RangeRequest,
     ScanReply,
     ScanRequest,
@@ -58,67 +54,12 @@ from crdtkv.wire.node_messages import (
     WriteReplicas,
 )
 from crdtkv.wire.table import ROWS
+from tests.unit.node.slow_node import COLD, HOT, PEER, SlowNode, put, row_of
 
-from .one_node import CLIENT, OneNode, identity, to
+from .one_node import CLIENT, identity, to
 
-COLD, HOT, PEER = identity("cold"), identity("hot"), "eu-2"
 PREFIX = identity("c")
 PARTITION = partition_at(COLD, 64)
-
-
-def row_of(key):
-    return rows.data_row(storage_key_of(key))
-
-
-class Disk(NeverBlocks):
-    """A gauge that the test sets."""
-
-    def __init__(self):
-        self.cold = set()
-        self.stalls = False
-
-    def is_cold(self, row):
-        return row in self.cold
-
-    def is_stalled(self):
-        return self.stalls
-
-
-class SlowNode(OneNode):
-    """A node with two stored keys, of which one is cold. `wanted` are the rows that its host should read."""
-
-    def __init__(self):
-        self.disk = Disk()
-        super().__init__(gauge=self.disk)
-        self.put("cold", "old", "ONE")  # no other replica answers
-        self.put("hot", "hot", "ONE")
-        self.sync()
-        self.entry = self.store.get(row_of(COLD))
-        self.core.parts.replica.entries.forget_cached()
-        self.disk.is_slow, self.disk.cold = True, {row_of(COLD)}
-        self.committed = self.store.get
-        self.store.get = self._get
-
-    def _get(self, row):
-        assert row not in self.disk.cold, "a step waits for the disk"
-        return self.committed(row)
-
-    def read(self):
-        """Read the wanted rows, as the host does."""
-        wanted, self.wanted[:] = [*self.wanted], []
-        return Fetched(wanted, [self.committed(row) for row in wanted])
-
-    def value(self, key=COLD):
-        return Entry.from_bytes(self.committed(row_of(key))).state.siblings()[0].value
-
-    @property
-    def is_idle(self):
-        gate = self.core.parts.gate
-        return not (len(gate) or gate._ahead.slots or gate._writing or gate.waiting_bytes)
-
-
-def put(number, key, value):
-    return MutateRequest(number, key, "put", [value], None, 0, "ONE", 5000)
 
 
 def watch(cursor):

@@ -11,9 +11,9 @@ from crdtkv.ring.token import storage_key_of
 from crdtkv.wire.client_messages import MutateReply, MutateRequest
 from crdtkv.wire.conditional_messages import Acknowledged
 from tests.unit.node.bucket_world import BucketWorld
+from tests.unit.node.paxos import Paxos
 from tests.unit.node.several_nodes import KEY, Cluster, config, is_write
 from tests.unit.node.test_applying import QUIET, Receiving, put, register
-from tests.unit.node.test_conditional_writes import Paxos
 
 VALUE = b"\x59\x01\x90" + b"v" * 400
 SET = identity_of("default", "set", "tags")

@@ -11,7 +11,7 @@ from crdtkv.encoding import cbor
 from crdtkv.ids import identity_of
 from crdtkv.node.watch.expiry_schedule import ExpirySchedule
 from tests.unit.node.one_node import OneNode
-from tests.unit.node.test_watching import Watcher
+from tests.unit.node.watcher import Watcher
 
 SETS = b"default\0set\0"
 

@@ -15,18 +15,11 @@ from crdtkv.storage import rows
 from crdtkv.wire.codec import decode_frame
 from crdtkv.wire.compat.repair import ANY_LEAF
 from crdtkv.wire.node_messages import LeafRequest, RootsReply, SegmentsRequest
-from tests.unit.node.counted_rows import HEAD, QUIET, Counted, numbered
-from tests.unit.node.test_scanning import entry
+from tests.unit.node.counted_rows import HEAD, QUIET, Counted, compare, entry, numbered, pair, store
 from tests.unit.node.two_datacenters import World
 
 MISSED = numbered(b"missed", 10)
 LARGE = entry("v" * 400_000, 1)
-
-
-def store(core, keys, value=None):
-    value = value or entry("v", 1)
-    for key in keys:
-        core.parts.replica.merge(core.parts.keys.from_peer(HEAD + key), value)
 
 
 def resize(core, segment_entries):
@@ -38,19 +31,6 @@ def resize(core, segment_entries):
         builder.build()
     builder.due_at = float("inf")
     return core.parts.anti_entropy._forest.tree(0).segments.depth
-
-
-def compare(cluster, asking, asked, seconds=1):
-    cluster.reads.clear()
-    cluster.cores[asking].parts.anti_entropy.begin_full_comparison(asked)
-    cluster.run(seconds)
-    return not cluster.cores[asking].parts.anti_entropy.full_comparisons
-
-
-def pair(version=3):
-    cluster = Counted(3, version, partitions=1)
-    cluster.stop("eu-3")
-    return cluster, cluster.cores["eu-1"], cluster.cores["eu-2"]
 
 
 def uses_new_forms(messages):

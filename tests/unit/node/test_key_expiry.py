@@ -7,11 +7,10 @@ import pytest
 from crdtkv.backup.records import with_cutoff
 from crdtkv.causality.hybrid_clock import wall_ms_of
 from crdtkv.crdt.entry import Entry
-from crdtkv.ids import identity_of
-from crdtkv.sim.world.shown import plain, values_of
 from crdtkv.wire.client_messages import ErrorReply
+from tests.unit.node.expiring_keys import Key
 
-from .several_nodes import GRACE_S, Cluster, config, is_write
+from .several_nodes import GRACE_S, is_write
 
 #: By type: a write, another one, and what the other one alone shows.
 WRITES = {
@@ -26,31 +25,6 @@ WRITES = {
     "map": (("update", ["lww", b"a"], "put", b"a"), ("update", ["set", b"b"], "add", b"b"), [["set", "b", ["b"]]]),
 }
 every_type = pytest.mark.parametrize("type_tag", WRITES)
-
-
-class Key:
-    """One key on three nodes."""
-
-    def __init__(self, type_tag="set", **sections):
-        self.cluster = Cluster(config(3, **sections))
-        self.identity = identity_of("default", type_tag, "k")
-
-    def do(self, *call, at="eu-1", ttl_s=0, missed_by=()):
-        self.cluster.loses = lambda _, receiver, message: receiver in missed_by and is_write(message)
-        level = "LOCAL_QUORUM" if len(missed_by) < 2 else "ONE"
-        reply = self.cluster.mutate(*call, key=self.identity, at=at, ttl_ms=ttl_s * 1000, level=level)
-        self.cluster.loses = lambda *_: False
-        return reply
-
-    def expire(self, ttl_s, **options):
-        return self.do("set_expiry", ttl_s=ttl_s, **options).value == b"\x01"
-
-    def wait(self, seconds):
-        """Let time pass, without repairs."""
-        self.cluster.jump(seconds)
-
-    def read(self):
-        return plain(values_of(self.cluster.read(self.identity, at="eu-2").state))
 
 
 @every_type

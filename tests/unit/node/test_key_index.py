@@ -8,9 +8,8 @@ from crdtkv.ring.token import identity_in, storage_key_of
 from crdtkv.wire.client_messages import RangeRequest, ScanReply, ScanRequest, WatchRequest
 from crdtkv.wire.key_range import KeyRange
 from crdtkv.wire.node_messages import ReadRange
-from tests.unit.node.counted_rows import HEAD, Counted, numbered
+from tests.unit.node.counted_rows import HEAD, Counted, entry, numbered
 from tests.unit.node.several_nodes import CLIENT, GRACE_S
-from tests.unit.node.test_scanning import entry
 
 ALL = KeyRange((HEAD,))
 KEYS = sorted([*numbered(b"k", 30), b"\0", b"k", b"k\0", b"k\xff", b"\xff\xff"])

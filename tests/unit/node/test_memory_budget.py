@@ -32,7 +32,7 @@ from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import ReadRange, ReadReplica, Refusal, ReplicaEntry, ReplicaWritten, WriteReplica
 from crdtkv.wire.outgoing import CONGESTED
 from tests.unit.node.one_node import CLIENT, OneNode, identity, to
-from tests.unit.node.test_conditional_writes import Paxos
+from tests.unit.node.paxos import Paxos
 
 BUDGET = StorageConfig(memory_mib=256).budget
 LARGE = 256 * 1024

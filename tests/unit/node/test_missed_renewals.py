@@ -4,20 +4,12 @@ import pytest
 
 from crdtkv.config.model import CollectionConfig
 from crdtkv.ids import identity_of
-from crdtkv.node.kernel.events import Received
-from crdtkv.ring.token import storage_key_of
-from crdtkv.sim.world.shown import values_of
-from crdtkv.wire.client_messages import MutateReply, MutateRequest
+from tests.unit.node.expiring_keys import FarKey, cut_off
 
-from .several_nodes import CLIENT, Cluster, config
-from .test_key_expiry import Key
-from .two_datacenters import World
+from .expiring_keys import Key
+from .several_nodes import Cluster, config
 
 VALUE = b"v" * 2000
-
-
-def cut_off(cluster, name):
-    cluster.loses = lambda sender, receiver, _: name in (sender, receiver)
 
 
 @pytest.mark.parametrize("type_tag", ["register", "lww"])
@@ -55,32 +47,6 @@ def test_only_the_first_increment_after_an_expiry_reads_a_quorum():
     key.cluster.sent.clear()
     key.do("increment", 1, at="eu-3", missed_by=("eu-1",))
     assert not [message for _, _, message in key.cluster.sent if "Read" in type(message).__name__]
-
-
-class FarKey:
-    """One key in two data centers."""
-
-    def __init__(self, type_tag, **options):
-        self.world, self.identity = World(**options), identity_of("default", type_tag, "session")
-
-    def do(self, at, operation, *arguments, ttl_ms=0):
-        world = self.world
-        outcome = world.expect(number := len(world.outcomes) + 1)
-        request = MutateRequest(number, self.identity, operation, [*arguments], None, 0, "LOCAL_QUORUM", 1000, ttl_ms)
-        world.step(at, Received(CLIENT, 0, [request]))
-        world.settle(0.5)
-        assert isinstance(outcome.answer, MutateReply)
-
-    def pass_time(self, seconds):
-        for _ in range(seconds):
-            self.world.wait(1)
-            self.world.flow()
-
-    def shown(self):
-        """Return what readers see at each node."""
-        replicas = [core.parts.replica for core in self.world.cores.values()]
-        states = [one.entries.get(storage_key_of(self.identity)).state_at(one.expiry_now) for one in replicas]
-        return [values_of(state) for state in states]
 
 
 def test_the_early_removal_of_a_value_waits_for_other_data_centers():

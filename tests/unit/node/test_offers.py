@@ -13,61 +13,9 @@ from crdtkv.quorum.level import LOCAL_QUORUM
 from crdtkv.storage import rows
 from crdtkv.storage.memory import MemoryStore
 from crdtkv.wire.client_messages import ErrorReply, MutateReply, MutateRequest, TopologyRequest
-from crdtkv.wire.compat.attempts import attempt_id
 from crdtkv.wire.node_messages import ReplicaWritten
-from tests.unit.node.several_nodes import CLIENT, KEY, Ring, is_write
-
-HITS = identity_of("default", "counter", "hits")
-K, B, C = "eu-1", "eu-2", "eu-3"
-
-
-class Offering(Ring):
-    """Three nodes, and a network that can hold messages back."""
-
-    def __init__(self, datacenters=("eu",)):
-        super().__init__(3, datacenters=datacenters)
-        self.held = []
-
-    def request(self, name, attempt=1, tried=None, key=HITS, what=("increment", 1), level="LOCAL_QUORUM", ring=0):
-        self._requests += 1
-        operation = attempt_id(name.encode().ljust(16), attempt, ring)
-        return MutateRequest(self._requests, key, what[0], [*what[1:]], None, 0, level, 2000, None, operation, tried)
-
-    def send(self, at, *requests):
-        """Return the answers so far."""
-        self.answers.clear()
-        self.handle(at, Received(CLIENT, 0, [*requests]))
-        return [*self.answers]
-
-    def hold(self, is_held):
-        def loses(sender, receiver, message):
-            if is_held(sender, receiver, message):
-                self.held.append((sender, receiver, message))
-                return True
-            return False
-
-        self.loses = loses
-
-    def hold_offers(self):
-        self.hold(lambda sender, _, message: sender == K and is_write(message))
-
-    def isolate(self, node):
-        self.hold(lambda sender, receiver, _: node in (sender, receiver))
-
-    def release(self):
-        held, self.held, self.loses = self.held, [], lambda *_: False
-        for sender, receiver, message in held:
-            self.handle(receiver, Received(sender, self.topology.epoch, [message]))
-
-    def heal(self):
-        self.held.clear()
-        self.release()
-
-    def counts(self):
-        return [Entry.from_bytes(self.stored(name, HITS)).state.value for name in (K, B, C)]
-
-    def actors(self, key=HITS):
-        return len(self.read(key, at=B).context.actors())
+from tests.unit.node.offering import HITS, B, C, K, Offering
+from tests.unit.node.several_nodes import CLIENT, KEY, is_write
 
 
 @pytest.fixture

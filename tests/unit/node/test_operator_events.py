@@ -10,8 +10,8 @@ from crdtkv.ids import identity_of
 from crdtkv.node.kernel.effects import OperatorEvent
 from crdtkv.node.kernel.events import DatacenterReached
 from crdtkv.node.kernel.step import EVENTS_A_SECOND
+from tests.unit.node.changing_datacenters import change, put
 from tests.unit.node.one_node import OneNode
-from tests.unit.node.test_datacenter_changes import change, put
 from tests.unit.node.two_datacenters import NAMES, World
 
 

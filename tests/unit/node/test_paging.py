@@ -12,8 +12,8 @@ from crdtkv.ring.token import identity_in
 from crdtkv.wire.client_messages import ErrorReply, RangeRequest, ScanRequest
 from crdtkv.wire.key_range import prefix_end
 from crdtkv.wire.node_messages import ReadReplica, TopologyNews
+from tests.unit.node.counted_rows import hold
 from tests.unit.node.several_nodes import CLIENT, Cluster, config, is_write
-from tests.unit.node.test_scanning import hold
 from tests.unit.node.two_datacenters import QUIET
 
 PREFIX = identity_prefix("default", "register")

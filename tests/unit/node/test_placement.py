@@ -8,10 +8,9 @@ from crdtkv.crdt.entry import Entry
 from crdtkv.encoding import cbor
 from crdtkv.ids import identity_of, identity_prefix
 from crdtkv.node.geo_rpc.remote_forwarding import ALIVE_S
-from crdtkv.node.kernel.events import BusDown, Received
+from crdtkv.node.kernel.events import BusDown
 from crdtkv.node.replica.comparison_marks import GIVE
 from crdtkv.ring.token import storage_key_of
-from crdtkv.storage import rows
 from crdtkv.wire.client_messages import (
     EntriesReply,
     ErrorReply,
@@ -25,7 +24,7 @@ from crdtkv.wire.client_messages import (
     WaitRequest,
     WatchRequest,
 )
-from tests.unit.node.several_nodes import CLIENT
+from tests.unit.node.placed_keys import EU, KEY, US, answered, ask, holders, put
 from tests.unit.node.two_datacenters import NAMES, World
 
 BUCKETS: dict[str, dict[str, Any]] = {
@@ -33,38 +32,12 @@ BUCKETS: dict[str, dict[str, Any]] = {
     "closed": {"datacenters": ["us"], "elsewhere": "refuse"},
     "once": {"replication_factor": 1},
 }
-KEY = identity_of("there", "register", "user:1")
 HITS = identity_of("there", "counter", "hits")
-ADA = cbor.encode_value("Ada")
-EU, US = NAMES[:3], NAMES[3:]
 
 
 @pytest.fixture
 def world() -> World:
     return World(buckets=BUCKETS)
-
-
-def ask(world: World, at: str, request: Any) -> Any:
-    """Send a request of a client; return what becomes of it."""
-    number = len(world.outcomes) + 1
-    outcome = world.expect(number)
-    world.step(at, Received(CLIENT, 0, [request._replace(id=number)]))
-    return outcome
-
-
-def answered(world: World, at: str, request: Any, within_s: float = 10.0) -> Any:
-    """Send a request, and return its answer."""
-    outcome = ask(world, at, request)
-    until_s = world.now_s + within_s
-    while outcome.answer is None and world.now_s < until_s:
-        world.flow()
-        if outcome.answer is None:
-            world.wait(0.25)
-    return outcome.answer
-
-
-def put(identity: bytes = KEY, level: str = "LOCAL_QUORUM", timeout_ms: int = 4000) -> MutateRequest:
-    return MutateRequest(0, identity, "put", [ADA], None, 0, level, timeout_ms)
 
 
 def hit(operation_id: bytes = b"", tried: list[object] | None = None) -> MutateRequest:
@@ -73,12 +46,6 @@ def hit(operation_id: bytes = b"", tried: list[object] | None = None) -> MutateR
 
 def get(identity: bytes = KEY, level: str = "LOCAL_QUORUM", timeout_ms: int = 4000) -> GetRequest:
     return GetRequest(0, [identity], level, timeout_ms)
-
-
-def holders(world: World, identity: bytes = KEY) -> list[str]:
-    """Return the nodes that have a key on disk."""
-    row = rows.data_row(storage_key_of(identity))
-    return [name for name, store in world.stores.items() if store.get(row) is not None]
 
 
 def values(answer: Any) -> list[object]:

@@ -13,8 +13,8 @@ from crdtkv.ring.token import storage_key_of
 from crdtkv.sim.world.shown import values_of
 from crdtkv.wire.bulk_messages import RestoreEntries
 
+from .expiring_keys import FarKey, cut_off
 from .several_nodes import CLIENT, Cluster, config
-from .test_missed_renewals import FarKey, cut_off
 
 #: Long enough for a prune, with the steps that removals wait for.
 PRUNED_S = 40

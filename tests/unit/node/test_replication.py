@@ -23,8 +23,8 @@ from crdtkv.wire.node_messages import (
     WriteReplicas,
 )
 from tests.unit.node.one_node import CLIENT, OneNode, identity, to
+from tests.unit.node.playing import OPERATIONS, Playing
 from tests.unit.node.several_nodes import Cluster, config, is_write
-from tests.unit.node.test_adopting import OPERATIONS, Playing
 
 KEYS = ["a", "b", "c"]
 

@@ -4,13 +4,12 @@ from typing import Any
 
 import pytest
 
-from crdtkv.causality.dot import Dot
-from crdtkv.crdt.causal import Event
 from crdtkv.crdt.entry import Entry
 from crdtkv.ids import identity_of, identity_prefix
 from crdtkv.node.kernel.events import Received
 from crdtkv.wire.client_messages import ScanReply, ScanRequest
-from tests.unit.node.several_nodes import CLIENT, WALL_MS, Cluster, config
+from tests.unit.node.counted_rows import hold
+from tests.unit.node.several_nodes import CLIENT, Cluster, config
 
 NAMES = "abcdefgh"
 #: Which keys each replica holds: the others of a key hold nothing, or an older value.
@@ -20,18 +19,6 @@ HELD = {
     "one holds every second": (NAMES, "aceg", "bdfh"),
     "one holds one": ("d", NAMES, "h"),
 }
-
-
-def entry(name: str, number: int) -> Entry:
-    event = Event(Dot("us-1.00000000000000aa", number), (WALL_MS << 16) + number)
-    return Entry.empty("register").delta("put", [f"{name}{number}".encode()], event, None)
-
-
-def hold(cluster: Cluster, node: str, name: str, number: int) -> None:
-    core = cluster.cores[node]
-    core.parts.replica.merge(core.parts.keys.from_peer(identity_of("default", "register", name)), entry(name, number))
-    core.parts.replica.entries.commits.commit()
-    cluster.stores[node].sync()
 
 
 def scanned(cluster: Cluster, limit: int) -> dict[bytes, list[bytes]]:

@@ -10,9 +10,8 @@ from crdtkv.storage import rows
 from crdtkv.storage.short_pages import FIRST_PIECE_ROWS, scan_page
 from crdtkv.wire.compat.repair import ANY_LEAF
 from crdtkv.wire.node_messages import LeafReply, LeafRequest
-from tests.unit.node.counted_rows import HEAD, QUIET, Counted, numbered
-from tests.unit.node.test_disk_gate import COLD, Disk, SlowNode
-from tests.unit.node.test_growing_trees import compare, pair, store
+from tests.unit.node.counted_rows import HEAD, QUIET, Counted, compare, numbered, pair, store
+from tests.unit.node.slow_node import COLD, Disk, SlowNode
 
 KEYS = numbered(b"k", 1500)
 

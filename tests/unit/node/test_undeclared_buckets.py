@@ -15,9 +15,9 @@ from crdtkv.wire.client_messages import MutateReply, MutateRequest
 from crdtkv.wire.codec import encode_for_bus
 from crdtkv.wire.datacenter_messages import BusSender, GeoRead
 from crdtkv.wire.node_messages import LeafRequest, MembersPush, MembersReply
+from tests.unit.node.counted_rows import entry
+from tests.unit.node.placed_keys import ADA, EU, US, answered, holders, put
 from tests.unit.node.several_nodes import CLIENT, GRACE_S, Ring, config
-from tests.unit.node.test_placement import ADA, EU, US, answered, holders, put
-from tests.unit.node.test_scanning import entry
 from tests.unit.node.two_datacenters import NAMES, World
 
 KEY = identity_of("patients", "register", "private-key")

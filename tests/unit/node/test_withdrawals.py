@@ -10,13 +10,12 @@ from crdtkv.wire.conditional_messages import ConditionalReply, Promise, withdraw
 from crdtkv.wire.messages import Withdraw
 from crdtkv.wire.node_messages import RightsRequest
 
-from .bucket_world import BUCKET, BucketWorld
+from .bucket_world import BUCKET, BucketWorld, swap_of
+from .offering import HITS, K, Offering
 from .one_node import OneNode
+from .paxos import Paxos, value_in
 from .several_nodes import CLIENT, KEY
-from .test_conditional_beside_others import swap_of
-from .test_conditional_writes import Paxos, value_in
-from .test_disk_gate import COLD, HOT, SlowNode, put
-from .test_offers import HITS, K, Offering
+from .slow_node import COLD, HOT, SlowNode, put
 from .test_rights import stocked
 
 
