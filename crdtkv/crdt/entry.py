@@ -19,7 +19,7 @@ from crdtkv.causality.context import EMPTY, CausalContext
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import HybridTimestamp
 from crdtkv.crdt.causal import CausalState, Event
-from crdtkv.crdt.cutoffs import NO_CUTOFFS, Cutoffs, covered_by, cutoff_of
+from crdtkv.crdt.cutoffs import NO_CUTOFFS, Cutoffs, covered_by, cutoff_of, set_ones
 from crdtkv.crdt.deltas import OF_ENTRIES, REPLACED_WHOLE, SEQUENCE, Operation, Timed, delta_of, in_use
 from crdtkv.crdt.entry_format import BUNDLE, FORMAT, HEADS, check_head, may_expire, parsed
 from crdtkv.crdt.expiries import (
@@ -215,13 +215,25 @@ class Entry:
             raise InvalidRequest(f"a {other.type_tag} cannot be merged into a {self.type_tag}")
         # Equal contexts are merged in full, so that states that should be equal but are not still join.
         if self.context != other.context:
-            if other.context.descends(self.context) and not self._is_chunked:
+            if other._includes(self) and not self._is_chunked:
                 return other
-            if self.context.descends(other.context):
+            if self._includes(other):
                 return self
         if self.own_expiries or other.own_expiries or self.cutoffs or other.cutoffs:
             return _entry_of(self._timed.merge(other._timed))
         return Entry(self.state.merge(self.context, other.state, other.context), self.context.merge(other.context))
+
+    def _includes(self, other: "Entry") -> bool:
+        """Return whether merging another entry in would change nothing.
+
+        The delta of a write repeats the key's cutoff, but not the removal of the one before it. A join of deltas may
+        therefore have all dots of a `set_expiry`, and still hold the cutoff that it replaced.
+        """
+        if not self.context.descends(other.context):
+            return False
+        return not self.cutoffs or all(
+            dot not in other.context or dot in other.cutoffs for dot in set_ones(self.cutoffs)
+        )
 
     @property
     def _timed(self) -> Timed:
