@@ -16,6 +16,7 @@ from crdtkv.node.attempts.operations import Operations
 from crdtkv.node.handoff.local_copy import LocalCopy
 from crdtkv.node.kernel.calls import Call
 from crdtkv.node.kernel.kernel import Kernel
+from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import OffersSettled, SettleOffers
 
@@ -87,7 +88,9 @@ class Settling:
 
     def answered(self, batch: Batch, answers: list[OffersSettled]) -> None:
         """Store what the replicas have accepted, and close the batch."""
-        key = batch.key
+        offered = batch.key  # its shard is outdated if the bucket has changed since
+        shard = self._cluster.shards.shard_of(offered.storage_key)
+        key = PlacedKey(offered.identity, offered.storage_key, shard, offered.type_tag)
         try:
             for answer in answers:
                 if answer.entry is not None:
