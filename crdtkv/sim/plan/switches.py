@@ -45,7 +45,7 @@ FAULTS: Odds = {
     "streams": 0.12,
     "ring": 0.3,
     "datacenter loss": 0.1,
-    "collection": 0.1,
+    "collection": 0.35,
     "wrong clock": 0.35,
     "skew": 0.15,
     "memory": 0.08,

@@ -5,6 +5,7 @@ All operations meet on a few keys:
 - `GROWING`, of several types, only gains unique members, so every loss shows (`actors.growers`).
 - `VALUE`, a register and an lww, takes conditional and plain writes, and changes of its expiry (`actors.contenders`).
 - `LOCK` is a register that only locks write.
+- Where tombstones are collected, a few more keys are written, deleted or left to expire, and written again.
 - The keys of the plan's calls get those calls once more.
 
 User number `n` lives in data center `n` modulo their number.
@@ -25,6 +26,9 @@ LONG_MS = 3_000_000
 #: Each member of a counter is one bit.
 _BITS = 60
 _AROUND_A_CHANGE = 8
+#: The keys that leave tombstones begin with this name; by type, the write that they take.
+_BRIEF = "brief"
+_BRIEF_WRITES = {"register": "put", "lww": "put", "set": "add", "rwset": "add"}
 _SWITCHES = {
     "grow": "growing",
     "claim": "conditional",
@@ -61,6 +65,11 @@ def draw_uses(
         uses += [draws.repeated(call) for call in calls if call.kind not in NO_KEY and random.random() < 0.5]
     if "watch" in on:
         uses += [draws.once(at_s) for at_s in random.sample(times, 4)]
+    if "collection" in on:
+        # A change finds tombstones of every age, and more follow it.
+        starts = [0.3, 0.6, *(random.uniform(0, last_s) for _ in range(3))]
+        starts += [at_s + random.uniform(-1, 4) for at_s in random.sample(changes, min(len(changes), 3))]
+        uses += [use for number, at_s in enumerate(starts) for use in draws.brief(number, at_s, last_s)]
     if "cancels" in on:
         uses = [replace(use, cancel_s=_patience_s(random)) if random.random() < 0.15 else use for use in uses]
     uses += draws.bursts_of_adds(uses)
@@ -71,7 +80,7 @@ def switches_used_by(use: Call) -> set[str]:
     """Return the switches of the operations that a use is an instance of."""
     is_plain = use.key == VALUE and use.kind in ("put", "delete")
     found = {
-        "types": use.key not in (GROWING, VALUE, LOCK, ""),
+        "types": use.key not in (GROWING, VALUE, LOCK, "") and not use.key.startswith(_BRIEF),
         "plain": is_plain and use.level != "LINEARIZABLE",
         "linearizable": is_plain and use.level == "LINEARIZABLE",
         "guards": bool(use.guard),
@@ -131,6 +140,20 @@ class _Draws:
         """Return the only write of a key, which no later one can set right at a watcher."""
         self._at_s = max(0.0, at_s / 2)
         return replace(self._use(self._random.choice(self._users), "put", "register", f"once {at_s:.2f}"), argument="v")
+
+    def brief(self, number: int, at_s: float, last_s: float) -> Iterator[Call]:
+        """Yield a write whose key is soon deleted or expires, and perhaps one that meets its collection."""
+        random = self._random
+        (type_tag, kind), key = random.choice([*_BRIEF_WRITES.items()]), f"{_BRIEF} {number}"
+        user, ttl_ms = random.choice(self._users), self._ttl_ms(400)
+        self._at_s = max(0.0, min(at_s, last_s - 1))
+        yield replace(self._use(user, kind, type_tag, key, random.choice(LEVELS)), argument="first", ttl_ms=ttl_ms)
+        if not ttl_ms:
+            self._at_s += random.uniform(0.05, 0.9)
+            yield self._use(user, "delete", type_tag, key, random.choice(LEVELS))
+        if random.random() < 0.3:
+            self._at_s = random.uniform(self._at_s, last_s)
+            yield replace(self._use(random.choice(self._users), kind, type_tag, key), argument="second")
 
     def touch_after(self, use: Call) -> Call:
         """Return a touch without a time to live, by any user, that races with a use or follows it."""
