@@ -6,7 +6,6 @@ from crdtkv.sim.actors.querier import Querier
 from crdtkv.sim.actors.restorer import Restorer
 from crdtkv.sim.actors.users import Users
 from crdtkv.sim.actors.watchers import watchers_of
-from crdtkv.sim.monitors.changing_bucket import ChangingBucket, MonitorsWithChanges
 from crdtkv.sim.monitors.monitors import Monitors
 from crdtkv.sim.plan.plan import Plan
 from crdtkv.sim.world.sim_world import SimWorld
@@ -17,15 +16,14 @@ class SimCluster:
 
     def __init__(self, plan: Plan) -> None:
         self.world = SimWorld(plan)
-        bucket = ChangingBucket(self.world)
-        self.monitors = MonitorsWithChanges(self.world, bucket) if plan.shape.users else Monitors(self.world)
+        self.monitors = Monitors(self.world)
         self.world.observer = self.monitors
         #: The last client only reads everything at the end of a run.
         self.clients = clients_of(self.world, self.monitors.times)
         self.querier = Querier(self.clients[0].hosts, self.world, self.monitors.times)
         self.restorer = Restorer(self.clients[0].hosts, self.world, self.monitors.homes.majority_has)
         self.watchers = watchers_of(self.world)
-        self.users = Users(self.world, bucket, self.restorer)
+        self.users = Users(self.world, self.monitors.bucket, self.restorer)
         self.operator = Operator(self.world)
         hosts = [host for client in self.clients for host in client.hosts.values()]
         self.world.begin([*hosts, *self.users.hosts, *self.watchers, self.operator])

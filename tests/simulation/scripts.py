@@ -1,5 +1,7 @@
 """Scripted plans: calls and faults at fixed times on a healthy network. The seed decides only timing details."""
 
+from dataclasses import replace
+
 from crdtkv.sim.plan.incidents import Incident
 from crdtkv.sim.plan.plan import Plan
 from crdtkv.sim.plan.shape import Shape, Weather
@@ -25,3 +27,9 @@ def script(*steps, **shape):
         tuple(step for step in steps if isinstance(step, Incident)),
         tuple(step for step in steps if isinstance(step, Call)),
     )
+
+
+def mixed(switches, *uses, incidents=(), **shape):
+    """Return a scripted plan whose users share a bucket."""
+    plan = script(call(uses[-1].at_s, "get"), *incidents, users=4, is_bucket_configured=True, **shape)
+    return replace(plan, switches=switches, uses=uses)

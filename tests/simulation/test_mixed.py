@@ -14,13 +14,7 @@ from crdtkv.sim.runs.runner import run_plan
 
 from . import planted_in_mixed_runs as planted
 from .planted_in_datacenters import writes_in_a_removed_data_center
-from .scripts import call, script
-
-
-def mixed(switches, *uses, incidents=(), **shape):
-    """Return a scripted plan whose users share a bucket."""
-    plan = script(call(uses[-1].at_s, "get"), *incidents, users=4, is_bucket_configured=True, **shape)
-    return replace(plan, switches=switches, uses=uses)
+from .scripts import call, mixed
 
 
 def lock(at_s, user):

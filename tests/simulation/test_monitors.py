@@ -5,6 +5,7 @@ Time stands still here: each test writes to the simulated disks or reports messa
 
 from dataclasses import replace
 
+import cbor2
 import pytest
 
 from crdtkv.causality.dot import Dot
@@ -16,12 +17,16 @@ from crdtkv.node.handoff.hints import REFERENCE
 from crdtkv.node.kernel.effects import Effects
 from crdtkv.node.kernel.events import DiskSpace, Received
 from crdtkv.node.replica.writes import MadeOperation
+from crdtkv.ring.catalog import NONE, OPTIONS, SERVING, Definition, Holding, options_of
+from crdtkv.ring.hash_ring import HashRing
 from crdtkv.ring.token import storage_key_of
 from crdtkv.sim.cluster import SimCluster
+from crdtkv.sim.plan.bucket_changes import STEADY_BUCKET
+from crdtkv.sim.world.generations import emptied_row
 from crdtkv.sim.world.stored import InvariantViolated
 from crdtkv.storage import rows
 from crdtkv.wire.client_messages import EntriesReply, GetRequest, MutateReply, MutateRequest
-from crdtkv.wire.node_messages import TombstonesReply, TombstonesRequest, WriteReplica
+from crdtkv.wire.node_messages import ReadReplica, ReplicaEntry, TombstonesReply, TombstonesRequest, WriteReplica
 from tests.unit.checking.histories import put
 from tests.unit.crdt.acting import act
 
@@ -64,10 +69,9 @@ class Stage:
         if sync:
             disk.sync()
 
-    def step(self, *events, sends=None, topology=None):
+    def step(self, *events, sends=None):
         effects = Effects()
         effects.at_once.update(sends or {})
-        effects.topology = topology
         self.monitors.stepping(self.node, list(events))
         self.monitors.stepped(self.node, list(events), effects)
 
@@ -240,7 +244,7 @@ def test_a_superseding_write_may_be_resent_to_a_replica_of_any_earlier_ring():
         stage.monitors.sent(stage.node, stage.others[0], [write])
     remaining = tuple(node for node in topology.nodes if node.name != former)
     for version in (1, 2):
-        stage.step(topology=replace(topology, nodes=remaining, ring_version=version))
+        stage.store(replace(topology, nodes=remaining[version - 1 :], ring_version=version).to_json(), rows.TOPOLOGY)
     stage.monitors.sent(stage.node, former, [write])
 
 
@@ -258,3 +262,94 @@ def test_an_idempotent_write_may_be_repeated_after_failing_over_and_back():
     apply_at("eu-1", "eu-2", attempted_in=("eu", "us"))
     with violates("retries"):
         apply_at("eu-1", "eu-2")
+
+
+SHARED_KEY = identity_of(STEADY_BUCKET, "register", "k")
+SHARED_ROW = rows.data_row(storage_key_of(SHARED_KEY))
+
+
+class BucketStage(Stage):
+    """Two data centers of one node each, and a bucket that a test may drop or move."""
+
+    def __init__(self):
+        super().__init__(datacenters=2, nodes=1, users=2, is_bucket_configured=True)
+
+    def define(self, at, generation, role=SERVING):
+        """Let a node learn of a new generation, or that its data center has given the bucket up."""
+        core = self.nodes[at].core
+        options = options_of({**dict.fromkeys(OPTIONS), "consistency": "ONE", "elsewhere": "forward", "ttl_s": 0.0}, 1)
+        holding = Holding(core.topology.datacenter, 1, role, emptied=int(role == NONE))
+        catalog = (Definition(STEADY_BUCKET, generation, options, (holding,)),)
+        core.parts.kernel.cluster.ring = HashRing(
+            replace(core.topology, epoch=core.topology.epoch + 1, buckets=catalog)
+        )
+        self.store(core.topology.to_json(), rows.TOPOLOGY, at)
+
+    def purge(self, at):
+        self.monitors.cleaning(self.nodes[at], storage_key_of(SHARED_KEY))
+        self.store(None, SHARED_ROW, at, sync=False)
+        self.monitors.stepping(self.nodes[at], [])
+
+    def recreate(self, at):
+        self.define(at, 1)
+        self.purge(at)
+        self.store(cbor2.dumps([1, 0]), emptied_row(STEADY_BUCKET), at, sync=False)
+
+
+def test_a_dot_names_one_operation_in_each_generation():
+    stage = BucketStage()
+    stage.store(VALUE, SHARED_ROW)
+    stage.recreate("eu-1")
+    stage.store(act(EMPTY, (A, 1), "put", b"\x09"), SHARED_ROW)
+    stage.recreate("us-1")
+    with violates("unique-dots"):
+        stage.store(VALUE, SHARED_ROW, "us-1")
+
+
+def test_only_entries_of_its_own_generation_concern_a_collected_tombstone():
+    stage = BucketStage()
+    stage.recreate("eu-1")
+    stage.store(VALUE, SHARED_ROW, "us-1")
+    stage.store(TOMBSTONE, SHARED_ROW)
+    stage.store(None, SHARED_ROW)
+    stage.recreate("us-1")
+    with violates("no-resurrection"):
+        stage.store(VALUE, SHARED_ROW, "us-1")
+
+
+def test_an_entry_of_a_dropped_generation_makes_no_answer_durable():
+    stage = BucketStage()
+    stage.store(VALUE, SHARED_ROW)
+    stage.recreate("eu-1")
+    stage.store(VALUE, SHARED_ROW, sync=False)
+    read = Received("eu-2", stage.node.core.topology.epoch, [ReadReplica(1, SHARED_KEY)])
+    answer = {"eu-2": [ReplicaEntry(1, VALUE.to_bytes())]}
+    with violates("durability"):
+        stage.step(read, sends=answer)
+    stage.node.disk.sync()
+    stage.step(read, sends=answer)
+
+
+def test_a_bucket_is_purged_only_after_it_has_left_and_another_data_center_has_its_entries():
+    stage = BucketStage()
+    stage.store(VALUE, SHARED_ROW)
+    with violates("handover"):
+        stage.purge("eu-1")
+    stage.define("eu-1", 0, NONE)
+    with violates("handover"):
+        stage.purge("eu-1")
+    stage.store(VALUE, SHARED_ROW, "us-1")
+    stage.purge("eu-1")
+    with violates("placement"):
+        stage.store(VALUE, SHARED_ROW)
+
+
+def test_two_data_centers_may_not_purge_an_entry_in_favor_of_each_other():
+    stage = BucketStage()
+    for name in stage.nodes:
+        stage.store(VALUE, SHARED_ROW, name)
+    stage.define("eu-1", 0, NONE)
+    stage.purge("eu-1")
+    stage.define("us-1", 0, NONE)
+    with violates("handover"):
+        stage.purge("us-1")

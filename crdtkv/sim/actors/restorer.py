@@ -16,8 +16,9 @@ from crdtkv.errors import CrdtkvError
 from crdtkv.ids import DEFAULT_BUCKET, identity_of
 from crdtkv.ring.token import bucket_in, identity_in, partition_at
 from crdtkv.sim.actors.client_host import ClientHost
-from crdtkv.sim.plan.bucket_changes import drops_in, is_changing
+from crdtkv.sim.plan.bucket_changes import drops_in
 from crdtkv.sim.plan.workload import Call
+from crdtkv.sim.world.generations import Key
 from crdtkv.sim.world.sim_world import SimWorld
 from crdtkv.sim.world.stored import Stored, parse, violated
 from crdtkv.storage import rows
@@ -33,7 +34,7 @@ class Restorer:
     """The restores of one run; they use the links of a client."""
 
     def __init__(
-        self, hosts: Mapping[str, ClientHost], world: SimWorld, majority_has: Callable[[str, bytes, Stored], bool]
+        self, hosts: Mapping[str, ClientHost], world: SimWorld, majority_has: Callable[[str, Key, Stored], bool]
     ) -> None:
         self._hosts = hosts
         self._world = world
@@ -55,11 +56,11 @@ class Restorer:
         """Check the disks of the data center that has answered."""
         page = self._running.pop(call)
         assert isinstance(call, RestorePage)
-        if error is not None or is_changing(call.identity):
+        if error is not None:
             return
         assert call.view is not None
         for (row, entry), outcome in zip(page, result.outcomes, strict=True):
-            if outcome and not self._majority_has(call.view.name, row, parse(entry)):
+            if outcome and not self._majority_has(call.view.name, Key(row, 0), parse(entry)):
                 violated("restore", f"{row!r} is {outcome} in {call.view.name}, but no majority there has it")
             self._world.count("restored_entries_written", outcome == "written")
 

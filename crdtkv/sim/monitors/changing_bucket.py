@@ -3,18 +3,10 @@
 - `generation`: a disk stores only members that were written in the generation for which it was last emptied.
 - `catalog`: in the end, all nodes have every definition that any of them had durably.
 - `placement`: in the end, the home replicas of a key by that definition hold equal entries, and no other disk does.
-
-The other monitors assume a placement that never changes, and entries that only a collection deletes, so
-`MonitorsWithChanges` hides its rows and writes from them in a run that changes it.
 """
 
 from collections.abc import Iterator
 
-import cbor2
-
-from crdtkv.causality.context import CausalContext
-from crdtkv.causality.dot import Dot
-from crdtkv.causality.hybrid_clock import HybridTimestamp
 from crdtkv.crdt.deltas import SEQUENCE
 from crdtkv.node.kernel.effects import Effects
 from crdtkv.node.kernel.events import Event, Received
@@ -23,12 +15,12 @@ from crdtkv.node.replica.writes import MadeOperation
 from crdtkv.ring.catalog import FILLING, Definition, definition_in, options_of
 from crdtkv.ring.hash_ring import HashRing
 from crdtkv.ring.moves import unfinished
-from crdtkv.ring.token import bucket_in, identity_in, partition_in
+from crdtkv.ring.token import partition_in
 from crdtkv.ring.topology import Topology
 from crdtkv.sim.monitors.monitor import Monitor
-from crdtkv.sim.monitors.monitors import Monitors
-from crdtkv.sim.plan.bucket_changes import CHANGING_BUCKET, is_changing
+from crdtkv.sim.plan.bucket_changes import CHANGING_BUCKET
 from crdtkv.sim.plan.uses import GROWING
+from crdtkv.sim.world.generations import Key, bucket_of, emptied_on, emptied_row, topology_in
 from crdtkv.sim.world.shown import member_added_by, members_in
 from crdtkv.sim.world.stored import parse, violated
 from crdtkv.sim.world.unconfirmed_time import UnconfirmedTime
@@ -44,7 +36,7 @@ class ChangingBucket(Monitor):
     def __init__(self, world: WorldView) -> None:
         super().__init__(world)
         self._name = world.plan.bucket
-        self._emptied = rows.EMPTIED_RANGE[0] + self._name.encode()
+        self._emptied = emptied_row(self._name)
         #: By member: the generations in which a node has written it; several if its client has retried.
         self.generations: dict[str, set[int]] = {}
         self.unconfirmed_time = UnconfirmedTime()
@@ -88,7 +80,7 @@ class ChangingBucket(Monitor):
         if _is_growing(key.identity) and operation.arguments:
             middle = operation.arguments[1] if operation.operation == SEQUENCE else None
             member = member_added_by(middle[1:] if isinstance(middle, list) else operation.arguments)
-            self.generations.setdefault(member, set()).add(_generation_in(node.core.topology))
+            self.generations.setdefault(member, set()).add(Key.at(node, key.identity).generation)
             self.unconfirmed_time.wrote(node, member, self._world.now)
 
     @property
@@ -113,8 +105,7 @@ class ChangingBucket(Monitor):
 
     def committing(self, node: NodeView, batch: Batch) -> None:
         """Check the entries of a batch, and all entries of a disk that says it was emptied."""
-        mark = batch.get(self._emptied) or node.disk.visible(self._emptied)
-        generation = cbor2.loads(mark)[0] if mark else 0
+        generation = emptied_on(node, self._name, batch).generation
         for row, value in ({**self._entries_on(node), **batch} if self._emptied in batch else batch).items():
             # A counter may count an increment twice after a loss, which looks like another member.
             if rows.is_data(row) and _is_growing(row) and value is not None and parse(value).type_tag != "counter":
@@ -126,7 +117,7 @@ class ChangingBucket(Monitor):
     def durable(self, node: NodeView, batch: Batch) -> None:
         """Note the definition in a topology document."""
         document = batch.get(rows.TOPOLOGY)
-        definition = _definition_in(Topology.from_json(document)) if document else None
+        definition = _definition_in(topology_in(document)) if document else None
         if definition is not None:
             self._adopted[definition] = None
         if document:
@@ -181,64 +172,11 @@ class ChangingBucket(Monitor):
                 yield f"{row!r} differs: { ({name: parse(value).vector for name, value in copies.items()}) }"
 
     def _entries_on(self, node: NodeView) -> dict[bytes, bytes]:
-        found = [row for row, _ in node.disk.committed(*rows.DATA_RANGE) if _bucket_of(row) == self._name]
+        found = [row for row, _ in node.disk.committed(*rows.DATA_RANGE) if bucket_of(row) == self._name]
         return {row: value for row in found if (value := node.disk.visible(row)) is not None}
 
     def _topologies(self) -> dict[str, Topology]:
         return {name: node.core.topology for name, node in self._world.nodes.items() if node.core is not None}
-
-
-class MonitorsWithChanges(Monitors):
-    """The monitors of a mixed run: `bucket`, and the usual ones, which see nothing of a bucket that changes."""
-
-    def __init__(self, world: WorldView, bucket: ChangingBucket) -> None:
-        super().__init__(world)
-        self._bucket = bucket
-
-    def stepped(self, node: NodeView, events: list[Event], effects: Effects) -> None:
-        """See `WorldObserver.stepped`."""
-        self._bucket.stepped(node, events, effects)
-        super().stepped(node, events, effects)
-
-    def committing(self, node: NodeView, batch: Batch) -> None:
-        """See `WorldObserver.committing`."""
-        self._bucket.committing(node, batch)
-        super().committing(node, _without_bucket(batch))
-
-    def durable(self, node: NodeView, batch: Batch) -> None:
-        """See `WorldObserver.durable`."""
-        self._bucket.durable(node, batch)
-        super().durable(node, _without_bucket(batch))
-
-    def made(self, node: NodeView, key: PlacedKey, operation: MadeOperation) -> None:
-        """See `WorldObserver.made`."""
-        self._bucket.made(node, key, operation)
-        if is_changing(key.identity):
-            self.removals.is_removal(node)
-        else:
-            super().made(node, key, operation)
-
-    def dropping(self, node: NodeView, storage_key: bytes) -> None:
-        """See `WorldObserver.dropping`."""
-        if not is_changing(identity_in(storage_key)):
-            super().dropping(node, storage_key)
-
-    def cleaning(self, node: NodeView, storage_key: bytes) -> None:
-        """See `WorldObserver.cleaning`."""
-        if not is_changing(identity_in(storage_key)):
-            super().cleaning(node, storage_key)
-
-    def superseding(self, node: NodeView, key: PlacedKey, before: HybridTimestamp) -> None:
-        """See `WorldObserver.superseding`."""
-        if not is_changing(key.identity):
-            super().superseding(node, key, before)
-
-    def superseded(
-        self, node: NodeView, key: PlacedKey, before: HybridTimestamp, dot: Dot, context: CausalContext
-    ) -> None:
-        """See `WorldObserver.superseded`."""
-        if not is_changing(key.identity):
-            super().superseded(node, key, before, dot, context)
 
 
 def _definition_in(topology: Topology) -> Definition | None:
@@ -246,21 +184,5 @@ def _definition_in(topology: Topology) -> Definition | None:
     return found and Definition(found.name, found.generation, found.options)
 
 
-def _generation_in(topology: Topology) -> int:
-    found = _definition_in(topology)
-    return found.generation if found is not None else 0
-
-
 def _is_growing(identity: bytes) -> bool:
     return identity.endswith(f"\0{GROWING}".encode())
-
-
-def _bucket_of(row: bytes) -> str:
-    """Return the bucket of an entry or a hint, "" for other rows."""
-    if row.startswith(rows.HINT_RANGE[0]):
-        return bucket_in(rows.hint_in(row)[0]).decode()
-    return bucket_in(rows.storage_key_in(row)).decode() if rows.is_data(row) else ""
-
-
-def _without_bucket(batch: Batch) -> Batch:
-    return {row: value for row, value in batch.items() if _bucket_of(row) != CHANGING_BUCKET}

@@ -6,7 +6,10 @@
   to such a newer entry. From then on the tombstone counts as *collected*.
 - `no-resurrection`: no replica shows anything again that a collected tombstone had seen, unless every node has
   lost its disk: then nobody knows the fence, and a stream that has survived is applied from its beginning.
-- `handover`: a former replica deletes an entry only after all current home replicas have stored it durably.
+- `handover`: a former replica deletes an entry only after all current home replicas have stored it durably. A data
+  center that a bucket has left purges an entry only after a majority in another one has. A drop needs neither.
+
+The checks read disks and the `dropping` and `cleaning` events, and know nothing of how nodes reach their agreement.
 
 A later read lacks the context of the tombstone, which breaks no promise. So before a history is checked, `completed`
 adds to each read the contexts that were collected before it ended. The result must be what the read would have returned
@@ -17,12 +20,15 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from crdtkv.checking.history import Context, Dot, Operation, dots_of
-from crdtkv.ids import identity_of
+from crdtkv.ids import DEFAULT_BUCKET, identity_of
 from crdtkv.node.handoff.hints import REFERENCE
 from crdtkv.node.kernel.events import Event
-from crdtkv.ring.token import identity_in, storage_key_of
-from crdtkv.sim.monitors.home_replicas import HomeReplicas
+from crdtkv.ring.catalog import definition_in
+from crdtkv.ring.token import storage_key_of
+from crdtkv.ring.topology import Topology
+from crdtkv.sim.monitors.home_replicas import HomeReplicas, majority_of
 from crdtkv.sim.monitors.monitor import Monitor
+from crdtkv.sim.world.generations import Key, is_purging
 from crdtkv.sim.world.stored import Stored, descends, has, parse, violated
 from crdtkv.sim.world.view import NodeView, WorldView
 from crdtkv.storage import rows
@@ -43,7 +49,7 @@ class Collecting(Monitor):
     def __init__(self, world: WorldView, homes: HomeReplicas) -> None:
         super().__init__(world)
         self._homes = homes
-        self._collected: dict[bytes, dict[bytes, _Collected]] = {}
+        self._collected: dict[Key, dict[bytes, _Collected]] = {}
         #: By node: the rows that it drops in this step; a later write of the step may store them again.
         self._dropping: dict[str, set[bytes]] = {}
         #: By node: the rows that it deletes in this step because other nodes hold them.
@@ -65,15 +71,34 @@ class Collecting(Monitor):
 
     def cleaning(self, node: NodeView, storage_key: bytes) -> None:
         """Check that the home replicas hold an entry that a former one deletes."""
-        row = rows.data_row(storage_key)
-        self._cleaned.setdefault(node.place.node, set()).add(row)
-        value = node.disk.visible(row)
-        if value is None or self._loses_data or self.is_gone(identity_in(storage_key), parse(value)):
+        key = Key.stored(node, rows.data_row(storage_key))
+        self._cleaned.setdefault(node.place.node, set()).add(key.row)
+        value = node.disk.visible(key.row)
+        if value is None or self._loses_data or key.is_dropped_at(node) or self.is_gone(key, parse(value)):
             return
-        for name in self._homes.newest(node.place.datacenter, row):
-            held = self._world.nodes[name].disk.durable(row)
+        if is_purging(node, key.bucket):
+            self._moved_away(node, key, parse(value))
+            return
+        for name in self._homes.newest(node.place.datacenter, key):
+            held = key.durable_on(self._world.nodes[name])
             if name == node.place.node or held is None or not descends(parse(held), parse(value)):
-                violated("handover", f"{node.place.node} deletes {row!r}, which {name} does not hold")
+                violated("handover", f"{node.place.node} deletes {key}, which {name} does not hold")
+
+    def _moved_away(self, node: NodeView, key: Key, stored: Stored) -> None:
+        self._world.count("moved_entries_checked")
+        if any(map(key.is_dropped_at, self._world.nodes.values())):
+            return
+        if not any(self._keeps(datacenter, key, stored) for datacenter in self._world.config.datacenters):
+            violated("handover", f"{node.place.node} purges {key} {stored.vector}, which no other data center holds")
+
+    def _keeps(self, datacenter: str, key: Key, stored: Stored) -> bool:
+        """Tell whether a majority of a data center has an entry durably, and is not about to purge it."""
+
+        def keeps(node: NodeView) -> bool:
+            held = key.durable_on(node)
+            return held is not None and descends(parse(held), stored) and not self._homes.must_purge(node, key.bucket)
+
+        return self._homes.has_quorum(datacenter, key, keeps, majority_of)
 
     def drops(self, node: NodeView, row: bytes) -> bool:
         """Tell whether a node drops a row in this step."""
@@ -83,62 +108,81 @@ class Collecting(Monitor):
         """Check the data rows of a batch."""
         for row in self._dropping.get(node.place.node, ()):
             if batch.get(row) is not None:
-                self._deleted(node, row)
+                self._deleted(node, Key.stored(node, row))
         for row, value in batch.items():
             if row[:1] == b"d" and value is None:
                 if row not in self._cleaned.get(node.place.node, ()):
-                    self._deleted(node, row)
-            elif row[:1] == b"d" and value is not None and row in self._collected:
-                self._stored(node, row, parse(value))
+                    self._deleted(node, Key.stored(node, row))
+            elif row[:1] == b"d" and value is not None and self._collected:
+                self._stored(node, Key.stored(node, row, batch), parse(value))
 
-    def _deleted(self, node: NodeView, row: bytes) -> None:
-        value = node.disk.visible(row)
-        if value is None or value in self._collected.get(row, {}):
+    def _deleted(self, node: NodeView, key: Key) -> None:
+        value = node.disk.visible(key.row)
+        if value is None or value in self._collected.get(key, {}):
             return
         stored = parse(value)
         assert node.core is not None
         now = node.core.parts.replica.hybrid_now
         if stored.live(now):
-            violated("safe-collection", f"{node.place.node} drops {row!r}, which is alive: {stored.live(now)}")
-        for datacenter in self._world.config.datacenters:
-            for name in self._homes.of(datacenter, row):
-                held = self._world.nodes[name].disk.durable(row)
-                if held is not None and held != value and not descends(parse(held), stored):
-                    what = parse(held).vector
-                    story = f"{node.place.node} drops {row!r} {stored.vector}, but {name} has {what} on disk"
-                    violated("safe-collection", story)
+            violated("safe-collection", f"{node.place.node} drops {key}, which is alive: {stored.live(now)}")
         for other in self._world.nodes.values():
-            # A hint that refers to a newer entry, which was written after the node had agreed, brings nothing old back.
-            has_newer = other.disk.durable(row) not in (None, value)
-            hints = other.disk.durable_rows(*rows.hints_of(rows.storage_key_in(row)))
-            if any(hint != REFERENCE or not has_newer for _, hint in hints):
-                violated(
-                    "safe-collection", f"{node.place.node} drops {row!r}, for which {other.place.node} keeps a hint"
-                )
-        self._collected.setdefault(row, {})[value] = _Collected(self._world.now, now, stored)
+            if not self._homes.must_purge(other, key.bucket) and (older := self._older_on(other, key, value)):
+                story = f"{node.place.node} drops {key} {stored.vector}, but {other.place.node} has {older} on disk"
+                violated("safe-collection", story)
+        self._collected.setdefault(key, {})[value] = _Collected(self._world.now, now, stored)
+        self._count(node.core.topology, key)
 
-    def _stored(self, node: NodeView, row: bytes, stored: Stored) -> None:
-        for collected in self._collected[row].values():
+    def _older_on(self, node: NodeView, key: Key, tombstone: bytes) -> str:
+        """Describe what a disk could bring back without a tombstone; return "" if there is nothing."""
+        held = key.durable_on(node)
+        is_home = node.place.node in self._homes.of(node.place.datacenter, key)
+        if is_home and held is not None and not descends(parse(held), parse(tombstone)):
+            return str(parse(held).vector)
+        # A hint that refers to a newer entry, which was written after the node had agreed, brings nothing old back.
+        has_newer = held not in (None, tombstone)
+        return "a hint" if any(hint != REFERENCE or not has_newer for hint in key.hints_on(node)) else ""
+
+    def _count(self, topology: Topology, key: Key) -> None:
+        definition = definition_in(topology.buckets, key.bucket)
+        self._world.count("collected_in_shared_bucket", key.bucket != DEFAULT_BUCKET)
+        self._world.count("collected_after_drop", key.generation > 0)
+        self._world.count("collected_after_change", definition is not None and definition.is_moved)
+
+    def _stored(self, node: NodeView, key: Key, stored: Stored) -> None:
+        for collected in self._collected.get(key, {}).values():
             # Values that had expired by then may return: readers do not see them, and they are collected again.
             back = [dot for dot in stored.live(collected.now) if has(collected.stored, dot)]
             if back and not self._forgetful.issuperset(self._world.nodes):
                 violated(
-                    "no-resurrection", f"{node.place.node} {row!r}: {back} came back after its tombstone was collected"
+                    "no-resurrection", f"{node.place.node} {key}: {back} came back after its tombstone was collected"
                 )
 
-    def is_gone(self, identity: bytes, stored: Stored) -> bool:
+    def lacks(self, datacenter: str, key: Key, wanted: Stored) -> bool:
+        """Tell whether no majority of a data center has an entry. Nobody needs a collected tombstone."""
+        return not self.is_gone(key, wanted) and not self._homes.majority_has(datacenter, key, wanted)
+
+    def is_gone(self, key: Key, stored: Stored) -> bool:
         """Tell whether all that an entry has seen was collected, so that no disk needs to hold it."""
-        collected = self._collected.get(rows.data_row(storage_key_of(identity)), {}).values()
+        collected = self._collected.get(key, {}).values()
         return any(descends(one.stored, stored) for one in collected)
 
-    def are_gone(self, identity: bytes, dots: list[Dot]) -> bool:
+    def are_gone(self, key: Key, dots: list[Dot]) -> bool:
         """Tell whether some dots of a key have all been collected."""
-        collected = self._collected.get(rows.data_row(storage_key_of(identity)), {}).values()
+        collected = self._collected.get(key, {}).values()
         return all(any(has(one.stored, dot) for one in collected) for dot in dots)
 
-    def dots_gone(self, identity: bytes) -> frozenset[Dot]:
+    def remainder(self, key: Key, stored: Stored) -> Stored:
+        """Return an entry without the parts of its context that were collected, which other entries may lack."""
+        if key not in self._collected:
+            return stored
+        vector = {actor: last for actor, last in stored.vector.items() if not self.are_gone(key, [(actor, last)])}
+        return stored._replace(
+            vector=vector, cloud=frozenset(dot for dot in stored.cloud if not self.are_gone(key, [dot]))
+        )
+
+    def dots_gone(self, key: Key) -> frozenset[Dot]:
         """Return all dots of a key that have been collected."""
-        collected = self._collected.get(rows.data_row(storage_key_of(identity)), {}).values()
+        collected = self._collected.get(key, {}).values()
         return frozenset(dot for one in collected for dot in dots_of(_union({}, one.stored)))
 
     def completed(self, operation: Operation) -> Operation:
@@ -146,7 +190,7 @@ class Collecting(Monitor):
         if operation.context is None or operation.outcome != "ok":
             return operation
         row = rows.data_row(storage_key_of(identity_of("default", operation.type, operation.key)))
-        for at_s, _, stored in self._collected.get(row, {}).values():
+        for at_s, _, stored in self._collected.get(Key(row, 0), {}).values():
             if at_s <= operation.ended:
                 timestamp = operation.timestamp
                 if not operation.values:

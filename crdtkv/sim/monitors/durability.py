@@ -9,7 +9,7 @@
 - `ring-epoch`: a node serves no request that came under another ring epoch.
 """
 
-from typing import Any
+from typing import Any, NamedTuple
 
 from crdtkv.checking.history import Dot
 from crdtkv.checking.levels import SLOPPY, awaited_elsewhere, nodes_asked_and_awaited
@@ -19,12 +19,14 @@ from crdtkv.ids import incarnation_of, type_in
 from crdtkv.node.kernel.effects import Effects, Proposal
 from crdtkv.node.kernel.events import Event, Peer, Received
 from crdtkv.quorum.read_call import join
-from crdtkv.ring.token import identity_in, storage_key_of
+from crdtkv.ring.catalog import SERVING
+from crdtkv.ring.token import storage_key_of
+from crdtkv.ring.topology import Topology
 from crdtkv.sim.monitors.collecting import Collecting
-from crdtkv.sim.monitors.home_replicas import HomeReplicas
+from crdtkv.sim.monitors.home_replicas import HomeReplicas, IsThere
 from crdtkv.sim.monitors.monitor import Monitor
-from crdtkv.sim.plan.bucket_changes import is_changing
 from crdtkv.sim.world.expanded import expanded
+from crdtkv.sim.world.generations import Key
 from crdtkv.sim.world.stored import descends, has, parse, violated
 from crdtkv.sim.world.view import NodeView, WorldView
 from crdtkv.storage import rows
@@ -77,6 +79,19 @@ _SERVICE = (
 _Asked = tuple[str, int, Peer, int]
 
 
+class _Request(NamedTuple):
+    """A request for one key; that of a coordinator to a replica has no level.
+
+    `others` are the other data centers that held the bucket when it arrived, as far as its node knew. It `is_local` if
+    the node's own data center served the bucket.
+    """
+
+    key: Key
+    level: str = ""
+    others: frozenset[str] = frozenset()
+    is_local: bool = True
+
+
 class DurabilityMonitor(Monitor):
     """Compares the answers of nodes with the requests, and with what is durable."""
 
@@ -84,39 +99,43 @@ class DurabilityMonitor(Monitor):
         super().__init__(world)
         self._homes = homes
         self._collecting = collecting
-        #: By node, its process, the requester and the number of the request: its key and its level.
-        self._asked: dict[_Asked, tuple[bytes, str]] = {}
-        #: In the same way: how many other data centers the node knew at a write.
-        self._known: dict[_Asked, int] = {}
-        #: In the same way: the level of a page.
-        self._pages: dict[_Asked, str] = {}
+        #: By node, its process, the requester and the number of the request.
+        self._asked: dict[_Asked, _Request] = {}
+        #: In the same way: the level of a page, and the topology when it was requested.
+        self._pages: dict[_Asked, tuple[str, Topology]] = {}
         #: The requests for tentative writes.
         self._tentative: set[_Asked] = set()
         #: The keys and actors of tentative writes, whose dots may be durable at other replicas first.
         self._offered: set[tuple[bytes, str]] = set()
         #: In the same way as `_asked`: the keys of a digest read, with their digests.
         self._compared: dict[_Asked, list[tuple[bytes, bytes]]] = {}
-        #: Of each node whose disk has lost data, by row: the entries that the other replicas held when it started.
-        self._debts: dict[str, dict[bytes, list[bytes]]] = {}
-        #: By node and storage key: the entries of its former hints.
-        self._delivered: dict[tuple[str, bytes], list[bytes]] = {}
+        #: Of each node whose disk has lost data, by key: the entries that the other replicas held when it started.
+        self._debts: dict[str, dict[Key, list[bytes]]] = {}
+        #: By node and key: the entries of its former hints.
+        self._delivered: dict[tuple[str, Key], list[bytes]] = {}
 
     def committing(self, node: NodeView, batch: Batch) -> None:
         """Note the hints that a node has delivered."""
         for row, value in batch.items():
             hint = node.disk.visible(row) if row[:1] == b"h" and value is None else None
             if hint is not None and len(hint) > 1:
-                self._delivered.setdefault((node.place.node, rows.hint_in(row)[0]), []).append(hint[1:])
+                key = Key.stored(node, rows.data_row(rows.hint_in(row)[0]))
+                self._delivered.setdefault((node.place.node, key), []).append(hint[1:])
+
+    def stepping(self, node: NodeView, events: list[Event]) -> None:
+        """Note the requests of a step."""
+        for event in events:
+            if type(event) is Received:
+                self._note(node, event)
 
     def stepped(self, node: NodeView, events: list[Event], effects: Effects) -> None:
-        """Note the requests of a step, and check the messages that it sends at once."""
+        """Check the messages that a step sends at once."""
         assert node.core is not None
         # Requests that came before a new topology in the same step were served under the epoch before it.
         is_settled = effects.topology is None
         epoch = node.core.parts.kernel.cluster.epoch
         frames = [event for event in events if type(event) is Received]
         for frame in frames:
-            self._note(node, frame)
             if is_settled and frame.epoch != epoch and isinstance(frame.peer, str):
                 _served_nothing_outdated(node, frame.peer, frames, effects)
         # A node forwards the acknowledgment of another node at once, also if it names a dot that this node minted.
@@ -144,9 +163,9 @@ class DurabilityMonitor(Monitor):
         debt = self._debts[node.place.node] = {}
         for other in self._world.neighbors(node):
             for row, value in other.disk.durable_rows(*rows.DATA_RANGE):
-                is_home = node.place.node in self._homes.of(node.place.datacenter, row)
-                if is_home and not is_changing(identity_in(rows.storage_key_in(row))):
-                    debt.setdefault(row, []).append(value)
+                key = Key.synced(other, row)
+                if node.place.node in self._homes.of(node.place.datacenter, key):
+                    debt.setdefault(key, []).append(value)
 
     def sent(self, node: NodeView, peer: Peer, messages: list[Message]) -> None:
         """Check that an answer is durable on as many nodes as its level says."""
@@ -159,49 +178,52 @@ class DurabilityMonitor(Monitor):
         where = (node.place.node, node.process, peer)
         for message in messages:
             if isinstance(message, MutateReply):
-                dot = (message.actor, message.counter)
-                self._is_elsewhere(node, peer, message, dot)
-                asked = self._asked.get((*where, message.id))
-                self._is_on_enough_disks(node, asked, 1, [dot], lambda stored, dot=dot: has(stored, dot))
+                self._check_write(node, self._asked.get((*where, message.id)), message)
             elif isinstance(message, EntriesReply):
                 for number, entry in enumerate(message.entries, message.id):
                     self._check_read(node, self._asked.get((*where, number)), entry)
-            elif isinstance(message, ScanReply):
-                self._check_page(node, self._pages.get((*where, message.id), "ONE"), message.rows)
+            elif isinstance(message, ScanReply) and (*where, message.id) in self._pages:
+                self._check_page(node, *self._pages[*where, message.id], message.rows)
 
-    def _check_page(self, node: NodeView, level: str, page: list[Any]) -> None:
+    def _check_page(self, node: NodeView, level: str, topology: Topology, page: list[Any]) -> None:
         """Check the rows of a page as reads. At `ONE`, a range may join entries of which each is on one replica."""
-        if nodes_asked_and_awaited(level, self._world.plan.shape.replicas)[0] > 1:
-            for identity, entry in page:
-                self._check_read(node, (identity, level), entry)
+        for identity, entry in page:
+            asked = self._request(node, topology, identity, level)
+            factor = self._homes.factor(node.place.datacenter, asked.key) or self._world.plan.shape.replicas
+            if nodes_asked_and_awaited(level, factor)[0] > 1:
+                self._check_read(node, asked, entry)
 
-    def _check_read(self, node: NodeView, asked: tuple[bytes, str] | None, entry: object) -> None:
-        if asked is None or not isinstance(entry, bytes) or not entry:
+    def _check_read(self, node: NodeView, asked: _Request | None, entry: object) -> None:
+        if asked is None or not isinstance(entry, bytes) or not entry or asked.key.is_dropped_at(node):
             return
         read = parse(entry)
-        if not self._collecting.is_gone(asked[0], read):  # else it was stored before its collection
+        if not self._collecting.is_gone(asked.key, read):  # else it was stored before its collection
             dots = [*read.vector.items(), *read.cloud]
             self._is_on_enough_disks(node, asked, 0, dots, lambda stored: descends(stored, read))
 
-    def _is_elsewhere(self, node: NodeView, peer: Peer, message: MutateReply, dot: Dot) -> None:
-        """Check that a write is durable in as many other data centers as its level says."""
-        asked = self._asked.get((node.place.node, node.process, peer, message.id))
-        if asked is not None and self._collecting.are_gone(asked[0], [dot]):
-            return  # the answer was on its way for long
-        here = node.place.datacenter
-        known = self._known.get((node.place.node, node.process, peer, message.id), 0)
-        awaited = awaited_elsewhere(asked[1], known) if asked is not None else 0
-        if asked is None or not awaited or is_changing(asked[0]):
+    def _check_write(self, node: NodeView, asked: _Request | None, reply: MutateReply) -> None:
+        if asked is None or asked.key.is_dropped_at(node):
             return
-        identity, level = asked
+        dot = (reply.actor, reply.counter)
+        if not self._collecting.are_gone(asked.key, [dot]):  # else the answer was on its way for long
+            self._is_elsewhere(node, asked, reply, dot)
+        self._is_on_enough_disks(node, asked, 1, [dot], lambda stored: has(stored, dot))
+
+    def _is_elsewhere(self, node: NodeView, asked: _Request, reply: MutateReply, dot: Dot) -> None:
+        """Check that a write is durable in as many other data centers as its level says."""
+        assert node.core is not None
+        here, key, level = node.place.datacenter, asked.key, asked.level
+        awaited = awaited_elsewhere(level, len(asked.others & self._homes.holders(node.core.topology, key.bucket)))
+        if not awaited:
+            return
         self._world.count("acknowledged_elsewhere")
         holders = [
             dc
             for dc in self._world.config.datacenters
-            if dc != here and self._has_quorum(dc, identity, level, 1, lambda stored: has(stored, dot))
+            if dc != here and self._has_quorum(dc, asked, 1, lambda stored: has(stored, dot))
         ]
-        if len(holders) < awaited or not set(message.datacenters or ()) <= {here, *holders}:
-            violated("level", f"{node.place.node} answers {identity!r} at {level}, but only {holders} have it")
+        if len(holders) < awaited or not set(reply.datacenters or ()) <= {here, *holders}:
+            violated("level", f"{node.place.node} answers {key} at {level}, but only {holders} have it")
 
     def _has_learned(self, node: NodeView, peer: Peer, message: ReplicaEntry | DigestReply) -> None:
         """Check an answer that another node counts in a quorum."""
@@ -209,9 +231,10 @@ class DurabilityMonitor(Monitor):
             identities = [identity for identity, _ in self._same(node, peer, message)]
         else:
             asked = self._asked.get((node.place.node, node.process, peer, message.id))
-            identities = [asked[0]] if asked is not None else []
+            identities = [asked.key.identity] if asked is not None else []
         for identity in identities:
-            self._check_debt(node, identity, node.disk.durable(rows.data_row(storage_key_of(identity))))
+            key = Key.at(node, identity)
+            self._check_debt(node, key, key.durable_on(node))
 
     def _same(self, node: NodeView, peer: Peer, message: DigestReply) -> list[tuple[bytes, bytes]]:
         """Return the keys, with digests, of which a node says that it holds what the requester holds."""
@@ -222,41 +245,47 @@ class DurabilityMonitor(Monitor):
         """Check a learner that proposes to become a member."""
         known, wanted = (topology.node(node.place.node) for topology in proposal)
         if known is not None and wanted is not None and known.is_learner and not wanted.is_learner:
-            for row in self._debts.get(node.place.node, {}):
-                self._check_debt(node, identity_in(rows.storage_key_in(row)), node.disk.visible(row))
+            for key in self._debts.get(node.place.node, {}):
+                self._check_debt(node, key, node.disk.visible(key.row))
 
-    def _check_debt(self, node: NodeView, identity: bytes, held: bytes | None) -> None:
-        if node.place.node not in self._homes.newest(node.place.datacenter, rows.data_row(storage_key_of(identity))):
-            return  # the ring has changed since
-        for owed in self._debts[node.place.node].get(rows.data_row(storage_key_of(identity)), []):
-            if self._collecting.is_gone(identity, parse(owed)):
+    def _check_debt(self, node: NodeView, key: Key, held: bytes | None) -> None:
+        if node.place.node not in self._homes.newest(node.place.datacenter, key):
+            return  # the ring or the bucket has changed since
+        for owed in self._debts[node.place.node].get(key, []):
+            if self._collecting.is_gone(key, parse(owed)):
                 continue
             if held is None or not descends(parse(held), parse(owed)):
-                violated(
-                    "learner-catch-up", f"{node.place.node} counts again, and lacks what others held of {identity!r}"
-                )
+                violated("learner-catch-up", f"{node.place.node} counts again, and lacks what others held of {key}")
+
+    def _request(self, node: NodeView, topology: Topology, identity: bytes, level: str) -> _Request:
+        assert node.core is not None
+        key = Key.under(topology, identity)
+        others = frozenset(self._homes.holders(topology, key.bucket).intersection(node.core.peers))
+        return _Request(key, level, others, self._serves(topology, key))
+
+    def _serves(self, topology: Topology, key: Key) -> bool:
+        return self._homes.holding(topology, key.bucket).role == SERVING
 
     def _note(self, node: NodeView, frame: Received) -> None:
         assert node.core is not None
-        where = (node.place.node, node.process, frame.peer)
+        where, topology = (node.place.node, node.process, frame.peer), node.core.topology
         for message in expanded(frame.messages):
             match message:
                 case MutateRequest():
-                    self._asked[*where, message.id] = (message.identity, message.level)
+                    self._asked[*where, message.id] = self._request(node, topology, message.identity, message.level)
                     if Attempt(message.operation_id).number:
                         self._tentative.add((*where, message.id))
-                    self._known[*where, message.id] = len(set(self._world.plan.holders).intersection(node.core.peers))
                 case ReadReplica() | WriteReplica() | InspectRequest():
-                    self._asked[*where, message.id] = (message.identity, "")
+                    self._asked[*where, message.id] = _Request(Key.at(node, message.identity))
                 case DigestRead():
                     pairs = zip(message.rows[::2], message.rows[1::2], strict=True)
                     self._compared[*where, message.id] = list(pairs)  # type: ignore[arg-type]
                 case ScanRequest() | RangeRequest():
-                    self._pages[*where, message.id] = message.level
+                    self._pages[*where, message.id] = message.level, topology
                 case GetRequest():
                     for number, identity in enumerate(message.identities, message.id):
                         assert isinstance(identity, bytes)
-                        self._asked[*where, number] = (identity, message.level)
+                        self._asked[*where, number] = self._request(node, topology, identity, message.level)
 
     def _note_offer(self, message: Message) -> None:
         if isinstance(message, WriteReplica) and (offer := offer_in(message.record)):
@@ -266,16 +295,16 @@ class DurabilityMonitor(Monitor):
         name = node.place.node
         match message:
             case WriteReplica() if type_in(message.identity) in EXCLUSIVE:
-                self._own_dots_are_durable(node, message.identity, message.entry, message)
+                self._own_dots_are_durable(node, Key.at(node, message.identity), message.entry, message)
             case EntriesReply():
                 for number, entry in enumerate(message.entries, message.id):
                     asked = self._asked.get((name, node.process, peer, number))
                     if asked is not None and isinstance(entry, bytes):
-                        self._own_dots_are_durable(node, asked[0], entry, message)
+                        self._own_dots_are_durable(node, asked.key, entry, message)
             case ReplicaEntry(number, bytes() as entry):
                 asked = self._asked.get((name, node.process, peer, number))
-                if asked is not None and not _is_held_durably(node, asked[0], entry):
-                    violated("durability", f"{name} shows {peer} what is not durable: {asked[0]!r}")
+                if asked is not None and not self._is_held_durably(node, asked.key, entry):
+                    violated("durability", f"{name} shows {peer} what is not durable: {asked.key}")
             case DigestReply():
                 for identity, digest in self._same(node, peer, message):
                     if not _is_durably_of_digest(node, identity, digest):
@@ -285,75 +314,71 @@ class DurabilityMonitor(Monitor):
             case MutateReply(actor=actor) if incarnation_of(actor) == incarnation_of(node.core.parts.replica.actor):  # type: ignore[union-attr]
                 violated("durability", f"{name} acknowledges before its fsync: {message}")
 
-    def _own_dots_are_durable(self, node: NodeView, identity: bytes, entry: bytes, message: Message) -> None:
+    def _own_dots_are_durable(self, node: NodeView, key: Key, entry: bytes, message: Message) -> None:
         assert node.core is not None
         actor = node.core.parts.replica.actor
         dot = (actor, parse(entry).vector.get(actor, 0))
-        holders = [node, *self._world.neighbors(node)] if (identity, actor) in self._offered else [node]
-        if dot[1] and not any(_on_disk(at, identity, lambda stored: has(stored, dot)) for at in holders):
+        holders = [node, *self._world.neighbors(node)] if (key.identity, actor) in self._offered else [node]
+        if dot[1] and not any(self._homes.holds(at, key, lambda stored: has(stored, dot)) for at in holders):
             what = type(message).__name__
-            violated("durability", f"{node.place.node} sends {dot} of {identity!r} before its fsync: {what}")
+            violated("durability", f"{node.place.node} sends {dot} of {key} before its fsync: {what}")
 
     def _is_on_enough_disks(
-        self, node: NodeView, asked: tuple[bytes, str] | None, side: int, dots: list[Dot], is_there: Any
+        self, node: NodeView, asked: _Request, side: int, dots: list[Dot], is_there: IsThere
     ) -> None:
         """Check the dots of an answer. Each fallback replica may hold a part of them."""
-        if asked is None or not asked[1]:
+        assert node.core is not None
+        here, key, level = node.place.datacenter, asked.key, asked.level
+        if not level:
             return  # the answer of another node, which was checked when that node sent it
-        identity, level = asked
-        if is_changing(identity):
+        if not asked.is_local or not self._serves(node.core.topology, key):
+            if not self._collecting.are_gone(key, dots):
+                self._is_beyond(node, asked, side, is_there)
             return
-        row = rows.data_row(storage_key_of(identity))
-        replicas = self._homes.of(node.place.datacenter, row)
-        if not replicas:
-            if not self._collecting.are_gone(identity, dots):
-                self._is_beyond(node, row, level, side, is_there)
-            return
-        required = nodes_asked_and_awaited(level, self._world.plan.shape.replicas)[side]
+        replicas = self._homes.of(here, key)
         if level in SLOPPY:
+            required = nodes_asked_and_awaited(level, self._homes.factor(here, key))[side]
             nodes = [node, *self._world.neighbors(node)]
-            holders = min((sum(self._has_held(at, identity, dot) for at in nodes) for dot in dots), default=required)
-        elif node.place.node not in replicas or self._has_quorum(
-            node.place.datacenter, identity, level, side, is_there
-        ):
+            holders = min((sum(self._has_held(at, key, dot) for at in nodes) for dot in dots), default=required)
+            if holders >= required:
+                return
+        elif node.place.node not in replicas or self._has_quorum(here, asked, side, is_there):
             return
         else:
-            holders = sum(_on_disk(self._world.nodes[name], identity, is_there) for name in replicas)
-            required = holders + 1
-        if holders < required:
-            violated("level", f"{node.place.node} answers {identity!r} at {level}, but {holders} nodes have it")
+            holders = sum(self._homes.holds(self._world.nodes[name], key, is_there) for name in replicas)
+        violated("level", f"{node.place.node} answers {key} at {level}, but {holders} nodes have it")
 
-    def _has_held(self, node: NodeView, identity: bytes, dot: Dot) -> bool:
+    def _has_held(self, node: NodeView, key: Key, dot: Dot) -> bool:
         """Tell whether a node holds a dot, or has delivered it: its target may be of the same sloppy quorum."""
-        delivered = self._delivered.get((node.place.node, storage_key_of(identity)), [])
-        return _holds(node, identity, dot) or any(has(parse(entry), dot) for entry in delivered)
+        delivered = self._delivered.get((node.place.node, key), [])
+        return self._holds(node, key, dot) or any(has(parse(entry), dot) for entry in delivered)
 
-    def _has_quorum(self, datacenter: str, identity: bytes, level: str, side: int, is_there: Any) -> bool:
+    def _has_quorum(self, datacenter: str, asked: _Request, side: int, is_there: IsThere) -> bool:
         """Tell whether as many home replicas of a data center have something on disk as a level asks or awaits."""
         return self._homes.has_quorum(
             datacenter,
-            rows.data_row(storage_key_of(identity)),
-            lambda name: _on_disk(self._world.nodes[name], identity, is_there),
-            lambda replicas: nodes_asked_and_awaited(level, replicas)[side],
+            asked.key,
+            lambda node: self._homes.holds(node, asked.key, is_there),
+            lambda replicas: nodes_asked_and_awaited(asked.level, replicas)[side],
         )
 
-    def _is_beyond(self, node: NodeView, row: bytes, level: str, side: int, is_there: Any) -> None:
-        """Check an answer that came from another data center: enough nodes of one must have it."""
-        for dc in self._world.plan.holders:
-            if level in SLOPPY or self._has_quorum(dc, identity_in(rows.storage_key_in(row)), level, side, is_there):
-                return
-        violated("level", f"{node.place.node} passes on an answer to {row!r} at {level} that no data center has")
+    def _is_beyond(self, node: NodeView, asked: _Request, side: int, is_there: IsThere) -> None:
+        """Check an answer that may have come from another data center: enough nodes of one must have it."""
+        names = self._world.config.datacenters
+        if asked.level not in SLOPPY and not any(self._has_quorum(name, asked, side, is_there) for name in names):
+            story = f"an answer to {asked.key} at {asked.level} that no data center has"
+            violated("level", f"{node.place.node} passes on {story}")
 
+    def _is_held_durably(self, node: NodeView, key: Key, entry: bytes) -> bool:
+        """Tell whether a node's entry, or its hints together, hold on disk all that an entry has seen."""
+        shown = parse(entry)
+        return all(self._holds(node, key, dot) for dot in (*shown.vector.items(), *shown.cloud))
 
-def _on_disk(node: NodeView, identity: bytes, is_there: Any) -> bool:
-    value = node.disk.durable(rows.data_row(storage_key_of(identity)))
-    return value is not None and bool(is_there(parse(value)))
-
-
-def _is_held_durably(node: NodeView, identity: bytes, entry: bytes) -> bool:
-    """Tell whether a node's entry, or its hints together, hold on disk all that an entry has seen."""
-    shown = parse(entry)
-    return all(_holds(node, identity, dot) for dot in (*shown.vector.items(), *shown.cloud))
+    def _holds(self, node: NodeView, key: Key, dot: Dot) -> bool:
+        """Tell whether a node has an entry, or a hint, on disk that has seen a dot."""
+        if self._homes.holds(node, key, lambda stored: has(stored, dot)):
+            return True
+        return any(has(parse(hint[1:]), dot) for hint in key.hints_on(node) if len(hint) > 1)
 
 
 def _is_durably_of_digest(node: NodeView, identity: bytes, digest: bytes) -> bool:
@@ -362,18 +387,6 @@ def _is_durably_of_digest(node: NodeView, identity: bytes, digest: bytes) -> boo
     hints = [value[1:] for _, value in node.disk.durable_rows(*rows.hints_of(storage_key)) if len(value) > 1]
     held = (node.disk.durable(rows.data_row(storage_key)), join(hints))
     return any((digest_of(storage_key, entry) if entry is not None else b"") == digest for entry in held)
-
-
-def _holds(node: NodeView, identity: bytes, dot: Dot) -> bool:
-    """Tell whether a node has an entry, or a hint, on disk that has seen a dot."""
-    return _on_disk(node, identity, lambda stored: has(stored, dot)) or _in_a_hint(
-        node, identity, lambda stored: has(stored, dot)
-    )
-
-
-def _in_a_hint(node: NodeView, identity: bytes, is_there: Any) -> bool:
-    start, stop = rows.hints_of(storage_key_of(identity))
-    return any(is_there(parse(value[1:])) for _, value in node.disk.durable_rows(start, stop) if len(value) > 1)
 
 
 def _served_nothing_outdated(node: NodeView, peer: str, frames: list[Received], effects: Effects) -> None:

@@ -8,6 +8,7 @@ again.
 """
 
 from crdtkv.sim.monitors.monitor import Monitor
+from crdtkv.sim.world.generations import Key
 from crdtkv.sim.world.stored import parse, violated
 from crdtkv.sim.world.view import NodeView, WorldView
 from crdtkv.storage.memory import Batch
@@ -18,20 +19,20 @@ class DurableEntries(Monitor):
 
     def __init__(self, world: WorldView) -> None:
         super().__init__(world)
-        self._bytes_of: dict[tuple[bytes, bytes], bytes] = {}
-        self._claimed: dict[tuple[bytes, object], object] = {}
+        self._bytes_of: dict[tuple[Key, bytes], bytes] = {}
+        self._claimed: dict[tuple[Key, object], object] = {}
 
     def durable(self, node: NodeView, batch: Batch) -> None:
         """Check the entries of a durable batch."""
         for row, value in batch.items():
             if row[:1] != b"d" or value is None:
                 continue
-            stored = parse(value)
+            key, stored = Key.synced(node, row, batch), parse(value)
             for dot, claim in stored.claims:
-                if self._claimed.setdefault((row, dot), claim) != claim:
-                    violated("unique-dots", f"{row!r}: {dot} is {self._claimed[row, dot]!r} and {claim!r}")
-            known = self._bytes_of.setdefault((row, stored.seen), value)
+                if self._claimed.setdefault((key, dot), claim) != claim:
+                    violated("unique-dots", f"{key}: {dot} is {self._claimed[key, dot]!r} and {claim!r}")
+            known = self._bytes_of.setdefault((key, stored.seen), value)
             if known != value:
                 violated(
-                    "canonical-entries", f"{row!r}: equal contexts {stored.vector}, but {known.hex()} and {value.hex()}"
+                    "canonical-entries", f"{key}: equal contexts {stored.vector}, but {known.hex()} and {value.hex()}"
                 )

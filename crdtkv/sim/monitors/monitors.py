@@ -12,6 +12,7 @@ from crdtkv.node.kernel.effects import Effects
 from crdtkv.node.kernel.events import Event, Peer
 from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.replica.writes import MadeOperation
+from crdtkv.sim.monitors.changing_bucket import ChangingBucket
 from crdtkv.sim.monitors.collecting import Collecting
 from crdtkv.sim.monitors.coverage import Coverage
 from crdtkv.sim.monitors.derived_rows import DerivedRows
@@ -23,6 +24,7 @@ from crdtkv.sim.monitors.releasing import Releasing
 from crdtkv.sim.monitors.removals import Removals
 from crdtkv.sim.monitors.retrying import Retrying
 from crdtkv.sim.monitors.step_invariants import StepInvariants
+from crdtkv.sim.monitors.stream_acks import StreamAcks
 from crdtkv.sim.monitors.superseding import Superseding
 from crdtkv.sim.monitors.times import Times
 from crdtkv.sim.monitors.watch import WatchMonitor
@@ -37,24 +39,26 @@ class Monitors(WorldObserver):
 
     def __init__(self, world: WorldView) -> None:
         homes = self.homes = HomeReplicas(world)
+        self.bucket = ChangingBucket(world)
         self.collecting = Collecting(world, homes)
         self.retrying = Retrying(world)
         self.operation_log = OperationLog(world, self.collecting)
-        self.watch = WatchMonitor(world, self.collecting)
-        self.removals = Removals(world, homes)
+        self.watch = WatchMonitor(world, homes, self.collecting)
         self.times = Times(world)
         self.coverage = Coverage()
         self._in_order: tuple[WorldObserver, ...] = (
             homes,
+            *([self.bucket] if world.plan.shape.users else []),
             self.collecting,
             StepInvariants(world, homes, self.collecting),
+            StreamAcks(world, homes, self.collecting),
             DurabilityMonitor(world, homes, self.collecting),
             Releasing(world),
             self.retrying,
             DurableEntries(world),
             self.operation_log,
             Superseding(world, homes),
-            self.removals,
+            Removals(world, homes, self.collecting),
             DerivedRows(world),
             self.watch,
             self.times,

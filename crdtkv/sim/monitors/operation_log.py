@@ -26,8 +26,10 @@ from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.replica.writes import MadeOperation
 from crdtkv.sim.monitors.collecting import Collecting
 from crdtkv.sim.monitors.monitor import Monitor
+from crdtkv.sim.world.generations import Key
 from crdtkv.sim.world.shown import plain
 from crdtkv.sim.world.view import NodeView, WorldView
+from crdtkv.storage import rows
 
 
 class OperationLog(Monitor):
@@ -83,7 +85,7 @@ class OperationLog(Monitor):
         self._note(key, Operation((dot.actor, dot.counter), before, SUPERSEDE, (), held, held))
 
     def _note(self, key: PlacedKey, operation: Operation) -> None:
-        gone = self._collecting.dots_gone(key.identity)
+        gone = self._collecting.dots_gone(Key(rows.data_row(key.storage_key), 0))
         operation = operation._replace(seen=operation.seen | gone, held=operation.held | gone)
         self._made.setdefault(key.identity, {})[operation.dot] = operation
 

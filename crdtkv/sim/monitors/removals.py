@@ -16,8 +16,10 @@ from crdtkv.crdt.traces import lasting_removals
 from crdtkv.node.core import NodeCore
 from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.replica.writes import MadeOperation
+from crdtkv.sim.monitors.collecting import Collecting
 from crdtkv.sim.monitors.home_replicas import HomeReplicas
 from crdtkv.sim.monitors.monitor import Monitor
+from crdtkv.sim.world.generations import Key
 from crdtkv.sim.world.stored import Stored, descends, has, parse, violated
 from crdtkv.sim.world.view import NodeView, WorldView
 from crdtkv.storage import rows
@@ -27,13 +29,14 @@ from crdtkv.storage.memory import Batch
 class Removals(Monitor):
     """The writes with a time to live of one run, and their removals."""
 
-    def __init__(self, world: WorldView, homes: HomeReplicas) -> None:
+    def __init__(self, world: WorldView, homes: HomeReplicas, collecting: Collecting) -> None:
         super().__init__(world)
         self._homes = homes
-        #: By node, row and expiry: when the time to live of a write ends in virtual time.
-        self._ends_s: dict[tuple[str, bytes, int], float] = {}
-        #: By row: when which node has made which entry durable.
-        self._durable: dict[bytes, list[tuple[float, NodeView, bytes]]] = {}
+        self._collecting = collecting
+        #: By node, key and expiry: when the time to live of a write ends in virtual time.
+        self._ends_s: dict[tuple[str, Key, int], float] = {}
+        #: By key: when which node has made which entry durable.
+        self._durable: dict[Key, list[tuple[float, NodeView, bytes]]] = {}
         #: By process: its number of removals. A node counts one just before it makes it.
         self._counted: dict[NodeCore, int] = {}
 
@@ -41,71 +44,72 @@ class Removals(Monitor):
         """Note the entries of a batch."""
         for row, value in batch.items():
             if rows.is_data(row) and value is not None:
-                self._durable.setdefault(row, []).append((self._world.now, node, value))
+                self._durable.setdefault(Key.synced(node, row, batch), []).append((self._world.now, node, value))
 
     def made(self, node: NodeView, key: PlacedKey, operation: MadeOperation) -> None:
         """Note a write with a time to live, or check a removal."""
-        name, row = node.place.node, rows.data_row(key.storage_key)
+        self._made(node, Key.at(node, key.identity), operation)
+
+    def _made(self, node: NodeView, key: Key, operation: MadeOperation) -> None:
+        name = node.place.node
         if operation.operation in (PRUNE, VOID):
-            self._check_pruning(name, row, operation)
+            self._check_pruning(name, key, operation)
         if operation.ttl_ms:
             expires_at = operation.now + from_wall_ms(operation.ttl_ms)
-            self._ends_s[name, row, expires_at] = self._world.now + operation.ttl_ms / 1000
-        if not self.is_removal(node):
+            self._ends_s[name, key, expires_at] = self._world.now + operation.ttl_ms / 1000
+        if not self._is_removal(node):
             return
         stored = parse(operation.stored.to_bytes())
         if stored.live(operation.now):
-            violated("expiry", f"{name} removes {row!r}, of which readers see {stored.live(operation.now)}")
-        end_s = self._ends_s.get((name, row, operation.stored.expires_at or 0))
+            violated("expiry", f"{name} removes {key}, of which readers see {stored.live(operation.now)}")
+        end_s = self._ends_s.get((name, key, operation.stored.expires_at or 0))
         if end_s is None:
             return
         if self._world.now < end_s - 0.25:  # clocks drift by up to 5% of at most 5 s
-            violated("expiry", f"{name} removes {row!r} {end_s - self._world.now:.3f} s before its time")
-        if not self._loses_data and not self._world.plan.collects:
-            self._has_seen_all(name, row, stored, end_s - 0.25)
+            violated("expiry", f"{name} removes {key} {end_s - self._world.now:.3f} s before its time")
+        if not self._loses_data:
+            self._has_seen_all(name, key, stored, end_s - 0.25)
 
-    def is_removal(self, node: NodeView) -> bool:
+    def _is_removal(self, node: NodeView) -> bool:
         """Return whether the operation that a node makes now removes an expired entry; ask once for each."""
         assert node.core is not None
         before = self._counted.get(node.core, 0)
         self._counted[node.core] = node.core.stats.counters.get("expired_values_dropped", 0)
         return self._counted[node.core] != before
 
-    def _check_pruning(self, name: str, row: bytes, operation: MadeOperation) -> None:
+    def _check_pruning(self, name: str, key: Key, operation: MadeOperation) -> None:
         before, pruned = operation.stored, operation.seen
         assert pruned is not None
         stored = parse(before.to_bytes())
         after = parse(before.delta(operation.operation, [], operation.event, pruned, now=operation.now).to_bytes())
         if stored.live(operation.now) != after.live(operation.now):
-            violated("expiry", f"{name} prunes {row!r}, and readers see {after.live(operation.now)} afterwards")
+            violated("expiry", f"{name} prunes {key}, and readers see {after.live(operation.now)} afterwards")
         if operation.operation == VOID:
-            self._check_voiding(name, row, [before.own_expiries[dot] for dot in pruned.dots()])
+            self._check_voiding(name, key, [before.own_expiries[dot] for dot in pruned.dots()])
             return
         removals = [dot for dots in lasting_removals(before) for dot in dots if dot in pruned]
-        if self._loses_data or self._world.plan.collects:
+        if self._loses_data:
             return
-        for _, other, theirs in self._held_at_home(name, row):
+        for _, other, theirs in self._held_at_home(name, key):
             if not descends(stored, theirs) and not all(has(theirs, dot) for dot in removals):
-                violated(
-                    "expiry", f"{name} prunes removals of {row!r} without having seen a concurrent write at {other}"
-                )
+                violated("expiry", f"{name} prunes removals of {key} without having seen a concurrent write at {other}")
 
-    def _check_voiding(self, name: str, row: bytes, expiries: list[int]) -> None:
-        end_s = max(self._ends_s[name, row, expires_at] for expires_at in expiries)
+    def _check_voiding(self, name: str, key: Key, expiries: list[int]) -> None:
+        end_s = max(self._ends_s[name, key, expires_at] for expires_at in expiries)
         if self._world.now < end_s - 0.25:
-            violated("expiry", f"{name} voids a value of {row!r} {end_s - self._world.now:.3f} s before its time")
+            violated("expiry", f"{name} voids a value of {key} {end_s - self._world.now:.3f} s before its time")
 
-    def _has_seen_all(self, name: str, row: bytes, stored: Stored, until_s: float) -> None:
-        for at_s, other, theirs in self._held_at_home(name, row):
+    def _has_seen_all(self, name: str, key: Key, stored: Stored, until_s: float) -> None:
+        for at_s, other, theirs in self._held_at_home(name, key):
             if at_s < until_s and not descends(stored, theirs):
-                violated("expiry", f"{name} removes {row!r} without having seen what {other} had before it expired")
+                violated("expiry", f"{name} removes {key} without having seen what {other} had before it expired")
 
-    def _held_at_home(self, name: str, row: bytes) -> Iterator[tuple[float, str, Stored]]:
-        """Yield when which home replica that a node knows of has made which entry durable."""
+    def _held_at_home(self, name: str, key: Key) -> Iterator[tuple[float, str, Stored]]:
+        """Yield when which home replica that a node knows of has made which entry durable, less what was collected."""
         core = self._world.nodes[name].core
         assert core is not None
-        for at_s, holder, entry in self._durable.get(row, ()):
+        for at_s, holder, entry in self._durable.get(key, ()):
             datacenter, other = holder.place.datacenter, holder.place.node
             is_known = datacenter in core.peers or datacenter == core.topology.datacenter
-            if is_known and other in self._homes.newest(datacenter, row):
-                yield at_s, other, parse(entry)
+            if is_known and other in self._homes.newest(datacenter, key):
+                yield at_s, other, self._collecting.remainder(key, parse(entry))

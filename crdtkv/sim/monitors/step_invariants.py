@@ -8,14 +8,14 @@
 - `bounds`: the outbox, the hints and the table of calls stay within their limits; a full disk stores no entry; no
   timestamp moves a clock farther ahead than allowed.
 - Placement: a node stores an entry only if it is a home replica of the key.
-- `stream-ack`: a stream message is acknowledged only when a majority of the home replicas has all of it durably, or
-  when it was sent under a fence that the node refuses.
 - `hint-delivery`: a hint is deleted only when its target has the entry of the hint durably.
 
-`outbox`, `stream-ack` and `hint-delivery` exempt a collected tombstone, which a replica does not store again.
+`outbox` and `hint-delivery` exempt a collected tombstone, which a replica does not store again. They end for a node
+when the bucket is dropped or leaves its data center, and a write is not owed to a data center that the bucket has left
+or reached since. `handover` checks those moves (`collecting`).
 """
 
-import cbor2
+from typing import NamedTuple
 
 from crdtkv.causality.context import CausalContext
 from crdtkv.causality.dot import Dot
@@ -26,16 +26,29 @@ from crdtkv.node.kernel.effects import Effects
 from crdtkv.node.kernel.events import DiskSpace, Event
 from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.replica.writes import MadeOperation
-from crdtkv.ring.token import identity_in, storage_key_of
+from crdtkv.ring.catalog import NONE
+from crdtkv.ring.topology import Topology
 from crdtkv.sim.monitors.collecting import Collecting
 from crdtkv.sim.monitors.home_replicas import HomeReplicas
 from crdtkv.sim.monitors.monitor import Monitor
-from crdtkv.sim.plan.bucket_changes import is_changing
+from crdtkv.sim.world.generations import Key, emptied_by, stored_topology, topology_in, topology_of
 from crdtkv.sim.world.stored import Stored, descends, has, parse, violated
 from crdtkv.sim.world.stream import UNFINISHED_MAX
 from crdtkv.sim.world.view import NodeView, WorldView
 from crdtkv.storage import rows
 from crdtkv.storage.memory import Batch
+
+
+class _Write(NamedTuple):
+    """The last write that a node has made of a key.
+
+    `owed_by` is the incarnation that owes it an outbox row, None for a fallback replica. `owed_to` are the data centers
+    that have held its bucket ever since.
+    """
+
+    dot: Dot
+    owed_by: int | None
+    owed_to: set[str]
 
 
 class StepInvariants(Monitor):
@@ -45,10 +58,7 @@ class StepInvariants(Monitor):
         super().__init__(world)
         self._homes = homes
         self._collecting = collecting
-        #: By node and data row: the last dot that the node made for the key.
-        self._made: dict[tuple[str, bytes], Dot] = {}
-        #: In the same way: the incarnation that owes that dot an outbox row; None if it made it as a fallback replica.
-        self._owed_by: dict[tuple[str, bytes], int | None] = {}
+        self._made: dict[str, dict[Key, _Write]] = {name: {} for name in world.nodes}
         self._highest_wall_ms: dict[str, int] = {}
         #: The nodes whose disk is full throughout their present step.
         self._full: set[str] = set()
@@ -77,13 +87,14 @@ class StepInvariants(Monitor):
 
     def dropping(self, node: NodeView, storage_key: bytes) -> None:
         """Forget the writes of a key whose tombstone a node drops."""
-        self._made.pop((node.place.node, rows.data_row(storage_key)), None)
+        self._made[node.place.node].pop(Key.stored(node, rows.data_row(storage_key)), None)
 
     def _wrote(self, node: NodeView, key: PlacedKey, dot: Dot) -> None:
         assert node.core is not None
-        parts, made = node.core.parts, (node.place.node, rows.data_row(key.storage_key))
-        self._made[made] = dot
-        self._owed_by[made] = parts.replica.incarnation if parts.kernel.cluster.is_home(key.shard) else None
+        parts, written = node.core.parts, Key.at(node, key.identity)
+        owed_by = parts.replica.incarnation if parts.kernel.cluster.is_home(key.shard) else None
+        holders = self._homes.holders(node.core.topology, written.bucket)
+        self._made[node.place.node][written] = _Write(dot, owed_by, holders)
 
     def stepping(self, node: NodeView, events: list[Event]) -> None:
         """Note whether the disk is full throughout this step."""
@@ -115,24 +126,10 @@ class StepInvariants(Monitor):
         if core.parts.kernel.step.stats.counters.get("refusals_unanswered"):
             violated("progress", f"{name} has refused a request without answering it: {effects.notes}")
 
-    def acknowledged(self, node: NodeView, payload: bytes) -> None:
-        """Check that the entries of a stream message are durable."""
-        sent_under, entries = _entries_in(payload)
-        row = node.disk.visible(rows.FENCE) or b""
-        is_known, fence = len(row) == 8, int.from_bytes(row[-8:], "big")
-        if entries and (sent_under + 1 < fence if is_known else sent_under > 0):
-            self._world.count("old_batches_refused")
-            return
-        if self._loses_data:
-            return
-        for identity, entry in entries:
-            self._world.count("applied_entries_checked")
-            data_row = rows.data_row(storage_key_of(identity))
-            if not is_changing(identity) and self._lacks(node.place.datacenter, data_row, parse(entry)):
-                violated("stream-ack", f"{node.place.node} acknowledged {identity!r}, which no majority has")
-
     def committing(self, node: NodeView, batch: Batch) -> None:
         """Check the rows of a batch before it is applied."""
+        if document := batch.get(rows.TOPOLOGY):
+            self._follow(node, topology_in(document))
         for row, value in batch.items():
             if row[:1] == b"d" and value is not None:
                 if node.place.node in self._full:
@@ -145,42 +142,50 @@ class StepInvariants(Monitor):
             elif row.startswith(rows.COMPARE_RANGE[0]):
                 self._mark_changed(node, batch, row, value)
 
+    def _follow(self, node: NodeView, topology: Topology) -> None:
+        """Release a node from what it owes of buckets that were dropped or have moved."""
+        before = stored_topology(node)
+        for key, write in self._made[node.place.node].items():
+            is_given_up = emptied_by(topology, key.bucket) > emptied_by(before, key.bucket)
+            write.owed_to.intersection_update(() if is_given_up else self._homes.holders(topology, key.bucket))
+
     def _entry(self, node: NodeView, batch: Batch, row: bytes, value: bytes) -> None:
-        stored = parse(value)
+        key, stored = Key.stored(node, row, batch), parse(value)
         before_bytes = node.disk.visible(row)
         before = parse(before_bytes) if before_bytes is not None else None
         if before is not None and not descends(stored, before) and not self._collecting.drops(node, row):
             violated("monotonic-context", f"{node.place.node} {row!r}: {stored.vector} after {before.vector}")
-        if node.place.node not in self._homes.of(node.place.datacenter, row) and before is None:
-            violated("placement", f"{node.place.node} stores {row!r}, and is no home replica of it")
-        dot = self._made.get((node.place.node, row))
-        is_own = dot is not None and has(stored, dot) and (before is None or not has(before, dot))
-        is_owed = (
-            is_own
-            and node.core is not None
-            and self._owed_by[node.place.node, row] == node.core.parts.replica.incarnation
-        )
-        if is_owed and self._holders(node):
-            is_given_up = all(_is_marked(node, batch, peer) for peer in self._holders(node))
+        if before is None and not self._is_home(node, key):
+            violated("placement", f"{node.place.node} stores {key}, and is no home replica of it")
+        write = self._made[node.place.node].get(key)
+        if write is None or node.core is None or write.owed_by != node.core.parts.replica.incarnation:
+            return
+        if has(stored, write.dot) and (before is None or not has(before, write.dot)):
+            is_given_up = all(_is_marked(node, batch, peer) for peer in self._receivers(node, key))
             if not is_given_up and not self._is_in_outbox(node, batch, row):
-                violated("outbox", f"{node.place.node} wrote {row!r} {dot} without an outbox row")
+                violated("outbox", f"{node.place.node} wrote {key} {write.dot} without an outbox row")
+
+    def _is_home(self, node: NodeView, key: Key) -> bool:
+        """Tell whether a node is a home replica, and knew its data center to hold the bucket in this step."""
+        known = [one for one in (stored_topology(node), topology_of(node)) if one is not None]
+        is_here = any(self._homes.holding(topology, key.bucket).role != NONE for topology in known)
+        return is_here and node.place.node in self._homes.of(node.place.datacenter, key)
 
     def _outbox_row_deleted(self, node: NodeView, batch: Batch, outbox_row: bytes) -> None:
         """Check the deletion of an outbox row: all other data centers must have the write of the row."""
-        key = node.disk.visible(outbox_row)
-        if self._loses_data or node.core is None or key is None:
+        storage_key = node.disk.visible(outbox_row)
+        if self._loses_data or node.core is None or storage_key is None:
             return
-        row = rows.data_row(key)
+        row = rows.data_row(storage_key)
+        key = Key.stored(node, row)
         if self._is_in_outbox(node, batch, row):
             return
-        own = self._own(node, row, batch.get(row) or node.disk.visible(row))
+        own = self._own(node, key, batch.get(row) or node.disk.visible(row))
         if own is None:
             return
-        for peer in self._holders(node):
-            if not _is_marked(node, batch, peer) and self._lacks(peer, row, own):
-                violated(
-                    "outbox", f"{node.place.node} drops the outbox row of {row!r} {own.vector}, which {peer} lacks"
-                )
+        for peer in self._receivers(node, key):
+            if not _is_marked(node, batch, peer) and self._collecting.lacks(peer, key, own):
+                violated("outbox", f"{node.place.node} drops the outbox row of {key} {own.vector}, which {peer} lacks")
 
     def _mark_changed(self, node: NodeView, batch: Batch, mark: bytes, value: bytes | None) -> None:
         """Check that a mark is cleared only when the data center has all writes of this node without an outbox row."""
@@ -191,37 +196,31 @@ class StepInvariants(Monitor):
             return
         self._world.count("comparisons_done")
         peer = rows.compared_in(mark)
-        if peer not in self._holders(node):
-            return
         for row, _ in node.disk.committed(*rows.DATA_RANGE):
-            stored = node.disk.visible(row)
+            key, stored = Key.stored(node, row), node.disk.visible(row)
             if stored is None or row in batch or self._is_in_outbox(node, batch, row):
                 continue
-            own = self._own(node, row, stored)
+            own = self._own(node, key, stored)
             if own is None:
                 continue  # a write of another node, which has it in its outbox
             cluster = node.core.parts.kernel.cluster
             if not cluster.is_home(cluster.shards.shard_of(rows.storage_key_in(row))):
                 continue  # the node that took the shard over has set a mark of its own
-            if self._lacks(peer, row, own):
-                violated("outbox", f"{node.place.node} has compared all with {peer}, which lacks {row!r} {own.vector}")
+            if peer in self._receivers(node, key) and self._collecting.lacks(peer, key, own):
+                violated("outbox", f"{node.place.node} has compared all with {peer}, which lacks {key} {own.vector}")
 
-    def _lacks(self, datacenter: str, row: bytes, wanted: Stored) -> bool:
-        """Tell whether a data center needs an entry and no majority has it. Nobody needs a collected tombstone."""
-        is_collected = self._collecting.is_gone(identity_in(rows.storage_key_in(row)), wanted)
-        return not is_collected and not self._homes.majority_has(datacenter, row, wanted)
-
-    def _own(self, node: NodeView, row: bytes, value: bytes | None) -> Stored | None:
+    def _own(self, node: NodeView, key: Key, value: bytes | None) -> Stored | None:
         """Return an entry that has seen all writes of a node that its entry has seen; None if it has written none."""
-        dot = self._made.get((node.place.node, row))
-        if dot is None or value is None:
+        write = self._made[node.place.node].get(key)
+        if write is None or value is None:
             return None
-        return Stored({dot.actor: parse(value).vector.get(dot.actor, 0)}, frozenset(), b"", [])
+        actor = write.dot.actor
+        return Stored({actor: parse(value).vector.get(actor, 0)}, frozenset(), b"", [])
 
-    def _holders(self, node: NodeView) -> list[str]:
-        """Return the other data centers that hold the keys, as far as a node knows them."""
+    def _receivers(self, node: NodeView, key: Key) -> list[str]:
+        """Return the other data centers to which a node owes its last write of a key, as far as it knows them."""
         assert node.core is not None
-        return [name for name in node.core.peers if name in self._world.plan.holders]
+        return [name for name in node.core.peers if name in self._made[node.place.node][key].owed_to]
 
     def _hint_deleted(self, node: NodeView, row: bytes) -> None:
         """Check the deletion of a hint: its target must have the entry of the hint."""
@@ -229,17 +228,19 @@ class StepInvariants(Monitor):
         if self._loses_data or value is None:
             return
         storage_key, target = rows.hint_in(row)
-        data_row = rows.data_row(storage_key)
-        wanted = value[1:] or node.disk.visible(data_row)
-        held = self._world.nodes[target].disk.durable(data_row)
-        if target not in self._homes.newest(node.place.datacenter, data_row):
+        key = Key.stored(node, rows.data_row(storage_key))
+        if self._homes.must_purge(node, key.bucket):
+            return
+        wanted = value[1:] or node.disk.visible(key.row)
+        held = key.durable_on(self._world.nodes[target])
+        if target not in self._homes.newest(node.place.datacenter, key):
             return  # the ring has changed, and the hint is stored for the present home replicas
         if wanted is not None and not value[1:]:
             return  # a reference is to the present entry, which may have grown since it was sent
-        if wanted is None or self._collecting.is_gone(identity_in(storage_key), parse(wanted)):
+        if wanted is None or self._collecting.is_gone(key, parse(wanted)):
             return  # a target ignores a tombstone that it has just dropped
         if held is None or not descends(parse(held), parse(wanted)):
-            violated("hint-delivery", f"{node.place.node} drops a hint for {target}, which lacks {data_row!r}")
+            violated("hint-delivery", f"{node.place.node} drops a hint for {target}, which lacks {key}")
 
     def _is_in_outbox(self, node: NodeView, batch: Batch, row: bytes) -> bool:
         """Tell whether a key is in the outbox after this batch."""
@@ -254,12 +255,3 @@ def _is_marked(node: NodeView, batch: Batch, datacenter: str) -> bool:
     """Tell whether a node has still to compare its entries with a data center after this batch."""
     row = rows.compare_row(datacenter)
     return batch[row] is not None if row in batch else node.disk.visible(row) is not None
-
-
-def _entries_in(payload: bytes) -> tuple[int, list[tuple[bytes, bytes]]]:
-    """Return the fence of a batch, its identities and entries. Junk has none; nodes acknowledge it, too."""
-    try:
-        _, _, [[_, _, _, batch, fence]] = cbor2.loads(payload)
-        return fence, [(identity, entry) for _, identity, entry in batch]
-    except (ValueError, TypeError, cbor2.CBORError):
-        return 0, []

@@ -19,14 +19,12 @@ from crdtkv.checking.history import Dot
 from crdtkv.node.kernel.events import Event, Peer
 from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.replica.writes import MadeOperation
-from crdtkv.ring.token import storage_key_of
 from crdtkv.sim.monitors.home_replicas import HomeReplicas
 from crdtkv.sim.monitors.monitor import Monitor
-from crdtkv.sim.plan.bucket_changes import is_changing
 from crdtkv.sim.world.expanded import arrived, expanded
+from crdtkv.sim.world.generations import Key
 from crdtkv.sim.world.stored import has, parse, violated
 from crdtkv.sim.world.view import NodeView, WorldView
-from crdtkv.storage import rows
 from crdtkv.wire.client_messages import MutateRequest
 from crdtkv.wire.compat.attempts import Attempt, offer_in
 from crdtkv.wire.messages import Message
@@ -41,8 +39,8 @@ class Superseding(Monitor):
     def __init__(self, world: WorldView, homes: HomeReplicas) -> None:
         super().__init__(world)
         self._homes = homes
-        #: The key, dot and timestamp of each blind operation.
-        self._blind: set[tuple[bytes, Dot, int]] = set()
+        #: By the identity, dot and timestamp of each blind operation: its key.
+        self._blind: dict[tuple[bytes, Dot, int], Key] = {}
         #: By node and process: the operations that were requested.
         self._requested: dict[tuple[str, int], set[bytes]] = {}
         #: By node: the keys and timestamps that its present step may supersede by.
@@ -52,7 +50,8 @@ class Superseding(Monitor):
         """Note a blind operation."""
         if operation.seen is None:
             event = operation.event
-            self._blind.add((key.identity, (event.dot.actor, event.dot.counter), event.timestamp))
+            dot = (event.dot.actor, event.dot.counter)
+            self._blind[key.identity, dot, event.timestamp] = Key.at(node, key.identity)
 
     def stepping(self, node: NodeView, events: list[Event]) -> None:
         """Note the requests of a step, and the supersedings that it may do."""
@@ -72,7 +71,7 @@ class Superseding(Monitor):
     def sent(self, node: NodeView, peer: Peer, messages: list[Message]) -> None:
         """Check every message that supersedes."""
         for message in expanded(messages):
-            if isinstance(message, WriteReplica) and message.supersede_before and not is_changing(message.identity):
+            if isinstance(message, WriteReplica) and message.supersede_before:
                 why = self._why_not(node, peer, message)
                 if why:
                     violated(RULE, f"{node.place.node} has {peer} supersede {message.identity!r}: {why}")
@@ -94,7 +93,7 @@ class Superseding(Monitor):
             return "this is no write of a client"
         timestamp, counter = int.from_bytes(record[16:24], "big"), int.from_bytes(record[24:32], "big")
         dot = (record[32:].decode(), counter)
-        if (message.identity, dot, timestamp) not in self._blind:
+        if (key := self._blind.get((message.identity, dot, timestamp))) is None:
             return f"no blind write has made {dot} at {timestamp}"
         if message.supersede_before != surely_before(timestamp):
             return f"by {message.supersede_before}, but {dot} is of {timestamp}"
@@ -102,8 +101,7 @@ class Superseding(Monitor):
             return f"the entry does not hold {dot}"
         if record[:16] not in self._requested.get((node.place.node, node.process), ()):
             return f"{dot} was not requested from this node"
-        row = rows.data_row(storage_key_of(message.identity))
-        return "" if self._homes.was(node.place.datacenter, row, str(peer)) else "it never was a home replica"
+        return "" if self._homes.was(node.place.datacenter, key, str(peer)) else "it never was a home replica"
 
 
 def _builds_on(basis: Any, dot: Dot) -> bool:

@@ -16,9 +16,10 @@ from crdtkv.node.kernel.effects import Effects
 from crdtkv.node.kernel.events import Event, Peer
 from crdtkv.ring.token import partition_in, storage_key_of
 from crdtkv.sim.monitors.collecting import Collecting
+from crdtkv.sim.monitors.home_replicas import HomeReplicas
 from crdtkv.sim.monitors.monitor import Monitor
-from crdtkv.sim.plan.bucket_changes import is_changing
 from crdtkv.sim.world.expanded import rows_in
+from crdtkv.sim.world.generations import Key
 from crdtkv.sim.world.states import as_read
 from crdtkv.sim.world.stored import InvariantViolated, descends, parse, violated
 from crdtkv.sim.world.view import NodeView, WatcherView, WorldView
@@ -33,8 +34,9 @@ TOLD_WITHIN_MS = 5_000
 class WatchMonitor(Monitor):
     """Checks all answers to polls, and what watchers have received in the end."""
 
-    def __init__(self, world: WorldView, collecting: Collecting) -> None:
+    def __init__(self, world: WorldView, homes: HomeReplicas, collecting: Collecting) -> None:
         super().__init__(world)
+        self._homes = homes
         self._collecting = collecting
         self._has_watchers = world.plan.shape.watchers > 0
 
@@ -63,15 +65,14 @@ class WatchMonitor(Monitor):
         for message in messages:
             if isinstance(message, WatchReply):
                 for identity, entry in rows_in(message):
-                    if entry is not None and not is_changing(identity):
+                    if entry is not None:
                         self._is_durable(node, identity, entry)
 
     def _is_durable(self, node: NodeView, identity: bytes, entry: bytes) -> None:
-        sent = parse(entry)
-        held = node.disk.durable(rows.data_row(storage_key_of(identity)))
-        if held is not None and descends(parse(held), sent):
-            return
-        if not self._collecting.is_gone(identity, sent):
+        key, sent = Key.synced(node, rows.data_row(storage_key_of(identity))), parse(entry)
+        if not self._homes.holds(node, key, lambda held: descends(held, sent)) and not self._collecting.is_gone(
+            key, sent
+        ):
             violated("durability", f"{node.place.node} sends a watcher what is not durable: {identity!r}")
 
     def check(self, watchers: Iterable[WatcherView]) -> None:
@@ -104,11 +105,9 @@ class WatchMonitor(Monitor):
 
     def _is_newest(self, node: str, identity: bytes, received: bytes | None, stored: bytes | None) -> bool:
         if stored is None:
-            is_gone = self._collecting.is_gone
-            if is_changing(identity) and self._world.plan.collects:
-                return True  # no monitor knows what was collected
+            key = Key.at(self._world.nodes[node], identity)
             # A disk that has lost data may have lost the key altogether.
-            return received is None or self._loses_data or is_gone(identity, parse(received))
+            return received is None or self._loses_data or self._collecting.is_gone(key, parse(received))
         if received is None:
             return False
         if parse(stored).expiries:

@@ -19,11 +19,6 @@ DEFAULT_TTL_S = 86_400
 _ABSENCES = {"processes": ("kill", "power_loss", "pause"), "links": ("cut",), "nats": ("bus_cut",)}
 
 
-def is_changing(identity: bytes) -> bool:
-    """Return whether a key is in the bucket that changes."""
-    return identity.startswith(f"{CHANGING_BUCKET}\0".encode())
-
-
 def drops_in(incidents: Iterable[Incident]) -> int:
     """Return the number of requests to drop the bucket."""
     return sum(incident.kind == BUCKET_CHANGED and incident.other.startswith("drop") for incident in incidents)

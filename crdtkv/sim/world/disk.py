@@ -90,13 +90,12 @@ class SimDisk(MemoryStore):
         """See `MemoryStore.sync_to`."""
         if self.failing == "sync":
             raise self._failed("sync")
-        self._show_durable(self._unsynced[: max(0, commit - (self.commits - len(self._unsynced)))])
-        super().sync_to(commit)
+        self._make_durable(max(0, commit - (self.commits - self.unsynced)))
 
     def crash(self, survivors: int = 0) -> int:
         """See `MemoryStore.crash`."""
-        self._show_durable(self._unsynced[:survivors])
-        return super().crash(survivors)
+        self._make_durable(survivors)
+        return super().crash()
 
     def durable(self, row: bytes) -> bytes | None:
         """See `DiskView.durable`."""
@@ -146,14 +145,13 @@ class SimDisk(MemoryStore):
             self.record.document = None
 
     def _show_commit(self) -> None:
-        batch = self._buffer
-        self.on_commit(whole_rows(batch, lambda row: batch[row] if row in batch else self._rows.get(row)))
+        self.on_commit(_with_whole_entries(self._buffer, self._rows))
 
-    def _show_durable(self, batches: list[Batch]) -> None:
-        so_far: Batch = {}
-        for batch in batches:
-            so_far.update(batch)
-            self.on_durable(whole_rows(batch, lambda row: so_far[row] if row in so_far else self._durable.get(row)))
+    def _make_durable(self, commits: int) -> None:
+        """Make the oldest commits durable one by one, so that an observer sees each on top of those before it."""
+        for batch in self._unsynced[:commits]:
+            self.on_durable(_with_whole_entries(batch, self._durable))
+            super().sync_to(self.commits - self.unsynced + 1)
 
     def _replace(self, rows: dict[bytes, bytes]) -> None:
         self._durable = dict(rows)
@@ -162,3 +160,7 @@ class SimDisk(MemoryStore):
     def _failed(self, what: str) -> StorageError:
         self.failing = None
         return StorageError(f"{self.record.where}: simulated failure of a {what}")
+
+
+def _with_whole_entries(batch: Batch, stored: dict[bytes, bytes]) -> Batch:
+    return whole_rows(batch, lambda row: batch[row] if row in batch else stored.get(row))
