@@ -166,7 +166,7 @@ def test_random_changes_and_failures_leave_each_key_exactly_where_it_belongs(see
 
 def test_a_former_replica_gives_its_copy_up_although_it_was_down_when_the_bucket_got_other_shards():
     world = BucketWorld(buckets={BUCKET: {}})
-    assert world.put("k", level="ALL")
+    assert world.put("k")
     keeper, _, away = world.cores["eu-1"].parts.kernel.cluster.ring.replicas_of(0, 3)
     world.loses = lambda sender, receiver, message: sender == away and isinstance(message, CheckHeld)
     assert world.change("alter", at=keeper, replication_factor=1) is None

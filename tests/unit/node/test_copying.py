@@ -173,6 +173,13 @@ def test_a_copy_continues_where_it_was_after_a_restart() -> None:
     assert rows_copied(ring) == count_of(ring, new) == 300
 
 
+def test_a_copy_does_not_wait_for_a_source_that_has_stopped() -> None:
+    ring, new, source, _ = stopped_in_the_copy()
+    ring.stop(source)
+    ring.run(3)
+    assert rows_copied(ring) == count_of(ring, new) == 300
+
+
 def test_a_copy_continues_at_another_replica_if_its_source_is_silent() -> None:
     ring, new, source, _ = stopped_in_the_copy()
     ring.loses = lambda _, receiver, message: receiver == source and isinstance(message, ReadShard)

@@ -16,9 +16,11 @@ from .several_nodes import Cluster, config
 SESSION = identity_of("default", "lww", "session")
 
 
-@pytest.fixture
-def cluster():
-    return Cluster(config(3))
+@pytest.fixture(params=["tentative", "ordinary"])
+def cluster(request):
+    cluster = Cluster(config(3))
+    cluster.adds_ids = request.param == "tentative"
+    return cluster
 
 
 def touch(cluster, key=SESSION, **options):

@@ -72,7 +72,7 @@ def test_what_a_replica_missed_is_told_when_hints_or_repair_bring_it(cluster: Cl
     watcher = Watcher(cluster, behind)
     watcher.catch_up()
     cluster.loses = deaf(behind)
-    cluster.mutate("put", b"missed", at=first, level="ONE")
+    cluster.mutate("put", b"missed", at=first)
     assert watcher.catch_up() == []
     cluster.loses = lambda *_: False
     cluster.run(5)
@@ -125,7 +125,7 @@ def test_restarts_and_losses_at_random_skip_nothing() -> None:
         cluster.loses = deaf(cluster.names[number % 3]) if number % 4 == 0 else (lambda *_: False)
         at = cluster.names[number % 3]
         newest[key] = b"%d" % number
-        cluster.mutate("put", newest[key], at=at, key=key, level="ONE")
+        cluster.mutate("put", newest[key], at=at, key=key, level="LOCAL_QUORUM" if number % 4 else "ONE")
         if number % 3 == 0:
             watcher.catch_up()
         if number % 10 == 0:

@@ -166,3 +166,13 @@ def test_a_withdrawal_passes_a_disk_queue_that_is_full():
     node.core.parts.gate.waiting_bytes = node.core.parts.kernel.step.budget.disk_wait_bytes
     assert node.ask(read)[CLIENT][0].code == "overloaded"
     assert node.ask(withdrawal_of(read, 9))[CLIENT] == [ConditionalReply(9, 0, None)]
+
+
+def test_a_write_of_another_client_goes_on_waiting_for_its_key(leaving):
+    cluster = Offering()
+    cluster.hold_offers()
+    for name in ("first", "second"):
+        cluster.handle(K, Received(2, 0, [request := cluster.request(name)]))
+    cluster.handle(K, leaving(request.id))
+    cluster.release()
+    assert cluster.counts() == [2, 2, 2]
