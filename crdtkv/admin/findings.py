@@ -177,8 +177,8 @@ def _full_disks(statuses: Statuses) -> Iterator[str]:
     for _, name, node in answering(statuses):
         if not node.get("disk_space", True):
             yield (
-                f"the disk of {name} is almost full (storage.free_space_floor_mib), so it refuses writes: free space, "
-                "or add nodes"
+                f"the disk of {name} is almost full (storage.free_space_floor_mib), so it refuses writes: delete data, "
+                "free space, or add nodes"
             )
 
 

@@ -18,6 +18,7 @@ from nats.js import api
 from nats.js.errors import APIError, NotFoundError
 
 from crdtkv.bus.connection import Connection, canceled
+from crdtkv.bus.erasing import Padding
 from crdtkv.bus.server_check import check_server
 from crdtkv.bus.session import FAULTS, Session, reason_of
 from crdtkv.bus.streams import MIB, Streams
@@ -69,6 +70,9 @@ class HomeBus:
         self._node = node
         self._put = put
         self._names = subjects.DatacenterNames(config.cluster, datacenter)
+        self._padding = Padding(self._names, node)
+        #: By data center: a time, and the last message of the stream then.
+        self._marks: dict[str, tuple[float, int]] = {}
         self._peers: tuple[str, ...] = ()
         self._removed: tuple[str, ...] = ()
         self._is_prepared = False
@@ -174,7 +178,9 @@ class HomeBus:
                 else:
                     self._warn("server", [])
                 self._warn("bucket", await self._streams.adjust(self.topology.stream))
-                self._warn("stream", await self._streams.adjust(self._names.stream, self._stream().max_bytes))
+                limits = self._stream().max_bytes, self._config.geo.stream_max_age_s
+                self._warn("stream", await self._streams.adjust(self._names.stream, *limits))
+                await self._padding.look(self._connection.js)
             if updates != self._streams.updates:
                 self._is_prepared = False  # an update may have overwritten a concurrent change of the metadata
             await asyncio.sleep(AUDIT_S)
@@ -296,6 +302,7 @@ class HomeBus:
             retention=api.RetentionPolicy.LIMITS,
             discard=api.DiscardPolicy.OLD,
             max_bytes=self._config.geo.stream_max_mib * MIB,
+            max_age=self._config.geo.stream_max_age_s,
             deny_delete=True,
             deny_purge=True,
             metadata={
@@ -334,11 +341,22 @@ class HomeBus:
                 return
 
     async def _look_at_consumers(self) -> None:
+        """Report until when each consumer has finished all messages, so that lost and aged-out ones are sent again.
+
+        Under steady writes a consumer is never idle, but it passes the messages that it had at an earlier look.
+        """
         for peer in self._peers:
             asked_at = time.monotonic()
             info = await self._connection.js.consumer_info(self._names.stream, subjects.consumer_of(peer))
             if not info.num_pending and not info.num_ack_pending:
+                self._marks.pop(peer, None)
                 self._put(ConsumerIdle(peer, asked_at))
+                continue
+            if peer in self._marks and info.ack_floor is not None and info.ack_floor.stream_seq >= self._marks[peer][1]:
+                self._put(ConsumerIdle(peer, self._marks.pop(peer)[0]))
+            last = (await self._connection.js.stream_info(self._names.stream)).state.last_seq
+            if peer not in self._marks or last < self._marks[peer][1]:  # a new stream counts from 1
+                self._marks[peer] = asked_at, last
 
     async def _heard(self, message: Msg) -> None:
         self._put(BusMessage(message.data, subjects.sender_of(message.subject)))

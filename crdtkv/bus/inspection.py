@@ -66,7 +66,7 @@ async def stream_of(config: ClusterConfig, datacenter: str) -> StreamFigures | N
         BusError: its NATS server does not answer.
     """
     names = subjects.DatacenterNames(config.cluster, datacenter)
-    async with _connected(config, datacenter) as client:
+    async with connected(config, datacenter) as client:
         js = client.jetstream(timeout=CONNECT_S)
         try:
             info = await js.stream_info(names.stream)
@@ -104,14 +104,14 @@ async def messages_of(config: ClusterConfig, datacenter: str, count: int) -> lis
         BusError: its NATS server does not answer, or it has no stream.
     """
     names = subjects.DatacenterNames(config.cluster, datacenter)
-    async with _connected(config, datacenter) as client:
+    async with connected(config, datacenter) as client:
         js = client.jetstream(timeout=CONNECT_S)
         try:
             state = (await js.stream_info(names.stream)).state
         except NotFoundError:
             raise BusError(f"data center {datacenter} has no stream yet: do its nodes run?") from None
         found: list[StoredMessage] = []
-        for number in range(max(state.first_seq, state.last_seq - count + 1), state.last_seq + 1):
+        for number in range(max(1, state.first_seq, state.last_seq - count + 1), state.last_seq + 1):
             try:
                 message = await js.get_msg(names.stream, number)
             except NotFoundError:
@@ -136,7 +136,7 @@ async def events_of(
     async def take(message: Msg) -> None:
         heard.put_nowait(message.data)
 
-    async with _connected(config, datacenter) as client:
+    async with connected(config, datacenter) as client:
         # Closing the session, which leaving this block does, also ends the task.
         ended = asyncio.create_task(client.ended.wait())
         ended.add_done_callback(lambda _: heard.put_nowait(None))
@@ -156,7 +156,8 @@ async def _time_of(js: JetStreamContext, stream: str, number: int) -> datetime |
 
 
 @asynccontextmanager
-async def _connected(config: ClusterConfig, datacenter: str) -> AsyncIterator[Session]:
+async def connected(config: ClusterConfig, datacenter: str) -> AsyncIterator[Session]:
+    """Yield an operator's connection to the NATS of a data center. Its faults are raised as `BusError`."""
     nats, directory = config.datacenters[datacenter].nats, config.security.certificates
     certificates = Certificates.of_user(Path(directory)) if directory is not None else None
     try:

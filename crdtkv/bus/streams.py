@@ -16,7 +16,11 @@ from crdtkv.bus.session import FAULTS
 MIB = 1024 * 1024
 #: The smallest useful stream: it must hold a few messages of the largest size.
 STREAM_MIN_BYTES = 16 * MIB
+#: The size of a stream while it is emptied (`erasing`).
+EMPTYING_BYTES = 1
 CLUSTER_REPLICAS = 3
+#: JetStream's default, which must not exceed the age limit.
+DUPLICATE_WINDOW_S = 120
 #: JetStream error codes: a storage limit of the account, of the server, and per stream.
 NO_STORAGE = (10002, 10047, 10122)
 #: Too few suitable servers, and no JetStream cluster at all.
@@ -60,18 +64,25 @@ class Streams:
                 return
 
     def _fallbacks(self, wanted: api.StreamConfig) -> Iterator[api.StreamConfig]:
-        sizes = [wanted.max_bytes or 0]
-        while sizes[-1] > STREAM_MIN_BYTES:
-            sizes.append(max(STREAM_MIN_BYTES, sizes[-1] // 2))
         for replicas in range(self._wanted_replicas, 0, -1):
-            for size in sizes:
+            for size in _halved(wanted.max_bytes or 0):
                 yield wanted.evolve(num_replicas=replicas, max_bytes=size)
 
-    async def adjust(self, name: str, max_bytes: int | None = None) -> list[str]:
-        """Apply the configured size and replicas to a stream; return warnings about what remains wrong with it."""
+    async def adjust(self, name: str, max_bytes: int | None = None, max_age_s: int | None = None) -> list[str]:
+        """Apply the configured limits and replicas to a stream; return warnings about what remains wrong with it."""
         info = await self._connection.js.stream_info(name)
         warnings: list[str] = []
+        if max_bytes is not None and info.config.max_bytes == EMPTYING_BYTES:  # an erasure may have been interrupted
+            for size in _halved(max_bytes):
+                if not await self._update(name, max_bytes=size):
+                    break
+            self._settled.discard(name)
+            info = await self._connection.js.stream_info(name)
         if name not in self._settled:
+            if max_age_s is not None and max_age_s != (info.config.max_age or 0):
+                window_s = min(info.config.duplicate_window, max_age_s or DUPLICATE_WINDOW_S)
+                if reason := await self._update(name, max_age=max_age_s, duplicate_window=window_s):
+                    warnings.append(f"{name} does not have the age limit geo.stream_max_age_s ({reason})")
             size, replicas = info.config.max_bytes or 0, info.config.num_replicas or 1
             wanted = self._replicas or max(replicas, self._wanted_replicas)
             if max_bytes not in (None, size) and (reason := await self._update(name, max_bytes=max_bytes)):
@@ -83,7 +94,7 @@ class Streams:
         peers = info.cluster.replicas or [] if info.cluster else []
         return warnings + [f"the replica of {name} on server {peer.name} is offline" for peer in peers if peer.offline]
 
-    async def _update(self, name: str, **settings: int | None) -> str:
+    async def _update(self, name: str, **settings: float | None) -> str:
         """Change a stream; return why that failed, or ""."""
         js = self._connection.js
         try:
@@ -93,3 +104,11 @@ class Streams:
         self.updates += 1
         log.info("updated the stream %s: %s", name, settings)
         return ""
+
+
+def _halved(size: int) -> list[int]:
+    """Return a size, and the smaller ones to try after it."""
+    sizes = [size]
+    while sizes[-1] > STREAM_MIN_BYTES:
+        sizes.append(max(STREAM_MIN_BYTES, sizes[-1] // 2))
+    return sizes

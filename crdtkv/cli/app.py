@@ -22,6 +22,7 @@ from crdtkv.cli.cluster import (
     certificates,
     data_loss,
     datacenters,
+    erasing,
     node,
     partition,
     repair,
@@ -62,7 +63,7 @@ SECTIONS: dict[str, tuple[Any, ...]] = {
     "Read and write": (keys, conditional, expiry, ranges, collections, fields, watching, import_export),
     "Monitor": (ping, cluster_status, top, doctor, inspect, hot_keys, statistics, streams),
     "Change a cluster": (buckets, ring_changes, scaling, datacenters, upgrading, repair, data_loss),
-    "Security and backups": (certificates, backups),
+    "Security and backups": (certificates, backups, erasing),
     "Measure and debug": (tools, torture),
     "Help": (manual,),
 }

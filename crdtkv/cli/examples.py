@@ -72,6 +72,7 @@ bucket drop sessions
 datacenter add ap
 datacenter remove ap
 upgrade
+erase --wait 3600
 cert create-ca
 cert create-node eu-1
 cert create-client web

@@ -139,6 +139,8 @@ class InProcessCluster:
         if self._is_closed or self.process != os.getpid():
             return
         self._is_closed = True
+        for node in self.nodes.values():
+            node.disk.linger()
         self.driver.run(self._stop, *self.nodes.values())
         self.driver.close()
         for node in self.nodes.values():

@@ -6,6 +6,7 @@ It has no other replica. So where a server's node would start empty and learn fr
 import asyncio
 import contextlib
 import logging
+import time
 from collections.abc import Callable, Coroutine
 from dataclasses import replace
 from functools import partial
@@ -15,16 +16,20 @@ from typing import Any
 from crdtkv.config.model import StorageConfig
 from crdtkv.errors import DamagedStore, StorageError
 from crdtkv.inprocess.driver import Driver
+from crdtkv.node.core import NodeCore
 from crdtkv.node.kernel.events import Event
 from crdtkv.ring.topology import Topology
 from crdtkv.server.backups import Backups
-from crdtkv.server.compacting import Compacting
+from crdtkv.server.erasure import ACTIONS, Erasure
 from crdtkv.server.node_disk import NodeDisk
 from crdtkv.storage import directory_lock, identity
 from crdtkv.wire.client_messages import BackupRequest
 from crdtkv.wire.messages import Message
 
 HOLDER = "an embedded store"
+#: A store that is open for moments at a time would otherwise never finish an erasure.
+LINGER_S = 3.0
+LINGER_TICK_S = 0.02
 
 log = logging.getLogger("crdtkv.node")
 
@@ -43,6 +48,7 @@ class DirectoryDisk:
         self._path, self._config, self._owner = path, config, owner
         self._driver = driver
         self._tasks: set[asyncio.Task[None]] = set()
+        self._core: Callable[[], NodeCore | None] = lambda: None
         _check_is_own(path)
         with contextlib.ExitStack() as held:
             held.enter_context(directory_lock.holding(path, HOLDER))
@@ -75,13 +81,20 @@ class DirectoryDisk:
         member = replace(node, incarnation=incarnation, is_learner=False)
         return known if node == member else replace(known, epoch=known.epoch + 1, nodes=(member,))
 
-    def start(self, put: Callable[[Event], None], dropped_bytes: Callable[[], int]) -> identity.Identity:
+    def start(self, put: Callable[[Event], None], core: Callable[[], NodeCore | None]) -> identity.Identity:
         """See `Disk`."""
-        run = self._driver.run
-        compacting = Compacting(self.store, dropped_bytes, partial(run, self.store.put))
-        for work in (partial(self._disk.watch_space, partial(run, put)), compacting.run, self._backups.tidy):
+        run, self._core = self._driver.run, core
+        self._erasure = erasure = Erasure(
+            self._path, self.store, self._config, self._backups, lambda work: run(lambda: work(core()))
+        )
+        watch_space = partial(self._disk.watch_space, partial(run, put))
+        for work in (watch_space, erasure.run, erasure.expire_copies, self._backups.tidy):
             self._spawn(work)
         return self._disk.who
+
+    def status(self, core: NodeCore) -> dict[str, Any]:
+        """See `Disk`."""
+        return {"erasure": self._erasure.snapshot(core)}
 
     async def recover(self) -> None:
         """See `Disk`."""
@@ -112,7 +125,24 @@ class DirectoryDisk:
             finally:
                 await self._backups.close()
 
-        self._spawn(carry_out)
+        if request.action in ACTIONS:
+            answer(self._erasure.answer(request))
+        else:
+            self._spawn(carry_out)
+
+    def linger(self) -> None:
+        """See `Disk`."""
+
+        def is_urgent() -> bool:
+            core = self._core()
+            return (
+                core is not None and self._erasure.compacting.is_urgent(core) and not self._erasure.compacting.problem
+            )
+
+        for _ in range(int(LINGER_S / LINGER_TICK_S)):
+            if not self._driver.run(is_urgent):
+                return
+            time.sleep(LINGER_TICK_S)
 
     def close(self, is_sound: bool) -> None:
         """See `Disk`."""

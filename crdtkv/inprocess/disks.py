@@ -6,6 +6,7 @@ from dataclasses import replace
 from typing import Any, Protocol
 
 from crdtkv.errors import InvalidRequest
+from crdtkv.node.core import NodeCore
 from crdtkv.node.kernel.events import Event
 from crdtkv.ring.topology import Topology
 from crdtkv.storage import identity
@@ -28,8 +29,12 @@ class Disk(Protocol):
         """Whether an fsync takes time."""
         ...
 
-    def start(self, put: Callable[[Event], None], dropped_bytes: Callable[[], int]) -> identity.Identity:
+    def start(self, put: Callable[[Event], None], core: Callable[[], NodeCore | None]) -> identity.Identity:
         """Count a start and begin the upkeep; return the identity. Raises `StorageError`."""
+        ...
+
+    def status(self, core: NodeCore) -> dict[str, Any]:
+        """Return the fields that the disk adds to the node's status."""
         ...
 
     async def recover(self) -> None:
@@ -54,6 +59,10 @@ class Disk(Protocol):
 
     def back_up(self, request: BackupRequest, answer: Callable[[Message], None]) -> None:
         """Carry out a request for backups, and call `answer` under the lock. Raises `InvalidRequest`."""
+        ...
+
+    def linger(self) -> None:
+        """Give urgent background work a moment before the node stops; not under the lock."""
         ...
 
     def close(self, is_sound: bool) -> None:
@@ -86,10 +95,14 @@ class MemoryDisk:
         self._owner = owner
         self._record = _Record()
 
-    def start(self, put: Callable[[Event], None], dropped_bytes: Callable[[], int]) -> identity.Identity:
+    def start(self, put: Callable[[Event], None], core: Callable[[], NodeCore | None]) -> identity.Identity:
         """See `Disk`."""
         self._who = identity.establish(self._record, self.store, self._owner, secrets.randbits(64))
         return self._who
+
+    def status(self, core: NodeCore) -> dict[str, Any]:
+        """See `Disk`."""
+        return {}
 
     async def recover(self) -> None:
         """See `Disk`."""
@@ -112,6 +125,9 @@ class MemoryDisk:
     def back_up(self, request: BackupRequest, answer: Callable[[Message], None]) -> None:
         """Refuse the request."""
         raise InvalidRequest("a store in memory has no backups: give it a path")
+
+    def linger(self) -> None:
+        """Do nothing: there are no files."""
 
     def close(self, is_sound: bool) -> None:
         """See `Disk`."""

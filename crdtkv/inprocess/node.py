@@ -3,6 +3,7 @@
 import logging
 import math
 from collections.abc import Callable
+from functools import partial
 from random import Random
 from typing import TYPE_CHECKING
 
@@ -71,7 +72,7 @@ class Node:
 
     def start(self) -> None:
         """Build a core on what the disk holds. Raises `StorageError`."""
-        who = self.disk.start(self.put, lambda: self.core.parts.replica.entries.dropped_bytes if self.core else 0)
+        who = self.disk.start(self.put, lambda: self.core)
         random = Random()  # noqa: S311 - seeded by the system
         topology = self._bus.documents[self.datacenter] = self.disk.topology(self._bus.documents[self.datacenter])
         self.disk.keep_topology(topology)
@@ -86,6 +87,7 @@ class Node:
             run=random.getrandbits(64),
         )
         self.core = NodeCore(settings, self.disk.store, random, self._driver.now())
+        self.core.host_status = partial(self.disk.status, self.core)
         self.failure, self._group = None, GroupCommit()
         self._driver.has_events(self)
 

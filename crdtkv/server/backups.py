@@ -79,6 +79,17 @@ class Backups:
             await asyncio.sleep(TIDY_EVERY_S)
             await self._in_turn(lambda: self._uploads.remove_unused(time.time()))
 
+    async def delete_older(self, before_s: float) -> None:
+        """Delete the backups from before a Unix time, also unfinished ones. Raises `OSError`."""
+
+        def delete() -> None:
+            for one in self.all():
+                if (one["made_at_s"] or os.path.getmtime(one["directory"])) < before_s:
+                    self._delete(one["name"])
+                    log.info("deleted the backup %s (storage.backup_max_age_s)", one["name"])
+
+        await self._in_turn(delete)
+
     async def _in_turn(self, work: Callable[[], T]) -> T:
         async with self._one_at_a_time:
             self._working = working = asyncio.ensure_future(asyncio.to_thread(work))
@@ -87,7 +98,7 @@ class Backups:
     async def close(self) -> None:
         """Wait until nothing uses the store any more."""
         if self._working is not None:
-            with contextlib.suppress(CrdtkvError):  # `answer` has told it, or its client is gone
+            with contextlib.suppress(CrdtkvError, OSError):  # `answer` has told it, or its client is gone
                 await self._working
 
     def carry_out(self, request: BackupRequest) -> list[dict[str, Any]]:

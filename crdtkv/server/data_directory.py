@@ -2,7 +2,7 @@
 
 Damage is detected when the store is opened or, later, when a corrupt block is read. The node then stops, because its
 data is not what it acknowledged, and leaves a mark. At the next start (`crdtkv node` restarts by itself) the damaged
-store is set aside, never repaired and never deleted, and an empty one takes its place. The identity file detects that,
+store is set aside (`set_aside`), never repaired, and an empty one takes its place. The identity file detects that,
 so the node returns with a new incarnation: as a learner that the other replicas fill. They serve its keys meanwhile.
 
 If only the write-ahead log is damaged, the store keeps every commit before the damage. The node still returns as a
@@ -25,6 +25,7 @@ from pathlib import Path
 
 from crdtkv.config.model import StorageConfig
 from crdtkv.errors import DamagedStore, StorageError
+from crdtkv.server import set_aside
 from crdtkv.storage.files import write_whole
 from crdtkv.storage.identity import FILE_NAME, IdentityFile, disown
 from crdtkv.storage.rocks import RocksStore
@@ -112,6 +113,7 @@ def _salvage(data: Path, config: StorageConfig, open_files: int) -> RocksStore:
     except DamagedStore:
         shutil.rmtree(kept, ignore_errors=True)
         raise
+    set_aside.mark(kept)
     log.error("the write-ahead log is damaged, and was copied to %s; other replicas supply the later commits", kept)
     return store
 
@@ -122,4 +124,5 @@ def _set_aside(data: Path, reason: str, what: str = "damaged") -> None:
         (data / _STORE).rename(aside)
     except OSError as error:
         raise StorageError(f"{data / _STORE}: cannot be set aside: {error.strerror}") from None
+    set_aside.mark(aside)
     log.error("the store was set aside as %s and will be rebuilt from other replicas: %s", aside, reason)

@@ -3,23 +3,25 @@
 import asyncio
 import logging
 import secrets
-import shutil
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 
 from crdtkv.config.model import StorageConfig
 from crdtkv.errors import StorageError
-from crdtkv.node.kernel.events import DiskSpace, Event
+from crdtkv.node.kernel.events import AMPLE, SCARCE, SPENT, DiskSpace, Event
 from crdtkv.ring.topology import Topology
 from crdtkv.server.data_directory import fence, open_store
 from crdtkv.server.run_marker import RunMarker
 from crdtkv.storage import identity, rows
-from crdtkv.storage.blob_policy import compaction_reserve_bytes
 from crdtkv.storage.rocks_options import OPEN_FILES_MIN
+from crdtkv.storage.space import Space
 from crdtkv.storage.start_check import StartCheck
 
 SPACE_CHECK_S = 1.0
+#: Near the floor, so that fast writes do not run through the reserve between two checks.
+NEAR_BYTES = 1 << 30
+NEAR_CHECK_S = 0.1
 _BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 
 log = logging.getLogger("crdtkv.node")
@@ -122,28 +124,26 @@ class NodeDisk:
 
     async def watch_space(self, put: Callable[[Event], None]) -> None:
         """Regulate garbage collection, and report whether the disk has space for writes; runs until cancelled."""
-        floor_bytes = self._config.free_space_floor_mib * 1024 * 1024
         told = DiskSpace(True)
         while True:
+            space = Space(self.directory, self._config.free_space_floor_mib, self.store.figures())
             try:
-                usage = shutil.disk_usage(self.directory)
-            except OSError as error:
-                raise StorageError(f"{self.directory}: cannot read the free space: {error.strerror}") from None
-            try:
-                self.store.regulate_collection()
+                self.store.regulate_collection(space.for_collection >= 0)
             except StorageError as error:
                 log.warning("%s", error)
-            reserve_bytes = compaction_reserve_bytes(self.store.figures()) if floor_bytes else 0
-            now = DiskSpace(usage.free >= floor_bytes + reserve_bytes, round(100 * usage.used / usage.total))
+            # A full compaction uses the reserve as intended, which must not stop the writes.
+            lent_bytes = space.reserve // 2 if told.is_sufficient and self.store.is_compacting else 0
+            reserve = AMPLE if space.for_tombstones >= 0 else SCARCE if space.for_removals >= 0 else SPENT
+            now = DiskSpace(space.for_writes + lent_bytes >= 0 and reserve != SPENT, space.used_percent, reserve)
             if now.is_sufficient != told.is_sufficient:
                 log.warning(
                     "disk space is %s",
-                    "sufficient again" if now.is_sufficient else "below the floor: writes are refused",
+                    "sufficient again" if now.is_sufficient else "below the floor: only removals are accepted",
                 )
             if now != told:
                 put(now)
                 told = now
-            await asyncio.sleep(SPACE_CHECK_S)
+            await asyncio.sleep(NEAR_CHECK_S if space.for_removals < NEAR_BYTES else SPACE_CHECK_S)
 
     def mark_failed(self) -> None:
         """Note that the disk has failed: the next start counts as after a power loss."""

@@ -30,9 +30,9 @@ from crdtkv.node.kernel.events import Event, Fetched
 from crdtkv.security.certificates import Certificates
 from crdtkv.server.backups import Backups
 from crdtkv.server.bucket_figures import BucketFigures
-from crdtkv.server.compacting import Compacting
 from crdtkv.server.config_file import ConfigFile
 from crdtkv.server.data_directory import mark_damaged
+from crdtkv.server.erasure import Erasure
 from crdtkv.server.node_disk import NodeDisk
 from crdtkv.server.node_links import NodeLinks
 from crdtkv.server.node_world import NodeWorld
@@ -155,9 +155,8 @@ class NodeServer:
         on_stop.push_async_callback(self._remotes.close)
         on_stop.push_async_callback(self._cancel_tasks)
         world.follow_peers(topology)
-        entries = self.core.parts.replica.entries
-        compacting = Compacting(disk.store, lambda: entries.dropped_bytes)
-        for work in (self._run_home(), disk.watch_space(self._put), compacting.run(), self._backups.tidy()):
+        upkeep = disk.watch_space(self._put), self._erasure.run(), self._erasure.expire_copies(), self._backups.tidy()
+        for work in (self._run_home(), *upkeep):
             self._spawn(work)
         if links.access is not None:
             self._spawn(links.access.follow())
@@ -181,6 +180,7 @@ class NodeServer:
         self._backups = backups = Backups(self._data, store, owner)
         on_stop.push_async_callback(backups.close)
         self.core = self._links.core = NodeCore(settings, store, SystemRandom(), clock(), store)
+        self._erasure = Erasure(self._data, store, self._config.storage, backups, lambda work: work(self.core))
         self._buckets = BucketFigures(self.core, store)
         self.core.host_status = self._host_status
         if self._disk.who.renewed_because not in (None, identity.FIRST_START):
@@ -198,6 +198,7 @@ class NodeServer:
             self._disk,
             reads,
             backups,
+            self._erasure,
             RequestLog(self._node, self._config.limits.slow_request_ms / 1000),
             self._spawn,
             self._leave,
@@ -251,6 +252,7 @@ class NodeServer:
             "bucket_figures": self._buckets.snapshot(),
             "bus_warnings": self._home.warnings,
             "config_differs": config_differences(self.core.parts, self._config_file.current()),
+            "erasure": self._erasure.snapshot(self.core),
             "events": self._recorder.own_events,
             "figures": {name: value for name, _, value in self._figures()},
             "remote_bus_problems": self._remotes.problems,

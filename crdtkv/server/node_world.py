@@ -14,6 +14,7 @@ from crdtkv.node.kernel.effects import AckStream, EndedRequest, OperatorEvent, P
 from crdtkv.node.kernel.events import Peer
 from crdtkv.ring.topology import Topology
 from crdtkv.server.backups import Backups
+from crdtkv.server.erasure import ACTIONS, Erasure
 from crdtkv.server.node_disk import NodeDisk
 from crdtkv.server.node_links import NodeLinks
 from crdtkv.server.page_client import THE_PAGE, PageClient
@@ -38,6 +39,7 @@ class NodeWorld:
     disk: NodeDisk
     reads: ReadThreads
     backups: Backups
+    erasure: Erasure
     requests: RequestLog
     spawn: Callable[[Coroutine[Any, Any, None]], object]
     leave: Callable[[str], None]
@@ -108,12 +110,15 @@ class NodeWorld:
         self.home.look()
 
     def back_up(self, peer: Peer, request: BackupRequest) -> None:
-        """Carry out what a client requests of the backups of this node, and answer it."""
+        """Carry out what a client requests of the files of this node, and answer it."""
 
         async def answer() -> None:
             self.send(peer, [await self.backups.answer(request)])
 
-        self.spawn(answer())
+        if request.action in ACTIONS:
+            self.send(peer, [self.erasure.answer(request)])
+        else:
+            self.spawn(answer())
 
     def fetch(self, rows: list[bytes]) -> None:
         """Read rows in worker threads."""

@@ -1,4 +1,4 @@
-"""When RocksDB collects garbage in blob files, and how much free space its compactions need.
+"""When RocksDB collects garbage in blob files, and in which.
 
 While collection is on, every compaction copies the live values out of the oldest blob files, whether or not those hold
 any garbage. So it is on only while there is enough garbage to pay for the copying.
@@ -6,7 +6,8 @@ any garbage. So it is on only while there is enough garbage to pay for the copyi
 Only writes cause compactions, and deletes write little. So after many of them a node compacts the whole store.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
 
 #: Values of at least this size go to blob files, which ordinary compactions do not rewrite.
 BLOB_BYTES_MIN = 512
@@ -16,11 +17,18 @@ COLLECTED_SHARE = 0.25
 START_AT = 0.3
 STOP_AT = 0.2
 COMPACTION_BYTES_MAX = 512 * 1024 * 1024
-#: A full compaction needs at least this many dropped bytes, and collects until garbage is below this share.
+#: A full compaction needs at least this many dropped bytes.
 DROPPED_BYTES_MIN = 8 * 1024 * 1024
-LEFT_SHARE = 0.1
 #: Up to this much live data, one round rewrites all blob files.
 AT_ONCE_BYTES_MAX = 256 * 1024 * 1024
+
+
+class BlobFile(NamedTuple):
+    """A blob file; newer ones have higher numbers."""
+
+    number: int
+    live_bytes: int
+    garbage_bytes: int
 
 
 def should_collect(figures: Mapping[str, int], is_collecting: bool) -> bool:
@@ -34,21 +42,20 @@ def should_compact(figures: Mapping[str, int], dropped_bytes: int) -> bool:
     return dropped_bytes >= max(DROPPED_BYTES_MIN, START_AT * stored_bytes)
 
 
-def share_to_collect(figures: Mapping[str, int], free_bytes: int) -> float:
-    """Return the share of blob files that the next round of a full compaction should rewrite; 0 if it is done.
+def share_to_collect(files: Sequence[BlobFile], last: int, room_bytes: int) -> float:
+    """Return the share of the files that the next round should rewrite: the oldest, and up to `last` those that fit.
 
     The share applies to every compaction during the round. So a long round must leave out the newest files: merging
     level 0 would copy them again and again, and fall behind the writes.
     """
-    if figures["blob_garbage_bytes"] <= LEFT_SHARE * figures["blob_bytes"]:
-        return 0.0
-    live_bytes = figures["blob_bytes"] - figures["blob_garbage_bytes"]
-    if 2 * live_bytes > free_bytes:
-        return COLLECTED_SHARE
-    return 1.0 if live_bytes <= AT_ONCE_BYTES_MAX else 0.5
-
-
-def compaction_reserve_bytes(figures: Mapping[str, int]) -> int:
-    """Estimate what a compaction and a round of collection write before they can delete their input."""
-    live_bytes = figures["blob_bytes"] - figures["blob_garbage_bytes"]
-    return min(figures["sst_bytes"], COMPACTION_BYTES_MAX) + int(COLLECTED_SHARE * live_bytes)
+    live_bytes = sum(file.live_bytes for file in files)
+    if live_bytes <= min(room_bytes, AT_ONCE_BYTES_MAX) and files[-1].number <= last:
+        return 1.0
+    count, size = 1, files[0].live_bytes
+    for file in files[1 : len(files) // 2]:
+        size += file.live_bytes
+        # RocksDB computes the share anew for each range of keys, and counts the files that the round has written.
+        if file.number > last or size > room_bytes * (1 - count / len(files)):
+            break
+        count += 1
+    return min(1.0, (count + 0.5) / len(files))

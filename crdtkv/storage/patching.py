@@ -32,6 +32,7 @@ TAG_BYTES = 8
 _HEAD_BYTES = len(MARK) + TAG_BYTES
 
 PATCHES_MAX = 256
+FOLDED_MAX = 16
 #: The most bytes of entries on disk that are kept in memory in pieces.
 KNOWN_BYTES = 64 * 1024 * 1024
 #: How much longer than a page of background work one may be that a client or a peer waits for.
@@ -115,6 +116,26 @@ class PatchingStore:
         if self._forget(storage_key) is not None or was_large:
             self._drop_patches(storage_key)
         self.put(rows.data_row(storage_key), entry)
+
+    def fold(self, start: bytes) -> tuple[bytes | None, int]:
+        """Rewrite a page of patched entries whole, from a row of patches on: their rows have what was removed since.
+
+        Return where to continue, None at the end, and the bytes that were written.
+        """
+        size = 0
+        for _ in range(self.gauge.page_rows(FOLDED_MAX)):
+            found = self._store.scan_keys(start, rows.PATCH_RANGE[1], 1)
+            if not found:
+                return None, size
+            storage_key = rows.patched_in(found[0])
+            entry = self.get(rows.data_row(storage_key))
+            if entry is None:
+                raise DamagedStore("a patch belongs to no stored entry")
+            self.put_plain(storage_key, entry, True)
+            start, size = rows.patches_of(storage_key)[1], size + len(entry)
+            if size >= SCAN_BYTES:
+                break
+        return start, size
 
     def forget_known(self) -> None:
         """Drop the cached content of the disk."""

@@ -15,7 +15,10 @@ Rules that follow from measurements (each is pinned by a test in `tests/contract
 - A write that RocksDB stalls holds the GIL. So its limits are set far out, and `is_stalled` reports nearer ones.
 """
 
+import contextlib
 import json
+import os
+import re
 import resource
 import subprocess
 import sys
@@ -52,6 +55,10 @@ _MIB = 1024 * 1024
 COPY_TIMEOUT_S = 300.0
 #: Where threads are not counted separately, the sleeps of others count too.
 _THREAD: int = getattr(resource, "RUSAGE_THREAD", resource.RUSAGE_SELF)
+#: The lines of the property `rocksdb.sstables`.
+_TABLE = re.compile(r"^ (\d+):\d+\[", re.MULTILINE)
+_BLOB_FILE = re.compile(r"^blob_file_number: (\d+) .*total_blob_bytes: (\d+) .*garbage_blob_bytes: (\d+)", re.MULTILINE)
+_DATA_FILE = re.compile(r"(\d+)\.(sst|blob|log)")
 
 
 class RocksStore:
@@ -301,13 +308,13 @@ class RocksStore:
             if self._links is not None:
                 self._links.cleanup()
 
-    def regulate_collection(self) -> None:
+    def regulate_collection(self, has_room: bool = True) -> None:
         """Turn garbage collection of blob files on or off (`blob_policy`); call it regularly.
 
         Raises:
             StorageError: RocksDB could not store its options. Data is not affected.
         """
-        wanted = blob_policy.should_collect(self.figures(), self._is_collecting)
+        wanted = has_room and blob_policy.should_collect(self.figures(), self._is_collecting)
         if wanted != self._is_collecting and not self._is_compacting:
             self._collect(wanted, blob_policy.COLLECTED_SHARE)
 
@@ -328,6 +335,49 @@ class RocksStore:
             self._is_compacting = False
         if not self._is_cancelled:
             self._collect(False, blob_policy.COLLECTED_SHARE)
+
+    def flush(self) -> None:
+        """Write the memtable to a table; blocks, allowed from any thread. Raises `StorageError`."""
+        try:
+            self._db.flush()
+        except Exception as error:
+            raise operation_failed(f"{self.directory}: flushing failed", error) from None
+
+    @property
+    def is_compacting(self) -> bool:
+        """Whether `compact` is running."""
+        return self._is_compacting
+
+    def check_background(self) -> None:
+        """Raise `StorageError` if a flush or a compaction has failed, which `compact` does not report."""
+        if self._number("rocksdb.background-errors"):
+            raise StorageError(f"{self.directory}: a compaction has failed: see the file LOG, and restart the node")
+
+    def blob_files(self) -> list[blob_policy.BlobFile]:
+        """Return the blob files in use, the oldest first. Raises `StorageError`."""
+        listing = self._db.property_value("rocksdb.sstables") or ""
+        found = [map(int, fields) for fields in _BLOB_FILE.findall(listing)]
+        if not found and "blob" in listing:
+            raise StorageError("this version of RocksDB lists its blob files in an unknown form")
+        return sorted(blob_policy.BlobFile(number, size - garbage, garbage) for number, size, garbage in found)
+
+    def unused_files(self) -> set[str]:
+        """Return the tables, blob files and logs that are replaced, or not in use yet. Raises `OSError`."""
+        files = [found for name in os.listdir(self.directory) if (found := _DATA_FILE.fullmatch(name))]
+        listing = self._db.property_value("rocksdb.sstables") or ""
+        used = {*map(int, _TABLE.findall(listing)), *(int(fields[0]) for fields in _BLOB_FILE.findall(listing))}
+        first_log = self._number("rocksdb.min-log-number-to-keep")
+        used.update(int(file[1]) for file in files if file[2] == "log" and int(file[1]) >= first_log)
+        return {file[0] for file in files if int(file[1]) not in used}
+
+    def shared_bytes(self, suffixes: tuple[str, ...]) -> int:
+        """Return the size of the files of some kinds that checkpoints have too; allowed from any thread."""
+        size = 0
+        for name in os.listdir(self.directory):
+            with contextlib.suppress(FileNotFoundError):
+                if name.endswith(suffixes) and (found := (self.directory / name).stat()).st_nlink > 1:
+                    size += found.st_size
+        return size
 
     def cancel_compactions(self) -> None:
         """Make `compact` return soon. The store can then only be written to its log, synced and closed."""

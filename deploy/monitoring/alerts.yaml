@@ -18,7 +18,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} refuses writes: its disk is almost full"
-          action: Free space, make the disk larger, or add nodes (`crdtkv join`).
+          action: Delete data, make the disk larger, or add nodes (`crdtkv join`).
       - alert: CrdtkvNatsDown
         expr: crdtkv_bus_up == 0
         for: 2m

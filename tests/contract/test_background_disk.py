@@ -1,21 +1,17 @@
 """What keeps the event loop off the disk, on the real store: cold rows, reads in threads, stalls, full compactions."""
 
 import asyncio
-import threading
-from functools import partial
 from random import Random
 
 import pytest
 
 from crdtkv.errors import DamagedStore
-from crdtkv.server.compacting import Compacting
 from crdtkv.server.read_threads import ReadThreads
 from crdtkv.storage import rows
 from crdtkv.storage.memory import MemoryStore
 from crdtkv.storage.patching import PatchingStore, read_warming_patches
 from crdtkv.storage.rocks import RocksStore
 from crdtkv.storage.rocks_options import STALL_TABLES
-from crdtkv.storage.store import scan_all
 from tests.contract.test_blob_files import write
 from tests.contract.test_rocks_traps import only
 
@@ -117,56 +113,3 @@ def test_a_backlog_is_reported_before_rocksdb_would_block_a_write(store):
         write(store, [(b"row", bytes(MIB // 4))])
     store.compact(0)
     assert not store.is_stalled()
-
-
-async def test_deleted_values_free_their_space_without_further_writes_and_after_a_restart(tmp_path):
-    stored, store = values(400, 40_000), RocksStore(tmp_path, write_buffer_mib=4)
-    write(store, stored.items())
-    deleted = dict.fromkeys([*stored][:300], b"tombstone")
-    assert not await Compacting(store, partial(int, 100 * 40_000)).compact_if_due()
-    write(store, deleted.items())
-    store.close()
-    store = RocksStore(tmp_path, write_buffer_mib=4)
-    compacting = Compacting(store, partial(int, 200 * 40_000))
-    assert store.figures()["blob_bytes"] > 400 * 40_000
-    assert await compacting.compact_if_due()
-    assert sum(path.stat().st_size for path in tmp_path.glob("*.blob")) < 110 * 40_000
-    assert not await compacting.compact_if_due()
-    assert dict(scan_all(store, *rows.DATA_RANGE)) == stored | deleted
-    store.close()
-
-
-async def test_a_store_can_be_closed_whole_after_its_compaction_is_cancelled(tmp_path):
-    stored, store = values(100, 40_000), RocksStore(tmp_path)
-    write(store, stored.items())
-    compacting = asyncio.create_task(Compacting(store, partial(int, 100 * MIB)).compact_if_due())
-    await asyncio.sleep(0)
-    compacting.cancel()
-    await asyncio.gather(compacting, return_exceptions=True)
-    store.put(b"last", b"write")
-    store.commit()
-    store.sync()
-    store.close()
-    store = RocksStore(tmp_path)
-    assert (dict(scan_all(store, *rows.DATA_RANGE)), store.get(b"last")) == (stored, b"write")
-    store.close()
-
-
-@pytest.mark.interpreted
-async def test_a_compaction_that_is_cancelled_twice_still_ends_before_its_task(tmp_path):
-    may_end = threading.Event()
-
-    class SlowStore(RocksStore):
-        def compact(self, share):
-            may_end.wait()
-
-    store = SlowStore(tmp_path)
-    compacting = asyncio.create_task(Compacting(store, partial(int, 100 * MIB)).compact_if_due())
-    for _ in range(5):
-        await asyncio.sleep(0)
-        compacting.cancel()
-    was_done = compacting.done()
-    may_end.set()
-    await asyncio.gather(compacting, return_exceptions=True)
-    store.close()
-    assert (was_done, compacting.cancelled()) == (False, True)

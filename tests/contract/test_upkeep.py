@@ -62,11 +62,12 @@ async def test_level_0_is_merged_while_a_full_compaction_copies_blob_files(store
 
 
 @pytest.mark.parametrize(
-    ("live_mib", "free_mib", "share"), [(100, 1000, 1.0), (100, 150, 0.25), (1000, 9000, 0.5), (1000, 1500, 0.25)]
+    ("file_mib", "last", "room_mib", "count"),
+    [(1, 99, 1000, 100), (1, 9, 1000, 10), (1, 99, 10, 9), (1, 99, 0, 1), (10, 99, 9000, 50)],
 )
-def test_only_a_short_round_of_collection_includes_the_newest_files(live_mib, free_mib, share):
-    figures = {"blob_bytes": 2 * live_mib << 20, "blob_garbage_bytes": live_mib << 20}
-    assert blob_policy.share_to_collect(figures, free_mib << 20) == share
+def test_a_round_of_collection_fits_and_only_a_short_one_includes_the_newest_files(file_mib, last, room_mib, count):
+    files = [blob_policy.BlobFile(number, file_mib << 20, 1) for number in range(100)]
+    assert int(100 * blob_policy.share_to_collect(files, last, room_mib << 20)) == count
 
 
 def test_replaced_files_are_deleted_in_the_background(store):

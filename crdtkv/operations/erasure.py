@@ -1,0 +1,173 @@
+"""Erases deleted values now: from the files of all nodes, and from the streams.
+
+A replica that has missed a delete takes the value for live. So first the hints, drops and moves must end, and all
+replicas are compared. Then the streams are emptied, and each node rewrites its store (`server.erasure`).
+
+Whatever is in the way, the rest is still erased. The result lists each place where a value may be left.
+"""
+
+import asyncio
+import contextlib
+import secrets
+import time
+from collections.abc import Callable, Iterator, Mapping
+from functools import partial
+from typing import Any
+
+from crdtkv.client.client import Client
+from crdtkv.config.model import ClusterConfig
+from crdtkv.errors import BusError, InvalidRequest, Overloaded
+from crdtkv.operations.lag import comparisons_left
+from crdtkv.operations.survey import LOOK_EVERY_S, check_configured, connected, in_each
+
+Status = dict[str, Any]
+STATUS_TIMEOUT_S = 10.0
+
+
+class Erasing:
+    """One erasure, which takes at most about `wait_s` and `tell`s its steps. Nodes go on after a cancellation."""
+
+    def __init__(self, wait_s: float, ignores_expired: bool, tell: Callable[[str], None]) -> None:
+        self._until_s = time.monotonic() + wait_s
+        self._spread_by_s = self._until_s - wait_s / 2
+        self._ignores_expired = ignores_expired
+        self._tell = tell
+        self._clients: Mapping[str, Client] = {}
+        self._absent: set[str] = set()
+        self._full: set[str] = set()
+        self._uptimes_s: dict[str, float] = {}
+        self._restarted: set[str] = set()
+        #: The nodes that have rewritten their stores, and the data centers whose streams were emptied.
+        self.nodes: list[str] = []
+        self.streams: list[str] = []
+        #: Why values may be left; empty if none is.
+        self.left: list[str] = []
+
+    async def of_cluster(self, config: ClusterConfig) -> None:
+        """Erase in all data centers.
+
+        Raises:
+            NoNodeReachable, InvalidRequest: no node answers, or a data center is not configured; nothing was erased.
+        """
+        from crdtkv.bus.erasing import empty  # noqa: PLC0415 - an embedded store has no NATS client
+
+        async with connected(config, config.datacenters) as self._clients:
+            check_configured(config, (await self._statuses()).values())
+            for datacenter in config.datacenters.keys() - self._clients.keys():
+                self._absent.update(node.name for node in config.datacenters[datacenter].nodes)
+            await self._spread_deletes()
+            self._tell("emptying the streams")
+            logged_until_s = 0.0
+            for datacenter in config.datacenters:
+                try:
+                    logged_until_s = max(logged_until_s, await empty(config, datacenter) + time.monotonic())
+                    self.streams.append(datacenter)
+                except BusError as error:
+                    self.left.append(str(error))
+            await self._rewrite_stores()
+        if logged_until_s > max(self._until_s, time.monotonic()):
+            self.left.append("the Raft logs of the NATS cluster keep messages for a few more minutes")
+        elif logged_until_s > time.monotonic():
+            self._tell("waiting for the NATS cluster to truncate its Raft logs")
+            await asyncio.sleep(logged_until_s - time.monotonic())
+
+    async def of_embedded(self, client: Client) -> None:
+        """Erase in an embedded store."""
+        self._clients = {"": client}
+        await self._wait_for(_unfinished_removals)
+        await self._rewrite_stores()
+
+    async def _spread_deletes(self) -> None:
+        self._tell("waiting until every replica has the deletes")
+        await self._wait_for(_unfinished_removals)
+        pairs = [(one, other) for one in self._clients for other in self._clients if one != other]
+        for comparisons in (pairs, [(one, None) for one in self._clients]):
+            if self._absent or self._full:  # a comparison with such a node may never end
+                self.left += [f"{name} has a full disk, and may have missed deletes" for name in sorted(self._full)]
+                return
+            for datacenter, peer in comparisons:
+                self._answering(await self._clients[datacenter].repair(timeout=STATUS_TIMEOUT_S, between=peer))
+            await self._wait_for(_unfinished_comparisons)
+        self.left += [f"{name} has restarted, and may have missed deletes" for name in sorted(self._restarted)]
+
+    async def _wait_for(self, unfinished: Callable[[Status], Iterator[str]]) -> None:
+        while lines := [
+            f"{name} {line}" for name, node in (await self._statuses()).items() for line in unfinished(node)
+        ]:
+            if self._absent or self._full or time.monotonic() >= self._spread_by_s:
+                self.left += [line for line in lines if line not in self.left]
+                return
+            await asyncio.sleep(LOOK_EVERY_S)
+
+    async def _rewrite_stores(self) -> None:
+        self._tell("rewriting the stores")
+        request, statuses = secrets.token_hex(8), await self._statuses()
+        self.left += [f"{name} did not answer" for name in sorted(self._absent)]
+        self.left += [
+            f"{name} runs a release that cannot erase" for name in statuses if "erasure" not in statuses[name]
+        ]
+        waiting = {name for name, node in statuses.items() if "erasure" in node}
+        while True:
+            known = {name: statuses[name].get("erasure", {}).get("requests", {}) for name in waiting & statuses.keys()}
+            if any(request not in requests for requests in known.values()):  # at first, and after a restart
+                await in_each(self._clients, partial(self._ask, request))
+            for name, requests in sorted(known.items()):
+                if requests.get(request) is not None:
+                    waiting.remove(name)
+                    self._note(name, requests[request])
+            if not waiting or time.monotonic() >= self._until_s:
+                break
+            await asyncio.sleep(LOOK_EVERY_S)
+            statuses = await self._statuses()
+        self.left += [f"{name} has not finished in time" for name in sorted(waiting)]
+
+    async def _ask(self, request: str, datacenter: str) -> None:
+        action = "erase-deleted" if self._ignores_expired else "erase"
+        with contextlib.suppress(InvalidRequest, Overloaded):  # the status shows an earlier release, or a busy node
+            await self._clients[datacenter].backups(action, request, STATUS_TIMEOUT_S)
+
+    def _note(self, name: str, result: Status) -> None:
+        if result["problem"]:
+            self.left.append(f"{name}: {result['problem']}")
+        else:
+            self.nodes.append(name)
+        self.left += [f"{name} keeps a copy of its store in {place}" for place in result["copies"]]
+        if not self._ignores_expired:
+            self.left += [
+                f"{name} has expired values that are not removed yet, in {count:,} keys of bucket {bucket}"
+                for bucket, count in sorted(result["expired"].items())
+            ]
+
+    async def _statuses(self) -> dict[str, Status]:
+        told = await in_each(self._clients, lambda datacenter: self._clients[datacenter].status(STATUS_TIMEOUT_S))
+        return self._answering({name: node for nodes in told.values() for name, node in nodes.items()})
+
+    def _answering(self, told: Mapping[str, Status | None]) -> dict[str, Status]:
+        """Return the nodes that have answered; note those that have not, or have restarted."""
+        answers = {name: node for name, node in told.items() if node is not None}
+        self._absent |= told.keys() - answers.keys()
+        for name, node in answers.items():
+            self._absent.update(node.get("taken_over", ()))
+            if not node["disk_space"]:
+                self._full.add(name)
+            if node["uptime_s"] < self._uptimes_s.get(name, 0):
+                self._restarted.add(name)
+            self._uptimes_s[name] = node["uptime_s"]
+        return answers
+
+
+def _unfinished_removals(node: Status) -> Iterator[str]:
+    for target, hints in node.get("hints", {}).items():
+        if hints["bytes"] > hints["rows"]:  # a hint without a value has one byte
+            yield f"keeps values in hints for {target}"
+    for name, bucket in node.get("buckets", {}).items():
+        if bucket["pending"] or bucket["unaware"]:
+            yield f"has not finished the change of bucket {name}"
+    if node.get("ring_change") or node.get("former_shards"):
+        yield "has not finished a ring change"
+
+
+def _unfinished_comparisons(node: Status) -> Iterator[str]:
+    others = [*node.get("comparing", {}), *(peer for peer in node["datacenters"] if comparisons_left(node, peer))]
+    if others:
+        yield f"has not finished comparing with {', '.join(others)}, so a replica may have missed deletes"
