@@ -67,9 +67,10 @@ class Compacting:
 
     def snapshot(self, core: NodeCore) -> dict[str, Any]:
         """Return what awaits a pass. The bytes are an estimate, without overwrites that no compaction has met yet."""
+        age_s, garbage_bytes = self._age_s(core), self._store.figures()["blob_garbage_bytes"]
         return {
-            "pending_bytes": max(self._dropped_bytes(core), self._store.figures()["blob_garbage_bytes"]),
-            "oldest_age_s": self._age_s(core),
+            "pending_bytes": 0 if age_s is None else max(self._dropped_bytes(core), garbage_bytes),
+            "oldest_age_s": age_s,
             "deadline_s": self._config.erase_within_s or None,
             "is_running": self._is_running,
             "problem": self.problem,
