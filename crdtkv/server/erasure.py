@@ -87,7 +87,7 @@ class Erasure:
             try:
                 if not is_replicated:
                     set_aside.keep(self._data)
-                if is_serving:
+                elif is_serving:
                     await asyncio.to_thread(set_aside.expire, self._data, now_s, self._config.set_aside_max_age_s)
                 if is_serving and self._config.backup_max_age_s:
                     await self._backups.delete_older(now_s - self._config.backup_max_age_s)
