@@ -72,15 +72,16 @@ def stream_entries_skipped_after_a_drop() -> Any:
 
 
 def tombstones_collected_unasked_after_a_change() -> Any:
-    """In a bucket that has moved or was created again, a node drops a tombstone after two seconds, and asks nobody."""
+    """In a bucket that has moved or was created again, a node drops a tombstone after its grace, and asks nobody."""
     run_due = Purge.run_due
 
     def wrong(self: Purge) -> None:
         run_due(self)
         cluster, replica = self._cluster, self._replica
+        grace_ms = 1000 * self._layout._config.collection.gc_grace_s
         for key, noted in replica.entries.tombstones.behind(b"", 100)[0]:
             has_changed = bucket_in(key) in cluster.generations or _has_changed(cluster, cluster.shards.shard_of(key))
-            if has_changed and max(noted.noted_ms, noted.over_ms) + 2000 < self._step.now.wall_ms:
+            if has_changed and max(noted.noted_ms, noted.over_ms) + grace_ms < self._step.now.wall_ms:
                 replica.renew_actor()
                 replica.drop(key)
 

@@ -2,6 +2,8 @@
 
 import pytest
 
+from crdtkv.ring.catalog import PAUSED, Definition, options_of
+from crdtkv.sim.cluster import SimCluster
 from crdtkv.sim.plan.incidents import BUCKET_CHANGED, Incident
 from crdtkv.sim.runs.runner import run_plan
 
@@ -25,7 +27,7 @@ PUTS = [call(0, "put", "old"), call(5, "put", "new")]
 RECREATED = mixed((), *PUTS, incidents=RECREATE, **TWO_SITES)
 PUTS_IN_US = [call(5 + number / 10, "put", "v", client=1, datacenter="us") for number in range(10)]
 MOVED = mixed((), *PUTS_IN_US, incidents=[MOVE], datacenters=2, nodes=2)
-DELETED_APART = mixed((), *PUTS, call(6.5, "delete"), incidents=[*RECREATE, *apart(6, 4)], **TWO_SITES)
+DELETED_APART = mixed((), *PUTS, call(6.5, "delete"), incidents=[*RECREATE, *apart(6, 12)], gc_grace_s=8.5, **TWO_SITES)
 MOVED_AHEAD_OF_ITS_STREAM = mixed(
     (),
     call(0.2, "put", "v"),
@@ -61,3 +63,18 @@ def test_tombstones_are_collected_in_a_bucket_that_has_changed(changes, counter)
     verdict = run_plan(mixed((), *PUTS, call(6, "delete"), incidents=changes, gc_grace_s=8.5, **TWO_SITES))
     assert verdict.failure is None
     assert verdict.coverage.counts[counter] == 1
+
+
+def test_a_call_has_one_decider_only_if_that_was_named_before_it_began():
+    cluster = SimCluster(mixed((), call(0, "get"), incidents=[MOVE], **TWO_SITES))
+    cluster.world.connect_clients()
+    cluster.world.scheduler.run_until(1.0)
+    calls, outcomes = cluster.users._calls, []
+    calls.read(call(0, "get"), outcomes.append)
+    for version, decider in enumerate((PAUSED, "eu"), 1):
+        options = options_of({"conditional_datacenter": decider}, version)
+        cluster.monitors.bucket._in_use[Definition(cluster.world.plan.bucket, 0, options)] = None
+    calls.read(call(0, "get"), outcomes.append)
+    assert not outcomes
+    cluster.world.scheduler.run_until(2.0)
+    assert [outcome.has_one_decider for outcome in outcomes] == [False, True]

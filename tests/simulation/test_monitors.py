@@ -3,6 +3,7 @@
 Time stands still here: each test writes to the simulated disks or reports messages to the monitors itself.
 """
 
+from contextlib import nullcontext
 from dataclasses import replace
 
 import cbor2
@@ -17,7 +18,7 @@ from crdtkv.node.handoff.hints import REFERENCE
 from crdtkv.node.kernel.effects import Effects
 from crdtkv.node.kernel.events import DiskSpace, Received
 from crdtkv.node.replica.writes import MadeOperation
-from crdtkv.ring.catalog import NONE, OPTIONS, SERVING, Definition, Holding, options_of
+from crdtkv.ring.catalog import DRAINING, NONE, OPTIONS, SERVING, Definition, Holding, options_of
 from crdtkv.ring.hash_ring import HashRing
 from crdtkv.ring.token import storage_key_of
 from crdtkv.sim.cluster import SimCluster
@@ -353,3 +354,18 @@ def test_two_data_centers_may_not_purge_an_entry_in_favor_of_each_other():
     stage.define("us-1", 0, NONE)
     with violates("handover"):
         stage.purge("us-1")
+
+
+@pytest.mark.parametrize(
+    ("role", "operation", "is_owed"), [(DRAINING, "clear", False), (DRAINING, "delete", True), (SERVING, "clear", True)]
+)
+def test_a_move_may_leave_behind_only_the_upkeep_of_a_draining_data_center(role, operation, is_owed):
+    stage = BucketStage()
+    stage.store(VALUE, SHARED_ROW, "us-1")
+    stage.store(TOMBSTONE, SHARED_ROW)
+    stage.define("eu-1", 0, role)
+    made = MadeOperation(Event(Dot(A, 2), TIMESTAMP), TIMESTAMP, VALUE, operation, [], None, 0)
+    stage.monitors.made(stage.node, stage.node.core.parts.keys.from_peer(SHARED_KEY), made)
+    stage.define("eu-1", 0, NONE)
+    with violates("handover") if is_owed else nullcontext():
+        stage.purge("eu-1")

@@ -108,6 +108,7 @@ class _Running(NamedTuple):
     began: float
     generations: range
     sole_holder: str
+    deciders: list[str | None]
 
 
 class UserCalls:
@@ -174,9 +175,9 @@ class UserCalls:
 
     def begin(self, use: Call, call: CoreCall, then: Then) -> None:
         """Begin a call; `then` gets its pages and its end, also if the user cancels it."""
-        self._running[call] = _Running(
-            use, then, self.world.now, self.bucket.generations_in_use, self.bucket.sole_holder
-        )
+        generations = self.bucket.generations_in_use
+        deciders = self._deciders(generations.start)
+        self._running[call] = _Running(use, then, self.world.now, generations, self.bucket.sole_holder, deciders)
         if use.cancel_s:
             self.world.scheduler.after(use.cancel_s, lambda: None if call.is_over else self.cancel(use, call))
         if self._burst is None:
@@ -254,9 +255,14 @@ class UserCalls:
         was_filling = running.began <= self.bucket.filling_s.get(asked, -1.0)
         site = asked if asked in self.holders(generation) and not was_filling else ""
         deciders = self._deciders(generation)
-        is_named = bool(deciders) and deciders[-1] not in (None, PAUSED)
+        # A call from the time when each data center decided may learn of its success only after one was named.
+        is_named = _ends_named(deciders) and (None not in deciders or _ends_named(running.deciders))
         has_one = is_named or (deciders == [None] and running.sole_holder == self.bucket.sole_holder != "")
         clock_error_s = self.world.clock_error_s(running.began)
         return Outcome(
             running.use, result, error, running.began, now, generations, site, clock_error_s, deciders, has_one
         )
+
+
+def _ends_named(deciders: list[str | None]) -> bool:
+    return bool(deciders) and deciders[-1] not in (None, PAUSED)

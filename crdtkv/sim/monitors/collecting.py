@@ -7,7 +7,8 @@
 - `no-resurrection`: no replica shows anything again that a collected tombstone had seen, unless every node has
   lost its disk: then nobody knows the fence, and a stream that has survived is applied from its beginning.
 - `handover`: a former replica deletes an entry only after all current home replicas have stored it durably. A data
-  center that a bucket has left purges an entry only after a majority in another one has. A drop needs neither.
+  center that a bucket has left purges an entry only after a majority in another one has, except for the upkeep
+  that its nodes did while it was draining, which changes no value. A drop needs neither.
 
 The checks read disks and the `dropping` and `cleaning` events, and know nothing of how nodes reach their agreement.
 
@@ -20,10 +21,14 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from crdtkv.checking.history import Context, Dot, Operation, dots_of
+from crdtkv.crdt.cutoffs import COVER
+from crdtkv.crdt.deltas import CLEAR, PRUNE, VOID
 from crdtkv.ids import DEFAULT_BUCKET, identity_of
 from crdtkv.node.handoff.hints import REFERENCE
 from crdtkv.node.kernel.events import Event
-from crdtkv.ring.catalog import definition_in
+from crdtkv.node.kernel.keys import PlacedKey
+from crdtkv.node.replica.writes import MadeOperation
+from crdtkv.ring.catalog import DRAINING, definition_in
 from crdtkv.ring.token import storage_key_of
 from crdtkv.ring.topology import Topology
 from crdtkv.sim.monitors.home_replicas import HomeReplicas, majority_of
@@ -55,6 +60,8 @@ class Collecting(Monitor):
         #: By node: the rows that it deletes in this step because other nodes hold them.
         self._cleaned: dict[str, set[bytes]] = {}
         self._forgetful: set[str] = set()
+        #: The operations that nodes of a draining data center have made by themselves.
+        self._late_upkeep: set[tuple[Key, Dot]] = set()
 
     def lost_data(self, node: NodeView, reason: str) -> None:
         """Note a node that has forgotten what was collected."""
@@ -64,6 +71,16 @@ class Collecting(Monitor):
         """Forget what the last step has dropped."""
         self._dropping.pop(node.place.node, None)
         self._cleaned.pop(node.place.node, None)
+
+    def made(self, node: NodeView, key: PlacedKey, operation: MadeOperation) -> None:
+        """Note upkeep that may come after a data center has given its entries for the last time."""
+        assert node.core is not None
+        removes = operation.operation in ("delete", "expire")
+        removes_expired = removes and not parse(operation.stored.to_bytes()).live(operation.now)
+        if removes_expired or operation.operation in (CLEAR, COVER, PRUNE, VOID):
+            written, dot = Key.at(node, key.identity), operation.event.dot
+            if self._homes.holding(node.core.topology, written.bucket).role == DRAINING:
+                self._late_upkeep.add((written, (dot.actor, dot.counter)))
 
     def dropping(self, node: NodeView, storage_key: bytes) -> None:
         """Note that a node drops a tombstone."""
@@ -77,12 +94,19 @@ class Collecting(Monitor):
         if value is None or self._loses_data or key.is_dropped_at(node) or self.is_gone(key, parse(value)):
             return
         if is_purging(node, key.bucket):
-            self._moved_away(node, key, parse(value))
+            self._moved_away(node, key, self._before_late_upkeep(key, parse(value)))
             return
         for name in self._homes.newest(node.place.datacenter, key):
             held = key.durable_on(self._world.nodes[name])
             if name == node.place.node or held is None or not descends(parse(held), parse(value)):
                 violated("handover", f"{node.place.node} deletes {key}, which {name} does not hold")
+
+    def _before_late_upkeep(self, key: Key, stored: Stored) -> Stored:
+        vector = dict(stored.vector)
+        for actor in stored.vector:
+            while (key, (actor, vector[actor])) in self._late_upkeep:
+                vector[actor] -= 1
+        return stored._replace(vector=vector)
 
     def _moved_away(self, node: NodeView, key: Key, stored: Stored) -> None:
         self._world.count("moved_entries_checked")
