@@ -32,11 +32,11 @@ def coordinator_supersedes_what_it_has_read() -> Any:
     """A coordinator that merges the answers of a quorum drops older siblings."""
     merge_local = LocalCopy.merge_local
 
-    def wrong(self: LocalCopy, key: Any, entry: Entry, responsibles: Any) -> None:
+    def wrong(self: LocalCopy, key: Any, entry: Entry, responsibles: Any, is_needed: bool = False) -> None:
         if any(responsible.node == self._cluster.node and responsible.is_home for responsible in responsibles):
             self._replica.merge(key, entry, entry.state.newest())
         else:
-            merge_local(self, key, entry, responsibles)
+            merge_local(self, key, entry, responsibles, is_needed)
 
     return replaced(LocalCopy, "merge_local", wrong)
 
