@@ -9,7 +9,7 @@ from dataclasses import replace
 from functools import partial
 
 from crdtkv.ids import identity_of
-from crdtkv.node.kernel.events import DiskSpace
+from crdtkv.node.kernel.events import AMPLE, SCARCE, DiskSpace
 from crdtkv.sim.actors.operator import Operator
 from crdtkv.sim.plan.incidents import Incident
 from crdtkv.sim.world.host import SimNode
@@ -157,6 +157,11 @@ class Chaos:
         node.put(DiskSpace(False))
         self._until(incident, lambda: node.put(DiskSpace(True)))
 
+    def _disk_low(self, incident: Incident) -> None:
+        node = self._node(incident)
+        node.put(DiskSpace(False, reserve=AMPLE if incident.strength < 0.7 else SCARCE))
+        self._until(incident, lambda: node.put(DiskSpace(True)))
+
     def _slow_disk(self, incident: Incident) -> None:
         disk = self._node(incident).disk
         disk.slowness = 1 + 50 * incident.strength
@@ -299,6 +304,9 @@ class Chaos:
     def _stream_lose_middle(self, incident: Incident) -> None:
         lost = self._stream(incident).lose_middle(incident.strength)
         self._world.count("stream_messages_lost", lost)
+
+    def _stream_aged(self, incident: Incident) -> None:
+        self._world.count("messages_aged_out", self._stream(incident).age_out())
 
     def _stream_rewind(self, incident: Incident) -> None:
         lost = self._stream(incident).lose_suffix(incident.strength, rewind=True)

@@ -5,8 +5,8 @@
 - `outbox`: a write is in the same batch as its outbox row, and the row is deleted only when a majority in every other
   data center has the write durably, or the data center is marked for a comparison; the mark is cleared only when a
   majority there has all writes durably.
-- `bounds`: the outbox, the hints and the table of calls stay within their limits; a full disk stores no entry; no
-  timestamp moves a clock farther ahead than allowed.
+- `bounds`: the outbox, the hints and the table of calls stay within their limits; a disk whose reserve is spent stores
+  no entry; no timestamp moves a clock farther ahead than allowed.
 - Placement: a node stores an entry only if it is a home replica of the key.
 - `hint-delivery`: a hint is deleted only when its target has the entry of the hint durably.
 
@@ -37,6 +37,7 @@ from crdtkv.sim.world.stream import UNFINISHED_MAX
 from crdtkv.sim.world.view import NodeView, WorldView
 from crdtkv.storage import rows
 from crdtkv.storage.memory import Batch
+from crdtkv.storage.patching import MARK
 
 
 class _Write(NamedTuple):
@@ -99,7 +100,7 @@ class StepInvariants(Monitor):
     def stepping(self, node: NodeView, events: list[Event]) -> None:
         """Note whether the disk is full throughout this step."""
         assert node.core is not None
-        if node.core.parts.replica.entries.has_disk_space or any(type(event) is DiskSpace for event in events):
+        if node.core.parts.replica.entries.takes_removals or any(type(event) is DiskSpace for event in events):
             self._full.discard(node.place.node)
         else:
             self._full.add(node.place.node)
@@ -134,6 +135,9 @@ class StepInvariants(Monitor):
             if row[:1] == b"d" and value is not None:
                 if node.place.node in self._full:
                     violated("bounds", f"{node.place.node} stores {row!r} on a full disk")
+                is_low = node.core is not None and not node.core.parts.replica.entries.has_disk_space
+                if is_low and value[:1] != MARK and not parse(value).live(0):
+                    self._world.count("deletes_on_full_disks")
                 self._entry(node, batch, row, value)
             elif row[:1] == b"o" and value is None:
                 self._outbox_row_deleted(node, batch, row)

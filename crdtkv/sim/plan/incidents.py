@@ -64,8 +64,22 @@ BUCKET_CHANGED = "bucket_changed"
 CLOCK_WRONG = "clock_wrong"
 #: A data center loses the disks of all its nodes and of NATS, and is rebuilt.
 DATACENTER_LOST = "datacenter_lost"
+#: A disk is below its floor, and takes removals; the more `strength`, the less is left of its reserve.
+DISK_LOW = "disk_low"
+#: All messages of a stream age out, or an operator erases them.
+STREAM_AGED = "stream_aged"
 #: The kinds that are not drawn at large, so that seeds keep their plans.
-RARE = (DATACENTER_ADDED, REWEIGHED, RING_ABORTED, HOT_KEYS, BUCKET_CHANGED, CLOCK_WRONG, DATACENTER_LOST)
+RARE = (
+    DISK_LOW,
+    STREAM_AGED,
+    DATACENTER_ADDED,
+    REWEIGHED,
+    RING_ABORTED,
+    HOT_KEYS,
+    BUCKET_CHANGED,
+    CLOCK_WRONG,
+    DATACENTER_LOST,
+)
 
 DATA_LOSSES = frozenset(("wipe", "rollback", "restored_copy", "restored_snapshot", "unreadable_disk"))
 #: Not drawn together with a restored copy: only the topology bucket shows that a directory is a copy.

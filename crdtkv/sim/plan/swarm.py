@@ -1,11 +1,12 @@
 """The shape, the weather and the incidents of a mixed run, by its switches (`switches`)."""
 
 from collections.abc import Collection, Iterable
+from copy import copy
 from dataclasses import replace
 from random import Random
 
 from crdtkv.sim.plan import bucket_changes, settings, storylines
-from crdtkv.sim.plan.incidents import CLOCK_WRONG, DATACENTER_LOST, KINDS, Incident, draw_focused
+from crdtkv.sim.plan.incidents import CLOCK_WRONG, DATACENTER_LOST, DISK_LOW, KINDS, STREAM_AGED, Incident, draw_focused
 from crdtkv.sim.plan.shape import COMPARES_S, Shape, Weather
 from crdtkv.sim.plan.switches import CHANGES, GEO
 
@@ -80,7 +81,22 @@ def incidents(
         drawn.append(Incident(at_s, DATACENTER_LOST, random.choice(datacenters), "", for_s))
     if "datacenter added" in on:
         drawn += storylines.one_is_added(random, shape, datacenters, seconds / 2)
+    drawn += _shortages(on, copy(random), shape, datacenters, seconds)  # a copy, so that later draws stay
     return drawn
+
+
+def _shortages(
+    on: Collection[str], random: Random, shape: Shape, datacenters: tuple[str, ...], seconds: float
+) -> Iterable[Incident]:
+    """Let some or all disks of a data center fill up, and let messages age out of streams."""
+    if "disk errors" in on:
+        datacenter, at_s = random.choice(datacenters), random.uniform(0.2, 0.6) * seconds
+        for number in random.sample(range(1, shape.nodes + 1), random.randint(1, shape.nodes)):
+            from_s, for_s = round(at_s + random.uniform(0, 0.3), 4), round(random.uniform(0.1, 0.4) * seconds, 4)
+            yield Incident(from_s, DISK_LOW, f"{datacenter}-{number}", "", for_s, round(random.random(), 4))
+    if "streams" in on:
+        for _ in range(random.randint(1, 3)):
+            yield Incident(round(random.uniform(0, seconds), 4), STREAM_AGED, random.choice(datacenters))
 
 
 def _wrong_clock(random: Random, node: str, seconds: float) -> Iterable[Incident]:

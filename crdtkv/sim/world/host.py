@@ -259,7 +259,7 @@ class SimNode:
 
     def ack(self, ack: AckStream) -> None:
         """See `World.ack`."""
-        self._bus.ack(self, ack.handle, ack.applied)
+        self._bus.ack(self, ack.handle, ack.applied, ack.is_declined)
 
     def note(self, text: str) -> None:
         """See `World.note`."""

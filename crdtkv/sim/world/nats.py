@@ -148,7 +148,7 @@ class SimNats:
         node, message = self._nodes[send.node], BusMessage(send.payload, host.place.datacenter)
         self._scheduler.after(self._random.uniform(0.01, 0.1), lambda: node.put(message))
 
-    def ack(self, host: SimNode, handle: int, applied: bool) -> None:
+    def ack(self, host: SimNode, handle: int, applied: bool, is_declined: bool) -> None:
         """See `Bus.ack`."""
         dc, sequence, payload = self._handles.pop(handle)
         here = host.place.datacenter
@@ -156,7 +156,9 @@ class SimNats:
         if applied:
             self._environment.observer.acknowledged(host, payload)
         if self._reaches(here, dc):
-            if applied:
+            if is_declined:
+                self._environment.count("messages_declined")
+            if applied or is_declined:
                 self.streams[dc].ack(here, sequence)
             else:
                 self._scheduler.after(0.5, lambda: self.streams[dc].redeliver(here, sequence))

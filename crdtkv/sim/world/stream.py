@@ -121,6 +121,12 @@ class Stream:
         self._lose(lost)
         return len(lost)
 
+    def age_out(self) -> int:
+        """Drop all messages; return how many deliveries were unfinished."""
+        unfinished = sum(len(consumer.pending) + len(consumer.unacked) for consumer in self.consumers.values())
+        self._lose([*self._messages])
+        return unfinished
+
     def lose_consumer(self, datacenter: str) -> None:
         """Lose a consumer; a new one begins at the first stored message."""
         consumer = self.consumers[datacenter] = Consumer()

@@ -20,8 +20,8 @@ class Bus(Protocol[Host_contra]):
         """Send a payload to a node of another data center."""
         ...
 
-    def ack(self, host: Host_contra, handle: int, applied: bool) -> None:
-        """Acknowledge a stream message, or request its redelivery."""
+    def ack(self, host: Host_contra, handle: int, applied: bool, is_declined: bool) -> None:
+        """Acknowledge or decline a stream message, or request its redelivery."""
         ...
 
     def propose(self, host: Host_contra, proposal: Proposal) -> None:
