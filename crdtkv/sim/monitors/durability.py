@@ -213,7 +213,12 @@ class DurabilityMonitor(Monitor):
         """Check that a write is durable in as many other data centers as its level says."""
         assert node.core is not None
         here, key, level = node.place.datacenter, asked.key, asked.level
-        awaited = awaited_elsewhere(level, len(asked.others & self._homes.holders(node.core.topology, key.bucket)))
+        others = asked.others & self._homes.holders(node.core.topology, key.bucket)
+        if not asked.is_local:  # it was forwarded, and its coordinator may know of a data center that has left since
+            for other in self._world.nodes.values():
+                if other.core is not None and other.place.datacenter in (reply.datacenters or ())[:1]:
+                    others &= self._homes.holders(other.core.topology, key.bucket)
+        awaited = awaited_elsewhere(level, len(others))
         if not awaited:
             return
         self._world.count("acknowledged_elsewhere")
