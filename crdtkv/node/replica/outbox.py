@@ -31,6 +31,8 @@ _GIVEN_UP_MAX = 10_000
 ROW_BYTES = 600
 #: By how often a row was lost: how much longer it waits to be sent again. A full data center declines it every time.
 _RESEND_PAUSES_S = (0.0, 0.0, 0.0, 5.0, 15.0, 30.0, 60.0, 120.0, 300.0)
+#: Up to so many unconfirmed rows do not wait: they cost little, and a rewound stream skips several messages in a row.
+FEW_ROWS = 512
 
 
 class OutboxRow:
@@ -215,11 +217,12 @@ class Outbox:
 
         To be called when the data center's consumer has no undelivered messages.
         """
+        are_few = self._unconfirmed.get(datacenter, 0) <= FEW_ROWS
         lost = [
             outbox_seq
             for outbox_seq, row in self._rows.items()
             if row.sent_at is not None
-            and row.sent_at + _RESEND_PAUSES_S[row.losses] < sent_before
+            and row.sent_at + _RESEND_PAUSES_S[0 if are_few else row.losses] < sent_before
             and datacenter in row.waiting_for
             and outbox_seq not in self._queued
         ]

@@ -7,6 +7,7 @@ from crdtkv.crdt.entry import Entry
 from crdtkv.ids import identity_of
 from crdtkv.node.handoff.hint_delivery import BATCH_HINTS
 from crdtkv.node.kernel.events import AMPLE, SCARCE, SPENT, ConsumerIdle, DiskSpace
+from crdtkv.node.replica.outbox import FEW_ROWS
 from crdtkv.ring.token import storage_key_of
 from crdtkv.wire.client_messages import MutateReply, MutateRequest
 from crdtkv.wire.conditional_messages import Acknowledged
@@ -199,7 +200,7 @@ class FullElsewhere(BucketWorld):
         return sum(VALUE in (one or b"") for one in stored)
 
 
-def test_a_full_data_center_confirms_only_the_deletes_of_a_batch_and_gets_the_rest_ever_more_rarely():
+def test_a_full_data_center_confirms_only_the_deletes_of_a_batch():
     world = FullElsewhere()
     world.write("eu-1", "old", "put", VALUE)
     world.settle(1)
@@ -214,11 +215,17 @@ def test_a_full_data_center_confirms_only_the_deletes_of_a_batch_and_gets_the_re
     world.settle(1)
     outbox = world.cores["eu-1"].parts.outbox
     assert (world.keeping("old"), world.keeping("new"), len(outbox)) == (0, 3, 1)
-    sent = 0
-    for second in range(0, 3600, 5):
-        outbox.republish_lost("us", world.now_s + second)
-        sent += len(outbox.next_batch(1, world.now_s + second))
-    assert 12 <= sent <= 20
+
+
+@pytest.mark.parametrize(("rows", "times"), [(FEW_ROWS, 120), (FEW_ROWS + 1, 10)])
+def test_only_many_rows_that_are_never_confirmed_are_sent_ever_more_rarely(rows, times):
+    outbox, sent = Receiving().cores["eu-1"].parts.outbox, 0
+    for number in range(rows):
+        outbox.record(storage_key_of(register(str(number))), 0)
+    for second in range(0, 600, 5):
+        outbox.republish_lost("us", second)
+        sent += len(outbox.next_batch(rows, second))
+    assert sent == times * rows
 
 
 @pytest.mark.parametrize("writer", ["eu-1", "us-1"])
