@@ -75,11 +75,15 @@ class DirectoryDisk:
         self._backups = Backups(self._path, disk.store, self._owner)
 
     def topology(self, first: Topology) -> Topology:
-        """Return the stored document, or else `first`, with this disk as a member even if it is a restored copy."""
+        """Return the stored document, or else `first`, with this disk as a member even if it is a restored copy.
+
+        It gets the cluster version of `first`: an embedded store has no operator to raise it, and no older peers.
+        """
         known, incarnation = self._disk.topology() or first, f"{self._disk.who.incarnation:016x}"
         [node] = known.nodes
         member = replace(node, incarnation=incarnation, is_learner=False)
-        return known if node == member else replace(known, epoch=known.epoch + 1, nodes=(member,))
+        wanted = replace(known, nodes=(member,), cluster_version=first.cluster_version)
+        return known if wanted == known else replace(wanted, epoch=known.epoch + 1)
 
     def start(self, put: Callable[[Event], None], core: Callable[[], NodeCore | None]) -> identity.Identity:
         """See `Disk`."""
