@@ -61,6 +61,8 @@ class Features:
 
         #: A read repair may ask a full disk to use its reserve (`WriteReplica.is_needed`).
         self.needed_repairs = version >= 5
+        #: Nodes queue their tombstones, and collect them behind barriers (`node.tombstone_gc`).
+        self.barriers = version >= 5
 
 
 @lru_cache(maxsize=16)

@@ -68,6 +68,8 @@ class ScriptedHost:
     """The disks of some nodes, and in `cores` the nodes that are running."""
 
     adds_ids = True
+    #: Whether a node that starts asks the others what was collected, until they answer.
+    asks_for_horizons = True
     #: `flow` fails after this many rounds.
     happenings_max = 20_000
 
@@ -90,6 +92,8 @@ class ScriptedHost:
         self.stores[name].sync()  # as opening a store does
         self.processes[name] = Process(self, name)
         self.cores[name] = NodeCore(settings, self.stores[name], random, self._now(name), gauge)
+        if not self.asks_for_horizons:
+            self.cores[name].parts.old_copy._ask_at = None
 
     def arrive(self, name: str, *events: Event) -> None:
         """Schedule a step of a node, and add events to it."""

@@ -29,6 +29,7 @@ from crdtkv.local.certificates import USER, with_certificates
 from crdtkv.local.cluster import LocalCluster
 from crdtkv.security.certificates import Certificates, node_certificates
 from crdtkv.wire.codec import encode_frame
+from crdtkv.wire.collection_messages import RollCall, TombstoneBatch
 from crdtkv.wire.datacenter_messages import BusSender, Confirm, RightsWanted
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import DropTombstones, TombstonesRequest
@@ -66,6 +67,7 @@ class HostileNode:
         """Return requests to drop what is no tombstone, and to follow a fence far ahead."""
         row = [b"honest", b"0" * 16, 0]
         messages: list[Message] = [TombstonesRequest(1, 2**40, [], [row]), DropTombstones(2, [row])]
+        messages += [RollCall(3, 0, [], 2**40, [], 0), TombstoneBatch(4, 0, b"0" * 16, 0, 2**40, 0, row[:2], True)]
         return [(self._to(node), encode_frame(0, [BusSender(NODE, 0), *messages])) for node in self._nodes]
 
     def writes_the_topology(self) -> list[Sent]:

@@ -65,6 +65,7 @@ from crdtkv.node.replica.disk_gate import DiskGate, Preread
 from crdtkv.node.replica.entry_limits import EntryLimits
 from crdtkv.node.replica.fence import CollectionFence
 from crdtkv.node.replica.held_shards import HeldShards
+from crdtkv.node.replica.horizons import Horizons
 from crdtkv.node.replica.key_index import KeyIndex
 from crdtkv.node.replica.outbox import Outbox
 from crdtkv.node.replica.own_answers import OwnAnswers
@@ -75,8 +76,11 @@ from crdtkv.node.requests.bucket_traffic import BucketTraffic
 from crdtkv.node.requests.hot_keys import HotKeys
 from crdtkv.node.requests.router import RequestRouter
 from crdtkv.node.rights.rights import Rights
+from crdtkv.node.tombstone_gc.batch import CollectorParts
 from crdtkv.node.tombstone_gc.collection import Collection
 from crdtkv.node.tombstone_gc.lost_fence import LostFence
+from crdtkv.node.tombstone_gc.old_copy import OldCopy
+from crdtkv.node.tombstone_gc.requeueing import Requeueing
 from crdtkv.node.tombstone_gc.stability import Stability
 from crdtkv.node.tombstone_gc.upkeep import ExpiredTraces, ExpiredValues, Pruning, Rules, Upkeep
 from crdtkv.node.watch.watching import Watching
@@ -156,6 +160,8 @@ class Parts:
     geo: GeoReplication
     geo_anti_entropy: GeoAntiEntropy
     fence: CollectionFence
+    horizons: Horizons
+    old_copy: OldCopy
     collection: Collection
     continuity: Continuity
     enrollment: Enrollment
@@ -222,6 +228,10 @@ def assemble(  # noqa: PLR0915
     bus = BusLink(kernel, fence)
     catalog_exchange = CatalogExchange(kernel, bus, newcomers)
     has_catalog = catalog_exchange.catch_up_with
+    all_nodes = AllNodes(kernel, bus)
+    horizons = Horizons(kernel, store, config.collection.gc_grace_s)
+    has_strays = hints.has_entries or bool(held.leftover)
+    old_copy = OldCopy(kernel, store, replica, horizons, fence, all_nodes, not marks.started_empty, has_strays)
     continuity = Continuity(kernel, replica, store, settings.run, config.collection.gc_grace_s)
     enrollment = Enrollment(
         kernel,
@@ -234,6 +244,7 @@ def assemble(  # noqa: PLR0915
         (here[1].host, here[1].port),
         continuity,
         LostShards(kernel, bus, has_catalog, (settings.run or 0) >> 1),
+        old_copy,
     )
     load = LoadMeter(kernel)
     membership = Membership(
@@ -259,10 +270,7 @@ def assemble(  # noqa: PLR0915
     geo_anti_entropy = GeoAntiEntropy(
         kernel, replica, store, comparison, applier, anti_entropy, marks, bus, config.geo, entry_bytes_max, has_catalog
     )
-    stability = Stability(kernel, replica, hints, outbox, fence, config.collection.gc_grace_s)
-    all_nodes = AllNodes(kernel, bus)
     clocks = ClockExchange(kernel, bus, all_nodes, config.gossip.interval_s)
-    collection = Collection(kernel, replica, stability, fence, keys, bus, config.collection)
     rights = Rights(kernel, replica, keys, quorum_calls)
     bootstrap = Bootstrap(kernel, anti_entropy, marks)
     cleanup = Cleanup(kernel, replica, comparison, held, rights, outbox, hints)
@@ -272,8 +280,11 @@ def assemble(  # noqa: PLR0915
     acceptor = Acceptor(kernel, store, replica, keys, operations, attempt_fences)
     proposer = Proposer(kernel, replica, local, keys, acceptor, own_answers, random, calls_max)
     conditional = ConditionalService(kernel, acceptor, proposer, random)
+    stability = Stability(kernel, replica, hints, outbox, held, acceptor.open, fence, horizons, old_copy, bus)
+    collector_parts = CollectorParts(kernel, replica, keys, gate, horizons, stability)
+    collection = Collection(collector_parts, fence, old_copy, bus, config.collection)
     watching = Watching(kernel, replica, store, keys, random, gate)
-    followers = [summaries.follow, collection.follow, catalog_exchange.follow, watching.follow]
+    followers = [summaries.follow, collection.follow, old_copy.follow, catalog_exchange.follow, watching.follow]
     buckets = BucketFollower(kernel, store, layout, keys, held, anti_entropy, marks, outbox, hints, followers)
     ring = RingFollower(
         kernel, store, buckets.follow, (marks.follow, outbox.follow, fence.follow, geo_anti_entropy.follow)
@@ -285,7 +296,7 @@ def assemble(  # noqa: PLR0915
     rules = (
         ExpiredValues(kernel, replica, upkeep),
         ExpiredTraces(kernel, replica, upkeep),
-        Pruning(kernel, replica, upkeep, collection),
+        Pruning(kernel, replica, upkeep, collection.hint_search),
     )
     mutation_flow = MutationFlow(
         kernel,
@@ -353,6 +364,8 @@ def assemble(  # noqa: PLR0915
         geo=geo,
         geo_anti_entropy=geo_anti_entropy,
         fence=fence,
+        horizons=horizons,
+        old_copy=old_copy,
         collection=collection,
         continuity=continuity,
         enrollment=enrollment,
@@ -371,6 +384,7 @@ def assemble(  # noqa: PLR0915
             digest_reads,
             replication,
             conditional,
+            old_copy,
             enrollment,
             PowerLoss(kernel, store, anti_entropy, operations),
             anti_entropy,
@@ -383,7 +397,7 @@ def assemble(  # noqa: PLR0915
             HintDelivery(kernel, replica, hints, local, anti_entropy, keys, config.handoff, Preread(gate)),
             collection,
             Rules(kernel, upkeep, rules),
-            LostFence(kernel, all_nodes, fence),
+            LostFence(kernel, all_nodes, fence, old_copy),
             membership,
             rights,
             # Again, for the writes that have begun since.
@@ -394,6 +408,7 @@ def assemble(  # noqa: PLR0915
             geo,
             watching,
             entries.index,
+            Requeueing(kernel, store, entries, horizons.settle_s / 3),
             attempt_fences,
             # Behind all that may note one, so that the records of a step are written in it.
             operations,

@@ -11,12 +11,15 @@ r <number 8>             the journal of Merkle trees: the differences of one com
 q <shard 8> <storage key>   the outdated digest that a tree contains for a large entry
 o <outbox_seq 8>         an outbox row: the storage key whose entry other data centers have not confirmed
 h <length 2> <storage key> <target>   a hint: the entry, or a reference to it, that a home replica has missed
-t <storage key>          a tombstone note: when this node wrote it, the digest of the entry, when the entry expires
+t <storage key>          a tombstone note: when this node wrote it, the digest of the entry, when the entry expires;
+                         from cluster version 5 also until when it showed an earlier version, and the era
+g <bucket> 0 <partition 2> <time 8> <type and key>   the queue of tombstones; the value is empty
 m <name>                 metadata of the node (identity, starts, those noted in the topology bucket, write actor,
                          a power loss, outbox numbering, fence, last topology, incarnations of other nodes, other data
                          centers, those to compare with, targets that need repair, the shards of which it may have
                          entries, commit positions, progress of the key index, basis of the trees, tombstone count,
                          open offers, fenced attempts, bytes dropped since the last full compaction, running time,
+                         eras, horizons and barriers of tombstone collection, progress of its queue,
                          the age of deleted values in the files, the progress of their erasure)
 p <minute 4> <number 8>  the operation records of one step, each its dot and timestamp, or the nodes it was forwarded
                          to; only minutes in which the node ran count (earlier versions: one row per operation id)
@@ -68,6 +71,9 @@ DROPPED_BYTES: Final = _META + b"dropped-bytes"
 REMNANTS_SINCE: Final = _META + b"remnants-since"
 ERASURE: Final = _META + b"erasure"
 RUNNING_TIME: Final = _META + b"running-time"
+ERAS: Final = _META + b"eras"
+HORIZONS: Final = _META + b"horizons"
+REQUEUEING: Final = _META + b"requeueing"
 HELD_SHARDS: Final = _META + b"held-shards"
 COPIED_UNTIL: Final = _META + b"copied-until"
 FILLED_UNTIL: Final = _META + b"filled-until"
@@ -89,6 +95,8 @@ PENDING_RANGE: Final = (b"q", b"r")
 JOURNAL_RANGE: Final = (b"r", b"s")
 TREE_RANGE: Final = (b"s", b"t")
 TOMBSTONE_RANGE: Final = (_TOMBSTONE, b"u")
+QUEUE_RANGE: Final = (b"g", b"h")
+BARRIERS_RANGE: Final = (_META + b"barriers ", _META + b"barriers!")
 
 _NEEDS_REPAIR: Final = _META + b"needs-repair "
 NEEDS_REPAIR_RANGE: Final = (_NEEDS_REPAIR, _META + b"needs-repair!")
@@ -226,6 +234,21 @@ def patched_in(row: bytes) -> bytes:
 def tombstone_row(storage_key: bytes) -> bytes:
     """Return the row that notes a storage key's tombstone."""
     return _TOMBSTONE + storage_key
+
+
+def lanes_of(bucket: bytes) -> tuple[bytes, bytes]:
+    """Return the first row of a bucket in the queue of tombstones, and the first row after its last."""
+    return QUEUE_RANGE[0] + bucket + b"\0", QUEUE_RANGE[0] + bucket + b"\1"
+
+
+def lane_prefix(bucket: bytes, partition: int) -> bytes:
+    """Return what precedes the time in the queue rows of a bucket and partition."""
+    return QUEUE_RANGE[0] + bucket + b"\0" + partition.to_bytes(2, "big")
+
+
+def barriers_row(first: int) -> bytes:
+    """Return the row of the barriers for the placement with the `first` shard."""
+    return BARRIERS_RANGE[0] + first.to_bytes(8, "big")
 
 
 def expiry_row(due_ms: int, storage_key: bytes) -> bytes:

@@ -35,6 +35,14 @@ from crdtkv.wire.client_messages import (
     WatchReply,
     WatchRequest,
 )
+from crdtkv.wire.collection_messages import (
+    HorizonsReply,
+    HorizonsRequest,
+    RollCall,
+    RollCallReply,
+    TombstoneBatch,
+    TombstoneVotes,
+)
 from crdtkv.wire.conditional_messages import (
     Accept,
     Acknowledged,
@@ -172,6 +180,7 @@ Message = (
     | FindOperation | OperationFound | SettleOffers | OffersSettled
     | ConditionalRequest | ConditionalReply | Prepare | Promise | Accept | Commit | Inherit | Acknowledged | Preempted
     | KeepHint | HandOff | ReadPartition | PartitionRows | RootsRequest | RootsReply | LeafRequest | LeafReply
+    | RollCall | RollCallReply | TombstoneBatch | TombstoneVotes | HorizonsRequest | HorizonsReply
     | TombstonesRequest | TombstonesReply | DropTombstones | TombstonesDropped
     | RightsRequest | MembersPush | MembersReply | TopologyNews | Refusal | GeoBatch | Confirm | RightsWanted
     | ReadShard | FillPage | CheckHeld | RestoreEntries | EntriesRestored

@@ -298,9 +298,10 @@ class EntriesTaken(NamedTuple):
 
 
 class TombstonesRequest(NamedTuple):
-    """Request agreement to collect `[[storage key, digest, timestamp]…]`, of all `nodes` of the cluster.
+    """Asks all `nodes` of the cluster about `[[storage key, digest, timestamp]…]`; answered by `TombstonesReply`.
 
-    The receiver adopts the `fence`. Answered by `TombstonesReply`.
+    A digest of zeros asks whether the node is free of hints for the key. With any other, a release before cluster
+    version 5 asks for consent to collect that tombstone. The receiver adopts the `fence`.
     """
 
     id: int
@@ -322,7 +323,7 @@ class TombstonesReply(NamedTuple):
 
 
 class DropTombstones(NamedTuple):
-    """Drop these tombstones if the receiver still agrees: all nodes have agreed. Answered by `TombstonesDropped`."""
+    """Of releases before cluster version 5: drop these tombstones. Answered by `TombstonesDropped`."""
 
     id: int
     tombstones: list[object]

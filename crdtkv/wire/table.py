@@ -36,6 +36,14 @@ from crdtkv.wire.client_messages import (
     WatchReply,
     WatchRequest,
 )
+from crdtkv.wire.collection_messages import (
+    HorizonsReply,
+    HorizonsRequest,
+    RollCall,
+    RollCallReply,
+    TombstoneBatch,
+    TombstoneVotes,
+)
 from crdtkv.wire.conditional_messages import (
     Accept,
     Acknowledged,
@@ -259,6 +267,12 @@ TABLE: Final[dict[str, list[Row]]] = {
         Row(88, EntriesRestored, TO_CLIENT, ANSWER, sizes.of_fields),
     ],
     "Tombstone collection": [
+        Row(150, RollCall, NODES, REQUEST | RELIED_ON, sizes.of_fields),
+        Row(151, RollCallReply, NODES, ANSWER, sizes.of_fields),
+        Row(152, TombstoneBatch, NODES, REQUEST | RELIED_ON | WRITES, sizes.of_fields, keys.in_rows(2)),
+        Row(153, TombstoneVotes, NODES, ANSWER, sizes.of_fields),
+        Row(154, HorizonsRequest, NODES, NOTICE | ANY_EPOCH),
+        Row(155, HorizonsReply, NODES, NOTICE | ANY_EPOCH, sizes.of_fields),
         Row(62, TombstonesRequest, NODES, REQUEST | RELIED_ON, sizes.of_fields, keys.of_tombstones),
         Row(52, DropTombstones, NODES, REQUEST | RELIED_ON | WRITES, keys=keys.of_tombstones),
         Row(63, TombstonesReply, NODES, ANSWER, sizes.of_fields),

@@ -75,6 +75,8 @@ CLIENT = 1
 class Stage(ScriptedHost):
     """Three nodes of eu and three of us; nothing moves unless a command says so."""
 
+    asks_for_horizons = False
+
     def __init__(self) -> None:
         super().__init__({node.name: MemoryStore() for node in CONFIG.nodes})
         self.lines: list[str] = []

@@ -82,8 +82,7 @@ def tombstones_collected_unasked_after_a_change() -> Any:
         for key, noted in replica.entries.tombstones.behind(b"", 100)[0]:
             has_changed = bucket_in(key) in cluster.generations or _has_changed(cluster, cluster.shards.shard_of(key))
             if has_changed and max(noted.noted_ms, noted.over_ms) + grace_ms < self._step.now.wall_ms:
-                replica.renew_actor()
-                replica.drop(key)
+                replica.drop(key, noted)
 
     return replaced(Purge, "run_due", wrong)
 

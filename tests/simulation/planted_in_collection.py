@@ -4,11 +4,13 @@ from typing import Any
 
 from crdtkv.node.geo_rpc.bus_link import AllNodes
 from crdtkv.node.handoff.hints import Hints
+from crdtkv.node.replica.eras import Eras
 from crdtkv.node.replica.fence import CollectionFence
 from crdtkv.node.replica.replica import Replica
-from crdtkv.node.tombstone_gc import collector
+from crdtkv.node.replica.tombstone_queue import TombstoneQueue
+from crdtkv.node.tombstone_gc import barriers
+from crdtkv.node.tombstone_gc.barriers import PASSED, Barrier
 from crdtkv.node.tombstone_gc.collector import Collector
-from crdtkv.node.tombstone_gc.stability import Stability
 
 from .planting import Bug, replaced, together
 
@@ -17,15 +19,11 @@ def tombstones_collected_by_time_only() -> Any:
     """A replica drops tombstones that are older than the grace, and asks no other node."""
 
     def wrong(self: Collector) -> None:
-        if self._step.now.monotonic_s < self._next_at:
-            return
-        self._next_at = self._step.now.monotonic_s + self._config.interval_s
-        for storage_key, noted in self._replica.entries.tombstones.behind(b"", 100)[0]:
-            entry = self._replica.entries.get(storage_key)
-            if self._stability.is_old_enough(storage_key, noted) and entry is not None:
-                if not entry.context.highest(self._replica.actor):
-                    self._replica.drop(storage_key)
-                self._stability.needs_new_actor = True
+        self._survey_at = self._step.now.monotonic_s + self._interval_s
+        replica = self._parts.replica
+        for storage_key, noted in replica.entries.tombstones.behind(b"", 100)[0]:
+            if noted.queued_ms < self._parts.horizons.due_before_ms("default"):
+                replica.drop(storage_key, noted)
 
     return replaced(Collector, "run_due", wrong)
 
@@ -36,23 +34,13 @@ def tombstones_collected_without_those_that_are_down() -> Any:
     return together(
         replaced(AllNodes, "here", property(lambda self: sorted(self._cluster.alive))),
         replaced(Hints, "has", lambda self, storage_key: False),
-        replaced(Stability, "_hint_kept", lambda self, storage_key: None),
+        replaced(Eras, "departed", lambda self, storage_key: None),
     )
 
 
 def collected_counters_reused() -> Any:
     """A node goes on under its name after it has dropped an entry with dots of its own: it counts from 1 again."""
-    drop = Replica.drop
-
-    def wrong(self: Replica, storage_key: bytes) -> None:
-        name, self._write_actor.name = self._write_actor.name, "nobody"
-        drop(self, storage_key)
-        self._write_actor.name = name
-
-    return together(
-        replaced(Stability, "_names_own_dots", lambda self, storage_key: False),
-        replaced(Replica, "drop", wrong),
-    )
+    return replaced(Replica, "renew_actor", lambda self: None)
 
 
 def collection_that_ignores_a_hint() -> Any:
@@ -60,7 +48,7 @@ def collection_that_ignores_a_hint() -> Any:
 
     return together(
         replaced(Hints, "has", lambda self, storage_key: False),
-        replaced(Stability, "_hint_kept", lambda self, storage_key: None),
+        replaced(Eras, "departed", lambda self, storage_key: None),
     )
 
 
@@ -86,7 +74,29 @@ def collection_without_fences() -> Any:
 
 def collection_with_fences_too_close() -> Any:
     """A tombstone goes with the next fence, under which messages from before the agreement are still applied."""
-    return replaced(collector, "FENCES", 1)
+    return replaced(barriers, "FENCES", 1)
+
+
+def barrier_that_passes_at_once() -> Any:
+    """A barrier waits neither for requests nor for fences."""
+
+    def wrong(self: Barrier, elapsed_s: float, settle_s: float, fences: list[int]) -> None:
+        self.stage = PASSED
+
+    return replaced(Barrier, "advance", wrong)
+
+
+def only_replicas_vote() -> Any:
+    """A node that keeps hints answers roll calls, but does not ask to vote on batches."""
+    return together(
+        replaced(Hints, "has_entries", property(lambda self: False)),
+        replaced(Eras, "departed", lambda self, storage_key: None),
+    )
+
+
+def rewritten_key_stays_queued() -> Any:
+    """The row of a tombstone stays in the queue when its note changes or goes."""
+    return replaced(TombstoneQueue, "remove", lambda self, storage_key, at_ms: None)
 
 
 def fence_of_a_lost_disk_begins_anew() -> Any:
@@ -109,6 +119,9 @@ BUGS_OF_COLLECTION: dict[Bug, int] = {
     collection_without_fences: 300,
     collection_with_fences_too_close: 300,
     fence_of_a_lost_disk_begins_anew: 300,
+    barrier_that_passes_at_once: 300,
+    only_replicas_vote: 300,
+    rewritten_key_stays_queued: 10,
 }
 #: The class of runs in which a bug is searched.
 CLASSES_OF_COLLECTION: dict[Bug, str] = {
@@ -117,6 +130,9 @@ CLASSES_OF_COLLECTION: dict[Bug, str] = {
     collection_that_ignores_a_hint: "collection",
     collection_with_one_node_unasked: "collection",
     collection_in_one_datacenter_alone: "collection elsewhere",
+    only_replicas_vote: "collection",
+    rewritten_key_stays_queued: "collection",
+    barrier_that_passes_at_once: "collection elsewhere",
     collection_without_fences: "collection elsewhere",
     collection_with_fences_too_close: "collection elsewhere",
     fence_of_a_lost_disk_begins_anew: "collection elsewhere",

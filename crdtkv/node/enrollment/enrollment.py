@@ -37,6 +37,7 @@ from crdtkv.node.repair.anti_entropy import AntiEntropy, Comparisons
 from crdtkv.node.replica.comparison_marks import EXCHANGE, ComparisonMarks
 from crdtkv.node.replica.fence import CollectionFence
 from crdtkv.node.replica.replica import Replica
+from crdtkv.node.tombstone_gc.old_copy import OldCopy
 from crdtkv.ring.changes import not_ready
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store
@@ -70,7 +71,9 @@ class Enrollment(Scheduled):
         address: tuple[str, int],
         continuity: Continuity,
         lost: LostShards,
+        old_copy: OldCopy,
     ) -> None:
+        self._old_copy = old_copy
         self._continuity = continuity
         self.lost = lost
         self._cluster = kernel.cluster
@@ -175,7 +178,9 @@ class Enrollment(Scheduled):
             return
         if now_s < self._propose_at or self._is_waiting:
             return
-        if self._cluster.is_quarantined:
+        if self._cluster.is_quarantined and self._old_copy.is_suspect:
+            self._propose_at = now_s + PROPOSE_EVERY_S
+        elif self._cluster.is_quarantined:
             self._outlive_successor()
             known = self._known_incarnation()
             self._enter(is_learner=known != self._incarnation and (bool(known) or self._is_replacement))

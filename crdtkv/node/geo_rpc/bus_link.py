@@ -154,11 +154,6 @@ class AllNodes:
         absent = [node for node in self.here if not self._cluster.is_alive(node)]
         return absent if self._bus.is_up else [*absent, *filter(self._includes, self._bus.datacenters)]
 
-    def hold(self, shard: int) -> bool:
-        """Return whether these data centers, and no others, hold a shard."""
-        placement = self._cluster.shards.placement_of(shard)
-        return placement is not None and self._datacenters == frozenset(placement.datacenters)
-
     def grouped(self, nodes: Collection[str]) -> list[str]:
         """Return the names of nodes, sorted; a whole other data center is one name."""
         names = {node for node in nodes if not self._bus.is_elsewhere(node)}

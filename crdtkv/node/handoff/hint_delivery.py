@@ -114,6 +114,8 @@ class HintDelivery(Scheduled):
 
     def _target(self) -> str | None:
         """Return the target of the next delivery, in turn: one that is alive, or has left the ring (for `_rehome`)."""
+        if self._cluster.is_quarantined:
+            return None  # its disk may be an old copy
         topology = self._cluster.ring.topology
         ready = [name for name in self._hints.targets if self._cluster.is_alive(name) or topology.node(name) is None]
         return next((name for name in ready if name > self._last_target), ready[0] if ready else None)

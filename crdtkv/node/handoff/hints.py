@@ -78,8 +78,8 @@ class Hints:
         self._count = 0
         self._bytes = 0
         self._versions = 0
-        #: Called with the storage key of every hint, before it is stored.
-        self.on_kept: Callable[[bytes], None] = _unwatched
+        #: Called with the storage key of every hint with an entry, when it is deleted.
+        self.on_departure: Callable[[bytes], None] = _unwatched
         #: Per target that needs repair, the number of hints that were dropped for it.
         self._drops = {rows.marked_in(row): 1 for row, _ in scan_all(self._store, *rows.NEEDS_REPAIR_RANGE)}
         for row, value in scan_all(self._store, *rows.HINT_RANGE):
@@ -88,6 +88,11 @@ class Hints:
 
     def __len__(self) -> int:
         return self._count
+
+    @property
+    def has_entries(self) -> bool:
+        """Whether any hint is more than a reference."""
+        return self._bytes > self._count * len(REFERENCE)
 
     @property
     def targets(self) -> list[str]:
@@ -128,7 +133,6 @@ class Hints:
 
     def add_ref(self, storage_key: bytes, target: str, now: float) -> bool:
         """Store a hint by reference to this node's entry; return False if the target was marked instead."""
-        self.on_kept(storage_key)
         earlier = self._of.get(target, {}).get(storage_key)
         if earlier is not None:
             self._changed(earlier)
@@ -157,7 +161,6 @@ class Hints:
         Raises:
             Overloaded: there are too many hints; nothing was stored.
         """
-        self.on_kept(storage_key)
         contents = {target: self._joined(rows.hint_row(storage_key, target), entry, is_unsent) for target in targets}
         noted = {target: self._of.get(target, {}).get(storage_key) for target in targets}
         more_bytes = sum(len(contents[target]) - (row.size if row is not None else 0) for target, row in noted.items())
@@ -207,6 +210,8 @@ class Hints:
         if row.version != hint.version:
             return False
         self._store.delete(rows.hint_row(hint.storage_key, hint.target))
+        if row.size > len(REFERENCE):
+            self.on_departure(hint.storage_key)
         self._count -= 1
         self._bytes -= row.size
         del self._of[hint.target][hint.storage_key]

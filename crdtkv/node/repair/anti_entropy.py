@@ -272,7 +272,7 @@ class AntiEntropy(Scheduled):
         # While pages of another data center arrive, replicas differ by those that are on their way.
         is_paged = self._cluster.is_being_filled and now_s < self.pages_until_s
         peer = None if is_paged and not self._full_comparisons else self._next_peer()
-        if peer is None:
+        if peer is None or self._cluster.is_quarantined:  # its disk may be an old copy
             return
         wanted = sorted(self._full_comparisons[peer]) if peer in self._full_comparisons else self._shared[peer]
         built = [shard for shard in wanted if self._forest.is_built(shard)]

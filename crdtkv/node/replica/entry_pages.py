@@ -116,6 +116,7 @@ class EntryPages:
             entries.index.remove(storage_key)
             entries.recent.forget(storage_key)
             entries.bypassed(storage_key)
+            entries.tombstones.eras.departed(storage_key)
             replica.write_actor.dropped(storage_key)
         self._step.stats.count("entries_released", len(digests) - len(rest))
         return rest

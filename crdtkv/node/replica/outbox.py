@@ -119,6 +119,10 @@ class Outbox:
         """The number of rows that wait to be sent."""
         return len(self._queued)
 
+    def has_row(self, storage_key: bytes) -> bool:
+        """Return whether a key has a row."""
+        return storage_key in self._newest
+
     def waits_with(self, storage_key: bytes) -> bool:
         """Return whether a key has a row, or may have had one that was dropped."""
         if storage_key in self._newest:

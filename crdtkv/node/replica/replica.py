@@ -28,7 +28,7 @@ from crdtkv.crdt.plain_values import PlainValues
 from crdtkv.crdt.registry import CLEARED, EXCLUSIVE, TYPES
 from crdtkv.crdt.renewal import renewal_of
 from crdtkv.crdt.visibility import seen_at
-from crdtkv.errors import InsufficientStorage, Overloaded, StaleReplica, Unavailable
+from crdtkv.errors import Overloaded, StaleReplica, Unavailable
 from crdtkv.hashing import DIGEST_BYTES, digest_of
 from crdtkv.ids import Actor, parse_identity, type_in
 from crdtkv.node.kernel.kernel import Kernel
@@ -38,6 +38,7 @@ from crdtkv.node.replica.entry_cache import Held
 from crdtkv.node.replica.held_shards import HeldShards
 from crdtkv.node.replica.outbox import Outbox
 from crdtkv.node.replica.stored_entries import StoredEntries
+from crdtkv.node.replica.tombstones import Noted
 from crdtkv.node.replica.write_actor import WriteActor
 from crdtkv.node.replica.writes import (
     MadeOperation,
@@ -49,7 +50,7 @@ from crdtkv.node.replica.writes import (
     may_adopt_merge,
     may_adopt_write,
 )
-from crdtkv.ring.token import identity_in
+from crdtkv.ring.token import bucket_in, identity_in
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store
 
@@ -114,11 +115,6 @@ class Replica:
     def incarnation(self) -> int:
         """The incarnation of this node."""
         return self._write_actor.incarnation
-
-    @property
-    def actor_renewed_ms(self) -> int:
-        """When this incarnation last renewed its actor, by the wall clock; 0 if never."""
-        return self._write_actor.renewed_ms
 
     @property
     def expiry_now(self) -> HybridTimestamp:
@@ -348,9 +344,7 @@ class Replica:
         """Return whether an entry is the tombstone that was collected here a short time ago."""
         if incoming.expires_at is None:
             return False
-        return self.entries.tombstones.was_dropped(
-            storage_key, incoming.digest(storage_key), self._step.now.monotonic_s
-        )
+        return self.entries.tombstones.was_dropped(incoming.digest_bytes(storage_key), self._step.now.monotonic_s)
 
     def receive_from_elsewhere(self, key: PlacedKey, incoming: Entry, plain_at: HybridTimestamp = 0) -> Merged | None:
         """Store an entry of another data center; return what the other replicas here must merge or may adopt.
@@ -502,43 +496,40 @@ class Replica:
         """Delete a key whose tombstone keeps traces of operations that win; return whether it did.
 
         Without traces, or if they stay in any case (as those of a counter, which win against nothing), it does nothing.
+
+        Raises:
+            InsufficientStorage, Overloaded: as `mutate` does.
         """
         stored = self.entries.get(key.storage_key)
         if stored is None or key.type_tag not in CLEARED or stored.at(self.expiry_now).state.is_blank:
             return False
-        try:
-            actor = self._write_actor.name_for(key.storage_key, stored.context)
-            _, after = self.prepare(actor, stored, "delete", [], None, 0, 0)
-            if not after.state.is_blank:
-                return False
-            self.mutate(key, "delete", [], None, 0, 0)
-        except (InsufficientStorage, Overloaded):
+        actor = self._write_actor.name_for(key.storage_key, stored.context)
+        _, after = self.prepare(actor, stored, "delete", [], None, 0, 0)
+        if not after.state.is_blank:
             return False
+        self.mutate(key, "delete", [], None, 0, 0)
         return True
 
     def note_alive(self) -> None:
-        """Store the current wall time: a copy of this disk then shows its age (`storage.identity.is_fenced`)."""
+        """Store the current wall time: a copy of this disk then shows its age (`tombstone_gc.old_copy`)."""
         self._store.put(rows.ALIVE_AT, self._step.now.wall_ms.to_bytes(8, "big"))
 
-    def drop(self, storage_key: bytes) -> None:
-        """Drop a tombstone that all nodes have agreed to: entry, note, and its share of the Merkle tree."""
-        entry = self.entries.get(storage_key)
-        assert entry is not None
-        assert entry.expires_at is not None
-        assert entry.expires_at <= self.hybrid_now, "an entry that a reader may see is no tombstone"
-        assert not entry.context.highest(self.actor), "new keys are written under an actor whose counter is dropped"
+    def drop(self, storage_key: bytes, noted: Noted) -> None:
+        """Drop a tombstone to which all nodes have consented: entry, note, and its share of the Merkle tree."""
+        encoded = self.entries.encoded(storage_key)
+        assert encoded is not None
+        assert digest_of(storage_key, encoded) == noted.digest, "a note is about the stored entry"
+        assert noted.over_ms < self._step.now.wall_ms, "an entry that a reader may see is no tombstone"
         if self.observer is not None:
             self.observer.dropping(storage_key)
-        digest = entry.digest(storage_key)
-        self._drop(storage_key, digest)
-        self.entries.tombstones.drop(storage_key, digest, self._step.now.monotonic_s)
+        self._drop(storage_key, encoded, noted.digest)
+        self.entries.tombstones.drop(storage_key, noted, self._step.now.monotonic_s)
         self._step.stats.count("tombstones_collected")
 
     def release(self, storage_key: bytes, digest: bytes) -> bool:
         """Drop an entry that the home replicas hold, because this node is none of them any more.
 
-        Return False, and keep it, if it has another digest by now. If it has dots of the actor under which this node
-        writes new keys, that is renewed first: the counter of the key is dropped with the entry.
+        Return False, and keep it, if it has another digest by now.
         """
         encoded = self.entries.encoded(storage_key)
         if encoded is None:
@@ -547,17 +538,20 @@ class Replica:
             return False  # its rights may not be given away yet
         if digest_of(storage_key, encoded) != digest:
             return False
-        if self.actor.encode() in encoded and Entry.from_bytes(encoded).context.highest(self.actor):
-            self.renew_actor()
         if self.observer is not None:
             self.observer.cleaning(storage_key)
-        self._drop(storage_key, int.from_bytes(digest, "big"))
+        self._drop(storage_key, encoded, digest)
+        if bucket_in(storage_key) not in self._cluster.closed:  # a purge has sent it nowhere
+            self.entries.tombstones.eras.departed(storage_key)
         self.entries.tombstones.forget(storage_key)
         self._step.stats.count("entries_released")
         return True
 
-    def _drop(self, storage_key: bytes, digest: int) -> None:
-        self.entries.drop(self._cluster.shards.shard_of(storage_key), storage_key, digest)
+    def _drop(self, storage_key: bytes, encoded: bytes, digest: bytes) -> None:
+        """Drop an entry, and with it the key's dot counters: new keys need an actor that has none of them."""
+        if self.actor.encode() in encoded and Entry.from_bytes(encoded).context.highest(self.actor):
+            self.renew_actor()
+        self.entries.drop(self._cluster.shards.shard_of(storage_key), storage_key, int.from_bytes(digest, "big"))
         self._write_actor.dropped(storage_key)
 
 

@@ -78,7 +78,7 @@ class StoredEntries:
 
     @property
     def store(self) -> PatchingStore:
-        """The rows, for a host that erases between steps."""
+        """The rows of the disk."""
         return self._store
 
     @property
@@ -168,7 +168,8 @@ class StoredEntries:
         # First, because it reads: if the disk fails now, nothing was written yet.
         before, expires_at = self.held(storage_key), entry.expires_at
         if expires_at is not None:
-            self.tombstones.note(storage_key, entry.to_bytes(), self._step.now.wall_ms, wall_ms_of(expires_at))
+            wall_ms = self._step.now.wall_ms
+            self.tombstones.note(storage_key, entry.to_bytes(), wall_ms, wall_ms_of(expires_at), before.size > 0)
         elif before.is_noted:
             self.tombstones.forget(storage_key)
         if entry.size < before.size and (expires_at == 0 or 2 * entry.size < before.size):
@@ -210,11 +211,10 @@ class StoredEntries:
         self._store.delete(rows.data_row(storage_key))
         self.index.remove(storage_key)
         self.recent.forget(storage_key)
-        self._cache.put(storage_key, NOTHING)
-        self.commits.touch(storage_key)
+        self.bypassed(storage_key)
 
     def bypassed(self, storage_key: bytes) -> None:
-        """Note that `entry_pages` has stored or dropped the entry of a key."""
+        """Note that the entry of a key was stored or dropped past the cache."""
         self._cache.discard(storage_key)
         self.commits.touch(storage_key)
 

@@ -233,7 +233,7 @@ class Summaries:
             store.put(rows.SUMMARY_BASIS, self._basis)
         elif stored is not None:
             store.delete(rows.SUMMARY_BASIS)
-        self.tombstones = Tombstones(store, self._count)
+        self.tombstones = Tombstones(store, self._count, forest.partitions)
 
     def follow(self) -> None:
         """Note the present shards of the buckets; the same step discards the trees that this makes wrong."""

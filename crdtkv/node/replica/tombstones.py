@@ -1,51 +1,71 @@
 """`Tombstones`: a note for every tombstone that a node stores, in the same commit as the tombstone itself.
 
-An entry that expires completely becomes a tombstone by itself, so it has a note from the beginning.
+An entry that expires completely becomes a tombstone by itself, so it has a note from the beginning. A note tells the
+age of a tombstone, and whether two replicas hold the same one, without reading the entry.
 
-A note contains the time from which this node held exactly these bytes, by its own wall clock; the time at which the
-entry has expired; and the digest of the bytes. So the age of a tombstone, and whether two replicas hold the same one,
-are known without reading entries, also after a restart. Invariant: a key has a note if and only if its stored entry is
-a tombstone, or will become one, and the note is about that entry.
-
-Notes are not kept in memory, because there may be as many as deleted keys. Readers read them in pages.
+Invariants: a key has a note if and only if its stored entry is a tombstone, or will become one, and the note is about
+that entry. A note has a row in the queue (`tombstone_queue`) if and only if it has the form of cluster version 5.
 
 Nodes drop a collected tombstone one after the other, so an exchange that is in flight may bring it back from one that
-has not. `was_dropped` remembers for `DROPPED_S` which tombstones were dropped here, so that they are ignored.
+has not. `was_dropped` remembers for a short time which tombstones were dropped here, so that they are ignored.
 """
 
-from collections import OrderedDict
-from typing import NamedTuple
+from struct import Struct
+from typing import Final, NamedTuple
 
 from crdtkv.hashing import DIGEST_BYTES, digest_of
+from crdtkv.node.replica.eras import Eras
+from crdtkv.node.replica.tombstone_queue import TombstoneQueue
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store, is_whole, scan_all
 
-#: How long, and how many, dropped tombstones are remembered.
-DROPPED_S = 60.0
-DROPPED_MAX = 100_000
-_TIME_BYTES = 8
+#: Dropped tombstones are remembered in two sets, each of at most this time and size.
+DROPPED_S: Final = 60.0
+DROPPED_MAX: Final = 50_000
+_NOTE: Final = Struct(f">Q{DIGEST_BYTES}sQQQ")
+_UNQUEUED_NOTE: Final = Struct(f">Q{DIGEST_BYTES}sQ")
 
 
 class Noted(NamedTuple):
-    """One note; `digest` is that of the tombstone's bytes.
+    """One note. This node has held the bytes with this `digest` since `noted_ms`, and since `era` (`eras`).
 
-    `over_ms` is when the entry has expired, 0 if it was a tombstone from the beginning.
+    The entry expires at `over_ms`, which is 0 if it was a tombstone from the beginning. Until `shown_ms` this node
+    showed an earlier version of the key; that is 0 if it had none, so a new replica delays no collection.
     """
 
     noted_ms: int
     digest: bytes
     over_ms: int
+    shown_ms: int
+    era: int
+    is_queued: bool = True
+
+    @property
+    def ended_ms(self) -> int:
+        """When this node stops showing the key; a voter counts the grace period from then."""
+        return max(self.shown_ms, self.over_ms)
+
+    @property
+    def queued_ms(self) -> int:
+        """When the key has ended at the latest; its collector counts the grace period from then."""
+        return max(self.shown_ms, self.over_ms or self.noted_ms)
 
 
 class Tombstones:
-    """The notes of one node."""
+    """The notes of one node. `requeueing` sets `is_queueing`, and watches `latest_ms`, the time of the latest note."""
 
-    def __init__(self, store: Store, count: int | None = None) -> None:
+    def __init__(self, store: Store, count: int | None = None, partitions: int = 1) -> None:
         """Count the stored notes, unless their number is given."""
         self._store = store
         self._count = sum(1 for _ in scan_all(store, *rows.TOMBSTONE_RANGE)) if count is None else count
-        #: By storage key: the digest of the tombstone that was dropped, and when (monotonic), the oldest first.
-        self._dropped: OrderedDict[bytes, tuple[int, float]] = OrderedDict()
+        self.queue = TombstoneQueue(store, partitions)
+        self.eras = Eras(store)
+        self.is_queueing = False
+        self.latest_ms = 0
+        #: Digests, which cover the keys too: those dropped since `_dropped_since_s` (monotonic), and just before.
+        self._dropped: set[bytes] = set()
+        self._dropped_earlier: set[bytes] = set()
+        self._dropped_since_s = 0.0
 
     def __len__(self) -> int:
         return self._count
@@ -55,36 +75,44 @@ class Tombstones:
         value = self._store.get(rows.tombstone_row(storage_key))
         return _parse(value) if value is not None else None
 
-    def note(self, storage_key: bytes, encoded: bytes, wall_ms: int, over_ms: int) -> None:
+    def note(self, storage_key: bytes, encoded: bytes, wall_ms: int, over_ms: int, had_entry: bool) -> None:
         """Write, in the store's current batch, the note of an entry that is a tombstone from `over_ms` on."""
-        row = rows.tombstone_row(storage_key)
-        if self._store.get(row) is None:
+        before = self.get(storage_key) if had_entry else None
+        if before is None:
             self._count += 1
-        self._store.put(row, _encoded(Noted(wall_ms, digest_of(storage_key, encoded), over_ms)))
+            shown_ms = wall_ms if had_entry else 0
+        else:
+            shown_ms = min(before.ended_ms, wall_ms)
+        noted = Noted(wall_ms, digest_of(storage_key, encoded), over_ms, shown_ms, self.eras.current)
+        self.rewrite(storage_key, before, noted)
 
-    def note_again(self, storage_key: bytes, noted: Noted, wall_ms: int) -> None:
-        """Date a note from the future anew: the clock was wrong then, or is wrong now."""
-        self._store.put(rows.tombstone_row(storage_key), _encoded(noted._replace(noted_ms=wall_ms)))
+    def rewrite(self, storage_key: bytes, before: Noted | None, noted: Noted) -> None:
+        """Replace the stored note of a key, and move it in the queue, in the store's current batch."""
+        if not self.is_queueing:
+            self._store.put(rows.tombstone_row(storage_key), _UNQUEUED_NOTE.pack(*noted[:3]))
+            return
+        if before is not None and before.is_queued:
+            self.queue.remove(storage_key, before.queued_ms)
+        self.queue.add(storage_key, noted.queued_ms)
+        self.latest_ms = max(self.latest_ms, noted.noted_ms, noted.shown_ms)
+        self._store.put(rows.tombstone_row(storage_key), _NOTE.pack(*noted[:5]))
 
     def forget(self, storage_key: bytes) -> None:
         """Delete the note of a key, in the store's current batch, because its entry is no tombstone any more."""
-        row = rows.tombstone_row(storage_key)
-        if self._count and self._store.get(row) is not None:
-            self._count -= 1
-            self._store.delete(row)
+        noted = self.get(storage_key) if self._count else None
+        if noted is not None:
+            self._delete(storage_key, noted)
 
-    def drop(self, storage_key: bytes, digest: int, now_s: float) -> None:
+    def drop(self, storage_key: bytes, noted: Noted, now_s: float) -> None:
         """Delete the note of a tombstone that is collected, and remember the tombstone for a while."""
-        self.forget(storage_key)
-        self._dropped.pop(storage_key, None)
-        self._dropped[storage_key] = (digest, now_s)
-        while len(self._dropped) > DROPPED_MAX or next(iter(self._dropped.values()))[1] < now_s - DROPPED_S:
-            self._dropped.popitem(last=False)
+        self._delete(storage_key, noted)
+        self._age_dropped(now_s)
+        self._dropped.add(noted.digest)
 
-    def was_dropped(self, storage_key: bytes, digest: int, now_s: float) -> bool:
+    def was_dropped(self, digest: bytes, now_s: float) -> bool:
         """Return whether exactly this tombstone was dropped here a short time ago."""
-        known = self._dropped.get(storage_key)
-        return known is not None and known[0] == digest and now_s - known[1] <= DROPPED_S
+        self._age_dropped(now_s)
+        return digest in self._dropped or digest in self._dropped_earlier
 
     def behind(self, storage_key: bytes, limit: int) -> tuple[list[tuple[bytes, Noted]], bool]:
         """Return the next notes after a storage key, in key order, and whether these are the last."""
@@ -92,12 +120,21 @@ class Tombstones:
         found = self._store.scan(rows.tombstone_row(storage_key) + b"\0" if storage_key else start, stop, limit)
         return [(rows.storage_key_in(row), _parse(value)) for row, value in found], is_whole(found, limit)
 
+    def _delete(self, storage_key: bytes, noted: Noted) -> None:
+        self._count -= 1
+        self._store.delete(rows.tombstone_row(storage_key))
+        if noted.is_queued:
+            self.queue.remove(storage_key, noted.queued_ms)
 
-def _encoded(noted: Noted) -> bytes:
-    return noted.noted_ms.to_bytes(_TIME_BYTES, "big") + noted.digest + noted.over_ms.to_bytes(_TIME_BYTES, "big")
+    def _age_dropped(self, now_s: float) -> None:
+        age_s = now_s - self._dropped_since_s
+        if age_s >= DROPPED_S or len(self._dropped) >= DROPPED_MAX:
+            self._dropped_earlier = self._dropped if age_s < 2 * DROPPED_S else set()
+            self._dropped, self._dropped_since_s = set(), now_s
 
 
 def _parse(value: bytes) -> Noted:
-    digest_end = _TIME_BYTES + DIGEST_BYTES
-    noted_ms, over_ms = value[:_TIME_BYTES], value[digest_end:]
-    return Noted(int.from_bytes(noted_ms, "big"), value[_TIME_BYTES:digest_end], int.from_bytes(over_ms, "big"))
+    if len(value) == _NOTE.size:
+        return Noted(*_NOTE.unpack(value))
+    noted_ms, digest, over_ms = _UNQUEUED_NOTE.unpack_from(value.ljust(_UNQUEUED_NOTE.size, b"\0"))
+    return Noted(noted_ms, digest, over_ms, shown_ms=noted_ms, era=0, is_queued=False)

@@ -3,8 +3,8 @@
 An actor is an incarnation of the node, and the number of its renewals. Counters are per key: the next dot of a key is
 one above the highest that the stored entry has seen. So if a node drops an entry that has dots of its own, it loses its
 counter of that key. It may drop such an entry only if it does not write *new* keys under that actor any more; so it
-renews its actor, at most once in `gc_grace_s`. That is no new incarnation: no data was lost, and the node stays a
-member of the ring.
+renews its actor in the same commit. For tombstones that happens about once per grace period. It is no new incarnation:
+no data was lost, and the node stays a member of the ring.
 
 A key that the node has written before is continued under the actor that its entry names, renewed or not. So an entry
 has one actor of each node, however old it becomes. Only a node that has missed a collection can bring back an actor
@@ -51,6 +51,11 @@ class WriteActor:
         self._load()
         if not is_mine:
             self._forget_all()
+
+    @property
+    def continued_from(self) -> int:
+        """The first renewal whose actor may be continued; it changes with every unproven start."""
+        return self._continued_from
 
     def name_for(self, storage_key: bytes, context: CausalContext) -> Actor:
         """Return the actor of the next dot of a key whose entry has this context: the last own one in it, or `name`."""

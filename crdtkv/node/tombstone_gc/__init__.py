@@ -1,10 +1,12 @@
-"""Garbage collection of tombstones.
+"""Garbage collection of tombstones. Begin with `barriers`, which has the proof.
 
-- `stability`: whether this node agrees to the collection of a tombstone.
-- `collector`: the candidates of one node, and the round in which all nodes agree and drop them.
-- `collection`: all collectors of one node, and its answers to those of others.
-- `upkeep`: replaces expired values by tombstones, and removes the traces of expired and removed members.
-- `lost_fence`: asks for the fence that this node has lost with its disk.
+- `collection`: the collectors of one node, one for each placement, and the routing of their messages.
+- `collector`: calls the roll of all nodes (`canvass`), which advances its `barriers`.
+- `sweep`: finds the tombstones that are due, and collects them behind a barrier, one `batch` after another.
+- `stability`: this node's answers to roll calls, and its votes on batches.
+- `requeueing`: queues the tombstones of earlier releases, and those that a fast clock has dated.
+- `lost_fence`, `old_copy`: what a new or restored disk must learn of earlier collections.
+- `upkeep`: replaces expired values by tombstones, and removes the traces of members (with `hint_search`).
 
-Invariant: no version older than a collected tombstone can come back. Imported by the core only.
+Invariant: no version older than a collected tombstone can come back.
 """

@@ -14,6 +14,7 @@ from crdtkv.node.geo_rpc.bus_link import AllNodes
 from crdtkv.node.kernel.calls import Call
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.replica.fence import NUMBER_MAX, CollectionFence
+from crdtkv.node.tombstone_gc.old_copy import OldCopy
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import TombstonesReply, TombstonesRequest
 
@@ -25,8 +26,9 @@ PAUSE_S = 0.1
 class LostFence(Scheduled):
     """The search of one node."""
 
-    def __init__(self, kernel: Kernel, nodes: AllNodes, fence: CollectionFence) -> None:
+    def __init__(self, kernel: Kernel, nodes: AllNodes, fence: CollectionFence, old_copy: OldCopy) -> None:
         self._kernel = kernel
+        self._old_copy = old_copy
         self._step = kernel.step
         self._nodes = nodes
         self._fence = fence
@@ -66,6 +68,8 @@ class LostFence(Scheduled):
 
     def _look(self) -> None:
         """Take the highest fence that was told, or begin at 0 if there is none."""
+        if self._old_copy.is_suspect:
+            return  # with a current fence, the other data centers would accept its entries
         told = [number for number in self._round.answers.values() if number is not None]
         highest = max(told, default=0)
         by_datacenter = self._nodes.by_datacenter(self._round.answers)

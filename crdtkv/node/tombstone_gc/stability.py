@@ -1,67 +1,44 @@
-"""`Stability`: whether, as far as this node can see, no version older than a tombstone can come back.
+"""`Stability`: this node's answers to collectors, its own included. It remembers nothing about single keys.
 
-A tombstone may be dropped when all versions that it has seen are gone for good: *causal stability*. No node can
-determine that alone, so all nodes of all data centers are asked, alive or not, and a tombstone stays as long as one of
-them does not agree.
+In a roll call it closes an era, and names its *basis*: a digest of all that decides who can hold a copy of a key. It
+also names the partitions on which it must vote. These are its own, or all if it has had *strays* since the collector's
+oldest barrier began: hints with entries, or entries of which it is no replica.
 
-A node *agrees* to a tombstone when
+It consents to a tombstone if, since the era of a barrier that has passed (`barriers`), it has held exactly that
+tombstone or no entry, and no stray of the key. Its own grace period must be over, too.
 
-- it is a home replica, and holds exactly these bytes, on disk, for at least `gc_grace_s` of its own wall clock, without
-  a dot of the actor that it writes under now (`write_actor`), and without an outbox row for the key;
-- or it stores no entry of the key: it is no home replica, or has dropped the tombstone already;
-- and it stores no hint for the key, carries its entry in no call, counts as a member, sees no learner among the home
-  replicas, knows its fence, and the ring does not change now;
-- and every data center has followed the last move of the bucket: one that has not may be filling unnoticed.
-
-Older versions may still be in transit, in messages, or in calls of nodes that had not been asked yet. So agreement is
-only the beginning: the tombstone is *settled* when the node has agreed to it for `settle_s`, which is longer than any
-request and the message after it last, and has stored no hint for the key meanwhile. If all nodes are settled at one
-time, then, `settle_s` before, all home replicas held the tombstone and no node stored a hint. From then on no node
-could read an older version. Calls that had read one have ended since, and their messages have either arrived, at
-replicas that have seen more, or are lost. Messages in the streams between data centers are refused by then
-(`replica.fence`).
-
-A node that agrees assigns no timestamp at or below the one of the tombstone. So a new write of an `lww` key by a client
-that has not seen the tombstone wins against it, as it would have if the tombstone still existed.
-
-Agreements are kept in memory, under one ring epoch: a restart, or a change of the ring, drops them.
-
-Source: Baquero, Almeida, Shoker, "Pure operation-based CRDTs" (2014), section 5 (causal stability).
+A node that consents assigns no timestamp at or below that of the tombstone. So a new write of an `lww` key wins against
+the tombstone, should it come back from a replica that has missed the drop.
 """
 
-from collections import OrderedDict
-from collections.abc import Sequence
-from typing import NamedTuple
+from collections.abc import Container
+from dataclasses import replace
 
-from crdtkv.causality.hybrid_clock import HybridTimestamp, from_wall_ms
+from crdtkv.causality.hybrid_clock import from_wall_ms
 from crdtkv.errors import ProtocolError
-from crdtkv.hashing import DIGEST_BYTES
+from crdtkv.hashing import digest_of
+from crdtkv.node.geo_rpc.bus_link import AllNodes, BusLink
 from crdtkv.node.handoff.hints import Hints
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.replica.fence import CollectionFence
+from crdtkv.node.replica.held_shards import HeldShards
+from crdtkv.node.replica.horizons import Horizons, horizons_from
 from crdtkv.node.replica.outbox import Outbox
 from crdtkv.node.replica.replica import Replica
 from crdtkv.node.replica.tombstones import Noted
+from crdtkv.node.tombstone_gc.old_copy import OldCopy
 from crdtkv.ring.catalog import definition_in
-from crdtkv.ring.token import bucket_in
-from crdtkv.safety_windows import SETTLE_MAX_S
-
-#: Above this number the oldest agreement is dropped; its tombstone settles later.
-AGREEMENTS_MAX = 200_000
-#: In place of a digest: the key may be live, and the question is only whether a node is free of hints for it.
-NO_TOMBSTONE = bytes(DIGEST_BYTES)
-
-
-class Question(NamedTuple):
-    """A candidate for collection: the digest of the tombstone's bytes, and its timestamp."""
-
-    storage_key: bytes
-    digest: bytes
-    newest: HybridTimestamp
+from crdtkv.ring.partition_set import mask_of, to_bits
+from crdtkv.ring.token import bucket_in, storage_key_of
+from crdtkv.wire.collection_messages import CONSENT, REFUSAL, RollCall, RollCallReply, TombstoneBatch
+from crdtkv.wire.flat_rows import rows_of
 
 
 class Stability:
-    """The agreements of one node."""
+    """The answers of one node; each holds once the step's commit is durable.
+
+    `proposed` are the storage keys that have an open proposal of a conditional write here.
+    """
 
     def __init__(
         self,
@@ -69,132 +46,136 @@ class Stability:
         replica: Replica,
         hints: Hints,
         outbox: Outbox,
+        held: HeldShards,
+        proposed: Container[bytes],
         fence: CollectionFence,
-        gc_grace_s: float,
+        horizons: Horizons,
+        old_copy: OldCopy,
+        bus: BusLink,
     ) -> None:
+        self._kernel = kernel
         self._cluster = kernel.cluster
         self._step = kernel.step
-        self._calls = kernel.calls
         self._replica = replica
+        self._tombstones = replica.entries.tombstones
+        self._eras = replica.entries.tombstones.eras
         self._hints = hints
         self._outbox = outbox
+        self._held = held
+        self._proposed = proposed
         self._fence = fence
-        self._gc_grace_ms = int(gc_grace_s * 1000)
-        self.settle_s = min(gc_grace_s, SETTLE_MAX_S)
-        #: Whether a tombstone was refused because it has dots of the actor that this node writes under now.
-        self.needs_new_actor = False
-        #: By key, least recently asked first: the digest, when this node agreed, and when it was last asked.
-        self._since: OrderedDict[bytes, tuple[bytes, float, float]] = OrderedDict()
-        self._of_epoch = kernel.cluster.epoch
-        hints.on_kept = self._hint_kept
+        self._horizons = horizons
+        self._old_copy = old_copy
+        self._bus = bus
+        #: By the first shard of a placement, under the ring epoch `_of_epoch`.
+        self._bases: dict[int, bytes] = {}
+        self._of_epoch = 0
+        hints.on_departure = self._eras.departed
 
-    def judge(self, questions: Sequence[Question]) -> tuple[list[bytes], list[bytes]]:
-        """Return the keys to which this node agrees: those that are settled, and those that are not yet."""
-        if self._of_epoch != self._cluster.epoch:
-            self._of_epoch = self._cluster.epoch
-            self._since = OrderedDict()
-        settled: list[bytes] = []
-        agreed: list[bytes] = []
-        carried = self._calls.storage_keys()
-        now_s = self._step.now.monotonic_s
-        for question in questions:
-            storage_key, digest, newest = question
-            if digest == NO_TOMBSTONE:
-                if self._is_at_rest(storage_key):
-                    agreed.append(storage_key)
-                continue
-            known = self._since.get(storage_key)
-            is_new = known is None or known[0] != digest
-            if not self._agrees(question) or (is_new and storage_key in carried):
-                self._since.pop(storage_key, None)
-                continue
-            if known is not None and not is_new:
-                (settled if now_s - known[1] >= self.settle_s else agreed).append(storage_key)
-                self._since[storage_key] = (digest, known[1], now_s)
-                self._since.move_to_end(storage_key)
-                continue
-            self._since.pop(storage_key, None)
-            self._since[storage_key] = (digest, now_s, now_s)
-            self._replica.stay_above(newest)
-            agreed.append(storage_key)
-            if len(self._since) > AGREEMENTS_MAX:
-                self._since.popitem(last=False)
-        return settled, agreed
+    def answer(self, request: RollCall) -> RollCallReply:
+        """Answer a roll call.
+
+        Raises:
+            ProtocolError: it is malformed.
+        """
+        cluster, first, horizons = self._cluster, request.first, horizons_from(request.horizons)
+        self._fence.heard(request.fence)
+        basis = self._basis(first)
+        # Nobody may be left out, also not by a collector with an older configuration or ring.
+        if not basis or any(node not in request.nodes for node in self._others(first)):
+            return RollCallReply(request.id, b"")
+        self._horizons.adopt(horizons)
+        self._old_copy.note_alive()
+        has_strays = self._hints.has_entries or self._held.leftover or self._eras.last_departure > request.era
+        partitions = cluster.ring.partitions
+        mask = mask_of([one for one in range(partitions) if has_strays or cluster.is_home(first + one)])
+        era, wall_ms = self._eras.close(), self._step.now.wall_ms
+        return RollCallReply(request.id, basis, era, self._fence.number, wall_ms, to_bits(mask, partitions))
+
+    def vote(self, batch: TombstoneBatch) -> list[int]:
+        """Return the votes on a batch; if it `drops`, drop the tombstones to which this node consents.
+
+        Raises:
+            ProtocolError: it is malformed.
+        """
+        asked = [(storage_key_of(row[0]), row[1]) for row in rows_of(batch.rows, (bytes, bytes))]
+        if len({bucket_in(storage_key) for storage_key, _ in asked}) != 1:
+            raise ProtocolError("a batch has tombstones of one bucket")
+        bucket = bucket_in(asked[0][0]).decode(errors="replace")
+        if not self._may_vote(batch, bucket):
+            return [REFUSAL] * len(asked)
+        self._replica.stay_above(batch.newest)
+        horizon_ms = min(batch.horizon_ms, self._horizons.of(bucket), self._horizons.due_before_ms(bucket))
+        is_home = self._cluster.is_home(batch.shard)
+        votes: list[int] = []
+        for storage_key, digest in asked:
+            noted = self._tombstones.get(storage_key) if is_home else None
+            votes.append(self._vote(storage_key, digest, noted, batch.era, horizon_ms))
+            if batch.drops and votes[-1] == CONSENT and noted is not None:
+                self._replica.drop(storage_key, noted)
+        return votes
+
+    def is_unhinted(self, storage_key: bytes) -> bool:
+        """Return whether, as far as this node can see, the home replicas of a key hold all of its versions."""
+        bucket = bucket_in(storage_key).decode(errors="replace")
+        return self._is_at_rest and self._is_placed(bucket) and not self._hints.has(storage_key)
+
+    def _vote(self, storage_key: bytes, digest: bytes, noted: Noted | None, era: int, horizon_ms: int) -> int:
+        if self._hints.has(storage_key) or self._eras.has_departed(storage_key, era):
+            return REFUSAL
+        if storage_key in self._proposed or storage_key in self._replica.write_actor.reserved:
+            return REFUSAL  # an unfinished write builds on the entry
+        if noted is None:
+            return CONSENT if self._replica.entries.encoded(storage_key) is None else REFUSAL
+        if noted.digest != digest or self._outbox.has_row(storage_key):
+            return REFUSAL
+        if noted.ended_ms >= horizon_ms:
+            return max(noted.ended_ms, REFUSAL)
+        return CONSENT if noted.era <= era else REFUSAL
+
+    def _may_vote(self, batch: TombstoneBatch, bucket: str) -> bool:
+        shards = self._cluster.shards
+        first = batch.shard - shards.partition_of(batch.shard)
+        if not batch.basis or batch.basis != self._basis(first) or batch.era >= self._eras.current:
+            return False
+        if shards.first_of(bucket.encode()) != first or not self._is_placed(bucket):
+            return False
+        return batch.newest <= from_wall_ms(self._step.now.wall_ms)
 
     @property
-    def agreements(self) -> int:
-        """The number of agreements in memory."""
-        return len(self._since)
+    def _is_at_rest(self) -> bool:
+        cluster = self._cluster
+        return self._fence.is_known and not (cluster.is_quarantined or cluster.is_changing or cluster.ring.learners)
 
-    def forget_unasked(self, for_s: float) -> None:
-        """Drop the agreements that nobody has asked about for so long: their keys are collected, or live again."""
-        before_s = self._step.now.monotonic_s - for_s
-        while self._since and next(iter(self._since.values()))[2] < before_s:
-            self._since.popitem(last=False)
+    def _is_placed(self, bucket: str) -> bool:
+        """Return whether every data center has followed the last move: one that has not may be filling unnoticed."""
+        definition = definition_in(self._cluster.ring.topology.buckets, bucket)
+        return definition is None or definition.is_known_to(self._cluster.peers)
 
-    def has_passed_since(self, wall_ms: int) -> bool:
-        """Return whether `gc_grace_s` has passed since a wall clock time."""
-        return self._step.now.wall_ms - wall_ms >= self._gc_grace_ms
+    def _others(self, first: int) -> list[str]:
+        return AllNodes(self._kernel, self._bus, self._cluster.placements[first].datacenters).others
 
-    def is_old_enough(self, storage_key: bytes, noted: Noted) -> bool:
-        """Return whether the grace period of a tombstone has passed; a note from the future is dated anew."""
-        if noted.noted_ms > self._step.now.wall_ms:
-            self._replica.entries.tombstones.note_again(storage_key, noted, self._step.now.wall_ms)
-            return False
-        return self.has_passed_since(max(noted.noted_ms, noted.over_ms))
+    def _basis(self, first: int) -> bytes:
+        """Return the basis for the placement with the `first` shard; empty if this node cannot take part now."""
+        cluster = self._cluster
+        if first not in cluster.placements or not self._tombstones.is_queueing or not self._is_at_rest:
+            return b""
+        if self._old_copy.is_suspect or self._step.time.is_pending:
+            return b""
+        if self._of_epoch != cluster.epoch:
+            self._of_epoch, self._bases = cluster.epoch, {}
+        if first not in self._bases:
+            self._bases[first] = digest_of(cluster.fingerprint, self._described(first))
+        return self._bases[first]
 
-    def _agrees(self, question: Question) -> bool:
-        storage_key, digest, newest = question
-        if not self._is_at_rest(storage_key) or newest > from_wall_ms(self._step.now.wall_ms):
-            return False
-        if self._replica.entries.get(storage_key) is None:
-            return self._replica.entries.commits.is_durable(storage_key)
-        homes = self._cluster.replicas(self._cluster.shards.shard_of(storage_key))
-        return self._cluster.node in homes and self._holds(storage_key, digest)
-
-    def _is_at_rest(self, storage_key: bytes) -> bool:
-        """Return whether, as far as this node can see, the home replicas of a key hold all of its versions."""
-        if self._cluster.is_quarantined or not self._fence.is_known or self._cluster.is_changing:
-            return False
-        definition = definition_in(self._cluster.ring.topology.buckets, bucket_in(storage_key).decode(errors="replace"))
-        if definition is not None and not definition.is_known_to(self._cluster.peers):
-            return False
-        homes = self._cluster.replicas(self._cluster.shards.shard_of(storage_key))
-        return self._cluster.ring.learners.isdisjoint(homes) and not self._hints.has(storage_key)
-
-    def _holds(self, storage_key: bytes, digest: bytes) -> bool:
-        """Return whether this home replica can drop the tombstone."""
-        replica = self._replica
-        noted = replica.entries.tombstones.get(storage_key)
-        if noted is None or noted.digest != digest or not replica.entries.commits.is_durable(storage_key):
-            return False
-        if not self.is_old_enough(storage_key, noted) or self._outbox.waits_with(storage_key):
-            return False
-        return not self._names_own_dots(storage_key)
-
-    def _names_own_dots(self, storage_key: bytes) -> bool:
-        """Return whether dropping the tombstone would lose this node's dot counter of the key."""
-        entry = self._replica.entries.get(storage_key)
-        names = entry is not None and entry.context.highest(self._replica.actor) > 0
-        self.needs_new_actor = self.needs_new_actor or names
-        return names
-
-    def _hint_kept(self, storage_key: bytes) -> None:
-        """Drop an agreement: this node has stored a hint for a target that may have missed the tombstone."""
-        self._since.pop(storage_key, None)
-
-
-def parsed_questions(tombstones: list[object]) -> list[Question]:
-    """Parse the tombstones of another node's request.
-
-    Raises:
-        ProtocolError: they are malformed.
-    """
-    questions: list[Question] = []
-    for item in tombstones:
-        match item:
-            case [bytes() as storage_key, bytes() as digest, int() as newest] if len(digest) == DIGEST_BYTES:
-                questions.append(Question(storage_key, digest, newest))
-            case _:
-                raise ProtocolError("a tombstone is [storage key, 16 bytes, timestamp]")
-    return questions
+    def _described(self, first: int) -> bytes:
+        """Describe the ring, the data centers and this disk. Changes of other buckets must not delay collection."""
+        cluster, topology = self._cluster, self._cluster.ring.topology
+        moved = [
+            one for one in topology.buckets if one.is_moved and cluster.shards.first_of(one.name.encode()) == first
+        ]
+        topology = replace(topology, epoch=0, buckets=tuple(moved))
+        # After an unproven start, eras may have been lost. A sole node would have lost their barriers with them.
+        if not self._others(first):
+            return replace(topology, nodes=()).to_json()
+        return topology.to_json() + f"{cluster.datacenters} {self._replica.write_actor.continued_from}".encode()

@@ -29,8 +29,8 @@ from crdtkv.node.replica.disk_gate import WAIT_S, DiskGate
 from crdtkv.node.replica.expiry_queue import REMOVALS, Reminder
 from crdtkv.node.replica.expiry_windows import Window
 from crdtkv.node.replica.replica import Replica
-from crdtkv.node.tombstone_gc.collection import Collection
-from crdtkv.node.tombstone_gc.collector import ROUND_TIMEOUT_S
+from crdtkv.node.tombstone_gc import canvass
+from crdtkv.node.tombstone_gc.hint_search import HintSearch
 from crdtkv.ring.token import bucket_in, identity_in
 
 #: The bounds of a batch: keys, and bytes of entries, which take long to parse if they are collections.
@@ -383,11 +383,11 @@ class Pruning(Rule):
     key.
     """
 
-    def __init__(self, kernel: Kernel, replica: Replica, upkeep: Upkeep, collection: Collection) -> None:
+    def __init__(self, kernel: Kernel, replica: Replica, upkeep: Upkeep, search: HintSearch) -> None:
         super().__init__(kernel, replica, upkeep)
         self._cluster = kernel.cluster
         self._traced = replica.entries.traced
-        self._collection = collection
+        self._search = search
         self._of_epoch = kernel.cluster.epoch
         self._waiting: dict[bytes, _Wait] = {}
 
@@ -416,10 +416,10 @@ class Pruning(Rule):
                 wait.is_over = True
                 self._traced.note(storage_key, now_s)
             elif wait.ask_at_s <= now_s and len(asked) < BATCH:
-                wait.ask_at_s = now_s + ROUND_TIMEOUT_S
+                wait.ask_at_s = now_s + canvass.TIMEOUT_S
                 asked[storage_key] = wait
         if asked:
-            self._collection.find_unhinted([*asked], partial(self._found_unhinted, asked))
+            self._search.find_unhinted([*asked], partial(self._found_unhinted, asked))
 
     def _found_unhinted(self, asked: dict[bytes, _Wait], storage_keys: frozenset[bytes]) -> None:
         for storage_key, wait in asked.items():

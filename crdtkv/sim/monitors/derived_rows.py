@@ -13,6 +13,7 @@ from crdtkv.node.kernel.effects import Effects
 from crdtkv.node.kernel.events import Event
 from crdtkv.node.replica.key_index import is_indexed
 from crdtkv.node.replica.summaries import StoredTrees
+from crdtkv.node.replica.tombstones import Tombstones
 from crdtkv.ring.shards import Shards
 from crdtkv.ring.token import identity_in, partition_in
 from crdtkv.sim.monitors.monitor import Monitor
@@ -60,6 +61,24 @@ def mismatch(store: Store, shards: Shards) -> str:
         end = store.get(rows.KEY_INDEX + identity_in(key))
         if end and int.from_bytes(end, "big") != certain_end(Entry.from_bytes(entry)):
             return f"the index has a wrong end for {identity_in(key)!r}"
+    return _queue_mismatch(store, shards, entries) or _summary_mismatch(store, shards, entries)
+
+
+def _queue_mismatch(store: Store, shards: Shards, entries: dict[bytes, bytes]) -> str:
+    notes, expected = Tombstones(store, count=0), set()
+    for key, entry in entries.items():
+        noted = notes.get(key)
+        if (noted is None) != (Entry.from_bytes(entry).expires_at is None):
+            return f"the note of {identity_in(key)!r} does not match its entry"
+        if noted is not None and noted.is_queued:
+            bucket, _, name = identity_in(key).partition(b"\0")
+            lane = rows.lane_prefix(bucket, partition_in(key, shards.partitions))
+            expected.add(lane + noted.queued_ms.to_bytes(8, "big") + name)
+    wrong = expected ^ {row for row, _ in scan_all(store, *rows.QUEUE_RANGE)}
+    return f"the queue row {min(wrong)!r} does not match the notes" if wrong else ""
+
+
+def _summary_mismatch(store: Store, shards: Shards, entries: dict[bytes, bytes]) -> str:
     if store.get(rows.SUMMARY_BASIS) is None:
         return ""
     count = int.from_bytes(store.get(rows.TOMBSTONE_COUNT) or b"", "big")

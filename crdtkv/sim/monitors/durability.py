@@ -42,12 +42,12 @@ from crdtkv.wire.client_messages import (
     ScanReply,
     ScanRequest,
 )
+from crdtkv.wire.collection_messages import RollCall, RollCallReply, TombstoneBatch, TombstoneVotes
 from crdtkv.wire.compat.attempts import Attempt, offer_in
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import (
     DigestRead,
     DigestReply,
-    DropTombstones,
     HandOff,
     KeepHint,
     LeafReply,
@@ -62,7 +62,6 @@ from crdtkv.wire.node_messages import (
     RootsReply,
     RootsRequest,
     SegmentsRequest,
-    TombstonesDropped,
     TombstonesReply,
     TombstonesRequest,
     WriteReplica,
@@ -70,11 +69,11 @@ from crdtkv.wire.node_messages import (
 
 _SERVED = (
     ReadReplica, DigestRead, WriteReplica, KeepHint, HandOff, ReadPartition, RootsRequest, LeafRequest,
-    TombstonesRequest, DropTombstones, ReadRange, ReadShard, CheckHeld, SegmentsRequest,
+    TombstonesRequest, RollCall, TombstoneBatch, ReadRange, ReadShard, CheckHeld, SegmentsRequest,
 )  # fmt: skip
 _SERVICE = (
     ReplicaEntry, DigestReply, ReplicaSuperseded, PartitionRows, RootsReply, LeafReply, TombstonesReply,
-    TombstonesDropped,
+    RollCallReply, TombstoneVotes,
 )  # fmt: skip
 _Asked = tuple[str, int, Peer, int]
 

@@ -62,6 +62,7 @@ class OneNode:
         self.store = MemoryStore()
         begin_at_zero(self.store)
         self.host = _Host(self)
+        self.host.asks_for_horizons = False
         self.host.boot(NodeSettings(config, "eu", ME, topology, incarnation), Random(7), gauge)
         self.core, process = self.host.cores[ME], self.host.processes[ME]
         self.wanted, self.described = process.wanted, process.described

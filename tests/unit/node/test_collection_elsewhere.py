@@ -10,12 +10,13 @@ from crdtkv.encoding import cbor
 from crdtkv.ids import actor_name, identity_of
 from crdtkv.node.kernel.events import BusDown, BusMessage, BusUp, Received, StreamMessage
 from crdtkv.node.replica.fence import CollectionFence
-from crdtkv.node.tombstone_gc.collector import FENCES
+from crdtkv.node.tombstone_gc.barriers import FENCES
 from crdtkv.ring.token import storage_key_of
 from crdtkv.storage import rows
 from crdtkv.storage.memory import MemoryStore
 from crdtkv.wire.client_messages import MutateRequest
 from crdtkv.wire.codec import decode_frame, encode_frame
+from crdtkv.wire.collection_messages import RollCall, TombstoneBatch
 from crdtkv.wire.datacenter_messages import BusSender, Confirm, GeoBatch, GeoWrite
 from crdtkv.wire.node_messages import DropTombstones, GiveEntries, TombstonesReply, TombstonesRequest
 from tests.unit.node.changing_datacenters import change
@@ -25,6 +26,8 @@ from tests.unit.node.two_datacenters import NAMES, World
 KEY = identity_of("default", "register", "cart")
 #: Grace, agreement, fences that are raised three times, and the wait after that.
 LONG_S = 5 * GRACE_S
+#: Later barriers raise the fence further while the first one waits.
+LAST_FENCE = FENCES + 2
 
 
 def mutate(world: World, operation: str, *arguments: object, at: str = "eu-1") -> None:
@@ -82,7 +85,7 @@ def test_a_tombstone_goes_everywhere_when_all_nodes_have_agreed(world: World) ->
     world.settle(LONG_S)
     assert holders(world) == []
     assert world.counted("tombstones_collected") == 6
-    assert fences(world) == {FENCES}
+    assert fences(world) == {LAST_FENCE}
     assert waiting_for(world) == {}
 
 
@@ -142,7 +145,7 @@ def test_a_stream_message_from_before_the_agreement_is_refused_without_a_confirm
         world.step("us-2", StreamMessage("eu", 900 + fence, world.pulled["us-2", 900 + fence]))
         world.sync("us-2")
         answers = [decode_frame(payload).messages[-1] for node, payload in world.bus if node == "eu-1"]
-        assert answers[-1] == Confirm("us", actor_name("eu-1", 1), [], FENCES)
+        assert answers[-1] == Confirm("us", actor_name("eu-1", 1), [], LAST_FENCE)
     world.settle(2)
     assert not world.streams["eu"], "it is acknowledged, so that it is not delivered again"
     assert holders(world) == []
@@ -155,7 +158,7 @@ def test_a_late_message_with_an_entry_is_refused_too(world: World, old: bytes, k
     world.step("us-2", BusMessage(encode_frame(0, [BusSender("eu-1", 1), given]), "eu"))
     world.settle(1)
     assert holders(world) == []
-    world.step("us-2", BusMessage(encode_frame(0, [BusSender("eu-1", FENCES - 1), given]), "eu"))
+    world.step("us-2", BusMessage(encode_frame(0, [BusSender("eu-1", LAST_FENCE - 1), given]), "eu"))
     world.settle(1)
     assert "us-2" in holders(world), "it is not the content that is refused"
 
@@ -197,7 +200,7 @@ def test_a_node_that_lost_its_fence_applies_no_stream_message_until_another_has_
     world.sync("us-2")
     assert world.late, "another node gets it"
     world.settle(5)
-    assert world.cores["us-2"].parts.fence.number == FENCES
+    assert world.cores["us-2"].parts.fence.number == LAST_FENCE
     assert holders(world) == []
 
 
@@ -238,25 +241,20 @@ def test_a_new_cluster_replicates_as_soon_as_its_nodes_reach_each_other(world: W
 def test_the_fence_of_a_node_survives_its_crash(world: World, old: bytes) -> None:
     world.crash("us-2")
     world.start("us-2")
-    assert world.cores["us-2"].parts.fence.number == FENCES
+    assert world.cores["us-2"].parts.fence.number == LAST_FENCE
+
+
+def answer_of(world: World, request: Any) -> Any:
+    world.step("us-1", BusMessage(encode_frame(0, [BusSender("eu-1"), request]), "eu"))
+    world.sync("us-1")
+    return [decode_frame(payload).messages[-1] for node, payload in world.bus if node == "eu-1"][-1]
 
 
 def test_a_question_that_leaves_a_node_out_is_refused(world: World) -> None:
-    mutate(world, "delete")
-    world.settle(GRACE_S + 1)
-    held = stored(world, "us-1")
-    assert held is not None
-    noted = world.cores["us-1"].parts.replica.entries.tombstones.get(storage_key_of(KEY))
-    assert noted is not None
-    newest = Entry.from_bytes(held).state.newest()
     for nodes, agrees in ((NAMES, True), (NAMES[:5], False), (["eu-1", "us-1"], False)):
-        request = TombstonesRequest(1, 0, list(nodes), [[storage_key_of(KEY), noted.digest, newest]])
-        world.step("us-1", BusMessage(encode_frame(0, [BusSender("eu-1"), request]), "eu"))
-        world.sync("us-1")
-        replies = [decode_frame(payload).messages[-1] for node, payload in world.bus if node == "eu-1"]
-        reply = replies[-1]
-        assert isinstance(reply, TombstonesReply)
-        assert bool(reply.agreed) == agrees
+        assert bool(answer_of(world, RollCall(1, 0, list(nodes), 0, [], 0)).basis) == agrees
+        about_hints = TombstonesRequest(1, 0, list(nodes), [[storage_key_of(KEY), bytes(16), 0]])
+        assert bool(answer_of(world, about_hints).agreed) == agrees
 
 
 def ask(world: World, name: str, fence: int) -> None:
@@ -264,12 +262,12 @@ def ask(world: World, name: str, fence: int) -> None:
 
 
 def test_a_question_with_a_fence_far_above_makes_a_node_search_for_the_right_one(world: World, old: bytes) -> None:
-    ask(world, "us-1", FENCES + 5)
+    ask(world, "us-1", LAST_FENCE + 5)
     assert not world.cores["us-1"].parts.fence.is_known
     world.settle(5)
-    assert world.cores["us-1"].parts.fence.number == FENCES
+    assert world.cores["us-1"].parts.fence.number == LAST_FENCE
     ask(world, "us-1", 2**63)
-    assert world.cores["us-1"].parts.fence.number == FENCES, "that is no fence"
+    assert world.cores["us-1"].parts.fence.number == LAST_FENCE, "that is no fence"
 
 
 def test_new_nodes_apply_nothing_from_before_a_collection(world: World, old: bytes) -> None:
@@ -281,7 +279,7 @@ def test_new_nodes_apply_nothing_from_before_a_collection(world: World, old: byt
     world.pulled["us-2", 900] = batch(world, old, 0)
     world.step("us-2", StreamMessage("eu", 900, world.pulled["us-2", 900]))
     world.settle(10)
-    assert fences(world) == {FENCES}
+    assert fences(world) == {LAST_FENCE}
     assert holders(world) == []
 
 
@@ -360,17 +358,15 @@ def test_nodes_that_are_behind_do_not_keep_each_other_there(world: World) -> Non
     assert len(holders(world)) == 6
 
 
-def test_a_request_to_drop_does_not_stop_the_collector(world: World) -> None:
+def test_the_collector_of_an_earlier_release_gets_an_answer_but_no_consent(world: World) -> None:
     mutate(world, "delete")
     world.settle(2 * GRACE_S + 5)
-    noted = world.cores["eu-1"].parts.replica.entries.tombstones.get(storage_key_of(KEY))
-    held = stored(world, "eu-1")
-    assert noted is not None
-    assert held is not None
-    drop = DropTombstones(1, [[storage_key_of(KEY), noted.digest, Entry.from_bytes(held).state.newest()]])
-    world.step("eu-1", BusMessage(encode_frame(0, [BusSender("us-1"), drop]), "us"))
-    assert stored(world, "eu-1") is None
-    world.settle(LONG_S)
+    noted = world.cores["us-1"].parts.replica.entries.tombstones.get(storage_key_of(KEY))
+    asked = [[storage_key_of(KEY), noted.digest, 0]]
+    fence = world.cores["us-1"].parts.fence.number
+    assert answer_of(world, TombstonesRequest(1, 0, list(NAMES), asked)) == TombstonesReply(1, fence, [], [])
+    assert answer_of(world, DropTombstones(2, asked)).dropped == []
+    assert len(holders(world)) == 6
 
 
 def test_one_silent_round_does_not_begin_the_waiting_anew(world: World) -> None:
@@ -382,21 +378,19 @@ def test_one_silent_round_does_not_begin_the_waiting_anew(world: World) -> None:
     world.is_cut = False
     world.settle(GRACE_S + 10)
     assert holders(world) == []
-    assert world.counted("fences_raised") == FENCES
+    assert world.counted("fences_raised") == LAST_FENCE
 
 
 def test_the_own_replicas_drop_when_the_other_data_center_has(world: World) -> None:
     mutate(world, "delete")
     world.settle(2)
     left_elsewhere: list[bool] = []
-    original = world.step
 
-    def watched(name: str, *events: Any) -> None:
-        messages = [message for event in events if isinstance(event, Received) for message in event.messages]
-        if any(isinstance(message, DropTombstones) for message in messages):
+    def watched(sender: str, receiver: str, message: Any) -> bool:
+        if isinstance(message, TombstoneBatch) and message.drops:
             left_elsewhere.append(any(stored(world, other) for other in NAMES[3:]))
-        original(name, *events)
+        return False
 
-    world.step = watched  # type: ignore[method-assign]
+    world.loses = watched
     world.settle(LONG_S)
     assert left_elsewhere == [False, False]

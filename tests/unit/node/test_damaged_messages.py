@@ -36,6 +36,7 @@ from crdtkv.wire.client_messages import (
     WatchRequest,
 )
 from crdtkv.wire.codec import decode_frame, encode_frame
+from crdtkv.wire.collection_messages import HorizonsReply, RollCall, RollCallReply, TombstoneBatch, TombstoneVotes
 from crdtkv.wire.datacenter_messages import (
     BusSender,
     Confirm,
@@ -74,7 +75,7 @@ COPIES = 6
 #: The messages that on the bus come with the name of their sender.
 EXCHANGE = (
     RootsRequest, RootsReply, LeafRequest, LeafReply, GiveEntries, EntriesTaken,
-    GeoWrite, GeoWritten, GeoRead, GeoEntry, TombstonesRequest, DropTombstones,
+    GeoWrite, GeoWritten, GeoRead, GeoEntry, TombstonesRequest, DropTombstones, RollCall, TombstoneBatch,
 )  # fmt: skip
 US = actor_name("us-1", 1)
 ADA, BOB = cbor.encode_value("ada"), cbor.encode_value("bob")
@@ -261,6 +262,8 @@ def of_another_datacenter(random: Random, number: int) -> list[tuple[Message, bo
         (GeoWritten(number, True), False),
         (GeoEntry(number, entries[0][2], True), False),
         (TombstonesRequest(number + 5, 0, ["eu-1"], [[storage_key_of(counter), bytes(16), 1]]), False),
+        (RollCall(number + 7, 0, ["eu-1"], 0, ["default", 1], 0), False),
+        (TombstoneBatch(number + 8, 0, bytes(16), 0, WALL_MS, 1, [counter, bytes(16)], True), False),
         (DropTombstones(number + 6, [[storage_key_of(counter), bytes(16), 1]]), False),
     ]
 
@@ -286,6 +289,11 @@ def of_another_node(cluster: Cluster, random: Random, number: int) -> list[Messa
         TombstonesReply(number, 0, [key], [key]),
         DropTombstones(number, [tombstone] * 2),
         TombstonesDropped(number, [key]),
+        RollCall(number, 0, [*cluster.names], 0, ["default", WALL_MS], 0),
+        RollCallReply(number, bytes(16), 1, 0, WALL_MS, b"\1"),
+        TombstoneBatch(number, 0, bytes(16), 0, WALL_MS, 1, [register, bytes(16)] * 2, True),
+        TombstoneVotes(number, [0, 1, WALL_MS]),
+        HorizonsReply(number, ["default", WALL_MS], 0, True),
         TopologyNews(cluster.cores[at].topology.to_json()),
     ]
 

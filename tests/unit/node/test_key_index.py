@@ -87,7 +87,7 @@ def test_a_range_ignores_entries_on_a_node_that_is_not_their_replica():
 
 
 def test_keys_only_omits_values_and_deleted_and_expired_keys():
-    cluster = Counted(3)
+    cluster = Counted(3, version=5)
     cluster.fill([b"a", b"b"])
     cluster.mutate("delete", key=HEAD + b"b")
     cluster.mutate("put", b"\x01", key=HEAD + b"c", ttl_ms=100)

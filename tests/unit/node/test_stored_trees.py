@@ -83,8 +83,9 @@ def test_a_start_after_a_crash_reads_no_entries_or_tombstone_notes(count):
 @pytest.mark.parametrize("loss", ["incarnation", "journal"])
 def test_the_trees_of_a_disk_that_lost_data_are_rebuilt(loss):
     cluster = filled()
+    cluster.mutate("put", b"\x02", key=HEAD + b"k00050")
     store = cluster.stores["eu-1"]
-    store.put(rows.data_row(storage_key_of(HEAD + b"k00000")), cluster.stored("eu-1", HEAD + b"k00050"))
+    store.put(rows.data_row(storage_key_of(HEAD + b"k00010")), cluster.stored("eu-1", HEAD + b"k00050"))
     if loss == "journal":
         store.delete(store.scan_keys(*rows.JOURNAL_RANGE, 2)[1])
     store.commit()

@@ -14,34 +14,34 @@ def digest(storage_key: bytes, encoded: bytes) -> bytes:
     return entry_digest(storage_key, encoded).to_bytes(DIGEST_BYTES, "big")
 
 
-def test_a_note_tells_since_when_which_bytes_and_when_nothing_is_seen_any_more() -> None:
+def queueing() -> Tombstones:
     tombstones = Tombstones(MemoryStore())
-    tombstones.note(KEYS[0], b"entry", 1234, 5678)
-    assert tombstones.get(KEYS[0]) == Noted(1234, digest(KEYS[0], b"entry"), 5678)
+    tombstones.is_queueing = True
+    return tombstones
+
+
+def test_a_note_tells_since_when_which_bytes_and_when_nothing_is_seen_any_more() -> None:
+    tombstones = queueing()
+    tombstones.eras.close()
+    tombstones.note(KEYS[0], b"entry", 1234, 5678, had_entry=False)
+    assert tombstones.get(KEYS[0]) == Noted(1234, digest(KEYS[0], b"entry"), 5678, shown_ms=0, era=1)
     assert tombstones.get(KEYS[1]) is None
 
 
-def test_a_changed_tombstone_is_noted_anew() -> None:
-    tombstones = Tombstones(MemoryStore())
-    tombstones.note(KEYS[0], b"entry", 1234, 9000)
-    tombstones.note(KEYS[0], b"another", 5678, 0)
-    assert tombstones.get(KEYS[0]) == Noted(5678, digest(KEYS[0], b"another"), 0)
+def test_a_changed_tombstone_is_noted_anew_and_keeps_when_a_value_was_last_shown() -> None:
+    tombstones = queueing()
+    tombstones.note(KEYS[0], b"entry", 1234, 9000, had_entry=True)
+    assert tombstones.get(KEYS[0]).shown_ms == 1234
+    for wall_ms in (5678, 9999):
+        tombstones.note(KEYS[0], b"another", wall_ms, 0, had_entry=True)
+        assert tombstones.get(KEYS[0]) == Noted(wall_ms, digest(KEYS[0], b"another"), 0, shown_ms=5678, era=0)
     assert len(tombstones) == 1
-
-
-def test_a_note_from_the_future_keeps_all_else_when_it_is_dated_anew() -> None:
-    tombstones = Tombstones(MemoryStore())
-    tombstones.note(KEYS[0], b"entry", 9999, 77)
-    noted = tombstones.get(KEYS[0])
-    assert noted is not None
-    tombstones.note_again(KEYS[0], noted, 1234)
-    assert tombstones.get(KEYS[0]) == Noted(1234, noted.digest, 77)
 
 
 def test_notes_are_read_page_by_page_in_the_order_of_keys() -> None:
     tombstones = Tombstones(MemoryStore())
     for key in reversed(KEYS):
-        tombstones.note(key, b"entry", 1, 0)
+        tombstones.note(key, b"entry", 1, 0, False)
     first, is_last = tombstones.behind(b"", 3)
     assert ([key for key, _ in first], is_last) == (KEYS[:3], False)
     second, is_last = tombstones.behind(first[-1][0], 3)
@@ -55,7 +55,7 @@ def test_the_count_is_that_of_the_rows_also_after_a_restart(steps: list[tuple[by
     noted = set()
     for key, is_deleted in steps:
         if is_deleted:
-            tombstones.note(key, b"entry", 1, 0)
+            tombstones.note(key, b"entry", 1, 0, key in noted)
             noted.add(key)
         else:
             tombstones.forget(key)

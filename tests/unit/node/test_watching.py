@@ -135,7 +135,8 @@ def test_a_tombstone_that_was_collected_before_it_was_told_is_told_as_nothing(no
     written = empty.merge(empty.delta("put", [b"v"], Event(Dot("eu-2.00", 1), 1), None, None))
     deleted = written.merge(written.delta("delete", [], Event(Dot("eu-2.00", 2), 2), written.context, None))
     node.from_node("eu-2", WriteReplica(2, identity("gone"), deleted.to_bytes(), 0))
-    node.core.parts.replica.drop(storage_key_of(identity("gone")))
+    replica, storage_key = node.core.parts.replica, storage_key_of(identity("gone"))
+    replica.drop(storage_key, replica.entries.tombstones.get(storage_key))
     watcher.catch_up()
     assert watcher.told[-1] == (identity("gone"), None)
 

@@ -1,0 +1,166 @@
+"""`Sweep`: works through the lanes (`replica.tombstone_queue`) that one node collects in one placement.
+
+The *collector* of a shard is its first home replica in one of its data centers, which take turns by partition. A
+*survey* counts the tombstones that are due in its lanes. With a clearance, the lanes then take turns at beginning a
+batch, until they are empty. A lane whose batch achieves nothing rests until the next clearance, and continues behind
+that batch. So tombstones that lack consent cost little, and do not hold up the others.
+
+Nothing limits the rate but the batches in flight. While clients keep a node busy, a backlog is spread over the settle
+time instead; that rate grows with the backlog.
+"""
+
+from collections import deque
+from typing import Final
+
+from crdtkv.node.geo_rpc.bus_link import AllNodes
+from crdtkv.node.replica.tombstone_queue import Lane
+from crdtkv.node.tombstone_gc.batch import Batch, Clearance, CollectorParts
+
+BATCHES_IN_FLIGHT: Final = 8
+#: One step surveys at most so many lanes, and counts so many rows in each.
+SURVEY_LANES: Final = 16
+SURVEY_ROWS: Final = 128
+#: The pause between two steps with work, and its limit while clients keep a node busy.
+PAUSE_S: Final = 0.005
+BUSY_PAUSE_S: Final = 0.25
+
+
+class Sweep:
+    """The lanes of one collector, in the placement with the `first` shard."""
+
+    def __init__(self, parts: CollectorParts, nodes: AllNodes, first: int, batch_max: int) -> None:
+        self._parts = parts
+        self._cluster = parts.kernel.cluster
+        self._step = parts.kernel.step
+        self._queue = parts.replica.entries.tombstones.queue
+        self._nodes = nodes
+        self._first = first
+        self._batch_max = batch_max
+        self._lanes: dict[tuple[str, int], Lane] = {}
+        #: The lanes that the survey has not reached, and those in which it has more to count.
+        self._unsurveyed: deque[Lane] = deque()
+        self._uncounted: deque[Lane] = deque()
+        self._clearance: Clearance | None = None
+        self._turns: dict[Lane, None] = {}
+        self._refused: dict[Lane, dict[str, int]] = {}
+        self._in_flight = 0
+        self._busy_pause_s = BUSY_PAUSE_S
+        self._survey_at = self._batch_at = 0.0
+
+    @property
+    def is_surveying(self) -> bool:
+        """Whether it is not known yet which lanes have tombstones that are due."""
+        return bool(self._unsurveyed)
+
+    @property
+    def due(self) -> int:
+        """The number of tombstones whose grace period is over, as far as they are counted."""
+        return sum([lane.due for lane in self._lanes.values()])
+
+    @property
+    def due_buckets(self) -> list[str]:
+        """The buckets of these tombstones."""
+        return sorted({lane.bucket for lane in self._lanes.values() if lane.due})
+
+    @property
+    def overdue_s(self) -> float:
+        """For how long the oldest of them has been due."""
+        due_before_ms = self._parts.horizons.due_before_ms
+        return max([0, *[due_before_ms(one.bucket) - one.oldest_ms for one in self._lanes.values() if one.due]]) / 1000
+
+    @property
+    def refusals(self) -> list[dict[str, int]]:
+        """For each lane that is not empty: how many tombstones each node has refused in its last batch."""
+        return [refused for lane, refused in self._refused.items() if lane.due]
+
+    def begin_survey(self) -> None:
+        """Find out which lanes this node collects now, and begin to count what is due in them."""
+        cluster, known = self._cluster, {bucket for bucket, _ in self._lanes}
+        buckets = [
+            name
+            for name in sorted(cluster.buckets)
+            if cluster.shards.first_of(name.encode()) == self._first and (name in known or self._queue.has_rows(name))
+        ]
+        own = self._own_partitions() if buckets else []
+        self._keep([(bucket, partition) for bucket in buckets for partition in own])
+        before_ms = {bucket: self._parts.horizons.due_before_ms(bucket) for bucket in buckets}
+        self._unsurveyed = deque([lane for lane in self._lanes.values() if lane.may_have_rows(before_ms[lane.bucket])])
+        self._uncounted = deque()
+
+    def allow(self, clearance: Clearance | None) -> None:
+        """Collect what a barrier allows from now on; without one, begin no further batch."""
+        self._clearance = clearance
+        horizons = {} if clearance is None else clearance.horizons
+        lanes = [*self._turns, *self._lanes.values()]
+        self._turns = dict.fromkeys([one for one in lanes if one.due and one.oldest_ms < horizons.get(one.bucket, 0)])
+        spread_s = self._parts.horizons.settle_s * self._batch_max / max(1, self.due)
+        self._busy_pause_s = max(PAUSE_S, min(spread_s, BUSY_PAUSE_S))
+
+    def close(self) -> None:
+        """Give up all lanes."""
+        self._keep([])
+
+    def next_timer(self) -> float | None:
+        """Return when the survey continues, or the next batch begins."""
+        batch_at = self._batch_at if self._turns and self._in_flight < BATCHES_IN_FLIGHT else None
+        if self._unsurveyed or self._uncounted:
+            return self._survey_at if batch_at is None else min(batch_at, self._survey_at)
+        return batch_at
+
+    def run_due(self) -> None:
+        """Do one step's share of the survey, and begin batches."""
+        now_s = self._step.now.monotonic_s
+        if (self._unsurveyed or self._uncounted) and now_s >= self._survey_at:
+            self._survey_at = now_s + PAUSE_S
+            self._survey(self._unsurveyed or self._uncounted)
+        if self._turns and self._clearance is not None and now_s >= self._batch_at:
+            taken = self._begin_batches(self._clearance)
+            pause_s = self._busy_pause_s * taken / self._batch_max if self._cluster.busy else 0.0
+            self._batch_at = now_s + max(PAUSE_S, pause_s)
+
+    def _survey(self, lanes: deque[Lane]) -> None:
+        for _ in range(min(len(lanes), 1 if self._parts.gate.page_rows else SURVEY_LANES)):
+            lane = lanes.popleft()
+            if not lane.survey(self._parts.horizons.due_before_ms(lane.bucket), SURVEY_ROWS):
+                self._uncounted.append(lane)
+
+    def _begin_batches(self, clearance: Clearance) -> int:
+        """Begin batches until they have as many keys as a full one; return the number of keys."""
+        taken = 0
+        for _ in range(BATCHES_IN_FLIGHT - self._in_flight):
+            if not self._turns or taken >= self._batch_max:
+                break
+            lane = next(iter(self._turns))
+            del self._turns[lane]
+            storage_keys = lane.take(clearance.horizons.get(lane.bucket, 0), self._batch_max)
+            if len(storage_keys) == self._batch_max:
+                self._turns[lane] = None
+            if storage_keys:
+                taken += len(storage_keys)
+                self._in_flight += 1
+                Batch(self._parts, clearance, lane, self._ended).start(storage_keys)
+        return taken
+
+    def _ended(self, batch: Batch) -> None:
+        self._in_flight -= 1
+        lane = batch.lane
+        if self._lanes.get((lane.bucket, lane.partition)) is not lane:
+            return
+        self._refused[lane] = batch.refused
+        if not batch.has_progressed:
+            self._turns.pop(lane, None)
+        elif batch.is_cut_short and self._clearance is not None:
+            self._turns[lane] = None
+
+    def _own_partitions(self) -> list[int]:
+        cluster, datacenters = self._cluster, self._nodes.datacenters
+        turns = range(datacenters.index(cluster.datacenter), cluster.ring.partitions, len(datacenters))
+        return [partition for partition in turns if cluster.replicas(self._first + partition)[:1] == (cluster.node,)]
+
+    def _keep(self, names: list[tuple[str, int]]) -> None:
+        before = self._lanes
+        self._lanes = {name: before.pop(name) if name in before else self._queue.open(*name) for name in names}
+        for lane in before.values():
+            self._queue.close(lane)
+            self._turns.pop(lane, None)
+            self._refused.pop(lane, None)

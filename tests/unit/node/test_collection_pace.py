@@ -1,0 +1,103 @@
+"""How soon and how fast tombstones are collected, in virtual time, with every setting at its default."""
+
+import math
+from collections import deque
+
+import pytest
+
+from crdtkv.config.model import CollectionConfig
+from crdtkv.ids import identity_of
+from crdtkv.node.tombstone_gc.sweep import BATCHES_IN_FLIGHT
+from crdtkv.storage import rows
+from tests.unit.node.default_world import DefaultWorld
+from tests.unit.node.two_datacenters import NAMES
+
+pytestmark = pytest.mark.long
+
+GRACE_S = CollectionConfig().gc_grace_s
+HOUR_S = 3600
+ROUND_TRIP_S = 0.08
+
+
+class DistantWorld(DefaultWorld):
+    """Direct messages between the data centers take `delay_s`."""
+
+    delay_s = 0.0
+
+    def __init__(self):
+        self._delayed = deque()
+        super().__init__()
+
+    def left(self):
+        return max(len(core.parts.replica.entries.tombstones) for core in self.cores.values())
+
+    def timers(self):
+        timers = super().timers()
+        return timers | {"eu-1": min(timers["eu-1"], self._delayed[0][0] if self._delayed else math.inf)}
+
+    def flow(self):
+        while self._delayed and self._delayed[0][0] <= self.now_s:
+            super()._send_bus(*self._delayed.popleft()[1:])
+        super().flow()
+
+    def _send_bus(self, name, send):
+        if self.delay_s:
+            self._delayed.append((self.now_s + self.delay_s, name, send))
+        else:
+            super()._send_bus(name, send)
+
+
+def key(name, type_tag="register"):
+    return identity_of("default", type_tag, name)
+
+
+def test_a_dead_key_of_any_kind_is_gone_two_hours_after_one_grace_period():
+    world = DistantWorld()
+    world.write([key("deleted")], "put", b"\x01")
+    world.write([key("deleted")], "delete")
+    world.write([key("expired"), key("expired", "lww")], "put", b"\x01", ttl_ms=1000, at="us-2")
+    world.write([key("large")], "put", b"\x59\x04\x00" + bytes(1024), ttl_ms=1000)
+    world.write([key("with a trace", "dwflag")], "disable", at="us-1")
+    died_s, world.tick_s = world.now_s, 30
+    world.settle(1200)
+    assert world.counted("expired_values_dropped") == 1
+    world.wait(died_s + GRACE_S - 120 - world.now_s)
+    world.settle(119)
+    assert (world.left(), world.counted("collection_rounds")) == (5, 0)
+    world.settle(2 * HOUR_S)
+    for store in world.stores.values():
+        for kind in (rows.DATA_RANGE, rows.TOMBSTONE_RANGE, rows.QUEUE_RANGE, rows.BARRIERS_RANGE):
+            assert store.scan(*kind, 1) == []
+
+
+def test_a_backlog_goes_at_ten_thousand_a_second_over_a_slow_link_with_few_keys_in_memory():
+    world, backlog = DistantWorld(), 24_000
+    world.write([key("model")], "delete")
+    tombstone = world.stored("eu-1", key("model")).to_bytes().replace(b"eu-", b"ap-")
+    for name, core in world.cores.items():
+        for number in range(backlog - 1):
+            core.parts.replica.receive(core.parts.keys.from_peer(key(f"session:{number}")), tombstone)
+        world.step(name)
+    world.wait(GRACE_S + 1)
+    due_s, world.tick_s = world.now_s, 10
+    while not world.counted("tombstones_collected"):
+        assert world.now_s < due_s + HOUR_S
+        world.settle(world.tick_s)
+    assert sum(core.parts.collection.snapshot["due"] for core in world.cores.values()) == world.left() > 0.95 * backlog
+    # Collectors begin at different roll calls, so each is timed by itself.
+    world.tick_s, world.delay_s = 0.005, ROUND_TRIP_S / 2
+    shares = {name: core.parts.collection.snapshot["due"] for name, core in world.cores.items()}
+    worked_s = dict.fromkeys(NAMES, 0.0)
+    while world.left():
+        assert world.now_s < due_s + HOUR_S
+        world.settle(0.02)
+        for name, core in world.cores.items():
+            calls = (
+                len(core.parts.kernel.calls) - core.parts.geo_anti_entropy.in_flight - core.parts.collection.in_flight
+            )
+            assert calls <= BATCHES_IN_FLIGHT
+            worked_s[name] += 0.02 * (calls > 0 or 0 < core.parts.collection.snapshot["due"] < shares[name])
+    rates = {name: shares[name] / worked_s[name] for name in NAMES}
+    assert min(shares.values()) > backlog / 12, "every node collects"
+    assert sum(rates.values()) > 10_000
+    assert world.counted("tombstones_collected") == 6 * backlog, "repair has brought none back"
