@@ -15,6 +15,7 @@ TIMEOUT_S = 900
 
 CONDITIONAL, TENTATIVE = "conditional_writes", "tentative_writes"
 CHANGING, FIXED = "CHANGING_RING", "FIXED_RING"
+COLLECTION, LOST_DISK, OLD_DISK, REVIVED = "tombstone_collection", "LOST_DISK", "OLD_DISK", "stays_deleted"
 TWICE, REFUSED, LOST = "at_most_once", "never_refused_yet_applied", "never_lost"
 
 #: By model and scenario: the outcomes that only the other scenario reaches.
@@ -23,6 +24,8 @@ UNREACHED = {
     (CONDITIONAL, FIXED): {"the new ring recovers a proposal"},
     (TENTATIVE, CHANGING): set(),
     (TENTATIVE, FIXED): set(),
+    (COLLECTION, LOST_DISK): set(),
+    (COLLECTION, OLD_DISK): set(),
 }
 
 #: Each rule, with a scenario that needs it and the property that fails first without it.
@@ -59,6 +62,17 @@ RULES = [
     (TENTATIVE, "EXPIRY", CHANGING, TWICE),
     (TENTATIVE, "TIMEOUT", CHANGING, REFUSED),
     (TENTATIVE, "VERDICT", CHANGING, REFUSED),
+    (COLLECTION, "ALL_NODES", LOST_DISK, REVIVED),
+    (COLLECTION, "BASIS", LOST_DISK, REVIVED),
+    (COLLECTION, "FIRST_WAIT", LOST_DISK, REVIVED),
+    (COLLECTION, "FENCES", LOST_DISK, REVIVED),
+    (COLLECTION, "SECOND_WAIT", LOST_DISK, REVIVED),
+    (COLLECTION, "ERA", LOST_DISK, REVIVED),
+    (COLLECTION, "DIGEST", LOST_DISK, REVIVED),
+    (COLLECTION, "HINT", LOST_DISK, REVIVED),
+    (COLLECTION, "DEPARTURE", LOST_DISK, REVIVED),
+    (COLLECTION, "RECHECK", LOST_DISK, "drops_only_tombstones"),
+    (COLLECTION, "HORIZON", OLD_DISK, REVIVED),
 ]
 
 
@@ -98,7 +112,7 @@ def test_a_model_fails_without_a_rule(tmp_path, model, rule, scenario, violated)
     assert re.findall(r"assertion violated (\w+)", report) == [violated], report
 
 
-@pytest.mark.parametrize("model", [CONDITIONAL, TENTATIVE])
+@pytest.mark.parametrize("model", [CONDITIONAL, TENTATIVE, COLLECTION])
 def test_every_rule_is_tested_and_names_a_function_of_the_product(model):
     text = text_of(model)
     cited = re.findall(r"/\* ([A-Z_]+): [^*]*\(([\w./]+\.py), (\w+)\)", text)
