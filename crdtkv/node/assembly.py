@@ -82,7 +82,8 @@ from crdtkv.node.tombstone_gc.lost_fence import LostFence
 from crdtkv.node.tombstone_gc.old_copy import OldCopy
 from crdtkv.node.tombstone_gc.requeueing import Requeueing
 from crdtkv.node.tombstone_gc.stability import Stability
-from crdtkv.node.tombstone_gc.upkeep import ExpiredTraces, ExpiredValues, Pruning, Rules, Upkeep
+from crdtkv.node.tombstone_gc.upkeep.batches import Upkeep
+from crdtkv.node.tombstone_gc.upkeep.rules import Rules
 from crdtkv.node.watch.watching import Watching
 from crdtkv.node.write.mutation_flow import MutationFlow
 from crdtkv.node.write.offers import Offers
@@ -163,6 +164,7 @@ class Parts:
     horizons: Horizons
     old_copy: OldCopy
     collection: Collection
+    upkeep: Rules
     continuity: Continuity
     enrollment: Enrollment
     bootstrap: Bootstrap
@@ -292,12 +294,10 @@ def assemble(  # noqa: PLR0915
     bucket_changes = BucketChanges(
         kernel, store, layout, catalog_exchange, marks, held, hints, ring.announce, lambda: acceptor.highest
     )
-    upkeep = Upkeep(kernel, replica, keys, gate, quorum_calls, comparison.bookmarks, geo_anti_entropy.bookmarks)
-    rules = (
-        ExpiredValues(kernel, replica, upkeep),
-        ExpiredTraces(kernel, replica, upkeep),
-        Pruning(kernel, replica, upkeep, collection.hint_search),
+    batches = Upkeep(
+        kernel, replica, keys, gate, quorum_calls, comparison.bookmarks, geo_anti_entropy.bookmarks, acceptor.open
     )
+    upkeep = Rules(kernel, replica, batches, collection.hint_search)
     mutation_flow = MutationFlow(
         kernel,
         router,
@@ -367,6 +367,7 @@ def assemble(  # noqa: PLR0915
         horizons=horizons,
         old_copy=old_copy,
         collection=collection,
+        upkeep=upkeep,
         continuity=continuity,
         enrollment=enrollment,
         bootstrap=bootstrap,
@@ -396,7 +397,7 @@ def assemble(  # noqa: PLR0915
             AbsentNodes(kernel, membership, config.membership.remove_after_s),
             HintDelivery(kernel, replica, hints, local, anti_entropy, keys, config.handoff, Preread(gate)),
             collection,
-            Rules(kernel, upkeep, rules),
+            upkeep,
             LostFence(kernel, all_nodes, fence, old_copy),
             membership,
             rights,

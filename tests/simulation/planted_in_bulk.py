@@ -10,8 +10,8 @@ from crdtkv.node.replica import expiry_windows
 from crdtkv.node.replica.entry_pages import EntryPages
 from crdtkv.node.replica.expiry_queue import RunningTime
 from crdtkv.node.replica.expiry_windows import Window
-from crdtkv.node.tombstone_gc import upkeep
-from crdtkv.node.tombstone_gc.upkeep import Upkeep
+from crdtkv.node.tombstone_gc.upkeep import pruning
+from crdtkv.node.tombstone_gc.upkeep.batches import Upkeep
 from crdtkv.storage import rows
 
 from .planted_in_mixed_runs import wall_clock_never_overruled
@@ -62,7 +62,7 @@ def removal_without_a_comparison() -> Any:
 
 def pruning_of_live_members() -> Any:
     """A node prunes all that it has written, removed or not."""
-    return replaced(upkeep, "spent_slots", lambda entry, actor: [d for d in entry.state.dots() if d.actor == actor])
+    return replaced(pruning, "spent_slots", lambda entry, actor: [d for d in entry.state.dots() if d.actor == actor])
 
 
 def voiding_that_trusts_the_clock() -> Any:
@@ -73,8 +73,8 @@ def voiding_that_trusts_the_clock() -> Any:
 
 def pruning_that_leaves_the_losers() -> Any:
     """Of a removed member or field, only one of the concurrent writes is pruned."""
-    removals = upkeep.lasting_removals
-    return replaced(upkeep, "lasting_removals", lambda entry: [[max(dots)] for dots in removals(entry)])
+    removals = pruning.lasting_removals
+    return replaced(pruning, "lasting_removals", lambda entry: [[max(dots)] for dots in removals(entry)])
 
 
 #: Bug: within how many seeds it must be found.

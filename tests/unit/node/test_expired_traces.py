@@ -6,7 +6,7 @@ from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.guards import STATE, check_guard, guard_of
 from crdtkv.ids import identity_of
 from crdtkv.node.kernel.events import Received
-from crdtkv.node.tombstone_gc.upkeep import BATCH
+from crdtkv.node.tombstone_gc.upkeep.batches import BATCH
 from crdtkv.storage import rows
 from crdtkv.wire.client_messages import InspectRequest
 

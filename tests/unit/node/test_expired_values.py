@@ -9,7 +9,7 @@ from crdtkv.crdt.causal import Event
 from crdtkv.crdt.entry import Entry
 from crdtkv.ids import identity_of
 from crdtkv.node.replica.expiry_queue import MARGIN_MS
-from crdtkv.node.tombstone_gc.upkeep import BATCH, BATCH_BYTES
+from crdtkv.node.tombstone_gc.upkeep.batches import BATCH, BATCH_BYTES
 from crdtkv.sim.world.shown import values_of
 from crdtkv.storage import rows
 

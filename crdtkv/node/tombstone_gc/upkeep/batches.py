@@ -1,0 +1,175 @@
+"""`Upkeep`: makes the operations that a `Rule` decides on, one batch at a time."""
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Container
+from functools import partial
+from typing import Final, NamedTuple
+
+from crdtkv.causality.context import CausalContext
+from crdtkv.errors import CrdtkvError
+from crdtkv.node.kernel.cluster_view import Replicas
+from crdtkv.node.kernel.kernel import Kernel
+from crdtkv.node.kernel.keys import KeyCheck
+from crdtkv.node.quorum_calls.quorum_calls import QuorumCalls
+from crdtkv.node.quorum_calls.replicating import AppliedEntry
+from crdtkv.node.repair.spans import Bookmarks
+from crdtkv.node.replica.disk_gate import WAIT_S, DiskGate
+from crdtkv.node.replica.replica import Replica
+from crdtkv.ring.token import bucket_in, identity_in
+
+#: The bounds of a batch: keys, and bytes of entries, which take long to parse if they are collections.
+BATCH: Final = 128
+BATCH_BYTES: Final = 512 * 1024
+APPLY_TIMEOUT_S: Final = 5.0
+#: The pause of a rule that has a backlog, and of any other.
+BUSY_PAUSE_S: Final = 0.025
+PAUSE_S: Final = 1.0
+
+
+class Upkeep:
+    """The batches of one node; `local` and `remote` are its comparisons.
+
+    `proposed` are the storage keys that have an open proposal of a conditional write here.
+    """
+
+    def __init__(
+        self,
+        kernel: Kernel,
+        replica: Replica,
+        keys: KeyCheck,
+        gate: DiskGate,
+        quorum_calls: QuorumCalls,
+        local: Bookmarks,
+        remote: Bookmarks,
+        proposed: Container[bytes],
+    ) -> None:
+        self._cluster = kernel.cluster
+        self._step = kernel.step
+        self._replica = replica
+        self._keys = keys
+        self._gate = gate
+        self._quorum_calls = quorum_calls
+        self._local = local
+        self._remote = remote
+        self._proposed = proposed
+        #: The batch that waits for the disk, or its calls in flight.
+        self._unfinished = 0
+        self._made: dict[Replicas, list[AppliedEntry]] = {}
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether a batch is unfinished."""
+        return self._unfinished > 0
+
+    @property
+    def is_supported(self) -> bool:
+        """Whether all nodes understand the operations."""
+        return self._cluster.features.upkeep
+
+    @property
+    def may_write(self) -> bool:
+        """Whether this node may make operations now."""
+        cluster = self._cluster
+        if not cluster.counts or cluster.takes_no_writes or cluster.is_changing or self._replica.unconfirmed_by:
+            return False
+        return self.is_supported and self._replica.entries.takes_removals and not self._step.time.is_pending
+
+    def serves(self, storage_key: bytes) -> bool:
+        """Return whether this node is a replica of a key, and still stores its bucket."""
+        cluster = self._cluster
+        return cluster.serves(cluster.shards.shard_of(storage_key)) and bucket_in(storage_key) not in cluster.closed
+
+    def is_in_use(self, storage_key: bytes) -> bool:
+        """Return whether an unfinished write builds on an entry; an operation now could give the key a new actor."""
+        return storage_key in self._replica.write_actor.reserved or storage_key in self._proposed
+
+    def is_compared_since(self, storage_key: bytes, since_s: float) -> bool:
+        """Return whether this node and every other replica of a key each have all that the other had at a time."""
+        shard = self._cluster.shards.shard_of(storage_key)
+        times = [bookmarks.known_until_s(name, shard) for bookmarks, name in self._others(shard)]
+        return min(times, default=since_s) >= since_s and not self._misses_a_node
+
+    def has_renewals_until(self, storage_key: bytes, until_s: float) -> bool:
+        """Return whether this node has every renewal of a stored key that another replica had at a time.
+
+        This does not need equal replicas, which a full disk prevents.
+        """
+        if self.is_compared_since(storage_key, until_s):
+            return True
+        shard = self._cluster.shards.shard_of(storage_key)
+        times = [bookmarks.shown_until_s(name, shard) for bookmarks, name in self._others(shard)]
+        shown_s = min(times, default=until_s)
+        if shown_s < until_s or self._misses_a_node:
+            return False
+        return not self._replica.entries.reserve.has_refused_renewal(shard, shown_s)
+
+    @property
+    def _misses_a_node(self) -> bool:
+        """Whether a node was taken over: it is no replica, but may hold the only copy of a write."""
+        return any(node.weight_back for node in self._cluster.ring.topology.nodes)
+
+    def _others(self, shard: int) -> list[tuple[Bookmarks, str]]:
+        """Return the other nodes that may be replicas of a shard, each with the bookmarks of its comparisons."""
+        cluster = self._cluster
+        others = [(self._local, name) for name in cluster.replicas(shard) if name != cluster.node]
+        for datacenter in cluster.holders(shard):
+            others += [(self._remote, node.name) for node in cluster.peers[datacenter].nodes]
+        return others
+
+    def begin(self, storage_keys: list[bytes], work: Callable[[], None]) -> None:
+        """Call `work`, which may `make` operations, when these entries are read; not if that takes too long."""
+        self._unfinished = 1
+        need = self._gate.need_of_keys(storage_keys, True) if self._gate.is_active else None
+        self._gate.run_or_hold(need, WAIT_S, partial(self._run, work), self._finished)
+
+    def make(self, storage_key: bytes, operation: str, seen: CausalContext | None = None) -> None:
+        """Make an operation; the other home replicas get its result at the end of the batch."""
+        key = self._keys.from_peer(identity_in(storage_key))
+        entry = self._replica.mutate(key, operation, [], seen, 0, 0).entry
+        applied = AppliedEntry(key, entry.to_bytes(), b"", entry.state.newest())
+        self._made.setdefault(self._cluster.homes(key.shard), []).append(applied)
+
+    def _run(self, work: Callable[[], None]) -> None:
+        if self.may_write:
+            work()
+        made, self._made = self._made, {}
+        until_s = self._step.now.monotonic_s + APPLY_TIMEOUT_S
+        for homes, entries in made.items():
+            self._unfinished += 1
+            self._quorum_calls.apply(entries, homes, until_s, self._finished, self._failed)
+        self._finished()
+
+    def _finished(self) -> None:
+        self._unfinished -= 1
+
+    def _failed(self, error: CrdtkvError) -> None:
+        """Go on: hints and anti-entropy deliver the entries."""
+        self._finished()
+
+
+class Backlog(NamedTuple):
+    """How many items of a rule are `due`, and for how long the oldest has been; 0 if there is none."""
+
+    due: int
+    oldest_age_s: float
+
+
+class Rule(ABC):
+    """One reason for operations: it knows the keys that are due, the proof that each needs, and the operation."""
+
+    def __init__(self, kernel: Kernel, replica: Replica, upkeep: Upkeep) -> None:
+        self._step = kernel.step
+        self._replica = replica
+        self._upkeep = upkeep
+        #: What was due at the beginning of its last batch.
+        self.backlog = Backlog(0, 0.0)
+        #: When its pause began, monotonic.
+        self.paused_s = kernel.step.now.monotonic_s - PAUSE_S
+
+    def is_behind(self) -> bool:
+        """Return whether keys are due that the last batch had no room for."""
+        return False
+
+    @abstractmethod
+    def begin_batch(self) -> None:
+        """Pass the keys that are due, if any, to `Upkeep.begin`."""
