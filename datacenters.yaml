@@ -5,9 +5,11 @@ partitions: 256            # a power of two, fixed for the lifetime of the clust
 
 buckets:                   # `default` always exists
   default: { consistency: LOCAL_QUORUM }
+  cache: { gc_grace_s: 3600 }             # deleted and expired keys are remembered for an hour, not for ten days
   carts: { consistency: LOCAL_QUORUM }
   locks: { conditional_datacenter: eu }   # conditional writes and locks have one winner across data centers
   packages: { consistency: LOCAL_QUORUM }
+  sessions: { gc_grace_s: 3600 }
 
 datacenters:
   eu:

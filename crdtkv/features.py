@@ -63,6 +63,8 @@ class Features:
         self.needed_repairs = version >= 5
         #: Nodes queue their tombstones, and collect them behind barriers (`node.tombstone_gc`).
         self.barriers = version >= 5
+        #: Bucket definitions may have a grace period.
+        self.bucket_grace = version >= 5
 
 
 @lru_cache(maxsize=16)

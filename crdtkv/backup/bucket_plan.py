@@ -18,7 +18,7 @@ from crdtkv.client.bucket_description import BucketDescription
 from crdtkv.config.buckets import values_of
 from crdtkv.config.model import BucketConfig, ClusterConfig
 from crdtkv.errors import InvalidRequest
-from crdtkv.ring.catalog import PAUSED
+from crdtkv.ring.catalog import GRACE, PAUSED
 
 
 class SavedBucket(NamedTuple):
@@ -36,7 +36,7 @@ class SavedBucket(NamedTuple):
 
     def __str__(self) -> str:
         usual = values_of(BucketConfig())
-        unusual = _shown({name: value for name, value in self.known.items() if value != usual[name]})
+        unusual = _shown({name: value for name, value in self.known.items() if value != usual.get(name)})
         return (unusual or "defaults") if self.is_known else f"{unusual or 'default placement'}; others not recorded"
 
 
@@ -123,7 +123,8 @@ def _is_due(name: str, saved: SavedBucket, now: BucketDescription, config: Clust
 
 
 def _differences(saved: SavedBucket, now: BucketDescription) -> dict[str, Any]:
-    return {option: value for option, value in saved.known.items() if value != now.options[option]}
+    known = {GRACE: None} | saved.known if saved.is_known else saved.known
+    return {option: value for option, value in known.items() if value != now.options.get(option)}
 
 
 def _narrowed(options: BucketConfig, datacenters: Collection[str], may_relocate: bool) -> BucketConfig:

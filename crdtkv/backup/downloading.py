@@ -17,6 +17,7 @@ from pathlib import Path
 from crdtkv.backup.destination import Destination, Directory, MissingObject
 from crdtkv.backup.manifest import Manifest
 from crdtkv.backup.repository import FILES
+from crdtkv.config.buckets import values_of
 from crdtkv.errors import StorageError
 from crdtkv.server.backups import ABOUT, STORE
 from crdtkv.storage.files import make_private_directory
@@ -58,7 +59,7 @@ def laid_out(
                 for file in node.files:
                     (copies / node.node / STORE / file.name).symlink_to(local.root.absolute() / FILES / file.sha256)
                 about = {"name": manifest.name, "cluster": manifest.cluster, **node.model_dump(exclude={"files"})}
-                about["buckets"] = {name: bucket.options.model_dump() for name, bucket in manifest.buckets.items()}
+                about["buckets"] = {name: values_of(bucket.options) for name, bucket in manifest.buckets.items()}
                 (copies / node.node / ABOUT).write_text(json.dumps(about), encoding="utf-8")
         except OSError as error:
             raise StorageError(f"{error.filename or local.root}: {error.strerror}") from None

@@ -6,16 +6,19 @@ own, and every name in it is validated.
 Format 2 has `buckets`, `dropped_buckets` and each node's `incarnation`. Release 0.3.0 refuses it, so its retention,
 which knows no buckets, cannot delete the last copy of one. Before cluster version 4 that release must still be able to
 restore, so the same fields are written as format 1, where it ignores them.
+
+Release 0.4.0 refuses an unknown bucket option, so `gc_grace_s` is stored beside the options.
 """
 
 import hashlib
 import json
 from typing import Annotated, Any, Literal
 
-from pydantic import BaseModel, ConfigDict, Field
+from pydantic import BaseModel, ConfigDict, Field, model_validator
 
 from crdtkv.backup.destination import UnreadableObject
 from crdtkv.config.model import BucketConfig, Name
+from crdtkv.ring.catalog import GRACE
 
 SHA256 = r"[0-9a-f]{64}"
 
@@ -50,6 +53,13 @@ class BucketCopy(_Part):
     options: BucketConfig
     is_included: bool
 
+    @model_validator(mode="before")
+    @classmethod
+    def _with_grace(cls, fields: Any) -> Any:
+        if isinstance(fields, dict) and GRACE in fields and isinstance(fields.get("options"), dict):
+            return {**fields, "options": {**fields["options"], GRACE: fields[GRACE]}}
+        return fields
+
 
 class Manifest(_Part):
     """A backup of `datacenters`. It `is_complete` if it has every write that a quorum in them had acknowledged."""
@@ -83,6 +93,9 @@ class Manifest(_Part):
     def to_json(self) -> bytes:
         """Return the stored form."""
         fields = self.model_dump()
+        for bucket in fields["buckets"].values():
+            if (grace_s := bucket["options"].pop(GRACE)) is not None:
+                bucket[GRACE] = grace_s
         return json.dumps({**fields, "sha256": _checksum(fields)}).encode()
 
     @classmethod

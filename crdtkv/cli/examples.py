@@ -63,7 +63,7 @@ man
 stream ls
 stream report
 stream view --last 20
-bucket create sessions --ttl 3600
+bucket create sessions --ttl 3600 --gc-grace 3600
 bucket list
 bucket show sessions
 bucket alter sessions --datacenters eu,us --replication-factor 2

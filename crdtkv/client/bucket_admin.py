@@ -15,9 +15,10 @@ from crdtkv.client.bucket_description import BucketDescription
 from crdtkv.client.core.asking import AskEach
 from crdtkv.client.request_executor import RequestExecutor
 from crdtkv.errors import BusError, InvalidRequest, NoNodeReachable
+from crdtkv.features import features_of, version_with
 from crdtkv.ids import check_name
 from crdtkv.quorum.level import ConsistencyLevel
-from crdtkv.ring.catalog import OPTIONS, unknown_bucket
+from crdtkv.ring.catalog import GRACE, OPTIONS, unknown_bucket, without_unset_grace
 from crdtkv.wire.bucket_messages import BucketRequest
 from crdtkv.wire.client_messages import TopologyReply, TopologyRequest
 from crdtkv.wire.compat.topology import details_in
@@ -37,6 +38,7 @@ class _Seen(NamedTuple):
     node: str
     epoch: int
     buckets: dict[str, _Bucket]
+    cluster_version: int
 
     def live(self, name: str) -> _Bucket | None:
         found = self.buckets.get(name)
@@ -100,13 +102,15 @@ class BucketAdmin:
         until_s = time.monotonic() + checked_timeout(timeout)
         seen = await self._look(until_s)
         before = _decider(name, seen).live(name)
+        if action != "drop" and not features_of(seen[0].cluster_version).bucket_grace:
+            options = _before_grace(options, before)
         while not is_done(before, _decider(name, seen).live(name)):
             if time.monotonic() >= until_s:
                 raise BusError(
                     f"the change of bucket {name!r} was not confirmed in time and may still take effect: check that "
                     f"NATS is running in {self._executor.view.name}, then retry"
                 )
-            node, epoch, _ = _decider(name, seen)
+            node, epoch, *_ = _decider(name, seen)
             request = BucketRequest(0, action, name, json.dumps(options).encode(), node, epoch)
             await self._ask(lambda number: request._replace(id=number), until_s)  # noqa: B023 - called before the next
             await asyncio.sleep(PAUSE_S)
@@ -152,9 +156,22 @@ def _checked(options: Mapping[str, Any], with_defaults: bool = False) -> dict[st
     return checked_options(named, with_defaults)
 
 
+def _before_grace(options: Mapping[str, Any], before: _Bucket | None) -> dict[str, Any]:
+    """Return options for a catalog that cannot keep a grace period, not even one from the configuration file."""
+    if options.get(GRACE, before and before["options"][GRACE]) is not None:
+        raise InvalidRequest(
+            f"a bucket with {GRACE} requires cluster version {version_with('bucket_grace')}: run `crdtkv upgrade` first"
+        )
+    return without_unset_grace({**options})
+
+
 def _parsed(node: str, reply: TopologyReply) -> _Seen | None:
-    buckets = details_in(reply).buckets
-    return None if buckets is None else _Seen(node, json.loads(reply.document)["epoch"], buckets)
+    details = details_in(reply)
+    if details.buckets is None:
+        return None
+    for bucket in details.buckets.values():
+        bucket.get("options", {}).setdefault(GRACE, None)
+    return _Seen(node, json.loads(reply.document)["epoch"], details.buckets, details.cluster_version)
 
 
 def _decider(name: str, seen: list[_Seen]) -> _Seen:
@@ -176,5 +193,5 @@ def _described(name: str, seen: list[_Seen]) -> BucketDescription:
     for one in seen:
         pending += one.buckets.get(name, {}).get("pending", []) if one.epoch == seen[0].epoch else []
     state = {field: found[field] for field in ("is_managed", "version", "generation", "served_by")}
-    options = {option: found["options"][option] for option in OPTIONS}
+    options = {option: found["options"][option] for option in (*OPTIONS, GRACE)}
     return BucketDescription(name, **options, **state, pending=[*dict.fromkeys(pending)])

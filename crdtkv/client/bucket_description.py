@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from typing import Any, TypedDict
 
 from crdtkv.quorum.level import ConsistencyLevel
-from crdtkv.ring.catalog import OPTIONS
+from crdtkv.ring.catalog import GRACE, OPTIONS, without_unset_grace
 
 
 class BucketOptions(TypedDict, total=False):
@@ -16,6 +16,7 @@ class BucketOptions(TypedDict, total=False):
     replication_factor: int | None
     elsewhere: str
     conditional_datacenter: str | None
+    gc_grace_s: float | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,8 +41,9 @@ class BucketDescription:
     generation: int
     served_by: list[str]
     pending: list[str]
+    gc_grace_s: float | None = None
 
     @property
     def options(self) -> dict[str, Any]:
-        """The options as keyword arguments of `create_bucket`."""
-        return {name: getattr(self, name) for name in OPTIONS}
+        """The options as keyword arguments of `create_bucket`; `gc_grace_s` only if it is set."""
+        return without_unset_grace({name: getattr(self, name) for name in (*OPTIONS, GRACE)})

@@ -110,7 +110,7 @@ class Client(Buckets):
 
         Raises:
             InvalidKey, InvalidRequest: the bucket exists, the name or an option is invalid, or the cluster version is
-                below 3.
+                below 3 (5 for `gc_grace_s`).
             Forbidden: the user is not an operator.
             BusError: the change was not confirmed in time. It may still take effect, as after a cancellation.
         """

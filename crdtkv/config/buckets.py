@@ -10,7 +10,7 @@ from typing import Any
 from crdtkv.config.model import BucketConfig, ClusterConfig
 from crdtkv.errors import InvalidRequest
 from crdtkv.ids import DEFAULT_BUCKET
-from crdtkv.ring.catalog import PAUSED, Catalog, Definition, definition_in, options_of
+from crdtkv.ring.catalog import PAUSED, Catalog, Definition, definition_in, options_of, without_unset_grace
 from crdtkv.ring.moves import first_holding, unfinished
 
 #: The catalog must fit a topology document, and a dropped name stays in it.
@@ -68,8 +68,8 @@ def altered(
     known = {option.name: option.text for option in before.options}
     # A new placement makes a pause explicit that the old one has implied (`Definition.values`).
     named = {*changes, "conditional_datacenter"} if "datacenters" in changes else {*changes}
-    values = {option: value for option, value in values_of(wanted).items() if option in named}
-    changed = [one for one in options_of(values, before.version + 1) if one.text != known[one.name]]
+    values = {option: values_of(wanted).get(option) for option in named}
+    changed = [one for one in options_of(values, before.version + 1) if one.text != known.get(one.name, "null")]
     options = {option.name: option for option in (*before.options, *changed)}
     return before.joined(replace(before, options=tuple(options.values())))
 
@@ -87,8 +87,9 @@ def dropped(catalog: Catalog, name: str) -> Definition:
 
 
 def values_of(bucket: BucketConfig) -> dict[str, Any]:
-    """Return all options of a bucket as JSON values."""
-    return {name: getattr(bucket, name) for name in BucketConfig.model_fields} | {"ttl_s": float(bucket.ttl_s)}
+    """Return the options of a bucket as JSON values; its grace period only if it has one."""
+    values = {name: getattr(bucket, name) for name in BucketConfig.model_fields}
+    return without_unset_grace(values | {"ttl_s": float(bucket.ttl_s)})
 
 
 def _first(name: str, generation: int, bucket: BucketConfig, version: int, datacenters: Collection[str]) -> Definition:

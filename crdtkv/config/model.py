@@ -17,6 +17,7 @@ from crdtkv.ring.catalog import PAUSED
 from crdtkv.ring.shards import Placement
 from crdtkv.ring.token import MAX_PARTITIONS
 from crdtkv.ring.topology import PeerDatacenter, PeerNode, RingNode, Topology
+from crdtkv.safety_windows import SETTLE_MAX_S
 from crdtkv.version import CLUSTER_VERSION
 
 Name = Annotated[str, Field(pattern=r"^[A-Za-z0-9_-]{1,64}$")]
@@ -90,6 +91,8 @@ class BucketConfig(Section):
     conditional_datacenter: ShortName | None = None
     """The data center that decides conditional writes; the others forward them. If unset, each decides for itself.
     `paused` refuses them."""
+    gc_grace_s: float | None = Field(default=None, ge=SETTLE_MAX_S, le=_CENTURY_S)
+    """Overrides `collection.gc_grace_s`: the minimum time for which deleted and expired keys are remembered."""
 
     @property
     def placement(self) -> Placement:
@@ -220,9 +223,9 @@ class RepairConfig(Section):
 class CollectionConfig(Section):
     """Garbage collection of tombstones."""
 
-    gc_grace_s: float = Field(default=864_000.0, ge=900)
-    """Minimum lifetime of a tombstone; 900 is the longest that a request can last. After that it is removed once every
-    node of every data center confirms that no older version can return."""
+    gc_grace_s: float = Field(default=864_000.0, ge=SETTLE_MAX_S)
+    """Minimum lifetime of a tombstone, unless its bucket sets another; 900 is the longest that a request can last.
+    After that it is removed once every node of every data center confirms that no older version can return."""
     interval_s: float = Field(default=60.0, gt=0)
     """Interval between searches for collectable tombstones."""
     batch_max: int = Field(default=100, ge=1, le=4096)

@@ -18,6 +18,7 @@ from typing import Any, Final
 from crdtkv.errors import ProtocolError, UnknownBucket
 from crdtkv.ids import DEFAULT_BUCKET, MAX_EPOCH, is_name
 from crdtkv.ring.shards import Placement
+from crdtkv.safety_windows import SETTLE_MAX_S
 
 #: The roles of a data center. Only a serving one takes requests; all but the first replicate.
 NONE: Final = "none"
@@ -28,7 +29,10 @@ DRAINING: Final = "draining"
 SETTLING: Final = 0
 GIVING: Final = 1
 GIVEN: Final = 2
+#: The options that every definition has. Releases before 0.5.0 refuse any other list.
 OPTIONS: Final = ("conditional_datacenter", "consistency", "datacenters", "elsewhere", "replication_factor", "ttl_s")
+#: A later option. It is absent until it is set, and is stored beside the others, where those releases ignore it.
+GRACE: Final = "gc_grace_s"
 #: The `conditional_datacenter` of a bucket whose conditional writes no data center decides.
 PAUSED: Final = "paused"
 _FACTOR_MAX: Final = 9
@@ -166,6 +170,10 @@ class Definition:
         """Return what other data centers are told."""
         return replace(self, holdings=() if self.is_dropped else tuple([one.public() for one in self.holdings]))
 
+    def without_grace(self) -> "Definition":
+        """Return the definition as a cluster version without `GRACE` has it."""
+        return replace(self, options=tuple([one for one in self.options if one.name != GRACE]))
+
     def joined(self, other: "Definition") -> "Definition":
         """Return the least definition that includes both."""
         mine, theirs = (self.generation, not self.is_dropped), (other.generation, not other.is_dropped)
@@ -202,6 +210,11 @@ def options_of(values: dict[str, Any], version: int) -> tuple[Option, ...]:
     return tuple([Option(name, version, json.dumps(values[name])) for name in sorted(values)])
 
 
+def without_unset_grace(values: dict[str, Any]) -> dict[str, Any]:
+    """Return options by name, which earlier releases can read and compare unless `GRACE` is set."""
+    return {name: value for name, value in values.items() if name != GRACE or value is not None}
+
+
 def definition_in(catalog: Catalog, name: str) -> Definition | None:
     """Return the definition of a name, None if the catalog has none."""
     for definition in catalog:
@@ -229,7 +242,10 @@ def fields_of_catalog(catalog: Catalog) -> dict[str, Any]:
         definition.name: {
             "generation": definition.generation,
             "is_moved": definition.is_moved,
-            "options": {one.name: [one.version, json.loads(one.text)] for one in definition.options},
+            "options": {
+                one.name: [one.version, json.loads(one.text)] for one in definition.options if one.name != GRACE
+            },
+            **{one.name: [one.version, json.loads(one.text)] for one in definition.options if one.name == GRACE},
             "holdings": [_fields_of(holding) for holding in definition.holdings],
             **({"ballot": definition.ballot} if definition.ballot else {}),
         }
@@ -257,6 +273,8 @@ def _definition(name: Any, fields: Any) -> Definition:
         raise ValueError(f"bucket {name} cannot be dropped")
     if sorted(described.keys()) not in ([], [*OPTIONS]):
         raise ValueError(f"bucket {name} must have the options {', '.join(OPTIONS)}")
+    if described and GRACE in fields:
+        described = {**described, GRACE: fields[GRACE]}
     options: list[Option] = []
     for option in sorted(described):
         version, value = described[option]
@@ -294,6 +312,8 @@ def _is_value(option: str, value: Any) -> bool:
         return type(value) is float and 0 <= value < MAX_EPOCH
     if value is None:
         return option not in ("consistency", "elsewhere")
+    if option == GRACE:
+        return type(value) is float and SETTLE_MAX_S <= value < MAX_EPOCH
     if option == "datacenters":
         return _is_names(value) and bool(value)
     if option == "replication_factor":

@@ -48,6 +48,8 @@ def merged(known: Topology, news: Catalog, stored: Mapping[str, Placement], data
     cluster.
     """
     before = {definition.name: definition for definition in known.buckets}
+    if not known.features.bucket_grace:  # a data center that was upgraded first tells it again
+        news = tuple([one.without_grace() for one in news])
     joined = joined_catalogs(known.buckets, news)
     held = [_held(known, one, before.get(one.name), stored.get(one.name)) for one in joined]
     catalog = tuple([_advanced(known, one, datacenters) for one in held])

@@ -538,7 +538,7 @@ async def test_a_client_goes_first_to_the_data_center_it_was_told(cluster: Local
     async with crdtkv.connect(cluster.config, datacenter="us", failover=False) as kv:
         assert kv.datacenter == "us"
         assert [node.name for node in kv.topology.nodes] == ["us-1", "us-2", "us-3"]
-        assert kv.buckets == ["carts", "default", "locks", "packages"]
+        assert kv.buckets == ["cache", "carts", "default", "locks", "packages", "sessions"]
 
 
 async def test_one_address_is_enough_to_find_all_nodes(cluster: LocalCluster) -> None:

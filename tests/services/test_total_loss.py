@@ -32,7 +32,7 @@ CREATED = {
     "plain": {},
     "patients": {"datacenters": ["eu"], "elsewhere": "refuse"},
     "orders": {"datacenters": ["us"], "replication_factor": 1},
-    "sessions": {"ttl_s": 86_400, "consistency": "ONE"},
+    "sessions": {"ttl_s": 86_400, "consistency": "ONE", "gc_grace_s": 3600},
     "locks": {"conditional_datacenter": "us"},
     "recreated": {},
     "moved": {},

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import json
 import re
 import subprocess
 from itertools import zip_longest
@@ -106,3 +107,20 @@ async def test_an_old_client_and_cli_read_lww_fields_that_were_written_before_an
     await cluster.program(old, "lww_fields", "after", "before")
     await cluster.converged()
     assert "after" in await cluster.cli(old, "inspect", "lww fields", "--type", "map")
+
+
+async def test_both_releases_manage_buckets_before_and_after_one_has_a_grace_period(cluster, releases):
+    old, hourly = releases["0.4.0"], ("bucket", "alter", "early", "--gc-grace", "3600")
+    await cluster.start(old, *NODES)
+    await cluster.cli(CURRENT, "bucket", "create", "early")
+    assert "requires cluster version 5" in await cluster.cli(CURRENT, *hourly, exit_code=2)
+    for name in NODES:
+        await cluster.start(CURRENT, name)
+    await cluster.cli(CURRENT, "upgrade")
+    await cluster.cli(CURRENT, *hourly)
+    await cluster.cli(old, "bucket", "create", "late")
+    await cluster.cli(old, "bucket", "alter", "early", "--ttl", "60")
+    await cluster.cli(old, "put", "key", "1", "--bucket", "early")
+    assert "3600 s" in await cluster.cli(CURRENT, "bucket", "list")
+    unset = json.loads(await cluster.cli(CURRENT, "bucket", "alter", "early", "--gc-grace", "0", "--json"))
+    assert (unset["gc_grace_s"], unset["ttl_s"]) == (None, 60)

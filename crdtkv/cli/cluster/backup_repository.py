@@ -13,6 +13,7 @@ from crdtkv.backup.uploading import Uploaded
 from crdtkv.cli.cluster.backup_places import mib
 from crdtkv.cli.options import Json
 from crdtkv.cli.output import EXIT_NO, as_json, complain, say, table
+from crdtkv.config.buckets import values_of
 from crdtkv.errors import InvalidRequest, StorageError
 
 Keep = Annotated[
@@ -145,6 +146,6 @@ def _summary(manifest: Manifest) -> dict[str, Any]:
         "nodes": [node.node for node in manifest.nodes],
         "missing_nodes": manifest.missing_nodes,
         "bytes": sum(manifest.sizes.values()),
-        "buckets": {name: bucket.options.model_dump() for name, bucket in manifest.buckets.items()},
+        "buckets": {name: values_of(bucket.options) for name, bucket in manifest.buckets.items()},
         "omitted_buckets": manifest.omitted_buckets,
     }

@@ -24,7 +24,7 @@ from crdtkv.config.model import BucketConfig, ClusterConfig
 from crdtkv.errors import NoNodeReachable
 from crdtkv.operations.buckets import live_buckets, with_live_buckets
 from crdtkv.operations.survey import FOLLOWED_WITHIN_S, LOOK_EVERY_S, connected, in_each
-from crdtkv.ring.catalog import PAUSED
+from crdtkv.ring.catalog import GRACE, PAUSED
 
 if TYPE_CHECKING:
     from crdtkv.backup.backup_files import Backup
@@ -135,7 +135,8 @@ async def _carry_out(plan: BucketPlan, clients: dict[str, Client]) -> None:
             complain(f"pausing the conditional writes of bucket {name}: if this is interrupted, run it again")
             steps.insert(0, options | {"conditional_datacenter": PAUSED})
         for step in steps:
-            await client.alter_bucket(name, **step)
+            complete: dict[str, Any] = {GRACE: None, **step}
+            await client.alter_bucket(name, **complete)
             await _followed(clients, name, step, has_moved=True)
 
 

@@ -41,6 +41,10 @@ Decider = Annotated[
         "--conditional-datacenter", help="Data center that decides conditional writes, * for each, or paused."
     ),
 ]
+Grace = Annotated[
+    float | None,
+    typer.Option("--gc-grace", help="Seconds for which dead keys are remembered, at least 900; 0 for the default."),
+]
 
 
 def register(app: typer.Typer) -> None:
@@ -63,6 +67,7 @@ def create(
     replication_factor: Factor = None,
     elsewhere: Elsewhere = None,
     conditional_datacenter: Decider = None,
+    gc_grace: Grace = None,
     config: ConfigFile = CONFIG,
     dc: Datacenter = None,
     json_output: Json = False,
@@ -72,7 +77,7 @@ def create(
     Options have the same defaults as in the configuration file. A data center that is unreachable gets the bucket when
     it returns.
     """
-    options = _options(consistency, ttl, datacenters, replication_factor, elsewhere, conditional_datacenter)
+    options = _options(consistency, ttl, datacenters, replication_factor, elsewhere, conditional_datacenter, gc_grace)
     _show(with_client(config, dc, None, _TIMEOUT_S, lambda client: client.create_bucket(name, **options)), json_output)
 
 
@@ -82,7 +87,7 @@ def list_buckets(config: ConfigFile = CONFIG, dc: Datacenter = None, json_output
     if json_output:
         as_json([asdict(bucket) for bucket in buckets])
         return
-    columns = ["bucket", "consistency", "ttl", "data centers", "replicas", "version", "state"]
+    columns = ["bucket", "consistency", "ttl", "gc grace", "data centers", "replicas", "version", "state"]
     rows = [
         [bucket.name, *(cells[column] for column in columns[1:-1]), "changing" if bucket.pending else "ready"]
         for bucket in buckets
@@ -104,6 +109,7 @@ def alter(
     replication_factor: Factor = None,
     elsewhere: Elsewhere = None,
     conditional_datacenter: Decider = None,
+    gc_grace: Grace = None,
     wait: Wait = _WAIT_S,
     config: ConfigFile = CONFIG,
     dc: Datacenter = None,
@@ -115,7 +121,7 @@ def alter(
     bucket stays in use; the command waits for that, and exits with 0 once it is complete. If interrupted, the move
     continues.
     """
-    options = _options(consistency, ttl, datacenters, replication_factor, elsewhere, conditional_datacenter)
+    options = _options(consistency, ttl, datacenters, replication_factor, elsewhere, conditional_datacenter, gc_grace)
     bucket = with_client(config, dc, None, _TIMEOUT_S, lambda client: client.alter_bucket(name, **options))
     if options.keys() & {"datacenters", "replication_factor", "conditional_datacenter"}:
         _wait(config, name, wait)
@@ -191,6 +197,7 @@ def _options(
     factor: int | None,
     elsewhere: str | None,
     decider: str | None,
+    grace_s: float | None,
 ) -> dict[str, Any]:
     """Return the options that were given, named and valued as in the configuration file."""
     given = {
@@ -200,8 +207,9 @@ def _options(
         "replication_factor": factor,
         "elsewhere": elsewhere,
         "conditional_datacenter": decider,
+        "gc_grace_s": grace_s,
     }
-    unset = {"datacenters": ["*"], "replication_factor": 0, "conditional_datacenter": "*"}
+    unset = {"datacenters": ["*"], "replication_factor": 0, "conditional_datacenter": "*", "gc_grace_s": 0}
     return {name: None if value == unset.get(name) else value for name, value in given.items() if value is not None}
 
 
@@ -216,6 +224,7 @@ def _cells(bucket: BucketDescription) -> dict[str, str]:
     return {
         "consistency": bucket.consistency,
         "ttl": f"{bucket.ttl_s:.15g} s" if bucket.ttl_s else "none",
+        "gc grace": f"{bucket.gc_grace_s:.15g} s" if bucket.gc_grace_s else "default",
         "data centers": ", ".join(bucket.datacenters or ["all"]),
         "replicas": str(bucket.replication_factor or "default"),
         "elsewhere": bucket.elsewhere,

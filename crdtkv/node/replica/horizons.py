@@ -41,8 +41,11 @@ class Horizons:
         return self.by_bucket.get(bucket, 0)
 
     def grace_ms(self, bucket: str) -> int:
-        """Return the grace period of a bucket."""
-        return int(1000 * self._gc_grace_s)
+        """Return the grace period of a bucket. A shortened `settle_s` shortens a bucket's own in proportion."""
+        options = self._cluster.buckets.get(bucket)
+        if options is None or options.gc_grace_s is None:
+            return int(1000 * self._gc_grace_s)
+        return round(1000 * self.settle_s * max(1.0, options.gc_grace_s / SETTLE_MAX_S))
 
     def due_before_ms(self, bucket: str) -> int:
         """Return the time before which a key of a bucket must have ended for its grace period to be over."""

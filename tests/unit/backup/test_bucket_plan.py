@@ -1,16 +1,19 @@
 """What a restore does to buckets: data reaches no data center that it was kept from, and no later change is undone."""
 
+import json
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from crdtkv.backup.bucket_plan import SavedBucket, check_not_dropped, plan_buckets
+from crdtkv.backup.manifest import BucketCopy, Manifest, NodeCopy
 from crdtkv.client.bucket_description import BucketDescription
 from crdtkv.config.buckets import values_of
 from crdtkv.config.loader import load
 from crdtkv.config.model import BucketConfig
 from crdtkv.errors import InvalidRequest
+from crdtkv.ring.catalog import OPTIONS
 
 CONFIG = load(Path(__file__).parents[3] / "datacenters.yaml").model_copy(update={"buckets": {"filed": BucketConfig()}})
 IN_EU = BucketConfig(datacenters=["eu"], ttl_s=60, elsewhere="refuse")
@@ -102,3 +105,23 @@ def test_a_bucket_that_was_dropped_during_the_restore_fails_it():
     for after in ({}, {"one": replace(live(), generation=1)}):
         with pytest.raises(InvalidRequest, match="'one' was dropped during the restore"):
             check_not_dropped(["one"], {"one": live()}, after)
+
+
+def test_a_grace_period_is_restored_and_one_that_the_backup_lacks_is_a_difference():
+    hourly = BucketConfig(gc_grace_s=3600)
+    assert plan(hourly).create["one"]["gc_grace_s"] == 3600
+    assert str(SavedBucket(hourly, is_managed=True, is_known=True)) == "gc_grace_s=3600.0"
+    assert plan(BucketConfig(), live(is_managed=False, gc_grace_s=900), "filed").alter == {
+        "filed": values_of(BucketConfig())
+    }
+
+
+@pytest.mark.parametrize("grace_s", [None, 3600])
+def test_a_manifest_has_only_the_options_that_earlier_releases_accept(grace_s):
+    node = NodeCopy(node="eu-1", datacenter="eu", epoch=1, version="", made_at_s=0, files=[])
+    buckets = {"one": BucketCopy(options=BucketConfig(gc_grace_s=grace_s), is_included=True)}
+    manifest = Manifest(
+        name="a", cluster="shop", datacenters=["eu"], is_complete=True, missing_nodes=[], nodes=[node], buckets=buckets
+    )
+    assert sorted(json.loads(manifest.to_json())["buckets"]["one"]["options"]) == [*OPTIONS]
+    assert Manifest.from_json(manifest.to_json(), "") == manifest
