@@ -16,6 +16,8 @@ from crdtkv.config.model import StorageConfig
 _PROCESS = Path("/proc/self")
 #: The files with a limit. That of v1 includes the ancestors, even those that a container does not see.
 _LIMITS = {"memory.max": r"(\d+)", "memory.high": r"(\d+)", "memory.stat": r"hierarchical_memory_limit (\d+)"}
+#: The settings that a budget would override.
+_SIZES = {"entry_cache_mib", "block_cache_mib", "write_buffer_mib"}
 
 log = logging.getLogger("crdtkv.node")
 
@@ -27,7 +29,7 @@ def with_budget(storage: StorageConfig, limit_mib: int | None, nodes: int) -> St
         if limit_mib is not None and storage.memory_mib * nodes > limit_mib:
             log.warning("storage.memory_mib does not fit into the cgroup limit of %d MiB", limit_mib)
         return storage
-    if storage != StorageConfig(free_space_floor_mib=storage.free_space_floor_mib):
+    if storage.model_dump(include=_SIZES) != StorageConfig().model_dump(include=_SIZES):
         log.info("memory budget: none, because cache or memtable sizes are configured")
         return storage
     if limit_mib is None:

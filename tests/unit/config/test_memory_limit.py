@@ -63,6 +63,7 @@ def test_a_system_without_control_groups_has_no_limit(tmp_path):
         ({}, None, 1, None, False),
         ({}, 2048, 1, 1024, False),
         ({"free_space_floor_mib": 0}, 6000, 3, 1000, False),
+        ({"erase_within_s": 3600}, 6000, 3, 1000, False),
         ({}, 400, 1, 256, False),
         ({}, 2048, 9, 256, True),
         ({"memory_mib": 1800}, 2048, 1, 1800, False),
