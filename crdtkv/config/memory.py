@@ -30,7 +30,7 @@ SHARES: Final = {
     "remote_bytes": (4, 2, 64 * MIB),  # of remote quorums, and of forwarded requests
     "bus_bytes": (4, 2, 32 * MIB),  # of direct messages, and of streams
     "proposal_bytes": (4, 1, 64 * MIB),
-    "outbox_bytes": (12, 1, 1 << 62),
+    "outbox_bytes": (12, 1, 256 * MIB),
     "hints": (3, 256, 1 << 62),
     "watch_log_keys": (2, 256, 1 << 62),
     "watch_prefix_bytes": (2, 2, 64 * MIB),  # of polls that wait for a change, and for a later step

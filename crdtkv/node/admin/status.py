@@ -111,7 +111,7 @@ def status_of(parts: Parts, config: ClusterConfig, requests_waiting: int, starte
         "outbox_rows": len(parts.outbox),
         # Deprecated in favor of `is_complete` in `lag`.
         "outbox_dropped": any(parts.marks.kind(peer) is not None for peer in lags),
-        "outbox_too_large": [repr(parse_identity(identity_in(key))) for key in parts.outbox.set_aside_keys[:10]],
+        "outbox_too_large": [repr(parse_identity(identity_in(key))) for key in parts.outbox.set_aside_keys(10)],
         "comparing": parts.anti_entropy.full_comparisons,
         "copying": parts.anti_entropy.shards_to_copy,
         "comparing_elsewhere": parts.geo_anti_entropy.snapshot,

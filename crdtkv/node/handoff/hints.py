@@ -13,6 +13,7 @@ an anti-entropy session; an entry is refused, because it may be the only copy. O
 replica any more is replaced by one for each home replica, also if there is no room for more.
 """
 
+from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from itertools import islice
 from typing import NamedTuple
@@ -24,6 +25,8 @@ from crdtkv.storage import rows
 from crdtkv.storage.store import Store, scan_all
 
 _TARGETS_MAX = 64
+#: Hints that are stored within this time count as equally old.
+_SAME_AGE_S = 1.0
 #: The first byte of a row: what it holds.
 REFERENCE, _ENTRY, _UNSENT = b"\0", b"\1", b"\2"
 
@@ -66,6 +69,30 @@ class _Row:
         self.version = version
 
 
+class _Totals:
+    """The bytes and ages of one target's hints, so that a status need not walk them."""
+
+    def __init__(self) -> None:
+        self.size_bytes = 0
+        #: The number of hints by `kept_at`, ascending. A `dict` finds its first key only past all deleted ones.
+        self.ages: OrderedDict[float, int] = OrderedDict()
+
+    def add(self, size: int, now: float) -> float:
+        """Count a new hint; return its `kept_at`."""
+        latest = next(reversed(self.ages), now)
+        kept_at = latest if now - latest < _SAME_AGE_S else now
+        self.ages[kept_at] = self.ages.get(kept_at, 0) + 1
+        self.size_bytes += size
+        return kept_at
+
+    def remove(self, row: _Row) -> None:
+        """Stop counting a hint."""
+        self.size_bytes -= row.size
+        self.ages[row.kept_at] -= 1
+        if not self.ages[row.kept_at]:
+            del self.ages[row.kept_at]
+
+
 class Hints:
     """The hints of one node. Times are the caller's monotonic seconds."""
 
@@ -75,6 +102,8 @@ class Hints:
         self._rows_max = rows_max
         self._bytes_max = bytes_max
         self._of: dict[str, dict[bytes, _Row]] = {}
+        self._totals: dict[str, _Totals] = {}
+        self._bucket_counts: dict[bytes, int] = {}
         self._count = 0
         self._bytes = 0
         self._versions = 0
@@ -115,12 +144,16 @@ class Hints:
 
     def waiting_for(self, target: str) -> Waiting:
         """Return the size and age of the hints of a target, which must have some."""
-        kept = self._of.get(target, {})
-        return Waiting(len(kept), sum(row.size for row in kept.values()), min(row.kept_at for row in kept.values()))
+        totals = self._totals[target]
+        return Waiting(len(self._of[target]), totals.size_bytes, next(iter(totals.ages)))
 
     def has(self, storage_key: bytes) -> bool:
         """Return whether any hint for a key is stored."""
         return any(storage_key in kept for kept in self._of.values())
+
+    def has_bucket(self, bucket: bytes) -> bool:
+        """Return whether any hint for a key of a bucket is stored."""
+        return bucket in self._bucket_counts
 
     def of_buckets(self, buckets: frozenset[bytes]) -> list[Hint]:
         """Return the hints of some buckets, without their entries."""
@@ -173,6 +206,7 @@ class Hints:
                 self._note(storage_key, target, len(content), now)
             else:
                 self._bytes += len(content) - row.size
+                self._totals[target].size_bytes += len(content) - row.size
                 row.size = len(content)
                 self._changed(row)
 
@@ -214,9 +248,12 @@ class Hints:
             self.on_departure(hint.storage_key)
         self._count -= 1
         self._bytes -= row.size
+        self._totals[hint.target].remove(row)
+        self._count_in_bucket(hint.storage_key, -1)
         del self._of[hint.target][hint.storage_key]
         if not self._of[hint.target]:
             del self._of[hint.target]
+            del self._totals[hint.target]
         return True
 
     def postpone(self, hint: Hint) -> None:
@@ -240,9 +277,17 @@ class Hints:
 
     def _note(self, storage_key: bytes, target: str, size: int, now: float) -> None:
         self._versions += 1
-        self._of.setdefault(target, {})[storage_key] = _Row(now, size, self._versions)
+        if target not in self._of:
+            self._of[target], self._totals[target] = {}, _Totals()
+        self._of[target][storage_key] = _Row(self._totals[target].add(size, now), size, self._versions)
+        self._count_in_bucket(storage_key, 1)
         self._count += 1
         self._bytes += size
+
+    def _count_in_bucket(self, storage_key: bytes, by: int) -> None:
+        bucket = bucket_in(storage_key)
+        if count := self._bucket_counts.pop(bucket, 0) + by:
+            self._bucket_counts[bucket] = count
 
     def _changed(self, row: _Row) -> None:
         self._versions += 1

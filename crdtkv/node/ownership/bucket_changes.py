@@ -217,7 +217,7 @@ class BucketChanges(Scheduled):
             is_deciding = not is_paused(definition, cluster.datacenter, cluster.datacenters)
             if not is_deciding and self._store.scan(proposals + b"\0", proposals + b"\1", 1):
                 return False  # an open proposal may still be decided
-            return not self._has_earlier_calls(name, "round") and not self._hints.of_buckets(frozenset([name.encode()]))
+            return not self._has_earlier_calls(name, "round") and not self._hints.has_bucket(name.encode())
         if not have_settled(definition, targets):
             return False
         if self._begin(name, "round", state):

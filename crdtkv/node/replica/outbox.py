@@ -13,9 +13,13 @@ Numbers are never reused, also not after a crash: they are reserved in blocks, d
 Bound: at `rows_max` rows, or `bytes_max` of memory, the outbox gives up on the data center that has confirmed least: it
 marks that one for a comparison (`comparison_marks`), durably, and drops what only that one has not confirmed, the
 oldest rows first. So the rows of other data centers stay, and the newest ones of all.
+
+Rows are linked in the order of their numbers, and each data center has its positions in that list. So nothing that runs
+periodically depends on the number of rows.
 """
 
 from collections.abc import Callable, Iterable, Sequence
+from functools import lru_cache
 from itertools import islice
 
 from crdtkv.node.replica.comparison_marks import GIVE, ComparisonMarks
@@ -28,11 +32,13 @@ _LOOKED_AT = 4
 #: The most rows of a full outbox that are given up at a time.
 _GIVEN_UP_MAX = 10_000
 #: The memory of a row beyond its key.
-ROW_BYTES = 600
+ROW_BYTES = 500
 #: By how often a row was lost: how much longer it waits to be sent again. A full data center declines it every time.
 _RESEND_PAUSES_S = (0.0, 0.0, 0.0, 5.0, 15.0, 30.0, 60.0, 120.0, 300.0)
 #: Up to so many unconfirmed rows do not wait: they cost little, and a rewound stream skips several messages in a row.
 FEW_ROWS = 512
+#: How many rows one search for lost ones looks at.
+SEARCHED_ROWS = 16_384
 
 
 class OutboxRow:
@@ -41,15 +47,62 @@ class OutboxRow:
     Unless it `is_sent_once`, a confirmation may be of an earlier message.
     """
 
-    __slots__ = ("is_sent_once", "losses", "recorded_at", "sent_at", "storage_key", "waiting_for")
+    __slots__ = (
+        "is_sent_once",
+        "losses",
+        "newer",
+        "older",
+        "outbox_seq",
+        "recorded_at",
+        "sent_at",
+        "storage_key",
+        "waiting_for",
+    )
 
-    def __init__(self, storage_key: bytes, recorded_at: float, waiting_for: set[str]) -> None:
+    def __init__(self, outbox_seq: int, storage_key: bytes, recorded_at: float, waiting_for: tuple[str, ...]) -> None:
+        self.outbox_seq = outbox_seq
         self.storage_key = storage_key
         self.recorded_at = recorded_at
         self.sent_at: float | None = None
         self.is_sent_once = False
         self.losses = 0
         self.waiting_for = waiting_for
+        self.older: OutboxRow | None = None
+        self.newer: OutboxRow | None = None
+
+
+class _Unconfirmed:
+    """The rows that wait for one data center."""
+
+    def __init__(self, datacenter: str) -> None:
+        self.datacenter = datacenter
+        self.count = 0
+        self.oldest: OutboxRow | None = None
+        #: Where the search for lost rows continues; None if it starts over.
+        self.unsearched: OutboxRow | None = None
+
+    def add(self, row: OutboxRow) -> None:
+        """Count the newest row."""
+        self.count += 1
+        if self.oldest is None:
+            self.oldest = row
+
+    def remove(self, row: OutboxRow) -> None:
+        """Stop counting a row that is still linked. `oldest` passes each row of the outbox at most once."""
+        self.count -= 1
+        if not self.count:
+            self.oldest = self.unsearched = None
+        elif row is self.oldest:
+            newer = row.newer
+            while newer is not None and self.datacenter not in newer.waiting_for:
+                newer = newer.newer
+            self.oldest = newer
+
+
+@lru_cache(maxsize=1024)
+def _without(datacenters: tuple[str, ...], datacenter: str) -> tuple[str, ...]:
+    """Return the other data centers; cached, so that rows share the tuple."""
+    return tuple([name for name in datacenters if name != datacenter])
 
 
 class Outbox:
@@ -61,7 +114,7 @@ class Outbox:
         marks: ComparisonMarks,
         rows_max: int,
         now: float,
-        holders: Callable[[bytes], Sequence[str]] | None = None,
+        holders: Callable[[bytes], tuple[str, ...]] | None = None,
         bytes_max: int = 1 << 62,
     ) -> None:
         """Load the stored rows; `marks` knows the other data centers, `holders` returns those that hold a storage key.
@@ -75,7 +128,10 @@ class Outbox:
         self._rows_max = rows_max
         self._bytes_max = bytes_max
         self._bytes = 0
-        self._unconfirmed = dict.fromkeys(self._peers, 0)
+        #: How often rows were dropped at the bound.
+        self.overflows = 0
+        self._unconfirmed = {datacenter: _Unconfirmed(datacenter) for datacenter in self._peers}
+        self._last: OutboxRow | None = None
         self._rows: dict[int, OutboxRow] = {}
         self._newest: dict[bytes, int] = {}
         self._queued: dict[int, None] = {}
@@ -95,23 +151,21 @@ class Outbox:
         comparison.
         """
         for gone in [datacenter for datacenter in self._unconfirmed if datacenter not in peers]:
-            for outbox_seq, row in list(self._rows.items()):
-                if gone in row.waiting_for:
-                    self._confirmed(outbox_seq, row, gone)
+            self._drop_oldest(gone, len(self._rows))
             del self._unconfirmed[gone]
         self._peers = tuple(peers)
         for datacenter in peers:
-            self._unconfirmed.setdefault(datacenter, 0)
+            self._unconfirmed.setdefault(datacenter, _Unconfirmed(datacenter))
 
     def follow_buckets(self) -> None:
         """Stop waiting for data centers that no longer get a row's key, and queue withheld rows again."""
         for outbox_seq, row in list(self._rows.items()):
-            for gone in sorted(row.waiting_for.difference(self._holders(row.storage_key))):
-                self._confirmed(outbox_seq, row, gone)
+            for gone in sorted(set(row.waiting_for).difference(self._holders(row.storage_key))):
+                self._confirmed(row, gone)
             if row.waiting_for and row.sent_at is None and outbox_seq not in self._aside:
                 self._queued[outbox_seq] = None
 
-    def _every_peer(self, _: bytes) -> Sequence[str]:
+    def _every_peer(self, _: bytes) -> tuple[str, ...]:
         return self._peers
 
     @property
@@ -198,10 +252,9 @@ class Outbox:
         self.withhold(outbox_seq)
         self._aside[outbox_seq] = None
 
-    @property
-    def set_aside_keys(self) -> list[bytes]:
-        """The storage keys of the rows that were set aside."""
-        return [self._rows[outbox_seq].storage_key for outbox_seq in self._aside]
+    def set_aside_keys(self, limit: int) -> list[bytes]:
+        """Return the storage keys of the first rows that were set aside."""
+        return [self._rows[outbox_seq].storage_key for outbox_seq in islice(self._aside, limit)]
 
     def confirm(self, datacenter: str, outbox_seqs: Iterable[int]) -> float | None:
         """Note that a data center has these rows durably; delete rows that all data centers have confirmed.
@@ -213,35 +266,39 @@ class Outbox:
             row = self._rows.get(outbox_seq)
             if row is not None and row.sent_at is not None and datacenter in row.waiting_for:
                 sent_at = row.sent_at if row.is_sent_once else None
-                self._confirmed(outbox_seq, row, datacenter)
+                self._confirmed(row, datacenter)
         return sent_at
 
     def republish_lost(self, datacenter: str, sent_before: float) -> int:
         """Queue rows again that `datacenter` has not confirmed and that were sent before a time; return their number.
 
-        To be called when the data center's consumer has no undelivered messages.
+        To be called when the data center's consumer has no undelivered messages. A call looks at `SEARCHED_ROWS`, and
+        the next one continues behind them.
         """
-        are_few = self._unconfirmed.get(datacenter, 0) <= FEW_ROWS
-        lost = [
-            outbox_seq
-            for outbox_seq, row in self._rows.items()
-            if row.sent_at is not None
-            and row.sent_at + _RESEND_PAUSES_S[0 if are_few else row.losses] < sent_before
-            and datacenter in row.waiting_for
-            and outbox_seq not in self._queued
-        ]
-        for outbox_seq in lost:
-            row = self._rows[outbox_seq]
-            row.losses = min(row.losses + 1, len(_RESEND_PAUSES_S) - 1)
-        self.give_back(lost)
-        return len(lost)
+        unconfirmed = self._unconfirmed.get(datacenter)
+        if unconfirmed is None:
+            return 0
+        are_few, queued = unconfirmed.count <= FEW_ROWS, len(self._queued)
+        row = unconfirmed.unsearched or unconfirmed.oldest
+        for _ in range(SEARCHED_ROWS):
+            if row is None:
+                break
+            if (
+                row.sent_at is not None
+                and row.sent_at + _RESEND_PAUSES_S[0 if are_few else row.losses] < sent_before
+                and datacenter in row.waiting_for
+                and row.outbox_seq not in self._queued
+            ):
+                row.losses = min(row.losses + 1, len(_RESEND_PAUSES_S) - 1)
+                self._queued[row.outbox_seq] = None
+            row = row.newer
+        unconfirmed.unsearched = row
+        return len(self._queued) - queued
 
     def lag(self, datacenter: str, now: float) -> tuple[int, float]:
         """Return the number of rows that a data center has not confirmed, and the age of the oldest in seconds."""
-        if not self._unconfirmed[datacenter]:
-            return 0, 0.0
-        waiting = [row.recorded_at for row in self._rows.values() if datacenter in row.waiting_for]
-        return len(waiting), now - min(waiting)
+        unconfirmed = self._unconfirmed[datacenter]
+        return unconfirmed.count, 0.0 if unconfirmed.oldest is None else now - unconfirmed.oldest.recorded_at
 
     def _load(self, now: float) -> None:
         for row, storage_key in scan_all(self._store, *rows.OUTBOX_RANGE):
@@ -252,9 +309,12 @@ class Outbox:
             self._add(rows.outbox_seq_in(row), storage_key, now).sent_at = now
 
     def _add(self, outbox_seq: int, storage_key: bytes, now: float) -> OutboxRow:
-        row = self._rows[outbox_seq] = OutboxRow(storage_key, now, set(self._holders(storage_key)))
+        row = self._rows[outbox_seq] = OutboxRow(outbox_seq, storage_key, now, self._holders(storage_key))
+        if self._last is not None:
+            self._last.newer = row
+        row.older, self._last = self._last, row
         for datacenter in row.waiting_for:
-            self._unconfirmed[datacenter] += 1
+            self._unconfirmed[datacenter].add(row)
         self._bytes += ROW_BYTES + len(storage_key)
         self._newest[storage_key] = outbox_seq
         self._queued[outbox_seq] = None
@@ -262,36 +322,48 @@ class Outbox:
 
     def _give_up(self) -> None:
         """Drop the oldest rows of the data center that has confirmed least, and mark it for a comparison."""
-        last = max(self._peers, key=lambda datacenter: self._unconfirmed[datacenter])
+        last = max(self._peers, key=lambda datacenter: self._unconfirmed[datacenter].count)
         self._marks.set(last, GIVE)
+        self.overflows += 1
         too_many = len(self._rows) - self._rows_max + 1
         limit = max(1, too_many, min(min(len(self._rows), self._rows_max) // 10, _GIVEN_UP_MAX))
-        oldest: list[tuple[int, OutboxRow]] = []
-        for outbox_seq, row in self._rows.items():
-            if last in row.waiting_for:
-                oldest.append((outbox_seq, row))
-                if len(oldest) >= limit:
-                    break
-        for outbox_seq, row in oldest:
-            self._confirmed(outbox_seq, row, last)
+        self._drop_oldest(last, limit)
 
-    def _confirmed(self, outbox_seq: int, row: OutboxRow, datacenter: str) -> None:
+    def _drop_oldest(self, datacenter: str, limit: int) -> None:
+        unconfirmed = self._unconfirmed[datacenter]
+        for _ in range(min(limit, unconfirmed.count)):
+            assert unconfirmed.oldest is not None
+            self._confirmed(unconfirmed.oldest, datacenter)
+
+    def _confirmed(self, row: OutboxRow, datacenter: str) -> None:
         """Note that a row does not wait for a data center any more."""
-        row.waiting_for.discard(datacenter)
-        self._unconfirmed[datacenter] -= 1
+        row.waiting_for = _without(row.waiting_for, datacenter)
+        self._unconfirmed[datacenter].remove(row)
         if not row.waiting_for:
-            self._forget(outbox_seq)
+            self._forget(row.outbox_seq)
 
     def _forget(self, outbox_seq: int) -> None:
         row = self._rows.pop(outbox_seq)
         self._bytes -= ROW_BYTES + len(row.storage_key)
         for datacenter in row.waiting_for:
-            self._unconfirmed[datacenter] -= 1
+            self._unconfirmed[datacenter].remove(row)
+        self._unlink(row)
         self._queued.pop(outbox_seq, None)
         self._aside.pop(outbox_seq, None)
         if self._newest.get(row.storage_key) == outbox_seq:
             del self._newest[row.storage_key]
         self._store.delete(rows.outbox_row(outbox_seq))
+
+    def _unlink(self, row: OutboxRow) -> None:
+        if row.older is not None:
+            row.older.newer = row.newer
+        if row.newer is not None:
+            row.newer.older = row.older
+        else:
+            self._last = row.older
+        for unconfirmed in self._unconfirmed.values():
+            if unconfirmed.unsearched is row:
+                unconfirmed.unsearched = row.newer
 
     def _take_number(self) -> int:
         if self._next_number >= self._reserved:

@@ -266,3 +266,7 @@ def test_an_outbox_far_above_a_new_budget_shrinks_over_many_writes():
         outbox.record(b"new %036d" % number, 0.0)
         sizes.append(len(outbox))
     assert (sizes[0] > 1500, sizes[-1] <= 101) == (True, True)
+
+
+def test_the_outbox_is_bounded_in_bytes_without_a_budget():
+    assert OneNode().core.parts.outbox._bytes_max == 256 << 20

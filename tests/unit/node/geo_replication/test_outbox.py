@@ -6,7 +6,7 @@ from random import Random
 import pytest
 
 from crdtkv.node.replica.comparison_marks import EXCHANGE, GIVE, ComparisonMarks
-from crdtkv.node.replica.outbox import Outbox
+from crdtkv.node.replica.outbox import SEARCHED_ROWS, Outbox
 from crdtkv.storage import rows
 from crdtkv.storage.memory import MemoryStore
 
@@ -409,7 +409,7 @@ def test_the_lag_counts_what_is_in_the_rows_after_any_history(store: MemoryStore
                 outbox.confirm(random.choice(PEERS), random.sample(range(1, 2_000), 300))
         for peer in PEERS:
             waiting = sum(peer in row.waiting_for for row in outbox._rows.values())
-            assert outbox.lag(peer, now=3.0)[0] == outbox._unconfirmed[peer] == waiting
+            assert outbox.lag(peer, now=3.0)[0] == waiting
 
 
 # Marks.
@@ -455,3 +455,16 @@ def test_a_row_that_was_not_sent_when_a_data_center_was_added_is_replaced_by_the
     outbox.record(b"k", 1.0)
     assert outbox.lag("ap", 1.0)[0] == 1
     assert len(outbox) == 1
+
+
+def test_the_search_for_lost_rows_continues_where_it_stopped_also_if_those_rows_are_gone(store):
+    count = SEARCHED_ROWS + 10
+    outbox = outbox_on(store, rows_max=count)
+    for number in range(count):
+        outbox.record(b"%d" % number, 0.0)
+    numbers = [outbox_seq for outbox_seq, _ in outbox.next_batch(count, 1.0)]
+    assert outbox.republish_lost("us", 0.0) == 0
+    for number in (SEARCHED_ROWS, SEARCHED_ROWS + 1):
+        outbox.abandon(b"%d" % number)
+    assert [outbox.republish_lost("us", 2.0) for _ in range(3)] == [8, SEARCHED_ROWS, 0]
+    assert [outbox_seq for outbox_seq, _ in outbox.next_batch(count, 3.0)] == numbers[-8:] + numbers[:-10]

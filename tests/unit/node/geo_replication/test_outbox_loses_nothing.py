@@ -41,6 +41,9 @@ class World:
         getattr(self, act)(choice)
         assert len(self.outbox) <= self.rows_max
         self.check_that_nothing_is_forgotten()
+        for peer in PEERS:
+            ages = [self.now - row.recorded_at for row in self.outbox._rows.values() if peer in row.waiting_for]
+            assert self.outbox.lag(peer, self.now) == (len(ages), max(ages, default=0.0))
 
     def check_that_nothing_is_forgotten(self) -> None:
         """Whatever a data center does not know has its row in the store, or that data center is marked."""

@@ -104,3 +104,18 @@ def test_the_bytes_of_entries_are_bounded_too() -> None:
     waiting = keeper.hints.waiting_for("b")
     assert waiting.rows == 1
     assert 1_500 < waiting.size_bytes < 2_000
+
+
+def test_size_age_and_buckets_follow_hints_that_grow_are_postponed_and_are_delivered(keeper):
+    hints = keeper.hints
+    hints.store(KEY, ["b"], entry(b"v"), is_unsent=False, now=10.0)
+    hints.add_ref(OTHER, "b", now=20.0)
+    hints.store(KEY, ["b"], entry(b"w", actor="c"), is_unsent=False, now=30.0)
+    older, newer = hints.first("b", 2)
+    hints.postpone(older)
+    assert hints.waiting_for("b") == (2, len(older.entry) + 2, 10.0)
+    hints.delivered(older)
+    assert hints.waiting_for("b") == (1, 1, 20.0)
+    assert (hints.has_bucket(b"default"), hints.has_bucket(b"other")) == (True, False)
+    hints.delivered(newer)
+    assert not hints.has_bucket(b"default")
