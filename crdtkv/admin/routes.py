@@ -3,7 +3,8 @@
 The probes need no credential; `http_access` decides who may see the others.
 
 `/healthz` shows that the process runs its loop. `/readyz` shows that this node can serve, even if the cluster is not
-whole: a load balancer must keep the survivors.
+whole: a load balancer must keep the survivors. It must also keep nodes with full disks: replicas tend to fill together,
+and clients have to reach them in order to delete.
 """
 
 import json
@@ -65,7 +66,7 @@ def why_not_ready(core: NodeCore, was_ready: bool = False) -> str | None:  # noq
     if health.is_being_filled or core.topology.is_leaving:
         change = "removed" if core.topology.is_leaving else "filled by the others"
         return f"the data center is being {change}: reads are refused"
-    return None if health.has_disk_space else "the disk is almost full: writes are refused"
+    return None
 
 
 class _Unauthorized(HTTPException):

@@ -10,6 +10,7 @@ import pytest
 from crdtkv.admin.recorder import Recorder
 from crdtkv.admin.routes import application, why_not_ready
 from crdtkv.admin.startup_probes import answering_probes
+from crdtkv.node.kernel.events import DiskSpace
 from crdtkv.security.operator_tokens import write_tokens
 from tests.unit.node.several_nodes import Cluster, config
 
@@ -90,3 +91,9 @@ async def test_a_ready_node_stays_ready_when_a_peer_dies_soon_after_the_start():
     assert (await fetch(app, "/readyz", b""))[0] == 200
     cluster.stop("eu-5")
     assert (await fetch(app, "/readyz", b""))[0] == 200
+
+
+def test_a_full_node_stays_ready_so_that_clients_can_reach_it_to_delete():
+    cluster = Cluster(config(3))
+    cluster.handle("eu-1", DiskSpace(False))
+    assert why_not_ready(cluster.cores["eu-1"], was_ready=True) is None
