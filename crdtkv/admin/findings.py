@@ -7,6 +7,7 @@ fields.
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, NamedTuple, TypeVar
 
+from crdtkv.admin.backlog_findings import behind, filling_disks, uncollected
 from crdtkv.admin.bucket_findings import disagreements
 
 K = TypeVar("K")
@@ -204,18 +205,6 @@ def _not_serving(statuses: Statuses) -> Iterator[str]:
         )
 
 
-def _tombstones_waiting(statuses: Statuses) -> list[str]:
-    """Return for which nodes, or data centers without an answer, tombstones wait, over all collectors."""
-    waiting: dict[str, int] = {}
-    for _, _, node in answering(statuses):
-        for who, count in node.get("tombstones", {}).get("waiting_for", {}).items():
-            waiting[who] = waiting.get(who, 0) + count
-    return [
-        f"{count:,} tombstones are waiting for {who}: they cannot be collected without its confirmation"
-        for who, count in sorted(waiting.items())
-    ]
-
-
 def _taken_over(statuses: Statuses) -> list[str]:
     names = {name for _, _, node in answering(statuses) for name in node.get("taken_over", ())}
     return [
@@ -318,7 +307,9 @@ URGENT: dict[str, Examine] = {
 OTHERS: dict[str, Examine] = {
     "NATS is configured correctly": _bus_warnings,
     "all disks are confirmed as current": _unconfirmed_disks,
-    "tombstones are collected": _tombstones_waiting,
+    "tombstones are collected": lambda statuses: uncollected(answering(statuses)),
+    "background work keeps up": lambda statuses: behind(answering(statuses)),
+    "no disk is about to fill": lambda statuses: filling_disks(answering(statuses)),
     "no node is away for long": _taken_over,
     "key indexes are complete": _indexing,
     "all nodes count": _learning,

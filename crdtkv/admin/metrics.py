@@ -5,6 +5,7 @@ the time of a request, so nothing on the request path depends on Prometheus. All
 bytes.
 """
 
+import math
 from collections.abc import Iterable, Iterator
 from typing import Any
 
@@ -115,6 +116,12 @@ BUCKET_GAUGES = {
     "bytes": "Estimated size of the entries on this node, tombstones included, before compression",
     "share": "The share of the bucket that this node stores: divide the sum of keys or bytes by the sum of this",
 }
+#: By the field of a backlog: the name of its metric, and the help text.
+BACKLOG_GAUGES = {
+    "items": ("items", "What a background process has still to do, in its own unit"),
+    "age_s": ("age_seconds", "How long the oldest item of a background process has waited"),
+    "is_behind": ("behind", "1 while the oldest item of a background process is overdue, or the process has stalled"),
+}
 
 
 class NodeCollector(Collector):
@@ -184,6 +191,8 @@ class NodeCollector(Collector):
             usual.add_metric([node], latency["usual_ms"] / 1e3)
         yield usual
         yield from _of_buckets(status.get("bucket_figures", {}))
+        yield from _of_backlogs(status["backlogs"])
+        full_in_s = status.get("disk_full_in_s")
         incomplete = sum(not lag["is_complete"] for lag in status["lag"].values())
         for name, help_text, value in (
             ("uptime_seconds", "Time since the node started", status["uptime_s"]),
@@ -215,6 +224,11 @@ class NodeCollector(Collector):
                 status["former_shards"],
             ),
             ("disk_space_sufficient", "0 while writes are refused for lack of disk space", status["disk_space"]),
+            (
+                "disk_full_in_seconds",
+                "When writes will be refused if the disk goes on filling; +Inf if that is not foreseeable",
+                math.inf if full_in_s is None else full_in_s,
+            ),
             *self._figures,
         ):
             yield GaugeMetricFamily(f"crdtkv_{name}", help_text, value=float(value))
@@ -229,6 +243,14 @@ def _of_buckets(buckets: dict[str, dict[str, float]]) -> Iterator[Metric]:
         for bucket, figures in buckets.items():
             if name in figures:
                 family.add_metric([bucket], figures[name])
+        yield family
+
+
+def _of_backlogs(backlogs: dict[str, dict[str, Any]]) -> Iterator[Metric]:
+    for field, (name, help_text) in BACKLOG_GAUGES.items():
+        family = GaugeMetricFamily(f"crdtkv_backlog_{name}", help_text, labels=["process"])
+        for process, backlog in backlogs.items():
+            family.add_metric([process], float(backlog[field]))
         yield family
 
 

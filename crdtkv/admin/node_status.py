@@ -43,6 +43,15 @@ class Tombstones(_Checked):
     waiting_for: dict[Text, Whole] = {}
 
 
+class Backlog(_Checked):
+    """What a background process has still to do, and the age of its oldest item."""
+
+    items: Whole = 0
+    unit: Text = ""
+    age_s: Number = 0.0
+    is_behind: bool = False
+
+
 class Comparison(_Checked):
     """Anti-entropy with another data center: the shards `left` by node, and the age of the oldest comparison."""
 
@@ -199,6 +208,8 @@ class NodeStatus(_Checked):
     unreached_datacenters: Texts = []
     disk_space: bool = True
     disk_used_percent: Whole = 0
+    disk_full_in_s: Number | None = None
+    backlogs: dict[Text, Backlog] = {}
     commit_ms: Number = 0.0
     calls_in_flight: Whole = 0
     requests_waiting: Whole = 0

@@ -98,7 +98,7 @@ class DirectoryDisk:
 
     def status(self, core: NodeCore) -> dict[str, Any]:
         """See `Disk`."""
-        return {"erasure": self._erasure.snapshot(core)}
+        return {"erasure": self._erasure.snapshot(core), "backlogs": self._erasure.compacting.backlogs(core)}
 
     async def recover(self) -> None:
         """See `Disk`."""

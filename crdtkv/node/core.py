@@ -12,6 +12,7 @@ from random import Random
 from typing import Any
 
 from crdtkv.errors import CrdtkvError
+from crdtkv.node.admin.backlogs import Backlogs
 from crdtkv.node.admin.requests import OperatorRequests
 from crdtkv.node.admin.status import Health, health_of, status_of
 from crdtkv.node.assembly import NodeSettings, assemble
@@ -92,6 +93,7 @@ class NodeCore:
         #: Returns the status fields that only the host knows.
         self.host_status: Callable[[], dict[str, Any]] = dict
         self.parts = parts = assemble(settings, store, random, now, gauge)
+        self._backlogs = Backlogs(parts)
         operator = OperatorRequests(parts, settings.config, self.status)
         from_client: dict[type, Callable[[Peer, Any], None]] = {
             GetRequest: parts.coordinator.get,
@@ -227,6 +229,7 @@ class NodeCore:
             parts.enrollment.follow_incarnation()  # a scheduled part may have found the loss
             parts.membership.new_incarnation(effects.new_incarnation)
         parts.bus.take_answers()
+        self._backlogs.sample_if_due()
         parts.summaries.save()
         parts.replica.entries.remnants.save(parts.kernel.step.now.wall_ms)
         parts.continuity.run_due()
@@ -247,11 +250,9 @@ class NodeCore:
 
     def status(self) -> dict[str, Any]:
         """Return the status of this node; the content of `StatusReply`."""
-        return (
-            status_of(self.parts, self._config, len(self.admission), self.started_s)
-            | self.parts.enrollment.snapshot
-            | self.host_status()
-        )
+        own, of_host = status_of(self.parts, self._config, len(self.admission), self.started_s), self.host_status()
+        backlogs = self._backlogs.snapshot(own["tombstones"]) | of_host.get("backlogs", {})
+        return own | self.parts.enrollment.snapshot | of_host | {"backlogs": backlogs}
 
     def _withdraw(self) -> None:
         """Take the requests whose callers have gone out of every queue."""

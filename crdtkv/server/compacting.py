@@ -23,6 +23,7 @@ from typing import Any, TypeVar
 
 from crdtkv.config.model import StorageConfig
 from crdtkv.errors import StorageError
+from crdtkv.node.admin.backlogs import backlog
 from crdtkv.node.core import NodeCore
 from crdtkv.storage import blob_policy, rows
 from crdtkv.storage.rocks import RocksStore
@@ -36,6 +37,8 @@ PAGE_PAUSE_S = 0.002
 LOOK_AGAIN_S = 0.05
 #: So many rounds in a row may free no file, because flushes shift the share that RocksDB picks.
 IDLE_ROUNDS_MAX = 3
+#: Erasure is behind after this share of its deadline, which leaves an operator time to act.
+BEHIND_AT = 0.75
 #: `rows.ERASURE`: since when the values of an unfinished pass wait, and the last blob file of its third step; else 0.
 _PROGRESS = struct.Struct(">QQ")
 
@@ -62,6 +65,8 @@ class Compacting:
         self._has_history = self._is_new and store.figures()["sst_bytes"] > 0
         self._ended_s, self._took_s = -math.inf, 0.0
         self._is_running = False
+        #: When the garbage in blob files was last seen within its share, monotonic.
+        self._garbage_low_s = time.monotonic()
         #: Why the last pass has failed; empty if it has not.
         self.problem = ""
 
@@ -74,6 +79,16 @@ class Compacting:
             "deadline_s": self._config.erase_within_s or None,
             "is_running": self._is_running,
             "problem": self.problem,
+        }
+
+    def backlogs(self, core: NodeCore) -> dict[str, dict[str, Any]]:
+        """Return the backlogs of the files. Only writes collect blob garbage, so only erasure has a deadline."""
+        age_s, excess_bytes = self._age_s(core) or 0.0, self._excess_garbage()
+        is_behind = 0 < BEHIND_AT * self._config.erase_within_s < age_s
+        excess_s = time.monotonic() - self._garbage_low_s if excess_bytes else 0.0
+        return {
+            "erasure": backlog(self.snapshot(core)["pending_bytes"], "bytes", age_s, is_behind),
+            "blob_garbage": backlog(excess_bytes, "bytes", excess_s, is_behind=False),
         }
 
     def is_urgent(self, core: NodeCore) -> bool:
@@ -130,6 +145,8 @@ class Compacting:
     def _look(self, core: NodeCore) -> bool:
         """Save the count of dropped bytes; return whether a pass is due."""
         entries = core.parts.replica.entries
+        if not self._excess_garbage():
+            self._garbage_low_s = time.monotonic()
         if self._is_new:
             entries.remnants.are_new |= self._has_history  # earlier releases kept no record
             entries.remnants.save(core.parts.kernel.step.now.wall_ms)
@@ -145,6 +162,10 @@ class Compacting:
             return paused_s >= (RETRY_S if self.problem else 0) + min(pause_s, PAUSE_S)
         is_wanted = self._since_ms > 0 or blob_policy.should_compact(self._store.figures(), dropped_bytes)
         return is_wanted and paused_s >= max(pause_s, PAUSE_S)
+
+    def _excess_garbage(self) -> int:
+        figures = self._store.figures()
+        return max(0, figures["blob_garbage_bytes"] - int(blob_policy.START_AT * figures["blob_bytes"]))
 
     def _dropped_bytes(self, core: NodeCore) -> int:
         return core.parts.replica.entries.dropped_bytes - self._freed_until

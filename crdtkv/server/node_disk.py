@@ -52,6 +52,8 @@ class NodeDisk:
         self._boot = _present_boot()
         self.marker = RunMarker(data, owner.node, self._boot)
         self._starts_remembered = 0
+        #: The space left for writes once the blob garbage is collected, as `watch_space` has last measured it.
+        self.headroom_bytes = 0
 
     def establish(self) -> None:
         """Check the owner of this disk, and whether it has lost anything; count this start.
@@ -126,7 +128,9 @@ class NodeDisk:
         """Regulate garbage collection, and report whether the disk has space for writes; runs until cancelled."""
         told = DiskSpace(True)
         while True:
-            space = Space(self.directory, self._config.free_space_floor_mib, self.store.figures())
+            figures = self.store.figures()
+            space = Space(self.directory, self._config.free_space_floor_mib, figures)
+            self.headroom_bytes = space.for_writes + figures["blob_garbage_bytes"]
             try:
                 self.store.regulate_collection(space.for_collection >= 0)
             except StorageError as error:

@@ -32,6 +32,7 @@ from crdtkv.server.backups import Backups
 from crdtkv.server.bucket_figures import BucketFigures
 from crdtkv.server.config_file import ConfigFile
 from crdtkv.server.data_directory import mark_damaged
+from crdtkv.server.disk_forecast import DiskForecast
 from crdtkv.server.erasure import Erasure
 from crdtkv.server.node_disk import NodeDisk
 from crdtkv.server.node_links import NodeLinks
@@ -156,7 +157,7 @@ class NodeServer:
         on_stop.push_async_callback(self._cancel_tasks)
         world.follow_peers(topology)
         upkeep = disk.watch_space(self._put), self._erasure.run(), self._erasure.expire_copies(), self._backups.tidy()
-        for work in (self._run_home(), *upkeep):
+        for work in (self._run_home(), *upkeep, self._forecast.run(self._steady_headroom)):
             self._spawn(work)
         if links.access is not None:
             self._spawn(links.access.follow())
@@ -182,6 +183,7 @@ class NodeServer:
         self.core = self._links.core = NodeCore(settings, store, SystemRandom(), clock(), store)
         self._erasure = Erasure(self._data, store, self._config.storage, backups, lambda work: work(self.core))
         self._buckets = BucketFigures(self.core, store)
+        self._forecast = DiskForecast(self._data)
         self.core.host_status = self._host_status
         if self._disk.who.renewed_because not in (None, identity.FIRST_START):
             self.core.stats.count("incarnations_renewed")
@@ -246,12 +248,20 @@ class NodeServer:
             await self._home.connect()
         await self._home.poll()
 
+    def _steady_headroom(self) -> int | None:
+        """Return the headroom of the disk; None while the node receives shards, which is growth that will end."""
+        cluster = self.core.parts.kernel.cluster
+        is_receiving = cluster.is_learner or cluster.is_being_filled or self.core.parts.anti_entropy.shards_to_copy
+        return None if is_receiving else self._disk.headroom_bytes
+
     def _host_status(self) -> dict[str, Any]:
         return {
+            "backlogs": self._erasure.compacting.backlogs(self.core),
             "backup": {"last_success_s": self._backups.last_success_s},
             "bucket_figures": self._buckets.snapshot(),
             "bus_warnings": self._home.warnings,
             "config_differs": config_differences(self.core.parts, self._config_file.current()),
+            "disk_full_in_s": self._forecast.full_in_s,
             "erasure": self._erasure.snapshot(self.core),
             "events": self._recorder.own_events,
             "figures": {name: value for name, _, value in self._figures()},
@@ -264,6 +274,7 @@ class NodeServer:
     def _figures(self) -> Iterable[tuple[str, str, float]]:
         yield "cpu_seconds", "CPU time the process has used", time.process_time()
         yield "client_links", "Connected clients", float(self._links.clients)
+        yield "disk_headroom_bytes", "Space left for writes, blob garbage included", float(self._disk.headroom_bytes)
         taken = "When the last complete backup to a destination was taken, in seconds since 1970; 0 if there is none"
         yield "backup_last_success_timestamp_seconds", taken, self._backups.last_success_s or 0.0
         if self._certificates is not None:

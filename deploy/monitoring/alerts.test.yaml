@@ -97,3 +97,38 @@ tests:
             exp_annotations:
               summary: A user in eu is connected with a certificate that ends within 14 days
               action: "`crdtkv doctor` names it. Renew it (`crdtkv provision --client NAME`), and reconnect the application."
+  - name: expiry stays behind; the first collection after an upgrade does not
+    interval: 1m
+    input_series:
+      - { series: 'crdtkv_backlog_behind{dc="eu", instance="eu-1", process="expiry"}', values: "1x90" }
+      - { series: 'crdtkv_backlog_behind{dc="eu", instance="eu-2", process="expiry"}', values: "1x90" }
+      - { series: 'crdtkv_backlog_behind{dc="eu", instance="eu-1", process="tombstones"}', values: "1x50 0x40" }
+      - { series: 'crdtkv_backlog_behind{dc="eu", instance="eu-1", process="scrub"}', values: "0x90" }
+    alert_rule_test:
+      - { eval_time: 50m, alertname: CrdtkvFallingBehind, exp_alerts: [] }
+      - eval_time: 70m
+        alertname: CrdtkvFallingBehind
+        exp_alerts:
+          - exp_labels: { severity: warning, dc: eu, process: expiry }
+            exp_annotations:
+              summary: The background process expiry is behind in eu
+              action: "`crdtkv doctor` names the nodes and the remedy."
+  - name: disks that are full in three days, in eight, never, and already
+    interval: 4m
+    input_series:
+      - { series: 'crdtkv_disk_full_in_seconds{instance="eu-1"}', values: "259200x5" }
+      - { series: 'crdtkv_disk_full_in_seconds{instance="eu-2"}', values: "691200x5" }
+      - { series: 'crdtkv_disk_full_in_seconds{instance="eu-3"}', values: "Inf Inf Inf Inf Inf Inf" }
+      - { series: 'crdtkv_disk_full_in_seconds{instance="eu-4"}', values: "0x5" }
+      - { series: 'crdtkv_disk_space_sufficient{instance="eu-1"}', values: "1x5" }
+      - { series: 'crdtkv_disk_space_sufficient{instance="eu-2"}', values: "1x5" }
+      - { series: 'crdtkv_disk_space_sufficient{instance="eu-3"}', values: "1x5" }
+      - { series: 'crdtkv_disk_space_sufficient{instance="eu-4"}', values: "0x5" }
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: CrdtkvDiskFilling
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: eu-1 }
+            exp_annotations:
+              summary: The disk of eu-1 will be full in 3d 0h 0m 0s
+              action: Delete data, make the disk larger, or add nodes (`crdtkv join`).

@@ -97,8 +97,26 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} got messages from another data center that it cannot read"
           action: Its log names them. Their senders keep the entries, and send them again.
+      # An hour, because the first collection after an upgrade or a shorter grace period takes almost that long.
+      - alert: CrdtkvFallingBehind
+        expr: sum by (dc, process) (crdtkv_backlog_behind) > 0
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "The background process {{ $labels.process }} is behind in {{ $labels.dc }}"
+          action: "`crdtkv doctor` names the nodes and the remedy."
+      - alert: CrdtkvDiskFilling
+        expr: crdtkv_disk_full_in_seconds < 7 * 86400 and crdtkv_disk_space_sufficient == 1
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} will be full in {{ $value | humanizeDuration }}"
+          action: Delete data, make the disk larger, or add nodes (`crdtkv join`).
+      # Some tombstones are always being refused in a busy cluster, so collectors that keep up do not count.
       - alert: CrdtkvTombstonesWait
-        expr: sum by (node) (crdtkv_tombstones_waiting) > 0
+        expr: >-
+          sum by (node) (crdtkv_tombstones_waiting
+          unless ignoring (node, process) crdtkv_backlog_behind{process="tombstones"} == 0) > 0
         for: 1d
         labels: { severity: warning }
         annotations:

@@ -281,3 +281,15 @@ async def test_a_compaction_that_is_cancelled_twice_still_ends_before_its_task(t
     await asyncio.gather(compacting, return_exceptions=True)
     store.close()
     assert (was_done, compacting.cancelled()) == (False, True)
+
+
+async def test_an_erasure_that_cannot_run_is_behind_before_its_deadline(tmp_path, monkeypatch):
+    async with opened(tmp_path, free_space_floor_mib=0) as (cluster, kv):
+        await kv.put("gone", GONE)
+        await kv.delete("gone")
+        cluster.nodes["eu-1"].disk.store.flush()
+        with_free_bytes(monkeypatch, tmp_path, 0)
+        for days, is_behind in ((10, False), (1, True)):
+            cluster.advance(days * DAY_S)
+            told = (await kv.status(PATIENCE_S))["eu-1"]["backlogs"]["erasure"]
+            assert (told["items"] >= len(GONE), told["is_behind"]) == (True, is_behind)

@@ -12,7 +12,9 @@ import pytest_asyncio
 
 from crdtkv import LOCAL_ALL, Client, InvalidKey, InvalidRequest, UnknownBucket
 from crdtkv.local.cluster import LocalCluster
+from crdtkv.server.disk_forecast import FILE_NAME
 
+from . import program
 from .conftest import FIRST_EPOCH
 from .metrics import figure, page, samples
 from .waiting import eventually, nothing_lags
@@ -65,7 +67,7 @@ async def test_alerts_and_dashboard_use_metrics_that_there_are(cluster: LocalClu
 
 @pytest.mark.skipif(shutil.which("promtool") is None, reason="promtool, a part of Prometheus, is not installed")
 async def test_prometheus_takes_the_alerts_and_raises_them() -> None:
-    for arguments in (("check", "config", "prometheus.yaml"), ("test", "rules", "alerts.test.yaml")):
+    for arguments in (("check", "config", "prometheus.yaml"), ("test", "rules", *MONITORING.glob("*.test.yaml"))):
         done = await asyncio.create_subprocess_exec("promtool", *arguments, cwd=MONITORING)
         assert await done.wait() == 0, arguments
 
@@ -77,8 +79,10 @@ async def test_the_status_page_tells_what_the_client_is_told(cluster: LocalClust
     told = (await eu.status())["eu-1"]
     assert told is not None
     assert set(shown) == set(told)
-    for name in ("node", "datacenter", "actor", "epoch", "peers_up", "bus_up", "disk_space", "comparing_elsewhere"):
+    for name in ("node", "datacenter", "actor", "epoch", "peers_up", "bus_up", "disk_space"):
         assert shown[name] == told[name]
+    for name in ("comparing_elsewhere", "backlogs"):  # these have ages, which differ between two requests
+        assert shown[name].keys() == told[name].keys()
     assert shown["peers_up"] == ["eu-2", "eu-3"]
     assert shown["figures"]["cpu_seconds"] > 0
 
@@ -190,3 +194,17 @@ async def test_a_node_cut_off_from_its_peers_is_healthy_and_not_ready(cluster: L
     assert (await samples(cluster, "us-1"))["crdtkv_peers_up", frozenset()] == 0
     await asyncio.gather(cluster.start_node("us-2"), cluster.start_node("us-3"))
     assert (await eventually(lambda: page(cluster, "us-1", "/readyz"), lambda shown: shown[0] == 200))[2] == "ready\n"
+
+
+async def test_doctor_and_metrics_name_a_disk_that_has_been_filling_for_days(cluster):
+    headroom = int((await samples(cluster, "us-1"))["crdtkv_disk_headroom_bytes", frozenset()])
+    await cluster.nodes["us-1"].stop()
+    past = [headroom + hours_ago * headroom // 72 for hours_ago in range(96, 0, -1)]
+    (cluster.directory / "us-1" / FILE_NAME).write_text("\n".join(map(str, past)))
+    await cluster.start_node("us-1")
+    shown = await samples(cluster, "us-1")
+    assert 0 < shown["crdtkv_disk_full_in_seconds", frozenset()] < 7 * 86_400
+    assert shown["crdtkv_backlog_behind", frozenset([("process", "erasure")])] == 0
+    problems = (await program.run("doctor", "--json", cwd=cluster.directory)).json
+    assert [text.partition(" will")[0] for text in problems["no disk is about to fill"]] == ["the disk of us-1"]
+    assert problems["background work keeps up"] == []

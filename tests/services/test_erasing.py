@@ -202,7 +202,8 @@ async def test_full_disks_are_emptied_by_a_few_deletes_and_by_a_truncation(tmp_p
         for name in small:
             (tmp_path / name / "other").unlink()
         await leave_free(26)
-        await asyncio.gather(*map(cluster.ready, small))  # or a load balancer would let no client through
+        for name in small:
+            await cluster.ready(name)  # or a load balancer would let no client through
         await kv.truncate_bucket("default")
         await eventually(full, lambda names: not names)
         await kv.put("new", 1, consistency="LOCAL_ALL")

@@ -72,13 +72,16 @@ export function backupOf(state, statuses) {
     : ["No backup yet", html("code", {}, "crdtkv backup create --to …")];
 }
 
+/** The nodes that hold up a node's tombstone collection. Refusals are normal while it keeps up. */
+export const awaitedBy = (status) => (status.backlogs.tombstones?.is_behind === false ? [] : Object.keys(status.tombstones.waiting_for));
+
 /** Repair, tombstones, clocks and backups of the whole cluster. */
 export function maintenance(state) {
   const statuses = answering(state).map((node) => node.status);
   const shards = sum(statuses.map(shardsToCompare)), hints = sum(statuses.map(hintsOf));
   const repaired = sum(statuses.map((status) => (status.counters.merkle_repaired ?? 0) + (status.counters.geo_repaired ?? 0) + (status.counters.read_repairs ?? 0)));
   const repair = shards ? `${plural(shards, "shard")} to compare` : hints ? `${plural(hints, "hint")} waiting` : "Nothing pending";
-  const awaited = [...new Set(statuses.flatMap((status) => Object.keys(status.tombstones.waiting_for)))];
+  const awaited = [...new Set(statuses.flatMap(awaitedBy))];
   const offsets = Object.values(state.cluster.clock_offsets_ms), skew = Math.max(0, ...offsets) - Math.min(0, ...offsets);
   return tiles([
     ["Repair", repair, `${number(repaired)} repaired since the nodes started`, shards || hints ? "warning" : ""],

@@ -63,7 +63,7 @@ def doctor(config: ConfigFile = CONFIG, json_output: Json = False) -> None:
             say(f"{'✗' if texts else well} {area}")
             for text in texts:
                 say(f"    {text}")
-    for note in (*interpreted(statuses), *Report.of_all(reports.values()).notes):
+    for note in (*interpreted(statuses), *without_backlogs(statuses), *Report.of_all(reports.values()).notes):
         complain(f"note: {note}")
     if any(problems.values()):
         raise typer.Exit(EXIT_NO)
@@ -87,6 +87,12 @@ def interpreted(statuses: Statuses) -> Iterator[str]:
             f"the build on {', '.join(names)} is interpreted, and handles about 60% as many puts as the compiled one: "
             "install the wheel from `make wheel`"
         )
+
+
+def without_backlogs(statuses: Statuses) -> Iterator[str]:
+    """Yield a line if any node is too old for the checks of background work and disk growth."""
+    if names := [name for _, name, node in answering(statuses) if "backlogs" not in node]:
+        yield f"background work and disk growth were not checked on {', '.join(names)}: that needs release 0.5.0"
 
 
 def _hot(statuses: Statuses) -> Iterator[str]:

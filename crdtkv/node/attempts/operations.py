@@ -156,6 +156,13 @@ class Operations(Scheduled):
         """Whether this node has begun no operation that it does not know."""
         return self._step.now.monotonic_s >= self.vouches_from_s
 
+    @property
+    def outdated(self) -> tuple[int, float]:
+        """The number of rows that are due to be dropped, and for how long the oldest has been, in steps of a minute."""
+        due = [minute for minute in self._indexes if minute + KEPT_MINUTES < self._minute]
+        count = len(self._single_rows) + sum([self._indexes[one].end - self._indexes[one].first for one in due])
+        return count, (self._minute - KEPT_MINUTES - 1 - min(due)) * MINUTE_S if due else 0.0
+
     def note(self, record: bytes) -> None:
         """Store a record, in the same commit as its write. Bytes that are no record are not stored."""
         if not _HEAD_BYTES <= len(record) <= _RECORD_BYTES_MAX:

@@ -199,6 +199,11 @@ class GeoAntiEntropy(Scheduled):
         return {datacenter: pair.snapshot for datacenter, pair in self._pairs.items()}
 
     @property
+    def shards_left(self) -> int:
+        """The shards that sessions have still to compare, each counted once for every node of its data center."""
+        return sum([pair.shards_left for pair in self._pairs.values()])
+
+    @property
     def in_flight(self) -> int:
         """The number of exchanges in flight; they never end for long."""
         return sum(pair.is_exchanging for pair in self._pairs.values())
@@ -362,6 +367,13 @@ class _Pair:
             "left": {node: len(left) for node, left in session.left.items() if left} if session is not None else {},
             "compared_s": round(self._step.now.monotonic_s - oldest_s, 3) if is_complete else None,
         }
+
+    @property
+    def shards_left(self) -> int:
+        """What is left of a session, over all nodes there; everything, if it could not begin yet."""
+        if self._session is not None:
+            return sum([len(left) for left in self._session.left.values()])
+        return len(self._geo.shards(self._datacenter)) * len(self.nodes) if self._needs_session else 0
 
     @property
     def awaits_pages(self) -> bool:

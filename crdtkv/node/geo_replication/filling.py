@@ -106,6 +106,11 @@ class Filling(Route):
         """Whether this node, or another replica of its shards, is copying pages."""
         return self.is_active or self._step.now.monotonic_s < self._anti_entropy.pages_until_s
 
+    @property
+    def shards_left(self) -> int:
+        """The number of shards that this node has still to copy, while it has a source for any."""
+        return len(self._copying) if self.is_active else 0
+
     def page_for(self, request: ReadShard) -> LeafReply:
         """Return the page that a node of another data center asks for; its shard must be shared with that one."""
         if not self._cluster.is_home(request.shard):

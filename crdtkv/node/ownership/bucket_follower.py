@@ -146,6 +146,16 @@ class Purge(Scheduled):
         self._row = b""
         self._reminder = b""
 
+    @property
+    def buckets_left(self) -> int:
+        """The number of buckets with entries to delete."""
+        return len(self._layout.unpurged)
+
+    @property
+    def position(self) -> bytes:
+        """A value that changes with every page."""
+        return self._row + self._reminder
+
     def next_timer(self) -> float | None:
         """Return when the next page is due."""
         return self._next_at if self._layout.unpurged else None

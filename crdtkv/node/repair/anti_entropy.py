@@ -62,7 +62,7 @@ class AntiEntropy(Scheduled):
         self._comparison = comparison
         self._forest: MerkleForest = comparison.forest
         self._config = config
-        self._builder = TreeBuilder(kernel, store, comparison.forest, config, replica.entries)
+        self.builder = TreeBuilder(kernel, store, comparison.forest, config, replica.entries)
         self._route = LocalRoute(kernel, replica, comparison.pages)
         rate, page_rows = config.max_mib_per_s, int(config.max_mib_per_s * ROWS_PER_MIB_PER_S)
         self._copying = Copying(kernel, store, comparison.keys, self._route, rows.COPIED_UNTIL, rate, page_rows)
@@ -128,7 +128,7 @@ class AntiEntropy(Scheduled):
     def regroup(self, outdated: list[int]) -> None:
         """Follow a change of buckets: build the trees of some shards again, and restart the sessions."""
         peers = [*self._full_comparisons]
-        self._builder.discard(outdated)
+        self.builder.discard(outdated)
         self._of_epoch = 0
         self._follow_ring()
         for peer in peers:
@@ -148,15 +148,15 @@ class AntiEntropy(Scheduled):
         if self._comparison.queue.has_waiters:
             return self._step.now.monotonic_s
         if self._is_exchanging or self._copying.is_waiting:
-            return self._builder.due_at
-        return min(self._builder.due_at, max(self._exchange_at, self._copying.due_at))
+            return self.builder.due_at
+        return min(self.builder.due_at, max(self._exchange_at, self._copying.due_at))
 
     def run_due(self) -> None:
         """Build trees and begin an exchange, if it is time; called at the end of every step."""
         now_s = self._step.now.monotonic_s
         self._follow_ring()
-        if now_s >= self._builder.due_at:
-            self._builder.build()
+        if now_s >= self.builder.due_at:
+            self.builder.build()
         is_due = now_s >= self._exchange_at and now_s >= self._copying.due_at and not self._is_exchanging
         if is_due and not self._copy(now_s):
             self._begin_exchange(now_s)
@@ -245,7 +245,7 @@ class AntiEntropy(Scheduled):
             for name in self._cluster.replicas(shard):
                 if name != self._cluster.node and name not in lost:
                     shared.setdefault(name, []).append(shard)
-        self._builder.follow(own)
+        self.builder.follow(own)
         self._copying.keep(own)
         self._own, self._shared = own, shared
         self._full_comparisons = {

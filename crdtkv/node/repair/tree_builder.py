@@ -54,6 +54,7 @@ class TreeBuilder:
         self._cursors: dict[int, bytes] = {}
         scrubbed = store.get(rows.SCRUBBED)
         self._scrubbed = -1 if scrubbed is None else int.from_bytes(scrubbed, "big")
+        self._pass_began_s = kernel.step.now.monotonic_s
         #: Whether the partition being scrubbed takes several steps; then a restart resumes after it.
         self._is_long = False
         #: Whether its trees are growing; then the next ones probably should, too.
@@ -63,6 +64,17 @@ class TreeBuilder:
         self._last_entries: float | None = None
         self.due_at = kernel.step.now.monotonic_s + config.rebuild_s
         self.follow(kernel.cluster.own_shards())
+
+    @property
+    def unbuilt(self) -> int:
+        """The number of partitions that lack a tree."""
+        return len(self._to_build)
+
+    @property
+    def unscrubbed(self) -> tuple[int, float]:
+        """The partitions that the present pass of the scrub has not finished, and for how long it has run."""
+        left = len([at for at in self._own if at > self._scrubbed])
+        return left, self._step.now.monotonic_s - self._pass_began_s if left else 0.0
 
     def follow(self, own: list[int]) -> None:
         """Take the shards of this node from now on."""
@@ -104,6 +116,8 @@ class TreeBuilder:
 
     def _scrub(self) -> float:
         partition = min([at for at in self._own if at > self._scrubbed] or self._own)
+        if partition <= self._scrubbed:
+            self._scrubbed, self._pass_began_s = -1, self._step.now.monotonic_s
         page = self._build_some(partition, BUILD_ROWS, 1)
         if missing := self._entries.index.restore_missing([storage_key for storage_key, _ in page]):
             self._step.effects.notes.append(f"the key index lacked {missing} rows of partition {partition}: corrected")

@@ -56,6 +56,13 @@ class KeyIndex(Scheduled):
         percent = 100 * top_of(rows.storage_key_in(self._until)) >> TOP_BITS
         return {"state": "building" if self._until else "off", "percent": percent}
 
+    @property
+    def partitions_left(self) -> int:
+        """The number of partitions that the backfill has not finished; none while there is no index to build."""
+        if self._until == _COMPLETE or not self._cluster.features.key_index:
+            return 0
+        return self._partitions - (self._partitions * top_of(rows.storage_key_in(self._until)) >> TOP_BITS)
+
     def add(self, storage_key: bytes) -> None:
         """Index a new entry, in the store's current batch."""
         if self._until:

@@ -2,7 +2,7 @@
 
 import time
 
-from crdtkv.cli.observe.doctor import expiring_on_nodes, interpreted, missed_revocations
+from crdtkv.cli.observe.doctor import expiring_on_nodes, interpreted, missed_revocations, without_backlogs
 
 
 def test_certificates_in_use_on_other_machines_are_checked():
@@ -25,3 +25,8 @@ def test_only_interpreted_nodes_are_noted():
     (note,) = interpreted({"eu": {"eu-1": {"build": "interpreted"}, **others}})
     assert note.startswith("the build on eu-1 is interpreted")
     assert list(interpreted({"eu": others})) == []
+
+
+def test_nodes_that_report_no_backlogs_are_named_as_unchecked():
+    [note] = without_backlogs({"eu": {"eu-1": {"backlogs": {}}, "eu-2": {}, "eu-3": None}})
+    assert "were not checked on eu-2:" in note

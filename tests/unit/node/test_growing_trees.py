@@ -24,7 +24,7 @@ LARGE = entry("v" * 400_000, 1)
 
 def resize(core, segment_entries):
     """Scrub the only partition with this setting; return the depth of its tree."""
-    builder = core.parts.anti_entropy._builder
+    builder = core.parts.anti_entropy.builder
     builder._config = builder._config.model_copy(update={"segment_entries": segment_entries})
     builder.build()
     while builder._cursors:
@@ -179,7 +179,7 @@ def test_on_a_slow_disk_comparisons_and_rebuilds_read_short_pages():
     cluster.parts.gate._gauge.page_rows = lambda limit: 2
     digests, until, _ = cluster.parts.anti_entropy._comparison.digests(0, range(LEAVES), b"")
     assert (len(digests), until) == (6, digests[-1][0])
-    builder = cluster.parts.anti_entropy._builder
+    builder = cluster.parts.anti_entropy.builder
     builder._to_build = [0]
     cluster.reads.clear()
     builder.build()

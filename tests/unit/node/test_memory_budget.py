@@ -265,7 +265,7 @@ def test_an_outbox_far_above_a_new_budget_shrinks_over_many_writes():
     for number in range(100):
         outbox.record(b"new %036d" % number, 0.0)
         sizes.append(len(outbox))
-    assert (sizes[0] > 1500, sizes[-1] <= 101) == (True, True)
+    assert (sizes[0] > 1500, sizes[-1] <= 64_000 // (ROW_BYTES + 40) + 1) == (True, True)
 
 
 def test_the_outbox_is_bounded_in_bytes_without_a_budget():

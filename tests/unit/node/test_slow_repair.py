@@ -68,7 +68,7 @@ def test_the_scrub_stops_as_soon_as_a_disk_that_seemed_fast_is_slow():
     cluster = Counted(partitions=1, repair=QUIET)
     cluster.fill(KEYS)
     cluster.parts.gate._store.gauge = SlowScans(lambda: cluster.reads[b"d"] > 0)
-    cluster.parts.anti_entropy._builder.build()
+    cluster.parts.anti_entropy.builder.build()
     assert cluster.reads[b"d"] == FIRST_PIECE_ROWS
 
 

@@ -1,7 +1,7 @@
 // One node. While it does not answer, its charts and events remain.
 import { backupOf, hintsOf, mentions, nodeChart, nodesOf, requestsOf, shardsToCompare, stateOf, trafficCharts } from "../cluster.js";
 import { html, patch } from "../draw.js";
-import { bytes, duration, millis, number, offset, percent, words } from "../format.js";
+import { bytes, duration, millis, number, offset, percent, plural, words } from "../format.js";
 import { badge, card, columns, empty, eventList, facts, link, mono, nodePath, notice, problems, slot, table, tiles } from "../parts.js";
 import { diskMeter } from "./nodes.js";
 
@@ -19,6 +19,7 @@ export function node(state, name) {
       : [notice("warning", `The cluster has no node named ${name}.`)]);
     patch(bottom, found ? [
       status && columns(general(state, found), storage(state, status), backlog(status), peers(name, status)),
+      status && background(status),
       card("Events", eventList(events.slice(0, EVENTS_SHOWN))),
       status && html("details", { class: "card" }, html("summary", {}, "Counters since the start"),
         facts(Object.entries(status.counters).map(([counter, count]) => [words(counter), number(count)])))] : []);
@@ -67,6 +68,16 @@ const backlog = (status) => card("Work in progress", facts([
   ["Shards to compare", number(shardsToCompare(status))],
   ...Object.entries(status.lag).map(([peer, lag]) => [`Unconfirmed writes → ${peer}`, lag.rows ? `${number(lag.rows)}, oldest ${duration(lag.age_s)}` : "0"]),
 ]));
+
+function background(status) {
+  const rows = Object.entries(status.backlogs).filter(([, one]) => one.items || one.age_s || one.is_behind);
+  return card("Background work", rows.length ? table([
+    ["Process", ([process]) => words(process)],
+    ["State", ([, one]) => (one.is_behind ? badge("Behind", "warning") : badge("On time", "good"))],
+    ["Backlog", ([, one]) => (one.unit === "bytes" ? bytes(one.items) : plural(one.items, one.unit.slice(0, -1))), "figure"],
+    ["Oldest", ([, one]) => duration(one.age_s), "figure"],
+  ], rows) : empty("The node reports no backlog."));
+}
 
 function peers(name, status) {
   const rows = Object.entries(status.members).filter(([peer]) => peer !== name);

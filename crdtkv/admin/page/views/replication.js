@@ -1,6 +1,6 @@
 // Replication between data centers, and what keeps replicas equal: hints, repair, tombstones and clocks.
 import { Chart } from "../chart.js";
-import { hintsOf, linkBadge, linksOf, maintenance, nodeChart, nodeLink, nodesOf, shardsToCompare, toneOf } from "../cluster.js";
+import { awaitedBy, hintsOf, linkBadge, linksOf, maintenance, nodeChart, nodeLink, nodesOf, shardsToCompare, toneOf } from "../cluster.js";
 import { html, patch } from "../draw.js";
 import { duration, number, offset } from "../format.js";
 import { badge, card, columns, empty, slot, table, toned } from "../parts.js";
@@ -47,7 +47,7 @@ function replicas(state) {
     ["Hints", live((status) => number(hintsOf(status))), "figure"],
     ["Outbox", live((status) => number(status.outbox_rows)), "figure minor"],
     ["Tombstones", live((status) => number(status.tombstones.rows)), "figure"],
-    ["Collection waits for", live((status) => Object.keys(status.tombstones.waiting_for).join(", ") || "–"), "figure minor"],
+    ["Collection waits for", live((status) => awaitedBy(status).join(", ") || "–"), "figure minor"],
     ["Clock offset", live((_, { name }) => toned(offset(state.cluster.clock_offsets_ms[name]), toneOf(state, "clocks agree", name))), "figure minor"],
   ], nodesOf(state)));
 }
