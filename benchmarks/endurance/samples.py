@@ -28,9 +28,9 @@ async def sample_of(cluster: LocalCluster, steady: list[str], kv: Client) -> Sam
     nodes = [cluster.nodes[name].pid for name in steady]
     nats = [server.process.pid for server in cluster.nats.values()]
     sample = {
-        "memory of a node, MiB": statistics.mean(map(_resident_mib, nodes)),
-        "memory of the clients, MiB": _resident_mib(os.getpid()),
-        NATS_MEMORY: statistics.mean(map(_resident_mib, nats)),
+        "memory of a node, MiB": statistics.mean(map(resident_mib, nodes)),
+        "memory of the clients, MiB": resident_mib(os.getpid()),
+        NATS_MEMORY: statistics.mean(map(resident_mib, nats)),
         "disk of a node, MiB": statistics.mean(_used_mib(cluster.directory / name / "db") for name in cluster.nodes),
         "disk of a NATS server, MiB": statistics.mean(_used_mib(cluster.directory / dc) for dc in cluster.nats),
         "files open in a node": statistics.mean(map(_open_files, nodes)),
@@ -82,7 +82,7 @@ def table(judged: Iterable[Verdict]) -> str:
     return "\n".join(lines)
 
 
-def _resident_mib(pid: int) -> float:
+def resident_mib(pid: int) -> float:
     """Return the resident memory without mapped files, which the kernel loads and evicts as it likes."""
     return int(Path(f"/proc/{pid}/status").read_text().partition("RssAnon:")[2].split()[0]) / 1024
 

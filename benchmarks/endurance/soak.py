@@ -1,11 +1,14 @@
 """Keep two data centers under a constant load, and report whether their use of resources levels off.
 
-Each has three nodes. The load (`workload`) uses every type, with expiry and deletes, and a watch follows it. Nodes are
-killed or stopped and started again throughout; a backup is made, and a bucket's time to live is changed. Caches,
-streams and the tombstone grace period are small, so that the steady state begins within the first third of an hour.
-Exits with 1 if a figure keeps growing. `--directory` keeps the data, the logs and `samples.jsonl`. Requires Linux.
+Each has three nodes, and they are 80 ms apart. The writes of a `service` arrive at half the peak rate that the run has
+measured for them. A light `workload` uses every other type, and a watch follows it. In each third of the run one node
+is killed, another is stopped, and the link is cut. A backup is made, and a bucket's time to live is changed.
 
-Run: python benchmarks soak [--minutes 60] [--rate 15] [--directory DIRECTORY]
+Only waits are shortened, so that the steady state begins within the first third of an hour: times to live, the grace
+period, the interval of roll calls and the age of stream messages. Sizes and limits are the defaults. Exits with 1 if a
+figure keeps growing. `--directory` keeps the data, the logs and `samples.jsonl`. Requires Linux.
+
+Run: python benchmarks soak [--minutes 60] [--share 0.5] [--records 100000] [--rate 15] [--directory DIRECTORY]
 """
 
 import argparse
@@ -32,9 +35,13 @@ from crdtkv.local.cluster import LocalCluster
 from crdtkv.local.processes import Child
 from endurance import impatient_node
 from endurance.samples import Sample, sample_of, table, verdicts
-from endurance.workload import SESSIONS, TTL_S, Workload
+from endurance.service import Service, peak_rate
+from endurance.workload import MIX, SESSIONS, TTL_S, Workload
 
 SAMPLES = 120
+DELAY_S = 0.04
+#: The writes that measure the peak rate.
+PEAK_WRITES = 60_000
 #: These are never restarted.
 STEADY = ["eu-1", "us-1"]
 
@@ -49,19 +56,21 @@ class SoakCluster(LocalCluster):
 
 
 def configuration() -> ClusterConfig:
-    """Return two data centers with small caches, streams and logs of changes."""
-    caches = {"entry_cache_mib": 1, "block_cache_mib": 2, "write_buffer_mib": 1}
-    small = {"storage": caches, "geo": {"stream_max_mib": 4}, "collection": {"interval_s": 3}}
-    small["limits"] = {"watch_log_keys": 1000}
-    # The journal of the Merkle trees grows to 256 rows per partition.
-    layout = {"partitions": 16, "buckets": {SESSIONS: {"ttl_s": TTL_S}}}
-    return ClusterConfig.model_validate(config_of(2, 3).model_dump(mode="json") | small | layout)
+    """Return two data centers with short waits."""
+    waits = {"geo": {"stream_max_age_s": 180}, "collection": {"interval_s": 2}, "buckets": {SESSIONS: {"ttl_s": TTL_S}}}
+    return ClusterConfig.model_validate(config_of(2, 3).model_dump(mode="json") | waits)
 
 
 async def restart(cluster: LocalCluster, name: str, kills: bool, down_s: float) -> None:
     await (cluster.nodes[name].kill() if kills else cluster.nodes[name].stop())
     await asyncio.sleep(down_s)
     await cluster.start_node(name)
+
+
+async def cut(cluster: LocalCluster, down_s: float) -> None:
+    cluster.cut("eu", "us")
+    await asyncio.sleep(down_s)
+    cluster.heal("eu", "us")
 
 
 async def back_up(cluster: LocalCluster) -> None:
@@ -72,15 +81,16 @@ async def back_up(cluster: LocalCluster) -> None:
 
 
 async def disturb(cluster: LocalCluster, kv: Client, seconds: float) -> None:
-    """Carry out the events of a run, each at its share of the duration. Every third has the same restarts."""
-    down_s = min(20.0, seconds / 60)
+    """Carry out the events of a run, each at its share of the duration. Every third has the same outages."""
+    down_s = seconds / 120
     events: list[tuple[float, str, Callable[[], Awaitable[object]]]] = [
         (0.3, f"halve the time to live in {SESSIONS}", partial(kv.alter_bucket, SESSIONS, ttl_s=TTL_S / 2)),
-        (0.45, "back up eu", partial(back_up, cluster)),
+        (0.27, "back up eu", partial(back_up, cluster)),
     ]
     for third in range(3):
-        events.append(((third + 0.2) / 3, "kill eu-2", partial(restart, cluster, "eu-2", True, down_s)))
-        events.append(((third + 0.7) / 3, "stop us-3", partial(restart, cluster, "us-3", False, down_s)))
+        events.append(((third + 0.1) / 3, "kill eu-2", partial(restart, cluster, "eu-2", True, down_s)))
+        events.append(((third + 0.25) / 3, "stop us-3", partial(restart, cluster, "us-3", False, down_s)))
+        events.append(((third + 0.45) / 3, "cut the link", partial(cut, cluster, 3 * down_s)))
     began_s = time.monotonic()
     for share, what, act in sorted(events, key=lambda event: event[0]):
         await asyncio.sleep(began_s + share * seconds - time.monotonic())
@@ -94,15 +104,16 @@ async def follow(kv: Client) -> None:
             pass
 
 
-async def measure(cluster: LocalCluster, kv: Client, load: Workload, seconds: float) -> list[Sample]:
+async def measure(cluster: LocalCluster, kv: Client, loads: dict[str, Workload], seconds: float) -> list[Sample]:
     """Take samples for the duration of the run, and append each to `samples.jsonl`."""
     samples: list[Sample] = []
     began_s, count = time.monotonic(), max(3, min(SAMPLES, int(seconds / 10)))
     for number in range(1, count + 1):
         await asyncio.sleep(began_s + seconds * number / count - time.monotonic())
-        sample = {"seconds": time.monotonic() - began_s, "errors": len(load.errors)}
-        if latencies_s := load.take_latencies():
-            sample["p99 of a step, ms"] = 1000 * latencies_s[len(latencies_s) * 99 // 100]
+        sample = {"seconds": time.monotonic() - began_s, "errors": sum(len(load.errors) for load in loads.values())}
+        for name, load in loads.items():
+            if latencies_s := load.take_latencies():
+                sample[f"p99 of {name}, ms"] = 1000 * latencies_s[len(latencies_s) * 99 // 100]
         sample["CPU seconds of the steady nodes"] = cpu.of_processes(cluster.nodes[name].pid for name in STEADY)
         samples.append(sample | await sample_of(cluster, STEADY, kv))
         with (cluster.directory / "samples.jsonl").open("a") as lines:
@@ -110,23 +121,33 @@ async def measure(cluster: LocalCluster, kv: Client, load: Workload, seconds: fl
     return samples
 
 
-async def soak(directory: Path, seconds: float, rate: float) -> bool:
+async def soak(directory: Path, seconds: float, share: float, records: int, rate: float) -> bool:
     """Run, and print the report; return whether everything levels off."""
     async with contextlib.AsyncExitStack() as stack:
-        cluster = await stack.enter_async_context(SoakCluster(configuration(), directory))
+        cluster = await stack.enter_async_context(
+            SoakCluster(configuration(), directory, cuttable=True, delay_s=DELAY_S)
+        )
         connect = partial(crdtkv.connect, cluster.config, timeout=impatient_node.TIMEOUT_S)
         clients = [await stack.enter_async_context(connect(datacenter=dc)) for dc in cluster.datacenters]
-        load = Workload(clients, rate)
+        service = Service(clients, records)
+        await peak_rate(cluster.config, records, service.put_record)
+        peak = await peak_rate(cluster.config, PEAK_WRITES, service.write)
+        print(f"the peak is {peak:,.0f} writes a second; the service makes {share * peak:,.0f}", flush=True)
+        loads = {
+            "a write": Workload(clients, share * peak, [service.write]),
+            "a step on other types": Workload(clients, rate, MIX),
+        }
         async with asyncio.TaskGroup() as tasks:
-            endless = [tasks.create_task(load.run()), tasks.create_task(follow(clients[1]))]
+            endless = [tasks.create_task(one) for one in (follow(clients[1]), *[load.run() for load in loads.values()])]
             events = tasks.create_task(disturb(cluster, clients[0], seconds))
-            samples = await measure(cluster, clients[0], load, seconds)
+            samples = await measure(cluster, clients[0], loads, seconds)
             await events
             for task in endless:
                 task.cancel()
     judged = verdicts(samples)
     print(table(judged))
-    print(f"{seconds * rate:,.0f} steps; failed attempts: {dict(collections.Counter(load.errors)) or 'none'}")
+    errors = collections.Counter(error for load in loads.values() for error in load.errors)
+    print(f"{seconds * (share * peak + rate):,.0f} writes and steps; failed attempts: {dict(errors) or 'none'}")
     print(f"CPU of all processes: {sum(os.times()[:4]) / seconds:.2f} cores")
     return all(verdict.levels_off for verdict in judged)
 
@@ -134,14 +155,17 @@ async def soak(directory: Path, seconds: float, rate: float) -> bool:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--minutes", type=float, default=60.0)
-    parser.add_argument("--rate", type=float, default=15.0, help="steps a second, each of one or two requests")
+    parser.add_argument("--share", type=float, default=0.5, help="the service's share of the peak rate")
+    parser.add_argument("--records", type=int, default=100_000, help="the service's long-lived keys")
+    parser.add_argument("--rate", type=float, default=15.0, help="steps a second on other types")
     parser.add_argument("--directory", type=Path, help="a new directory that is kept")
     arguments = parser.parse_args()
-    if arguments.minutes <= 0 or arguments.rate <= 0:
-        parser.error("--minutes and --rate must be positive")
+    amounts = (arguments.minutes * 60, arguments.share, arguments.records, arguments.rate)
+    if min(amounts) <= 0:
+        parser.error("--minutes, --share, --records and --rate must be positive")
     with tempfile.TemporaryDirectory(prefix="crdtkv-soak-") as temporary:
         directory = (arguments.directory or Path(temporary)).resolve()
-        sys.exit(0 if asyncio.run(soak(directory, arguments.minutes * 60, arguments.rate)) else 1)
+        sys.exit(0 if asyncio.run(soak(directory, *amounts)) else 1)
 
 
 if __name__ == "__main__":

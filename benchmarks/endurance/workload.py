@@ -1,4 +1,4 @@
-"""The load of the soak run: every type, with expiry and deletes, over a constant number of live keys and members.
+"""A load of every type, with expiry and deletes, over a constant number of live keys and members.
 
 Names keep changing, so whatever a dead key or member leaves behind adds up. Each kind of work is a function of its own
 step number, and may be repeated after an error.
@@ -124,8 +124,9 @@ async def read(kv: Client, step: int) -> None:
     await (kv.lww().get(f"page:{step % LIVE}") if step % 2 else kv.set(f"cart:{step // 2 % KEYS}").members())
 
 
+Kind = Callable[[Client, int], Awaitable[None]]
 #: One turn of the load.
-MIX: list[Callable[[Client, int], Awaitable[None]]] = [
+MIX: list[Kind] = [
     *(session, job, read, rate_limit, page, profile, visits, session, job, read, stock),
     *(cart, online, read, blocked, document, session, job, read, scores, switch, statistics, read),
     *(trending, quota, devices),
@@ -151,7 +152,8 @@ def _member(number: int) -> str:
 class Workload:
     """Steps that begin at a fixed rate, whether or not earlier ones have ended."""
 
-    def __init__(self, clients: list[Client], rate: float) -> None:
+    def __init__(self, clients: list[Client], rate: float, mix: list[Kind]) -> None:
+        self._mix = mix
         self._clients = clients
         self._rate = rate
         self._latencies_s: list[float] = []
@@ -164,17 +166,18 @@ class Workload:
 
     async def run(self) -> None:
         """Run until cancelled."""
-        steps = {kind: itertools.count() for kind in MIX}
+        steps = {kind: itertools.count() for kind in self._mix}
         began_s = time.monotonic()
         async with asyncio.TaskGroup() as running:
-            for number, kind in enumerate(itertools.cycle(MIX)):
-                await asyncio.sleep(began_s + number / self._rate - time.monotonic())
+            for number, kind in enumerate(itertools.cycle(self._mix)):
+                due_s = began_s + number / self._rate
+                if due_s > time.monotonic():
+                    await asyncio.sleep(due_s - time.monotonic())
                 step = next(steps[kind])
                 # Successive steps on one key go to different data centers.
-                running.create_task(self._do(kind, self._clients[step // KEYS % len(self._clients)], step))
+                running.create_task(self._do(kind, self._clients[step // KEYS % len(self._clients)], step, due_s))
 
-    async def _do(self, kind: Callable[[Client, int], Awaitable[None]], kv: Client, step: int) -> None:
-        began_s = time.monotonic()
+    async def _do(self, kind: Kind, kv: Client, step: int, due_s: float) -> None:
         for _ in range(3):
             try:
                 await kind(kv, step)
@@ -182,4 +185,4 @@ class Workload:
             except CrdtkvError as error:
                 self.errors.append(f"{kind.__name__}: {type(error).__name__}")
                 await asyncio.sleep(1)
-        self._latencies_s.append(time.monotonic() - began_s)
+        self._latencies_s.append(time.monotonic() - due_s)
