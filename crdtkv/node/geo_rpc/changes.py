@@ -33,6 +33,7 @@ class DatacenterChanges:
         self._cluster = kernel.cluster
         self._step = kernel.step
         self._store = store
+        self._known_row = rows.DATA_RANGE[0]
         self._marks = marks
         #: What the other data centers say of this one.
         self._standings: dict[str, StandingElsewhere] = {}
@@ -44,7 +45,11 @@ class DatacenterChanges:
     @property
     def has_entries(self) -> bool:
         """Whether this node stores any entry."""
-        return bool(self._store.scan_keys(*rows.DATA_RANGE, 1))
+        # From the last one found, or each status would skip all rows that were collected and await a compaction.
+        (start, stop), scan = rows.DATA_RANGE, self._store.scan_keys
+        found = scan(self._known_row, stop, 1) or scan(start, self._known_row, 1)
+        self._known_row = found[0] if found else start
+        return bool(found)
 
     def requested(self, request: DatacenterRequest) -> None:
         """Propose a change to the topology document, or begin to fetch what the other data centers hold.
