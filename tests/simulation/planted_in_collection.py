@@ -9,7 +9,7 @@ from crdtkv.node.replica.fence import CollectionFence
 from crdtkv.node.replica.replica import Replica
 from crdtkv.node.replica.tombstone_queue import TombstoneQueue
 from crdtkv.node.tombstone_gc import barriers
-from crdtkv.node.tombstone_gc.barriers import PASSED, Barrier
+from crdtkv.node.tombstone_gc.barriers import PASSED, Barrier, Barriers
 from crdtkv.node.tombstone_gc.collector import Collector
 
 from .planting import Bug, replaced, together
@@ -73,8 +73,19 @@ def collection_without_fences() -> Any:
 
 
 def collection_with_fences_too_close() -> Any:
-    """A tombstone goes with the next fence, under which messages from before the agreement are still applied."""
-    return replaced(barriers, "FENCES", 1)
+    """A tombstone goes with the next fence, under which messages from before the barrier are still applied.
+
+    Only one barrier runs at a time: later ones would raise the fence further, and hide the bug.
+    """
+    advance = Barriers.advance
+
+    def alone(self: Barriers, replies: Any, elapsed_s: float, horizons: Any, is_fenced: bool) -> None:
+        if self.passed is not None:
+            self.clear()
+        advance(self, replies, elapsed_s, horizons, is_fenced)
+        del self._barriers[1:]
+
+    return together(replaced(barriers, "FENCES", 1), replaced(Barriers, "advance", alone))
 
 
 def barrier_that_passes_at_once() -> Any:
