@@ -134,9 +134,9 @@ async def test_every_section_opens_on_a_desk_and_on_a_phone(cluster: LocalCluste
         for selector, name, texts in (
             ("nav a", "Overview", ["Live nodes 6 of 6", "Tombstones", "Last backup"]),
             ("nav a", "Nodes", [f"{node} Live" for node in cluster.nodes]),
-            ("td a", "us-2", ["Nodes / us-2", "Data center us", "Key index ready", "us-1 alive"]),
+            ("td a", "us-2", ["Nodes / us-2", "Data center us", "Key index ready", "us-1 alive", "scrub On time"]),
             ("nav a", "Replication", ["eu → us Replicating", "us → eu Replicating"]),
-            ("nav a", "Buckets", ["4 buckets", "Bucket Keys Size Reads/s Writes/s", "carts 0 0 B"]),
+            ("nav a", "Buckets", ["6 buckets", "Bucket Keys Size Reads/s Writes/s", "carts 0 0 B"]),
             ("td a", "default", ["load:", "register"]),
             ("nav a", "Events", ["us-3 started", "us connected to eu"]),
         ):
