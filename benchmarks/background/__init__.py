@@ -1,0 +1,1 @@
+"""How fast the background processes work off a backlog."""
