@@ -38,6 +38,7 @@ from crdtkv.errors import (
     Unavailable,
     UnknownBucket,
     ValueTooLarge,
+    WatchExpired,
     WriteTimeout,
 )
 from crdtkv.quorum.level import (
@@ -105,6 +106,7 @@ __all__ = [
     "ValueEntry",
     "ValueTooLarge",
     "Watch",
+    "WatchExpired",
     "WriteTimeout",
     "Written",
     "connect",

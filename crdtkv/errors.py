@@ -225,6 +225,12 @@ class InvalidRequest(CrdtkvError, ValueError):
     code = "invalid_request"
 
 
+class WatchExpired(InvalidRequest):
+    """A watch is so far behind that it could miss deletes. Watch without a token, and discard the keys it omits."""
+
+    code = "watch_expired"
+
+
 class ProtocolError(CrdtkvError):
     """The peer violated the protocol, or belongs to another cluster."""
 
@@ -295,6 +301,7 @@ ERRORS_BY_CODE: dict[str, type[CrdtkvError]] = {
         InsufficientRights,
         Forbidden,
         InvalidRequest,
+        WatchExpired,
         ProtocolError,
         StorageError,
     )

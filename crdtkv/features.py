@@ -65,6 +65,10 @@ class Features:
         self.barriers = version >= 5
         #: Bucket definitions may have a grace period.
         self.bucket_grace = version >= 5
+        #: The cursors of watches have a time (`wire.watch_cursor`).
+        self.timed_cursors = version >= 5
+        #: Nodes say which actors of a key were forgotten with its tombstone (`node.read.forgotten`).
+        self.forgotten_actors = version >= 5
 
 
 @lru_cache(maxsize=16)

@@ -147,6 +147,11 @@ class Backup(NamedTuple):
     nodes: list[NodeBackup]
 
     @property
+    def made_at_s(self) -> float:
+        """When the first copy was taken."""
+        return min(node.made_at_s for node in self.nodes)
+
+    @property
     def catalog(self) -> Catalog:
         """The bucket catalog, with all that any node knew."""
         return reduce(joined_catalogs, [node.catalog for node in self.nodes])

@@ -345,7 +345,7 @@ class Bucket(Keys[V], Container):
     def watch(
         self, prefix: str | bytes = "", *, of_type: str | None = None, token: str | None = None
     ) -> Watch[V | Any]:
-        """Watch the keys with this prefix: iterate over all keys, then `CAUGHT_UP`, then each key that changes.
+        """Watch the keys with this prefix: iterate over those that exist, then `CAUGHT_UP`, then each that changes.
 
         `of_type` selects one type (default: all types). With the `token` of an earlier watch of the same keys, the
         watch resumes from there. Each partition is read at one replica of this data center; a change is returned as

@@ -18,7 +18,7 @@ class Mark(Enum):
     CAUGHT_UP = "caught up"
 
 
-#: The watch has returned every key that was stored when it began, or that has changed since its token.
+#: The watch has returned every key that existed when it began, or that has changed since its token.
 CAUGHT_UP: Final = Mark.CAUGHT_UP
 
 

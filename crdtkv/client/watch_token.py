@@ -1,7 +1,7 @@
 """The token of a watch: the position of a watch as text, for a later watch in any process.
 
 A watch has a cursor at every replica that it polls. The token has the replicas, the partitions of each, and the
-cursors, which only their nodes can interpret. It has a digest of the watched prefixes, because a watch of other
+cursors (`wire.watch_cursor`). It has a digest of the watched prefixes, because a watch of other
 prefixes would skip keys. It ends with the generation of the bucket, if that is known.
 """
 

@@ -1,6 +1,6 @@
 """`Watch`: an asynchronous iterator over the keys with some prefixes: the initial state, then changes.
 
-It returns a `Change` for every stored key (tombstones included), then `CAUGHT_UP`, then a `Change` whenever a key
+It returns a `Change` for every key that exists, then `CAUGHT_UP`, then a `Change` whenever a key
 changes. No key is skipped, but intermediate entries of a key may be, and a key may be returned twice. `token` is the
 position of the watch.
 """
@@ -35,7 +35,7 @@ class Watch(Generic[V]):
         self._prefixes = prefixes
         self._codecs = codecs
         view = executor.view
-        parts = parts_in(token, prefixes, view.ring.partitions) if token is not None else []
+        parts = parts_in(token, prefixes, view.ring.partitions) if token is not None else None
         generation = generation_in(token) if token is not None else None
         self._subscription = Subscription(view, prefixes, parts, generation=generation)
         self._pages: asyncio.Queue[WatchPage | CrdtkvError | None] = asyncio.Queue()
@@ -64,6 +64,7 @@ class Watch(Generic[V]):
         Raises:
             ClosedError: the client was closed.
             UnknownBucket: the bucket does not exist, or was dropped since the watch or its token began.
+            WatchExpired: deletes since the watch's position may be forgotten; begin anew without a token.
             InvalidRequest: this is not the client's event loop, or the nodes refuse the watch.
         """
         self._executor.host.check_loop()

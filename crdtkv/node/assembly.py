@@ -54,6 +54,7 @@ from crdtkv.node.quorum_calls.replica_selector import ReplicaSelector
 from crdtkv.node.read.background_read_repair import BackgroundReadRepair
 from crdtkv.node.read.coordinator import Coordinator
 from crdtkv.node.read.digest_reading import DigestReads
+from crdtkv.node.read.forgotten import Forgotten
 from crdtkv.node.read.pages import Pages
 from crdtkv.node.read.replica_reads import ReplicaReads
 from crdtkv.node.repair.anti_entropy import AntiEntropy
@@ -162,6 +163,7 @@ class Parts:
     geo_anti_entropy: GeoAntiEntropy
     fence: CollectionFence
     horizons: Horizons
+    forgotten: Forgotten
     old_copy: OldCopy
     collection: Collection
     upkeep: Rules
@@ -285,7 +287,7 @@ def assemble(  # noqa: PLR0915
     stability = Stability(kernel, replica, hints, outbox, held, acceptor.open, fence, horizons, old_copy, bus)
     collector_parts = CollectorParts(kernel, replica, keys, gate, horizons, stability)
     collection = Collection(collector_parts, fence, old_copy, bus, config.collection)
-    watching = Watching(kernel, replica, store, keys, random, gate)
+    watching = Watching(kernel, replica, store, keys, random, gate, horizons)
     followers = [summaries.follow, collection.follow, old_copy.follow, catalog_exchange.follow, watching.follow]
     buckets = BucketFollower(kernel, store, layout, keys, held, anti_entropy, marks, outbox, hints, followers)
     ring = RingFollower(
@@ -365,6 +367,7 @@ def assemble(  # noqa: PLR0915
         geo_anti_entropy=geo_anti_entropy,
         fence=fence,
         horizons=horizons,
+        forgotten=Forgotten(kernel, bus, keys, entries, hints, acceptor.open, horizons),
         old_copy=old_copy,
         collection=collection,
         upkeep=upkeep,

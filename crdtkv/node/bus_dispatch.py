@@ -139,7 +139,7 @@ class BusDispatch:
             return
         if isinstance(message, RootsReply) and parts.enrollment.lost.answered(message):
             return
-        if parts.collection.received(node, message):
+        if parts.collection.received(node, message) or parts.forgotten.received(node, message):
             return
         # A status has no entries, so it may be older than a collection of tombstones.
         if not isinstance(message, StatusReply) and parts.bus.refuses(sender):

@@ -55,6 +55,7 @@ from crdtkv.wire.client_messages import (
     WaitRequest,
     WatchRequest,
 )
+from crdtkv.wire.collection_messages import ForgottenRequest
 from crdtkv.wire.conditional_messages import ConditionalRequest
 from crdtkv.wire.datacenter_messages import GeoWrite
 from crdtkv.wire.node_messages import (
@@ -105,6 +106,7 @@ class NodeCore:
             WatchRequest: parts.watching.poll,
             **operator.handlers,
             InspectRequest: parts.replica_reads.inspect,
+            ForgottenRequest: parts.forgotten.search,
             WaitRequest: parts.coordinator.wait,
             GeoWrite: parts.remote_service.restore,
             RestoreEntries: parts.restoring.restore,
@@ -124,6 +126,7 @@ class NodeCore:
             ReadPartition: parts.replica_reads.read_partition,
             StatusRequest: operator.handlers[StatusRequest],
             InspectRequest: parts.replica_reads.inspect,
+            ForgottenRequest: parts.forgotten.answer,
             RootsRequest: parts.anti_entropy.asked,
             LeafRequest: parts.anti_entropy.asked,
             SegmentsRequest: parts.anti_entropy.asked,

@@ -7,6 +7,7 @@ gateway that falls `SLOTS` batches behind loses messages.
 """
 
 import asyncio
+import contextlib
 import logging
 import secrets
 import time
@@ -14,7 +15,7 @@ from collections import deque
 from typing import Any
 
 from crdtkv.client.change import CAUGHT_UP, Change
-from crdtkv.errors import CrdtkvError, NoNodeReachable, ValueTooLarge
+from crdtkv.errors import CrdtkvError, NoNodeReachable, ValueTooLarge, WatchExpired
 from crdtkv.ids import MAX_VALUE_BYTES
 from crdtkv.resp.channels import Channels
 from crdtkv.resp.replies import Reply
@@ -115,15 +116,9 @@ class Relay:
 
     async def _receive(self, is_current: "asyncio.Future[CrdtkvError | None]") -> None:
         try:
-            async with self._values.watch(MESSAGES, of_type="lww") as watch:
-                async for change in watch:
-                    if change is CAUGHT_UP:
-                        is_current.set_result(None)
-                    elif (batch := _batch_in(change)) and batch.publisher != self.name:
-                        if is_current.done():
-                            self._deliver(self._sequencer.add(batch, time.monotonic()))
-                        else:
-                            self._sequencer.skip(batch, time.monotonic())
+            while True:
+                with contextlib.suppress(WatchExpired):  # deletes mean nothing to subscribers
+                    return await self._follow(is_current)
         except CrdtkvError as error:
             self._is_current = None
             if is_current.done():
@@ -131,6 +126,18 @@ class Relay:
                 self._channels.hang_up(self)
             else:
                 is_current.set_result(error)
+
+    async def _follow(self, is_current: "asyncio.Future[CrdtkvError | None]") -> None:
+        async with self._values.watch(MESSAGES, of_type="lww") as watch:
+            async for change in watch:
+                if change is CAUGHT_UP:
+                    if not is_current.done():
+                        is_current.set_result(None)
+                elif (batch := _batch_in(change)) and batch.publisher != self.name:
+                    if is_current.done():
+                        self._deliver(self._sequencer.add(batch, time.monotonic()))
+                    else:
+                        self._sequencer.skip(batch, time.monotonic())
 
     def _deliver(self, messages: list[Message]) -> None:
         for channel, message in messages:

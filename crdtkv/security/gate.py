@@ -31,6 +31,7 @@ from crdtkv.wire.client_messages import (
     WatchReply,
     WatchRequest,
 )
+from crdtkv.wire.collection_messages import ForgottenRequest
 from crdtkv.wire.compat.requests import guard_in
 from crdtkv.wire.conditional_messages import ConditionalRequest
 from crdtkv.wire.messages import Message, Traced, Withdraw
@@ -40,7 +41,13 @@ READ, WRITE, ADMIN = "read", "write", "admin"
 REFUSED_MAX = 1000
 _WRITE_ONLY = 1 << 60
 #: The action that a request of one key, or of one prefix, needs.
-_ACTIONS: dict[type, str] = {MutateRequest: WRITE, QueryRequest: READ, WaitRequest: READ, InspectRequest: ADMIN}
+_ACTIONS: dict[type, str] = {
+    MutateRequest: WRITE,
+    QueryRequest: READ,
+    WaitRequest: READ,
+    ForgottenRequest: READ,
+    InspectRequest: ADMIN,
+}
 
 
 class Passed(NamedTuple):

@@ -222,7 +222,7 @@ class WatchRequest(NamedTuple):
     """Request the changes after `cursor` of the keys whose identities begin with one of `prefixes`.
 
     `partitions` is the set of partitions (bits, `ring.partition_set`); the node must be a replica of each and count.
-    `cursor` is that of the last answer, empty to begin with the initial state. If there are no changes, the answer
+    `cursor` is that of the last answer, or begins a scan (`watch_cursor`). If there are no changes, the answer
     waits up to `wait_ms` for one. Answered by `WatchReply`.
     """
 

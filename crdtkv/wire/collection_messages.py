@@ -75,3 +75,22 @@ class HorizonsReply(NamedTuple):
     horizons: list[object]
     fence: int
     is_informed: bool
+
+
+class ForgottenRequest(NamedTuple):
+    """Ask which of these `actors` of a key were forgotten with a tombstone (`node.read.forgotten`).
+
+    A client asks about the cluster. A node asks another about its own disk, and lists all `nodes` that it asks.
+    """
+
+    id: int
+    identity: bytes
+    actors: list[object]
+    nodes: list[object]
+
+
+class ForgottenReply(NamedTuple):
+    """The `actors` of a request of which the key certainly has no write left."""
+
+    id: int
+    actors: list[object]

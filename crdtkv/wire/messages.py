@@ -36,6 +36,8 @@ from crdtkv.wire.client_messages import (
     WatchRequest,
 )
 from crdtkv.wire.collection_messages import (
+    ForgottenReply,
+    ForgottenRequest,
     HorizonsReply,
     HorizonsRequest,
     RollCall,
@@ -181,7 +183,7 @@ Message = (
     | ConditionalRequest | ConditionalReply | Prepare | Promise | Accept | Commit | Inherit | Acknowledged | Preempted
     | KeepHint | HandOff | ReadPartition | PartitionRows | RootsRequest | RootsReply | LeafRequest | LeafReply
     | RollCall | RollCallReply | TombstoneBatch | TombstoneVotes | HorizonsRequest | HorizonsReply
-    | TombstonesRequest | TombstonesReply | DropTombstones | TombstonesDropped
+    | TombstonesRequest | TombstonesReply | DropTombstones | TombstonesDropped | ForgottenRequest | ForgottenReply
     | RightsRequest | MembersPush | MembersReply | TopologyNews | Refusal | GeoBatch | Confirm | RightsWanted
     | ReadShard | FillPage | CheckHeld | RestoreEntries | EntriesRestored
     | SegmentsRequest | GiveEntries | EntriesTaken | BusSender | GeoWrite | GeoWritten | GeoRead | GeoEntry

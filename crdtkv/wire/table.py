@@ -37,6 +37,8 @@ from crdtkv.wire.client_messages import (
     WatchRequest,
 )
 from crdtkv.wire.collection_messages import (
+    ForgottenReply,
+    ForgottenRequest,
     HorizonsReply,
     HorizonsRequest,
     RollCall,
@@ -273,6 +275,8 @@ TABLE: Final[dict[str, list[Row]]] = {
         Row(153, TombstoneVotes, NODES, ANSWER, sizes.of_fields),
         Row(154, HorizonsRequest, NODES, NOTICE | ANY_EPOCH),
         Row(155, HorizonsReply, NODES, NOTICE | ANY_EPOCH, sizes.of_fields),
+        Row(165, ForgottenRequest, FORWARDED, REQUEST, sizes.of_fields, keys.of_one),
+        Row(166, ForgottenReply, RETURNED, ANSWER, sizes.of_fields),
         Row(62, TombstonesRequest, NODES, REQUEST | RELIED_ON, sizes.of_fields, keys.of_tombstones),
         Row(52, DropTombstones, NODES, REQUEST | RELIED_ON | WRITES, keys=keys.of_tombstones),
         Row(63, TombstonesReply, NODES, ANSWER, sizes.of_fields),

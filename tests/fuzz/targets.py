@@ -25,7 +25,6 @@ from crdtkv.encoding import cbor
 from crdtkv.errors import CrdtkvError, StorageError
 from crdtkv.ids import identity_of, parse_identity
 from crdtkv.node.kernel.events import BusMessage, Received, StreamMessage
-from crdtkv.node.watch.watching import Cursor
 from crdtkv.resp.requests import Requests
 from crdtkv.ring.topology import Topology
 from crdtkv.security.gate import Gate
@@ -34,6 +33,7 @@ from crdtkv.wire.client_messages import GetRequest, MutateRequest, QueryRequest,
 from crdtkv.wire.codec import decode_frame, encode_frame
 from crdtkv.wire.datacenter_messages import BusSender, Confirm, GeoBatch
 from crdtkv.wire.node_messages import WriteReplica
+from crdtkv.wire.watch_cursor import Cursor
 from tests.unit.node.one_node import CLIENT, OneNode
 
 DATACENTERS = Path(__file__).parents[2] / "datacenters.yaml"

@@ -17,6 +17,7 @@ from .planted_in_geo_levels import BUGS_OF_GEO_LEVELS
 from .planted_in_geo_repair import BUGS_OF_GEO_REPAIR, CLASSES_OF_GEO_REPAIR
 from .planted_in_group_commit import BUGS_OF_GROUP_COMMIT
 from .planted_in_guards import BUGS_OF_GUARDS, CLASSES_OF_GUARDS
+from .planted_in_horizons import BUGS_OF_HORIZONS, CLASSES_OF_HORIZONS
 from .planted_in_mixed_runs import BUGS_OF_MIXED_RUNS, CLASSES_OF_MIXED_RUNS
 from .planted_in_nodes import BUGS_OF_NODES, CLASSES_OF_NODES
 from .planted_in_placement import BUGS_OF_PLACEMENT, CLASSES_OF_PLACEMENT
@@ -53,6 +54,7 @@ BUGS: dict[Bug, int] = {
     **BUGS_OF_COLLECTION,
     **BUGS_OF_CONDITIONS,
     **BUGS_OF_GUARDS,
+    **BUGS_OF_HORIZONS,
     **BUGS_OF_MIXED_RUNS,
     **BUGS_OF_APPLYING,
     **BUGS_OF_BUCKETS,
@@ -82,6 +84,7 @@ CLASSES_OF: dict[Bug, str] = {
     **CLASSES_OF_COLLECTION,
     **CLASSES_OF_CONDITIONS,
     **CLASSES_OF_GUARDS,
+    **CLASSES_OF_HORIZONS,
     **CLASSES_OF_MIXED_RUNS,
     **CLASSES_OF_DATACENTERS,
     **CLASSES_OF_PLACEMENT,

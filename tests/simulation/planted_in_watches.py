@@ -8,9 +8,10 @@ from crdtkv.node.read.pages import read_page
 from crdtkv.node.replica.change_log import ChangeLog
 from crdtkv.node.replica.replica import Replica
 from crdtkv.node.watch import watching
-from crdtkv.node.watch.watching import Cursor, Watching
+from crdtkv.node.watch.watching import Watching
 from crdtkv.ring.partition_set import mask_of
 from crdtkv.wire.client_messages import WatchReply
+from crdtkv.wire.watch_cursor import Cursor
 
 from .planting import Bug, replaced
 
@@ -31,12 +32,9 @@ def cursor_of_another_log() -> Any:
     """Who comes back after a restart goes on where he was, as far as there is anything."""
     right = Watching._cursor
 
-    def wrong(self: Watching, encoded: bytes) -> Cursor:
-        if encoded:
-            cursor = right(self, b"")
-            old = Cursor.from_bytes(encoded)
-            return old._replace(log=cursor.log, since=min(old.since, cursor.since))
-        return right(self, encoded)
+    def wrong(self: Watching, poll: Any) -> Cursor:
+        cursor, old = right(self, poll), poll.cursor
+        return old._replace(log=cursor.log, since=min(old.since, cursor.since)) if old.log else cursor
 
     return replaced(Watching, "_cursor", wrong)
 
@@ -59,8 +57,8 @@ def number_taken_after_the_scan() -> Any:
     """A change during the initial state is not sent again."""
     right = Watching._tell_stored
 
-    def wrong(self: Watching, poll: Any, since: int, start: int, after: bytes) -> None:
-        right(self, poll, self._changes.head, start, after)
+    def wrong(self: Watching, poll: Any, cursor: Cursor, start: int) -> None:
+        right(self, poll, cursor._replace(since=self._changes.head), start)
 
     return replaced(Watching, "_tell_stored", wrong)
 

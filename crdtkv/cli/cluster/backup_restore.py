@@ -3,31 +3,35 @@
 import asyncio
 import os
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any, TypeVar
 
 import typer
 
 from crdtkv.admin.findings import Statuses, answering
 from crdtkv.backup.bucket_plan import BucketPlan, check_not_dropped, plan_buckets
+from crdtkv.backup.outdated import Outdated, outdated_in, with_live_keys
 from crdtkv.backup.restore_progress import RestoreProgress, state_directory
 from crdtkv.backup.restoring import Restore, check_version
 from crdtkv.backup.tally import Tally
 from crdtkv.cli.cluster.backup_places import AllowRelocation, Cache, OfName, Places, opened
 from crdtkv.cli.data.progress import exit_on_failures, progress_bar, report
 from crdtkv.cli.options import CONFIG, ConfigFile, Json
-from crdtkv.cli.output import complain
+from crdtkv.cli.output import as_json, complain, say
 from crdtkv.client.client import Client
 from crdtkv.config.loader import load
 from crdtkv.config.model import BucketConfig, ClusterConfig
-from crdtkv.errors import NoNodeReachable
+from crdtkv.errors import InvalidRequest, NoNodeReachable
+from crdtkv.features import features_of
 from crdtkv.operations.buckets import live_buckets, with_live_buckets
 from crdtkv.operations.survey import FOLLOWED_WITHIN_S, LOOK_EVERY_S, connected, in_each
 from crdtkv.ring.catalog import GRACE, PAUSED
 
 if TYPE_CHECKING:
     from crdtkv.backup.backup_files import Backup
+
+T = TypeVar("T")
 
 
 def restore(
@@ -46,22 +50,35 @@ def restore(
     merge: Annotated[
         bool, typer.Option("--merge", help="Also merge keys that were written anew; deleted values may return.")
     ] = False,
+    allow_outdated: Annotated[
+        bool, typer.Option("--allow-outdated", help="Proceed even if deletes since the backup may be forgotten.")
+    ] = False,
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="Only name the buckets in which deleted keys could come back.")
+    ] = False,
 ) -> None:
     """Restore buckets and keys into a running cluster. Run it again to resume.
 
     Keys that were changed or deleted after the backup are left as they are and counted as superseded. To get their old
-    values back, use `backup undelete`.
+    values back, use `backup undelete`. Keys whose tombstones were collected do come back; the command names the buckets
+    concerned.
     """
     cluster, selected, began = load(config), bucket or [], time.monotonic()
     datacenters = asyncio.run(_available(cluster, allow_incomplete))  # before a long download
     with opened(places, name, cache, allow_incomplete) as backup:
         backup.select(selected, os.fsencode(prefix), allow_incomplete)
+        find_outdated = partial(_outdated, backup, selected, os.fsencode(prefix))
+        outdated = _run(cluster, datacenters, find_outdated)
+        _warn(cluster, backup, outdated.values())
+        if dry_run:
+            _show_dry_run(outdated, json_output)
+            return
+        if outdated and not allow_outdated:
+            _run(cluster, datacenters, partial(_check_consent, cluster, backup, outdated))
         _run(cluster, datacenters, partial(_restore_buckets, cluster, backup, selected, allow_relocation))
         placements = with_live_buckets(cluster, datacenters[0]).placements
         copies = sorted((one.cluster, one.node, one.made_at_s) for one in backup.nodes)
         noted = RestoreProgress(state_directory(), [copies, sorted(selected), prefix, merge], complain, not restart)
-        if time.time() - min(node.made_at_s for node in backup.nodes) > cluster.collection.gc_grace_s:
-            complain("this backup is older than collection.gc_grace_s: keys that were deleted after it may come back")
         with progress_bar("restoring") as progress:
             tally = Tally(progress)
 
@@ -73,8 +90,12 @@ def restore(
                 check_not_dropped(selected or backup.buckets, before, await live_buckets(client, cluster))
 
             _run(cluster, datacenters, restore_keys)
+        for one in _run(cluster, datacenters, find_outdated).values():  # collection has gone on meanwhile
+            if outdated.get(one.bucket) != one:
+                outdated[one.bucket] = one
+                complain(str(one))
     merged = sum(tally.counts[outcome] for outcome in ("written", "unchanged", "superseded"))
-    report(json_output, time.monotonic() - began, tally.counts, restored=merged)
+    report(json_output, time.monotonic() - began, tally.counts, restored=merged, outdated_buckets=_fields(outdated))
     if tally.counts["superseded"]:
         complain("superseded keys have a newer write or deletion: to roll them back, use `backup undelete`")
     exit_on_failures(tally)
@@ -101,6 +122,50 @@ async def _available(cluster: ClusterConfig, may_be_incomplete: bool) -> list[st
     return available
 
 
+async def _outdated(
+    backup: "Backup", selected: list[str], prefix: bytes, clients: dict[str, Client]
+) -> dict[str, Outdated]:
+    found = outdated_in(await _statuses(clients), selected or backup.buckets, backup.made_at_s)
+    return with_live_keys(found, backup.read(found, prefix))
+
+
+def _warn(cluster: ClusterConfig, backup: "Backup", outdated: Iterable[Outdated]) -> None:
+    for one in outdated:
+        complain(str(one))
+    # What was collected before cluster version 5 has left no horizon.
+    has_horizons = all(features_of(node.cluster_version).barriers for node in backup.nodes)
+    if not has_horizons and time.time() - backup.made_at_s > cluster.collection.gc_grace_s:
+        complain("this backup is older than collection.gc_grace_s: keys that were deleted after it may come back")
+
+
+def _show_dry_run(outdated: dict[str, Outdated], json_output: bool) -> None:
+    if json_output:
+        as_json({"dry_run": True, "outdated_buckets": _fields(outdated)})
+    else:
+        say(f"nothing was written; buckets whose horizon has passed the backup: {', '.join(outdated) or 'none'}")
+
+
+def _fields(outdated: dict[str, Outdated]) -> list[dict[str, Any]]:
+    return [one._asdict() for one in outdated.values()]
+
+
+async def _check_consent(
+    cluster: ClusterConfig, backup: "Backup", outdated: Iterable[str], clients: dict[str, Client]
+) -> None:
+    """Refuse outdated buckets that have their own grace period, unless the cluster is a new one."""
+    live = await live_buckets(next(iter(clients.values())), cluster)
+    refused = [name for name in outdated if name in live and live[name].gc_grace_s is not None]
+    if refused and not _is_new(backup, clients):
+        raise InvalidRequest(
+            f"nothing was restored, because deleted keys could come back in bucket {', '.join(refused)}: "
+            "select the other buckets with --bucket, or pass --allow-outdated"
+        )
+
+
+def _is_new(backup: "Backup", clients: dict[str, Client]) -> bool:
+    return backup.disks.isdisjoint(node.incarnation for client in clients.values() for node in client.topology.nodes)
+
+
 async def _restore_buckets(
     cluster: ClusterConfig, backup: "Backup", selected: list[str], may_relocate: bool, clients: dict[str, Client]
 ) -> None:
@@ -110,12 +175,11 @@ async def _restore_buckets(
     live = await live_buckets(next(iter(clients.values())), cluster)
     nodes = [node for _, _, node in answering(await _statuses(clients))]
     dropped = {name for node in nodes for name, drops in node.get("bucket_generations", {}).items() if drops}
-    disks = {node.incarnation for client in clients.values() for node in client.topology.nodes}
     has_catalog = all(client._scope.executor.view.features.catalog for client in clients.values())
     if not has_catalog:  # the keys of the others fail
         saved = {name: bucket for name, bucket in saved.items() if name in live}
     # A change waits for every data center, so without one it would leave a bucket paused.
-    may_alter = has_catalog and not disks & backup.disks and len(clients) == len(cluster.datacenters)
+    may_alter = has_catalog and _is_new(backup, clients) and len(clients) == len(cluster.datacenters)
     plan = plan_buckets(saved, live, cluster, dropped - {*selected}, may_alter, may_relocate)
     for note in plan.notes:
         complain(note)
@@ -161,13 +225,13 @@ async def _statuses(clients: dict[str, Client]) -> Statuses:
     return await in_each(clients, lambda name: clients[name].status())
 
 
-def _run(cluster: ClusterConfig, datacenters: list[str], act: Callable[[dict[str, Client]], Awaitable[None]]) -> None:
+def _run(cluster: ClusterConfig, datacenters: list[str], act: Callable[[dict[str, Client]], Awaitable[T]]) -> T:
     """Run `act` with a new client of each data center, which knows the present buckets."""
 
-    async def run() -> None:
+    async def run() -> T:
         async with connected(cluster, datacenters) as clients:
             if lost := [name for name in datacenters if name not in clients]:
                 raise NoNodeReachable(f"no node of {', '.join(lost)} answers")
-            await act(clients)
+            return await act(clients)
 
-    asyncio.run(run())
+    return asyncio.run(run())

@@ -26,7 +26,7 @@ def progress_bar(title: str, total: int | None = None) -> Iterator[Callable[[int
         yield lambda count: progress.update(task, completed=count)
 
 
-def report(json_output: bool, seconds: float, counts: Mapping[str, int], **json_only: int) -> None:
+def report(json_output: bool, seconds: float, counts: Mapping[str, int], **json_only: object) -> None:
     """Print the counts and the rate."""
     rate = sum(counts.values()) / seconds if seconds else 0.0
     if json_output:

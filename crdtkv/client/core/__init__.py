@@ -4,7 +4,8 @@
 - `reading`, `writing`, `scanning`, `sessions`, `subscription`, `connecting`, `asking`, `conditional`, `modifying`,
   `leasing`: one file per kind of call.
 - `calls`, `retries`, `retry_budget`, `failures`: the end of calls, and retries of failed requests.
-- `observations`: the timestamps and contexts that a caller has seen. `routing`, `datacenter`: the node of a request.
+- `observations`: the timestamps and contexts that a caller has seen. `forgetting`: those that were collected.
+- `routing`, `datacenter`: the node of a request.
 - `node_link`, `window`, `silence`, `early_retries`: the requests in flight to one node.
 - `step`, `timers`, `parts`: shared by all.
 

@@ -4,10 +4,11 @@
 context of every key that was read or written (`causality.seen`). A `generation` is that which the request named.
 """
 
-from crdtkv.causality.context import CausalContext
+from crdtkv.causality.context import EMPTY, CausalContext
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import HybridTimestamp
 from crdtkv.causality.seen import Seen
+from crdtkv.client.core.forgetting import without
 from crdtkv.wire.client_messages import MutateReply
 
 
@@ -40,6 +41,15 @@ class Observations:
         """Note, in a session, the context of an entry that was read."""
         if self.seen is not None and self.seen.enter(identity, generation):
             self.seen.read(identity, context)
+
+    def context_of(self, identity: bytes) -> CausalContext:
+        """Return what the session has seen of a key."""
+        return EMPTY if self.seen is None else self.seen.contexts.get(identity, EMPTY)
+
+    def forget(self, identity: bytes, forgotten: CausalContext) -> None:
+        """Wait no longer for writes of a key whose tombstone was collected."""
+        if self.seen is not None:
+            self.seen.read(identity, without(self.seen.contexts.pop(identity, EMPTY), forgotten))
 
     def generation_of(self, identity: bytes) -> int:
         """Return the latest generation of the bucket of a key that the session has seen, else 0."""

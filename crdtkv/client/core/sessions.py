@@ -5,12 +5,15 @@ many replicas; then with growing pauses, until the data center has received the 
 guarantees of a session hold at every level, at every node, in every data center and, by the token, in every process.
 
 Each read names the generation of its bucket, so that the session forgets the keys of a dropped one (`causality.seen`).
+It also forgets the writes whose tombstone was collected (`forgetting`).
 """
 
+from functools import partial
 from typing import Any
 
 from crdtkv.causality.context import EMPTY, CausalContext
 from crdtkv.client.core.calls import Call, Owner
+from crdtkv.client.core.forgetting import Forgetting
 from crdtkv.client.core.observations import Observations
 from crdtkv.client.core.parts import ClientParts
 from crdtkv.client.core.querying import QueryRead
@@ -48,6 +51,7 @@ class SessionRead(Call):
         self._timeout_s = timeout_s
         self._observations = observations
         self._pause_s = FIRST_PAUSE_S
+        self._forgetting: Forgetting | None = None
         self.is_repeated = False
 
     @property
@@ -88,6 +92,9 @@ class SessionRead(Call):
             self._observations.read(self.identity, context, self.generation)
             self.end(result)
         elif self.is_repeated:
+            if self._forgetting is None:
+                self._forgetting = Forgetting(self.identity, partial(self._observations.forget, self.identity))
+            self._forgetting.ask(self.parts, self.view, self._observations.context_of(self.identity))
             pause_s = self._pause_s * self.parts.random.uniform(0.5, 1.0)
             self._pause_s = min(self._pause_s * 2, LONGEST_PAUSE_S)
             self.parts.timers.at(self.parts.step.now + pause_s, self._read_again)

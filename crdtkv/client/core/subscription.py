@@ -2,8 +2,9 @@
 
 Every partition is polled at one linked home replica of the client's data center that is not a learner. The partitions
 that are polled at one node from one cursor are a *group*, with one poll in flight. If the node of a group is lost, or
-refuses because it does not count in quorums any more, the group ends. Its partitions begin at other replicas from an
-empty cursor: keys are returned again, and no key is skipped. While no replica of a partition is reachable, the
+refuses because it does not count in quorums any more, the group ends. Its partitions begin at other replicas with a
+scan: keys are returned again, and no key is skipped. They take the time of their cursor along (`wire.watch_cursor`),
+and the watch ends with `WatchExpired` if that is too old. While no replica of a partition is reachable, the
 subscription retries without end, and requests the topology again. After `ELSEWHERE_S` it moves to another data center,
 with all partitions, if that has a replica of each; it stays there until that one cannot serve it, because every move
 returns all keys again. If its data center does not hold one of the watched buckets, it moves at once.
@@ -29,6 +30,7 @@ from crdtkv.errors import CrdtkvError, InvalidRequest, Overloaded, Unavailable, 
 from crdtkv.ring.catalog import watched_bucket_dropped
 from crdtkv.ring.partition_set import each_in, mask_of, to_bits
 from crdtkv.wire.client_messages import WatchReply, WatchRequest
+from crdtkv.wire.watch_cursor import NEW, UNSTATED, scan_from, time_of
 
 PAGE_ROWS = 500
 #: How long a poll waits for a change, and how long its answer may take beyond that. Links detect dead nodes earlier.
@@ -43,7 +45,7 @@ ELSEWHERE_S = 2.0
 REFRESH_S = 1.0
 #: How long a watch with a token waits for links to the nodes of the token.
 LINKS_S = 1.0
-#: The most groups at one node; before another one, all of them are replaced by one from an empty cursor.
+#: The most groups at one node; before another one, all of them are replaced by one that scans again.
 GROUPS_MAX = 4
 
 
@@ -94,8 +96,11 @@ class Group:
         self._link, self._poll = link, link.next_id()
         bits = to_bits(self.mask, subscription.partitions)
         self._generation = subscription.named_generation
+        # A node of an earlier release would refuse a time. One that has issued the cursor itself is none.
+        is_foreign = not subscription.view.features.timed_cursors and self._cursor == scan_from(time_of(self._cursor))
+        cursor = b"" if is_foreign else self._cursor
         request = WatchRequest(
-            self._poll, [*subscription.prefixes], bits, self._cursor, paging.rows, int(wait_s * 1000), self._generation
+            self._poll, [*subscription.prefixes], bits, cursor, paging.rows, int(wait_s * 1000), self._generation
         )
         try:
             link.poll(request, self)
@@ -116,6 +121,8 @@ class Group:
         is_at_goal = reply.position is not None and reply.position >= self._goal
         self._will_be_current = self._will_be_current or is_at_goal
         self._cursor = reply.cursor
+        if time_of(self.delivered) >= UNSTATED:  # from now on the caller may know keys, and must hear of their deletes
+            self.delivered = scan_from(time_of(reply.cursor) or UNSTATED)
         self.subscription.page(WatchPage(self, reply, self._will_be_current))
 
     def failed(self, error: CrdtkvError) -> None:
@@ -156,6 +163,8 @@ class WatchPage(NamedTuple):
 class Subscription(Call):
     """One watch of the keys with `prefixes` in all partitions. Partitions in `parts` continue from their cursors.
 
+    Without `parts` the watch is new, and begins with the keys that exist.
+
     `generation` is that of the keys that were returned, None if there were none or it is unknown.
     """
 
@@ -165,7 +174,7 @@ class Subscription(Call):
         self,
         view: DatacenterView,
         prefixes: Sequence[bytes],
-        parts: Sequence[Part],
+        parts: Sequence[Part] | None,
         paging: Paging | None = None,
         generation: int | None = None,
     ) -> None:
@@ -177,7 +186,9 @@ class Subscription(Call):
         self.prefixes = prefixes
         self._bucket = prefixes[0].partition(b"\0")[0].decode()
         self.paging = paging or Paging(PAGE_ROWS, WAIT_S, ANSWER_S)
-        self._to_begin = list(parts)
+        self._to_begin = list(parts or ())
+        #: By partition: the time from which its next scan must report deletes.
+        self._as_of_ms = [NEW if parts is None else UNSTATED] * self.partitions
         self._unplaced = (1 << self.partitions) - 1
         self._groups: list[Group] = []
         self._avoided: dict[str, float] = {}
@@ -204,9 +215,11 @@ class Subscription(Call):
 
     @property
     def delivered_parts(self) -> list[Part]:
-        """The delivered cursors, for a token. Partitions without a part begin with their initial state."""
-        followed = [Part(group.node, group.mask, group.delivered) for group in self._groups if group.delivered]
-        return followed + self._to_begin
+        """The delivered cursors, for a token. Partitions that have had no page have no part."""
+        parts = [Part(group.node, group.mask, group.delivered) for group in self._groups]
+        if waiting := mask_of([one for one in each_in(self._unplaced) if self._as_of_ms[one] < UNSTATED]):
+            parts.append(Part("", waiting, self._scan_of(waiting)))
+        return [part for part in parts if time_of(part.cursor) < UNSTATED] + self._to_begin
 
     @property
     def named_generation(self) -> int | None:
@@ -247,9 +260,7 @@ class Subscription(Call):
         """End a group, and assign its partitions to other replicas."""
         if group not in self._groups:
             return
-        group.stop()
-        self._groups.remove(group)
-        self._unplaced |= group.mask
+        self._end_group(group)
         self._avoided[group.node] = self.parts.step.now + AVOID_S
         self._place_at_end()
 
@@ -299,10 +310,9 @@ class Subscription(Call):
             others = [group for group in self._groups if group.node == node]
             if len(others) >= GROUPS_MAX:
                 for group in others:
-                    group.stop()
-                    self._groups.remove(group)
+                    self._end_group(group)
                     mask |= group.mask  # noqa: PLW2901
-            self._begin_group(node, mask, b"")
+            self._begin_group(node, mask, self._scan_of(mask))
         now = self.parts.step.now
         if not self._unplaced:
             self._stuck_since = None
@@ -343,13 +353,11 @@ class Subscription(Call):
 
     def _move(self) -> bool:
         """Move to the first other data center that has a replica of every partition; return whether there is one."""
-        every = (1 << self.partitions) - 1
         for view in self.parts.routing.views:
             if view is not self.view and self._can_serve(view):
-                for group in self._groups:
-                    group.stop()
-                self._groups = []
-                self.view, self._unplaced, self._stuck_since = view, every, None
+                for group in self.groups:
+                    self._end_group(group)
+                self.view, self._stuck_since = view, None
                 self._avoided = {}
                 self._place()
                 return True
@@ -404,6 +412,17 @@ class Subscription(Call):
                     # `max` returns the first of equals: the first replica that is not suspected, else the first one.
                     chosen.setdefault(max(replicas, key=linked.__getitem__), []).append(partition)
         return {node: mask_of(partitions) for node, partitions in chosen.items()}
+
+    def _scan_of(self, mask: int) -> bytes:
+        return scan_from(min([self._as_of_ms[partition] for partition in each_in(mask)]))
+
+    def _end_group(self, group: Group) -> None:
+        group.stop()
+        self._groups.remove(group)
+        self._unplaced |= group.mask
+        as_of_ms = time_of(group.delivered)
+        for partition in each_in(group.mask):
+            self._as_of_ms[partition] = as_of_ms
 
     def _begin_group(self, node: str, mask: int, cursor: bytes) -> None:
         group = Group(self, node, mask, cursor)

@@ -22,9 +22,11 @@ client has given up; when all such attempts are refused, the client knows that n
 
 from typing import Any, NamedTuple
 
+from crdtkv.causality.context import CausalContext
 from crdtkv.client.core.datacenter import DatacenterView
 from crdtkv.client.core.early_retries import LIMITED_FROM_S
 from crdtkv.client.core.failures import NoAnswer, Unsettled
+from crdtkv.client.core.forgetting import Forgetting, without
 from crdtkv.client.core.node_link import GRACE_S, NodeLink
 from crdtkv.client.core.observations import Observations
 from crdtkv.client.core.operation import OperationCall, leaves_unknown
@@ -60,7 +62,7 @@ class Mutation(NamedTuple):
 class Write(OperationCall):
     """One write with its retries; the result is the `MutateReply`, with the dot and the timestamp of the write."""
 
-    __slots__ = ("_attempts", "_began_at", "_may_be_tentative", "_may_begin", "_mutation", "_observed",
+    __slots__ = ("_attempts", "_began_at", "_forgetting", "_may_be_tentative", "_may_begin", "_mutation", "_observed",
                  "_ring_version", "_sent_at", "_settled_at", "_tried", "_tried_in", "_unknown_attempts")  # fmt: skip
 
     _began_at: float
@@ -88,6 +90,7 @@ class Write(OperationCall):
         #: The ring version under which the last attempt was tentative, as were all of unknown outcome; else None.
         self._ring_version: int | None = None
         self._may_be_tentative = True
+        self._forgetting: Forgetting | None = None
 
     @property
     def operation(self) -> str:
@@ -181,6 +184,7 @@ class Write(OperationCall):
             return
         if isinstance(error, StaleReplica):
             self._may_be_tentative = False  # the node may use another ring
+            self._ask_about_context()
         is_unknown = leaves_unknown(error)
         if is_unknown and self._may_begin:
             self._note_unknown(error)
@@ -193,6 +197,18 @@ class Write(OperationCall):
     def no_answer(self) -> CrdtkvError:
         """Return `NoNodeReachable`: no node has accepted the write."""
         return NoNodeReachable("no node accepted the write before the deadline: it was not applied")
+
+    def _ask_about_context(self) -> None:
+        """Find out whether the key's tombstone was collected since the read: then that part replaces nothing."""
+        context = self._mutation.context
+        if context and not isinstance(context[0], str):  # else it is a guard
+            if self._forgetting is None:
+                self._forgetting = Forgetting(self.identity, self._forget)
+            self._forgetting.ask(self.parts, self.view, CausalContext.from_wire(context))
+
+    def _forget(self, forgotten: CausalContext) -> None:
+        left = without(CausalContext.from_wire(self._mutation.context), forgotten)
+        self._mutation = self._mutation._replace(context=left.to_wire())
 
     def _note_unknown(self, error: CrdtkvError) -> None:
         """Note that the last attempt may have been applied, or may begin until `BEGIN_WITHIN_S` after it was sent."""

@@ -5,12 +5,15 @@ only. So a key that is written continuously takes the room of one. The log keeps
 the key whose last change is oldest is dropped, and `floor` rises to its number. A reader whose position is below
 `floor` must rescan, because it may have missed a key.
 
+A key that has ended also keeps its places around that moment when its tombstone changes. So a reader that has passed
+the moment has heard of the end.
+
 Numbers count from 0 in every process, so `identity`, drawn when the first watcher arrives, distinguishes logs. Until
 then the log records nothing.
 """
 
 from bisect import bisect_right
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from operator import itemgetter
 
 #: The log is compacted when replaced numbers outnumber the others by this many.
@@ -19,13 +22,20 @@ SLACK = 1_000
 _NUMBER = itemgetter(0)
 
 
+def _never(_: bytes) -> bool:
+    return False
+
+
 class ChangeLog:
     """The numbers of changes by storage key. `head` is the last number, `floor` the highest that was dropped."""
 
     def __init__(self, keys_max: int) -> None:
         self.keys_max = keys_max
         self._latest: dict[bytes, int] = {}
-        #: Ascending; a pair that is not in `_latest` was replaced. Pairs before `_first` are dropped.
+        #: Earlier numbers of dead keys: the last up to their end, and the next.
+        self._kept: dict[bytes, tuple[int, ...]] = {}
+        self._has_ended: Callable[[bytes], bool] = _never
+        #: Ascending; a pair that is in neither of these was replaced. Pairs before `_first` are dropped.
         self._order: list[tuple[int, bytes]] = []
         self._first = 0
         self.identity: int | None = None
@@ -35,21 +45,26 @@ class ChangeLog:
     def __len__(self) -> int:
         return len(self._latest)
 
-    def begin(self, identity: int) -> None:
-        """Record changes from now on."""
-        self.identity = identity
+    def begin(self, identity: int, has_ended: Callable[[bytes], bool] = _never) -> None:
+        """Record changes from now on. `has_ended` says whether a key is dead, and was before the present change."""
+        self.identity, self._has_ended = identity, has_ended
 
     def note(self, storage_key: bytes) -> None:
         """Record that the entry under a storage key has changed."""
         if self.identity is None:
             return
         self.head += 1
+        before = self._latest.get(storage_key)
+        if before is not None:
+            kept = self._kept.pop(storage_key, ())
+            if self._has_ended(storage_key):
+                self._kept[storage_key] = (*kept, before)[:2]
         self._latest[storage_key] = self.head
         self._order.append((self.head, storage_key))
         if len(self._latest) > self.keys_max:
             self._forget_oldest()
-        if len(self._order) > 2 * len(self._latest) + SLACK:
-            self._order = [pair for pair in self._order[self._first :] if self._is_latest(pair)]
+        if len(self._order) > 2 * (len(self._latest) + len(self._kept)) + SLACK:
+            self._order = [pair for pair in self._order[self._first :] if self._counts(pair)]
             self._first = 0
 
     def skip(self) -> int:
@@ -61,14 +76,20 @@ class ChangeLog:
         """Forget all changes, so that every reader must rescan."""
         self.head += 1
         self.floor = self.head
-        self._latest, self._order, self._first = {}, [], 0
+        self._latest, self._kept, self._order, self._first = {}, {}, [], 0
 
     def behind(self, number: int) -> Iterator[tuple[int, bytes]]:
         """Yield `(number, storage key)` of the changes after `number`, each key once, in the order of numbers."""
         order = self._order
+        told: set[bytes] = set()
         for index in range(bisect_right(order, number, lo=self._first, key=_NUMBER), len(order)):
-            if self._is_latest(order[index]):
-                yield order[index]
+            pair = order[index]
+            if self._counts(pair) and pair[1] not in told:
+                told.add(pair[1])
+                yield pair
+
+    def _counts(self, pair: tuple[int, bytes]) -> bool:
+        return self._is_latest(pair) or pair[0] in self._kept.get(pair[1], ())
 
     def _is_latest(self, pair: tuple[int, bytes]) -> bool:
         return self._latest.get(pair[1]) == pair[0]
@@ -79,3 +100,4 @@ class ChangeLog:
         self.floor, storage_key = self._order[self._first]
         self._first += 1
         del self._latest[storage_key]
+        self._kept.pop(storage_key, None)

@@ -40,6 +40,10 @@ class Horizons:
         """Return the horizon of a bucket, 0 if nothing of it was collected."""
         return self.by_bucket.get(bucket, 0)
 
+    def can_judge(self, at_ms: int) -> bool:
+        """Return whether this node would know of a horizon after a time. None is within the shortest grace period."""
+        return self.is_complete or at_ms >= self._step.now.wall_ms - int(1000 * self.settle_s)
+
     def grace_ms(self, bucket: str) -> int:
         """Return the grace period of a bucket. A shortened `settle_s` shortens a bucket's own in proportion."""
         options = self._cluster.buckets.get(bucket)

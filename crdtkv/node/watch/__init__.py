@@ -2,7 +2,8 @@
 
 - `watching`: answers polls, with the initial state and then with changes.
 - `expiry_schedule`: when keys change because something of them expires.
+- `log_times`: how old the position of a watch is.
 
 Invariant: a client that follows its cursor misses no change of the replica it asks, or receives the initial state
-again. Imported by the core only.
+again, or is told that deletes since its cursor may be forgotten. Imported by the core only.
 """

@@ -10,6 +10,9 @@ A node answers for the partitions of which it is a home replica that counts, lik
 it holds, once they are durable here. When it does not count any more, it refuses polls, and the client uses another
 replica. So it does when a bucket has moved away.
 
+The log reports a key whose tombstone was collected, but the store cannot. So each page of a repeated scan is refused if
+the horizon of its bucket has passed the time of the cursor (`wire.watch_cursor`). The first scan leaves out dead keys.
+
 A drop leaves no tombstones to send, so it ends a watch: the node refuses the polls that wait, and the cursors from
 before. A client that resumes at another replica, or after a restart, finds out by the generation that its polls name.
 """
@@ -23,9 +26,8 @@ from random import Random
 from typing import NamedTuple
 
 from crdtkv.crdt.entry import Entry, may_expire
-from crdtkv.encoding import cbor
-from crdtkv.errors import CrdtkvError, InvalidRequest, Overloaded, ProtocolError, Unavailable
-from crdtkv.ids import MAX_KEY_BYTES
+from crdtkv.crdt.visibility import is_visible_at
+from crdtkv.errors import CrdtkvError, InvalidRequest, Overloaded, Unavailable, WatchExpired
 from crdtkv.node.kernel.agreed_time import TOLERANCE_MS
 from crdtkv.node.kernel.events import Peer
 from crdtkv.node.kernel.holdings import FULL_TEXT
@@ -33,9 +35,11 @@ from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.kernel.keys import KeyCheck
 from crdtkv.node.read.pages import read_page
 from crdtkv.node.replica.disk_gate import WAIT_S, DiskGate, Need, Work, keys_in_partition
+from crdtkv.node.replica.horizons import Horizons
 from crdtkv.node.replica.key_index import partitions_with
 from crdtkv.node.replica.replica import Replica
 from crdtkv.node.watch.expiry_schedule import ExpirySchedule
+from crdtkv.node.watch.log_times import LogTimes
 from crdtkv.ring.catalog import watched_bucket_dropped
 from crdtkv.ring.partition_set import first_in, from_bits, mask_of
 from crdtkv.ring.token import identity_in, partition_in
@@ -45,56 +49,7 @@ from crdtkv.wire.client_messages import ErrorReply, WatchReply, WatchRequest
 from crdtkv.wire.key_range import MAX_PAGE_ROWS
 from crdtkv.wire.sizes import SMALL, weight_of_item
 from crdtkv.wire.table import weight_of
-
-#: The largest cursor: a storage key (token, bucket, type and key), two numbers, and the CBOR headers.
-MAX_CURSOR_BYTES = MAX_KEY_BYTES + 256
-
-
-class Cursor(NamedTuple):
-    """The position of a watch at one node; a client treats it as opaque bytes.
-
-    A watch begins with the initial state: the requested partitions, one after the other, as they are stored. Before the
-    first is read, the cursor takes the number of the last change in the log (`since`). After the last partition, the
-    node sends the changes after that number, then new changes. So a key that is written after its partition was read is
-    sent again, and none is skipped.
-
-    The client has received the changes up to `since` of this `log`, and the initial state up to `after`.
-
-    `partition` is the one to read next, after storage key `after`; None when the initial state is complete.
-    """
-
-    log: int
-    since: int
-    partition: int | None = None
-    after: bytes = b""
-
-    def to_bytes(self) -> bytes:
-        """Return the cursor for the client."""
-        fields = (self.log, self.since) if self.partition is None else self
-        return cbor.encode(list(fields))
-
-    @staticmethod
-    def from_bytes(encoded: bytes) -> "Cursor":
-        """Parse a cursor from a client.
-
-        Raises:
-            InvalidRequest: the bytes are no cursor.
-        """
-        try:
-            fields = cbor.decode(encoded) if len(encoded) <= MAX_CURSOR_BYTES else None
-        except ProtocolError:
-            fields = None
-        match fields:
-            case [log, since] if _are_numbers(log, since):
-                return Cursor(log, since)
-            case [log, since, partition, bytes() as after] if _are_numbers(log, since, partition):
-                return Cursor(log, since, partition, after)
-        raise InvalidRequest("invalid cursor: it must come from the previous response")
-
-
-def _are_numbers(*numbers: object) -> bool:
-    return all(type(number) is int and 0 <= number < 1 << 64 for number in numbers)
-
+from crdtkv.wire.watch_cursor import NEW, UNSTATED, Cursor
 
 MAX_WAITING = 10_000
 MAX_WAITING_OF_ONE = 512
@@ -112,6 +67,7 @@ class Poll(NamedTuple):
     limit: int
     deadline_s: float
     request: WatchRequest
+    cursor: Cursor
 
 
 class WaitingPolls:
@@ -235,8 +191,17 @@ class Watching(Scheduled):
     """The polls of watching clients at one node."""
 
     def __init__(
-        self, kernel: Kernel, replica: Replica, store: Store, keys: KeyCheck, random: Random, gate: DiskGate
+        self,
+        kernel: Kernel,
+        replica: Replica,
+        store: Store,
+        keys: KeyCheck,
+        random: Random,
+        gate: DiskGate,
+        horizons: Horizons,
     ) -> None:
+        self._horizons = horizons
+        self._times = LogTimes()
         self._gate = gate
         self._cluster = kernel.cluster
         self._step = kernel.step
@@ -301,7 +266,7 @@ class Watching(Scheduled):
         self._note_expired()  # the polls of a watcher that lags never wait
         try:
             poll = self._checked(peer, request)
-            cursor = self._cursor(request.cursor)
+            cursor = self._cursor(poll)
             if self._dropped_at:
                 for bucket in _buckets_of(poll):
                     if cursor.since < self._dropped_at.get(bucket, 0):
@@ -319,7 +284,7 @@ class Watching(Scheduled):
         if self._tell(poll, cursor):
             return
         if request.wait_ms == 0:
-            self._answer(poll, [], self._live(self._changes.head))
+            self._answer(poll, [], self._live(poll, self._changes.head))
         elif self._waiting.has_room_for(poll):
             self._waiting.add(poll)
         else:
@@ -354,13 +319,15 @@ class Watching(Scheduled):
         if head != told:
             self._looked_at = head
             for number in self._concerned_behind(told):
-                poll, cursor = self._waiting.take(number), self._live(told)
+                poll = self._waiting.take(number)
+                cursor = self._live(poll, told)
                 if self._has_room:
                     self._tell(poll, cursor)
                 else:
                     self._defer(poll.peer, poll.request._replace(cursor=cursor.to_bytes(), wait_ms=0))
         for number in self._waiting.overdue(self._step.now.monotonic_s):
-            self._answer(self._waiting.take(number), [], self._live(head))
+            poll = self._waiting.take(number)
+            self._answer(poll, [], self._live(poll, head))
         while self._deferred and self._has_room:
             peer, request, size = self._deferred.popleft()
             self._deferred_bytes -= size
@@ -368,7 +335,7 @@ class Watching(Scheduled):
         self._told_bytes = 0
 
     def _note_expired(self) -> None:
-        """Enter the keys of which something has expired into the log of changes."""
+        """Enter the keys of which something has expired into the log of changes, which is then complete up to now."""
         now_ms, expiries = self._step.now.wall_ms, self._expiries
         if now_ms < self._judged_ms - TOLERANCE_MS:  # the clock was fast, so values were sent as expired too soon
             self._judged_ms = 0
@@ -378,6 +345,8 @@ class Watching(Scheduled):
             self._changes.drop_all()
         for storage_key in expiries.take_due(now_ms):
             self._changes.note(storage_key)
+        if not self._step.time.is_pending:
+            self._times.note(self._changes.head, now_ms)
 
     def _checked(self, peer: Peer, request: WatchRequest) -> Poll:
         """Check a request.
@@ -403,28 +372,44 @@ class Watching(Scheduled):
             raise Unavailable(1, 0)
         limit = min(max(request.limit, 1), MAX_PAGE_ROWS)
         wait_s = min(request.wait_ms, MAX_WAIT_MS) / 1000
-        return Poll(peer, request.id, prefixes, mask, limit, self._step.now.monotonic_s + wait_s, request)
+        deadline_s = self._step.now.monotonic_s + wait_s
+        return Poll(peer, request.id, prefixes, mask, limit, deadline_s, request, Cursor.from_bytes(request.cursor))
 
-    def _cursor(self, encoded: bytes) -> Cursor:
-        """Return the cursor of a client; the beginning, if it belongs to another log.
-
-        Raises:
-            InvalidRequest: the bytes are no cursor.
-        """
-        cursor = Cursor.from_bytes(encoded) if encoded else None
-        if cursor is None or cursor.log != self._changes.identity or cursor.since > self._changes.head:
-            return self._beginning()
+    def _cursor(self, poll: Poll) -> Cursor:
+        """Return the cursor of a poll; the beginning, if it belongs to another log."""
+        cursor = poll.cursor
+        if cursor.log != self._changes.identity or cursor.since > self._changes.head:
+            return self._beginning(poll, cursor.as_of_ms)
         return cursor
 
-    def _beginning(self) -> Cursor:
+    def _beginning(self, poll: Poll, as_of_ms: int) -> Cursor:
         if self._changes.identity is None:
-            self._changes.begin(self._random.getrandbits(64))
+            self._changes.begin(self._random.getrandbits(64), self._has_ended)
         self._step.stats.count("watch_scans_begun")
-        return self._live(self._changes.head)._replace(partition=0)
+        from_ms = self._present_ms(poll) if as_of_ms >= UNSTATED else as_of_ms
+        return self._live(poll, self._changes.head)._replace(partition=0, as_of_ms=from_ms, skips_dead=as_of_ms == NEW)
 
-    def _live(self, since: int) -> Cursor:
+    def _live(self, poll: Poll, since: int) -> Cursor:
+        """Return the cursor of a watcher that has completed its scan, and has the changes up to `since`."""
         assert self._changes.identity is not None
-        return Cursor(self._changes.identity, since)
+        as_of_ms = self._times.of(since)
+        if as_of_ms is None:
+            as_of_ms = min(poll.cursor.as_of_ms, self._present_ms(poll))
+        elif as_of_ms == self._step.now.wall_ms:
+            as_of_ms = self._present_ms(poll)
+        return Cursor(self._changes.identity, since, as_of_ms=as_of_ms)
+
+    def _present_ms(self, poll: Poll) -> int:
+        """Return the time of what is stored now, which no horizon has passed, whatever the clock says."""
+        return max(self._step.now.wall_ms, self._horizon_ms(poll))
+
+    def _horizon_ms(self, poll: Poll) -> int:
+        return max([self._horizons.of(bucket.decode()) for bucket in set(_buckets_of(poll))])
+
+    def _has_ended(self, storage_key: bytes) -> bool:
+        tombstones = self._replica.entries.tombstones
+        noted = tombstones.get(storage_key) if len(tombstones) else None
+        return noted is not None and 0 < noted.ended_ms < self._step.now.wall_ms
 
     def _need_of(self, poll: Poll, cursor: Cursor) -> Need | None:
         """Return the cold rows of the next page, None if there are none."""
@@ -453,33 +438,58 @@ class Watching(Scheduled):
             self._refuse(poll.peer, poll.id, Overloaded(FULL_TEXT))
             return True
         if cursor.partition is None and cursor.since < self._changes.floor:
-            cursor = self._beginning()
+            cursor = self._beginning(poll, self._live(poll, cursor.since).as_of_ms)
         if cursor.partition is None:
             return self._tell_changed(poll, cursor.since)
-        self._tell_stored(poll, cursor.since, cursor.partition, cursor.after)
+        error = None if cursor.skips_dead else self._scan_error(poll, cursor.as_of_ms)
+        if error is None:
+            self._tell_stored(poll, cursor, cursor.partition)
+        else:
+            self._refuse(poll.peer, poll.id, error)
         return True
 
-    def _tell_stored(self, poll: Poll, since: int, start: int, after: bytes) -> None:
-        """Answer with a page of the initial state, from storage key `after` in partition `start` on."""
-        partitions = self._cluster.ring.partitions
+    def _scan_error(self, poll: Poll, as_of_ms: int) -> CrdtkvError | None:
+        """Return the refusal of a scan that must report all deletes from a time on, None if the store has them."""
+        if as_of_ms < self._horizon_ms(poll):
+            return WatchExpired(
+                "the watch cannot continue, because its position is older than the bucket's grace period (gc_grace_s) "
+                "or from before cluster version 5, and deletes since then may be forgotten: watch again without a "
+                "token, and discard the keys that do not arrive before it has caught up"
+            )
+        if self._cluster.features.barriers and not self._horizons.can_judge(as_of_ms):
+            return Unavailable(1, 0)
+        return None
+
+    def _tell_stored(self, poll: Poll, cursor: Cursor, start: int) -> None:
+        """Answer with the next page of a scan, from partition `start` on. Skipped keys count toward its limit."""
+        partitions, after = self._cluster.ring.partitions, cursor.after
         rows: list[object] = []
-        size = 0
+        count = size = 0
         # Keys that a skipped partition gets later are in the log of changes.
         mask = poll.mask & partitions_with(self._store, poll.prefixes, partitions)
         partition = first_in(mask, start)
         for _ in range(MAX_PAGES):
-            if partition is None or _is_full(poll, rows, size):
+            if partition is None or _is_full(poll, count, size):
                 break
-            room = poll.limit - len(rows)
+            room = poll.limit - count
             page, end = read_page(self._store, partitions, partition, poll.prefixes, after, room)
-            rows += [[identity_in(storage_key), self._shown(storage_key, entry)] for storage_key, entry in page]
+            told = [row for row in page if self._exists(row[1])] if cursor.skips_dead else page
+            rows += [[identity_in(storage_key), self._shown(storage_key, entry)] for storage_key, entry in told]
+            count += len(page)
             size += sum(len(entry) for _, entry in page)
             if end is None:
                 partition, after = first_in(mask, partition + 1), b""
             else:
                 after = end
-        live = self._live(since)
-        self._answer(poll, rows, live if partition is None else live._replace(partition=partition, after=after))
+        if partition is None:
+            self._answer(poll, rows, self._live(poll, cursor.since))
+        else:
+            self._answer(poll, rows, cursor._replace(partition=partition, after=after))
+
+    def _exists(self, encoded: bytes) -> bool:
+        if may_expire(encoded):
+            self._judged_ms = max(self._judged_ms, self._step.now.wall_ms)
+        return is_visible_at(encoded, self._replica.expiry_now)
 
     def _tell_changed(self, poll: Poll, since: int) -> bool:
         """Answer with a page of the changes after `since`; return False if there are none."""
@@ -492,12 +502,12 @@ class Watching(Scheduled):
                 entry = self._shown(storage_key, self._replica.entries.read(storage_key)[0])
                 rows.append([identity_in(storage_key), entry])
                 size += len(entry or b"")
-                if _is_full(poll, rows, size):
+                if _is_full(poll, len(rows), size):
                     position = number
                     break
         if not rows and position == self._changes.head:
             return False
-        self._answer(poll, rows, self._live(position))
+        self._answer(poll, rows, self._live(poll, position))
         return True
 
     def _shown(self, storage_key: bytes, encoded: bytes | None) -> bytes | None:
@@ -551,7 +561,8 @@ class Watching(Scheduled):
     def _answer(self, poll: Poll, rows: list[object], cursor: Cursor) -> None:
         """Answer when everything this node holds is durable: rows may have been written in this very step."""
         position = cursor.since if cursor.partition is None else None
-        reply = WatchReply(poll.id, rows, cursor.to_bytes(), position, self._changes.head)
+        encoded = cursor.to_bytes(self._cluster.features.timed_cursors)
+        reply = WatchReply(poll.id, rows, encoded, position, self._changes.head)
         weight = weight_of(reply)
         self._told_bytes += weight
         self._step.effects.send_all_when_durable(poll.peer, [reply], weight)
@@ -565,5 +576,5 @@ def _buckets_of(poll: Poll) -> list[bytes]:
     return [prefix.partition(b"\0")[0] for prefix in poll.prefixes]
 
 
-def _is_full(poll: Poll, rows: list[object], size_bytes: int) -> bool:
-    return len(rows) >= poll.limit or size_bytes >= SCAN_BYTES
+def _is_full(poll: Poll, rows: int, size_bytes: int) -> bool:
+    return rows >= poll.limit or size_bytes >= SCAN_BYTES

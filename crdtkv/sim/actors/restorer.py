@@ -2,6 +2,9 @@
 
 The backup holds nothing new, so all invariants hold as without it: no newer write or deletion may be undone. It does
 reach replicas that lack its entries. What a node reports as restored must be durable at a majority (`restore`).
+
+Where tombstones are collected, some backups are kept for several grace periods. Like `crdtkv backup restore`, the
+restorer asks the nodes for their horizons, and leaves out a backup that one has passed.
 """
 
 from collections.abc import Callable, Mapping
@@ -9,6 +12,7 @@ from functools import partial
 from random import Random
 from typing import Any
 
+from crdtkv.causality.hybrid_clock import from_wall_ms
 from crdtkv.client.core.calls import Call as CoreCall
 from crdtkv.client.core.waiting import RestorePage
 from crdtkv.crdt.bounded_counter import BoundedCounter
@@ -19,6 +23,7 @@ from crdtkv.sim.actors.client_host import ClientHost
 from crdtkv.sim.plan.bucket_changes import drops_in
 from crdtkv.sim.plan.workload import Call
 from crdtkv.sim.world.generations import Key
+from crdtkv.sim.world.host import SimNode
 from crdtkv.sim.world.sim_world import SimWorld
 from crdtkv.sim.world.stored import Stored, parse, violated
 from crdtkv.storage import rows
@@ -28,6 +33,7 @@ TIMEOUT_S = 2.0
 #: The time from a call to a backup, and from that to its restore.
 BACKED_UP_AFTER_S = (0.003, 0.02, 0.1)
 RESTORED_AFTER_S = (0.0, 0.0, 0.1, 1.0)
+KEPT_GRACES = 8
 
 
 class Restorer:
@@ -45,8 +51,8 @@ class Restorer:
     def after(self, call: Call, bucket: str = DEFAULT_BUCKET) -> None:
         """Back up the partition of a call that has begun, soon, in a share of the cases."""
         plan = self._world.plan
-        # By design, a backup brings back what was lost or dropped, and deleted keys whose tombstones were collected.
-        forgets = plan.collects or plan.loses_data or (bucket != DEFAULT_BUCKET and drops_in(plan.incidents))
+        # By design, a backup brings back what was lost or dropped.
+        forgets = plan.loses_data or (bucket != DEFAULT_BUCKET and drops_in(plan.incidents))
         if call.key and not forgets and self._random.random() < plan.shape.restore_share:
             self._world.scheduler.after(self._random.choice(BACKED_UP_AFTER_S), partial(self._back_up, call, bucket))
 
@@ -78,8 +84,39 @@ class Restorer:
             and parse(entry).type_tag != BoundedCounter.type_tag
         ]
         target = random.choice([name for name in world.plan.holders if name != world.hidden])
-        if page:
+        if world.plan.collects:
+            self._keep(node, bucket, target, page)
+        elif page:
             world.scheduler.after(random.choice(RESTORED_AFTER_S), partial(self._restore, target, page))
+
+    def _keep(self, node: SimNode, bucket: str, datacenter: str, page: list[Row]) -> None:
+        """Keep what a real backup would restore: the keys that a replica shows at the time of the copy."""
+        if node.core is None:
+            return
+        cluster, made_ms = node.core.parts.kernel.cluster, node.core.parts.kernel.step.now.wall_ms
+        shown = [
+            (row, entry)
+            for row, entry in page
+            if cluster.serves(cluster.shards.shard_of(rows.storage_key_in(row)))
+            and entry == node.disk.visible(row)
+            and parse(entry).live(from_wall_ms(made_ms))
+        ]
+        if shown:
+            kept_s = self._random.choice((1, KEPT_GRACES)) * self._random.random() * self._world.plan.shape.gc_grace_s
+            self._world.scheduler.after(
+                kept_s, partial(self._restore_unless_outdated, bucket, made_ms, datacenter, shown)
+            )
+
+    def _restore_unless_outdated(self, bucket: str, made_ms: int, datacenter: str, page: list[Row]) -> None:
+        running = {node.place.datacenter for node in self._world.nodes.values() if node.core is not None}
+        if len(running) < len(self._world.plan.datacenters):
+            return
+        cores = [node.core for node in self._world.nodes.values() if node.core is not None]
+        if any(core.status()["tombstones"]["horizons_ms"].get(bucket, 0) > made_ms for core in cores):
+            self._world.count("restores_outdated")
+        else:
+            self._world.count("restores_beside_collection")
+            self._restore(datacenter, page)
 
     def _restore(self, datacenter: str, page: list[Row]) -> None:
         flat: list[Any] = [item for row, entry in page for item in (identity_in(rows.storage_key_in(row)), entry)]

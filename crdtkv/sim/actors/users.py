@@ -89,7 +89,7 @@ class Users:
         """Read every key and write some in each data center, when everything has healed."""
         calls, plan = self._calls, self._world.plan
         calls.is_healed = True
-        if plan.loses_data or plan.collects:  # a session cannot see again what is gone
+        if plan.loses_data:  # a session cannot see again what is lost
             calls.observations = [Observations() for _ in self.hosts]
         for read in self._reads():
             for type_tag, key in plan.keys_in(plan.bucket):

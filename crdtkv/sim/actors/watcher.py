@@ -2,21 +2,24 @@
 
 The core of the real client (`client.core.subscription`) decides which replica it follows for which partitions. The
 watcher receives pages, and reads them slowly. Sometimes it sleeps: it closes the watch, and later begins another one
-with the cursors that a token would contain.
+with the cursors that a token would contain. Where tombstones are collected it may sleep through that, and wake up at
+other replicas; if it is refused then, it begins anew.
 
 It keeps the last entry that it has received of every key. `monitors.watch` compares them with the stored entries.
 """
 
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
 from random import Random
 from typing import Any
 
 from crdtkv.client.core.calls import Call
 from crdtkv.client.core.events import PageDelivered, PageTaken
 from crdtkv.client.core.subscription import Group, Paging, Part, Subscription, WatchPage
-from crdtkv.errors import CrdtkvError, InvalidRequest, UnknownBucket
+from crdtkv.errors import CrdtkvError, InvalidRequest, UnknownBucket, WatchExpired
 from crdtkv.ids import identity_prefix
+from crdtkv.ring.partition_set import each_in
 from crdtkv.ring.token import partition_in, storage_key_of
 from crdtkv.sim.actors.client_host import ClientHost
 from crdtkv.sim.plan.bucket_changes import CHANGING_BUCKET
@@ -29,6 +32,8 @@ ANSWER_S = 1.5
 #: The probability that it falls asleep when it loses a node, and after each page.
 SLEEPINESS_AT_LOSS = 0.4
 SLEEPINESS = 0.02
+#: Where tombstones are collected: the probability of a long sleep after a page with keys, and its most grace periods.
+LONG_SLEEPINESS, LONG_SLEEP_GRACES = 0.15, 12
 
 
 class SimWatcher:
@@ -50,9 +55,12 @@ class SimWatcher:
         self._paging = Paging(random.choice((1, 2, 5, 500)), random.choice((0.2, 1.0, 3.0)), ANSWER_S)
         self._slowness_s = random.choice((0.05, 0.2, 1.0))
         self._watch: Subscription | None = None
-        self._pages: deque[WatchPage] = deque()
+        self._pages: deque[tuple[WatchPage, float]] = deque()
         self._is_reading = False
         self._followed: list[Group] = []
+        self._resume: Callable[[], None] | None = None
+        #: By partition: when the last page that it has read up to the head of a log had arrived.
+        self._current_s = [0.0] * world.plan.shape.partitions
         #: By identity: the last entry that it has received.
         self.received: dict[bytes, bytes | None] = {}
         #: Whether it was told since `settle` that the bucket does not exist.
@@ -78,11 +86,12 @@ class SimWatcher:
 
     def start(self, within_s: float) -> None:
         """Begin the watch, at a random time."""
-        self._world.scheduler.after(self._random.uniform(0, within_s), lambda: self._begin([]))
+        self._world.scheduler.after(self._random.uniform(0, within_s), lambda: self._begin(None))
 
     def settle(self) -> None:
         """Read without delay, and note which nodes have sent all their changes; called when the cluster is quiet."""
         self._quiet_pages, self.finds_no_bucket = {}, False
+        self._wake(self._resume)
 
     # What the world reports (`Endpoint`):
 
@@ -117,7 +126,7 @@ class SimWatcher:
         if call is not self._watch:
             return
         self._count_moves()
-        self._pages.append(page)
+        self._pages.append((page, self._world.now))
         if self._quiet_pages is not None:
             count = self._quiet_pages.get(page.group, (0, False))[0] + 1
             reply = page.reply
@@ -126,7 +135,10 @@ class SimWatcher:
             self._read_next()
 
     def ended(self, call: Call, result: Any, error: CrdtkvError | None) -> None:
-        """Begin anew if the bucket is gone, and continue later if it is out of reach; no other error ends a watch."""
+        """Begin anew if the bucket or its deletes are gone, and continue later if it is out of reach."""
+        if isinstance(error, WatchExpired):
+            self._expired()
+            return
         is_out_of_reach = isinstance(error, InvalidRequest) and not self._world.plan.is_calm
         if self.bucket != CHANGING_BUCKET or not (isinstance(error, UnknownBucket) or is_out_of_reach):
             violated("watch", f"{self.name} is refused: {error!r}")
@@ -135,7 +147,15 @@ class SimWatcher:
             self.finds_no_bucket = self._quiet_pages is not None
         self._stop(keeps_cursors=is_out_of_reach)
 
-    def _begin(self, parts: Sequence[Part], generation: int | None = None) -> None:
+    def _expired(self) -> None:
+        plan, behind_s = self._world.plan, self._world.now - min(self._current_s)
+        if plan.has_good_clocks and (not plan.collects or (plan.is_calm and behind_s < plan.shape.gc_grace_s / 2)):
+            violated("watch", f"{self.name} is refused as too old, {behind_s:.1f} s after it had all changes")
+        self._world.count("watches_expired")
+        self.received = {}
+        self._stop(keeps_cursors=False)
+
+    def _begin(self, parts: Sequence[Part] | None, generation: int | None = None) -> None:
         view = self.host.core.routing.views[0]
         self._watch = Subscription(view, self._prefixes, parts, self._paging, generation)
         self.host.begin(self, self._watch)
@@ -151,17 +171,23 @@ class SimWatcher:
         self._is_reading = bool(self._pages)
         if not self._pages:
             return
-        watch, page = self._watch, self._pages.popleft()
+        watch, (page, arrived_s) = self._watch, self._pages.popleft()
         self.host.step(PageTaken(page))
 
         def read() -> None:
             if watch is not self._watch:
                 return
             self._take(page)
+            for partition in each_in(page.group.mask if page.reply.position == page.reply.head else 0):
+                self._current_s[partition] = arrived_s
             self.host.step(PageDelivered(page))
             self._read_next()
-            if self._quiet_pages is None and self._random.random() < SLEEPINESS:
+            if self._quiet_pages is not None:
+                return
+            if self._random.random() < SLEEPINESS:
                 self._sleep()
+            elif self._world.plan.collects and page.reply.rows and self._random.random() < LONG_SLEEPINESS:
+                self._sleep(is_long=True)
 
         # When all is quiet, the pages of any number of groups must be read faster than they come.
         reading_s = self._random.uniform(0.01, 0.01 + self._slowness_s) if self._quiet_pages is None else 0.001
@@ -176,19 +202,28 @@ class SimWatcher:
                 violated("watch", f"{group.node} sends {self.name} {identity!r}, which is of no requested partition")
             self.received[identity] = entry
 
-    def _sleep(self) -> None:
+    def _sleep(self, is_long: bool = False) -> None:
         """Close the watch, and continue with its cursors after a while."""
         if self._watch is not None:
             self.host.cancel(self._watch)
-            self._stop(keeps_cursors=True)
+            self._stop(keeps_cursors=True, is_long=is_long)
 
-    def _stop(self, keeps_cursors: bool) -> None:
+    def _stop(self, keeps_cursors: bool, is_long: bool = False) -> None:
         assert self._watch is not None
         watch, self._watch = self._watch, None
         self._followed = []
         self._pages.clear()
         self._is_reading = False
-        parts, generation = (watch.delivered_parts, watch.generation) if keeps_cursors else ([], None)
+        parts, generation = (watch.delivered_parts, watch.generation) if keeps_cursors else (None, None)
         self._world.count("watch_cursors_kept", bool(parts))
         self.host.hang_up()
-        self._world.scheduler.after(self._random.uniform(0.2, 3.0), lambda: self._begin(parts, generation))
+        if parts and self._world.plan.collects and self._random.random() < 0.6:
+            parts = [part._replace(node="") for part in parts]  # as with a token from another data center
+        self._resume = partial(self._begin, parts, generation)
+        longest_s = LONG_SLEEP_GRACES * self._world.plan.shape.gc_grace_s if is_long else 3.0
+        self._world.scheduler.after(self._random.uniform(0.2, longest_s), partial(self._wake, self._resume))
+
+    def _wake(self, resume: Callable[[], None] | None) -> None:
+        if resume is not None and resume is self._resume:
+            self._resume = None
+            resume()

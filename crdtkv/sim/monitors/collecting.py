@@ -31,6 +31,7 @@ from crdtkv.node.replica.writes import MadeOperation
 from crdtkv.ring.catalog import DRAINING, definition_in
 from crdtkv.ring.token import storage_key_of
 from crdtkv.ring.topology import Topology
+from crdtkv.safety_windows import SETTLE_MAX_S
 from crdtkv.sim.monitors.home_replicas import HomeReplicas, majority_of
 from crdtkv.sim.monitors.monitor import Monitor
 from crdtkv.sim.world.generations import Key, is_purging
@@ -83,7 +84,15 @@ class Collecting(Monitor):
                 self._late_upkeep.add((written, (dot.actor, dot.counter)))
 
     def dropping(self, node: NodeView, storage_key: bytes) -> None:
-        """Note that a node drops a tombstone."""
+        """Note that a node drops a tombstone, and check the grace period that it knows for the bucket."""
+        assert node.core is not None
+        parts, key = node.core.parts, Key.stored(node, rows.data_row(storage_key))
+        options, noted = parts.kernel.cluster.buckets.get(key.bucket), parts.replica.entries.tombstones.get(storage_key)
+        if options is not None and options.gc_grace_s is not None and noted is not None:
+            self._world.count("collected_after_own_grace")
+            dead_s = (parts.kernel.step.now.wall_ms - noted.ended_ms) / 1000
+            if dead_s < options.gc_grace_s * min(1.0, self._world.plan.shape.gc_grace_s / SETTLE_MAX_S):
+                violated("safe-collection", f"{node.place.node} drops {key} after {dead_s} s, within its grace period")
         self._dropping.setdefault(node.place.node, set()).add(rows.data_row(storage_key))
 
     def cleaning(self, node: NodeView, storage_key: bytes) -> None:

@@ -3,8 +3,8 @@
 - A node that answers a poll is a home replica of every key in the answer, by its own ring, and counts in quorums.
 - The entries in an answer are durable on the node that sends it.
 - At the end the last entry that a watcher has received of each key is the one that the replica stores which it follows.
-  Of a key that is not stored, the last entry is a deletion, a tombstone, or one whose dots were collected: an initial
-  state does not contain such a key. Nothing in it has expired `TOLD_WITHIN_MS` ago.
+  Nothing in it has expired `TOLD_WITHIN_MS` ago. It may never have heard of a dead key, but takes none for alive, even
+  if its tombstone was collected.
 """
 
 from collections.abc import Iterable
@@ -98,21 +98,20 @@ class WatchMonitor(Monitor):
                 wrong.append(f"follows no replica of {type_tag}/{key}")
                 continue
             stored = self._world.nodes[node].disk.visible(rows.data_row(at))
-            if not self._is_newest(node, identity, watcher.received.get(identity), stored):
+            if not self._is_newest(node, watcher.received.get(identity), stored):
                 last = "an older entry" if identity in watcher.received else "nothing"
                 wrong.append(f"lacks what {node} stores of {type_tag}/{key}: it has received {last}")
         return wrong
 
-    def _is_newest(self, node: str, identity: bytes, received: bytes | None, stored: bytes | None) -> bool:
+    def _is_newest(self, node: str, received: bytes | None, stored: bytes | None) -> bool:
+        core = self._world.nodes[node].core
+        assert core is not None
         if stored is None:
-            key = Key.at(self._world.nodes[node], identity)
             # A disk that has lost data may have lost the key altogether.
-            return received is None or self._loses_data or self._collecting.is_gone(key, parse(received))
+            return received is None or self._loses_data or not parse(received).live(0)
         if received is None:
-            return False
+            return not parse(stored).live(from_wall_ms(core.parts.kernel.step.now.wall_ms))
         if parse(stored).expiries:
-            core = self._world.nodes[node].core
-            assert core is not None
             last, now = parse(received), from_wall_ms(core.parts.kernel.step.now.wall_ms - TOLD_WITHIN_MS)
             # Expired parts are left out of what is sent, and their end is a change.
             return last.seen == parse(stored).seen and last.live(now) == last.live(0)

@@ -8,6 +8,7 @@ import json
 from collections.abc import Collection, Iterable
 from random import Random
 
+from crdtkv.safety_windows import SETTLE_MAX_S
 from crdtkv.sim.plan.incidents import BUCKET_CHANGED, Incident
 from crdtkv.sim.plan.shape import Shape
 from crdtkv.sim.plan.switches import CHANGES
@@ -16,6 +17,8 @@ from crdtkv.sim.plan.switches import CHANGES
 CHANGING_BUCKET, STEADY_BUCKET = "orders", "ledger"
 #: The time to live that the bucket may give to writes without one.
 DEFAULT_TTL_S = 86_400
+#: The grace periods that the bucket may have (`Shape.bucket_grace_s`).
+GRACES_S = (0.0, SETTLE_MAX_S, 1.5 * SETTLE_MAX_S, 3 * SETTLE_MAX_S)
 _ABSENCES = {"processes": ("kill", "power_loss", "pause"), "links": ("cut",), "nats": ("bus_cut",)}
 
 
@@ -64,6 +67,14 @@ def life(
         if absences and random.random() < 0.6:
             at_s = max(0.0, at_s + random.uniform(-0.5, 0.5))
             yield from _absence(random, shape, datacenters, at_s, random.choice(absences))
+
+
+def grace_changes(random: Random, shape: Shape, datacenters: tuple[str, ...], seconds: float) -> Iterable[Incident]:
+    """Draw changes of the grace period, at any stage of a collection."""
+    for _ in range(random.choice((0, 1, 1, 3))):
+        node = f"{random.choice(datacenters)}-{random.randint(1, shape.nodes)}"
+        options = json.dumps({"gc_grace_s": random.choice(GRACES_S) or None})
+        yield Incident(round(random.uniform(0.5, 0.9 * seconds), 4), BUCKET_CHANGED, node, f"alter {options}")
 
 
 def _option(random: Random, subject: str, datacenters: tuple[str, ...]) -> dict[str, object]:

@@ -13,7 +13,7 @@ from typing import Any
 
 from crdtkv.checking.history import WRITES
 from crdtkv.ids import DEFAULT_BUCKET
-from crdtkv.sim.plan.bucket_changes import CHANGING_BUCKET, STEADY_BUCKET
+from crdtkv.sim.plan.bucket_changes import CHANGING_BUCKET, GRACES_S, STEADY_BUCKET, grace_changes
 from crdtkv.sim.plan.fault_classes import AT_LARGE, CLASSES, FaultClass
 from crdtkv.sim.plan.guards import with_guards
 from crdtkv.sim.plan.incidents import (
@@ -177,7 +177,7 @@ class Plan:
         plan = _with_bursts(_with_geo_levels(_with_watchers(_with_more_types(plan))))
         plan = replace(plan, calls=with_guards(Random(f"guards {seed}"), plan.calls))
         may_collect = (shape.datacenters == 1 and not shape.users) or _focus(plan).collects
-        return _with_scans_and_moves(_with_uses(_collecting(plan) if may_collect else plan))
+        return _with_scans_and_moves(_with_uses(_with_grace(_collecting(plan)) if may_collect else plan))
 
     def to_json(self) -> str:
         """Return the whole plan, to be stored and replayed."""
@@ -299,6 +299,16 @@ def _collecting(plan: Plan) -> Plan:
     )
 
 
+def _with_grace(plan: Plan) -> Plan:
+    """Give the shared bucket a grace period of its own, and alter it."""
+    if not plan.shape.users:
+        return plan
+    random, members = Random(f"grace {plan.seed}"), tuple(one for one in plan.datacenters if one != plan.newcomer)
+    incidents = [*plan.incidents, *grace_changes(random, plan.shape, members, plan.seconds)]
+    shape = replace(plan.shape, bucket_grace_s=random.choice(GRACES_S))
+    return replace(plan, shape=shape, incidents=tuple(sorted(incidents, key=lambda incident: incident.at_s)))
+
+
 def _with_more_types(plan: Plan) -> Plan:
     """Replace some calls by calls on sets and on all other types, and give some writes a time to live."""
     random = Random(f"sets {plan.seed}")
@@ -353,7 +363,8 @@ def _with_watchers(plan: Plan) -> Plan:
     """Add a watcher, more often in runs with learners, which are nodes whose disk has lost data."""
     random = Random(f"watchers {plan.seed}")
     if plan.shape.users:
-        return replace(plan, shape=replace(plan.shape, watchers=int("watch" in plan.switches)))
+        watchers = ("watch" in plan.switches) * (1 + ("collection" in plan.switches))
+        return replace(plan, shape=replace(plan.shape, watchers=watchers, watch_log_max=random.choice((50_000, 8))))
     if random.random() >= (0.6 if plan.loses_data else 0.3) and not _focus(plan).is_watched:
         return plan
     return replace(plan, shape=replace(plan.shape, watchers=1, watch_log_max=random.choice((50_000, 50_000, 8, 2))))

@@ -15,7 +15,8 @@ class Shape:
     Only the first `holders` data centers hold the bucket of all keys (0: all), with `bucket_replicas` replicas in each
     (0: `replication_factor`). After `remove_after_s` the share of a node that is down is taken over (0: never).
     `buffer_bytes` is the size of each buffer and queue that a memory budget limits (0: there is no budget).
-    The `users` of a mixed run share one more bucket, whose conditional writes the first data center may decide.
+    The `users` of a mixed run share one more bucket, whose conditional writes the first data center may decide. Its
+    `bucket_grace_s` (0: none) shrinks with a short `gc_grace_s`, which stands for the least that is allowed.
     """
 
     datacenters: int = 2
@@ -44,6 +45,7 @@ class Shape:
     users: int = 0
     is_bucket_configured: bool = False
     is_bucket_decided: bool = False
+    bucket_grace_s: float = 0.0
     buffer_bytes: int = 0
     stream_delay_s: float = 0.02
 

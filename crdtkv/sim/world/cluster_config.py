@@ -22,7 +22,10 @@ def config_of(shape: Shape, datacenters: tuple[str, ...], bucket: str = "") -> C
 
     `bucket` is the one that its users share.
     """
-    shared = {"conditional_datacenter": datacenters[0] if shape.is_bucket_decided else None}
+    shared = {
+        "conditional_datacenter": datacenters[0] if shape.is_bucket_decided else None,
+        "gc_grace_s": shape.bucket_grace_s or None,
+    }
     config = ClusterConfig.model_validate(
         {
             "cluster": "sim",

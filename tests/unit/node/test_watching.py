@@ -17,6 +17,7 @@ from crdtkv.ring.partition_set import mask_of, to_bits
 from crdtkv.ring.token import storage_key_of
 from crdtkv.wire.client_messages import ErrorReply, MutateRequest, WatchReply, WatchRequest
 from crdtkv.wire.node_messages import WriteReplica
+from crdtkv.wire.watch_cursor import Cursor
 from tests.randomness import scaled
 from tests.unit.node.one_node import CLIENT, ME, OneNode, identity, to
 from tests.unit.node.watcher import REGISTERS, Watcher
@@ -395,7 +396,7 @@ def test_a_cursor_from_the_future_begins_anew(node: OneNode) -> None:
     write(node, "a")
     watcher = Watcher(node)
     watcher.catch_up()
-    watcher.cursor = live(cbor.decode(watcher.cursor)[0], 10**6)
+    watcher.cursor = Cursor.from_bytes(watcher.cursor)._replace(since=10**6).to_bytes()
     assert watcher.catch_up() == [identity("a")]
 
 

@@ -1,6 +1,7 @@
 """`Subscription`: the replica of each partition, and what happens when it is lost. No key may be skipped."""
 
 from collections.abc import Sequence
+from dataclasses import replace
 from random import Random
 from typing import Any
 
@@ -10,6 +11,7 @@ from crdtkv.client.core.events import Closed, PageDelivered, PageTaken, Topology
 from crdtkv.client.core.subscription import ANSWER_S, LINKS_S, REFRESH_S, RETRY_S, WAIT_S, Part, Subscription
 from crdtkv.ring.partition_set import from_bits
 from crdtkv.wire.client_messages import TopologyRequest, WatchReply, WatchRequest
+from crdtkv.wire.watch_cursor import NEW, Cursor, scan_from
 from tests.unit.client.core.stage import KEY, Stage, topology, topology_reply
 
 ALL = (1 << 16) - 1
@@ -207,3 +209,20 @@ def test_closing_the_client_ends_the_watch() -> None:
     watcher = Watcher(Stage())
     watcher.stage.step(Closed())
     assert isinstance(watcher.stage.ended[watcher.subscription], ClosedError)
+
+
+def test_a_new_watch_says_so_only_to_nodes_that_understand_it():
+    for version, cursor in ((4, b""), (5, scan_from(NEW))):
+        watcher = Watcher(Stage(replace(topology(), cluster_version=version)), None)
+        assert {poll.cursor for poll in watcher.polls().values()} == {cursor}
+        assert watcher.subscription.delivered_parts == []
+
+
+def test_partitions_take_the_time_of_their_cursor_to_other_replicas_and_into_tokens():
+    stage = Stage(replace(topology(), cluster_version=5))
+    watcher = Watcher(stage, [Part("eu-1", ALL, Cursor(1, 2, as_of_ms=300).to_bytes())])
+    stage.refuse("eu-1", watcher.polls()["eu-1"], Unavailable(1, 0))
+    assert {poll.cursor for poll in watcher.polls().values()} == {scan_from(300)}
+    for node in ("eu-1", "eu-2", "eu-3"):
+        stage.down(node)
+    assert watcher.subscription.delivered_parts == [Part("", ALL, scan_from(300))]

@@ -1,0 +1,66 @@
+"""`backup restore` of a backup that the horizons of its buckets have passed."""
+
+import time
+
+import pytest
+
+import crdtkv
+from crdtkv.config.loader import parse
+from crdtkv.encoding import cbor
+from crdtkv.local.cluster import LocalCluster
+from crdtkv.local.ports import on_free_ports
+from crdtkv.node.replica.horizons import flat_horizons
+from crdtkv.storage import rows
+from crdtkv.storage.rocks import RocksStore
+from tests.integration import program
+
+pytestmark = pytest.mark.asyncio(loop_scope="session")
+CONFIG = """
+partitions: 4
+buckets: {sessions: {gc_grace_s: 3600}, expired: {gc_grace_s: 3600}}
+datacenters:
+  eu:
+    nats: {url: "nats://127.0.0.1:1", monitor_url: "http://127.0.0.1:2"}
+    nodes: [{name: eu-1, port: 3, http_port: 4}]
+"""
+
+
+async def advance_horizons(cluster):
+    """Leave on the disk what a collection would, which takes too long in real time."""
+    await cluster.nodes["eu-1"].stop()
+    store = RocksStore(cluster.directory / "eu-1" / "db")
+    horizons = dict.fromkeys(cluster.config.all_buckets, int(time.time() * 1000))
+    store.put(rows.HORIZONS, cbor.encode([True, flat_horizons(horizons)]))
+    store.commit()
+    store.close()
+    await cluster.start_node("eu-1")
+
+
+async def test_it_is_reported_by_bucket_and_needs_consent_only_where_no_release_allowed_it(tmp_path):
+    place = str(tmp_path / "backups")
+
+    async def restore(cluster, *options):
+        return await program.run("backup", "restore", place, "--json", *options, cwd=cluster.directory)
+
+    def outdated(outcome):
+        assert outcome.code == 0, outcome.err
+        names = [one["bucket"] for one in outcome.json["outdated_buckets"]]
+        assert outcome.err.count("older than the horizon") == len(names)
+        return names
+
+    async with LocalCluster(on_free_ports(parse(CONFIG)), tmp_path / "old") as old:
+        async with crdtkv.connect(old.config) as kv:
+            for name, ttl in (("default", None), ("sessions", None), ("expired", 0.001)):
+                await kv.bucket(name).put("key", 1, ttl=ttl)
+        assert (await program.run("backup", "create", "--to", place, cwd=old.directory)).code == 0
+        assert outdated(await restore(old)) == []
+        await advance_horizons(old)
+        refused = await restore(old)
+        assert refused.code == 2
+        assert "in bucket sessions: select the other buckets with --bucket, or pass --allow-outdated" in refused.err
+        assert outdated(await restore(old, "--bucket", "default")) == ["default"]
+        assert outdated(await restore(old, "--allow-outdated")) == ["default", "sessions"]
+    async with LocalCluster(on_free_ports(parse(CONFIG)), tmp_path / "new") as new:
+        await advance_horizons(new)
+        assert outdated(await restore(new, "--dry-run")) == ["default", "sessions"]
+        assert (await restore(new)).json["written"] == 2
