@@ -43,7 +43,7 @@ from crdtkv.errors import InvalidRequest
 REPLACED_WHOLE: Final = frozenset(("register", "lww"))
 #: Removes the dots of its context, which are `traces`.
 PRUNE: Final = "prune"
-#: Removes the expired values of the dots of its context. What is left of them are traces.
+#: Removes the expired values of the dots of its context. Slots and `lww` fields leave traces.
 VOID: Final = "void"
 #: Removes the values of a key that has expired altogether. Unlike a delete, it wins against no concurrent write.
 CLEAR: Final = "clear"

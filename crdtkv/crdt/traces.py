@@ -29,6 +29,24 @@ from crdtkv.ids import Actor
 
 #: The types whose entries can grow by traces.
 TRACED: Final = frozenset((Board.type_tag, Map.type_tag, RemoveWinsSet.type_tag))
+#: The types in which some values can expire while others stay, and leave less behind if they are voided.
+VOIDED: Final = TRACED | {"register", "set", "gset", "hll", "maxreg", "minreg"}
+
+
+def has_traces(entry: Entry) -> bool:
+    """Return whether an entry, or a delta, has a trace of any kind."""
+    return bool(voided_dots(entry) or lasting_removals(entry))
+
+
+def voided_dots(entry: Entry) -> list[Dot]:
+    """Return the dots of which a void would remove no more: reset slots, and `lww` versions without a value."""
+    found: list[Dot] = []
+    for state in _leaves(entry.state):
+        for slots in _slots_in(state):
+            found += [Dot(actor, slot.counter) for actor, slot in slots.items() if slot.counter == slot.reset_counter]
+        if isinstance(state, LwwField):
+            found += [dot for dot in state.dots() if dot not in state.valued_dots()]
+    return found
 
 
 def spent_slots(entry: Entry, actor: Actor) -> list[Dot]:

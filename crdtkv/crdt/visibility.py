@@ -95,3 +95,21 @@ def _expiring_value(encoded: bytes) -> tuple[int, int, int]:
     except IndexError:
         pass
     return 0, 0, 0
+
+
+def has_only_removed(before: Entry, tombstone: Entry) -> bool:
+    """Return whether a tombstone differs from an entry by one operation that wrote and renewed nothing.
+
+    Of two operations, the first may have written a value that another replica showed until the second.
+    """
+    if _operations_in(tombstone) != _operations_in(before) + 1:
+        return False
+    if any(dot not in before.context for dot in tombstone.cutoffs):
+        return False
+    if tombstone.type_tag == "lww":  # a put that loses leaves no dot
+        return not before.is_tombstone
+    return all(dot in before.context for dot in tombstone.state.dots())
+
+
+def _operations_in(entry: Entry) -> int:
+    return sum(entry.context.vector.counters.values()) + len(entry.context.cloud)

@@ -19,12 +19,12 @@ m <name>                 metadata of the node (identity, starts, those noted in 
                          centers, those to compare with, targets that need repair, the shards of which it may have
                          entries, commit positions, progress of the key index, basis of the trees, tombstone count,
                          open offers, fenced attempts, bytes dropped since the last full compaction, running time,
-                         eras, horizons and barriers of tombstone collection, progress of its queue,
-                         the age of deleted values in the files, the progress of their erasure)
+                         the wall time of the last run, eras, horizons and barriers of tombstone collection, progress
+                         of its queue, the age of deleted values in the files, the progress of their erasure)
 p <minute 4> <number 8>  the operation records of one step, each its dot and timestamp, or the nodes it was forwarded
                          to; only minutes in which the node ran count (earlier versions: one row per operation id)
-z <time 8> <storage key>   when to look at a value that this node wrote with a time to live (`expiry_queue`);
-                         with the highest bit of the time set, the end of one of the `expiry_windows`
+z <kind 1> <time 7> <storage key>   when upkeep looks at a key (`due_rows`): for `expiry_queue` and `expiry_windows`,
+                         and from cluster version 5 for `traced_keys` and `expiring_members`
 u <bucket>               the drop or move up to which this disk was emptied of a bucket (`bucket_layout`)
 x <number 8>             a dead letter: a message that could not be decoded
 """
@@ -71,6 +71,7 @@ DROPPED_BYTES: Final = _META + b"dropped-bytes"
 REMNANTS_SINCE: Final = _META + b"remnants-since"
 ERASURE: Final = _META + b"erasure"
 RUNNING_TIME: Final = _META + b"running-time"
+RAN_UNTIL: Final = _META + b"ran-until"
 ERAS: Final = _META + b"eras"
 HORIZONS: Final = _META + b"horizons"
 REQUEUEING: Final = _META + b"requeueing"
@@ -87,7 +88,12 @@ DATA_RANGE: Final = (_DATA, b"e")
 PATCH_RANGE: Final = (_PATCH, b"f")
 DEAD_LETTER_RANGE: Final = (_DEAD_LETTER, b"y")
 EXPIRY_RANGE: Final = (b"z", b"{")
-_WINDOW: Final = 1 << 63
+#: The kinds of `due_row`. Each of the last two also takes the next number (`KeyedRows`).
+REMINDERS: Final = 0x00
+WINDOWS: Final = 0x80
+CHANGED: Final = 0x90
+WAITS: Final = 0xA0
+MEMBERS: Final = 0xB0
 EMPTIED_RANGE: Final = (b"u", b"v")
 HINT_RANGE: Final = (_HINT, b"i")
 NAMES_RANGE: Final = (_NAMES, b"o")
@@ -251,25 +257,19 @@ def barriers_row(first: int) -> bytes:
     return BARRIERS_RANGE[0] + first.to_bytes(8, "big")
 
 
-def expiry_row(due_ms: int, storage_key: bytes) -> bytes:
-    """Return a row of the expiry queue."""
-    return EXPIRY_RANGE[0] + due_ms.to_bytes(8, "big") + storage_key
+def due_row(kind: int, at_ms: int, storage_key: bytes) -> bytes:
+    """Return a row of one of the queues of upkeep."""
+    return EXPIRY_RANGE[0] + kind.to_bytes(1, "big") + at_ms.to_bytes(7, "big") + storage_key
+
+
+def due_range(kind: int) -> tuple[bytes, bytes]:
+    """Return the first row of such a queue, and the first row after it."""
+    return due_row(kind, 0, b""), due_row(kind + 1, 0, b"")
 
 
 def expiry_in(row: bytes) -> tuple[int, bytes]:
-    """Return the time and the storage key of an `expiry_row`."""
-    return int.from_bytes(row[1:9], "big"), row[9:]
-
-
-def window_row(until_ms: int, storage_key: bytes) -> bytes:
-    """Return the row of an expiry window; these follow all rows of the expiry queue."""
-    return expiry_row(_WINDOW + until_ms, storage_key)
-
-
-def window_in(row: bytes) -> tuple[int, bytes]:
-    """Return the time and the storage key of a `window_row`."""
-    time, storage_key = expiry_in(row)
-    return time - _WINDOW, storage_key
+    """Return the time and the storage key of a `due_row`."""
+    return int.from_bytes(row[2:9], "big"), row[9:]
 
 
 def names_row(storage_key: bytes) -> bytes:

@@ -18,7 +18,7 @@ from crdtkv.crdt.causal import Event
 from crdtkv.crdt.cutoffs import COVER, SET_EXPIRY
 from crdtkv.crdt.deltas import CLEAR, PRUNE, VOID
 from crdtkv.crdt.entry import Entry
-from crdtkv.crdt.traces import TRACED, expiring_writes, lasting_removals, spent_slots
+from crdtkv.crdt.traces import VOIDED, lasting_removals, spent_slots
 from crdtkv.errors import InsufficientRights
 from crdtkv.ids import actor_name
 from crdtkv.sim.monitors.operation_log import field_deletes
@@ -124,7 +124,7 @@ class History:
         now = replica.clock.tick(self.now_ms + replica.skew_ms, above=entry.state.newest())
         traces = spent_slots(entry, dot.actor) + [one for dots in lasting_removals(entry) for one in dots]
         clears = self.type_tag == "map" and 0 < (entry.expires_at or 0) <= now
-        expired = [one for one, expires_at in expiring_writes(entry, dot.actor).items() if expires_at <= now]
+        expired = [one for one in sorted(entry.expired(now)) if one.actor == dot.actor or entry.is_past_cutoff(now)]
         if clears or traces or expired:
             name, traces = (PRUNE, traces) if traces else (VOID, expired)
             name, seen = (CLEAR, None) if clears else (name, CausalContext(cloud=traces))
@@ -231,7 +231,7 @@ def _lived(type_tag: str, program: bytes, is_timed: bool, everything_expires: bo
             history.operate(at % REPLICAS, (name, ()), None, other // 4 % REPLICAS, choice % 8 or None)
         else:
             _live(history, choice % 16 if expires else None, act, at, other, choice)
-        if type_tag in TRACED and at // REPLICAS % 3 == 1:
+        if type_tag in VOIDED and at // REPLICAS % 3 == 1:
             history.free_space(at % REPLICAS)
     return history
 

@@ -6,13 +6,12 @@ from crdtkv.crdt import queries
 from crdtkv.node.geo_replication.filling import Filling
 from crdtkv.node.geo_rpc.applying import Applier
 from crdtkv.node.geo_rpc.restoring import Restoring
-from crdtkv.node.replica import expiry_windows
 from crdtkv.node.replica.entry_pages import EntryPages
-from crdtkv.node.replica.expiry_queue import RunningTime
+from crdtkv.node.replica.expiring_members import Ends, ExpiringMembers
 from crdtkv.node.replica.expiry_windows import Window
-from crdtkv.node.tombstone_gc.upkeep import pruning
+from crdtkv.node.replica.running_time import RunningTime
+from crdtkv.node.tombstone_gc.upkeep import expired_traces, pruning
 from crdtkv.node.tombstone_gc.upkeep.batches import Upkeep
-from crdtkv.storage import rows
 
 from .planted_in_mixed_runs import wall_clock_never_overruled
 from .planting import Bug, replaced, together
@@ -67,8 +66,18 @@ def pruning_of_live_members() -> Any:
 
 def voiding_that_trusts_the_clock() -> Any:
     """An expired increment is removed although the wall clock has jumped."""
-    wrong = replaced(expiry_windows, "_parsed", lambda row, value: Window(*rows.window_in(row), 0, 0))
+    wrong = replaced(expired_traces, "window_in", lambda item: Window(item.at_ms, item.storage_key, 0, 0))
     return together(wall_clock_never_overruled(), wrong)
+
+
+def member_removal_that_trusts_the_clock() -> Any:
+    """An expired member or sibling is removed although the wall clock has jumped."""
+    return together(wall_clock_never_overruled(), replaced(Ends, "of", lambda self, expires_ms: 0))
+
+
+def removal_of_the_members_of_other_nodes() -> Any:
+    """A node removes an expired member or sibling whose time to live only its writer knows."""
+    return replaced(ExpiringMembers, "own_expiries", lambda self, entry: {**entry.own_expiries})
 
 
 def pruning_that_leaves_the_losers() -> Any:
@@ -87,6 +96,8 @@ BUGS_OF_BULK: dict[Bug, int] = {
     removal_without_a_comparison: 400,
     pruning_of_live_members: 150,
     voiding_that_trusts_the_clock: 400,
+    member_removal_that_trusts_the_clock: 400,
+    removal_of_the_members_of_other_nodes: 150,
     pruning_that_leaves_the_losers: 400,
 }
 
@@ -95,5 +106,6 @@ CLASSES_OF_BULK: dict[Bug, str] = {
     removal_that_trusts_the_clock: "clocks",
     removal_without_a_comparison: "streams",
     voiding_that_trusts_the_clock: "clocks",
+    member_removal_that_trusts_the_clock: "clocks",
     pruning_that_leaves_the_losers: "collection",
 }

@@ -183,6 +183,8 @@ class Decision:
         self.answers: list[tuple[QueuedRequest, ConditionalReply | ErrorReply]] = []
         self.writers: list[QueuedRequest] = []
         self.proposal: Proposal | None = None
+        #: The write that has set the expiry of the entry, if it is one of these, and its time to live.
+        self._timed: tuple[Dot, int] | None = None
 
     def evaluate(self, queued: QueuedRequest) -> None:
         """Carry out a request that no earlier state contains, unless it has an effect already.
@@ -226,6 +228,8 @@ class Decision:
         """
         replica, key, findings = self._replica, self.key, self._findings
         before = replica.entries.held(key.storage_key)
+        if self._timed is not None:
+            replica.entries.expiring.written(key.storage_key, self.entry, *self._timed)
         if findings.is_settled and replica.commit_decided(key, findings.own, self.entry):
             if may_adopt_write(before, self.entry, replica.limits.small_bytes(key.type_tag), EMPTY, 0):
                 return before.digest.to_bytes(DIGEST_BYTES, "big")
@@ -258,6 +262,8 @@ class Decision:
         )
         self._effects.append(Effect(request.operation_id, rank, write.event.timestamp))
         self.writers.append(queued)
+        if not (request.keeps_ttl and request.expected):
+            self._timed = (write.event.dot, ttl_ms) if ttl_ms else None
         return rank
 
     def _after(self, request: ConditionalRequest, effect: Effect, shown: Entry) -> Entry:

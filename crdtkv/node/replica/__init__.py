@@ -6,7 +6,8 @@ tombstone note and its place in the Merkle trees into one commit.
 - `replica`: what becomes of an operation (`writes`, `write_actor`), and of an entry from elsewhere (`conflicts`).
   `entry_pages`: the same for whole pages of simple entries.
 - `stored_entries`: the entries, with `commits`, `entry_cache`, `recent_deltas`, `entry_limits` and `change_log`.
-- Derived from them: `key_index`, `summaries`, `tombstones`, `traced_keys`, `expiry_queue`, `expiry_windows`.
+- Derived from them: `key_index`, `summaries`, `tombstones`.
+- For upkeep: `expiry_queue`, `expiry_windows`, `expiring_members` and `traced_keys`, on `due_rows` and `running_time`.
 - What is stored here: `bucket_layout`, `generations`, `held_shards`.
 - For other data centers: `outbox`, `comparison_marks`, `fence`.
 - For slow disks: `disk_gate`.

@@ -9,35 +9,11 @@ from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import wall_ms_of
 from crdtkv.crdt.deltas import CLEAR
 from crdtkv.crdt.entry import Entry
-from crdtkv.node.kernel.step import Step
+from crdtkv.node.kernel.kernel import Kernel
+from crdtkv.node.replica.due_rows import DueRows, Item
+from crdtkv.node.replica.running_time import RunningTime
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store
-
-
-class RunningTime:
-    """For how long the processes of one disk have run, by their monotonic clocks.
-
-    It never advances faster than real time, whatever the wall clock does. So it proves that a time to live has passed.
-    A restart loses what was not saved, which only delays such a proof.
-    """
-
-    def __init__(self, store: Store, step: Step) -> None:
-        self._store = store
-        self._step = step
-        self._saved_ms = int.from_bytes(store.get(rows.RUNNING_TIME) or b"", "big")
-        self._offset_ms = self._saved_ms - int(1000 * step.now.monotonic_s)
-
-    @property
-    def now_ms(self) -> int:
-        """The running time in milliseconds."""
-        return self._offset_ms + int(1000 * self._step.now.monotonic_s)
-
-    def save(self, every_ms: int) -> None:
-        """Write the time in the store's current batch, unless that was done lately."""
-        if self.now_ms - self._saved_ms >= every_ms:
-            self._saved_ms = self.now_ms
-            self._store.put(rows.RUNNING_TIME, self._saved_ms.to_bytes(8, "big"))
-
 
 #: The tombstone of a smaller entry, with its note and index rows, would not be much smaller.
 ENTRY_BYTES_MIN: Final = 256
@@ -48,7 +24,6 @@ REMOVALS: Final = dict.fromkeys(("register", "set", "rwset", "gset", "board", "h
 }
 #: How long an entry stays after its expiry.
 MARGIN_MS: Final = 10_000
-_NEVER_MS: Final = 1 << 60
 
 
 class Reminder(NamedTuple):
@@ -61,21 +36,20 @@ class Reminder(NamedTuple):
 
 
 class ExpiryQueue:
-    """The reminders of one store. None is due before `first_ms`; none is written unless the queue `is_kept`."""
+    """The reminders of one store."""
 
-    def __init__(self, store: Store, step: Step) -> None:
-        self._store = store
-        self._step = step
-        self.running = RunningTime(store, step)
+    def __init__(self, kernel: Kernel, store: Store) -> None:
+        self._cluster = kernel.cluster
+        self._step = kernel.step
+        self.queue = DueRows(store, rows.REMINDERS)
+        self.running = RunningTime(kernel, store)
         self.entry_bytes_min = ENTRY_BYTES_MIN
         self.margin_ms = MARGIN_MS
-        self.is_kept = False
-        self.first_ms = 0
 
     @property
-    def is_empty(self) -> bool:
-        """Whether it is known that there is no reminder."""
-        return self.first_ms == _NEVER_MS
+    def is_kept(self) -> bool:
+        """Whether the cluster version has the rows."""
+        return self._cluster.features.upkeep
 
     def written(self, storage_key: bytes, entry: Entry, dot: Dot, ttl_ms: int) -> None:
         """Note the result of the write `dot` with a time to live, in the store's current batch."""
@@ -97,23 +71,11 @@ class ExpiryQueue:
     def add(self, reminder: Reminder) -> None:
         """Write a reminder, in the store's current batch."""
         value = reminder.expires_ms.to_bytes(8, "big") + reminder.ends_ms.to_bytes(8, "big")
-        self._store.put(rows.expiry_row(reminder.due_ms, reminder.storage_key), value)
-        self.first_ms = min(self.first_ms, reminder.due_ms)
+        self.queue.put(Item(reminder.due_ms, reminder.storage_key, value))
         self.running.save(self.margin_ms)
 
-    def remove(self, reminder: Reminder) -> None:
-        """Delete a reminder, in the store's current batch."""
-        self._store.delete(rows.expiry_row(reminder.due_ms, reminder.storage_key))
 
-    def due(self, until_ms: int, limit: int) -> list[Reminder]:
-        """Return the first reminders that are due by a time."""
-        # From `first_ms` on, so that the scan does not pass the deleted rows again.
-        found = self._store.scan(rows.expiry_row(self.first_ms, b""), rows.window_row(0, b""), limit)
-        reminders = [_parsed(row, value) for row, value in found]
-        self.first_ms = reminders[0].due_ms if reminders else _NEVER_MS
-        return [reminder for reminder in reminders if reminder.due_ms <= until_ms]
-
-
-def _parsed(row: bytes, value: bytes) -> Reminder:
-    due_ms, storage_key = rows.expiry_in(row)
+def reminder_in(item: Item) -> Reminder:
+    """Parse a row."""
+    due_ms, storage_key, value = item
     return Reminder(due_ms, storage_key, int.from_bytes(value[:8], "big"), int.from_bytes(value[8:], "big"))

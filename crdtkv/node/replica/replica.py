@@ -30,7 +30,7 @@ from crdtkv.crdt.renewal import renewal_of
 from crdtkv.crdt.visibility import seen_at
 from crdtkv.errors import Overloaded, StaleReplica, Unavailable
 from crdtkv.hashing import DIGEST_BYTES, digest_of
-from crdtkv.ids import Actor, parse_identity, type_in
+from crdtkv.ids import Actor, actor_name, parse_identity, type_in
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.replica.conflicts import Conflicts
@@ -86,6 +86,7 @@ class Replica:
         self._outbox = outbox
         self._random = random
         self._write_actor = WriteActor(store, kernel.cluster.node, incarnation)
+        entries.members.writer = actor_name(kernel.cluster.node, incarnation)
         if store.get(rows.POWER_LOSS) == rows.IS_NEW:
             self._write_actor.power_lost(1 + random.getrandbits(32), kernel.step.now.wall_ms)
             store.put(rows.POWER_LOSS, rows.IS_RECENT)
@@ -474,6 +475,7 @@ class Replica:
         """Take a new incarnation, because this node has lost data."""
         incarnation = self._random.getrandbits(64)
         self._write_actor.begin(incarnation)
+        self.entries.members.writer = self.actor
         self._store.put(rows.IDENTITY, incarnation.to_bytes(8, "big"))
         self._step.effects.new_incarnation = incarnation
         self._step.effects.notes.append(f"new incarnation {self.actor}: {reason}")

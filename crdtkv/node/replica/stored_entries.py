@@ -10,8 +10,8 @@ A read also returns whether its key is durable (`commits`); an answer with a key
 from crdtkv.causality.context import CausalContext
 from crdtkv.causality.hybrid_clock import wall_ms_of
 from crdtkv.crdt.entry import Entry
-from crdtkv.crdt.traces import TRACED
-from crdtkv.crdt.visibility import certain_end
+from crdtkv.crdt.traces import TRACED, has_traces
+from crdtkv.crdt.visibility import certain_end, has_only_removed
 from crdtkv.errors import InsufficientStorage
 from crdtkv.hashing import entry_digest
 from crdtkv.ids import type_in
@@ -23,6 +23,7 @@ from crdtkv.node.replica.change_log import ChangeLog
 from crdtkv.node.replica.commits import Commits
 from crdtkv.node.replica.entry_cache import NOTHING, EntryCache, Held
 from crdtkv.node.replica.entry_limits import EntryLimits
+from crdtkv.node.replica.expiring_members import ExpiringMembers
 from crdtkv.node.replica.expiry_queue import ExpiryQueue
 from crdtkv.node.replica.expiry_windows import ExpiryWindows
 from crdtkv.node.replica.key_index import KeyIndex
@@ -63,9 +64,10 @@ class StoredEntries:
         self.commits = Commits(store)
         self._dirty = self.commits.dirty
         self.changes = ChangeLog(watch_log_keys)
-        self.expiring = ExpiryQueue(store, kernel.step)
+        self.expiring = ExpiryQueue(kernel, store)
         self.windows = ExpiryWindows(store, kernel.step, self.expiring)
-        self.traced = TracedKeys()
+        self.members = ExpiringMembers(kernel, store, self.expiring, tombstones)
+        self.traced = TracedKeys(kernel, store, self.expiring)
         self._shrunk_bytes = 0
         self.recent = RecentDeltas(kernel.step.budget.recent_bytes)
         self._cache = EntryCache(cache_mib * 1024 * 1024)
@@ -167,8 +169,12 @@ class StoredEntries:
         storage_key = key.storage_key
         # First, because it reads: if the disk fails now, nothing was written yet.
         before, expires_at = self.held(storage_key), entry.expires_at
+        if entry.own_expiries or entry.cutoffs:
+            self.members.storing(storage_key, self.get(storage_key), entry, expires_at)
         if expires_at is not None:
             wall_ms = self._step.now.wall_ms
+            if expires_at == 0 and before.is_noted:
+                wall_ms = self._dead_since_ms(storage_key, entry)
             self.tombstones.note(storage_key, entry.to_bytes(), wall_ms, wall_ms_of(expires_at), before.size > 0)
         elif before.is_noted:
             self.tombstones.forget(storage_key)
@@ -211,6 +217,8 @@ class StoredEntries:
         self._store.delete(rows.data_row(storage_key))
         self.index.remove(storage_key)
         self.recent.forget(storage_key)
+        self.members.queue.discard(storage_key)
+        self.traced.waits.discard(storage_key)
         self.bypassed(storage_key)
 
     def bypassed(self, storage_key: bytes) -> None:
@@ -249,8 +257,21 @@ class StoredEntries:
         shard = self._shards.shard_of(key.storage_key)
         self._forest.changed_largely(shard, key.storage_key, before.to_bytes if before is not None else _nothing)
         self._store.put_entry(key.storage_key, entry.pieces, entry.size, may_be_patched)
-        if key.type_tag in TRACED:
-            self.traced.note(key.storage_key, self._step.now.monotonic_s)
+        if key.type_tag in TRACED and self._may_need_pruning(before, entry, change):
+            self.traced.note(key.storage_key)
+
+    def _may_need_pruning(self, before: Entry | None, entry: Entry, change: Entry | None) -> bool:
+        """Return whether a change may have raised the share of traces in an entry, or has made it large."""
+        if before is None or change is None or not self.limits.is_large(before) or self.limits.is_large(change):
+            return True
+        return entry.size < before.size or has_traces(change)
+
+    def _dead_since_ms(self, storage_key: bytes, tombstone: Entry) -> int:
+        """Return the time for the note of a tombstone: upkeep on a dead key must not begin another grace period."""
+        before, noted, wall_ms = self.get(storage_key), self.tombstones.get(storage_key), self._step.now.wall_ms
+        if before is None or noted is None or not noted.is_queued:
+            return wall_ms
+        return min(wall_ms, noted.queued_ms) if has_only_removed(before, tombstone) else wall_ms
 
     def _stored(self, storage_key: bytes, held: Held) -> None:
         self._cache.put(storage_key, held)

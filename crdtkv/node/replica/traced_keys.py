@@ -1,34 +1,64 @@
-"""`TracedKeys`: the large collections that have changed, and may hold traces to prune (`tombstone_gc.upkeep`).
+"""`TracedKeys`: the work of pruning (`tombstone_gc.upkeep.pruning`).
 
-The list is kept in memory. A key that a restart or a full list leaves out is noted again at its next change.
+`changed` has the large collections that may have new traces. All changes of a key within one margin share a row, which
+is written without a read. `waits` has the keys whose removals wait for their proof.
+
+Before cluster version 5 the same rows are kept in memory. A key that a restart or a full queue then leaves out is noted
+again at its next removal.
 """
 
-from collections import OrderedDict
 from typing import Final
 
-KEYS_MAX: Final = 10_000
+from crdtkv.node.kernel.kernel import Kernel
+from crdtkv.node.replica.due_rows import DueRows, Item, KeyedRows
+from crdtkv.node.replica.expiry_queue import ExpiryQueue
+from crdtkv.storage import rows
+from crdtkv.storage.memory import MemoryStore
+from crdtkv.storage.store import Store, scan_all
+
+#: A queue in memory takes no further key while so many are due.
+IN_MEMORY_MAX: Final = 10_000
 
 
 class TracedKeys:
-    """The noted keys of one node with their monotonic times, the oldest first."""
+    """The two queues of one node."""
 
-    def __init__(self) -> None:
-        self._keys: OrderedDict[bytes, float] = OrderedDict()
+    def __init__(self, kernel: Kernel, store: Store, expiring: ExpiryQueue) -> None:
+        self._cluster = kernel.cluster
+        self._step = kernel.step
+        self._store = store
+        self._expiring = expiring
+        self._memory = None if kernel.cluster.features.barriers else MemoryStore()
+        self.changed = DueRows(self._memory or store, rows.CHANGED)
+        self.waits = KeyedRows(self._memory or store, rows.WAITS)
+        started_ms = max(kernel.step.now.wall_ms, self.changed.latest_ms(), self.waits.latest_ms())
+        self._offset_ms = started_ms - int(1000 * kernel.step.now.monotonic_s)
 
-    def note(self, storage_key: bytes, now_s: float) -> None:
-        """Note that an entry has changed."""
-        if storage_key not in self._keys and len(self._keys) < KEYS_MAX:
-            self._keys[storage_key] = now_s
+    @property
+    def now_ms(self) -> int:
+        """The time of both queues: wall time without jumps, by which all rows of earlier runs are due."""
+        return self._offset_ms + int(1000 * self._step.now.monotonic_s)
 
-    def due(self, until_s: float, limit: int) -> list[bytes]:
-        """Return the first keys that were noted by a time."""
-        found: list[bytes] = []
-        for storage_key, noted_s in self._keys.items():
-            if noted_s > until_s or len(found) == limit:
-                break
-            found.append(storage_key)
-        return found
+    def has_room_in(self, queue: DueRows) -> bool:
+        """Return whether one of the queues takes another key."""
+        return self._memory is None or (self._cluster.features.upkeep and queue.due < IN_MEMORY_MAX)
 
-    def remove(self, storage_key: bytes) -> None:
-        """Remove a key that is noted."""
-        del self._keys[storage_key]
+    def note(self, storage_key: bytes) -> None:
+        """Note that an entry has changed. Its token spreads the rows over the margin."""
+        if self.has_room_in(self.changed):
+            next_ms = self.now_ms + 1
+            wait_ms = (int.from_bytes(storage_key[:4], "big") - next_ms) % self._expiring.margin_ms
+            self.changed.put(Item(next_ms + wait_ms, storage_key, b""))
+
+    def flush(self) -> None:
+        """Apply the writes to the rows in memory; move these to the disk once the cluster version allows."""
+        memory = self._memory
+        if memory is None:
+            return
+        memory.commit()
+        memory.sync()
+        if self._cluster.features.barriers:
+            for row, value in scan_all(memory, *rows.EXPIRY_RANGE):
+                self._store.put(row, value)
+            self._memory = None
+            self.changed.store = self.waits.store = self._store

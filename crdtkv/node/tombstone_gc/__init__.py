@@ -6,7 +6,7 @@
 - `stability`: this node's answers to roll calls, and its votes on batches.
 - `requeueing`: queues the tombstones of earlier releases, and those that a fast clock has dated.
 - `lost_fence`, `old_copy`: what a new or restored disk must learn of earlier collections.
-- `upkeep`: replaces expired values by tombstones, and removes the traces of members (with `hint_search`).
+- `upkeep`: replaces expired values by tombstones, and removes expired members and traces (with `hint_search`).
 
 Invariant: no version older than a collected tombstone can come back.
 """

@@ -5,14 +5,20 @@
 - The node has seen all that any home replica, in any data center, had on its disk when that time to live ended.
 
 And pruning changes nothing that readers see, and takes a removal only if every home replica has seen it. A node
-voids a value only when its time to live has passed in virtual time.
+voids a value only when a time to live that it has set has passed in virtual time. For other values than its increments
+and `lww` fields, that is the time that was left when it stored the write, and the third rule holds too.
+
+A sole node that has restarted may also rely on the time that an earlier process has reached.
 """
 
 from collections.abc import Iterator
 
-from crdtkv.causality.hybrid_clock import from_wall_ms
+from crdtkv.causality.dot import Dot
+from crdtkv.causality.hybrid_clock import from_wall_ms, wall_ms_of
+from crdtkv.crdt.cutoffs import covered_by, cutoff_of
 from crdtkv.crdt.deltas import PRUNE, VOID
-from crdtkv.crdt.traces import lasting_removals
+from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.traces import expiring_writes, lasting_removals
 from crdtkv.node.core import NodeCore
 from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.replica.writes import MadeOperation
@@ -37,6 +43,10 @@ class Removals(Monitor):
         self._ends_s: dict[tuple[str, Key, int], float] = {}
         #: By key: when which node has made which entry durable.
         self._durable: dict[Key, list[tuple[float, NodeView, bytes]]] = {}
+        #: By node and key: when, and at which agreed time, it has replaced which entry by which.
+        self._stored: dict[tuple[str, Key], list[tuple[float, int, bytes | None, bytes | None]]] = {}
+        #: By process: the latest agreed time at which it has committed.
+        self._reached_ms: dict[NodeCore, int] = {}
         #: By process: its number of removals. A node counts one just before it makes it.
         self._counted: dict[NodeCore, int] = {}
 
@@ -45,6 +55,16 @@ class Removals(Monitor):
         for row, value in batch.items():
             if rows.is_data(row) and value is not None:
                 self._durable.setdefault(Key.synced(node, row, batch), []).append((self._world.now, node, value))
+
+    def committing(self, node: NodeView, batch: Batch) -> None:
+        """Note the clock by which a node has stored a batch."""
+        if node.core is not None:
+            wall_ms = node.core.parts.kernel.step.now.wall_ms
+            self._reached_ms[node.core] = max(wall_ms, self._reached_ms.get(node.core, 0))
+            for row, value in batch.items():
+                if rows.is_data(row):
+                    at = node.place.node, Key.stored(node, row)
+                    self._stored.setdefault(at, []).append((self._world.now, wall_ms, node.disk.visible(row), value))
 
     def made(self, node: NodeView, key: PlacedKey, operation: MadeOperation) -> None:
         """Note a write with a time to live, or check a removal."""
@@ -63,7 +83,7 @@ class Removals(Monitor):
         if stored.live(operation.now):
             violated("expiry", f"{name} removes {key}, of which readers see {stored.live(operation.now)}")
         end_s = self._ends_s.get((name, key, operation.stored.expires_at or 0))
-        if end_s is None:
+        if end_s is None or self._was_reached_alone(name, operation.stored.expires_at or 0):
             return
         if self._world.now < end_s - 0.25:  # clocks drift by up to 5% of at most 5 s
             violated("expiry", f"{name} removes {key} {end_s - self._world.now:.3f} s before its time")
@@ -85,7 +105,8 @@ class Removals(Monitor):
         if stored.live(operation.now) != after.live(operation.now):
             violated("expiry", f"{name} prunes {key}, and readers see {after.live(operation.now)} afterwards")
         if operation.operation == VOID:
-            self._check_voiding(name, key, [before.own_expiries[dot] for dot in pruned.dots()])
+            for dot in pruned.dots():
+                self._check_voiding(name, key, operation, dot)
             return
         removals = [dot for dots in lasting_removals(before) for dot in dots if dot in pruned]
         if self._loses_data:
@@ -94,10 +115,40 @@ class Removals(Monitor):
             if not descends(stored, theirs) and not all(has(theirs, dot) for dot in removals):
                 violated("expiry", f"{name} prunes removals of {key} without having seen a concurrent write at {other}")
 
-    def _check_voiding(self, name: str, key: Key, expiries: list[int]) -> None:
-        end_s = max(self._ends_s[name, key, expires_at] for expires_at in expiries)
+    def _check_voiding(self, name: str, key: Key, operation: MadeOperation, dot: Dot) -> None:
+        before = operation.stored
+        own = before.own_expiries.get(dot)
+        cutoff = cutoff_of(before.cutoffs) if dot in covered_by(before.cutoffs) else None
+        is_traced = dot in expiring_writes(before, operation.event.dot.actor)
+        expiries = [at for at in (own, cutoff) if at is not None and (name, key, at) in self._ends_s]
+        if not expiries:
+            violated("expiry", f"{name} voids a value of {key} whose expiry it has not set")
+        if self._was_reached_alone(name, min(expiries)):
+            return
+        end_s = min(
+            self._ends_s[name, key, at] if is_traced and at == own else self._stored_end_s(name, key, at)
+            for at in expiries
+        )
         if self._world.now < end_s - 0.25:
             violated("expiry", f"{name} voids a value of {key} {end_s - self._world.now:.3f} s before its time")
+        if not is_traced and not self._loses_data:
+            self._has_seen_all(name, key, parse(before.to_bytes()), end_s - 0.25)
+
+    def _stored_end_s(self, name: str, key: Key, expires_at: int) -> float:
+        """Return when a time to live ends; sooner if its node's time has jumped between the write and its commit."""
+        end_s = self._ends_s[name, key, expires_at]
+        for at_s, wall_ms, before, after in self._stored[name, key]:
+            if _has_expiry(after, expires_at) and not _has_expiry(before, expires_at):
+                end_s = min(end_s, at_s + (wall_ms_of(expires_at) - wall_ms) / 1000)
+        return end_s
+
+    def _was_reached_alone(self, name: str, expires_at: int) -> bool:
+        """Return whether a node has no others, and an expiry had passed for one of its earlier processes."""
+        core = self._world.nodes[name].core
+        assert core is not None
+        earlier = [one for one in self._reached_ms if one is not core and one.parts.kernel.cluster.node == name]
+        is_sole = len(core.topology.nodes) == 1 and not core.peers
+        return is_sole and any(self._reached_ms[one] >= wall_ms_of(expires_at) for one in earlier)
 
     def _has_seen_all(self, name: str, key: Key, stored: Stored, until_s: float) -> None:
         for at_s, other, theirs in self._held_at_home(name, key):
@@ -113,3 +164,10 @@ class Removals(Monitor):
             is_known = datacenter in core.peers or datacenter == core.topology.datacenter
             if is_known and other in self._homes.newest(datacenter, key):
                 yield at_s, other, self._collecting.remainder(key, parse(entry))
+
+
+def _has_expiry(encoded: bytes | None, expires_at: int) -> bool:
+    if encoded is None:
+        return False
+    entry = Entry.from_bytes(encoded)
+    return expires_at in entry.own_expiries.values() or any(one.at == expires_at for one in entry.cutoffs.values())

@@ -1,5 +1,6 @@
 """A key whose writes and renewals some replicas, or a data center, miss."""
 
+from crdtkv.config.model import CollectionConfig
 from crdtkv.ids import identity_of
 from crdtkv.node.kernel.events import Received
 from crdtkv.ring.token import storage_key_of
@@ -32,6 +33,17 @@ class Key:
 
     def read(self):
         return plain(values_of(self.cluster.read(self.identity, at="eu-2").state))
+
+
+def nodes(count=3):
+    """Return a cluster that collects no tombstone within a test."""
+    return Cluster(config(count).model_copy(update={"collection": CollectionConfig()}))
+
+
+def restart(cluster):
+    for name in cluster.names:
+        cluster.stop(name)
+        cluster.start(name)
 
 
 def cut_off(cluster, name):

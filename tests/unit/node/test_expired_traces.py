@@ -10,8 +10,9 @@ from crdtkv.node.tombstone_gc.upkeep.batches import BATCH
 from crdtkv.storage import rows
 from crdtkv.wire.client_messages import InspectRequest
 
+from .expiring_keys import nodes, restart
 from .several_nodes import CLIENT
-from .test_pruning import KINDS, MAP, nodes, parts
+from .test_pruning import KINDS, MAP, parts
 
 BOARD = identity_of("default", "board", "k")
 #: A name that makes an entry large.
@@ -56,12 +57,6 @@ def stored_score(cluster):
 def jump(cluster, seconds):
     """Set all clocks to be so far ahead, so that none is overruled."""
     cluster.jump(seconds - cluster.wall_offset_ms[cluster.names[0]] / 1000)
-
-
-def restart(cluster):
-    for name in cluster.names:
-        cluster.stop(name)
-        cluster.start(name)
 
 
 @pytest.mark.parametrize("restarts", [False, True])

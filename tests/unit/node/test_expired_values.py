@@ -13,6 +13,8 @@ from crdtkv.node.tombstone_gc.upkeep.batches import BATCH, BATCH_BYTES
 from crdtkv.sim.world.shown import values_of
 from crdtkv.storage import rows
 
+from .expiring_keys import restart
+from .paxos import Paxos, value_in
 from .several_nodes import KEY, Cluster, config
 
 VALUE = b"v" * 2000
@@ -169,7 +171,8 @@ def test_a_collection_is_removed_when_its_last_write_has_expired_and_a_concurren
     cluster.mutate(*write(b"w" * 500), key=key, ttl_ms=TTL_S * 1000, at="eu-2")
     before = Entry.from_bytes(cluster.stored("eu-1", key))
     pass_margin(cluster, TTL_S)
-    assert cluster.stored("eu-1", key) == before.to_bytes()
+    shown = before.state_at(cluster.cores["eu-1"].parts.replica.expiry_now)
+    assert values_of(Entry.from_bytes(cluster.stored("eu-1", key)).state) == values_of(shown) != []
     pass_margin(cluster, TTL_S - MARGIN_S - 2)
     (removed,) = {Entry.from_bytes(cluster.stored(name, key)) for name in cluster.names}
     assert removed.is_tombstone
@@ -213,3 +216,22 @@ def test_a_short_write_does_not_let_a_jump_of_the_clock_remove_a_long_one(cluste
     cluster.run(2)
     pass_margin(cluster, TTL_S)
     assert keeping(cluster, key) == 3
+
+
+@pytest.mark.parametrize("is_replaced", [False, True])
+def test_the_value_of_a_conditional_write_is_removed_and_the_key_can_be_written_again(is_replaced):
+    cluster = Paxos()
+    cluster.config = cluster.config.model_copy(update={"collection": CollectionConfig()})
+    restart(cluster)
+    cluster.run(3)
+    written = cluster.wait_for(cluster.request("put", VALUE, ttl_ms=TTL_S * 1000))
+    cluster.jump(TTL_S - 5)
+    if is_replaced:
+        written = cluster.wait_for(cluster.request("put", VALUE + b"2", on=written, keeps_ttl=True))
+    cluster.run(MARGIN_S + 8)
+    assert keeping(cluster) == 3
+    cluster.now_s += TTL_S - MARGIN_S - 8
+    cluster.run(6)
+    assert (keeping(cluster), cluster.counted("expired_values_dropped")) == (0, 1)
+    assert value_in(cluster.wait_for(cluster.request("put", b"stale", on=written))) is None
+    assert value_in(cluster.wait_for(cluster.request("put", b"new"))) == b"new"

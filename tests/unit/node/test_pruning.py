@@ -4,7 +4,6 @@ from dataclasses import replace
 
 import pytest
 
-from crdtkv.config.model import CollectionConfig
 from crdtkv.crdt.deltas import OF_NODES
 from crdtkv.crdt.entry import Entry
 from crdtkv.ids import identity_of
@@ -13,8 +12,8 @@ from crdtkv.ring.token import storage_key_of
 from crdtkv.sim.world.shown import values_of
 from crdtkv.wire.bulk_messages import RestoreEntries
 
-from .expiring_keys import FarKey, cut_off
-from .several_nodes import CLIENT, Cluster, config
+from .expiring_keys import FarKey, cut_off, nodes
+from .several_nodes import CLIENT
 
 #: Long enough for a prune, with the steps that removals wait for.
 PRUNED_S = 40
@@ -39,10 +38,6 @@ KINDS = {
     "dwflag fields": field("dwflag", ("enable",), ("disable",)),
     "rwset fields": field("rwset", ("add", b"m"), ("remove", b"m")),
 }
-
-
-def nodes(count=3):
-    return Cluster(config(count).model_copy(update={"collection": CollectionConfig()}))
 
 
 def parts(cluster, key):

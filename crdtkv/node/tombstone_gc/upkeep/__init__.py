@@ -3,7 +3,8 @@
 Equal contexts must mean equal bytes, so no replica may drop anything silently. It makes an operation with a dot, which
 replicates like any other.
 
-- `expired_values`, `expired_traces`, `pruning`: the three rules that decide on an operation, each with its proofs.
-- `batches`: makes the operations.
+- `expired_values`, `expired_members`, `expired_traces`, `pruning`: the rules, each with its proofs and its operation.
+- `rule`: how a rule works through its queue on disk.
+- `batches`: checks the proofs, and makes the operations.
 - `rules`: runs the rules in turn, and reports their backlogs.
 """

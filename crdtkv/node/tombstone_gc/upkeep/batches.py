@@ -1,11 +1,12 @@
-"""`Upkeep`: makes the operations that a `Rule` decides on, one batch at a time."""
+"""`Upkeep`: the proofs that the rules share, and their operations, one batch at a time."""
 
-from abc import ABC, abstractmethod
 from collections.abc import Callable, Container
 from functools import partial
 from typing import Final, NamedTuple
 
 from crdtkv.causality.context import CausalContext
+from crdtkv.causality.dot import Dot
+from crdtkv.crdt.deltas import PRUNE, VOID
 from crdtkv.errors import CrdtkvError
 from crdtkv.node.kernel.cluster_view import Replicas
 from crdtkv.node.kernel.kernel import Kernel
@@ -21,9 +22,6 @@ from crdtkv.ring.token import bucket_in, identity_in
 BATCH: Final = 128
 BATCH_BYTES: Final = 512 * 1024
 APPLY_TIMEOUT_S: Final = 5.0
-#: The pause of a rule that has a backlog, and of any other.
-BUSY_PAUSE_S: Final = 0.025
-PAUSE_S: Final = 1.0
 
 
 class Upkeep:
@@ -62,17 +60,12 @@ class Upkeep:
         return self._unfinished > 0
 
     @property
-    def is_supported(self) -> bool:
-        """Whether all nodes understand the operations."""
-        return self._cluster.features.upkeep
-
-    @property
     def may_write(self) -> bool:
         """Whether this node may make operations now."""
         cluster = self._cluster
         if not cluster.counts or cluster.takes_no_writes or cluster.is_changing or self._replica.unconfirmed_by:
             return False
-        return self.is_supported and self._replica.entries.takes_removals and not self._step.time.is_pending
+        return cluster.features.upkeep and self._replica.entries.takes_removals and not self._step.time.is_pending
 
     def serves(self, storage_key: bytes) -> bool:
         """Return whether this node is a replica of a key, and still stores its bucket."""
@@ -89,7 +82,22 @@ class Upkeep:
         times = [bookmarks.known_until_s(name, shard) for bookmarks, name in self._others(shard)]
         return min(times, default=since_s) >= since_s and not self._misses_a_node
 
-    def has_renewals_until(self, storage_key: bytes, until_s: float) -> bool:
+    def has_expired(self, expires_ms: int, ends_ms: int) -> bool:
+        """Return whether a wall time has passed a margin ago, and its time to live is over at a running time."""
+        expiring = self._replica.entries.expiring
+        is_hidden = expires_ms + expiring.margin_ms <= self._step.now.wall_ms
+        return is_hidden and expiring.running.has_passed(expires_ms, ends_ms)
+
+    def is_final(self, storage_key: bytes, expires_ms: int, ends_ms: int) -> bool:
+        """Return whether a value `has_expired`, and no other replica can hold a renewal of it."""
+        if not self.has_expired(expires_ms, ends_ms):
+            return False
+        expiring, now = self._replica.entries.expiring, self._step.now
+        # Half of the margin is for the clocks of other nodes, half for the comparisons.
+        ago_ms = min(expiring.running.now_ms - ends_ms, now.wall_ms - expires_ms - expiring.margin_ms // 2)
+        return self._has_renewals_until(storage_key, now.monotonic_s - ago_ms / 1000)
+
+    def _has_renewals_until(self, storage_key: bytes, until_s: float) -> bool:
         """Return whether this node has every renewal of a stored key that another replica had at a time.
 
         This does not need equal replicas, which a full disk prevents.
@@ -129,9 +137,24 @@ class Upkeep:
         applied = AppliedEntry(key, entry.to_bytes(), b"", entry.state.newest())
         self._made.setdefault(self._cluster.homes(key.shard), []).append(applied)
 
+    def prune(self, storage_key: bytes, dots: list[Dot]) -> None:
+        """Remove some traces of a key, if there are any."""
+        if dots:
+            self._step.stats.count("entries_pruned")
+            self.make(storage_key, PRUNE, CausalContext(cloud=dots))
+
+    def void(self, storage_key: bytes, dots: list[Dot]) -> None:
+        """Remove some expired values of a key, if there are any."""
+        if dots:
+            self._step.stats.count("entries_voided")
+            self.make(storage_key, VOID, CausalContext(cloud=dots))
+
     def _run(self, work: Callable[[], None]) -> None:
-        if self.may_write:
-            work()
+        try:
+            if self.may_write:
+                work()
+        except CrdtkvError as error:  # a refused operation must not leave the batch unfinished for good
+            self._step.contain(error)
         made, self._made = self._made, {}
         until_s = self._step.now.monotonic_s + APPLY_TIMEOUT_S
         for homes, entries in made.items():
@@ -152,24 +175,3 @@ class Backlog(NamedTuple):
 
     due: int
     oldest_age_s: float
-
-
-class Rule(ABC):
-    """One reason for operations: it knows the keys that are due, the proof that each needs, and the operation."""
-
-    def __init__(self, kernel: Kernel, replica: Replica, upkeep: Upkeep) -> None:
-        self._step = kernel.step
-        self._replica = replica
-        self._upkeep = upkeep
-        #: What was due at the beginning of its last batch.
-        self.backlog = Backlog(0, 0.0)
-        #: When its pause began, monotonic.
-        self.paused_s = kernel.step.now.monotonic_s - PAUSE_S
-
-    def is_behind(self) -> bool:
-        """Return whether keys are due that the last batch had no room for."""
-        return False
-
-    @abstractmethod
-    def begin_batch(self) -> None:
-        """Pass the keys that are due, if any, to `Upkeep.begin`."""

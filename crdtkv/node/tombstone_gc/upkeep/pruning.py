@@ -9,133 +9,141 @@ Removals that win, and `lww` fields without a value, are pruned by the first hom
 2. Every node, in all data centers, has answered that it keeps no hint for the key.
 3. Anti-entropy has compared the shard again. So every earlier write that a replica or a hint held is here.
 
-The steps are kept in memory, under one ring epoch. After a restart they begin again with the next change of the
-key.
+`WaitingRemovals` takes these steps. They are stored (`replica.traced_keys`), and begin again under a new ring epoch.
 """
 
 from functools import partial
-from typing import Final
+from struct import Struct
+from typing import Final, NamedTuple
 
 from crdtkv.causality.context import CausalContext
-from crdtkv.causality.dot import Dot
-from crdtkv.crdt.deltas import PRUNE
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.parts import Parts
 from crdtkv.crdt.traces import lasting_removals, spent_slots
+from crdtkv.encoding import cbor
 from crdtkv.node.kernel.kernel import Kernel
+from crdtkv.node.replica.due_rows import Item
 from crdtkv.node.replica.replica import Replica
-from crdtkv.node.tombstone_gc import canvass
 from crdtkv.node.tombstone_gc.hint_search import HintSearch
-from crdtkv.node.tombstone_gc.upkeep.batches import BATCH, BATCH_BYTES, Backlog, Rule, Upkeep
+from crdtkv.node.tombstone_gc.upkeep.batches import Upkeep
+from crdtkv.node.tombstone_gc.upkeep.rule import Rule
 
 #: Pruning sends the whole entry, so it waits until there is a trace for so many visible members or fields.
 MEMBERS_A_TRACE: Final = 16
-#: The most keys whose removals wait. Another one begins to wait at a later change.
-WAITING_MAX: Final = 1024
+_WAIT: Final = Struct(">QQ?")
+#: Puts a time after any comparison that began earlier in its step, despite rounding.
+_LATER_MS: Final = 2
 
 
-class _Wait:
-    """The removals in `context`, which wait for a comparison that began after `since_s`."""
+class _Wait(NamedTuple):
+    """The removals in an encoded `context` wait for a comparison that began after the running time `since_ms`."""
 
-    __slots__ = ("ask_at_s", "context", "has_no_hints", "is_over", "since_s")
+    epoch: int
+    since_ms: int
+    has_no_hints: bool
+    context: bytes
 
-    def __init__(self, context: CausalContext, since_s: float) -> None:
-        self.context = context
-        self.since_s = since_s
-        self.ask_at_s = since_s
-        self.has_no_hints = False
-        self.is_over = False
+
+class WaitingRemovals(Rule):
+    """The three steps of one node."""
+
+    def __init__(self, kernel: Kernel, replica: Replica, upkeep: Upkeep, search: HintSearch) -> None:
+        super().__init__(kernel, replica, upkeep, replica.entries.traced.waits)
+        self._traced = replica.entries.traced
+        self._search = search
+
+    def until_ms(self) -> int:
+        """See `Rule.until_ms`."""
+        return self._traced.now_ms
+
+    def begin_wait(self, item: Item, entry: Entry) -> None:
+        """Let the removals of a changed entry wait, if this node prunes them and no earlier ones are waiting."""
+        cluster, waits = self._cluster, self._traced.waits
+        if cluster.replicas(cluster.shards.shard_of(item.storage_key))[0] != cluster.node:
+            return
+        has_room = self._traced.has_room_in(waits) and waits.of(item.storage_key) is None
+        if has_room and _is_worth_it(len(lasting_removals(entry)), entry):
+            waits.replace(None, self._from_now(item, False, cbor.encode(entry.context.to_wire())))
+
+    def is_ready(self, item: Item) -> bool:
+        """Return whether the present comparison of a wait is over."""
+        wait = _wait_in(item)
+        since_s = self._step.now.monotonic_s - (self._expiring.running.now_ms - wait.since_ms) / 1000
+        return wait.epoch == self._cluster.epoch and self._upkeep.is_compared_since(item.storage_key, since_s)
+
+    def chosen(self, waiting: list[Item], new: list[Item]) -> list[Item]:
+        """Advance the waits; return those that are over."""
+        over: list[Item] = []
+        asked: list[Item] = []
+        for item in waiting + new:
+            wait = _wait_in(item)
+            if not self._upkeep.serves(item.storage_key):
+                self.queue.remove(item)
+            elif wait.epoch != self._cluster.epoch:
+                self.queue.put(self._from_now(item, False, wait.context))
+            elif self.is_ready(item):
+                (over if wait.has_no_hints else asked).append(item)
+        if asked:
+            self._search.find_unhinted([item.storage_key for item in asked], partial(self._found_unhinted, asked))
+        return over
+
+    def look(self, storage_key: bytes, entry: Entry, items: list[Item]) -> None:
+        """Prune the removals that have waited, and let later ones begin to wait."""
+        (item,) = items
+        if not self.is_ready(item):  # the ring has changed while the entry was read
+            return
+        self.queue.remove(item)
+        context = CausalContext.from_wire(cbor.decode_own(_wait_in(item).context))
+        settled = [dots for dots in lasting_removals(entry) if all(dot in context for dot in dots)]
+        self._upkeep.prune(storage_key, [dot for dots in settled for dot in dots])
+        self._traced.note(storage_key)
+
+    def _found_unhinted(self, asked: list[Item], storage_keys: frozenset[bytes]) -> None:
+        for item in asked:
+            wait = _wait_in(item)
+            if item.storage_key in storage_keys and wait.epoch == self._cluster.epoch and self.queue.is_current(item):
+                self.queue.put(self._from_now(item, True, wait.context))
+
+    def _from_now(self, item: Item, has_no_hints: bool, context: bytes) -> Item:
+        """Return the row of a wait whose next comparison begins after this step."""
+        head = _WAIT.pack(self._cluster.epoch, self._expiring.running.now_ms + _LATER_MS, has_no_hints)
+        return Item(item.at_ms, item.storage_key, head + context)
 
 
 class Pruning(Rule):
-    """The pruning of one node."""
+    """The looks of one node at the entries that have changed."""
 
-    def __init__(self, kernel: Kernel, replica: Replica, upkeep: Upkeep, search: HintSearch) -> None:
-        super().__init__(kernel, replica, upkeep)
-        self._cluster = kernel.cluster
+    def __init__(self, kernel: Kernel, replica: Replica, upkeep: Upkeep, removals: WaitingRemovals) -> None:
+        super().__init__(kernel, replica, upkeep, replica.entries.traced.changed)
         self._traced = replica.entries.traced
-        self._search = search
-        self._of_epoch = kernel.cluster.epoch
-        self._waiting: dict[bytes, _Wait] = {}
+        self._removals = removals
 
-    def begin_batch(self) -> None:
-        """Advance the waiting removals, and begin with the keys that have changed a while ago."""
-        now_s = self._step.now.monotonic_s
-        if not self._upkeep.may_write:
-            return
-        self._advance(now_s)
-        due = self._traced.due(now_s - self._replica.entries.expiring.margin_ms / 1000, BATCH)
-        waited_s = max([0.0, *[now_s - wait.since_s for wait in self._waiting.values()]])
-        self.backlog = Backlog(len(self._waiting.keys() | due), waited_s)
-        if due:
-            self._upkeep.begin(due, partial(self._prune_all, due))
+    def until_ms(self) -> int:
+        """See `Rule.until_ms`."""
+        return self._traced.now_ms
 
-    def _advance(self, now_s: float) -> None:
-        if self._of_epoch != self._cluster.epoch:
-            for storage_key in self._waiting:
-                self._traced.note(storage_key, now_s)
-            self._of_epoch, self._waiting = self._cluster.epoch, {}
-        asked: dict[bytes, _Wait] = {}
-        for storage_key, wait in self._waiting.items():
-            if not self._upkeep.serves(storage_key):
-                self._traced.note(storage_key, now_s)  # which ends the wait
-            elif not self._upkeep.is_compared_since(storage_key, wait.since_s):
-                continue
-            elif wait.has_no_hints:
-                wait.is_over = True
-                self._traced.note(storage_key, now_s)
-            elif wait.ask_at_s <= now_s and len(asked) < BATCH:
-                wait.ask_at_s = now_s + canvass.TIMEOUT_S
-                asked[storage_key] = wait
-        if asked:
-            self._search.find_unhinted([*asked], partial(self._found_unhinted, asked))
+    def take_turn(self) -> None:
+        """See `Rule.take_turn`."""
+        self._traced.flush()
+        super().take_turn()
 
-    def _found_unhinted(self, asked: dict[bytes, _Wait], storage_keys: frozenset[bytes]) -> None:
-        for storage_key, wait in asked.items():
-            if storage_key in storage_keys and not wait.has_no_hints:
-                wait.has_no_hints, wait.since_s = True, self._after_now_s
+    def is_ready(self, item: Item) -> bool:
+        """Return true: a node's own slots need no proof."""
+        return True
 
-    @property
-    def _after_now_s(self) -> float:
-        """A time after that of any comparison that began earlier in this step."""
-        return self._step.now.monotonic_s + 0.001
+    def look(self, storage_key: bytes, entry: Entry, items: list[Item]) -> None:
+        """Prune the reset slots of this node, and let the removals begin to wait."""
+        for item in items:
+            self.queue.remove(item)
+        self._removals.begin_wait(items[0], entry)
+        slots = spent_slots(entry, self._replica.write_actor.name_for(storage_key, entry.context))
+        if _is_worth_it(len(slots), entry):
+            self._upkeep.prune(storage_key, slots)
 
-    def _prune_all(self, due: list[bytes]) -> None:
-        size_bytes = 0
-        for storage_key in due:
-            if size_bytes >= BATCH_BYTES:
-                break
-            self._traced.remove(storage_key)
-            entry = self._replica.entries.get(storage_key) if self._upkeep.serves(storage_key) else None
-            if entry is None:
-                self._waiting.pop(storage_key, None)
-            elif self._upkeep.is_in_use(storage_key):
-                self._traced.note(storage_key, self._step.now.monotonic_s)
-            else:
-                size_bytes += entry.size
-                self._prune(storage_key, entry)
 
-    def _prune(self, storage_key: bytes, entry: Entry) -> None:
-        actor = self._replica.write_actor.name_for(storage_key, entry.context)
-        slots = spent_slots(entry, actor)
-        dots = self._settled_removals(storage_key, entry) + (slots if _is_worth_it(len(slots), entry) else [])
-        if dots:
-            self._step.stats.count("entries_pruned")
-            self._upkeep.make(storage_key, PRUNE, CausalContext(cloud=dots))
-
-    def _settled_removals(self, storage_key: bytes, entry: Entry) -> list[Dot]:
-        """Return the dots of the removals that have waited long enough; let the others begin to wait."""
-        cluster, wait = self._cluster, self._waiting.get(storage_key)
-        if wait is not None and not wait.is_over:
-            return []
-        self._waiting.pop(storage_key, None)
-        if cluster.replicas(cluster.shards.shard_of(storage_key))[0] != cluster.node:
-            return []
-        removals = lasting_removals(entry)
-        settled = [dots for dots in removals if wait is not None and all(dot in wait.context for dot in dots)]
-        if _is_worth_it(len(removals) - len(settled), entry) and len(self._waiting) < WAITING_MAX:
-            self._waiting[storage_key] = _Wait(entry.context, self._after_now_s)
-        return [dot for dots in settled for dot in dots]
+def _wait_in(item: Item) -> _Wait:
+    epoch, since_ms, has_no_hints = _WAIT.unpack_from(item.value)
+    return _Wait(epoch, since_ms, has_no_hints, item.value[_WAIT.size :])
 
 
 def _is_worth_it(traces: int, entry: Entry) -> bool:

@@ -3,10 +3,12 @@
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.replica.replica import Replica
 from crdtkv.node.tombstone_gc.hint_search import HintSearch
-from crdtkv.node.tombstone_gc.upkeep.batches import BUSY_PAUSE_S, PAUSE_S, Backlog, Rule, Upkeep
+from crdtkv.node.tombstone_gc.upkeep.batches import Backlog, Upkeep
+from crdtkv.node.tombstone_gc.upkeep.expired_members import ExpiredMembers
 from crdtkv.node.tombstone_gc.upkeep.expired_traces import ExpiredTraces
 from crdtkv.node.tombstone_gc.upkeep.expired_values import ExpiredValues
-from crdtkv.node.tombstone_gc.upkeep.pruning import Pruning
+from crdtkv.node.tombstone_gc.upkeep.pruning import Pruning, WaitingRemovals
+from crdtkv.node.tombstone_gc.upkeep.rule import Rule
 
 
 class Rules(Scheduled):
@@ -15,25 +17,31 @@ class Rules(Scheduled):
     def __init__(self, kernel: Kernel, replica: Replica, upkeep: Upkeep, search: HintSearch) -> None:
         self._step = kernel.step
         self._upkeep = upkeep
-        self._rules: list[Rule] = [
-            ExpiredValues(kernel, replica, upkeep),
-            ExpiredTraces(kernel, replica, upkeep),
-            Pruning(kernel, replica, upkeep, search),
-        ]
+        removals = WaitingRemovals(kernel, replica, upkeep, search)
+        self._named: dict[str, list[Rule]] = {
+            "expiry": [ExpiredValues(kernel, replica, upkeep)],
+            "voiding": [ExpiredTraces(kernel, replica, upkeep), ExpiredMembers(kernel, replica, upkeep)],
+            "pruning": [Pruning(kernel, replica, upkeep, removals), removals],
+        }
+        #: In the order of their next turns, so that the backlog of one does not starve another.
+        self._rules = [rule for rules in self._named.values() for rule in rules]
 
     def backlogs(self) -> dict[str, Backlog]:
-        """Return the backlog of each rule, in constant time."""
-        return {name: rule.backlog for name, rule in zip(("expiry", "voiding", "pruning"), self._rules, strict=True)}
+        """Return the backlog of each kind of upkeep, in constant time. It includes what waits for a proof."""
+        return {
+            name: Backlog(sum([rule.queue.due for rule in rules]), max([rule.oldest_age_s for rule in rules]))
+            for name, rules in self._named.items()
+        }
 
     def next_timer(self) -> float | None:
         """Return when a backlog is continued; anything else can wait for any step."""
-        due = [rule.paused_s + BUSY_PAUSE_S for rule in self._rules if rule.is_behind()]
-        return min(due) if due and not self._upkeep.is_busy else None
+        for rule in self._rules:
+            if rule.is_behind and not self._upkeep.is_busy:
+                return rule.turn_at_s
+        return None
 
     def run_due(self) -> None:
         """Begin the batches that are due."""
-        now_s = self._step.now.monotonic_s
-        for rule in self._rules:
-            if not self._upkeep.is_busy and now_s >= rule.paused_s + (BUSY_PAUSE_S if rule.is_behind() else PAUSE_S):
-                rule.paused_s = now_s
-                rule.begin_batch()
+        while self._rules[0].turn_at_s <= self._step.now.monotonic_s and not self._upkeep.is_busy:
+            self._rules[0].take_turn()
+            self._rules.sort(key=lambda rule: rule.turn_at_s)
