@@ -233,7 +233,7 @@ async def test_missing_repeated_and_misspelt_inputs_fail_with_the_cause(eu: Clie
         ([one], [], b"", "incomplete"),
         ([one, shutil.copytree(one, tmp_path / "again")], [], b"", "eu-1 is given twice"),
         ([one, two, tmp_path / "eu3"], [], b"", "eu3: no such directory"),
-        ([one, two], ["default", "cart"], b"", "no bucket 'cart': it has carts"),
+        ([one, two], ["default", "cart"], b"", "no bucket 'cart': it has cache, carts"),
         ([one, two], [], b"imputs", "starts with 'imputs'"),
     ):
         with pytest.raises(ConfigError, match=cause), closing(backup_in(places)) as backup:

@@ -29,6 +29,13 @@ OPERATIONS: dict[str, list[Callable[[Random], tuple[str, list[Any]]]]] = {
 every_mixture = pytest.mark.parametrize("type_tags", [*([tag] for tag in OPERATIONS), list(OPERATIONS)], ids="-".join)
 
 
+def ungrouped(core, row, value):
+    """Return a row without what depends on how the writes of a step were grouped into messages."""
+    if row[:1] == b"t":  # a replica that gets a write together with its delete never shows the value
+        return core.parts.replica.entries.tombstones.get(row[1:])._replace(shown_ms=0)
+    return sorted(records_in(value)) if row[:1] == b"p" else value
+
+
 class Playing(Cluster):
     """A data center without read repair and anti-entropy, which would bring other messages."""
 
@@ -40,9 +47,8 @@ class Playing(Cluster):
         return {
             name: (
                 # The journal and snapshots of the trees depend on how writes were grouped into commits.
-                # The order of the operation records of a step depends on how they were grouped into messages.
                 [
-                    (row, sorted(records_in(value)) if row[:1] == b"p" else value)
+                    (row, ungrouped(core, row, value))
                     for row, value in self.stores[name].scan(b"", b"\xff", 10_000)
                     if row[:1] not in b"rs"
                 ],
