@@ -227,9 +227,9 @@ class CollectionConfig(Section):
     """Minimum lifetime of a tombstone, unless its bucket sets another; 900 is the longest that a request can last.
     After that it is removed once every node of every data center confirms that no older version can return."""
     interval_s: float = Field(default=60.0, gt=0)
-    """Interval between searches for collectable tombstones."""
+    """Interval between the roll calls of a node that has tombstones to collect. It does not limit their rate."""
     batch_max: int = Field(default=100, ge=1, le=4096)
-    """Maximum number of keys in one round of confirmations."""
+    """Maximum number of keys in one request for consent. Several requests are in flight at once."""
 
 
 class LimitsConfig(Section):
