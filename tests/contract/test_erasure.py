@@ -200,6 +200,7 @@ async def test_no_pass_fills_the_disk_with_copies_of_files_that_a_backup_keeps(t
 
 async def test_expired_values_that_are_not_removed_yet_are_reported(tmp_path):
     async with opened(tmp_path) as (cluster, kv):
+        cluster.nodes["eu-1"].core.parts.replica.entries.expiring.margin_ms = 1000 * DAY_S  # keeps upkeep away
         await kv.put("small", GONE[:60], ttl=100)
         await kv.put("later", 1, ttl=1000)
         await kv.set("s").add(1)
