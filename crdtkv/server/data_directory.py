@@ -49,7 +49,7 @@ def open_store(
     """
     _keep_private(data)
     if (data / _MARK).exists():
-        _set_aside(data, "a corrupt block was read")
+        _set_aside(data, "the last run found it corrupt or outdated, and has logged why")
         (data / _MARK).unlink()
     try:
         return _open(data, config, open_files)

@@ -8,9 +8,10 @@ incarnation or, if a whole data center went back with its witnesses, a fence tha
 A node that was merely down passes, because no horizon advances without it. So does a cluster whose disks were all
 restored: none knows of a later horizon.
 
-A disk that was out of use for a grace period is *suspect* until an informed node has answered, or all nodes have.
-Meanwhile it does not enroll under a new incarnation, take a fence, or take part in collection. A stray (`stability`)
-may be far older than its disk's time, so a disk with strays counts as one grace period older.
+A disk that was out of use for the shortest possible grace period is *suspect* until an informed node has answered, or
+all nodes have: the periods that it knows may have been shortened since. Meanwhile it does not enroll under a new
+incarnation, take a fence, or take part in collection. A stray (`stability`) may be far older than its disk's time, so a
+disk with strays counts as one grace period older.
 """
 
 from typing import Final
@@ -77,8 +78,7 @@ class OldCopy(Scheduled):
         """Whether keys of this disk may have been collected without it, for all that this node knows."""
         if self._is_checked or not self._cluster.features.barriers:
             return False
-        since_ms = self._started_ms - int(1000 * self._horizons.settle_s)
-        return any(self._is_overtaken(bucket, since_ms - self._horizons.grace_ms(bucket)) for bucket in self._stored)
+        return bool(self._stored) and self._started_ms - self._alive_ms > 1000 * self._horizons.settle_s
 
     def note_alive(self) -> None:
         """Record that the disk is in use, unless it may be an old copy, which must keep showing its age."""

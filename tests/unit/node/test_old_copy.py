@@ -2,6 +2,7 @@
 
 import pytest
 
+from crdtkv.config.model import BucketConfig
 from crdtkv.errors import DamagedStore
 from crdtkv.node.kernel.events import Received
 from crdtkv.storage.memory import MemoryStore
@@ -63,6 +64,13 @@ def check_refused(ring, name, copy):
 def test_a_copy_from_before_a_collected_delete_gives_nothing_away_and_is_refused(ring):
     copy = snapshot(ring.stores[ring.homes[1]])
     collect(ring)
+    check_refused(ring, ring.homes[1], copy)
+
+
+def test_a_copy_that_knows_only_of_a_longer_grace_period_is_refused(ring):
+    copy = snapshot(ring.stores[ring.homes[1]])
+    collect(ring)
+    ring.config = ring.config.model_copy(update={"buckets": {"default": BucketConfig(gc_grace_s=864_000)}})
     check_refused(ring, ring.homes[1], copy)
 
 
