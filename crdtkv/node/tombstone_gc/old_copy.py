@@ -9,9 +9,9 @@ A node that was merely down passes, because no horizon advances without it. So d
 restored: none knows of a later horizon.
 
 A disk that was out of use for the shortest possible grace period is *suspect* until an informed node has answered, or
-all nodes have: the periods that it knows may have been shortened since. Meanwhile it does not enroll under a new
-incarnation, take a fence, or take part in collection. A stray (`stability`) may be far older than its disk's time, so a
-disk with strays counts as one grace period older.
+all nodes have: the periods that it knows may have been shortened since. Meanwhile it is not informed, and does not
+enroll under a new incarnation, take a fence, or take part in collection. A stray (`stability`) may be far older than
+its disk's time, so a disk with strays counts as one grace period older.
 """
 
 from typing import Final
@@ -75,10 +75,10 @@ class OldCopy(Scheduled):
 
     @property
     def is_suspect(self) -> bool:
-        """Whether keys of this disk may have been collected without it, for all that this node knows."""
+        """Whether keys may have been collected without this disk, for all that this node knows."""
         if self._is_checked or not self._cluster.features.barriers:
             return False
-        return bool(self._stored) and self._started_ms - self._alive_ms > 1000 * self._horizons.settle_s
+        return self._started_ms - self._alive_ms > 1000 * self._horizons.settle_s
 
     def note_alive(self) -> None:
         """Record that the disk is in use, unless it may be an old copy, which must keep showing its age."""
@@ -113,7 +113,8 @@ class OldCopy(Scheduled):
             layout.placement.includes(cluster.datacenter) for layout in cluster.layouts.values()
         )
         is_informed = knows_all and self._horizons.is_complete and not self.is_suspect
-        return HorizonsReply(request.id, flat_horizons(told), self._fence.number, is_informed)
+        fence = max(self._fence.number, self._fence.at_least)
+        return HorizonsReply(request.id, flat_horizons(told), fence, is_informed)
 
     def follow(self) -> None:
         """Ask again when a bucket has moved: it may be new here."""
@@ -158,6 +159,8 @@ class OldCopy(Scheduled):
             if is_news and self._is_overtaken(bucket, at_ms):
                 self._overtaken = bucket
                 self._has_old_fence = self._has_old_fence or reply.fence > self._first_fence + 1
+        if self.is_suspect and any(at_ms > self._horizons.of(bucket) for bucket, at_ms in told.items()):
+            self._fence.heard(reply.fence)  # a node that learns these horizons from this one needs that evidence too
         self._is_checked = self._is_checked or reply.is_informed
         self._horizons.adopt(told, completes=reply.is_informed)
 

@@ -9,7 +9,7 @@ from crdtkv.storage.memory import MemoryStore
 from crdtkv.storage.store import scan_all
 from crdtkv.wire.client_messages import MutateRequest
 from crdtkv.wire.codec import decode_frame
-from crdtkv.wire.collection_messages import HorizonsReply
+from crdtkv.wire.collection_messages import HorizonsReply, HorizonsRequest
 from crdtkv.wire.node_messages import KeepHint
 from tests.unit.node.several_nodes import CLIENT, GRACE_S, KEY, Ring, is_write
 from tests.unit.node.two_datacenters import NAMES, World
@@ -119,7 +119,8 @@ def test_a_new_disk_learns_the_horizons_and_is_no_old_copy_even_with_a_slow_cloc
     assert states(ring) == {"member"}
 
 
-def test_a_data_center_that_went_back_with_all_its_witnesses_is_refused_by_the_other():
+def restored_datacenter(without_key=()):
+    """Return a world in which `us` has run for a while, cut off, on copies from before a collected delete."""
     world = World(geo={"compare_interval_s": 1})
 
     def mutate(operation, *arguments):
@@ -129,8 +130,10 @@ def test_a_data_center_that_went_back_with_all_its_witnesses_is_refused_by_the_o
         )
         world.settle(1)
 
+    world.settle(5)
+    empty = {name: snapshot(world.stores[name]) for name in without_key}
     mutate("put", b"\x01")
-    copies = {name: snapshot(world.stores[name]) for name in NAMES[3:]}
+    copies = {name: snapshot(world.stores[name]) for name in NAMES[3:]} | empty
     mutate("delete")
     world.settle(5 * GRACE_S)
     for name in copies:
@@ -141,15 +144,41 @@ def test_a_data_center_that_went_back_with_all_its_witnesses_is_refused_by_the_o
         world.start(name)
     world.settle(GRACE_S)
     world.is_cut = False
-    deliver = world.deliver_bus
+    return world
 
-    def deliver_but_horizons(index):
-        is_lost = isinstance(decode_frame(world.bus[index][1]).messages[-1], HorizonsReply)
-        (world.bus.pop if is_lost else deliver)(index)
 
-    world.deliver_bus = deliver_but_horizons
-    world.settle(GRACE_S)
+def lose_horizons(world, receivers):
+    """Lose the horizons that the other data center sends to some nodes."""
+
+    def deliver(index):
+        receiver, payload = world.bus[index][:2]
+        if receiver in receivers and isinstance(decode_frame(payload).messages[-1], HorizonsReply):
+            world.bus.pop(index)
+        else:
+            World.deliver_bus(world, index)
+
     world.deliver_bus = deliver
+
+
+def test_a_data_center_that_went_back_with_all_its_witnesses_is_refused_by_the_other():
+    world = restored_datacenter()
+    lose_horizons(world, NAMES)
+    world.settle(GRACE_S)
+    lose_horizons(world, [])
     with pytest.raises(DamagedStore):
         world.settle(GRACE_S)
     assert [world.stored(name, KEY) for name in NAMES[:3]] == [None] * 3
+
+
+def test_an_old_copy_without_entries_does_not_vouch_for_the_others():
+    world = restored_datacenter(without_key=["us-3"])
+    assert all(world.cores[name].parts.old_copy.is_suspect for name in NAMES[3:])
+
+
+def test_a_node_that_passes_on_new_horizons_passes_on_the_new_fence():
+    world = restored_datacenter(without_key=["us-3"])
+    informed, relay, old = (world.cores[name].parts.old_copy for name in ("eu-1", "us-3", "us-1"))
+    old._heard.clear()
+    relay.received("eu-1", informed._answer("us-3", HorizonsRequest(relay._id)))
+    with pytest.raises(DamagedStore):
+        old.received("us-3", relay._answer("us-1", HorizonsRequest(old._id)))
