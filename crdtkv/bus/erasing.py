@@ -11,6 +11,7 @@ import asyncio
 import math
 import time
 
+from nats.js.api import StreamInfo
 from nats.js.client import JetStreamContext
 from nats.js.errors import NotFoundError
 
@@ -73,10 +74,7 @@ async def empty(config: ClusterConfig, datacenter: str) -> float:
             before = await js.stream_info(name)
         except NotFoundError:
             return 0.0
-        try:
-            await js.update_stream(before.config.evolve(max_bytes=EMPTYING_BYTES))
-        finally:
-            await js.update_stream((await js.stream_info(name)).config.evolve(max_bytes=before.config.max_bytes))
+        await _remove_messages(js, name, before)
         for _ in range(LOOKS_MAX):
             after = await js.stream_info(name)
             peers = (after.cluster.replicas or []) if after.cluster else []
@@ -84,8 +82,19 @@ async def empty(config: ClusterConfig, datacenter: str) -> float:
             if not behind:
                 break
             await asyncio.sleep(LOOK_AGAIN_S)
-    if after.state.messages and after.state.first_seq <= before.state.last_seq:
-        raise BusError(f"NATS in {datacenter} has kept messages of {name}")
     if behind:
         raise BusError(f"the replicas of {name} on {', '.join(behind)} are offline or behind")
     return RAFT_SNAPSHOT_S if peers else 0.0
+
+
+async def _remove_messages(js: JetStreamContext, name: str, before: StreamInfo) -> None:
+    """Remove the messages that a stream had. A node that restores its size too soon interrupts that."""
+    for _ in range(LOOKS_MAX):
+        try:
+            await js.update_stream(before.config.evolve(max_bytes=EMPTYING_BYTES))
+        finally:
+            await js.update_stream((await js.stream_info(name)).config.evolve(max_bytes=before.config.max_bytes))
+        state = (await js.stream_info(name)).state
+        if not state.messages or state.first_seq > before.state.last_seq:
+            return
+    raise BusError(f"NATS has kept messages of {name}: run the command again")

@@ -7,8 +7,9 @@ import subprocess
 import time
 
 import pytest
+from nats.js.client import JetStreamContext
 
-from crdtkv.bus import home
+from crdtkv.bus import erasing, home
 from crdtkv.bus.streams import EMPTYING_BYTES
 from crdtkv.config.loader import load
 from crdtkv.config.model import ClusterConfig
@@ -131,6 +132,21 @@ async def test_a_node_restores_a_stream_whose_erasure_was_interrupted(site):
         await js.update_stream(before.evolve(max_bytes=EMPTYING_BYTES))
         await eventually(lambda: js.stream_info(STREAM), lambda info: info.config.max_bytes == before.max_bytes)
     await buses.assert_delivers()
+
+
+async def test_a_stream_is_emptied_although_a_node_restores_its_size_too_soon(site, monkeypatch):
+    buses, update, undone = await site.buses(await site.server()), JetStreamContext.update_stream, []
+
+    async def update_but_once(js, config):
+        if config.max_bytes != EMPTYING_BYTES or undone:
+            return await update(js, config)
+        return undone.append(config)
+
+    async with jetstream(buses.config) as js:
+        await js.publish(SUBJECT, GONE)
+        monkeypatch.setattr(JetStreamContext, "update_stream", update_but_once)
+        await erasing.empty(buses.config, "eu")
+        assert (len(undone), (await js.stream_info(STREAM)).state.messages) == (1, 0)
 
 
 async def test_a_consumer_that_is_never_idle_is_still_known_to_have_passed_old_messages(site):
