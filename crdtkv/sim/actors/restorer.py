@@ -112,7 +112,7 @@ class Restorer:
         if len(running) < len(self._world.plan.datacenters):
             return
         cores = [node.core for node in self._world.nodes.values() if node.core is not None]
-        if any(core.status()["tombstones"]["horizons_ms"].get(bucket, 0) > made_ms for core in cores):
+        if any(core.parts.horizons.of(bucket) > made_ms for core in cores):
             self._world.count("restores_outdated")
         else:
             self._world.count("restores_beside_collection")
