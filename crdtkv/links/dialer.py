@@ -25,9 +25,20 @@ async def connect(
     """
     loop = asyncio.get_running_loop()
     tls = certificates.client if certificates is not None else None
+    made: list[Link] = []
+
+    def make() -> Link:
+        made.append(make_link())
+        return made[-1]
+
     try:
         async with asyncio.timeout(CONNECT_TIMEOUT_S):
-            _, link = await loop.create_connection(make_link, host, port, ssl=tls)
+            try:
+                _, link = await loop.create_connection(make, host, port, ssl=tls)
+            except asyncio.CancelledError:
+                for link in made:
+                    link.interrupted()
+                raise
     except TimeoutError:
         raise OSError(f"{host}:{port} does not answer") from None
     return link

@@ -162,6 +162,12 @@ class Link(asyncio.Protocol):
         else:
             self._user.lost(self, str(exc) if exc else self._reason)
 
+    def interrupted(self) -> None:
+        """Note that connecting was canceled at its very end. uvloop then drops the transport without a report."""
+        if self.is_open and self._transport is not None and not self._transport.is_closing():
+            self._reason = "connecting was interrupted"
+            self.connection_lost(None)
+
     def refused(self, error: ssl.SSLError) -> None:
         """Report that the two sides do not accept each other's certificates."""
         reason = getattr(error, "verify_message", None) or error.reason or str(error)

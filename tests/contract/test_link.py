@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import socket
 import time
 from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass, field
@@ -820,3 +821,21 @@ async def test_a_stopped_dialer_leaves_the_port_alone(listener: Listener) -> Non
     await kept.owner.until(lambda owner: len(owner.reasons) == 1)
     await asyncio.sleep(0.3)
     assert len(listener.made) == 1
+
+
+@pytest.mark.parametrize("loop", ["asyncio", "uvloop"])
+def test_a_link_whose_connect_is_canceled_as_it_opens_is_lost_once(loop):
+    """A paused node's connect timed out at that moment, and its next write to the link stopped the node."""
+
+    async def main():
+        owner = Owner()
+        link = Link(owner, NODE, lambda: EPOCH, opened=lambda _: connecting.cancel())
+        with socket.create_server(("127.0.0.1", 0)) as server:
+            connecting = asyncio.create_task(connect(lambda: link, *server.getsockname()))
+            await asyncio.wait([connecting])
+            link.send([Beat(1)])
+            await owner.until(lambda owner: owner.reasons)
+        return link.is_open, owner.reasons
+
+    is_open, reasons = pytest.importorskip(loop).run(main())
+    assert (is_open, len(reasons)) == (False, 1)
