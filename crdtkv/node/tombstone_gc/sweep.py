@@ -5,8 +5,7 @@ The *collector* of a shard is its first home replica in one of its data centers,
 batch, until they are empty. A lane whose batch achieves nothing rests until the next clearance, and continues behind
 that batch. So tombstones that lack consent cost little, and do not hold up the others.
 
-Nothing limits the rate but the batches in flight. While clients keep a node busy, a backlog is spread over the settle
-time instead; that rate grows with the backlog.
+Nothing limits the rate but the batches in flight. Beside clients, a backlog is spread over the settle time (`pace`).
 """
 
 from collections import deque
@@ -15,14 +14,14 @@ from typing import Final
 from crdtkv.node.geo_rpc.bus_link import AllNodes
 from crdtkv.node.replica.tombstone_queue import Lane
 from crdtkv.node.tombstone_gc.batch import Batch, Clearance, CollectorParts
+from crdtkv.node.tombstone_gc.pace import pause_after
 
 BATCHES_IN_FLIGHT: Final = 8
 #: One step surveys at most so many lanes, and counts so many rows in each.
 SURVEY_LANES: Final = 16
 SURVEY_ROWS: Final = 128
-#: The pause between two steps with work, and its limit while clients keep a node busy.
+#: The pause between two steps with work.
 PAUSE_S: Final = 0.005
-BUSY_PAUSE_S: Final = 0.25
 
 
 class Sweep:
@@ -44,7 +43,8 @@ class Sweep:
         self._turns: dict[Lane, None] = {}
         self._refused: dict[Lane, dict[str, int]] = {}
         self._in_flight = 0
-        self._busy_pause_s = BUSY_PAUSE_S
+        #: The largest backlog since the lanes last ran out, so that the pace does not drop toward its end.
+        self._backlog = 0
         self._survey_at = self._batch_at = 0.0
 
     @property
@@ -91,10 +91,9 @@ class Sweep:
         """Collect what a barrier allows from now on; without one, begin no further batch."""
         self._clearance = clearance
         horizons = {} if clearance is None else clearance.horizons
+        self._backlog = max(self.due, self._backlog if self._turns else 0)
         lanes = [*self._turns, *self._lanes.values()]
         self._turns = dict.fromkeys([one for one in lanes if one.due and one.oldest_ms < horizons.get(one.bucket, 0)])
-        spread_s = self._parts.horizons.settle_s * self._batch_max / max(1, self.due)
-        self._busy_pause_s = max(PAUSE_S, min(spread_s, BUSY_PAUSE_S))
 
     def close(self) -> None:
         """Give up all lanes."""
@@ -115,7 +114,7 @@ class Sweep:
             self._survey(self._unsurveyed or self._uncounted)
         if self._turns and self._clearance is not None and now_s >= self._batch_at:
             taken = self._begin_batches(self._clearance)
-            pause_s = self._busy_pause_s * taken / self._batch_max if self._cluster.busy else 0.0
+            pause_s = pause_after(self._cluster, taken, self._backlog, self._parts.horizons.settle_s)
             self._batch_at = now_s + max(PAUSE_S, pause_s)
 
     def _survey(self, lanes: deque[Lane]) -> None:

@@ -4,6 +4,8 @@ import pytest
 
 from crdtkv.config.model import CollectionConfig
 from crdtkv.ids import identity_of
+from crdtkv.node.tombstone_gc.pace import pause_after
+from crdtkv.node.tombstone_gc.upkeep.rule import SPREAD_S
 from crdtkv.storage import rows
 from tests.unit.node.default_world import DefaultWorld
 
@@ -21,7 +23,7 @@ WORK = {
 }
 
 
-def rate_of(kind, backlog):
+def rate_of(kind, backlog, beside_clients=False):
     """Return how many keys of a backlog one node finishes in a second, from its first operation to its last."""
     world, (type_tag, writes, counter) = DefaultWorld(), WORK[kind]
     core = world.cores["eu-1"]
@@ -33,11 +35,19 @@ def rate_of(kind, backlog):
     for other in world.cores.values():  # as if a batch were in flight, so that a backlog builds up
         other.parts.upkeep._upkeep._unfinished += 1
     world.settle(45)
+
+    def go_on():
+        if beside_clients:
+            world.write([identity_of("default", "register", "other")], "put", b"\x01")
+        world.settle(0.025)
+
+    for _ in range(80):
+        go_on()
     core.parts.upkeep._upkeep._unfinished -= 1
     began_s = None
     for _ in range(10_000):
         before_s = world.now_s
-        world.settle(0.025)
+        go_on()
         done = core.stats.counters.get(counter, 0)
         began_s = began_s or (before_s if done else None)
         if done == backlog:
@@ -50,6 +60,13 @@ def rate_of(kind, backlog):
 )
 def test_a_node_works_off_a_backlog_at_thousands_of_keys_a_second(kind, backlog):
     assert rate_of(kind, backlog) > 3000
+
+
+def test_beside_clients_a_small_backlog_is_no_burst_and_a_large_one_has_no_cap():
+    assert 50 <= rate_of("values", 384, beside_clients=True) < 100
+    cluster = DefaultWorld().cores["eu-1"].parts.kernel.cluster
+    cluster.has_clients = True
+    assert pause_after(cluster, 5000, 600_000, SPREAD_S) == 1
 
 
 def test_a_dead_key_is_gone_two_hours_after_one_grace_period_however_late_its_upkeep_was():

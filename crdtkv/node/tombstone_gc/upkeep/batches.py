@@ -60,6 +60,11 @@ class Upkeep:
         return self._unfinished > 0
 
     @property
+    def operations(self) -> int:
+        """The number of operations that the present batch has made."""
+        return sum([len(entries) for entries in self._made.values()])
+
+    @property
     def may_write(self) -> bool:
         """Whether this node may make operations now."""
         cluster = self._cluster

@@ -11,11 +11,14 @@ from crdtkv.crdt.entry import Entry
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.replica.due_rows import DueRows, Item
 from crdtkv.node.replica.replica import Replica
+from crdtkv.node.tombstone_gc.pace import pause_after
 from crdtkv.node.tombstone_gc.upkeep.batches import BATCH, BATCH_BYTES, Upkeep
 
 #: The time between the turns of a rule that has work left, and of any other.
 BUSY_PAUSE_S: Final = 0.025
 PAUSE_S: Final = 1.0
+#: Beside clients, a backlog is spread over this time (`pace`).
+SPREAD_S: Final = 120.0
 #: The rest between two reviews: for each waiting row, as a share of the wait of the oldest, and at most.
 REST_A_ROW_S: Final = 0.0005
 REST_SHARE: Final = 0.125
@@ -37,6 +40,8 @@ class Rule(ABC):
         self.turn_at_s = kernel.step.now.monotonic_s
         #: By key: the rows that were taken, and await a look.
         self._taken: dict[bytes, list[Item]] = {}
+        #: The operations since the last pause.
+        self._made = 0
         self._oldest_ms = 0
         self._moved_s = self._reviewed_s = kernel.step.now.monotonic_s
 
@@ -74,7 +79,8 @@ class Rule(ABC):
             if self._taken:
                 self._upkeep.begin([*self._taken], self._look_at_taken)
             self.is_behind = self.is_behind or bool(self._taken) or queue.ahead > 0 or queue.is_in_review
-        self.turn_at_s = self._step.now.monotonic_s + (BUSY_PAUSE_S if self.is_behind else PAUSE_S)
+        pause_s, self._made = pause_after(self._cluster, self._made, queue.due, SPREAD_S), 0
+        self.turn_at_s = self._step.now.monotonic_s + max(pause_s, BUSY_PAUSE_S if self.is_behind else PAUSE_S)
 
     def _take(self) -> None:
         queue, now_s = self.queue, self._step.now.monotonic_s
@@ -101,3 +107,4 @@ class Rule(ABC):
             elif items and not self._upkeep.is_in_use(storage_key):
                 size_bytes += entry.size
                 self.look(storage_key, entry, items)
+        self._made += self._upkeep.operations
