@@ -3,7 +3,7 @@
 Each measurement builds a backlog of `--keys` keys with incompressible values of 1,000 bytes, and times how fast it is
 worked off without clients. Transfers between nodes run on real processes (`transfers`). The other processes run
 on RocksDB in this one, whose clock can skip the wait until their work is due (`local_work`).
-`tests/unit/node/test_collection_pace.py` covers tombstone collection.
+The benchmark `collection` covers tombstones.
 
 Run: python benchmarks ceilings [--keys 50000] [--only hints,purge]
 """

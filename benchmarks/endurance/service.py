@@ -1,6 +1,7 @@
 """The writes of a busy service: half of them create keys that expire, and half overwrite a fixed set of records."""
 
 import asyncio
+import contextlib
 import itertools
 import os
 import time
@@ -11,6 +12,7 @@ from faults.outages import until_equal
 
 from crdtkv.client.client import Client
 from crdtkv.config.model import ClusterConfig
+from crdtkv.errors import CrdtkvError
 from endurance.workload import SESSIONS
 
 VALUE_BYTES = 1000
@@ -33,6 +35,19 @@ class Service:
             await self.put_record(self._random.randrange(self._records))
         else:
             await self._client_of(number).bucket(SESSIONS).put(f"visit:{number:032}", os.urandom(VALUE_BYTES))
+
+    async def rates_by_minute(self, minutes: int) -> list[float]:
+        """Write as fast as the cluster allows; return the acknowledged writes a second of each minute."""
+        counts, began_s = [0] * minutes, time.monotonic()
+
+        async def work() -> None:
+            while (minute := int(time.monotonic() - began_s) // 60) < minutes:
+                with contextlib.suppress(CrdtkvError):
+                    await self.write()
+                    counts[minute] += 1
+
+        await asyncio.gather(*[work() for _ in range(WORKERS)])
+        return [count / 60 for count in counts]
 
     async def put_record(self, number: int) -> None:
         """Write one record."""

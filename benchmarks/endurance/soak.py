@@ -1,8 +1,9 @@
 """Keep two data centers under a constant load, and report whether their use of resources levels off.
 
-Each has three nodes, and they are 80 ms apart. The writes of a `service` arrive at half the peak rate that the run has
-measured for them. A light `workload` uses every other type, and a watch follows it. In each third of the run one node
-is killed, another is stopped, and the link is cut. A backup is made, and a bucket's time to live is changed.
+Each has three nodes, and they are 80 ms apart. The writes of a `service` arrive at half their peak rate, which the run
+measures first, once keys expire and are collected. A light `workload` uses every other type, and a watch follows it. In
+each third of the run one node is killed, another is stopped, and the link is cut. A backup is made, and a bucket's time
+to live is changed.
 
 Only waits are shortened, so that the steady state begins within the first third of an hour: times to live, the grace
 period, the interval of roll calls and the age of stream messages. Sizes and limits are the defaults. Exits with 1 if a
@@ -17,6 +18,7 @@ import collections
 import contextlib
 import json
 import os
+import statistics
 import sys
 import tempfile
 import time
@@ -40,8 +42,8 @@ from endurance.workload import MIX, SESSIONS, TTL_S, Workload
 
 SAMPLES = 120
 DELAY_S = 0.04
-#: The writes that measure the peak rate.
-PEAK_WRITES = 60_000
+#: The peak is measured for so many minutes, after as many as it takes until the first keys are collected.
+PEAK_MINUTES, FIRST_MINUTES = 2, 3
 #: These are never restarted.
 STEADY = ["eu-1", "us-1"]
 
@@ -131,14 +133,17 @@ async def soak(directory: Path, seconds: float, share: float, records: int, rate
         clients = [await stack.enter_async_context(connect(datacenter=dc)) for dc in cluster.datacenters]
         service = Service(clients, records)
         await peak_rate(cluster.config, records, service.put_record)
-        peak = await peak_rate(cluster.config, PEAK_WRITES, service.write)
-        print(f"the peak is {peak:,.0f} writes a second; the service makes {share * peak:,.0f}", flush=True)
-        loads = {
-            "a write": Workload(clients, share * peak, [service.write]),
-            "a step on other types": Workload(clients, rate, MIX),
-        }
+        others = Workload(clients, rate, MIX)
         async with asyncio.TaskGroup() as tasks:
-            endless = [tasks.create_task(one) for one in (follow(clients[1]), *[load.run() for load in loads.values()])]
+            endless = [tasks.create_task(follow(clients[1])), tasks.create_task(others.run())]
+            rates = await service.rates_by_minute(FIRST_MINUTES + PEAK_MINUTES)
+            peak = statistics.mean(rates[FIRST_MINUTES:])
+            print(f"writes a second at full load, by minute: {[round(one) for one in rates]}")
+            print(f"the peak is {peak:,.0f}; the service makes {share * peak:,.0f}", flush=True)
+            others.take_latencies()
+            others.errors.clear()
+            loads = {"a write": Workload(clients, share * peak, [service.write]), "a step on other types": others}
+            endless.append(tasks.create_task(loads["a write"].run()))
             events = tasks.create_task(disturb(cluster, clients[0], seconds))
             samples = await measure(cluster, clients[0], loads, seconds)
             await events
