@@ -35,6 +35,12 @@ def rate_of(kind, backlog, beside_clients=False):
     for other in world.cores.values():  # as if a batch were in flight, so that a backlog builds up
         other.parts.upkeep._upkeep._unfinished += 1
     world.settle(45)
+    for _ in range(2 if kind == "removals" else 0):  # all keys take a step, and then get its comparison
+        core.parts.upkeep._upkeep._unfinished -= 1
+        world.settle(2)
+        core.parts.upkeep._upkeep._unfinished += 1
+        world.settle(45)
+    assert not world.counted(counter)
 
     def go_on():
         if beside_clients:
