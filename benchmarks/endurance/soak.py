@@ -1,7 +1,7 @@
 """Keep two data centers under a constant load, and report whether their use of resources levels off.
 
 Each has three nodes, and they are 80 ms apart. The writes of a `service` arrive at half their peak rate, which the run
-measures first, once keys expire and are collected. A light `workload` uses every other type, and a watch follows it. In
+measures first, while keys expire and are collected. A light `workload` uses every other type, and a watch follows it. In
 each third of the run one node is killed, another is stopped, and the link is cut. A backup is made, and a bucket's time
 to live is changed.
 
@@ -42,8 +42,8 @@ from endurance.workload import MIX, SESSIONS, TTL_S, Workload
 
 SAMPLES = 120
 DELAY_S = 0.04
-#: The peak is measured for so many minutes, after as many as it takes until the first keys are collected.
-PEAK_MINUTES, FIRST_MINUTES = 2, 3
+#: The peak is the mean of so many minutes. The first defers the removal of its keys, and the last ones catch up.
+PEAK_MINUTES = 5
 #: These are never restarted.
 STEADY = ["eu-1", "us-1"]
 
@@ -136,8 +136,8 @@ async def soak(directory: Path, seconds: float, share: float, records: int, rate
         others = Workload(clients, rate, MIX)
         async with asyncio.TaskGroup() as tasks:
             endless = [tasks.create_task(follow(clients[1])), tasks.create_task(others.run())]
-            rates = await service.rates_by_minute(FIRST_MINUTES + PEAK_MINUTES)
-            peak = statistics.mean(rates[FIRST_MINUTES:])
+            rates = await service.rates_by_minute(PEAK_MINUTES)
+            peak = statistics.mean(rates)
             print(f"writes a second at full load, by minute: {[round(one) for one in rates]}")
             print(f"the peak is {peak:,.0f}; the service makes {share * peak:,.0f}", flush=True)
             others.take_latencies()
