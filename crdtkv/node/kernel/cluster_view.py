@@ -396,7 +396,7 @@ class ClusterView(ShardMap):
         self._answers_alone: dict[int, bool] = {}
         #: The nodes with so many requests that background work would slow them down.
         self.busy: frozenset[str] = frozenset()
-        #: Whether clients would notice a burst of background work of this node.
+        #: Whether this node has requests of clients. Unlike `busy`, this does not count the writes of upkeep.
         self.has_clients = False
         #: By node, in seconds: a lower bound of how far its monotonic clock is ahead of this node's.
         self.clocks_ahead_s: dict[str, float] = {}

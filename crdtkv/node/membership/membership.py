@@ -103,7 +103,7 @@ class Membership(Scheduled):
         busy = [node for node in table.nodes if table[node].load.operations_per_s >= BUSY_PER_S]
         self._cluster.busy = frozenset(busy)
         requests = sum([histogram.count for histogram in self._step.stats.requests.values()])
-        self._cluster.has_clients = bool(busy) or requests - self._requests > NOTICED_PER_S * (now_s - self._round_s)
+        self._cluster.has_clients = requests - self._requests > NOTICED_PER_S * (now_s - self._round_s)
         self._requests, self._round_s = requests, now_s
         for peer, push in self._gossip.tick(now_s, self._load()):
             if peer in self._linked:

@@ -6,11 +6,9 @@ on all replicas. A fixed share would be a cap. So a backlog is spread over a fix
 
 from typing import Final
 
-from crdtkv.node.kernel.cluster_view import ClusterView
-
 KEYS_PER_S_MIN: Final = 50.0
 
 
-def pause_after(cluster: ClusterView, keys: int, backlog: int, spread_s: float) -> float:
+def pause_after(keys: int, backlog: int, spread_s: float) -> float:
     """Return how long to pause after some keys of a backlog."""
-    return keys / max(KEYS_PER_S_MIN, backlog / spread_s) if cluster.has_clients else 0.0
+    return keys / max(KEYS_PER_S_MIN, backlog / spread_s)

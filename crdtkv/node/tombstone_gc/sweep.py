@@ -114,7 +114,8 @@ class Sweep:
             self._survey(self._unsurveyed or self._uncounted)
         if self._turns and self._clearance is not None and now_s >= self._batch_at:
             taken = self._begin_batches(self._clearance)
-            pause_s = pause_after(self._cluster, taken, self._backlog, self._parts.horizons.settle_s)
+            yields = self._cluster.has_clients or bool(self._cluster.busy)
+            pause_s = pause_after(taken, self._backlog, self._parts.horizons.settle_s) if yields else 0.0
             self._batch_at = now_s + max(PAUSE_S, pause_s)
 
     def _survey(self, lanes: deque[Lane]) -> None:

@@ -79,7 +79,8 @@ class Rule(ABC):
             if self._taken:
                 self._upkeep.begin([*self._taken], self._look_at_taken)
             self.is_behind = self.is_behind or bool(self._taken) or queue.ahead > 0 or queue.is_in_review
-        pause_s, self._made = pause_after(self._cluster, self._made, queue.due, SPREAD_S), 0
+        pause_s = pause_after(self._made, queue.due, SPREAD_S) if self._cluster.has_clients else 0.0
+        self._made = 0
         self.turn_at_s = self._step.now.monotonic_s + max(pause_s, BUSY_PAUSE_S if self.is_behind else PAUSE_S)
 
     def _take(self) -> None:
