@@ -1,9 +1,9 @@
 """Keep two data centers under a constant load, and report whether their use of resources levels off.
 
 Each has three nodes, and they are 80 ms apart. The writes of a `service` arrive at half their peak rate, which the run
-measures first, while keys expire and are collected. A light `workload` uses every other type, and a watch follows it. In
-each third of the run one node is killed, another is stopped, and the link is cut. A backup is made, and a bucket's time
-to live is changed.
+measures first, while keys expire and are collected. A light `workload` uses every other type, and a watch follows it.
+In each third of the run one node is killed, another is stopped, and the link is cut. A backup is made, and a bucket's
+time to live is changed.
 
 Only waits are shortened, so that the steady state begins within the first third of an hour: times to live, the grace
 period, the interval of roll calls and the age of stream messages. Sizes and limits are the defaults. Exits with 1 if a
