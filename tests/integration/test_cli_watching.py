@@ -61,14 +61,11 @@ async def test_keys_a_mark_and_changes_are_printed_until_ctrl_c(watch: Watch, eu
     await eu.counter("cw:hits").increment(2, consistency=LOCAL_ALL)
     await eu.set("cw:cart").add("lamp", "book", consistency=LOCAL_ALL)
     process = await watch("cw:")
-    first = [await line(process) for _ in range(5)]
-    assert sorted(first[:4]) == [
-        "counter cw:hits: 2",
-        "register cw:gone: (deleted)",
-        "register cw:text: plain",
-        "set cw:cart: book, lamp",
-    ]
-    assert first[4] == MARK
+    first = [await line(process) for _ in range(4)]
+    assert sorted(first[:3]) == ["counter cw:hits: 2", "register cw:text: plain", "set cw:cart: book, lamp"]
+    assert first[3] == MARK
+    await eu.counter("cw:hits").delete(consistency=LOCAL_ALL)
+    assert await line(process) == "counter cw:hits: (deleted)"
     await eu.put("cw:text", {"a": 1})
     assert await line(process) == 'register cw:text: {"a": 1}'
     code, out, err = await interrupt(process)
