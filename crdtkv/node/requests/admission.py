@@ -4,6 +4,8 @@ A step first handles the messages of other nodes, because they end requests in p
 clients, in the order of arrival, up to a budget; the others wait for the next step. So a step stays short however many
 requests have arrived, and heartbeats, gossip and acknowledgements are handled in between. The budget follows the
 measured duration of steps, because the cost of a request depends on the size of the value, which is not known before.
+A step may also be long because of other work, or because the host is busy. A smaller budget does not shorten it, so
+some requests that are known to be cheap begin beyond the budget.
 
 A request is refused on arrival if the requests before it will take longer than `QUEUE_MAX_S`, estimated from the last
 steps. An early refusal is cheap, and the client can still act on it. In a queue of a second, all answers would come too
@@ -38,6 +40,7 @@ from crdtkv.quorum.level import ONE
 from crdtkv.wire.client_messages import (
     ErrorReply,
     GetRequest,
+    MutateRequest,
     RangeRequest,
     ScanRequest,
 )
@@ -52,6 +55,9 @@ SCAN_UNITS: Final = 100
 #: The bounds of the budget of a step, in units. Between them the budget follows the duration of steps.
 BUDGET_MAX: Final = 4_000
 BUDGET_MIN: Final = WRITE_UNITS
+#: The units of cheap requests that a step may always begin, and the size of the largest such write.
+CHEAP_UNITS: Final = 32 * WRITE_UNITS
+CHEAP_BYTES: Final = 16 * 1024
 STEP_LONG_S: Final = 0.05
 STEP_SHORT_S: Final = 0.02
 #: The longest wait of a request; and the units that may always wait, because they are no more than a step or two.
@@ -69,6 +75,7 @@ SHORT_KEY_BYTES: Final = 128
 
 ADMITTED: Final = kinds_with(QUEUED)
 _ONE: Final = ONE.to_wire()
+_CHEAP_TYPES: Final = ([b"register"], [b"lww"], [b"counter"])
 
 
 class Admission(Scheduled):
@@ -133,9 +140,11 @@ class Admission(Scheduled):
         self._learn()
         left = self._budget
         passed_over: list[tuple[Peer, Any, int, float, int]] = []
-        while self._waiting and left > 0 and len(passed_over) < PASSED_OVER_MAX:
+        while self._waiting and len(passed_over) < PASSED_OVER_MAX:
+            peer, request, units, arrived_s, size = self._waiting[0]
+            if left <= 0 and not (self._budget - left + units <= CHEAP_UNITS and _is_cheap(request, size)):
+                break
             item = self._waiting.popleft()
-            peer, request, units, arrived_s, size = item
             if not self._step.has_room_for(peer):
                 passed_over.append(item)  # this step has enough answers for this client, or for all
                 continue
@@ -230,6 +239,17 @@ def _bytes_of(request: Message) -> int:
         return sum(map(len, identities)) - SHORT_KEY_BYTES * len(identities)
     except TypeError:  # a key is malformed
         return weight_of(request)
+
+
+def _is_cheap(request: Message, size: int) -> bool:
+    """Return whether a request reads or writes only single values. The room for answers bounds large reads."""
+    if isinstance(request, GetRequest):
+        return all(_is_single_value(identity) for identity in request.identities)
+    return isinstance(request, MutateRequest) and size <= CHEAP_BYTES and _is_single_value(request.identity)
+
+
+def _is_single_value(identity: object) -> bool:
+    return isinstance(identity, bytes) and identity.split(b"\0", 2)[1:2] in _CHEAP_TYPES
 
 
 def _units_of(request: Message) -> int:
