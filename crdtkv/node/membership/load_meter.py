@@ -7,6 +7,8 @@ from crdtkv.node.membership.gossip import Load
 _WEIGHT = 0.25
 #: What remains of that average at a `read` without commits; otherwise one slow fsync would mark an idle node for good.
 _IDLE_DECAY = 0.95
+#: Above this many requests a second, collection and upkeep yield to clients (`tombstone_gc.pace`).
+NOTICED_PER_S = 10
 
 
 class LoadMeter:
@@ -17,22 +19,25 @@ class LoadMeter:
 
     def __init__(self, kernel: Kernel) -> None:
         self._step = kernel.step
+        self._cluster = kernel.cluster
         self._calls = kernel.calls
         #: The number of requests of other nodes that were carried out so far.
         self.served = 0
         self._read_at = kernel.step.now.monotonic_s
-        self._requests_before = 0
+        self._requests_before = self._served_before = 0
         self._commits_before = (0, 0.0)
         self.commit_s = 0.0
         self.disk_used_percent = 0
 
     def read(self) -> Load:
-        """Return the load of this node since the last call."""
+        """Return the load of this node since the last call, and note whether it `has_clients`."""
         stats, now_s = self._step.stats, self._step.now.monotonic_s
-        requests = self.served + sum(histogram.count for histogram in stats.requests.values())
+        requests = sum(histogram.count for histogram in stats.requests.values())
         seconds = max(now_s - self._read_at, 1e-3)
-        rate = round((requests - self._requests_before) / seconds)
-        self._read_at, self._requests_before = now_s, requests
+        of_clients = requests - self._requests_before
+        rate = round((of_clients + self.served - self._served_before) / seconds)
+        self._cluster.has_clients = of_clients > NOTICED_PER_S * seconds
+        self._read_at, self._requests_before, self._served_before = now_s, requests, self.served
         commits, (count_before, sum_before_s) = stats.commits, self._commits_before
         count = commits.count
         if count > count_before:

@@ -34,8 +34,6 @@ _BELOW = (MAX_STARTS, MAX_STARTS, 2**64, *([2**48] * len(Load._fields)))
 _NUMBERS = len(_BELOW)
 #: The requests per second from which on a node is busy. Anti-entropy alone makes fewer than 200.
 BUSY_PER_S = 500
-#: The requests of clients per second from which on a node paces its collection and upkeep.
-NOTICED_PER_S = 10
 
 
 class Membership(Scheduled):
@@ -61,8 +59,6 @@ class Membership(Scheduled):
         self._step = kernel.step
         self._calls = kernel.calls
         self._load = load
-        #: The requests of clients up to the last round, and its time.
-        self._requests, self._round_s = 0, kernel.step.now.monotonic_s
         self._incarnation_seen = incarnation_seen
         self._remembered = remembered
         self._incarnations: dict[str, int] = {}
@@ -102,9 +98,6 @@ class Membership(Scheduled):
         table = self._gossip.table
         busy = [node for node in table.nodes if table[node].load.operations_per_s >= BUSY_PER_S]
         self._cluster.busy = frozenset(busy)
-        requests = sum([histogram.count for histogram in self._step.stats.requests.values()])
-        self._cluster.has_clients = requests - self._requests > NOTICED_PER_S * (now_s - self._round_s)
-        self._requests, self._round_s = requests, now_s
         for peer, push in self._gossip.tick(now_s, self._load()):
             if peer in self._linked:
                 self._step.effects.send(peer, MembersPush(_flat(push.rows)))
