@@ -25,7 +25,7 @@ from crdtkv.config.model import CollectionConfig
 from crdtkv.local.cluster import LocalCluster
 from endurance.impatient_node import GRACE_S
 from endurance.samples import resident_mib
-from endurance.service import peak_rate
+from endurance.service import peak_rate, tombstones_in
 from endurance.soak import DELAY_S, SoakCluster
 
 #: Gives up if no tombstone goes for this long.
@@ -38,11 +38,6 @@ async def clients_of(cluster: LocalCluster) -> AsyncIterator[list[Client]]:
     async with cluster, contextlib.AsyncExitStack() as stack:
         connections = [crdtkv.connect(cluster.config, datacenter=name, timeout=60) for name in cluster.datacenters]
         yield [await stack.enter_async_context(connection) for connection in connections]
-
-
-async def tombstones_in(clients: list[Client]) -> int:
-    """Return the number of tombstones on all nodes."""
-    return sum([status["tombstones"]["rows"] for kv in clients for status in (await kv.status(timeout=30)).values()])
 
 
 async def collect(cluster: LocalCluster, clients: list[Client]) -> tuple[float, float, float]:

@@ -36,18 +36,19 @@ class Service:
         else:
             await self._client_of(number).bucket(SESSIONS).put(f"visit:{number:032}", os.urandom(VALUE_BYTES))
 
-    async def rates_by_minute(self, minutes: int) -> list[float]:
-        """Write as fast as the cluster allows; return the acknowledged writes a second of each minute."""
-        counts, began_s = [0] * minutes, time.monotonic()
+    async def write_for(self, seconds: float) -> int:
+        """Write as fast as the cluster allows; return the number of acknowledged writes."""
+        until_s = time.monotonic() + seconds
 
-        async def work() -> None:
-            while (minute := int(time.monotonic() - began_s) // 60) < minutes:
+        async def work() -> int:
+            count = 0
+            while time.monotonic() < until_s:
                 with contextlib.suppress(CrdtkvError):
                     await self.write()
-                    counts[minute] += 1
+                    count += 1
+            return count
 
-        await asyncio.gather(*[work() for _ in range(WORKERS)])
-        return [count / 60 for count in counts]
+        return sum(await asyncio.gather(*[work() for _ in range(WORKERS)]))
 
     async def put_record(self, number: int) -> None:
         """Write one record."""
@@ -55,6 +56,11 @@ class Service:
 
     def _client_of(self, number: int) -> Client:
         return self._clients[number % len(self._clients)]
+
+
+async def tombstones_in(clients: list[Client]) -> int:
+    """Return the number of tombstones on all nodes, with the keys that have yet to expire."""
+    return sum([status["tombstones"]["rows"] for kv in clients for status in (await kv.status(timeout=30)).values()])
 
 
 async def peak_rate(config: ClusterConfig, count: int, write: Callable[[int], Awaitable[object]]) -> float:

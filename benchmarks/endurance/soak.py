@@ -1,7 +1,7 @@
 """Keep two data centers under a constant load, and report whether their use of resources levels off.
 
 Each has three nodes, and they are 80 ms apart. The writes of a `service` arrive at half their peak rate, which the run
-measures first, while keys expire and are collected. A light `workload` uses every other type, and a watch follows it.
+measures first (`lasting_peak`). A light `workload` uses every other type, and a watch follows it.
 In each third of the run one node is killed, another is stopped, and the link is cut. A backup is made, and a bucket's
 time to live is changed.
 
@@ -18,7 +18,6 @@ import collections
 import contextlib
 import json
 import os
-import statistics
 import sys
 import tempfile
 import time
@@ -37,13 +36,14 @@ from crdtkv.local.cluster import LocalCluster
 from crdtkv.local.processes import Child
 from endurance import impatient_node
 from endurance.samples import Sample, sample_of, table, verdicts
-from endurance.service import Service, peak_rate
+from endurance.service import Service, peak_rate, tombstones_in
 from endurance.workload import MIX, SESSIONS, TTL_S, Workload
 
 SAMPLES = 120
 DELAY_S = 0.04
-#: The peak is the mean of so many minutes. The first defers the removal of its keys, and the last ones catch up.
-PEAK_MINUTES = 5
+#: The duration of the full load, and the longest wait for the collection of its keys.
+PEAK_S = 120.0
+DRAIN_MAX_S = 900.0
 #: These are never restarted.
 STEADY = ["eu-1", "us-1"]
 
@@ -123,6 +123,23 @@ async def measure(cluster: LocalCluster, kv: Client, loads: dict[str, Workload],
     return samples
 
 
+async def lasting_peak(cluster: LocalCluster, clients: list[Client], service: Service) -> float:
+    """Return the highest rate of writes that leaves the nodes enough CPU to remove and collect the expired keys.
+
+    A burst defers most of that work. So its rate is multiplied by its share of the CPU time until its keys are gone.
+    """
+    used_s = partial(cpu.of_processes, [node.pid for node in cluster.nodes.values()])
+    before_s = used_s()
+    burst = await service.write_for(PEAK_S) / PEAK_S
+    burst_s = used_s() - before_s
+    async with asyncio.timeout(DRAIN_MAX_S):
+        while await tombstones_in(clients):  # noqa: ASYNC110
+            await asyncio.sleep(5)
+    peak = burst * burst_s / (used_s() - before_s)
+    print(f"writes a second: {burst:,.0f} in a burst, {peak:,.0f} with the removal and collection of expired keys")
+    return peak
+
+
 async def soak(directory: Path, seconds: float, share: float, records: int, rate: float) -> bool:
     """Run, and print the report; return whether everything levels off."""
     async with contextlib.AsyncExitStack() as stack:
@@ -133,17 +150,14 @@ async def soak(directory: Path, seconds: float, share: float, records: int, rate
         clients = [await stack.enter_async_context(connect(datacenter=dc)) for dc in cluster.datacenters]
         service = Service(clients, records)
         await peak_rate(cluster.config, records, service.put_record)
-        others = Workload(clients, rate, MIX)
+        peak = await lasting_peak(cluster, clients, service)
+        print(f"the service makes {share * peak:,.0f}", flush=True)
+        loads = {
+            "a write": Workload(clients, share * peak, [service.write]),
+            "a step on other types": Workload(clients, rate, MIX),
+        }
         async with asyncio.TaskGroup() as tasks:
-            endless = [tasks.create_task(follow(clients[1])), tasks.create_task(others.run())]
-            rates = await service.rates_by_minute(PEAK_MINUTES)
-            peak = statistics.mean(rates)
-            print(f"writes a second at full load, by minute: {[round(one) for one in rates]}")
-            print(f"the peak is {peak:,.0f}; the service makes {share * peak:,.0f}", flush=True)
-            others.take_latencies()
-            others.errors.clear()
-            loads = {"a write": Workload(clients, share * peak, [service.write]), "a step on other types": others}
-            endless.append(tasks.create_task(loads["a write"].run()))
+            endless = [tasks.create_task(work) for work in (follow(clients[1]), *[one.run() for one in loads.values()])]
             events = tasks.create_task(disturb(cluster, clients[0], seconds))
             samples = await measure(cluster, clients[0], loads, seconds)
             await events
