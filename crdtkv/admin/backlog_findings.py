@@ -23,6 +23,7 @@ REMEDIES = {
     "expiry": _NEEDS_ALL_NODES,
     "voiding": _NEEDS_ALL_NODES,
     "pruning": _NEEDS_ALL_NODES,
+    "leftover_search": "raise storage.erase_within_s, or add nodes",
     "outbox": "see `crdtkv lag`",
     "hints": "see `crdtkv hints`",
     "operation_records": "check whether the node is overloaded",

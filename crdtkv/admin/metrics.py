@@ -30,6 +30,7 @@ COUNTERS = {
     "disk_waits_refused": "Messages refused because too many waited for the disk, or for too long",
     "expired_values_dropped": "Expired values that this node replaced by tombstones",
     "entries_pruned": "Times this node removed the traces of removed members or fields from an entry",
+    "leftovers_removed": "Times this node removed expired values that a search for erasure had found",
     "entries_voided": "Times this node removed its expired increments or lww values from an entry",
     "reads_in_full": "Quorum reads that a comparison of digests did not end",
     "read_repairs": "Replicas written back to by blocking read repair",

@@ -132,7 +132,8 @@ class StorageConfig(Section):
     removals. 0 disables the check."""
     erase_within_s: float = Field(default=1_209_600.0, ge=0, le=_CENTURY_S)
     """Time within which deleted and overwritten values leave a node's files. The node rewrites its store when the
-    oldest has waited for half of this. 0 disables the deadline."""
+    oldest has waited for half of this. Expired values and removed members leave their entries within the same time.
+    0 disables both deadlines."""
     set_aside_max_age_s: float = Field(default=1_209_600.0, ge=0, le=_CENTURY_S)
     """Time for which a damaged or outdated store is kept after other replicas have rebuilt the node. 0 means no
     limit."""

@@ -58,6 +58,7 @@ from crdtkv.node.read.forgotten import Forgotten
 from crdtkv.node.read.pages import Pages
 from crdtkv.node.read.replica_reads import ReplicaReads
 from crdtkv.node.repair.anti_entropy import AntiEntropy
+from crdtkv.node.repair.comparisons import Comparisons
 from crdtkv.node.repair.shard_pages import ShardPages
 from crdtkv.node.repair.tree_comparison import TreeComparison
 from crdtkv.node.replica.bucket_layout import BucketLayout
@@ -84,7 +85,9 @@ from crdtkv.node.tombstone_gc.old_copy import OldCopy
 from crdtkv.node.tombstone_gc.requeueing import Requeueing
 from crdtkv.node.tombstone_gc.stability import Stability
 from crdtkv.node.tombstone_gc.upkeep.batches import Upkeep
+from crdtkv.node.tombstone_gc.upkeep.leftover_search import LeftoverSearch
 from crdtkv.node.tombstone_gc.upkeep.rules import Rules
+from crdtkv.node.watch.compared_times import ComparedTimes
 from crdtkv.node.watch.watching import Watching
 from crdtkv.node.write.mutation_flow import MutationFlow
 from crdtkv.node.write.offers import Offers
@@ -167,6 +170,7 @@ class Parts:
     old_copy: OldCopy
     collection: Collection
     upkeep: Rules
+    leftover_search: LeftoverSearch
     continuity: Continuity
     enrollment: Enrollment
     bootstrap: Bootstrap
@@ -287,7 +291,9 @@ def assemble(  # noqa: PLR0915
     stability = Stability(kernel, replica, hints, outbox, held, acceptor.open, fence, horizons, old_copy, bus)
     collector_parts = CollectorParts(kernel, replica, keys, gate, horizons, stability)
     collection = Collection(collector_parts, fence, old_copy, bus, config.collection)
-    watching = Watching(kernel, replica, store, keys, random, gate, horizons)
+    comparisons = Comparisons(cluster, comparison.bookmarks, geo_anti_entropy.bookmarks)
+    compared_times = ComparedTimes(kernel, entries, comparisons, horizons)
+    watching = Watching(kernel, replica, store, keys, random, gate, horizons, compared_times)
     followers = [summaries.follow, collection.follow, old_copy.follow, catalog_exchange.follow, watching.follow]
     buckets = BucketFollower(kernel, store, layout, keys, held, anti_entropy, marks, outbox, hints, followers)
     ring = RingFollower(
@@ -296,10 +302,9 @@ def assemble(  # noqa: PLR0915
     bucket_changes = BucketChanges(
         kernel, store, layout, catalog_exchange, marks, held, hints, ring.announce, lambda: acceptor.highest
     )
-    batches = Upkeep(
-        kernel, replica, keys, gate, quorum_calls, comparison.bookmarks, geo_anti_entropy.bookmarks, acceptor.open
-    )
+    batches = Upkeep(kernel, replica, keys, gate, quorum_calls, comparisons, acceptor.open)
     upkeep = Rules(kernel, replica, batches, collection.hint_search)
+    leftover_search = LeftoverSearch(kernel, store, upkeep.leftovers, horizons, config.storage.erase_within_s)
     mutation_flow = MutationFlow(
         kernel,
         router,
@@ -371,6 +376,7 @@ def assemble(  # noqa: PLR0915
         old_copy=old_copy,
         collection=collection,
         upkeep=upkeep,
+        leftover_search=leftover_search,
         continuity=continuity,
         enrollment=enrollment,
         bootstrap=bootstrap,
@@ -401,6 +407,7 @@ def assemble(  # noqa: PLR0915
             HintDelivery(kernel, replica, hints, local, anti_entropy, keys, config.handoff, Preread(gate)),
             collection,
             upkeep,
+            leftover_search,
             LostFence(kernel, all_nodes, fence, old_copy),
             membership,
             rights,
@@ -410,6 +417,7 @@ def assemble(  # noqa: PLR0915
             replication,
             geo_anti_entropy,
             geo,
+            compared_times,
             watching,
             entries.index,
             Requeueing(kernel, store, entries, horizons.settle_s / 3),

@@ -1,7 +1,8 @@
 """Erases deleted values now: from the files of all nodes, and from the streams.
 
 A replica that has missed a delete takes the value for live. So first the hints, drops and moves must end, and all
-replicas are compared. Then the streams are emptied, and each node rewrites its store (`server.erasure`).
+replicas are compared. Then the nodes remove expired values and traces from their entries, and those removals are
+spread in the same way. Last, the streams are emptied, and each node rewrites its store (`server.erasure`).
 
 Whatever is in the way, the rest is still erased. The result lists each place where a value may be left.
 """
@@ -22,6 +23,8 @@ from crdtkv.operations.survey import LOOK_EVERY_S, check_configured, connected, 
 
 Status = dict[str, Any]
 STATUS_TIMEOUT_S = 10.0
+#: If the nodes are further ahead of the clock of this machine, what they call expired may not be.
+AHEAD_MAX_MS = 5_000
 
 
 class Erasing:
@@ -52,10 +55,17 @@ class Erasing:
         from crdtkv.bus.erasing import empty  # noqa: PLC0415 - an embedded store has no NATS client
 
         async with connected(config, config.datacenters) as self._clients:
-            check_configured(config, (await self._statuses()).values())
+            statuses = await self._statuses()
+            check_configured(config, statuses.values())
+            began_ms = _time_of(statuses)
+            ahead_ms = began_ms - int(1000 * time.time())
             for datacenter in config.datacenters.keys() - self._clients.keys():
                 self._absent.update(node.name for node in config.datacenters[datacenter].nodes)
             await self._spread_deletes()
+            if ahead_ms > AHEAD_MAX_MS and not self._ignores_expired:
+                self.left.append(f"expired values: the nodes' time is {ahead_ms // 1000:,} s ahead of this machine's")
+            elif await self._remove_leftovers(began_ms):
+                await self._spread_deletes()
             self._tell("emptying the streams")
             logged_until_s = 0.0
             for datacenter in config.datacenters:
@@ -75,6 +85,7 @@ class Erasing:
         """Erase in an embedded store."""
         self._clients = {"": client}
         await self._wait_for(_unfinished_removals)
+        await self._remove_leftovers(_time_of(await self._statuses()))
         await self._rewrite_stores()
 
     async def _spread_deletes(self) -> None:
@@ -99,44 +110,65 @@ class Erasing:
                 return
             await asyncio.sleep(LOOK_EVERY_S)
 
+    async def _remove_leftovers(self, began_ms: int) -> bool:
+        """Have expired values and traces removed from entries; return whether all nodes have done so."""
+        if self._ignores_expired:
+            return False
+        if self.left or self._absent:
+            self.left.append("expired values and removed members, whose removal needs all replicas")
+            return False
+        self._tell("removing expired values and removed members")
+        statuses, request = await self._statuses(), f"{began_ms}-{secrets.token_hex(8)}"
+        results = await self._request(statuses, "remove-leftovers", request, self._spread_by_s)
+        for name, result in results.items():
+            if result is None or result["problem"]:
+                reason = "it has not finished in time" if result is None else result["problem"]
+                self.left.append(f"{name} may keep expired values or removed members: {reason}")
+        if self.left:
+            return False
+        if _epochs(statuses) != _epochs(await self._statuses()):
+            await self._spread_deletes()  # keys may have moved to nodes that had searched already
+            await self._remove_leftovers(began_ms)
+        return not self.left
+
     async def _rewrite_stores(self) -> None:
         self._tell("rewriting the stores")
-        request, statuses = secrets.token_hex(8), await self._statuses()
-        self.left += [f"{name} did not answer" for name in sorted(self._absent)]
+        statuses = await self._statuses()
         self.left += [
             f"{name} runs a release that cannot erase" for name in statuses if "erasure" not in statuses[name]
         ]
-        waiting = {name for name, node in statuses.items() if "erasure" in node}
+        self.left += [f"{name} did not answer" for name in sorted(self._absent)]
+        for name, result in (await self._request(statuses, "erase", secrets.token_hex(8), self._until_s)).items():
+            if result is None:
+                self.left.append(f"{name} has not finished in time")
+                continue
+            if result["problem"]:
+                self.left.append(f"{name}: {result['problem']}")
+            else:
+                self.nodes.append(name)
+            self.left += [f"{name} keeps a copy of its store in {place}" for place in result["copies"]]
+
+    async def _request(
+        self, statuses: dict[str, Status], action: str, request: str, until_s: float
+    ) -> dict[str, Status | None]:
+        """Have the nodes that can erase carry out a request; return their results, None for unfinished ones."""
+        results: dict[str, Status | None] = {name: None for name in sorted(statuses) if "erasure" in statuses[name]}
         while True:
-            known = {name: statuses[name].get("erasure", {}).get("requests", {}) for name in waiting & statuses.keys()}
+            waiting = [name for name in results if results[name] is None and name in statuses]
+            known = {name: statuses[name].get("erasure", {}).get("requests", {}) for name in waiting}
             if any(request not in requests for requests in known.values()):  # at first, and after a restart
-                await in_each(self._clients, partial(self._ask, request))
-            for name, requests in sorted(known.items()):
-                if requests.get(request) is not None:
-                    waiting.remove(name)
-                    self._note(name, requests[request])
-            if not waiting or time.monotonic() >= self._until_s:
-                break
+                await in_each(self._clients, partial(self._ask, action, request))
+            for name, requests in known.items():
+                if requests.get(request) is not None and not requests[request].get("is_removing"):
+                    results[name] = requests[request]
+            if None not in results.values() or time.monotonic() >= until_s:
+                return results
             await asyncio.sleep(LOOK_EVERY_S)
             statuses = await self._statuses()
-        self.left += [f"{name} has not finished in time" for name in sorted(waiting)]
 
-    async def _ask(self, request: str, datacenter: str) -> None:
-        action = "erase-deleted" if self._ignores_expired else "erase"
+    async def _ask(self, action: str, request: str, datacenter: str) -> None:
         with contextlib.suppress(InvalidRequest, Overloaded):  # the status shows an earlier release, or a busy node
             await self._clients[datacenter].backups(action, request, STATUS_TIMEOUT_S)
-
-    def _note(self, name: str, result: Status) -> None:
-        if result["problem"]:
-            self.left.append(f"{name}: {result['problem']}")
-        else:
-            self.nodes.append(name)
-        self.left += [f"{name} keeps a copy of its store in {place}" for place in result["copies"]]
-        if not self._ignores_expired:
-            self.left += [
-                f"{name} has expired values that are not removed yet, in {count:,} keys of bucket {bucket}"
-                for bucket, count in sorted(result["expired"].items())
-            ]
 
     async def _statuses(self) -> dict[str, Status]:
         told = await in_each(self._clients, lambda datacenter: self._clients[datacenter].status(STATUS_TIMEOUT_S))
@@ -154,6 +186,15 @@ class Erasing:
                 self._restarted.add(name)
             self._uptimes_s[name] = node["uptime_s"]
         return answers
+
+
+def _time_of(statuses: dict[str, Status]) -> int:
+    """Return the latest agreed time of any node."""
+    return int(max([0, *(node.get("wall_ms", 0) + node.get("clock_correction_ms", 0) for node in statuses.values())]))
+
+
+def _epochs(statuses: dict[str, Status]) -> dict[str, int]:
+    return {name: node["epoch"] for name, node in statuses.items()}
 
 
 def _unfinished_removals(node: Status) -> Iterator[str]:

@@ -1,23 +1,24 @@
 """`Erasure`: removes deleted values from a data directory, by their deadlines or when an operator asks.
 
-A `BackupRequest` with the action `erase` asks for a pass (`compacting`) that begins after it. Its name identifies it in
-the node's status, which has the result. First the node counts the expired values that are still part of entries,
-because no pass erases those; the action `erase-deleted` skips that. A restart forgets the requests.
+A `BackupRequest` has one of two actions. Its name identifies it in the node's status, which has the result. A restart
+forgets the requests.
+
+- `remove-leftovers` removes expired values and traces from entries, where no pass reaches them (`upkeep.leftovers`).
+  Its name begins with the wall time by which they have expired, in milliseconds, and a hyphen.
+- `erase` makes a pass (`compacting`) that begins after it.
 """
 
 import asyncio
 import logging
-from collections import Counter
+import re
 from functools import partial
 from pathlib import Path
 from typing import Any
 
 from crdtkv.config.model import StorageConfig
-from crdtkv.crdt.entry import Entry, may_expire
-from crdtkv.errors import CrdtkvError, Overloaded
+from crdtkv.errors import CrdtkvError, InvalidRequest, Overloaded
 from crdtkv.ids import check_name
 from crdtkv.node.core import NodeCore
-from crdtkv.ring.token import bucket_in
 from crdtkv.server import set_aside
 from crdtkv.server.backups import Backups
 from crdtkv.server.compacting import PAGE_PAUSE_S, Between, Compacting
@@ -27,9 +28,9 @@ from crdtkv.storage.rocks import RocksStore
 from crdtkv.wire.client_messages import BackupRequest, ErrorReply, StatusReply
 from crdtkv.wire.messages import Message
 
-ACTIONS = ("erase", "erase-deleted")
+ACTIONS = REMOVE, ERASE = ("remove-leftovers", "erase")
 CHECK_S = 1.0
-PAGE_ROWS = 256
+PAGE_ROWS = 64
 #: The most requests that wait, and the most results that are kept.
 REQUESTS_MAX = 8
 
@@ -58,6 +59,8 @@ class Erasure:
     def answer(self, request: BackupRequest) -> Message:
         """Accept a request with one of the `ACTIONS`, unless its name is known; between two steps."""
         try:
+            if request.action == REMOVE and not re.match(r"[0-9]{1,14}-", request.name):
+                raise InvalidRequest(f"the name of {REMOVE} must begin with a time in milliseconds and a hyphen")
             if check_name("erasure", request.name) not in self._results and request.name not in self._waiting:
                 if len(self._waiting) >= REQUESTS_MAX:
                     raise Overloaded("too many erasures are waiting: retry when the current one has ended")
@@ -73,6 +76,8 @@ class Erasure:
                 await self._serve(await self.compacting.with_core(lambda _: {**self._waiting}))
             else:
                 await self.compacting.compact_if_due()
+            if any(result.get("is_removing") for result in self._results.values()):
+                await self.compacting.with_core(self._follow_removals)
             await asyncio.sleep(CHECK_S)
 
     async def expire_copies(self) -> None:
@@ -97,39 +102,51 @@ class Erasure:
                 problem = str(error)
 
     async def _serve(self, requests: dict[str, str]) -> None:
-        # Before the pass: it would miss a value that is removed between its start and the count.
-        expired = await self._count_expired() if "erase" in requests.values() else {}
-        await self.compacting.compact()
-        result = {"problem": self.compacting.problem, "expired": expired, "copies": self._list_copies()}
+        results = {name: await self._search(_time_in(name)) for name in requests if requests[name] == REMOVE}
+        if ERASE in requests.values():
+            await self.compacting.compact()
+            result = {"problem": self.compacting.problem, "copies": self._list_copies()}
+            results |= {name: result for name in requests if requests[name] == ERASE}
 
         def publish(_: NodeCore) -> None:
-            self._results = dict([*self._results.items(), *((name, result) for name in requests)][-REQUESTS_MAX:])
+            self._results = dict([*self._results.items(), *results.items()][-REQUESTS_MAX:])
             self._waiting = {name: action for name, action in self._waiting.items() if name not in requests}
 
         await self.compacting.with_core(publish)
 
-    async def _count_expired(self) -> dict[str, int]:
-        """Return by bucket how many entries hold a value that has expired by now."""
-        now = await self.compacting.with_core(lambda core: core.parts.replica.expiry_now)
-        counts: Counter[str] = Counter()
-        start = rows.DATA_RANGE[0]
-        while page := await self.compacting.with_core(partial(_page, start)):
+    async def _search(self, until_ms: int) -> dict[str, Any]:
+        """Queue the leftovers of all entries; return the result of the request."""
+        result: dict[str, Any] = {"keys": 0, "problem": ""}
+
+        def read_page(start: bytes, core: NodeCore) -> bytes:
+            store, leftovers = core.parts.replica.entries.store, core.parts.upkeep.leftovers
+            page = store.scan(start, rows.DATA_RANGE[1], page_rows(store, PAGE_ROWS))
             for row, encoded in page:
-                entry = Entry.from_bytes(encoded) if may_expire(encoded) else None
-                if entry is not None and entry.expired(now) and entry.state_at(now).to_wire() != entry.state.to_wire():
-                    counts[bucket_in(rows.storage_key_in(row)).decode()] += 1
-            start = page[-1][0] + b"\0"
+                if found := leftovers.find(rows.storage_key_in(row), encoded, until_ms):
+                    result["keys"] += 1
+                    if leftovers.obstacle:
+                        result["problem"] = leftovers.obstacle
+                    else:
+                        leftovers.hurry(found, until_ms)
+            return page[-1][0] + b"\0" if page else b""
+
+        start = rows.DATA_RANGE[0]
+        while start := await self.compacting.with_core(partial(read_page, start)):  # noqa: ASYNC110
             await asyncio.sleep(PAGE_PAUSE_S)
-        return dict(counts)
+        return result | {"is_removing": result["keys"] > 0 and not result["problem"]}
+
+    def _follow_removals(self, core: NodeCore) -> None:
+        for name, result in self._results.items():
+            if result.get("is_removing"):
+                result["is_removing"] = not core.parts.upkeep.leftovers.is_done(_time_in(name))
 
     def _list_copies(self) -> list[str]:
         places = [*set_aside.stores_in(self._data), *self._data.glob("backups/*"), *self._data.glob("uploads/*")]
         return sorted(str(place.relative_to(self._data)) for place in places if place.is_dir())
 
 
-def _page(start: bytes, core: NodeCore) -> list[tuple[bytes, bytes]]:
-    store = core.parts.replica.entries.store
-    return store.scan(start, rows.DATA_RANGE[1], page_rows(store, PAGE_ROWS))
+def _time_in(name: str) -> int:
+    return int(name.partition("-")[0])
 
 
 def _standing(core: NodeCore) -> tuple[float, bool, bool]:

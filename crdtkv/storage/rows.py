@@ -20,11 +20,12 @@ m <name>                 metadata of the node (identity, starts, those noted in 
                          entries, commit positions, progress of the key index, basis of the trees, tombstone count,
                          open offers, fenced attempts, bytes dropped since the last full compaction, running time,
                          the wall time of the last run, eras, horizons and barriers of tombstone collection, progress
-                         of its queue, the age of deleted values in the files, the progress of their erasure)
+                         of its queue, the age of deleted values in the files, the progress of their erasure and of the
+                         search for leftovers, the times up to which its shards were compared)
 p <minute 4> <number 8>  the operation records of one step, each its dot and timestamp, or the nodes it was forwarded
                          to; only minutes in which the node ran count (earlier versions: one row per operation id)
 z <kind 1> <time 7> <storage key>   when upkeep looks at a key (`due_rows`): for `expiry_queue` and `expiry_windows`,
-                         and from cluster version 5 for `traced_keys` and `expiring_members`
+                         and from cluster version 5 for `traced_keys`, `expiring_members` and `leftovers`
 u <bucket>               the drop or move up to which this disk was emptied of a bucket (`bucket_layout`)
 x <number 8>             a dead letter: a message that could not be decoded
 """
@@ -72,6 +73,8 @@ REMNANTS_SINCE: Final = _META + b"remnants-since"
 ERASURE: Final = _META + b"erasure"
 RUNNING_TIME: Final = _META + b"running-time"
 RAN_UNTIL: Final = _META + b"ran-until"
+SEARCHED_UNTIL: Final = _META + b"searched-until"
+COMPARED_UNTIL: Final = _META + b"compared-until"
 ERAS: Final = _META + b"eras"
 HORIZONS: Final = _META + b"horizons"
 REQUEUEING: Final = _META + b"requeueing"
@@ -88,12 +91,13 @@ DATA_RANGE: Final = (_DATA, b"e")
 PATCH_RANGE: Final = (_PATCH, b"f")
 DEAD_LETTER_RANGE: Final = (_DEAD_LETTER, b"y")
 EXPIRY_RANGE: Final = (b"z", b"{")
-#: The kinds of `due_row`. Each of the last two also takes the next number (`KeyedRows`).
+#: The kinds of `due_row`. Each of the last three also takes the next number (`KeyedRows`).
 REMINDERS: Final = 0x00
 WINDOWS: Final = 0x80
 CHANGED: Final = 0x90
 WAITS: Final = 0xA0
 MEMBERS: Final = 0xB0
+LEFTOVERS: Final = 0xC0
 EMPTIED_RANGE: Final = (b"u", b"v")
 HINT_RANGE: Final = (_HINT, b"i")
 NAMES_RANGE: Final = (_NAMES, b"o")

@@ -5,7 +5,8 @@ read, the cursor takes the number of the last change in the node's log. After th
 changes after that number. So a key that is written after its partition was read is sent again, and none is skipped.
 
 A scan reports a delete only while its tombstone exists. So from cluster version 5 a cursor also has a time: no key that
-the watcher takes for alive has ended before it. Any replica can compare that with the bucket's horizon.
+the watcher takes for alive has ended at this replica before it. Another replica compares the bucket's horizon with that
+time, and with a second one that allows for deletes which this replica has missed (`node.watch.compared_times`).
 """
 
 from typing import Final, NamedTuple
@@ -35,6 +36,7 @@ class Cursor(NamedTuple):
     after: bytes = b""
     as_of_ms: int = 0
     skips_dead: bool = False
+    compared_ms: int = NEW
 
     def to_bytes(self, is_timed: bool = True) -> bytes:
         """Return the encoded form; unless it `is_timed`, the one that nodes of earlier releases accept."""
@@ -61,9 +63,9 @@ class Cursor(NamedTuple):
                 return Cursor(log, since)
             case [log, since, partition, bytes() as after] if _are_numbers(log, since, partition):
                 return Cursor(log, since, partition, after)
-            case [log, since, partition, bytes() as after, as_of_ms, skips] if type(skips) is bool:
-                if _are_numbers(log, since, 0 if partition is None else partition, as_of_ms):
-                    return Cursor(log, since, partition, after, as_of_ms, skips)
+            case [log, since, partition, bytes() as after, as_of_ms, skips, compared_ms] if type(skips) is bool:
+                if _are_numbers(log, since, 0 if partition is None else partition, as_of_ms, compared_ms):
+                    return Cursor(log, since, partition, after, as_of_ms, skips, compared_ms)
         raise InvalidRequest("invalid cursor: it must come from the previous response")
 
 
@@ -73,11 +75,12 @@ def scan_from(as_of_ms: int) -> bytes:
 
 
 def time_of(cursor: bytes) -> int:
-    """Return the time of a cursor, 0 if it has none or is of an unknown form."""
+    """Return the time of a cursor for another replica, 0 if it has none or is of an unknown form."""
     try:
-        return Cursor.from_bytes(cursor).as_of_ms
+        parsed = Cursor.from_bytes(cursor)
     except InvalidRequest:
         return 0
+    return min(parsed.as_of_ms, parsed.compared_ms)
 
 
 def _are_numbers(*numbers: object) -> bool:

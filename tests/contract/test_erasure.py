@@ -198,18 +198,29 @@ async def test_no_pass_fills_the_disk_with_copies_of_files_that_a_backup_keeps(t
         assert "local backups share" in (await erase(kv))[0]
 
 
-async def test_expired_values_that_are_not_removed_yet_are_reported(tmp_path):
+async def test_small_expired_values_and_removed_members_are_erased(tmp_path):
+    async with opened(tmp_path) as (cluster, kv):
+        await kv.put("small", GONE[:60], ttl=100)
+        await kv.put("later", 1, ttl=1000)
+        await kv.rwset("s").add(1, GONE[:60])
+        await kv.rwset("s").remove(GONE[:60])
+        cluster.advance(200)
+        assert await erase(kv, ignores_expired=True) == []
+        assert holding(tmp_path, GONE)
+        assert (await erase(kv), holding(tmp_path, GONE)) == ([], [])
+        assert (await kv.get("later"), [*await kv.rwset("s").members()]) == (1, [1])
+        with pytest.raises(crdtkv.InvalidRequest, match="must begin with a time"):
+            await kv.backups(erasure.REMOVE, "now")
+
+
+async def test_expired_values_that_stay_are_reported(tmp_path):
     async with opened(tmp_path) as (cluster, kv):
         cluster.nodes["eu-1"].core.parts.replica.entries.expiring.margin_ms = 1000 * DAY_S  # keeps upkeep away
         await kv.put("small", GONE[:60], ttl=100)
-        await kv.put("later", 1, ttl=1000)
-        await kv.set("s").add(1)
-        await kv.set("s").add(GONE[:60], ttl=100)
         cluster.advance(200)
-        assert await erase(kv) == ["eu-1 has expired values that are not removed yet, in 2 keys of bucket default"]
-        assert await erase(kv, ignores_expired=True) == []
-        await asyncio.gather(kv.delete("small"), kv.set("s").add(2))
-        assert (await erase(kv), holding(tmp_path, GONE)) == ([], [])
+        erasing = command.Erasing(1, False, print)
+        await erasing.of_embedded(kv)
+        assert "eu-1 may keep expired values or removed members: it has not finished in time" in erasing.left
 
 
 async def test_a_backup_is_reported_until_its_deadline_and_the_only_replica_keeps_what_it_set_aside(tmp_path):

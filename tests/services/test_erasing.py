@@ -40,15 +40,18 @@ def cluster_config(nodes, **sections):
 
 
 async def test_erase_reaches_all_files_and_names_a_node_that_is_down(tmp_path):
-    config = with_certificates(
-        cluster_config({"eu": 3, "us": 1}, storage={"set_aside_max_age_s": 1}), tmp_path / "certs"
-    )
+    sections = {"storage": {"set_aside_max_age_s": 1}, "geo": {"compare_interval_s": 0.5}}
+    config = with_certificates(cluster_config({"eu": 3, "us": 1}, **sections), tmp_path / "certs")
     moved, data = secret("moved"), tmp_path / "data"
     async with LocalCluster(config, data) as cluster, connect_to(config, "us", timeout=PATIENCE_S) as kv:
 
         def run(*words):
             return program.run(*words, cwd=data)
 
+        small = secret("small", 60)
+        await kv.put("expires", small, ttl=0.5)
+        await kv.rwset("members").add(1, small)
+        await kv.rwset("members").remove(small)
         assert (await run("bucket", "create", "private")).code == 0
         async with connect_to(config, "us") as fresh:
             await fresh.bucket("private").put("k", moved)
@@ -67,8 +70,10 @@ async def test_erase_reaches_all_files_and_names_a_node_that_is_down(tmp_path):
         await until(lambda: not holding(data, GONE) and not [*data.glob("eu-3/db.*")])
         await kv.put("again", GONE, consistency="ALL")
         await kv.delete("again")
+        assert holding(data, small)
         wholly = await run("erase", "--json")
         assert (wholly.code, json.loads(wholly.out)["left"], holding(data, GONE)) == (0, [], [])
+        assert holding(data, small) == []
         assert {name.split("/")[0] for name in holding(data, moved)} == {"eu-1", "eu-2", "eu-3"}
         assert await kv.get("kept", consistency="ALL") == KEPT
         await kv.put("recent", "visible")

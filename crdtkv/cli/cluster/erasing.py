@@ -19,7 +19,7 @@ def register(app: typer.Typer) -> None:
 
 def erase(
     ignore_expired: Annotated[
-        bool, typer.Option("--ignore-expired", help="Do not look for expired values that are not removed yet.")
+        bool, typer.Option("--ignore-expired", help="Do not search entries for expired values and removed members.")
     ] = False,
     wait: Wait = DAY_S,
     config: ConfigFile = CONFIG,
@@ -27,9 +27,9 @@ def erase(
 ) -> None:
     """Erase deleted values from disks and streams now.
 
-    Repairs all replicas, empties the NATS streams, and has every node rewrite its store. Live data and backups are not
-    touched. Exits with 0 if no value that was deleted, overwritten, dropped or expired before the command is left;
-    otherwise it lists where some may be.
+    Repairs all replicas, removes expired values, empties the NATS streams, and has every node rewrite its store. Live
+    data and backups are not touched. Exits with 0 if no value that was deleted, overwritten, dropped or expired before
+    the command is left; otherwise it lists where some may be.
     """
     erasing = Erasing(wait, ignore_expired, (lambda _: None) if json_output else say)
     if is_embedded(config):

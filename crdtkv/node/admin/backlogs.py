@@ -83,12 +83,14 @@ class Backlogs:
         hinted_at_s = min([parts.hints.waiting_for(target).since for target in parts.hints.targets], default=now_s)
         proposals = parts.conditional.acceptor.open
         proposed_at_s = proposals[next(iter(proposals))].since_s if proposals else now_s
+        unsearched = parts.leftover_search.backlog
         return {
             "tombstones": _queue((tombstones["due"], tombstones["overdue_s"]), "keys", COLLECTED_WITHIN_S),
             **{
                 process: _queue((one.due, one.oldest_age_s), "reminders", 2 * _HOUR_S)
                 for process, one in parts.upkeep.backlogs().items()
             },
+            "leftover_search": backlog(unsearched.due, "percent", unsearched.oldest_age_s, unsearched.due > 50),
             "outbox": backlog(len(parts.outbox), "rows", lag_s, is_lagging),
             "hints": _queue((len(parts.hints), now_s - hinted_at_s), "rows", _HOUR_S),
             "operation_records": _queue(self._operations.outdated, "rows", 10 * _MINUTE_S),

@@ -86,6 +86,10 @@ class DueRows:
         self._count(row, -1)
         self.store.delete(row)
 
+    def has_any(self, until_ms: int) -> bool:
+        """Read whether a row is due by a time."""
+        return bool(self._scan(self._start, rows.due_row(self._kind, max(0, until_ms) + 1, b""), 1))
+
     def latest_ms(self) -> int:
         """Read the time of the last row, 0 if there is none."""
         last = self.store.scan_keys(self._first, self._end, 1, True)

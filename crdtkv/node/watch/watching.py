@@ -38,6 +38,7 @@ from crdtkv.node.replica.disk_gate import WAIT_S, DiskGate, Need, Work, keys_in_
 from crdtkv.node.replica.horizons import Horizons
 from crdtkv.node.replica.key_index import partitions_with
 from crdtkv.node.replica.replica import Replica
+from crdtkv.node.watch.compared_times import ComparedTimes
 from crdtkv.node.watch.expiry_schedule import ExpirySchedule
 from crdtkv.node.watch.log_times import LogTimes
 from crdtkv.ring.catalog import watched_bucket_dropped
@@ -199,7 +200,9 @@ class Watching(Scheduled):
         random: Random,
         gate: DiskGate,
         horizons: Horizons,
+        compared: ComparedTimes,
     ) -> None:
+        self._compared = compared
         self._horizons = horizons
         self._times = LogTimes()
         self._gate = gate
@@ -379,7 +382,7 @@ class Watching(Scheduled):
         """Return the cursor of a poll; the beginning, if it belongs to another log."""
         cursor = poll.cursor
         if cursor.log != self._changes.identity or cursor.since > self._changes.head:
-            return self._beginning(poll, cursor.as_of_ms)
+            return self._beginning(poll, min(cursor.as_of_ms, cursor.compared_ms))
         return cursor
 
     def _beginning(self, poll: Poll, as_of_ms: int) -> Cursor:
@@ -561,7 +564,8 @@ class Watching(Scheduled):
     def _answer(self, poll: Poll, rows: list[object], cursor: Cursor) -> None:
         """Answer when everything this node holds is durable: rows may have been written in this very step."""
         position = cursor.since if cursor.partition is None else None
-        encoded = cursor.to_bytes(self._cluster.features.timed_cursors)
+        compared_ms = min([self._compared.of(bucket, cursor.since) for bucket in set(_buckets_of(poll))])
+        encoded = cursor._replace(compared_ms=compared_ms).to_bytes(self._cluster.features.timed_cursors)
         reply = WatchReply(poll.id, rows, encoded, position, self._changes.head)
         weight = weight_of(reply)
         self._told_bytes += weight

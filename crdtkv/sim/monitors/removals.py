@@ -8,6 +8,9 @@ And pruning changes nothing that readers see, and takes a removal only if every 
 voids a value only when a time to live that it has set has passed in virtual time. For other values than its increments
 and `lww` fields, that is the time that was left when it stored the write, and the third rule holds too.
 
+A search for erasure (`upkeep.leftovers`) may find values of any node. The first and third rule hold for these, and
+their times to live have passed unless a clock is off by more than the search waits.
+
 A sole node that has restarted may also rely on the time that an earlier process has reached.
 """
 
@@ -47,8 +50,8 @@ class Removals(Monitor):
         self._stored: dict[tuple[str, Key], list[tuple[float, int, bytes | None, bytes | None]]] = {}
         #: By process: the latest agreed time at which it has committed.
         self._reached_ms: dict[NodeCore, int] = {}
-        #: By process: its number of removals. A node counts one just before it makes it.
-        self._counted: dict[NodeCore, int] = {}
+        #: By process and counter: its number of removals. A node counts one just before it makes it.
+        self._counted: dict[tuple[NodeCore, str], int] = {}
 
     def durable(self, node: NodeView, batch: Batch) -> None:
         """Note the entries of a batch."""
@@ -71,31 +74,48 @@ class Removals(Monitor):
         self._made(node, Key.at(node, key.identity), operation)
 
     def _made(self, node: NodeView, key: Key, operation: MadeOperation) -> None:
-        name = node.place.node
+        name, is_leftover = node.place.node, self._has_counted(node, "leftovers_removed")
         if operation.operation in (PRUNE, VOID):
             self._check_pruning(name, key, operation)
+        if is_leftover:
+            self._check_leftovers(name, key, operation)
+        elif operation.operation == VOID and operation.seen is not None:
+            for dot in operation.seen.dots():
+                self._check_voiding(name, key, operation, dot)
         if operation.ttl_ms:
             expires_at = operation.now + from_wall_ms(operation.ttl_ms)
             self._ends_s[name, key, expires_at] = self._world.now + operation.ttl_ms / 1000
-        if not self._is_removal(node):
+        if not self._has_counted(node, "expired_values_dropped"):
             return
         stored = parse(operation.stored.to_bytes())
         if stored.live(operation.now):
             violated("expiry", f"{name} removes {key}, of which readers see {stored.live(operation.now)}")
         end_s = self._ends_s.get((name, key, operation.stored.expires_at or 0))
-        if end_s is None or self._was_reached_alone(name, operation.stored.expires_at or 0):
+        if end_s is None or is_leftover or self._was_reached_alone(name, operation.stored.expires_at or 0):
             return
         if self._world.now < end_s - 0.25:  # clocks drift by up to 5% of at most 5 s
             violated("expiry", f"{name} removes {key} {end_s - self._world.now:.3f} s before its time")
         if not self._loses_data:
             self._has_seen_all(name, key, stored, end_s - 0.25)
 
-    def _is_removal(self, node: NodeView) -> bool:
-        """Return whether the operation that a node makes now removes an expired entry; ask once for each."""
+    def _has_counted(self, node: NodeView, counter: str) -> bool:
+        """Return whether a counter has risen for the operation that a node makes now; ask once for each."""
         assert node.core is not None
-        before = self._counted.get(node.core, 0)
-        self._counted[node.core] = node.core.stats.counters.get("expired_values_dropped", 0)
-        return self._counted[node.core] != before
+        before = self._counted.get((node.core, counter), 0)
+        self._counted[node.core, counter] = node.core.stats.counters.get(counter, 0)
+        return self._counted[node.core, counter] != before
+
+    def _check_leftovers(self, name: str, key: Key, operation: MadeOperation) -> None:
+        before, plan = operation.stored, self._world.plan
+        if plan.has_jumping_clocks or 2 * plan.weather.clock_offset_s > plan.shape.gc_grace_s:
+            return
+        expiries = {at for dot, at in before.expiries.items() if operation.seen is None or dot in operation.seen}
+        ends_s = [end_s for (_, of, at), end_s in self._ends_s.items() if of == key and at in expiries]
+        end_s = max(ends_s, default=0.0) - 0.25
+        if self._world.now < end_s:
+            violated("expiry", f"{name} removes leftovers of {key} {end_s - self._world.now:.3f} s before their time")
+        if not self._loses_data:
+            self._has_seen_all(name, key, parse(before.to_bytes()), end_s)
 
     def _check_pruning(self, name: str, key: Key, operation: MadeOperation) -> None:
         before, pruned = operation.stored, operation.seen
@@ -104,13 +124,9 @@ class Removals(Monitor):
         after = parse(before.delta(operation.operation, [], operation.event, pruned, now=operation.now).to_bytes())
         if stored.live(operation.now) != after.live(operation.now):
             violated("expiry", f"{name} prunes {key}, and readers see {after.live(operation.now)} afterwards")
-        if operation.operation == VOID:
-            for dot in pruned.dots():
-                self._check_voiding(name, key, operation, dot)
+        if operation.operation == VOID or self._loses_data:
             return
         removals = [dot for dots in lasting_removals(before) for dot in dots if dot in pruned]
-        if self._loses_data:
-            return
         for _, other, theirs in self._held_at_home(name, key):
             if not descends(stored, theirs) and not all(has(theirs, dot) for dot in removals):
                 violated("expiry", f"{name} prunes removals of {key} without having seen a concurrent write at {other}")

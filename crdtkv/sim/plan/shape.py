@@ -48,6 +48,7 @@ class Shape:
     bucket_grace_s: float = 0.0
     buffer_bytes: int = 0
     stream_delay_s: float = 0.02
+    erase_within_s: float = 0.0
 
     @property
     def replicas(self) -> int:

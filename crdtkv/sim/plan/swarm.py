@@ -44,6 +44,7 @@ def shaped(on: Collection[str], random: Random, shape: Shape) -> Shape:
         is_bucket_configured=CHANGES.keys().isdisjoint(on) or random.random() < 0.7,
         is_bucket_decided=random.random() < 0.5,
         stream_delay_s=random.choice((0.02, 0.15)),  # the answer to a request may overtake its replication
+        erase_within_s=copy(random).choice((0.0, 3.0)),  # a copy, so that later draws stay
     )
 
 

@@ -74,9 +74,10 @@ def config_of(shape: Shape, datacenters: tuple[str, ...], bucket: str = "") -> C
     # Smaller than a valid configuration allows, so that the outbox is full often, and a grace ends within a run.
     collection = {"gc_grace_s": shape.gc_grace_s, "interval_s": 60.0 if shape.gc_grace_s > 60 else 0.5}
     tiny = _TinyBuffers(entry_cache_mib=shape.entry_cache_mib, buffer_bytes=shape.buffer_bytes)
+    storage = tiny if shape.buffer_bytes else config.storage
     return config.model_copy(
         update={
-            "storage": tiny if shape.buffer_bytes else config.storage,
+            "storage": storage.model_copy(update={"erase_within_s": shape.erase_within_s}),
             "geo": config.geo.model_copy(update={"outbox_max": shape.outbox_max}),
             "collection": config.collection.model_copy(update=collection),
         }

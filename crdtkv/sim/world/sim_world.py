@@ -148,7 +148,9 @@ class SimWorld(Environment):
         self.note(f"{node.place.node} starts")
         assert node.core is not None
         expiring = node.core.parts.replica.entries.expiring
-        expiring.entry_bytes_min, expiring.margin_ms = 0, 1000  # values are small, and runs are short
+        expiring.margin_ms = 1000  # runs are short
+        if not (self.plan.shape.erase_within_s and self.plan.collects):  # then the search for leftovers has work
+            expiring.entry_bytes_min = 0  # values are small
         if not self.plan.shape.whole_entry_bytes:  # all entries count as large
             node.core.parts.geo.pacing = Pacing(scale=256)
         for other in self.neighbors(node):

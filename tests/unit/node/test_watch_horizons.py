@@ -82,7 +82,7 @@ def test_an_idle_watch_keeps_up_with_the_time(node):
     watcher.catch_up()
     assert watcher.ask(wait_ms=10_000) == []
     watcher.take(node.wait(2 * HOUR_S))
-    assert time_of(watcher.cursor) == now_ms(node)
+    assert Cursor.from_bytes(watcher.cursor).as_of_ms == now_ms(node)
 
 
 def test_a_watch_that_never_reaches_the_head_is_as_old_as_its_lag(node):
@@ -94,7 +94,7 @@ def test_a_watch_that_never_reaches_the_head_is_as_old_as_its_lag(node):
             [reply] = watcher.ask()
             assert reply.position < reply.head
         node.wait(600)
-    assert now_ms(node) - time_of(watcher.cursor) == 4 * 600_000
+    assert now_ms(node) - Cursor.from_bytes(watcher.cursor).as_of_ms == 4 * 600_000
 
 
 def test_a_lagging_watch_hears_of_a_delete_before_its_time_passes_it_although_the_tombstone_has_changed(node):

@@ -13,7 +13,7 @@ from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import KeyCheck
 from crdtkv.node.quorum_calls.quorum_calls import QuorumCalls
 from crdtkv.node.quorum_calls.replicating import AppliedEntry
-from crdtkv.node.repair.spans import Bookmarks
+from crdtkv.node.repair.comparisons import Comparisons
 from crdtkv.node.replica.disk_gate import WAIT_S, DiskGate
 from crdtkv.node.replica.replica import Replica
 from crdtkv.ring.token import bucket_in, identity_in
@@ -25,10 +25,7 @@ APPLY_TIMEOUT_S: Final = 5.0
 
 
 class Upkeep:
-    """The batches of one node; `local` and `remote` are its comparisons.
-
-    `proposed` are the storage keys that have an open proposal of a conditional write here.
-    """
+    """The batches of one node; `proposed` are the storage keys with an open proposal of a conditional write here."""
 
     def __init__(
         self,
@@ -37,8 +34,7 @@ class Upkeep:
         keys: KeyCheck,
         gate: DiskGate,
         quorum_calls: QuorumCalls,
-        local: Bookmarks,
-        remote: Bookmarks,
+        comparisons: Comparisons,
         proposed: Container[bytes],
     ) -> None:
         self._cluster = kernel.cluster
@@ -47,8 +43,7 @@ class Upkeep:
         self._keys = keys
         self._gate = gate
         self._quorum_calls = quorum_calls
-        self._local = local
-        self._remote = remote
+        self._comparisons = comparisons
         self._proposed = proposed
         #: The batch that waits for the disk, or its calls in flight.
         self._unfinished = 0
@@ -77,15 +72,18 @@ class Upkeep:
         cluster = self._cluster
         return cluster.serves(cluster.shards.shard_of(storage_key)) and bucket_in(storage_key) not in cluster.closed
 
+    def is_first_replica(self, storage_key: bytes) -> bool:
+        """Return whether this node does the work on a key that only one in its data center needs to do."""
+        cluster = self._cluster
+        return cluster.node in cluster.replicas(cluster.shards.shard_of(storage_key))[:1]
+
     def is_in_use(self, storage_key: bytes) -> bool:
         """Return whether an unfinished write builds on an entry; an operation now could give the key a new actor."""
         return storage_key in self._replica.write_actor.reserved or storage_key in self._proposed
 
     def is_compared_since(self, storage_key: bytes, since_s: float) -> bool:
         """Return whether this node and every other replica of a key each have all that the other had at a time."""
-        shard = self._cluster.shards.shard_of(storage_key)
-        times = [bookmarks.known_until_s(name, shard) for bookmarks, name in self._others(shard)]
-        return min(times, default=since_s) >= since_s and not self._misses_a_node
+        return self._comparisons.known_until_s(self._cluster.shards.shard_of(storage_key)) >= since_s
 
     def has_expired(self, expires_ms: int, ends_ms: int) -> bool:
         """Return whether a wall time has passed a margin ago, and its time to live is over at a running time."""
@@ -110,24 +108,8 @@ class Upkeep:
         if self.is_compared_since(storage_key, until_s):
             return True
         shard = self._cluster.shards.shard_of(storage_key)
-        times = [bookmarks.shown_until_s(name, shard) for bookmarks, name in self._others(shard)]
-        shown_s = min(times, default=until_s)
-        if shown_s < until_s or self._misses_a_node:
-            return False
-        return not self._replica.entries.reserve.has_refused_renewal(shard, shown_s)
-
-    @property
-    def _misses_a_node(self) -> bool:
-        """Whether a node was taken over: it is no replica, but may hold the only copy of a write."""
-        return any(node.weight_back for node in self._cluster.ring.topology.nodes)
-
-    def _others(self, shard: int) -> list[tuple[Bookmarks, str]]:
-        """Return the other nodes that may be replicas of a shard, each with the bookmarks of its comparisons."""
-        cluster = self._cluster
-        others = [(self._local, name) for name in cluster.replicas(shard) if name != cluster.node]
-        for datacenter in cluster.holders(shard):
-            others += [(self._remote, node.name) for node in cluster.peers[datacenter].nodes]
-        return others
+        shown_s = self._comparisons.shown_until_s(shard)
+        return shown_s >= until_s and not self._replica.entries.reserve.has_refused_renewal(shard, shown_s)
 
     def begin(self, storage_keys: list[bytes], work: Callable[[], None]) -> None:
         """Call `work`, which may `make` operations, when these entries are read; not if that takes too long."""

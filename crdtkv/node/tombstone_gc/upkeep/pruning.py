@@ -56,14 +56,15 @@ class WaitingRemovals(Rule):
         """See `Rule.until_ms`."""
         return self._traced.now_ms
 
-    def begin_wait(self, item: Item, entry: Entry) -> None:
-        """Let the removals of a changed entry wait, if this node prunes them and no earlier ones are waiting."""
-        cluster, waits = self._cluster, self._traced.waits
-        if cluster.replicas(cluster.shards.shard_of(item.storage_key))[0] != cluster.node:
-            return
-        has_room = self._traced.has_room_in(waits) and waits.of(item.storage_key) is None
-        if has_room and _is_worth_it(len(lasting_removals(entry)), entry):
-            waits.replace(None, self._from_now(item, False, cbor.encode(entry.context.to_wire())))
+    def is_waiting(self, storage_key: bytes) -> bool:
+        """Return whether removals of a key are waiting."""
+        return self._traced.waits.of(storage_key) is not None
+
+    def begin_wait(self, storage_key: bytes, entry: Entry, at_ms: int) -> None:
+        """Let the removals of an entry wait, unless earlier ones do."""
+        waits, context = self._traced.waits, cbor.encode(entry.context.to_wire())
+        if self._traced.has_room_in(waits) and not self.is_waiting(storage_key):
+            waits.replace(None, self._from_now(Item(at_ms, storage_key, b""), False, context))
 
     def is_ready(self, item: Item) -> bool:
         """Return whether the present comparison of a wait is over."""
@@ -135,7 +136,8 @@ class Pruning(Rule):
         """Prune the reset slots of this node, and let the removals begin to wait."""
         for item in items:
             self.queue.remove(item)
-        self._removals.begin_wait(items[0], entry)
+        if self._upkeep.is_first_replica(storage_key) and _is_worth_it(len(lasting_removals(entry)), entry):
+            self._removals.begin_wait(storage_key, entry, items[0].at_ms)
         slots = spent_slots(entry, self._replica.write_actor.name_for(storage_key, entry.context))
         if _is_worth_it(len(slots), entry):
             self._upkeep.prune(storage_key, slots)

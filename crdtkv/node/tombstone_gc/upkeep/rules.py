@@ -7,6 +7,7 @@ from crdtkv.node.tombstone_gc.upkeep.batches import Backlog, Upkeep
 from crdtkv.node.tombstone_gc.upkeep.expired_members import ExpiredMembers
 from crdtkv.node.tombstone_gc.upkeep.expired_traces import ExpiredTraces
 from crdtkv.node.tombstone_gc.upkeep.expired_values import ExpiredValues
+from crdtkv.node.tombstone_gc.upkeep.leftovers import Leftovers
 from crdtkv.node.tombstone_gc.upkeep.pruning import Pruning, WaitingRemovals
 from crdtkv.node.tombstone_gc.upkeep.rule import Rule
 
@@ -18,10 +19,11 @@ class Rules(Scheduled):
         self._step = kernel.step
         self._upkeep = upkeep
         removals = WaitingRemovals(kernel, replica, upkeep, search)
+        self.leftovers = Leftovers(kernel, replica, upkeep, removals)
         self._named: dict[str, list[Rule]] = {
             "expiry": [ExpiredValues(kernel, replica, upkeep)],
             "voiding": [ExpiredTraces(kernel, replica, upkeep), ExpiredMembers(kernel, replica, upkeep)],
-            "pruning": [Pruning(kernel, replica, upkeep, removals), removals],
+            "pruning": [Pruning(kernel, replica, upkeep, removals), removals, self.leftovers],
         }
         #: In the order of their next turns, so that the backlog of one does not starve another.
         self._rules = [rule for rules in self._named.values() for rule in rules]
