@@ -44,6 +44,8 @@ class ComparedTimes(Scheduled):
     def of(self, bucket: bytes, position: int) -> int:
         """Return the time of a watcher that has the changes up to a position of the log."""
         horizons, name = self._horizons, bucket.decode()
+        if not horizons.is_complete:  # the nodes have never all met, and none of them could judge an earlier time
+            return max(self._step.now.wall_ms, horizons.of(name))
         samples = self._samples.get(self._cluster.shards.first_of(bucket))
         compared_ms = samples.of(position) if samples is not None and self._epoch == self._cluster.epoch else None
         switch_ms = horizons.due_before_ms(name) + int(1000 * SWITCH_SHARE * horizons.settle_s)
