@@ -1,6 +1,6 @@
 """The ceilings of the processes with which a node maintains its own store. Rates are those of one node.
 
-Expiry, voiding and pruning replicate their results, so they run with three nodes; the others run with one.
+Expiry, voiding, pruning and proposals replicate their results, so they run with three nodes; the others run with one.
 """
 
 import os
@@ -16,9 +16,13 @@ from crdtkv.encoding import cbor
 from crdtkv.features import version_with
 from crdtkv.ids import identity_of
 from crdtkv.node.attempts.operations import Operations
+from crdtkv.node.conditional.service import OVERDUE_S
+from crdtkv.node.kernel.events import Peer
 from crdtkv.safety_windows import KEPT_MINUTES, MINUTE_S
 from crdtkv.server.compacting import Compacting
 from crdtkv.wire.bucket_messages import BucketRequest
+from crdtkv.wire.conditional_messages import RETRY_WITHIN_MS, Commit, ConditionalRequest
+from crdtkv.wire.messages import Message
 
 TTL_MS = 1000
 #: Long enough for a time to live and all margins.
@@ -106,6 +110,40 @@ async def scrub(directory: Path, keys: int) -> Figures:
         return [("scrub", keys / nodes.seconds_until(lambda: not builder.unscrubbed[0], PATIENCE_S), "keys/s")]
 
 
+async def leftover_search(directory: Path, keys: int) -> Figures:
+    with TimedNodes(directory) as nodes:
+        fill(nodes, names(keys), 1000 * int(nodes.config.storage.erase_within_s))
+        search = nodes.core.parts.leftover_search
+        nodes.now_s += nodes.config.storage.erase_within_s / 2
+        nodes.step(FIRST)
+        took_s = nodes.seconds_until(lambda: not search.backlog.due, PATIENCE_S)
+        return [("leftover_search", keys / took_s, "keys/s")]
+
+
+class _LostCommits(TimedNodes):
+    loses = True
+
+    def _send(self, name: str, peer: Peer, messages: list[Message]) -> None:
+        kept = [one for one in messages if not (self.loses and isinstance(one, Commit))]
+        if kept and isinstance(peer, str):  # the client would hear of timeouts
+            super()._send(name, peer, kept)
+
+
+async def proposals(directory: Path, keys: int) -> Figures:
+    """Lose the commits of conditional writes, and keep anti-entropy from making up for them."""
+    with _LostCommits(directory, 3, repair={"interval_s": 3600}) as nodes:
+        by_ms = int(1000 * nodes.now_s) + RETRY_WITHIN_MS
+        for number, key in enumerate(names(keys // 20)):
+            nodes.ask(
+                ConditionalRequest(number, key, "put", *value(), [], 0, 1000, None, False, os.urandom(16), 1, by_ms)
+            )
+        nodes.loses = False
+        nodes.now_s += OVERDUE_S
+        undecided = [core.parts.conditional.acceptor.open for core in nodes.cores.values()]
+        count = max(map(len, undecided))
+        return [("proposals", count / nodes.seconds_until(lambda: not any(undecided), PATIENCE_S), "keys/s")]
+
+
 async def rebuilds(directory: Path, keys: int) -> Figures:
     """Restart and upgrade a node whose cluster version stores neither trees nor an index."""
     version = version_with("key_index")
@@ -154,4 +192,7 @@ async def dead_keys(directory: Path, keys: int) -> Figures:
     return figures
 
 
-MEASUREMENTS = (expiry, voiding, pruning, operation_records, scrub, rebuilds, purge, erasure, dead_keys)
+MEASUREMENTS = (
+    *(expiry, voiding, pruning, proposals),
+    *(operation_records, scrub, leftover_search, rebuilds, purge, erasure, dead_keys),
+)
