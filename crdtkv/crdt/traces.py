@@ -78,7 +78,10 @@ def expiring_writes(entry: Entry, actor: Actor) -> dict[Dot, HybridTimestamp]:
 
 
 def lasting_removals(entry: Entry) -> list[list[Dot]]:
-    """Return, for each member or field that a removal hides for good, all of its dots."""
+    """Return, for each member or field that a removal hides for good, all of its dots.
+
+    A removal that expires does so only if it hides no write, which would show again.
+    """
     expiries = entry.own_expiries
     found: list[list[Dot]] = []
     for state in _leaves(entry.state):
@@ -87,7 +90,8 @@ def lasting_removals(entry: Entry) -> list[list[Dot]]:
         found += [
             [*marks]
             for marks in _marks_in(state)
-            if any(not mark and dot not in expiries for dot, mark in marks.items())
+            if (marks and not any(marks.values()))
+            or any(not mark and dot not in expiries for dot, mark in marks.items())
         ]
     return found
 

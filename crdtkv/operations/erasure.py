@@ -66,6 +66,9 @@ class Erasing:
                 self.left.append(f"expired values: the nodes' time is {ahead_ms // 1000:,} s ahead of this machine's")
             elif await self._remove_leftovers(began_ms):
                 await self._spread_deletes()
+                # Again: an expired increment has now become a trace, which only its writer prunes.
+                if await self._remove_leftovers(began_ms):
+                    await self._spread_deletes()
             self._tell("emptying the streams")
             logged_until_s = 0.0
             for datacenter in config.datacenters:
@@ -137,7 +140,9 @@ class Erasing:
         self.left += [
             f"{name} runs a release that cannot erase" for name in statuses if "erasure" not in statuses[name]
         ]
-        self.left += [f"{name} did not answer" for name in sorted(self._absent)]
+        for name in sorted(self._absent):
+            what = "was away for a while, and may have missed deletes" if name in statuses else "did not answer"
+            self.left.append(f"{name} {what}")
         for name, result in (await self._request(statuses, "erase", secrets.token_hex(8), self._until_s)).items():
             if result is None:
                 self.left.append(f"{name} has not finished in time")

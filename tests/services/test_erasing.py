@@ -228,3 +228,15 @@ async def test_full_disks_are_emptied_by_a_few_deletes_and_by_a_truncation(tmp_p
         await kv.truncate_bucket("default")
         await eventually(full, lambda names: not names)
         await kv.put("new", 1, consistency="LOCAL_ALL")
+
+
+async def test_erase_removes_the_expired_members_of_a_board_that_another_replica_has_written(tmp_path):
+    config, member = cluster_config({"eu": 3}), secret("member", 60)
+    async with LocalCluster(config, tmp_path) as cluster, connect_to(config, "eu", timeout=PATIENCE_S) as kv:
+        await cluster.nodes["eu-1"].stop()
+        for number in range(12):
+            await kv.board(str(number)).increment("lasts", 1)
+            await kv.board(str(number)).increment(member, 1, ttl=0.1)
+        await cluster.start_node("eu-1")
+        erased = await program.run("erase", cwd=tmp_path)
+        assert (erased.code, holding(tmp_path, member)) == (0, []), erased

@@ -48,6 +48,15 @@ def test_the_name_of_a_removed_member_leaves_a_small_entry(type_tag):
     assert (keeping(cluster, key), keeping(cluster, key, b"lasts"), has_rows(cluster)) == (0, 3, False)
 
 
+def test_a_removal_with_a_time_to_live_leaves_a_set_that_is_empty_and_reused():
+    cluster, key = nodes(), identity_of("default", "rwset", "k")
+    for member in (SECRET, b"other"):
+        for operation in ("add", "remove"):
+            cluster.mutate(operation, member, key=key, ttl_ms=365_000 * DAY_S)
+        pass_days(cluster, 7, 0)
+    assert keeping(cluster, key) == 0
+
+
 @pytest.mark.parametrize("type_tag", WRITES)
 def test_an_expired_member_goes_without_its_writer(type_tag):
     cluster, key = with_unqueued_member(type_tag)

@@ -7,6 +7,7 @@ only state is the time up to which the search is done.
 from typing import Final
 
 from crdtkv.causality.hybrid_clock import wall_ms_of
+from crdtkv.crdt.traces import TRACED
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.replica.horizons import Horizons
 from crdtkv.node.tombstone_gc.upkeep.batches import Backlog
@@ -102,6 +103,8 @@ class LeftoverSearch(Scheduled):
         return rows.data_row(((offset_ms << TOKEN_BITS) // self._period_ms).to_bytes(TOKEN_BYTES, "big"))
 
     def _is_collected_in_time(self, found: Found) -> bool:
+        if found.entry.type_tag in TRACED:  # traces outlive a new write, which begins another grace period
+            return False
         end = found.entry.expires_at
         is_dead = end is not None and wall_ms_of(end) <= self._step.now.wall_ms
         return is_dead and self._horizons.grace_ms(bucket_in(found.storage_key).decode()) < 2 * self._period_ms
