@@ -35,9 +35,9 @@ class Key:
         return plain(values_of(self.cluster.read(self.identity, at="eu-2").state))
 
 
-def nodes(count=3):
+def nodes(count=3, **sections):
     """Return a cluster that collects no tombstone within a test."""
-    return Cluster(config(count).model_copy(update={"collection": CollectionConfig()}))
+    return Cluster(config(count, **sections).model_copy(update={"collection": CollectionConfig()}))
 
 
 def restart(cluster):

@@ -123,7 +123,7 @@ def test_an_upgrade_moves_the_work_of_pruning_to_the_disk():
 
 
 def test_what_waits_through_an_outage_is_counted_keeps_its_age_and_goes_within_minutes():
-    cluster = nodes()
+    cluster = nodes(storage={"erase_within_s": 0})  # the search for leftovers would add a row for the rwset
     for number in range(BATCH + 1):
         cluster.mutate("put", LONG, key=identity_of("default", "register", str(number)), ttl_ms=1000)
     write_expiring(cluster, 1)
