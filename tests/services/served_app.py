@@ -69,4 +69,5 @@ def application(environ, start_response):
     return [body]
 
 
+tasks.finalize()  # Celery binds a task at its first use, which is not safe in several threads
 use_adapters()
