@@ -78,6 +78,8 @@ async def cluster(
 async def mended_in_the_end(cluster: LocalCluster) -> AsyncIterator[None]:
     """Put the cluster in working order again, whatever the test did to it and however it ended."""
     yield
+    for name, node in cluster.nodes.items():  # shown if the test has failed; the restart below would hide a crash
+        print(f"{name} is {'running' if node.is_running else 'down'}:", node.last_words(15), sep="\n")
     cluster.heal("eu", "us")
     for server in cluster.nats.values():
         if not server.process.is_running:
