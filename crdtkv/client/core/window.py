@@ -5,7 +5,8 @@ that waits in the client goes elsewhere if this node fails or is silent. The win
 sampled once per round trip: it shrinks while that is longer than `TARGET_S` and when the node refuses a request, and
 grows while the round trip is short and requests wait.
 
-Waiting requests are sent in the order of arrival. At most `QUEUE_MAX` wait; further ones are refused.
+Waiting requests are sent in the order of arrival. At most `QUEUE_MAX` wait; further ones are refused. So is one that
+has too little time left for its answer: under lasting overload, the node would otherwise work only on such requests.
 
 Source: Brakmo and Peterson, "TCP Vegas" (1995): a window that follows delay, before anything is lost.
 """
@@ -19,10 +20,14 @@ from crdtkv.errors import CrdtkvError, Overloaded
 
 FIRST = 512.0
 SMALLEST = 16.0
+#: Delay alone shrinks the window no further. Others may cause it, and smaller batches cost the node more per request.
+SMALLEST_BY_DELAY = 64.0
 LARGEST = 4096.0
 #: The greatest intended round trip of a request under load, in seconds.
 TARGET_S = 0.2
 QUEUE_MAX = 200_000
+#: A request leaves the queue two round trips before its deadline, but no earlier than this.
+MARGIN_MAX_S = 1.0
 #: The weight of one sample in the moving average of the round trip.
 _WEIGHT = 0.3
 
@@ -68,12 +73,13 @@ class Window:
     def wait(self, waiter: Waiter, until_s: float) -> None:
         """Queue a request until the window has room, at most until `until_s` (monotonic seconds).
 
-        It fails with `Overloaded` if too many requests wait, or at `until_s`; then it was not sent.
+        It fails with `Overloaded` if too many requests wait, or shortly before `until_s`; then it was not sent.
         """
         if len(self.waiting) >= QUEUE_MAX:
             waiter.failed(Overloaded(f"{QUEUE_MAX} requests are already queued for this node: reduce concurrency"))
             return
-        self.waiting[waiter] = self._timers.at(until_s, lambda: self._too_late(waiter))
+        margin_s = min(2 * self.round_trip_s, MARGIN_MAX_S)
+        self.waiting[waiter] = self._timers.at(until_s - margin_s, lambda: self._too_late(waiter))
         self.give()
 
     def leave(self, waiter: Any) -> None:
@@ -99,7 +105,7 @@ class Window:
         """Add a sample of the round trip; call once per round trip."""
         self.round_trip_s += (_WEIGHT if self.round_trip_s else 1.0) * (seconds - self.round_trip_s)
         if seconds > TARGET_S:
-            self.limit = max(SMALLEST, self.limit * 0.8)
+            self.limit = max(min(self.limit, SMALLEST_BY_DELAY), self.limit * 0.8)
         elif seconds < TARGET_S / 2 and self.waiting:
             self.limit = min(LARGEST, self.limit * 1.25)
 

@@ -6,7 +6,7 @@ from typing import Any
 from crdtkv.client.core.failures import LinkLost
 from crdtkv.client.core.retry_budget import SAVED_MAX, RetryBudget
 from crdtkv.client.core.timers import Timers
-from crdtkv.client.core.window import FIRST, LARGEST, SMALLEST, TARGET_S, Window
+from crdtkv.client.core.window import FIRST, LARGEST, SMALLEST, SMALLEST_BY_DELAY, TARGET_S, Window
 from crdtkv.errors import CrdtkvError, Overloaded
 
 
@@ -115,7 +115,23 @@ def test_the_window_shrinks_while_requests_take_long_and_never_to_nothing() -> N
     window = Window(Timers())
     for _ in range(100):
         window.measured(2 * TARGET_S)
+    assert window.limit == SMALLEST_BY_DELAY
+    for second in range(10):
+        window.refused(second)
+        window.measured(2 * TARGET_S)
     assert window.limit == SMALLEST
+
+
+def test_a_request_whose_answer_would_be_too_late_gives_its_place_to_the_next():
+    load = Load(limit=1)
+    load.window.measured(0.15)
+    load.send(0)
+    late = load.send(1)
+    load.window.wait(Request(load, 2), 60.2)
+    load.timers.fire(59.8)
+    load.answer()
+    assert isinstance(late.error, Overloaded)
+    assert load.order == [0, 2]
 
 
 def test_the_window_grows_while_requests_are_fast_and_more_wait() -> None:
