@@ -196,7 +196,18 @@ class PatchingStore:
 
     def delete(self, row: bytes) -> None:
         """Buffer a deletion; for an entry, also of its patches."""
-        value = (self._stored(row) or b"") if rows.is_data(row) else b""
+        self._delete(row, (self._stored(row) or b"") if rows.is_data(row) else b"")
+
+    def pop_entry(self, storage_key: bytes) -> bytes:
+        """Buffer the deletion of an entry that exists, and return it; this reads it only once."""
+        row = rows.data_row(storage_key)
+        value = self._stored(row)
+        assert value is not None, "the entry exists"
+        entry = self._whole(row, value)
+        self._delete(row, value)
+        return entry
+
+    def _delete(self, row: bytes, value: bytes) -> None:
         self.deleted_bytes += len(value)
         self.remnants.are_new = self.remnants.are_new or rows.may_hold_values(row)
         if value[:1] == MARK:

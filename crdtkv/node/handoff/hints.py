@@ -149,7 +149,7 @@ class Hints:
 
     def has(self, storage_key: bytes) -> bool:
         """Return whether any hint for a key is stored."""
-        return any(storage_key in kept for kept in self._of.values())
+        return bool(self._of) and any(storage_key in kept for kept in self._of.values())
 
     def has_bucket(self, bucket: bytes) -> bool:
         """Return whether any hint for a key of a bucket is stored."""

@@ -46,6 +46,8 @@ class Eras:
 
     def has_departed(self, storage_key: bytes, era: int) -> bool:
         """Return whether a copy of a key may have departed after an era."""
+        if not self._departed:
+            return self._departed_before_start > era
         return self._departed.get(_slice_of(storage_key), self._departed_before_start) > era
 
     def _save(self) -> None:

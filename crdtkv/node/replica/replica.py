@@ -518,13 +518,10 @@ class Replica:
 
     def drop(self, storage_key: bytes, noted: Noted) -> None:
         """Drop a tombstone to which all nodes have consented: entry, note, and its share of the Merkle tree."""
-        encoded = self.entries.encoded(storage_key)
-        assert encoded is not None
-        assert digest_of(storage_key, encoded) == noted.digest, "a note is about the stored entry"
         assert noted.over_ms < self._step.now.wall_ms, "an entry that a reader may see is no tombstone"
         if self.observer is not None:
             self.observer.dropping(storage_key)
-        self._drop(storage_key, encoded, noted.digest)
+        self._drop(storage_key, noted.digest)
         self.entries.tombstones.drop(storage_key, noted, self._step.now.monotonic_s)
         self._step.stats.count("tombstones_collected")
 
@@ -542,18 +539,19 @@ class Replica:
             return False
         if self.observer is not None:
             self.observer.cleaning(storage_key)
-        self._drop(storage_key, encoded, digest)
+        self._drop(storage_key, digest)
         if bucket_in(storage_key) not in self._cluster.closed:  # a purge has sent it nowhere
             self.entries.tombstones.eras.departed(storage_key)
         self.entries.tombstones.forget(storage_key)
         self._step.stats.count("entries_released")
         return True
 
-    def _drop(self, storage_key: bytes, encoded: bytes, digest: bytes) -> None:
+    def _drop(self, storage_key: bytes, digest: bytes) -> None:
         """Drop an entry, and with it the key's dot counters: new keys need an actor that has none of them."""
+        shard = self._cluster.shards.shard_of(storage_key)
+        encoded = self.entries.drop(shard, storage_key, int.from_bytes(digest, "big"))
         if self.actor.encode() in encoded and Entry.from_bytes(encoded).context.highest(self.actor):
             self.renew_actor()
-        self.entries.drop(self._cluster.shards.shard_of(storage_key), storage_key, int.from_bytes(digest, "big"))
         self._write_actor.dropped(storage_key)
 
 

@@ -211,15 +211,17 @@ class StoredEntries:
             self.index.set_end(key.storage_key, None)
         self._put_small(key, before, encoded, False, None)
 
-    def drop(self, shard: int, storage_key: bytes, digest: int) -> None:
-        """Drop an entry, which has this digest; its tombstone note stays."""
+    def drop(self, shard: int, storage_key: bytes, digest: int) -> bytes:
+        """Drop an entry, which has this digest, and return it; its tombstone note stays."""
+        encoded = self._store.pop_entry(storage_key)
+        assert entry_digest(storage_key, encoded) == digest, "the entry is the one that may be dropped"
         self._forest.changed(shard, storage_key, digest, 0)
-        self._store.delete(rows.data_row(storage_key))
         self.index.remove(storage_key)
         self.recent.forget(storage_key)
         self.members.queue.discard(storage_key)
         self.traced.waits.discard(storage_key)
         self.bypassed(storage_key)
+        return encoded
 
     def bypassed(self, storage_key: bytes) -> None:
         """Note that the entry of a key was stored or dropped past the cache."""
@@ -230,6 +232,7 @@ class StoredEntries:
         """Drop all caches, so that everything is read from the disk again."""
         self._cache.clear()
         self.recent.clear()
+        self.tombstones.forget_cached()
         self._store.forget_known()
 
     def _put_small(self, key: PlacedKey, before: Held, encoded: bytes, is_noted: bool, entry: Entry | None) -> None:

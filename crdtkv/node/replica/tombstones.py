@@ -22,6 +22,9 @@ from crdtkv.storage.store import Store, is_whole, scan_all
 #: Dropped tombstones are remembered in two sets, each of at most this time and size.
 DROPPED_S: Final = 60.0
 DROPPED_MAX: Final = 50_000
+#: The memory for notes between a vote and the drop, and what one takes besides its key.
+VOTED_BYTES_MAX: Final = 4 * 1024 * 1024
+_VOTED_BYTES: Final = 350
 _NOTE: Final = Struct(f">Q{DIGEST_BYTES}sQQQ")
 _UNQUEUED_NOTE: Final = Struct(f">Q{DIGEST_BYTES}sQ")
 
@@ -66,6 +69,8 @@ class Tombstones:
         self._dropped: set[bytes] = set()
         self._dropped_earlier: set[bytes] = set()
         self._dropped_since_s = 0.0
+        self._voted: dict[bytes, Noted] = {}
+        self._voted_bytes = 0
 
     def __len__(self) -> int:
         return self._count
@@ -74,6 +79,23 @@ class Tombstones:
         """Return the note of a key, None if there is none."""
         value = self._store.get(rows.tombstone_row(storage_key))
         return _parse(value) if value is not None else None
+
+    def for_vote(self, storage_key: bytes) -> Noted | None:
+        """As `get`, and cache the note until it changes: the request to drop its tombstone will follow."""
+        noted = self._voted.get(storage_key)
+        if noted is not None:
+            return noted
+        noted = self.get(storage_key)
+        if noted is not None:
+            if self._voted_bytes >= VOTED_BYTES_MAX:
+                self.forget_cached()
+            self._voted[storage_key] = noted
+            self._voted_bytes += _VOTED_BYTES + len(storage_key)
+        return noted
+
+    def forget_cached(self) -> None:
+        """Read all notes from the disk again."""
+        self._voted, self._voted_bytes = {}, 0
 
     def note(self, storage_key: bytes, encoded: bytes, wall_ms: int, over_ms: int, had_entry: bool) -> None:
         """Write, in the store's current batch, the note of an entry that is a tombstone from `over_ms` on."""
@@ -88,6 +110,7 @@ class Tombstones:
 
     def rewrite(self, storage_key: bytes, before: Noted | None, noted: Noted) -> None:
         """Replace the stored note of a key, and move it in the queue, in the store's current batch."""
+        self._uncache(storage_key)
         if not self.is_queueing:
             self._store.put(rows.tombstone_row(storage_key), _UNQUEUED_NOTE.pack(*noted[:3]))
             return
@@ -120,7 +143,12 @@ class Tombstones:
         found = self._store.scan(rows.tombstone_row(storage_key) + b"\0" if storage_key else start, stop, limit)
         return [(rows.storage_key_in(row), _parse(value)) for row, value in found], is_whole(found, limit)
 
+    def _uncache(self, storage_key: bytes) -> None:
+        if self._voted.pop(storage_key, None) is not None:
+            self._voted_bytes -= _VOTED_BYTES + len(storage_key)
+
     def _delete(self, storage_key: bytes, noted: Noted) -> None:
+        self._uncache(storage_key)
         self._count -= 1
         self._store.delete(rows.tombstone_row(storage_key))
         if noted.is_queued:

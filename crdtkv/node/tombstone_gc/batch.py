@@ -93,7 +93,7 @@ class Batch:
     def _propose(self, storage_keys: list[bytes]) -> None:
         size_bytes, now = 0, from_wall_ms(self._step.now.wall_ms)
         for storage_key in storage_keys:
-            noted = self._tombstones.get(storage_key)
+            noted = self._tombstones.for_vote(storage_key)
             if noted is None or noted.queued_ms >= self._clearance.horizons[self.lane.bucket]:
                 continue  # written while the batch waited for the disk
             if size_bytes >= BATCH_BYTES:

@@ -1,4 +1,4 @@
-"""`Stability`: this node's answers to collectors, its own included. It remembers nothing about single keys.
+"""`Stability`: this node's answers to collectors, its own included. It does not remember its votes.
 
 In a roll call it closes an era, and names its *basis*: a digest of all that decides who can hold a copy of a key. It
 also names the partitions on which it must vote. These are its own, or all if it has had *strays* since the collector's
@@ -109,7 +109,7 @@ class Stability:
         is_home = self._cluster.is_home(batch.shard)
         votes: list[int] = []
         for storage_key, digest in asked:
-            noted = self._tombstones.get(storage_key) if is_home else None
+            noted = self._tombstones.for_vote(storage_key) if is_home else None
             votes.append(self._vote(storage_key, digest, noted, batch.era, horizon_ms))
             if batch.drops and votes[-1] == CONSENT and noted is not None:
                 self._replica.drop(storage_key, noted)

@@ -4,7 +4,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from crdtkv.hashing import DIGEST_BYTES, entry_digest
-from crdtkv.node.replica.tombstones import Noted, Tombstones
+from crdtkv.node.replica.tombstones import VOTED_BYTES_MAX, Noted, Tombstones
 from crdtkv.storage.memory import MemoryStore
 
 KEYS = [f"storage_key-{number}".encode() for number in range(5)]
@@ -63,3 +63,25 @@ def test_the_count_is_that_of_the_rows_also_after_a_restart(steps: list[tuple[by
         assert len(tombstones) == len(noted)
     store.commit()
     assert len(Tombstones(store)) == len(noted)
+
+
+def test_a_vote_reads_a_note_once_and_sees_every_change():
+    tombstones, key = queueing(), KEYS[0]
+    assert tombstones.for_vote(key) is None
+    for encoded in (b"entry", b"another"):
+        tombstones.note(key, encoded, 1234, 0, had_entry=True)
+        noted = tombstones.for_vote(key)
+        assert noted.digest == digest(key, encoded)
+        assert tombstones.for_vote(key) is noted
+    tombstones.forget(key)
+    assert tombstones.for_vote(key) is None
+
+
+def test_votes_that_no_drop_follows_take_bounded_memory():
+    tombstones = queueing()
+    keys = [b"%01000d" % number for number in range(VOTED_BYTES_MAX // 1000)]
+    for key in keys:
+        tombstones.note(key, b"entry", 1234, 0, had_entry=False)
+    notes = [tombstones.for_vote(key) for key in keys]
+    assert tombstones.for_vote(keys[-1]) is notes[-1]
+    assert tombstones.for_vote(keys[0]) is not notes[0]
