@@ -16,8 +16,8 @@ from crdtkv.bus.pulling import Pulling
 from crdtkv.bus.session import FAULTS, Session
 from crdtkv.config.model import ClusterConfig
 from crdtkv.errors import ProtocolError
-from crdtkv.node.kernel.events import DatacenterReached, Event, PeerNodes, StandingElsewhere, StreamMessage
-from crdtkv.ring.topology import PeerNode, Topology
+from crdtkv.node.kernel.events import DatacenterReached, Event, PeerTopology, StandingElsewhere, StreamMessage
+from crdtkv.ring.topology import Topology
 from crdtkv.security.certificates import Certificates
 from crdtkv.wire import subjects
 
@@ -129,8 +129,8 @@ class RemoteBus:
         self._put(StandingElsewhere(self._remote, is_known, removed))
 
     async def _follow_nodes(self, js: JetStreamContext, client: Session) -> None:
-        """Tell the core which nodes that data center has, until the connection is closed."""
-        told: PeerNodes | None = None
+        """Give the core the topology document of that data center, until the connection is closed."""
+        told: Topology | None = None
         while not client.is_closed:
             try:
                 entry = await (await js.key_value(self._names.topology_bucket)).get(subjects.TOPOLOGY_KEY)
@@ -138,11 +138,9 @@ class RemoteBus:
             except (*FAULTS, ProtocolError) as error:
                 log.debug("looking at the nodes of %s: %s", self._remote, error or type(error).__name__)
             else:
-                nodes = tuple([PeerNode(node.name, node.host, node.port) for node in topology.nodes if node.weight])
-                found = PeerNodes(self._remote, nodes, topology.cluster_version)
-                if nodes and found != told and (topology.cluster, topology.datacenter) == self._expected:
-                    told = found
-                    self._put(found)
+                if topology != told and (topology.cluster, topology.datacenter) == self._expected:
+                    told = topology
+                    self._put(PeerTopology(topology))
             await asyncio.sleep(NODES_EVERY_S)
 
     def owns(self, handle: int) -> bool:

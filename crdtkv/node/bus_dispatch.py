@@ -15,7 +15,7 @@ from crdtkv.node.kernel.events import (
     ConsumerIdle,
     DatacenterReached,
     Event,
-    PeerNodes,
+    PeerTopology,
     Published,
     StandingElsewhere,
     StreamMessage,
@@ -76,9 +76,9 @@ class BusDispatch:
             case DatacenterReached(datacenter, is_reached):
                 self._parts.bus.reached(datacenter, is_reached)
                 self._parts.clocks.linked()
-            case PeerNodes():
-                self._parts.ring.learn_peer(event)
-                self._parts.catalog_exchange.version_seen(event.datacenter, event.cluster_version)
+            case PeerTopology(topology):
+                self._parts.ring.learn_peer(topology)
+                self._parts.catalog_exchange.version_seen(topology.datacenter, topology.cluster_version)
             case StandingElsewhere():
                 self._parts.datacenter_changes.stands(event)
 

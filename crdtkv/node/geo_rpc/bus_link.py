@@ -53,7 +53,7 @@ class BusLink:
         return [*self._cluster.peers]
 
     def nodes_of(self, datacenter: str) -> list[str]:
-        """Return the names of the nodes of another data center, sorted; none if it was removed."""
+        """Return the names of the nodes with weight in another data center, sorted; none if it was removed."""
         peer = self._cluster.peers.get(datacenter)
         return sorted(node.name for node in peer.nodes) if peer is not None else []
 
@@ -158,7 +158,7 @@ class AllNodes:
         """Return the names of nodes, sorted; a whole other data center is one name."""
         names = {node for node in nodes if not self._bus.is_elsewhere(node)}
         for datacenter in self._bus.datacenters:
-            there = set(self._bus.nodes_of(datacenter))
+            there = {node for node, where in self._cluster.peer_of.items() if where == datacenter}
             found = there.intersection(nodes)
             names |= {datacenter} if found == there else found
         return sorted(names)

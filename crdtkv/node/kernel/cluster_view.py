@@ -11,7 +11,6 @@ from typing import NamedTuple
 from crdtkv.config.model import BucketConfig
 from crdtkv.errors import CrdtkvError, StaleReplica, Unavailable
 from crdtkv.hashing import digest_of
-from crdtkv.node.kernel.events import PeerNodes
 from crdtkv.node.kernel.remote_liveness import RemoteLiveness
 from crdtkv.node.kernel.responsible import Responsible, WriteQuorum, responsibles_of
 from crdtkv.quorum.level import ConsistencyLevel
@@ -61,7 +60,8 @@ class ShardMap:
     The latter count only in the second phase; then a quorum of each ring is necessary (`joint`).
 
     `configured` are the other data centers of the configuration, `peers` those that there are now, by name, and
-    `peer_of` the other data center of a node. `shards` are the shards of all data centers.
+    `peer_of` the other data center of a node. Only `peer_of` has the nodes without weight: they get no requests,
+    but may still hold entries. `shards` are the shards of all data centers.
     """
 
     def __init__(
@@ -98,8 +98,8 @@ class ShardMap:
         self.removers: Sequence[str] = ()
         #: Whether this data center takes no writes of clients, because it was removed or is about to be.
         self.takes_no_writes = False
-        #: By other data center: the nodes that its own topology document has.
-        self._peer_nodes: dict[str, tuple[PeerNode, ...]] = {}
+        #: The topology documents of the other data centers, as far as they have been read since the start.
+        self.peer_topologies: dict[str, Topology] = {}
         #: By shard.
         self._replica_sets: dict[int, Replicas] = {}
         self._homes: dict[int, Replicas] = {}
@@ -344,18 +344,22 @@ class ShardMap:
             )
         return homes
 
-    def learn_peer(self, learned: PeerNodes) -> None:
+    def learn_peer(self, learned: Topology) -> None:
         """Take the nodes of another data center from its own topology document."""
-        self._peer_nodes[learned.datacenter] = learned.nodes
+        self.peer_topologies[learned.datacenter] = learned
         self._find_peers()
 
     def _find_peers(self) -> None:
         # One that is added again may be somewhere else.
         self._configured = [peer for peer in self._configured if peer.name not in self._ring.topology.removed]
         peers = peers_of(self._ring.topology, self._configured)
-        self._peer_nodes = {name: nodes for name, nodes in self._peer_nodes.items() if name in peers}
-        self.peers = {name: replace(peer, nodes=self._peer_nodes.get(name, peer.nodes)) for name, peer in peers.items()}
-        self.peer_of = {node.name: peer.name for peer in self.peers.values() for node in peer.nodes}
+        self.peer_topologies = {name: one for name, one in self.peer_topologies.items() if name in peers}
+        for name, topology in self.peer_topologies.items():
+            nodes = tuple([PeerNode(node.name, node.host, node.port) for node in topology.nodes if node.weight])
+            peers[name] = replace(peers[name], nodes=nodes or peers[name].nodes)
+        self.peers = peers
+        self.peer_of = {node.name: peer.name for peer in peers.values() for node in peer.nodes}
+        self.peer_of.update({node.name: name for name, one in self.peer_topologies.items() for node in one.nodes})
         self._holders = {}
         self.note_removers(self.removers)
 

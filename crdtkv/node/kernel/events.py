@@ -2,7 +2,7 @@
 
 from typing import Final, NamedTuple
 
-from crdtkv.ring.topology import PeerNode, Topology
+from crdtkv.ring.topology import Topology
 from crdtkv.wire.messages import Message
 
 #: The other end of a link: a node's name, or the host's number for a client connection.
@@ -130,12 +130,10 @@ class DatacenterReached(NamedTuple):
     is_reached: bool
 
 
-class PeerNodes(NamedTuple):
-    """The nodes and the cluster version of another data center, by its topology document."""
+class PeerTopology(NamedTuple):
+    """The topology document of another data center."""
 
-    datacenter: str
-    nodes: tuple[PeerNode, ...]
-    cluster_version: int
+    topology: Topology
 
 
 class StandingElsewhere(NamedTuple):
@@ -171,6 +169,6 @@ class PositionRecorded(NamedTuple):
 
 Event = (
     Received | PeerUp | PeerClock | PeerDown | ClientGone | Durable | BusUp | BusDown | Published
-    | StreamMessage | BusMessage | ConsumerIdle | TopologyChanged | DiskSpace | DatacenterReached | PeerNodes
+    | StreamMessage | BusMessage | ConsumerIdle | TopologyChanged | DiskSpace | DatacenterReached | PeerTopology
     | StandingElsewhere | PositionRecorded | Fetched
 )  # fmt: skip

@@ -18,7 +18,6 @@ because it has reported the purge before. Such a document is *postponed* until t
 from collections.abc import Callable, Mapping, Sequence
 
 from crdtkv.errors import ProtocolError
-from crdtkv.node.kernel.events import PeerNodes
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.ring.agreement import corrected, is_far_ahead
 from crdtkv.ring.hash_ring import HashRing
@@ -87,8 +86,8 @@ class RingFollower:
         step.effects.notes.append(f"ring epoch {topology.epoch}")
         step.report("ring_changed", epoch=topology.epoch)
 
-    def learn_peer(self, learned: PeerNodes) -> None:
-        """Follow the topology document of another data center as far as it names that one's nodes."""
+    def learn_peer(self, learned: Topology) -> None:
+        """Follow the topology document of another data center."""
         peers = self._cluster.peers
         self._cluster.learn_peer(learned)
         self._tell_of_peers(peers)

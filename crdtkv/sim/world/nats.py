@@ -29,6 +29,7 @@ from crdtkv.ring.topology import Topology
 from crdtkv.sim.world.bucket import TopologyBucket
 from crdtkv.sim.world.environment import Environment
 from crdtkv.sim.world.host import SimNode
+from crdtkv.sim.world.peer_topologies import PeerTopologies
 from crdtkv.sim.world.removal_notes import RemovalNotes
 from crdtkv.sim.world.stream import UNFINISHED_MAX, Stream
 
@@ -62,6 +63,7 @@ class SimNats:
             for dc in self._config.peers_of(plan.newcomer):
                 self.buckets[dc].write(without_peer(self._config.first_topology(dc), plan.newcomer), 0)
         self.removal_notes = RemovalNotes(environment, nodes, self._reaches)
+        self._peer_topologies = PeerTopologies(environment, nodes, self._reaches)
         self._cuts: dict[tuple[str, str], int] = {}
         self._numbers = itertools.count(1)
         #: By the handle that a node gets: the data center, sequence number and payload of a message.
@@ -87,6 +89,8 @@ class SimNats:
             node.put(BusUp())
         self._tell_reach([node])
         self.removal_notes.connect(node)
+        if self._config.peers_of(dc):
+            self._peer_topologies.poll(node)
         self.pull(dc)
 
     def turn(self, datacenter: str, is_up: bool) -> None:

@@ -1,5 +1,6 @@
 """Tombstones of several data centers: they go when the nodes of all have agreed and refuse older stream messages."""
 
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -8,7 +9,7 @@ from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.register import Register
 from crdtkv.encoding import cbor
 from crdtkv.ids import actor_name, identity_of
-from crdtkv.node.kernel.events import BusDown, BusMessage, BusUp, Received, StreamMessage
+from crdtkv.node.kernel.events import BusDown, BusMessage, BusUp, PeerTopology, Received, StreamMessage
 from crdtkv.node.replica.fence import CollectionFence
 from crdtkv.node.tombstone_gc.barriers import FENCES
 from crdtkv.ring.token import storage_key_of
@@ -394,3 +395,15 @@ def test_the_own_replicas_drop_when_the_other_data_center_has(world: World) -> N
     world.loses = watched
     world.settle(LONG_S)
     assert left_elsewhere == [False, False]
+
+
+def test_a_node_without_weight_in_another_data_center_takes_part():
+    world = World()
+    topology = world.cores["us-1"].topology
+    for name in NAMES[:3]:
+        world.step(name, PeerTopology(topology.with_node(replace(topology.node("us-3"), weight=0.0))))
+    assert world.cores["eu-1"].parts.bus.nodes_of("us") == ["us-1", "us-2"]
+    mutate(world, "put", cbor.encode_value("books"))
+    mutate(world, "delete")
+    world.settle(LONG_S)
+    assert holders(world) == []

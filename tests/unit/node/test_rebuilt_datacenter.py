@@ -6,7 +6,7 @@ from random import Random
 import pytest
 
 from crdtkv.node.assembly import NodeSettings
-from crdtkv.node.kernel.events import BusUp, PeerNodes, PeerUp, Received
+from crdtkv.node.kernel.events import BusUp, PeerTopology, PeerUp, Received
 from crdtkv.wire.bucket_messages import CatalogNews
 from crdtkv.wire.client_messages import RingRequest
 from crdtkv.wire.codec import decode_frame
@@ -121,5 +121,5 @@ def test_it_does_not_wait_for_a_data_center_whose_version_has_no_catalog():
     world.settle(3)
     world.rebuild_us()
     for name in US:
-        world.step(name, PeerNodes("eu", world.cores[name].peers["eu"].nodes, 2))
+        world.step(name, PeerTopology(replace(world.config.first_topology("eu"), cluster_version=2)))
     assert world.reads(15) - {"refused"} == {"found"}
