@@ -1,7 +1,7 @@
 """Keep two data centers under a constant load, and report whether their use of resources levels off.
 
 Each has three nodes, and they are 80 ms apart. The writes of a `service` arrive at half their peak rate, which the run
-measures first (`lasting_peak`). A light `workload` uses every other type, and a watch follows it.
+measures first (`lasting_peak`). With `--rate`, a `workload` on every other type comes on top, with a watch.
 In each third of the run one node is killed, another is stopped, and the link is cut. A backup is made, and a bucket's
 time to live is changed.
 
@@ -9,7 +9,7 @@ Only waits are shortened, so that the steady state begins within the first third
 period, the interval of roll calls and the age of stream messages. Sizes and limits are the defaults. Exits with 1 if a
 figure keeps growing. `--directory` keeps the data, the logs and `samples.jsonl`. Requires Linux.
 
-Run: python benchmarks soak [--minutes 60] [--share 0.5] [--records 100000] [--rate 15] [--directory DIRECTORY]
+Run: python benchmarks soak [--minutes 60] [--share 0.5] [--records 100000] [--rate 0] [--directory DIRECTORY]
 """
 
 import argparse
@@ -152,10 +152,9 @@ async def soak(directory: Path, seconds: float, share: float, records: int, rate
         await peak_rate(cluster.config, records, service.put_record)
         peak = await lasting_peak(cluster, clients, service)
         print(f"the service makes {share * peak:,.0f}", flush=True)
-        loads = {
-            "a write": Workload(clients, share * peak, [service.write]),
-            "a step on other types": Workload(clients, rate, MIX),
-        }
+        loads = {"a write": Workload(clients, share * peak, [service.write])}
+        if rate:
+            loads["a step on other types"] = Workload(clients, rate, MIX)
         async with asyncio.TaskGroup() as tasks:
             endless = [tasks.create_task(work) for work in (follow(clients[1]), *[one.run() for one in loads.values()])]
             events = tasks.create_task(disturb(cluster, clients[0], seconds))
@@ -176,12 +175,12 @@ def main() -> None:
     parser.add_argument("--minutes", type=float, default=60.0)
     parser.add_argument("--share", type=float, default=0.5, help="the service's share of the peak rate")
     parser.add_argument("--records", type=int, default=100_000, help="the service's long-lived keys")
-    parser.add_argument("--rate", type=float, default=15.0, help="steps a second on other types")
+    parser.add_argument("--rate", type=float, default=0.0, help="steps a second on other types")
     parser.add_argument("--directory", type=Path, help="a new directory that is kept")
     arguments = parser.parse_args()
     amounts = (arguments.minutes * 60, arguments.share, arguments.records, arguments.rate)
-    if min(amounts) <= 0:
-        parser.error("--minutes, --share, --records and --rate must be positive")
+    if min(amounts[:3]) <= 0 or arguments.rate < 0:
+        parser.error("--minutes, --share and --records must be positive, and --rate must not be negative")
     with tempfile.TemporaryDirectory(prefix="crdtkv-soak-") as temporary:
         directory = (arguments.directory or Path(temporary)).resolve()
         sys.exit(0 if asyncio.run(soak(directory, *amounts)) else 1)
