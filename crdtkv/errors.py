@@ -53,7 +53,7 @@ class _QuorumError(_LevelError):
 
 
 class Unavailable(_LevelError):
-    """Fewer replicas are alive than the level requires; nothing was written."""
+    """Fewer replicas are alive than the level requires, or they refuse for the given `reason`; nothing was written."""
 
     code = "unavailable"
     field_names = ("required", "alive")
@@ -62,8 +62,20 @@ class Unavailable(_LevelError):
         super().__init__(required, alive, missing)
         self.required = required
         self.alive = alive
+        # It travels as bytes among the data centers, where clients of earlier releases skip it.
+        reasons = [item for item in missing if isinstance(item, bytes) and item]
+        self.reason = reasons[0].decode(errors="replace") if reasons else ""
+        if reasons:
+            self.args = self.fields = (required, alive, [*self.missing, reasons[0]])
+
+    @classmethod
+    def because(cls, reason: str, required: int = 1, alive: int = 0) -> "Unavailable":
+        """Return the error of replicas that are alive, but must not serve the request."""
+        return cls(required, alive, [reason.encode()])
 
     def __str__(self) -> str:
+        if self.reason:
+            return self.reason
         if self.missing:
             return (
                 f"{self.required} data centers are required, but {', '.join(self.missing)} cannot be reached: check "

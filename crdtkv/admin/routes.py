@@ -43,7 +43,7 @@ Figures = Callable[[], Iterable[tuple[str, str, float]]]
 Endpoint = Callable[[Request, Viewer], Awaitable[Response]]
 
 
-def why_not_ready(core: NodeCore, was_ready: bool = False) -> str | None:  # noqa: PLR0911
+def why_not_ready(core: NodeCore, was_ready: bool = False) -> str | None:
     """Return why a node should get no requests now, None if it should. One that `was_ready` has finished starting."""
     nodes = len(core.topology.nodes)
     replicas = min(core.topology.replication_factor, nodes)
@@ -61,12 +61,7 @@ def why_not_ready(core: NodeCore, was_ready: bool = False) -> str | None:  # noq
         return f"linked to {linked - 1} other nodes, a quorum needs {needed - 1}"
     if not was_ready and health.awaits_time:
         return f"no other node has confirmed the time, waiting up to {STARTING_S:g} s"
-    if health.is_removed:
-        return "the data center was removed from the cluster: `crdtkv datacenter add` adds it again if it is empty"
-    if health.is_being_filled or core.topology.is_leaving:
-        change = "removed" if core.topology.is_leaving else "filled by the others"
-        return f"the data center is being {change}: reads are refused"
-    return None
+    return health.datacenter_standing.reason or None
 
 
 class _Unauthorized(HTTPException):

@@ -6,6 +6,7 @@ from crdtkv.config.model import ClusterConfig
 from crdtkv.ids import parse_identity
 from crdtkv.node.admin.bucket_status import bucket_descriptions
 from crdtkv.node.assembly import Parts
+from crdtkv.node.kernel.standing import SERVING, Standing
 from crdtkv.node.kernel.stats import DEPRECATED_COUNTERS
 from crdtkv.ring.agreement import differences
 from crdtkv.ring.changes import described
@@ -22,8 +23,7 @@ class Health(NamedTuple):
 
     `standing` is `member` if the node counts in quorums. `linked` is the number of other nodes it can send to.
     `learners` are the learners of its ring, sorted. While other data centers fill this one, reads are refused.
-    A node that `awaits_time` waits for another one to confirm its clock. If its data center `is_removed`, it refuses
-    all clients.
+    A node that `awaits_time` waits for another one to confirm its clock.
     """
 
     standing: str
@@ -32,7 +32,7 @@ class Health(NamedTuple):
     has_disk_space: bool
     is_being_filled: bool
     awaits_time: bool = False
-    is_removed: bool = False
+    datacenter_standing: Standing = SERVING
 
 
 def health_of(parts: Parts) -> Health:
@@ -46,7 +46,7 @@ def health_of(parts: Parts) -> Health:
         parts.replica.entries.has_disk_space,
         cluster.is_being_filled,
         parts.kernel.step.time.is_pending,
-        bool(cluster.removers),
+        cluster.standing,
     )
 
 
@@ -83,6 +83,7 @@ def status_of(parts: Parts, config: ClusterConfig, requests_waiting: int, starte
         "datacenters": [*cluster.peers],
         "unreached_datacenters": parts.bus.unreached,
         "removed_datacenters": [*cluster.ring.topology.removed],
+        "datacenter_standing": cluster.standing.name,
         "is_leaving": cluster.ring.topology.is_leaving,
         "is_removed": bool(cluster.removers),
         "is_being_filled": cluster.is_being_filled,

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from random import Random
 from typing import Final
 
-from crdtkv.errors import ClosedError, CrdtkvError, Overloaded, Unavailable, WriteTimeout
+from crdtkv.errors import ClosedError, CrdtkvError, Overloaded, WriteTimeout
 from crdtkv.node.conditional.acceptor import BALLOT_MAX, CLOCK_BALLOT_MAX, SEQUENCE_BITS, Acceptor
 from crdtkv.node.conditional.deciders import pause_of
 from crdtkv.node.conditional.deciding import Term
@@ -234,8 +234,8 @@ class Proposer(RoundOwner):
         """Return why this node cannot propose to these replicas, None if it can."""
         cluster = self._cluster
         voters, required = voters_of(cluster, homes), majority(len(homes.before))
-        if cluster.node not in voters or cluster.refuses_reads:
-            return Unavailable(required, 0)
+        if cluster.node not in voters or not cluster.standing.reads:
+            return cluster.standing.refusal(required)
         if (error := lack_of_majority(homes, voters)) is not None:
             return error
         return None if self._replica.entries.takes_removals else disk_is_full()

@@ -245,7 +245,7 @@ class ConditionalRequests:
         """Give a request to the first of these nodes, and to the next if that one cannot propose."""
         required = majority(self._cluster.factor(key.shard))
         if not proposers:
-            queued.requester.refuse(self._step, Unavailable(required, 0))
+            queued.requester.refuse(self._step, self._cluster.standing.refusal(required))
         elif proposers[0] == self._cluster.node and queued.request.operation == WITHDRAW:
             self._proposer.withdraw(key, queued.request)
             queued.requester.reply(self._step, ConditionalReply(queued.request.id, 0, None), is_durable=True)

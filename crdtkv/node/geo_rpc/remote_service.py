@@ -61,7 +61,7 @@ class RemoteService:
             if call is not None:
                 call.answered(sender, message)
         elif isinstance(message, Probe):
-            if self._may_serve and not self._cluster.refuses_reads:
+            if self._may_serve and self._cluster.standing.reads:
                 self._bus.send(sender, Probed(message.id, int(self._step.now.monotonic_s * 1000)))
         elif isinstance(message, GeoWrite):
             self._write(sender, message)

@@ -13,6 +13,7 @@ from crdtkv.errors import CrdtkvError, StaleReplica, Unavailable
 from crdtkv.hashing import digest_of
 from crdtkv.node.kernel.remote_liveness import RemoteLiveness
 from crdtkv.node.kernel.responsible import Responsible, WriteQuorum, responsibles_of
+from crdtkv.node.kernel.standing import SERVING, Standing, standing_of
 from crdtkv.quorum.level import ConsistencyLevel
 from crdtkv.quorum.tally import Joint
 from crdtkv.ring.changes import ring_after
@@ -96,8 +97,9 @@ class ShardMap:
         self._configured = list(configured)
         #: The data centers that have removed this one from the cluster.
         self.removers: Sequence[str] = ()
-        #: Whether this data center takes no writes of clients, because it was removed or is about to be.
-        self.takes_no_writes = False
+        #: Whether reads here would miss entries, because this data center is being filled by the others.
+        self.is_being_filled = False
+        self.standing: Standing = SERVING
         #: The topology documents of the other data centers, as far as they have been read since the start.
         self.peer_topologies: dict[str, Topology] = {}
         #: By shard.
@@ -160,7 +162,9 @@ class ShardMap:
         own = self.generation_of(identity)
         if generation < own:
             return StaleReplica("the bucket was dropped and created again since the request was made: retry")
-        return Unavailable(1, 0) if generation > own else None
+        if generation > own:
+            return Unavailable.because("the node has yet to learn that the bucket was dropped and created again: retry")
+        return None
 
     def check_generation(self, identity: bytes, generation: int | None) -> None:
         """Check the generation that a request names.
@@ -366,7 +370,19 @@ class ShardMap:
     def note_removers(self, datacenters: Sequence[str]) -> None:
         """Note the data centers that have removed this one from the cluster."""
         self.removers = [name for name in datacenters if name in self.peers]
-        self.takes_no_writes = self._ring.topology.is_leaving or bool(self.removers)
+        self._find_standing()
+
+    def note_filling(self, is_being_filled: bool) -> None:
+        """Note whether this data center lacks entries that the others will give it."""
+        self.is_being_filled = is_being_filled
+        self._find_standing()
+
+    def _find_standing(self) -> None:
+        self.standing = standing_of(
+            is_removed=bool(self.removers),
+            is_leaving=self._ring.topology.is_leaving,
+            lacks_entries=self.is_being_filled,
+        )
 
 
 __all__ = ["ClusterView", "Replicas"]
@@ -384,8 +400,6 @@ class ClusterView(ShardMap):
         shards: Shards | None = None,
     ) -> None:
         super().__init__(node, datacenter, ring, configured, shards)
-        #: Whether reads here would miss entries, because this data center is being filled by the others.
-        self.is_being_filled = False
         self._alive: set[str] = set()
         self.remote_liveness = RemoteLiveness()
         self._is_quarantined = False
@@ -433,11 +447,6 @@ class ClusterView(ShardMap):
     def counts(self) -> bool:
         """Whether this node counts in quorums: it is a member, and not quarantined."""
         return self.node not in self.uncounted
-
-    @property
-    def refuses_reads(self) -> bool:
-        """Whether reads here could miss acknowledged writes: this data center is being filled or removed."""
-        return self.is_being_filled or self.takes_no_writes
 
     def is_alive(self, node: str) -> bool:
         """Return whether this node can send requests to a node of this data center; true for itself."""

@@ -89,7 +89,9 @@ class KeyCheck:
         if kind is None:
             key = parse_identity(identity)
             if key.bucket not in self._buckets:
-                raise Unavailable(1, 0) if self._is_catching_up() else unknown_bucket(key.bucket)
+                if self._is_catching_up():
+                    raise Unavailable.because("the node is catching up, and may have yet to learn of the bucket: retry")
+                raise unknown_bucket(key.bucket)
             if key.bucket.encode() in self._shards.void:
                 raise Overloaded(f"the node is still deleting old entries of bucket {key.bucket!r}: retry")
             type_named(key.type_tag)

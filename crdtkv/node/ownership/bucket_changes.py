@@ -207,7 +207,7 @@ class BucketChanges(Scheduled):
         cluster, name = self._cluster, definition.name
         if not cluster.counts or cluster.is_changing or self._held.leftover or name.encode() in cluster.closed:
             return False
-        if cluster.takes_no_writes and cluster.datacenter in definition.placement.datacenters:
+        if not cluster.standing.writes and cluster.datacenter in definition.placement.datacenters:
             return False  # others would delete their copies in favor of a data center that is being removed
         targets = targets_of(definition, cluster.datacenter, cluster.datacenters)
         state = f"{definition.generation} {own.serial} {own.ring_version} {targets}"

@@ -86,7 +86,7 @@ class Coordinator:
         run: list[object] = []
         run_id = first_id
         run_bytes = factor = required = 0
-        may_answer_alone = not level.spans_datacenters and not self._cluster.refuses_reads
+        may_answer_alone = not level.spans_datacenters and self._cluster.standing.reads
         has_room = step.has_room_for(peer)
         for number, identity in enumerate(identities, first_id):
             requester: Requester | None = None
@@ -135,7 +135,7 @@ class Coordinator:
             factor = cluster.factor(key.shard)
             required = level.read_quorum(factor) if factor else 0
             is_alone = required == 1 and not level.spans_datacenters and not level.is_linearizable
-            if is_alone and not cluster.refuses_reads and cluster.answers_alone(key.shard):
+            if is_alone and cluster.standing.reads and cluster.answers_alone(key.shard):
                 entry = entries.get(key.storage_key)
                 self._answer_query(requester, key, query, entry, entries.commits.is_durable(key.storage_key))
                 self._background.answered([key.identity], 0, 1)

@@ -77,7 +77,7 @@ class ComparisonMarks:
 
     def tell(self, cluster: ClusterView) -> None:
         """Let the view of the cluster know whether this data center is being filled."""
-        cluster.is_being_filled = self.lacks_entries(cluster.sharing)
+        cluster.note_filling(self.lacks_entries(cluster.sharing))
 
     def filled_by(self, datacenter: str) -> None:
         """Note that this data center holds all that a majority of the replicas in another one held."""

@@ -166,7 +166,8 @@ class Replica:
         if key.type_tag in EXCLUSIVE:
             if self.unconfirmed_by:
                 nodes = len(self._cluster.ring.topology.nodes)
-                raise Unavailable(nodes, nodes - len(self.unconfirmed_by))
+                reason = "the node uses no bcounter rights until all its peers have confirmed its disk: start them"
+                raise Unavailable.because(reason, nodes, nodes - len(self.unconfirmed_by))
             self.has_used_rights = True
         entries, storage_key = self.entries, key.storage_key
         before = entries.held(storage_key)
@@ -324,9 +325,7 @@ class Replica:
             self._held.received(self._cluster.shards.shard_of(key.storage_key))
             if before is not None and not supersede_before and key.type_tag in CONFLICTING:
                 self._look_for_conflict(key, before, incoming, result, reports)
-            if result.needs_cover(self.expiry_now) and not (
-                self._cluster.takes_no_writes or self._step.time.is_pending
-            ):
+            if result.needs_cover(self.expiry_now) and self._cluster.standing.writes and not self._step.time.is_pending:
                 self.mutate(key, COVER, [], None, 0, 0)
         if trimmed is None:
             return None

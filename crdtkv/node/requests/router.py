@@ -112,8 +112,8 @@ class RequestRouter:
         Raises:
             Unavailable: it cannot.
         """
-        if self._cluster.refuses_reads:
-            raise Unavailable(required, 0)
+        if not self._cluster.standing.reads:
+            raise self._cluster.standing.refusal(required)
 
     def forward_elsewhere(
         self,

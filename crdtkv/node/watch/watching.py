@@ -372,7 +372,7 @@ class Watching(Scheduled):
                     )
         mask = from_bits(request.partitions, self._cluster.ring.partitions)
         if mask & ~self._served(placements) or is_outdated:
-            raise Unavailable(1, 0)
+            raise self._cluster.standing.refusal(1)
         limit = min(max(request.limit, 1), MAX_PAGE_ROWS)
         wait_s = min(request.wait_ms, MAX_WAIT_MS) / 1000
         deadline_s = self._step.now.monotonic_s + wait_s
@@ -460,7 +460,7 @@ class Watching(Scheduled):
                 "token, and discard the keys that do not arrive before it has caught up"
             )
         if self._cluster.features.barriers and not self._horizons.can_judge(as_of_ms):
-            return Unavailable(1, 0)
+            return Unavailable.because("the node has yet to learn which deletes were collected: retry")
         return None
 
     def _tell_stored(self, poll: Poll, cursor: Cursor, start: int) -> None:
@@ -538,7 +538,7 @@ class Watching(Scheduled):
     def _served(self, placements: Sequence[int]) -> int:
         """Return the partitions, as a mask, of which this node holds all buckets with these placements, and counts."""
         cluster = self._cluster
-        if not cluster.counts or cluster.refuses_reads:
+        if not cluster.counts or not cluster.standing.reads:
             return 0
         if self._of_epoch != cluster.epoch:
             self._of_epoch, self._homes = cluster.epoch, {}
@@ -552,14 +552,14 @@ class Watching(Scheduled):
 
     def _refuse_what_is_not_served(self) -> None:
         cluster = self._cluster
-        now = cluster.epoch, cluster.counts and not cluster.refuses_reads
+        now = cluster.epoch, cluster.counts and cluster.standing.reads
         if now != self._served_before:
             self._served_before = now
             for number in self._waiting:
                 waiting = self._waiting.get(number)
                 if waiting.mask & ~self._served([cluster.shards.first_of(one) for one in _buckets_of(waiting)]):
                     poll = self._waiting.take(number)
-                    self._refuse(poll.peer, poll.id, Unavailable(1, 0))
+                    self._refuse(poll.peer, poll.id, cluster.standing.refusal(1))
 
     def _answer(self, poll: Poll, rows: list[object], cursor: Cursor) -> None:
         """Answer when everything this node holds is durable: rows may have been written in this very step."""

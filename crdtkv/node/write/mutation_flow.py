@@ -32,7 +32,6 @@ from crdtkv.errors import (
     InsufficientRights,
     InvalidRequest,
     Overloaded,
-    Unavailable,
     WriteTimeout,
 )
 from crdtkv.features import NEEDS_CLUSTER_VERSION, SEVERAL_AT_ONCE
@@ -282,7 +281,7 @@ class MutationFlow:
 
     def _can_begin(self, mutation: Mutation) -> bool:
         """Return whether nothing about its key or its replicas delays a write, or refuses it."""
-        if self._cluster.takes_no_writes or mutation.quorum.ring_version != self._cluster.ring_version:
+        if not self._cluster.standing.writes or mutation.quorum.ring_version != self._cluster.ring_version:
             return False
         return mutation.has_same_replicas(self._cluster) and not self._offers.must_wait(mutation)
 
@@ -313,8 +312,8 @@ class MutationFlow:
             must_wait = self._offers.must_wait(mutation)
             if mutation.is_expired(step.now.monotonic_s) and (request.begin_by_ms or must_wait):
                 raise Overloaded("the write expired before it started and was not applied: retry")
-            if self._cluster.takes_no_writes:
-                raise Unavailable(quorum.required, 0)
+            if not self._cluster.standing.writes:
+                raise self._cluster.standing.refusal(quorum.required)
             if must_wait:
                 self._offers.wait(mutation, self._resume)
                 return
