@@ -41,6 +41,8 @@ SHARDS_PER_EXCHANGE = 1024
 BOUNDS = Bounds(trees=8, entries=2_000, size_bytes=4 * 1024 * 1024, entry_bytes=1 << 62)
 #: The shortest pause between exchanges, so that a full comparison that gets nowhere does not spin.
 PAUSE_S = 0.01
+#: The longest pause of a session that gets nowhere, whatever the interval of routine exchanges.
+RETRY_S = 1.0
 #: A low rate limit makes the pages of a copy smaller, so that it also holds over short times.
 ROWS_PER_MIB_PER_S = 16
 #: The longest that comparisons wait for the next page of another data center.
@@ -227,6 +229,11 @@ class AntiEntropy(Scheduled):
         return True
 
     @property
+    def _idle_s(self) -> float:
+        """The pause when nothing can be repaired now."""
+        return min(self._config.interval_s, RETRY_S) if self._full_comparisons else self._config.interval_s
+
+    @property
     def _can_continue_session(self) -> bool:
         """Whether a session with a node that is alive has shards left."""
         return not self._cluster.alive.isdisjoint(self._full_comparisons)
@@ -268,7 +275,7 @@ class AntiEntropy(Scheduled):
         return self._copying.is_waiting
 
     def _begin_exchange(self, now_s: float) -> None:
-        self._exchange_at = now_s + self._config.interval_s
+        self._exchange_at = now_s + self._idle_s
         # While pages of another data center arrive, replicas differ by those that are on their way.
         is_paged = self._cluster.is_being_filled and now_s < self.pages_until_s
         peer = None if is_paged and not self._full_comparisons else self._next_peer()
@@ -305,7 +312,7 @@ class AntiEntropy(Scheduled):
             pause_s = max(pause_s, now_s - self._began_at)
         is_getting_on = findings.is_cut_short or (self._can_continue_session and bool(findings.compared))
         has_room = self._replica.entries.has_disk_space
-        self._exchange_at = now_s + (pause_s if is_getting_on and has_room else self._config.interval_s)
+        self._exchange_at = now_s + (pause_s if is_getting_on and has_room else self._idle_s)
 
     def _next_peer(self) -> str | None:
         """Return the next node that is alive and shares shards, in turn, those in a session first."""

@@ -51,3 +51,15 @@ def test_the_manual_has_the_table(standing):
     reads, writes = ("Yes" if allowed else "No" for allowed in (standing.reads, standing.writes))
     page = (Path(__file__).parents[3] / "docs/resizing.md").read_text()
     assert f"| `{standing.name}` | {reads} | {writes} | {standing.reason} |" in page
+
+
+def test_a_new_disk_catches_up_without_the_routine_interval():
+    world = World(repair={"interval_s": 600})
+    put(world, "eu-1", "k")
+    world.lose_disk("eu-2")
+    world.crash("eu-3")
+    world.start("eu-2")
+    world.settle(5)
+    world.start("eu-3")
+    world.settle(15)
+    assert world.cores["eu-2"].health.standing == "member"
