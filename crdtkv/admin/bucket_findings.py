@@ -6,6 +6,7 @@ from typing import Any
 
 from crdtkv.config.buckets import values_of
 from crdtkv.config.model import BucketConfig
+from crdtkv.ring.catalog import PAUSED
 
 #: The statuses of the nodes that answer, as `findings.answering` yields them.
 Answers = Iterable[tuple[str, str, dict[str, Any]]]
@@ -76,6 +77,30 @@ def short_of_replicas(answers: Answers) -> Iterator[str]:
                     f"add nodes, or run `crdtkv bucket alter {name} --replication-factor {nodes}`"
                 )
     yield from lines.values()
+
+
+def without_decider(answers: Answers) -> Iterator[str]:
+    """Yield a line for each bucket whose conditional writes no data center of the cluster decides."""
+    lines = {}
+    for datacenter, _, node in answers:
+        for name, bucket in node.get("buckets", {}).items():
+            decider = bucket.get("options", {}).get("conditional_datacenter")
+            if decider == PAUSED:
+                lines[name] = (
+                    f"the conditional writes of bucket {name!r} are paused: run "
+                    f"`crdtkv bucket alter {name} --conditional-datacenter DATACENTER`"
+                )
+            elif decider not in (None, datacenter, *node["datacenters"]):
+                lines[name] = (
+                    f"{decider} decided the conditional writes of bucket {name!r}, but is not in the cluster: "
+                    f"{handover(name)}"
+                )
+    yield from lines.values()
+
+
+def handover(bucket: str) -> str:
+    """Return how an operator lets another data center decide the conditional writes of a bucket."""
+    return f"run `crdtkv bucket alter {bucket} --conditional-datacenter {PAUSED}`, then again with another data center"
 
 
 def _buckets_by_node(answers: Answers) -> dict[str, dict[str, dict[str, Any]]]:

@@ -4,6 +4,7 @@ import asyncio
 import time
 from collections.abc import Callable, Collection
 
+from crdtkv.admin.bucket_findings import handover
 from crdtkv.admin.findings import Statuses, answering
 from crdtkv.client.bucket_description import BucketDescription
 from crdtkv.client.client import Client
@@ -46,8 +47,8 @@ async def live_buckets(client: Client, config: ClusterConfig) -> dict[str, Bucke
     return {one.name: one for one in described}
 
 
-def check_stored_elsewhere(config: ClusterConfig, leaving: Collection[str]) -> None:
-    """Check that every bucket is in a data center that stays, and is not about to leave it.
+def check_can_do_without(config: ClusterConfig, leaving: Collection[str]) -> None:
+    """Check that every bucket is stored and decided in data centers that stay, and is not about to leave them.
 
     Raises:
         InvalidRequest: one is not.
@@ -62,6 +63,12 @@ def check_stored_elsewhere(config: ClusterConfig, leaving: Collection[str]) -> N
                 f"bucket {name!r} is stored only in {', '.join(holders)}: move it first (`crdtkv bucket alter {name} "
                 "--datacenters …`), or discard its entries with --lost"
             )
+    deciders = {name: bucket.conditional_datacenter for name, bucket in config.all_buckets.items()}
+    if described is not None:
+        deciders = {one.name: one.conditional_datacenter for one in described}
+    for name, decider in deciders.items():
+        if decider in leaving:
+            raise InvalidRequest(f"{decider} decides the conditional writes of bucket {name!r}: first {handover(name)}")
 
 
 def check_brings_no_drop(statuses: Statuses, added: str) -> None:

@@ -10,11 +10,12 @@ import time
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, NamedTuple
 
+from crdtkv.admin.bucket_findings import without_decider
 from crdtkv.admin.findings import Statuses, answering
 from crdtkv.config.model import ClusterConfig
 from crdtkv.config.selection import only
 from crdtkv.errors import CrdtkvError, InvalidRequest, NoNodeReachable
-from crdtkv.operations.buckets import check_brings_no_drop, check_stored_elsewhere
+from crdtkv.operations.buckets import check_brings_no_drop, check_can_do_without
 from crdtkv.operations.lag import comparisons_left, lag_rows
 from crdtkv.operations.survey import (
     FOLLOWED_WITHIN_S,
@@ -81,7 +82,7 @@ def remove(config: ClusterConfig, names: Sequence[str], lost: bool, wait_s: floa
     Raises the errors of `add`.
     """
     if not lost:
-        check_stored_elsewhere(config, names)
+        check_can_do_without(config, names)
     without = names if lost else []
     return all(_remove(_Changing(config, name, without), name, lost, wait_s, progress) for name in names)
 
@@ -114,6 +115,8 @@ def _remove(changing: "_Changing", name: str, lost: bool, wait_s: float, progres
     progress.step(
         f"{name} was removed: stop its nodes and its NATS server, and delete it from every configuration file"
     )
+    for line in without_decider(answering({other: changing.statuses[other] for other in changing.others})):
+        progress.warning(line)
     return True
 
 

@@ -112,6 +112,15 @@ async def test_an_operator_sees_who_holds_a_key(cluster: LocalCluster) -> None:
     assert "bucket 'home' is stored only in eu" in kept.complaint
 
 
+async def test_a_data_center_that_decides_for_a_bucket_is_not_removed(cluster):
+    async with connected(cluster, "eu") as eu:
+        await eu.create_bucket("seats", conditional_datacenter="ap")
+        kept = await run("datacenter", "remove", "ap", cwd=cluster.directory)
+        await eu.drop_bucket("seats")
+    assert kept.code != 0
+    assert "ap decides the conditional writes of bucket 'seats'" in kept.complaint
+
+
 async def test_a_bucket_that_must_stay_is_refused_elsewhere(cluster: LocalCluster) -> None:
     async with connected(cluster, "eu") as eu, connected(cluster, "ap") as ap:
         await eu.bucket("home").put("k", 1)

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import typer
 
-from crdtkv.admin.bucket_findings import differences_from, short_of_replicas
+from crdtkv.admin.bucket_findings import differences_from, short_of_replicas, without_decider
 from crdtkv.admin.findings import OTHERS, URGENT, Statuses, answering, findings
 from crdtkv.cli.observe.hot_keys import hottest
 from crdtkv.cli.options import CONFIG, ConfigFile, Json
@@ -46,6 +46,7 @@ def doctor(config: ConfigFile = CONFIG, json_output: Json = False) -> None:
     problems["all data centers are known"] = [*_unknown(cluster, statuses)]
     problems["the buckets are as configured"] = [*differences_from(cluster.buckets, answering(statuses))]
     problems["buckets have all their replicas"] = [*short_of_replicas(answering(statuses))]
+    problems["buckets have their deciding data centers"] = [*without_decider(answering(statuses))]
     if cluster.security.certificates is not None:
         problems["certificates are valid"] = [
             *expiring_on_nodes(statuses),

@@ -1,6 +1,6 @@
 """`doctor` reports buckets that differ between nodes, or from the file."""
 
-from crdtkv.admin.bucket_findings import differences_from, disagreements, short_of_replicas
+from crdtkv.admin.bucket_findings import differences_from, disagreements, short_of_replicas, without_decider
 from crdtkv.config.buckets import values_of
 from crdtkv.config.model import BucketConfig
 
@@ -36,3 +36,14 @@ def test_a_bucket_with_more_replicas_than_nodes_is_reported_where_it_is_stored()
     (line,) = lines(replication_factor=3)
     assert "'orders' has replication_factor 3, but eu has nodes for only 2" in line
     assert lines() == lines(replication_factor=2) == lines(replication_factor=3, datacenters=["us"]) == []
+
+
+def test_a_bucket_without_a_decider_is_named():
+    def lines(decider):
+        dc, name, status = node("eu-1", conditional_datacenter=decider)
+        return [*without_decider([(dc, name, status | {"datacenters": ["us"]})] * 2)]
+
+    assert lines(None) == lines("eu") == lines("us") == []
+    (removed,), (paused,) = lines("ap"), lines("paused")
+    assert "ap decided the conditional writes of bucket 'orders', but is not in the cluster" in removed
+    assert "'orders' are paused" in paused
