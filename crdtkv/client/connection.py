@@ -8,7 +8,7 @@ import time
 from typing import TYPE_CHECKING
 
 from crdtkv.client.core.effects import Dial
-from crdtkv.client.core.events import LinkDown, LinkUp, Returned
+from crdtkv.client.core.events import LinkDown, LinkUp, Resumed, Returned
 from crdtkv.errors import ProtocolError
 from crdtkv.links.dialer import Dialer
 from crdtkv.links.link import Link
@@ -19,6 +19,9 @@ from crdtkv.wire.outgoing import Outgoing
 
 if TYPE_CHECKING:
     from crdtkv.client.host import ClientHost
+
+#: A running process closes a link after less silence than this, and a node only after more (`links.link`).
+PAUSED_S = 6.5
 
 
 class Connection:
@@ -31,6 +34,8 @@ class Connection:
         self._hello = hello
         self._dialer = Dialer(self._make_link, dial.host, dial.port, certificates)
         self._link: Link | None = None
+        #: By the wall clock, because the monotonic one stands still while the host is suspended.
+        self._heard_at = 0.0
 
     def start(self) -> None:
         """Start connecting in the background."""
@@ -68,13 +73,14 @@ class Connection:
             raise ProtocolError(f"{self._address} is not a node")
         if self._hello.cluster and hello.cluster != self._hello.cluster:
             raise ProtocolError(f"{self._address} belongs to cluster {hello.cluster!r}, not {self._hello.cluster!r}")
-        self._link = link
+        self._link, self._heard_at = link, time.time()
         known = self._host.core.routing.links.get(self._number)
         is_back = known is not None and known.server is not None
         self._host.step([LinkUp(self._number, hello, link.clock_ahead_s, is_back)])
 
     def frame(self, link: Link, frame: Frame) -> None:
         """Pass a frame to the core."""
+        self._notice_pause()
         core, now = self._host.core, time.monotonic()
         self._host.carry_out(core.received(self._number, frame.epoch, frame.messages, link.clock_ahead_s, now))
 
@@ -84,6 +90,7 @@ class Connection:
 
     def beat(self, link: Link) -> None:
         """Pass on a new epoch, so that an idle client follows changes; the link itself detects silence."""
+        self._notice_pause()
         known = self._host.core.routing.links.get(self._number)
         if known is not None and link.peer_epoch > known.epoch:
             self.frame(link, Frame(link.peer_epoch, [], 0))
@@ -93,10 +100,17 @@ class Connection:
         refused = None
         if reason.startswith("protocol error"):
             refused = ProtocolError(f"{self._address}: {reason.removeprefix('protocol error: ')}")
+        if self._link is link:
+            self._notice_pause()
         if self._link in (None, link):
             self._link = None
             self._host.step([LinkDown(self._number, refused)])
             self._dialer.lost()
+
+    def _notice_pause(self) -> None:
+        before, self._heard_at = self._heard_at, time.time()
+        if self._heard_at - before > PAUSED_S and self._link is not None:
+            self._host.step([Resumed()])
 
     def _make_link(self) -> Link:
         return Link(self, self._hello, lambda: 0)

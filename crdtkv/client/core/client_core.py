@@ -22,6 +22,7 @@ from crdtkv.client.core.events import (
     LinkUp,
     PageDelivered,
     PageTaken,
+    Resumed,
     Returned,
     TopologySeen,
 )
@@ -111,6 +112,8 @@ class ClientCore:
                 page.delivered()
             case LinkUp() | LinkDown() | Returned():
                 self._link_changed(event)
+            case Resumed():
+                self.routing.resumed()
             case TopologySeen(datacenter, rank, reply, contacts):
                 self.routing.add(datacenter, rank, reply, contacts)
             case Closed():

@@ -47,6 +47,10 @@ class LinkDown(NamedTuple):
     refused: CrdtkvError | None = None
 
 
+class Resumed(NamedTuple):
+    """This process has not run for so long that the nodes may have closed its links."""
+
+
 class Returned(NamedTuple):
     """Error replies, made by the host, for requests that it could not send."""
 
@@ -70,4 +74,4 @@ class Closed(NamedTuple):
     """The client was closed: all links and calls end."""
 
 
-Event = Canceled | PageTaken | PageDelivered | LinkUp | LinkDown | Returned | TopologySeen | Closed
+Event = Canceled | PageTaken | PageDelivered | LinkUp | LinkDown | Resumed | Returned | TopologySeen | Closed

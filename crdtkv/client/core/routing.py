@@ -11,6 +11,7 @@ The first choice for each partition of the first data center is cached until a l
 opens. While one is cached, requests go to that data center.
 """
 
+import math
 from collections.abc import Callable, Collection, Iterable, Sequence
 from copy import copy
 from typing import Any
@@ -31,6 +32,8 @@ from crdtkv.wire.client_messages import TopologyReply, TopologyRequest
 
 TOPOLOGY_TIMEOUT_S = 5.0
 LATE_LINK_S = 0.25
+#: After a pause of the client, its data center has this long to answer again before requests go elsewhere.
+RESUMING_S = 2.0
 _ORDERED = frozenset(type_tag.encode() for type_tag in ORDERED)
 
 
@@ -58,6 +61,7 @@ class Routing:
         self._partitions = 1
         self._last_link = 0
         self._current: DatacenterView | None = None
+        self._resuming_until = -math.inf
         self.breakers = Breakers()
         self.hot_reads = HotReads()
         #: The `traceparent` of each call that belongs to a trace (`client.tracing`).
@@ -125,6 +129,10 @@ class Routing:
                 "data center, nor can conditional writes: retry later, or use another level"
             )
         raise NoNodeReachable("no node is reachable: is the cluster running?")
+
+    def resumed(self) -> None:
+        """Note that the client was paused: links that break now say nothing about their data center."""
+        self._resuming_until = self._step.now + RESUMING_S
 
     def count_in_flight(self, begun: int) -> None:
         """Use more or fewer coordinators, as the requests in flight require, with those that begin now."""
@@ -313,6 +321,9 @@ class Routing:
         """Return the data centers that a request may go to; home is the last one while its breaker is open."""
         if level.is_linearizable or not self.views:
             return self.views[:1]
+        current, now = self.current, self._step.now
+        if now < self._resuming_until and current not in avoided and (not current.linked or current.is_silent(now)):
+            return [current]
         home, *others = [view for view in self.views if view not in avoided] or self.views[:1]
         if not self.breakers or home is not self.views[0]:
             return [home, *others]

@@ -9,9 +9,11 @@ from crdtkv import LINEARIZABLE, LOCAL_QUORUM, ONE, InvalidRequest, NoNodeReacha
 from crdtkv.client.connecting import connect
 from crdtkv.client.core.breakers import FIRST_PAUSE_S, LONGEST_PAUSE_S, PROBE_S, Breakers
 from crdtkv.client.core.effects import Dial
+from crdtkv.client.core.events import Resumed
 from crdtkv.client.core.failover import Failover
 from crdtkv.client.core.observations import Observations
 from crdtkv.client.core.reading import Read
+from crdtkv.client.core.routing import RESUMING_S
 from crdtkv.client.core.subscription import ELSEWHERE_S, RETRY_S, Subscription
 from crdtkv.client.core.writing import Mutation, Write
 from crdtkv.ids import identity_of
@@ -374,3 +376,16 @@ def test_without_a_preferred_data_center_the_one_that_answers_is_home_and_the_on
     described(meeting, "eu-1", "us")
     opened(meeting, "eu")
     assert meeting.names == ["eu"], "the one of the first address"
+
+
+@pytest.mark.parametrize(("back_after_s", "expected"), [(0.3, "eu"), (RESUMING_S + 1, "us")])
+def test_a_client_that_was_paused_gives_its_data_center_time_to_link_again(back_after_s, expected):
+    stage = two()
+    stage.step(Resumed())
+    for node in ("eu-1", "eu-2", "eu-3"):
+        stage.down(node)
+    stage.begin(read())
+    stage.advance(back_after_s)
+    stage.up("eu-2")
+    stage.advance(1)
+    assert next(iter(stage.sent))[:2] == expected
