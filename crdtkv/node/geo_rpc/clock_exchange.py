@@ -2,7 +2,8 @@
 
 A witness has read its clocks at some moment between the request and the reply. A delay therefore only makes a reading
 less precise, and never makes a right clock look wrong. Witnesses are the next live nodes of this data center, and nodes
-of other data centers if those are too few to outvote this one.
+of other data centers if those are too few to outvote this one. Nodes on one host have one clock, so each failure domain
+has at most one witness, and this node's own has none.
 """
 
 import math
@@ -11,6 +12,8 @@ from typing import Final
 from crdtkv.node.geo_rpc.bus_link import AllNodes, BusLink
 from crdtkv.node.kernel.agreed_time import Reading, offset_of
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
+from crdtkv.ring.failure_domains import domains_of
+from crdtkv.ring.topology import RingNode
 from crdtkv.wire.node_messages import ClockReply, ClockRequest
 
 WITNESSES: Final = 4
@@ -20,6 +23,8 @@ READING_PERIODS: Final = 3
 #: The pause while a node waits for a witness.
 PENDING_PAUSE_S: Final = 0.2
 ROUND_TRIP_MAX_MS: Final = 1000
+#: After so many unanswered requests, a witness in another data center is replaced.
+SILENT_AFTER: Final = 3
 #: The year 4199; timestamps have no room for much more.
 _CLOCK_MAX_MS: Final = 1 << 46
 
@@ -35,6 +40,8 @@ class ClockExchange(Scheduled):
         self._nodes = nodes
         self._period_s = GOSSIP_ROUNDS * gossip_interval_s
         self._asked_s = -math.inf
+        self._asked: list[str] = []
+        self._unanswered: dict[str, int] = {}
         self._jumps = 0
         self._is_overruled = False
         self._time.has_witnesses = self._has_witnesses
@@ -55,9 +62,10 @@ class ClockExchange(Scheduled):
             return
         time.has_witnesses = self._has_witnesses
         self._asked_s, self._jumps = now_s, time.jumps
-        witnesses = self._witnesses() if time.has_witnesses else []
+        witnesses = self._asked = self._witnesses() if time.has_witnesses else []
         time.keep(witnesses, now_s - READING_PERIODS * self._period_s)
         for node in witnesses:
+            self._unanswered[node] = self._unanswered.get(node, 0) + 1
             self._send(node, ClockRequest(int(now_s * 1000)))
         self._report()
 
@@ -67,6 +75,9 @@ class ClockExchange(Scheduled):
         if isinstance(message, ClockRequest):
             agreed_ms = self._step.wall_ms + time.correction_ms
             self._send(node, ClockReply(message.sent_ms, self._step.wall_ms, agreed_ms, time.is_confirmed))
+            return
+        self._unanswered.pop(node, None)
+        if node not in self._asked:  # another node of its host may be the witness by now
             return
         spread_ms = int(now.monotonic_s * 1000) - message.sent_ms
         if 0 <= spread_ms <= ROUND_TRIP_MAX_MS and max(message.wall_ms, message.agreed_ms) < _CLOCK_MAX_MS:
@@ -84,13 +95,20 @@ class ClockExchange(Scheduled):
 
     def _witnesses(self) -> list[str]:
         cluster = self._cluster
-        near = sorted(cluster.alive)
+        nodes, near = cluster.ring.topology.nodes, sorted(cluster.alive)
+        hosts = {node.host for node in nodes} | {node.host for peer in cluster.peers.values() for node in peer.nodes}
         near = [name for name in near if name > cluster.node] + [name for name in near if name < cluster.node]
-        if len(near) >= 2 or not self._bus.is_up:
-            return near[:WITNESSES]
-        unreached = self._bus.unreached
-        far = sorted([name for name, datacenter in cluster.peer_of.items() if datacenter not in unreached])
-        return [*near, *far][:WITNESSES]
+        witnesses = _one_of_each([cluster.node, *near], domains_of(nodes, len(hosts) > 1))[1:]
+        if len(witnesses) >= 2 or not self._bus.is_up:
+            return witnesses[:WITNESSES]
+        for datacenter in sorted(set(cluster.peers).difference(self._bus.unreached)):
+            configured = [RingNode(one.name, one.host, one.port, "", 1.0) for one in cluster.peers[datacenter].nodes]
+            topology = cluster.peer_topologies.get(datacenter)
+            domains = domains_of(configured if topology is None else topology.nodes, len(hosts) > 1)
+            # Nothing says which nodes there are alive, so those that stay silent make way for others.
+            far = sorted(self._bus.nodes_of(datacenter), key=lambda name: self._unanswered.get(name, 0) // SILENT_AFTER)
+            witnesses += _one_of_each(far, domains)
+        return witnesses[:WITNESSES]
 
     def _send(self, node: str, message: ClockRequest | ClockReply) -> None:
         if self._bus.is_elsewhere(node):
@@ -111,3 +129,11 @@ class ClockExchange(Scheduled):
             )
         else:
             self._step.effects.notes.append("the wall clock is followed again")
+
+
+def _one_of_each(names: list[str], domains: dict[str, str]) -> list[str]:
+    """Return the first of these nodes in each failure domain."""
+    firsts: dict[str, str] = {}
+    for name in names:
+        firsts.setdefault(domains.get(name, name), name)
+    return [*firsts.values()]

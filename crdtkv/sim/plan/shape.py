@@ -17,6 +17,7 @@ class Shape:
     `buffer_bytes` is the size of each buffer and queue that a memory budget limits (0: there is no budget).
     The `users` of a mixed run share one more bucket, whose conditional writes the first data center may decide. Its
     `bucket_grace_s` (0: none) shrinks with a short `gc_grace_s`, which stands for the least that is allowed.
+    The first `nodes_on_one_host` of a data center share a zone, and their clocks go wrong together.
     """
 
     datacenters: int = 2
@@ -49,6 +50,7 @@ class Shape:
     buffer_bytes: int = 0
     stream_delay_s: float = 0.02
     erase_within_s: float = 0.0
+    nodes_on_one_host: int = 1
 
     @property
     def replicas(self) -> int:

@@ -27,11 +27,13 @@ _ERRORS_S = (2.0, 4.0, 10.0, 7200.0, 7200.0, 1e9)
 def shaped(on: Collection[str], random: Random, shape: Shape) -> Shape:
     """Return a small cluster with users of the shared bucket."""
     datacenters, nodes = random.choice(_SEVERAL if GEO.intersection(on) or random.random() < 0.3 else _ONE)
+    shares_host = "wrong clock" in on and (datacenters, nodes) == (1, 4)
     is_tight = "memory" in on
     return replace(
         shape,
         datacenters=datacenters,
-        nodes=nodes,
+        nodes=5 if shares_host else nodes,
+        nodes_on_one_host=3 if shares_host else 1,
         replication_factor=random.choice((2, 3, 3, 3)),
         partitions=random.choice((1, 2, 8)),
         clients=1,
@@ -71,7 +73,8 @@ def incidents(
     datacenter = random.choice(datacenters)
     sick, *neighbors = (f"{datacenter}-{number}" for number in random.sample(range(1, shape.nodes + 1), shape.nodes))
     if "wrong clock" in on:
-        drawn += _wrong_clock(random, sick, seconds)
+        host = [f"{datacenter}-{number}" for number in range(1, shape.nodes_on_one_host + 1)]
+        drawn += _wrong_clock(random, host if sick in host else [sick], seconds)
     if "links" in on and neighbors and {"weather", "collection"}.isdisjoint(on):
         # On a network that is otherwise fast, a message may take two seconds, in which many later calls end.
         drawn.append(Incident(0.0, "slow_link", sick, neighbors[0], seconds, 30.0))
@@ -100,8 +103,10 @@ def _shortages(
             yield Incident(round(random.uniform(0, seconds), 4), STREAM_AGED, random.choice(datacenters))
 
 
-def _wrong_clock(random: Random, node: str, seconds: float) -> Iterable[Incident]:
-    """Let the clock of one node jump, and be corrected, once or twice."""
+def _wrong_clock(random: Random, nodes: list[str], seconds: float) -> Iterable[Incident]:
+    """Let the clock of one host jump, and be corrected, once or twice."""
     for _ in range(random.randint(1, 2)):
         at_s, for_s = round(random.uniform(0, 0.8 * seconds), 4), round(random.uniform(0.05, seconds / 2), 4)
-        yield Incident(at_s, CLOCK_WRONG, node, "", for_s, random.choice((1, 1, -1)) * random.choice(_ERRORS_S))
+        error_s = random.choice((1, 1, -1)) * random.choice(_ERRORS_S)
+        for node in nodes:
+            yield Incident(at_s, CLOCK_WRONG, node, "", for_s, error_s)

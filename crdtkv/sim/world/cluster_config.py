@@ -63,7 +63,7 @@ def config_of(shape: Shape, datacenters: tuple[str, ...], bucket: str = "") -> C
                     "nats": {"url": f"nats://{dc}"},
                     "replication_factor": shape.replication_factor,
                     "nodes": [
-                        {"name": f"{dc}-{n}", "port": 1, "http_port": 1, "zone": f"z{n}"}
+                        {"name": f"{dc}-{n}", "port": 1, "http_port": 1, "zone": f"z{max(n, shape.nodes_on_one_host)}"}
                         for n in range(1, shape.nodes + 1)
                     ],
                 }

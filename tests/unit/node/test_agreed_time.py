@@ -178,3 +178,32 @@ def test_a_jump_away_from_a_time_that_was_never_confirmed_is_doubted_until_a_wit
     assert [at(0, off_s), at(STARTING_S, off_s), at(5, 0), at(5 + 2 * STARTING_S, 0)] == [True, False, True, True]
     time.read("eu-2", Reading(WALL_MS, WALL_MS, 1, True, 9.0))
     assert (at(10, 0), time.correction_ms) == (False, 0)
+
+
+def placed(model, field, **hosts):
+    """Return a configuration whose nodes have these zones or addresses, one letter for each."""
+    described = model.model_dump(mode="json", exclude={"collection"})
+    for datacenter, letters in hosts.items():
+        for node, letter in zip(described["datacenters"][datacenter]["nodes"], letters, strict=True):
+            node[field] = letter
+    return type(model).model_validate(described)
+
+
+@either_way
+@pytest.mark.parametrize("field", ["zone", "host"])
+@pytest.mark.parametrize("hosts", ["aaabc", "aaab"])
+def test_the_nodes_of_one_host_have_one_vote(hosts, field, off_s):
+    cluster = Cluster(placed(config(len(hosts), gossip={"interval_s": 0.5}), field, eu=hosts))
+    cluster.jump(off_s, "eu-1", "eu-2", "eu-3")
+    cluster.run(5)
+    assert max(abs(error_ms(cluster, name)) for name in cluster.names) <= TOLERANCE_MS
+
+
+def test_a_data_center_on_one_host_finds_a_live_witness_on_another():
+    world = World(model=placed(config(3, ("eu", "us"), gossip={"interval_s": 0.5}), "host", eu="aaa", us="bbb"))
+    time = world.cores["eu-1"].parts.kernel.step.time
+    assert not time.is_confirmed
+    world.crash("us-1")
+    world.step("eu-1", DatacenterReached("us", True))
+    world.settle(10)
+    assert time.is_confirmed
