@@ -69,6 +69,8 @@ class Features:
         self.timed_cursors = version >= 5
         #: Nodes say which actors of a key were forgotten with its tombstone (`node.read.forgotten`).
         self.forgotten_actors = version >= 5
+        #: Writes that are forwarded to another data center can be tentative (`node.geo_rpc.ring_labels`).
+        self.ring_labels = version >= 5
 
 
 @lru_cache(maxsize=16)

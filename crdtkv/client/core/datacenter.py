@@ -70,8 +70,15 @@ class DatacenterView:
         self._ring_version = details.ring_version
         generations = {name.encode(): int(one["generation"]) for name, one in described.items()}
         self._generations = generations if generations and self.features.generations else None
-        #: By the beginning of an identity and a level: whether such writes can be tentative.
-        self._tentative: dict[tuple[bytes, str], bool] = {}
+        self._forwarded = {name.encode(): ring for name, ring in (details.forwarded or {}).items()}
+        #: The buckets in other data centers whose ring labels the node did not know yet.
+        self.unlabeled = frozenset(
+            name.encode()
+            for name, placement in self.placements.items()
+            if self.features.ring_labels and not placement.includes(self.name) and name.encode() not in self._forwarded
+        )
+        #: By the beginning of an identity and a level: the result of `tentative_under`, -1 for None.
+        self._tentative: dict[tuple[bytes, str], int] = {}
 
     @property
     def features(self) -> Features:
@@ -79,18 +86,17 @@ class DatacenterView:
         return features_of(self.cluster_version)
 
     def tentative_under(self, identity: bytes, level: ConsistencyLevel, level_text: str) -> int | None:
-        """Return the ring version under which a write can be tentative; None if it cannot be."""
+        """Return the ring version or label under which a write can be tentative; None if it cannot be."""
         kind = identity[: identity.find(b"\0", identity.find(b"\0") + 1) + 1]
-        can = self._tentative.get((kind, level_text))
-        if can is None:
-            can = (
-                self.features.tentative_writes
-                and parse_identity(identity).type_tag not in EXCLUSIVE
-                and level.allows_tentative(self.factor_here([kind]))
-            )
+        ring = self._tentative.get((kind, level_text))
+        if ring is None:
+            ring, factor = self._forwarded.get(kind.partition(b"\0")[0], [self._ring_version, self.factor_here([kind])])
+            is_exclusive = parse_identity(identity).type_tag in EXCLUSIVE
+            if is_exclusive or not self.features.tentative_writes or not level.allows_tentative(factor):
+                ring = -1
             if len(self._tentative) < _KINDS_MAX:
-                self._tentative[kind, level_text] = can
-        return self._ring_version if can else None
+                self._tentative[kind, level_text] = ring
+        return None if ring < 0 else ring
 
     def generation_of(self, prefix: bytes) -> int | None:
         """Return the generation for requests to name; None if nodes cannot check it, or the bucket has only one."""

@@ -44,10 +44,12 @@ from crdtkv.ids import parse_identity
 from crdtkv.quorum.level import ConsistencyLevel
 from crdtkv.safety_windows import BEGIN_WITHIN_S, RETRY_WITHIN_S
 from crdtkv.wire.client_messages import MutateReply, MutateRequest
-from crdtkv.wire.compat.attempts import attempt_id
+from crdtkv.wire.compat.attempts import FIRST_LABEL, attempt_id
 
 #: The `begin_by_ms` of an attempt that must not begin the operation: it has passed on every node.
 _ONLY_SEARCHED = 1
+#: How often the topology is requested while a ring label is missing or out of date.
+RELABEL_S = 2.0
 
 
 class Mutation(NamedTuple):
@@ -157,7 +159,21 @@ class Write(OperationCall):
         # Each retry fences the one before, so on slow disks none would end unless they get more and more time.
         patience_s = BEGIN_WITHIN_S if ring_version is None else BEGIN_WITHIN_S * self._unknown_attempts
         is_limited = ring_version is not None and self.timeout_s >= LIMITED_FROM_S
+        if self._is_labeled:  # the node is silent for a round trip to another data center
+            patience_s += BEGIN_WITHIN_S
         link.ask(tuple.__new__(MutateRequest, fields), self, left_s + GRACE_S, patience_s, is_limited)
+        if ring_version is None and self.view is not None and self.identity.partition(b"\0")[0] in self.view.unlabeled:
+            self._request_labels()
+
+    @property
+    def _is_labeled(self) -> bool:
+        """Whether the last attempt was tentative in another data center."""
+        return self._ring_version is not None and self._ring_version >= FIRST_LABEL
+
+    def _request_labels(self) -> None:
+        """Request the topology: no epoch announces a change in another data center."""
+        if self.view is not None and self._link.is_open and self.parts.step.now >= self.view.refreshed_at + RELABEL_S:
+            self.parts.routing.refresh(self.view, self._link)
 
     def _tentative_under(self, level: str) -> int | None:
         """Return the ring version under which the next attempt is tentative, None if it is not."""
@@ -184,6 +200,8 @@ class Write(OperationCall):
             return
         if isinstance(error, StaleReplica):
             self._may_be_tentative = False  # the node may use another ring
+            if self._is_labeled:
+                self._request_labels()
             self._ask_about_context()
         is_unknown = leaves_unknown(error)
         if is_unknown and self._may_begin:

@@ -9,6 +9,7 @@ from crdtkv.errors import CrdtkvError, InvalidRequest
 from crdtkv.node.admin import bucket_status
 from crdtkv.node.assembly import Parts
 from crdtkv.node.geo_rpc.bus_link import AllNodes
+from crdtkv.node.geo_rpc.ring_labels import forwarded_rings
 from crdtkv.node.kernel.calls import Call
 from crdtkv.node.kernel.events import (
     Peer,
@@ -204,7 +205,8 @@ class OperatorRequests:
             for name, described in cluster.peers.items()
         }
         buckets = bucket_status.bucket_descriptions(self._parts)
-        details = Details(addresses, buckets, cluster.ring_version, cluster.ring.topology.cluster_version)
+        forwarded = forwarded_rings(cluster, self._parts.bus.unreached)
+        details = Details(addresses, buckets, cluster.ring_version, cluster.ring.topology.cluster_version, forwarded)
         reply = TopologyReply(
             request.id,
             # Addresses of NATS servers may contain passwords, and are not for clients.

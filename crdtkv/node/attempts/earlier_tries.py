@@ -209,7 +209,8 @@ class EarlierTries:
             StaleReplica: it cannot; the client then asks for an ordinary write.
             Overloaded: a later attempt has fenced it.
         """
-        if not is_allowed or key.type_tag in EXCLUSIVE or attempt.ring_version != self._cluster.ring_version:
+        is_this_ring = attempt.ring_version in (self._cluster.ring_version, self._cluster.ring_label)
+        if not is_allowed or key.type_tag in EXCLUSIVE or not is_this_ring:
             raise StaleReplica("the client and the node use different rings: retry")
         self.check_unfenced(attempt)
 

@@ -13,7 +13,7 @@ A read is sent again if there is no answer. An operation is not, because it may 
 retries one, the next coordinator has to ask the nodes that may have done that (`MutateRequest.tried`). Those are the
 nodes that this one has sent it to; or any node there, if another node of this data center has forwarded it.
 If the bucket has just moved away, they include the nodes tried here. Those cannot be asked from there, so the outcome
-stays unknown.
+stays unknown. A tentative write (`ring_labels`) can do without one of them, so it is given up early, for its retry.
 
 A conditional write goes to one data center only, even from one that holds the bucket (`forward_to`). It is given up
 when the node there falls silent, and its client retries it.
@@ -24,7 +24,7 @@ from functools import partial
 from typing import NamedTuple
 
 from crdtkv.crdt.registry import REPEATABLE
-from crdtkv.errors import CrdtkvError, InvalidRequest, Overloaded, ReadTimeout, Unavailable, WriteTimeout
+from crdtkv.errors import CrdtkvError, InvalidRequest, Overloaded, ReadTimeout, StaleReplica, Unavailable, WriteTimeout
 from crdtkv.node.attempts.forwarding import Forwardable, begin_by_at, to_clock_of
 from crdtkv.node.attempts.operations import HandedOn, Operations
 from crdtkv.node.geo_rpc.bus_link import BusLink
@@ -34,12 +34,13 @@ from crdtkv.node.kernel.requester import Requester
 from crdtkv.ring.shards import Layout
 from crdtkv.safety_windows import MOVED_LATELY_S
 from crdtkv.wire.client_messages import MutateRequest, WaitRequest
+from crdtkv.wire.compat.attempts import FIRST_LABEL, Attempt
 from crdtkv.wire.conditional_messages import ConditionalRequest, is_withdrawal
 from crdtkv.wire.datacenter_messages import Probe, Probed
 from crdtkv.wire.messages import Message
 from crdtkv.wire.table import weight_of
 
-#: How long to wait for an answer before a read is sent again.
+#: How long to wait for an answer before a read is sent again, or the first attempt at a tentative write is given up.
 ATTEMPT_S = 1.0
 #: The pause between probes; after how long they go to all data centers, not only to the first one; and how long to
 #: search a node for an operation, whose client then tries another node here.
@@ -99,7 +100,12 @@ class RemoteForwarding(Call):
             InvalidRequest: it must not be forwarded.
             Unavailable: no data center that holds the shard can be reached.
             Overloaded: too many wait for other data centers.
+            StaleReplica: it is a tentative write for the replicas of this data center.
         """
+        if isinstance(request, MutateRequest):
+            attempt = Attempt(request.operation_id)
+            if attempt.number and (attempt.ring_version < FIRST_LABEL or isinstance(requester.peer, str)):
+                raise StaleReplica("the bucket has moved to another data center: retry")
         holders, bucket = self._cluster.holders(shard), identity.partition(b"\0")[0].decode()
         is_refused, servers = self._cluster.buckets[bucket].elsewhere == "refuse", self._cluster.servers(shard)
         if servers is not None:  # the bucket is moving, and the sender may not know how far
@@ -201,7 +207,7 @@ class RemoteForwarding(Call):
         if isinstance(request, MutateRequest):
             request = to_clock_of(request, self._cluster.clocks_ahead_s.get(node, 0.0))
             if request.operation_id:
-                self._operations.note_handed_on(request.operation_id, node)
+                self._operations.note_handed_on(Attempt(request.operation_id).operation_id, node)
         elif isinstance(request, ConditionalRequest):
             ahead_s = self._cluster.clocks_ahead_s.get(node, 0.0)
             request = request._replace(begin_by_ms=begin_by_at(request.begin_by_ms, ahead_s))
@@ -248,7 +254,7 @@ class RemoteForwarding(Call):
         if request.operation in REPEATABLE.get(type_tag, ()):
             return request._replace(tried=None)
         if request.tried == [self._cluster.node]:
-            known = self._operations.find(request.operation_id)
+            known = self._operations.find(Attempt(request.operation_id).operation_id)
             return request._replace(tried=[*known.nodes] if isinstance(known, HandedOn) else [])
         return request._replace(tried=[node for datacenter in holders for node in self._bus.nodes_of(datacenter)])
 
@@ -304,6 +310,8 @@ class _RemoteForward(Call):
             self.set_timer(now_s + SILENT_S * self._request.attempt, "silence")
         elif not isinstance(self._request, MutateRequest):
             self.set_timer(now_s + ATTEMPT_S, "again")
+        elif number := Attempt(self._request.operation_id).number:
+            self.set_timer(min(self._deadline_s, now_s + ATTEMPT_S * number), "attempt")
 
     def answered(self, replica: str, message: Message) -> None:
         """Pass on the answer."""

@@ -22,6 +22,7 @@ from crdtkv.ring.peers import peers_of
 from crdtkv.ring.shards import EVERYWHERE, Layout, Placement, Shards, is_undeclared
 from crdtkv.ring.token import bucket_in
 from crdtkv.ring.topology import FILLING, PeerDatacenter, PeerNode, Topology
+from crdtkv.wire.compat.attempts import ring_label
 
 
 class Replicas(NamedTuple):
@@ -191,6 +192,7 @@ class ShardMap:
         self._next_ring = ring_after(ring.topology)
         #: The step of the ring's changes, and whether one is under way (`ring.changes`).
         self.ring_version = ring.topology.ring_version
+        self.ring_label = ring_label(self.datacenter, self.ring_version)
         self.is_changing = bool(ring.topology.phase)
         self.features = ring.topology.features
         mine = ring.topology.node(self.node)

@@ -179,7 +179,7 @@ class MutationFlow:
                 f"a bcounter does not support {level}, because fallback replicas have no rights: use ONE"
             )
         attempt = Attempt(request.operation_id)
-        if attempt.number:
+        if attempt.number and (quorum is not None or self._cluster.takes_requests(key.shard)):
             is_allowed = quorum.allows_tentative if quorum else self._cluster.allows_tentative(key.shard, level)
             self._earlier_tries.check_tentative(attempt, key, is_allowed)
         if quorum is None:

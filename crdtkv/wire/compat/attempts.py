@@ -1,18 +1,22 @@
 """The byte strings that identify an attempt at a tentative write (`node.write.offers`).
 
 An *attempt id* takes the place of the operation id in a request. It is the operation id, the number of the attempt, and
-the ring version under which this and all earlier attempts are made.
+the ring version under which this and all earlier attempts are made. For a write that is forwarded to another data
+center, a *ring label* takes the place of the version: it names that data center and the version of its ring.
 
 An *offer* takes the place of the operation record in a replica write. It is the record, a NUL, the number of the
 attempt, and the counter of the unaccepted write on which this one builds, or 0.
 """
 
 from typing import Final
+from zlib import crc32
 
 OPERATION_ID_BYTES: Final = 16
 ATTEMPT_ID_BYTES: Final = 24
 #: A record is an operation id, a timestamp and a counter, then the name of an actor, which has no NUL.
 _ACTOR_AT: Final = 32
+#: Ring versions stay below this, and ring labels do not.
+FIRST_LABEL: Final = 1 << 31
 
 
 class Attempt:
@@ -47,6 +51,11 @@ class Offered:
 def attempt_id(operation_id: bytes, attempt: int, ring_version: int) -> bytes:
     """Return the id of an attempt."""
     return operation_id + (attempt << 32 | ring_version).to_bytes(8, "big")
+
+
+def ring_label(datacenter: str, ring_version: int) -> int:
+    """Return the label of a ring."""
+    return FIRST_LABEL + (crc32(datacenter.encode()) + ring_version) % FIRST_LABEL
 
 
 def offer_in(field: bytes) -> Offered | None:

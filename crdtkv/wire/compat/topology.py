@@ -1,7 +1,7 @@
 """`TopologyReply.elsewhere`, the one place in that message where 0.2.0 clients skip what they do not know.
 
 It is `[[datacenter, [[host, port]…]]…]`, followed by `["buckets", JSON]`, `["ring_version", number]` and
-`["cluster_version", number]`.
+`["cluster_version", number]`. From cluster version 5, `["forwarded", JSON]` may precede the versions.
 """
 
 import json
@@ -13,35 +13,41 @@ from crdtkv.wire.client_messages import TopologyReply
 class Details(NamedTuple):
     """The `addresses` of nodes of the other data centers, the descriptions of the `buckets` by name, and two versions.
 
-    An older node sends no buckets (None) and no versions (0).
+    An older node sends no buckets (None) and no versions (0). For each bucket whose writes are `forwarded`, it has the
+    ring label (`attempts`) and the replication factor of the data center that gets them.
     """
 
     addresses: dict[str, list[tuple[str, int]]]
     buckets: dict[str, Any] | None
     ring_version: int
     cluster_version: int
+    forwarded: dict[str, list[int]] | None = None
 
     def to_wire(self) -> list[object]:
         """Return the field."""
         items: list[object] = [[name, [[*one] for one in addresses]] for name, addresses in self.addresses.items()]
         if self.buckets is not None:
             items.append(["buckets", json.dumps(self.buckets).encode()])
+        if self.forwarded:
+            items.append(["forwarded", json.dumps(self.forwarded).encode()])
         return [*items, ["ring_version", self.ring_version], ["cluster_version", self.cluster_version]]
 
 
 def details_in(reply: TopologyReply) -> Details:
     """Return the details that a node has sent, without malformed ones."""
     addresses: dict[str, list[tuple[str, int]]] = {}
-    buckets, versions = None, {}
+    buckets, forwarded, versions = None, None, {}
     for item in reply.elsewhere or ():
         match item:
             case ["buckets", bytes() as document]:
                 buckets = dict(json.loads(document))
+            case ["forwarded", bytes() as document]:
+                forwarded = dict(json.loads(document))
             case [str() as name, int() as version]:
                 versions[name] = version
             case [str() as name, list() as listed]:
                 addresses[name] = [(one[0], one[1]) for one in listed if _is_address(one)]
-    return Details(addresses, buckets, versions.get("ring_version", 0), versions.get("cluster_version", 0))
+    return Details(addresses, buckets, versions.get("ring_version", 0), versions.get("cluster_version", 0), forwarded)
 
 
 def _is_address(item: object) -> bool:
