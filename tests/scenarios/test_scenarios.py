@@ -96,7 +96,8 @@ class Stage(ScriptedHost):
         for one in self.cores:
             for other in self.cores:
                 if one != other and one[:2] == other[:2]:
-                    self.step(one, PeerUp(other), Received(other, 1, [MembersReply([]), clocks]))
+                    self.step(one, PeerUp(other), Received(other, 1, [MembersReply([])]))
+                    self.step(one, Received(other, 1, [clocks]))
 
     def do(self, command: str) -> list[str]:
         """Carry out one command; return what it caused."""

@@ -48,7 +48,7 @@ class LinkDown(NamedTuple):
 
 
 class Resumed(NamedTuple):
-    """This process has not run for so long that the nodes may have closed its links."""
+    """The process has not run for so long that the nodes may have closed its links."""
 
 
 class Returned(NamedTuple):

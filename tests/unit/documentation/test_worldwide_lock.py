@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 import crdtkv
-from crdtkv.inprocess.bus import Bus
+from crdtkv.inprocess.bus import MemoryBus
 from crdtkv.testing import Cluster
 from tests.services.code_blocks import blocks_of
 
@@ -20,7 +20,7 @@ async def test_each_job_runs_once_only_at_the_level_of_the_manual(monkeypatch, l
     with Cluster(["eu", "us"], nodes=1, buckets={"jobs": {"conditional_datacenter": "eu"}}) as cluster:
         async with crdtkv.connect(cluster.url("eu")) as eu, crdtkv.connect(cluster.url("us")) as us:
             await eu.bucket("jobs").put_many({f"todo:{n}": n for n in range(5)}, consistency="EACH_QUORUM")
-            monkeypatch.setattr(Bus, "publish", lambda *_: None)
+            monkeypatch.setattr(MemoryBus, "publish", lambda *_: None)
             for kv in (eu, us):
                 await names["work"](kv.bucket("jobs"), done.append)
     assert done == [*range(5)] * times
