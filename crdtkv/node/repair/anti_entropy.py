@@ -71,6 +71,8 @@ class AntiEntropy(Scheduled):
         #: Until when pages of another data center are expected (`geo_replication.filling`).
         self.pages_until_s = NEVER_S
         self._exchange_at = kernel.step.now.monotonic_s + config.interval_s
+        #: Until when sessions that wait for their nodes cause no exchange with others.
+        self._routine_at = 0.0
         self._to_exchange: list[str] = []
         self._is_exchanging = False
         self._began_at = 0.0
@@ -276,6 +278,8 @@ class AntiEntropy(Scheduled):
 
     def _begin_exchange(self, now_s: float) -> None:
         self._exchange_at = now_s + self._idle_s
+        if self._full_comparisons and not self._can_continue_session and now_s < self._routine_at:
+            return
         # While pages of another data center arrive, replicas differ by those that are on their way.
         is_paged = self._cluster.is_being_filled and now_s < self.pages_until_s
         peer = None if is_paged and not self._full_comparisons else self._next_peer()
@@ -313,6 +317,7 @@ class AntiEntropy(Scheduled):
         is_getting_on = findings.is_cut_short or (self._can_continue_session and bool(findings.compared))
         has_room = self._replica.entries.has_disk_space
         self._exchange_at = now_s + (pause_s if is_getting_on and has_room else self._idle_s)
+        self._routine_at = now_s + (0.0 if is_getting_on and has_room else self._config.interval_s)
 
     def _next_peer(self) -> str | None:
         """Return the next node that is alive and shares shards, in turn, those in a session first."""
