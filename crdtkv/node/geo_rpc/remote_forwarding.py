@@ -28,6 +28,7 @@ from crdtkv.errors import CrdtkvError, InvalidRequest, Overloaded, ReadTimeout, 
 from crdtkv.node.attempts.forwarding import Forwardable, begin_by_at, to_clock_of
 from crdtkv.node.attempts.operations import HandedOn, Operations
 from crdtkv.node.geo_rpc.bus_link import BusLink
+from crdtkv.node.geo_rpc.ring_labels import holders_with
 from crdtkv.node.kernel.calls import Call
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.requester import Requester
@@ -147,6 +148,7 @@ class RemoteForwarding(Call):
         if isinstance(request, MutateRequest):
             has_moved = self._has_moved_lately(request.identity.partition(b"\0")[0])
             if request.tried is not None:
+                holders = holders_with(self._cluster, Attempt(request.operation_id).ring_version, holders) or holders
                 retry = self._retried(request, holders)
                 here = request.tried if has_moved else []
                 request = retry if retry.tried is None else retry._replace(tried=[*retry.tried, *here])
@@ -311,7 +313,9 @@ class _RemoteForward(Call):
         elif not isinstance(self._request, MutateRequest):
             self.set_timer(now_s + ATTEMPT_S, "again")
         elif number := Attempt(self._request.operation_id).number:
-            self.set_timer(min(self._deadline_s, now_s + ATTEMPT_S * number), "attempt")
+            patience_s = ATTEMPT_S * number
+            if now_s + 2 * patience_s < self._deadline_s:  # else the retry would have less time than this attempt
+                self.set_timer(now_s + patience_s, "attempt")
 
     def answered(self, replica: str, message: Message) -> None:
         """Pass on the answer."""

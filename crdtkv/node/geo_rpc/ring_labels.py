@@ -27,3 +27,9 @@ def forwarded_rings(cluster: ClusterView, unreached: Collection[str]) -> dict[st
             factor = min(layout.placement.replication_factor or topology.replication_factor, nodes)
             rings[bucket] = [ring_label(topology.datacenter, topology.ring_version), factor]
     return rings
+
+
+def holders_with(cluster: ClusterView, label: int, holders: Collection[str]) -> list[str]:
+    """Return the holder whose ring has a label, if one is known; any other would refuse the retry."""
+    known = cluster.peer_topologies
+    return [name for name in holders if name in known and ring_label(name, known[name].ring_version) == label]
