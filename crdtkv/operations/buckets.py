@@ -65,7 +65,9 @@ def check_can_do_without(config: ClusterConfig, leaving: Collection[str]) -> Non
             )
     deciders = {name: bucket.conditional_datacenter for name, bucket in config.all_buckets.items()}
     if described is not None:
-        deciders = {one.name: one.conditional_datacenter for one in described}
+        deciders = {
+            one.name: one.conditional_datacenter for one in described if one.conditional_datacenter in one.served_by
+        }
     for name, decider in deciders.items():
         if decider in leaving:
             raise InvalidRequest(f"{decider} decides the conditional writes of bucket {name!r}: first {handover(name)}")

@@ -142,7 +142,8 @@ class OldCopy(Scheduled):
 
     def _ask(self) -> None:
         cluster, unreachable = self._cluster, self._nodes.unreachable
-        lost = [node.name for node in cluster.ring.topology.nodes if node.is_lost]
+        topologies = [cluster.ring.topology, *cluster.peer_topologies.values()]
+        lost = [node.name for topology in topologies for node in topology.nodes if node.is_lost]
         silent = [node for node in self._nodes.others if node not in self._heard and node not in lost]
         for node in silent:
             if cluster.peer_of.get(node, node) not in unreachable:
