@@ -141,7 +141,7 @@ class RemoteBus:
                 if topology != told and (topology.cluster, topology.datacenter) == self._expected:
                     told = topology
                     self._put(PeerTopology(topology))
-            await asyncio.sleep(NODES_EVERY_S)
+            await asyncio.sleep(RETRY_S if told is None else NODES_EVERY_S)
 
     def owns(self, handle: int) -> bool:
         """Return whether a message is from this stream."""

@@ -49,7 +49,7 @@ from crdtkv.wire.compat.attempts import FIRST_LABEL, attempt_id
 #: The `begin_by_ms` of an attempt that must not begin the operation: it has passed on every node.
 _ONLY_SEARCHED = 1
 #: How often the topology is requested while a ring label is missing or out of date.
-RELABEL_S = 2.0
+RELABEL_S = 1.0
 
 
 class Mutation(NamedTuple):
