@@ -48,7 +48,8 @@ async def after_a_cut(cluster: LocalCluster, eu: Client, us: Client) -> None:
     for key in ("apart:logged out", "apart:logged in"):
         assert await eu.lww().touch(key, ttl=3600), "the delete is not known here"
     for client in (eu, us):
-        told = await client.put_many(dict.fromkeys(CONTESTED, client.datacenter))
+        # A replica that got a blind put only after the cut would let it replace the other side's older value.
+        told = await client.put_many(dict.fromkeys(CONTESTED, client.datacenter), consistency=LOCAL_ALL)
         assert set(told.values()) == {None}
 
     assert await eu.get("apart:cart") == ["book"]

@@ -6,7 +6,9 @@ from crdtkv.causality.hybrid_clock import UNCERTAINTY_MS
 from crdtkv.encoding import cbor
 from crdtkv.node.kernel.events import Received
 from crdtkv.wire.messages import Message
+from tests.unit.node.changing_datacenters import identity, put
 from tests.unit.node.several_nodes import Cluster, config, is_write
+from tests.unit.node.two_datacenters import NAMES, World
 
 EARLIER, LATER = cbor.encode_value("earlier"), cbor.encode_value("later")
 
@@ -90,3 +92,18 @@ def test_a_put_that_follows_a_timestamp_from_the_future_supersedes_nothing_by_it
     cluster.sent.clear()
     cluster.mutate("put", LATER)
     assert {write.supersede_before for _, write in cluster.writes_sent()} == {0}
+
+
+@pytest.mark.parametrize(("is_late", "versions"), [(False, 2), (True, 1)])
+def test_a_put_that_reaches_a_replica_only_after_a_cut_replaces_the_older_one_of_the_other_side(is_late, versions):
+    world, late = World(repair={"interval_s": 1}, geo={"compare_interval_s": 1}), []
+    world.is_cut = True
+    put(world, "eu-1", "k")
+    world.settle(1)
+    world.loses = lambda _, to, message: is_late and to == "us-3" and is_write(message) and not late.append(message)
+    put(world, "us-1", "k")
+    world.loses, world.is_cut = lambda *_: False, False
+    world.flow()
+    world.step("us-3", Received("us-1", world.cores["us-1"].topology.epoch, late))
+    world.settle(10)
+    assert {len([*world.stored(name, identity("k")).state.dots()]) for name in NAMES} == {versions}
