@@ -24,12 +24,13 @@ from crdtkv.client.client import Client
 from crdtkv.config.model import CollectionConfig
 from crdtkv.local.cluster import LocalCluster
 from endurance.impatient_node import GRACE_S
-from endurance.samples import resident_mib
+from endurance.samples import MIB, resident_mib
 from endurance.service import peak_rate, tombstones_in
 from endurance.soak import DELAY_S, SoakCluster
 
 #: Gives up if no tombstone goes for this long.
 PATIENCE_S = 20 * GRACE_S
+CACHES = ("storage_memtable_bytes", "storage_block_cache_bytes")
 
 
 @contextlib.asynccontextmanager
@@ -40,23 +41,28 @@ async def clients_of(cluster: LocalCluster) -> AsyncIterator[list[Client]]:
         yield [await stack.enter_async_context(connection) for connection in connections]
 
 
-async def collect(cluster: LocalCluster, clients: list[Client]) -> tuple[float, float, float]:
-    """Wait until no tombstone is left; return the seconds of collection, and a node's CPU seconds and peak MiB."""
+async def collect(cluster: LocalCluster, clients: list[Client]) -> tuple[float, float, float, float]:
+    """Wait until no tombstone is left.
+
+    Return the seconds of collection, and a node's CPU seconds, peak MiB, and peak MiB of RocksDB's bounded caches.
+    """
     pids = [node.pid for node in cluster.nodes.values()]
     backlog = left = await tombstones_in(clients)
     began_s = moved_s = time.monotonic()
-    cpu_s = peak_mib = 0.0
+    cpu_s = peak_mib = cached_mib = 0.0
     while left:
         if left == backlog:
             began_s, cpu_s = time.monotonic(), cpu.of_processes(pids)
         await asyncio.sleep(0.5)
-        before, left = left, await tombstones_in(clients)
+        statuses = [status for kv in clients for status in (await kv.status(timeout=30)).values()]
+        before, left = left, sum(status["tombstones"]["rows"] for status in statuses)
+        cached_mib = max(cached_mib, *[sum(status["figures"][name] for name in CACHES) / MIB for status in statuses])
         peak_mib = max(peak_mib, *map(resident_mib, pids))
         if left < before:
             moved_s = time.monotonic()
         elif time.monotonic() > moved_s + PATIENCE_S:
             sys.exit(f"{left:,} of {backlog:,} tombstones stay")
-    return time.monotonic() - began_s, (cpu.of_processes(pids) - cpu_s) / len(pids), peak_mib
+    return time.monotonic() - began_s, (cpu.of_processes(pids) - cpu_s) / len(pids), peak_mib, cached_mib
 
 
 async def measure(directory: Path, keys: int, nodes: int) -> bool:
@@ -68,10 +74,10 @@ async def measure(directory: Path, keys: int, nodes: int) -> bool:
         await asyncio.sleep(GRACE_S)
     cluster = SoakCluster(config, directory, cuttable=True, delay_s=DELAY_S)
     async with clients_of(cluster) as kvs:
-        seconds, cpu_s, peak_mib = await collect(cluster, kvs)
+        seconds, cpu_s, peak_mib, cached_mib = await collect(cluster, kvs)
     rate = keys / seconds
-    figures = f"{puts:,.0f} | {rate:,.0f} | {rate / puts:.1f} | {1e6 * cpu_s / keys:.0f} | {peak_mib:.0f}"
-    print(f"| {2 * nodes} | {keys:,} | {figures} |", flush=True)
+    figures = f"{puts:,.0f} | {rate:,.0f} | {rate / puts:.2f} | {1e6 * cpu_s / keys:.0f} | {peak_mib:.0f}"
+    print(f"| {2 * nodes} | {keys:,} | {figures} | {cached_mib:.0f} |", flush=True)
     return rate >= puts
 
 
@@ -82,8 +88,8 @@ def main() -> None:
     arguments = parser.parse_args()
     if min(arguments.keys) <= 0 or arguments.nodes < 3:
         parser.error("--keys must be positive, and --nodes at least 3")
-    print("| Nodes | Backlog | Puts/s | Collected/s | Ratio | CPU of a node per key, µs | Peak of a node, MiB |")
-    print("|--:|--:|--:|--:|--:|--:|--:|")
+    print("| Nodes | Backlog | Puts/s | Collected/s | Ratio | CPU of a node per key, µs | Peak, MiB | RocksDB, MiB |")
+    print("|--:" * 8 + "|")
     keeps_pace = []
     for keys in arguments.keys:
         with tempfile.TemporaryDirectory(prefix="crdtkv-collection-") as directory:
