@@ -432,3 +432,16 @@ def test_collection_goes_on_beside_full_disks_and_the_hints_that_they_refuse(clu
         cluster.try_to_mutate("put", b"lamps", key=key, at=cluster.homes[1], level="SLOPPY_QUORUM")
         cluster.run(1)
     assert cluster.holders() == []
+
+
+@pytest.mark.long
+def test_twice_the_nodes_share_the_work_of_a_backlog():
+    def most_rows_sent_to_a_node(nodes):
+        cluster = Cluster(config(nodes, partitions=64))
+        for key in numbered(300):
+            cluster.mutate("delete", key=key)
+        cluster.run(4 * GRACE_S)
+        assert cluster.counted("tombstones_collected") == 3 * 300
+        return max(sum(len(batch.rows) for to, batch in batches(cluster) if to == name) for name in cluster.names)
+
+    assert most_rows_sent_to_a_node(6) < 0.7 * most_rows_sent_to_a_node(3)
