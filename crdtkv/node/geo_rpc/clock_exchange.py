@@ -43,6 +43,7 @@ class ClockExchange(Scheduled):
         self._asked: list[str] = []
         self._unanswered: dict[str, int] = {}
         self._jumps = 0
+        self._epoch = kernel.cluster.epoch
         self._is_overruled = False
         self._time.has_witnesses = self._has_witnesses
 
@@ -55,8 +56,12 @@ class ClockExchange(Scheduled):
         return max(0.0, self._asked_s + PENDING_PAUSE_S) if self._time.is_pending else None
 
     def run_due(self) -> None:
-        """Ask the witnesses, if it is time or the wall clock has jumped."""
+        """Ask the witnesses, if it is time, the wall clock has jumped, or the node has got its first ones."""
         now_s, time = self._step.now.monotonic_s, self._time
+        if not time.has_witnesses and self._epoch != self._cluster.epoch:
+            self._epoch = self._cluster.epoch
+            if self._has_witnesses:
+                self.linked()
         pause_s = PENDING_PAUSE_S if time.is_pending else self._period_s
         if now_s < self._asked_s + pause_s and time.jumps == self._jumps:
             return

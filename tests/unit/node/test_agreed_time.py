@@ -6,7 +6,9 @@ from crdtkv.causality.hybrid_clock import wall_ms_of
 from crdtkv.ids import identity_of
 from crdtkv.node.geo_rpc.clock_exchange import ROUND_TRIP_MAX_MS
 from crdtkv.node.kernel.agreed_time import JUMP_LASTS_S, STARTING_S, TOLERANCE_MS, AgreedTime, Reading
-from crdtkv.node.kernel.events import DatacenterReached, Now, Received
+from crdtkv.node.kernel.events import DatacenterReached, Now, Received, TopologyChanged
+from crdtkv.ring.peers import with_peer
+from crdtkv.ring.topology import PeerDatacenter, PeerNode
 from crdtkv.sim.world.shown import plain, values_of
 from crdtkv.wire.client_messages import MutateReply
 from crdtkv.wire.node_messages import ClockReply, ClockRequest
@@ -207,3 +209,13 @@ def test_a_data_center_on_one_host_finds_a_live_witness_on_another():
     world.step("eu-1", DatacenterReached("us", True))
     world.settle(10)
     assert time.is_confirmed
+
+
+def test_a_sole_node_in_doubt_waits_for_a_witness_as_soon_as_it_has_one():
+    cluster = Cluster(config(1))
+    cluster.jump(-HOUR_S)
+    time = cluster.cores["eu-1"].parts.kernel.step.time
+    assert not time.is_pending
+    added = with_peer(cluster.topology, PeerDatacenter("us", "nats://us", (PeerNode("us-1", "us-1", 1),)))
+    cluster.handle("eu-1", TopologyChanged(added))
+    assert time.is_pending
