@@ -62,7 +62,7 @@ class Unavailable(_LevelError):
         super().__init__(required, alive, missing)
         self.required = required
         self.alive = alive
-        # It travels as bytes among the data centers, where clients of earlier releases skip it.
+        # On the wire, the reason is a bytes item in the list `missing`; clients of earlier releases skip it.
         reasons = [item for item in missing if isinstance(item, bytes) and item]
         self.reason = reasons[0].decode(errors="replace") if reasons else ""
         if reasons:

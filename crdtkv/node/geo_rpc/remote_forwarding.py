@@ -13,7 +13,9 @@ A read is sent again if there is no answer. An operation is not, because it may 
 retries one, the next coordinator has to ask the nodes that may have done that (`MutateRequest.tried`). Those are the
 nodes that this one has sent it to; or any node there, if another node of this data center has forwarded it.
 If the bucket has just moved away, they include the nodes tried here. Those cannot be asked from there, so the outcome
-stays unknown. A tentative write (`ring_labels`) can do without one of them, so it is given up early, for its retry.
+stays unknown.
+
+The retry of a tentative write (`ring_labels`) tolerates one silent node, so an unanswered attempt is given up early.
 
 A conditional write goes to one data center only, even from one that holds the bucket (`forward_to`). It is given up
 when the node there falls silent, and its client retries it.

@@ -13,8 +13,8 @@ from crdtkv.wire.client_messages import TopologyReply
 class Details(NamedTuple):
     """The `addresses` of nodes of the other data centers, the descriptions of the `buckets` by name, and two versions.
 
-    An older node sends no buckets (None) and no versions (0). For each bucket whose writes are `forwarded`, it has the
-    ring label (`attempts`) and the replication factor of the data center that gets them.
+    `forwarded` has, by bucket, the ring label (`attempts`) and the replication factor of the data center that gets its
+    writes. An older node sends neither that nor buckets (None), and no versions (0).
     """
 
     addresses: dict[str, list[tuple[str, int]]]
