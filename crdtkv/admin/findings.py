@@ -9,6 +9,7 @@ from typing import Any, NamedTuple, TypeVar
 
 from crdtkv.admin.backlog_findings import behind, filling_disks, uncollected
 from crdtkv.admin.bucket_findings import disagreements
+from crdtkv.node.kernel.standing import JOINING, PROVISIONAL
 
 K = TypeVar("K")
 #: The status of each node by data center, None for a node that does not answer.
@@ -196,8 +197,17 @@ def _slow_disks(statuses: Statuses) -> Iterator[str]:
 
 
 def _not_serving(statuses: Statuses) -> Iterator[str]:
+    standings = dict.fromkeys((dc, node.get("datacenter_standing")) for dc, _, node in answering(statuses))
     for dc in dict.fromkeys(dc for dc, _, node in answering(statuses) if node.get("is_being_filled")):
-        yield f"{dc} refuses reads until it has caught up with the other data centers: see `crdtkv lag`"
+        if (dc, JOINING.name) in standings:
+            yield f"{dc} refuses clients: {JOINING.reason}"
+        else:
+            yield f"{dc} refuses reads until it has caught up with the other data centers: see `crdtkv lag`"
+    for dc in [dc for dc, standing in standings if standing == PROVISIONAL.name]:
+        yield (
+            f"{dc} serves provisionally: it has never reached some of the configured data centers, and its reads miss "
+            "whatever they store"
+        )
     for dc in dict.fromkeys(dc for dc, _, node in answering(statuses) if node.get("is_removed")):
         yield (
             f"{dc} was removed from the cluster and refuses clients: stop it, or run `crdtkv datacenter add {dc}`, "

@@ -196,6 +196,7 @@ class NodeStatus(_Checked):
     ring_change: RingChange | None = None
     taken_over: Texts = []
     config_differs: Texts = []
+    datacenter_standing: Text = ""
     is_being_filled: bool = False
     is_removed: bool = False
     peers_up: Texts = []

@@ -275,6 +275,7 @@ class HomeBus:
         except NotFoundError:
             await self._streams.create(self._stream())
         else:
+            # Releases before 0.5.0 learn of their removal from this note.
             noted = (config.metadata or {}).get(subjects.REMOVED_DATACENTERS, "")
             if noted != " ".join(removed):
                 metadata = {**(config.metadata or {}), subjects.REMOVED_DATACENTERS: " ".join(removed)}

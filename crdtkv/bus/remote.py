@@ -5,6 +5,7 @@ applied is bounded in messages and bytes; more are requested when some are done.
 """
 
 import asyncio
+import contextlib
 import logging
 from collections.abc import Callable, Coroutine, Iterator
 
@@ -16,7 +17,8 @@ from crdtkv.bus.pulling import Pulling
 from crdtkv.bus.session import FAULTS, Session
 from crdtkv.config.model import ClusterConfig
 from crdtkv.errors import ProtocolError
-from crdtkv.node.kernel.events import DatacenterReached, Event, PeerTopology, StandingElsewhere, StreamMessage
+from crdtkv.node.kernel.events import DatacenterReached, Event, PeerTopology, StreamMessage
+from crdtkv.ring.lives import ASKING
 from crdtkv.ring.topology import Topology
 from crdtkv.security.certificates import Certificates
 from crdtkv.wire import subjects
@@ -30,8 +32,9 @@ FAILURES_TO_REPORT = 5
 ACCEPTED_S = 2.0
 RETRY_S = 1.0
 REDELIVER_S = 1.0
-#: How often a node looks at the topology document of another data center.
-NODES_EVERY_S = 5.0
+#: How often a node reads the topology document of another data center, and how often while that one is starting.
+DOCUMENT_EVERY_S = 5.0
+STARTING_EVERY_S = 0.25
 
 log = logging.getLogger("crdtkv.bus")
 
@@ -67,6 +70,8 @@ class RemoteBus:
         self._unfinished_bytes_max = min(UNFINISHED_BYTES, config.storage.budget.bus_bytes // origins)
         self._message_bytes = config.limits.message_bytes
         self._pulling: Pulling | None = None
+        #: Set when the consumer has come or gone, as it does when this data center is added or removed.
+        self._may_have_changed = asyncio.Event()
         self._tasks: set[asyncio.Task[None]] = set()
 
     @property
@@ -84,19 +89,19 @@ class RemoteBus:
         self._pulling = Pulling(
             session, self._names.stream, consumer, 2 * self._message_bytes, self._take, self._has_room
         )
-        following = asyncio.create_task(self._follow_nodes(js, session))
+        following = asyncio.create_task(self._follow_document(js, session))
         try:
             while True:
-                await self._look(js)
-                await self._pull_until_refused(js, self._pulling)
+                await self._pull_until_refused(self._pulling)
+                self._may_have_changed.set()
                 await asyncio.sleep(RETRY_S)
         finally:
             await canceled([following])
 
-    async def _pull_until_refused(self, js: JetStreamContext, pulling: Pulling) -> None:
+    async def _pull_until_refused(self, pulling: Pulling) -> None:
         def accepted() -> None:
             self._failures = 0
-            self._run(self._look(js))  # the consumer may be newer than the last look
+            self._may_have_changed.set()
 
         timer = asyncio.get_running_loop().call_later(ACCEPTED_S, accepted)
         try:
@@ -116,19 +121,7 @@ class RemoteBus:
     def _has_room(self) -> bool:
         return len(self._unfinished) < UNFINISHED_MAX and self._unfinished_bytes < self._unfinished_bytes_max
 
-    async def _look(self, js: JetStreamContext) -> None:
-        """Tell the core whether that data center knows this one, or says that it was removed from the cluster."""
-        try:
-            metadata = (await js.stream_info(self._names.stream)).config.metadata or {}
-            consumers = [consumer.name for consumer in await js.consumers_info(self._names.stream)]
-        except FAULTS as error:
-            log.debug("looking at the stream of %s: %s", self._remote, error or type(error).__name__)
-            return
-        removed = tuple(metadata.get(subjects.REMOVED_DATACENTERS, "").split())
-        is_known = self._datacenter not in removed and subjects.consumer_of(self._datacenter) in consumers
-        self._put(StandingElsewhere(self._remote, is_known, removed))
-
-    async def _follow_nodes(self, js: JetStreamContext, client: Session) -> None:
+    async def _follow_document(self, js: JetStreamContext, client: Session) -> None:
         """Give the core the topology document of that data center, until the connection is closed."""
         told: Topology | None = None
         while not client.is_closed:
@@ -136,12 +129,16 @@ class RemoteBus:
                 entry = await (await js.key_value(self._names.topology_bucket)).get(subjects.TOPOLOGY_KEY)
                 topology = Topology.from_json(entry.value or b"")
             except (*FAULTS, ProtocolError) as error:
-                log.debug("looking at the nodes of %s: %s", self._remote, error or type(error).__name__)
+                log.debug("reading the topology document of %s: %s", self._remote, error or type(error).__name__)
             else:
                 if topology != told and (topology.cluster, topology.datacenter) == self._expected:
                     told = topology
                     self._put(PeerTopology(topology))
-            await asyncio.sleep(RETRY_S if told is None else NODES_EVERY_S)
+            is_starting = told is None or told.life.state == ASKING
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(STARTING_EVERY_S if is_starting else DOCUMENT_EVERY_S):
+                    await self._may_have_changed.wait()
+            self._may_have_changed.clear()
 
     def owns(self, handle: int) -> bool:
         """Return whether a message is from this stream."""

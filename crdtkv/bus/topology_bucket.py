@@ -6,7 +6,10 @@ node knows.
 
 import asyncio
 import logging
+import secrets
+import time
 from collections.abc import Callable
+from dataclasses import replace
 
 from nats.js import api
 from nats.js.errors import APIError, KeyNotFoundError, KeyWrongLastSequenceError, NotFoundError
@@ -21,6 +24,7 @@ from crdtkv.ids import MAX_STARTS
 from crdtkv.node.kernel.effects import Proposal
 from crdtkv.node.kernel.events import Event, PositionRecorded, TopologyChanged
 from crdtkv.ring.agreement import document_to_write
+from crdtkv.ring.lives import new_life
 from crdtkv.ring.topology import NewerCluster, Topology
 from crdtkv.wire import subjects
 
@@ -59,7 +63,8 @@ class TopologyBucket:
     ) -> None:
         self._connection = connection
         self._streams = streams
-        self._first = config.first_topology(datacenter)
+        life = new_life(time.time_ns() // 1_000_000, secrets.randbits(32), config.peers_of(datacenter))
+        self._first = replace(config.first_topology(datacenter), life=life)
         self._datacenter = datacenter
         self._node = node
         self._put = put

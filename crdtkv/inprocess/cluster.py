@@ -5,8 +5,10 @@ import contextlib
 import itertools
 import math
 import os
+import secrets
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -22,6 +24,7 @@ from crdtkv.inprocess.disks import Disk, MemoryDisk
 from crdtkv.inprocess.driver import Driver
 from crdtkv.inprocess.node import Node
 from crdtkv.node.kernel.events import BusUp, DatacenterReached, PeerClock, PeerDown, PeerUp
+from crdtkv.ring.lives import new_life
 from crdtkv.runtime.extras import require
 from crdtkv.storage.identity import Owner
 from crdtkv.wire.codec import Frame
@@ -65,9 +68,9 @@ class InProcessCluster:
         self.addresses = [(node.host, node.port) for node in config.nodes]
         self.driver = Driver()
         self.nodes: dict[str, Node] = {}
-        self.bus = MemoryBus(
-            {name: config.first_topology(name) for name in config.datacenters}, self.nodes, self.driver
-        )
+        life = new_life(self.driver.now().wall_ms, secrets.randbits(32), ())  # all begin together, so none asks
+        documents = {name: replace(config.first_topology(name), life=life) for name in config.datacenters}
+        self.bus = MemoryBus(documents, self.nodes, self.driver)
         self._connections: dict[Connection, None] = {}
         self._numbers = itertools.count(1)
         self._is_closed = False

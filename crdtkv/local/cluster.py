@@ -116,7 +116,7 @@ class LocalCluster:
         await asyncio.gather(*(self._ready_or_outside(name) for name in self.nodes))
 
     async def _ready_or_outside(self, name: str) -> None:
-        """Wait until a node is ready, or waits for an operator: to join the ring, or to add its data center again."""
+        """Wait until a node is ready, or waits for an operator: to join the ring, or to add its data center."""
         found = self.config.find_node(name)
         assert found is not None
         others = [node for node in self.config.datacenters[found[0]].nodes if node.name != name]
@@ -124,7 +124,7 @@ class LocalCluster:
         try:
             while not (await asyncio.wait([ready], timeout=1.0))[0]:
                 status = await asyncio.to_thread(_status_of, found[1], self.config.security)
-                if status.get("is_removed") and not status["has_entries"]:  # with entries, it cannot be added
+                if self._awaits_addition(status):
                     return
                 rings = [await asyncio.to_thread(_ring_of, other, self.config.security) for other in others]
                 if any(ring and name not in ring for ring in rings):
@@ -133,6 +133,13 @@ class LocalCluster:
             await ready
         finally:
             ready.cancel()
+
+    def _awaits_addition(self, status: Mapping[str, Any]) -> bool:
+        if status.get("datacenter_standing") != "joining":
+            return bool(status.get("is_removed") and not status["has_entries"])  # with entries, it cannot be added
+        # A data center that does not know this one has no consumer for it.
+        elsewhere = set(status["datacenters"]).difference(self.datacenters)
+        return bool(status["is_removed"] or (elsewhere and elsewhere <= status["remote_bus_problems"].keys()))
 
     def _process_of(self, node: NodeConfig, path: Path) -> Child:
         home = self.directory / node.name

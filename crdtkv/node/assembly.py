@@ -16,6 +16,7 @@ from crdtkv.node.conditional.proposer import Proposer
 from crdtkv.node.conditional.requests import ConditionalRequests, Fetching
 from crdtkv.node.conditional.service import ConditionalService
 from crdtkv.node.enrollment.continuity import Continuity
+from crdtkv.node.enrollment.datacenter_life import DatacenterLife
 from crdtkv.node.enrollment.enrollment import Disk, Enrollment
 from crdtkv.node.enrollment.lost_shards import LostShards
 from crdtkv.node.enrollment.power_loss import PowerLoss
@@ -154,6 +155,7 @@ class Parts:
     pages: ShardPages
     remote_forwarding: RemoteForwarding
     datacenter_changes: DatacenterChanges
+    datacenter_life: DatacenterLife
     rights: Rights
     coordinator: Coordinator
     mutation_flow: MutationFlow
@@ -198,7 +200,7 @@ def assemble(  # noqa: PLR0915
     configured = [config.description_of(peer, datacenter) for peer in config.peers_of(datacenter)]
     cluster = ClusterView(name, datacenter, HashRing(settings.topology), configured)
     layout = BucketLayout(cluster, store, config)
-    keys = KeyCheck(frozenset(cluster.buckets), cluster.shards, lambda: not cluster.counts or cluster.is_being_filled)
+    keys = KeyCheck(frozenset(cluster.buckets), cluster.shards, lambda: not cluster.may.vouch)
     step = Step(now, config.limits.slow_request_ms / 1000, budget)
     kernel = Kernel(cluster, step, CallTable(random.getrandbits(40), budget.lingering_bytes, step.contain))
     peers = [*cluster.peers]
@@ -236,6 +238,8 @@ def assemble(  # noqa: PLR0915
     bus = BusLink(kernel, fence)
     catalog_exchange = CatalogExchange(kernel, bus, newcomers)
     has_catalog = catalog_exchange.catch_up_with
+    datacenter_changes = DatacenterChanges(kernel, store, marks)
+    datacenter_life = DatacenterLife(kernel, store, marks, datacenter_changes, has_catalog)
     all_nodes = AllNodes(kernel, bus)
     horizons = Horizons(kernel, store, config.collection.gc_grace_s)
     has_strays = hints.has_entries or bool(held.leftover)
@@ -348,7 +352,8 @@ def assemble(  # noqa: PLR0915
         restoring=Restoring(kernel, replica, keys, applier, comparison.pages, calls_max),
         pages=ShardPages(kernel, store, entries.commits, comparison.trees),
         remote_forwarding=remote_forwarding,
-        datacenter_changes=DatacenterChanges(kernel, store, marks),
+        datacenter_changes=datacenter_changes,
+        datacenter_life=datacenter_life,
         rights=rights,
         coordinator=Coordinator(
             kernel,
@@ -402,6 +407,7 @@ def assemble(  # noqa: PLR0915
             cleanup,
             Purge(kernel, replica, store, buckets),
             bucket_changes,
+            datacenter_life,
             catalog_exchange,
             AbsentNodes(kernel, membership, config.membership.remove_after_s),
             HintDelivery(kernel, replica, hints, local, anti_entropy, keys, config.handoff, Preread(gate)),

@@ -17,7 +17,6 @@ from crdtkv.node.kernel.events import (
     Event,
     PeerTopology,
     Published,
-    StandingElsewhere,
     StreamMessage,
 )
 from crdtkv.node.replica.generations import outdated_in
@@ -79,8 +78,7 @@ class BusDispatch:
             case PeerTopology(topology):
                 self._parts.ring.learn_peer(topology)
                 self._parts.catalog_exchange.version_seen(topology.datacenter, topology.cluster_version)
-            case StandingElsewhere():
-                self._parts.datacenter_changes.stands(event)
+                self._parts.datacenter_life.documents_changed()
 
     def _from_bus(self, payload: bytes, datacenter: str) -> None:
         sender = None
@@ -121,7 +119,8 @@ class BusDispatch:
         if not parts.bus.is_of(node, datacenter):
             parts.kernel.step.stats.count("geo_messages_of_strangers")
             return
-        if isinstance(message, CatalogNews):
+        is_stranger = datacenter in parts.kernel.cluster.strangers
+        if isinstance(message, CatalogNews) and not is_stranger:
             parts.catalog_exchange.received(node, message)
             return
         if isinstance(message, StatusRequest):
@@ -142,7 +141,7 @@ class BusDispatch:
         if parts.collection.received(node, message) or parts.forgotten.received(node, message):
             return
         # A status has no entries, so it may be older than a collection of tombstones.
-        if not isinstance(message, StatusReply) and parts.bus.refuses(sender):
+        if not isinstance(message, StatusReply) and (is_stranger or parts.bus.refuses(sender)):
             parts.kernel.step.stats.count("geo_messages_refused")
         elif type(message) in ADMITTED:
             parts.bus.has_forwarded_requests = True

@@ -49,8 +49,8 @@ def add(config: ClusterConfig, name: str, wait_s: float, progress: Progress) -> 
     if len({*versions.values()}) > 1:
         named = ", ".join(f"{datacenter} {version}" for datacenter, version in versions.items())
         raise InvalidRequest(f"the cluster versions differ ({named}): run `crdtkv upgrade` first")
-    has_entries = any(node["has_entries"] for node in _answers(changing.statuses, [name]))
-    if has_entries and changing.was_removed() and changing.is_unknown():
+    has_old_entries = any(node["has_entries"] and not _is_joining(node) for node in _answers(changing.statuses, [name]))
+    if has_old_entries and changing.was_removed() and changing.is_unknown():
         raise InvalidRequest(
             f"{name} was removed and its nodes hold stale data, so deleted keys would come back. Stop its nodes and "
             "NATS server, then restart them with empty directories"
@@ -69,7 +69,7 @@ def add(config: ClusterConfig, name: str, wait_s: float, progress: Progress) -> 
         changing.fill()
     changing.send(name, "stay", name)  # aborts a removal that was not completed
     changing.follow(lambda statuses: not any(node["is_leaving"] for node in _answers(statuses, [name])))
-    if not changing.wait(f"{name} is catching up", wait_s, changing.comparisons_left, progress):
+    if not changing.wait(f"{name} is catching up", wait_s, changing.fill_left, progress):
         return False
     progress.step(f"{name} has caught up and serves reads")
     _tell_who_is_not_configured(changing.statuses, progress)
@@ -160,7 +160,7 @@ class _Changing:
                         f"{dc} is being removed: finish the removal (crdtkv datacenter remove {dc}) or abort it "
                         f"(crdtkv datacenter add {dc})"
                     )
-                if node["is_being_filled"]:
+                if node["is_being_filled"] and not _is_joining(node):
                     raise InvalidRequest(
                         f"{dc} is still catching up: wait for it to finish (crdtkv datacenter add {dc})"
                     )
@@ -251,6 +251,13 @@ class _Changing:
         left = sum(comparisons_left(node, other) for node in nodes for other in self.others)
         return left + sum(comparisons_left(node, self._name) for node in _answers(self.statuses, self.others))
 
+    def fill_left(self) -> int:
+        """Return the comparisons that are left; after them, how many nodes of this data center serve no reads yet."""
+        nodes = self.statuses[self._name].values()
+        return self.comparisons_left() or sum(
+            not node or node["is_being_filled"] or node.get("is_removed", False) for node in nodes
+        )
+
     def rows_left(self) -> int:
         """Return how many rows, or comparisons, this data center has still to send to the others."""
         rows = [row for row in lag_rows(self._config, self.statuses) if row[0] == self._name]
@@ -267,6 +274,10 @@ class _Changing:
 
 def _answers(statuses: Statuses, datacenters: Iterable[str]) -> list[dict[str, Any]]:
     return [node for dc in datacenters for node in statuses[dc].values() if node is not None]
+
+
+def _is_joining(node: dict[str, Any]) -> bool:
+    return node.get("datacenter_standing") == "joining"
 
 
 def _lacking(statuses: Statuses, datacenters: Iterable[str], *names: str) -> bool:

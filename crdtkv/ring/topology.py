@@ -2,7 +2,7 @@
 
 It also names the data centers that were added to the cluster, or removed from it, while it runs (`ring.peers`); all
 others are those of the configuration. And it says how far a change of the ring has come (`ring.changes`),
-and which buckets operators have created, altered or dropped (`ring.catalog`).
+which buckets operators have created, altered or dropped (`ring.catalog`), and whose document it is (`ring.lives`).
 
 The document is agreed, not gossiped: one JSON document per data center, changed only by compare-and-set, each change
 with the next epoch. Every frame between nodes carries the epoch, and a replica refuses requests of another epoch, so
@@ -18,6 +18,7 @@ from crdtkv.errors import ProtocolError
 from crdtkv.features import Features, features_of
 from crdtkv.ids import MAX_EPOCH
 from crdtkv.ring.catalog import Catalog, catalog_from, fields_of_catalog
+from crdtkv.ring.lives import ORIGINAL, Life, life_from
 from crdtkv.ring.token import MAX_PARTITIONS
 from crdtkv.version import CLUSTER_VERSION
 
@@ -150,6 +151,7 @@ class Topology:
     ready: tuple[str, ...] = ()
     cluster_version: int = 1
     buckets: Catalog = ()
+    life: Life = ORIGINAL
 
     @property
     def added(self) -> tuple[PeerDatacenter, ...]:
@@ -212,6 +214,9 @@ class Topology:
             change["nodes"] = [[node.name, node.host, node.port] for node in change["nodes"]]
         if not fields["datacenters"]:
             del fields["datacenters"]
+        fields["life"] = _fields_of(self.life)
+        if self.life == ORIGINAL:
+            del fields["life"]
         if self.cluster_version == 1:
             del fields["cluster_version"]
         return json.dumps(fields, indent=1, sort_keys=True).encode()
@@ -232,7 +237,8 @@ class Topology:
             changes = tuple(DatacenterChange.from_fields(**change) for change in fields.pop("datacenters", ()))
             ready = tuple(fields.pop("ready", ()))
             buckets = catalog_from(fields.pop("buckets", {}))
-            topology = cls(**fields, nodes=nodes, datacenters=changes, ready=ready, buckets=buckets)
+            life = life_from(fields.pop("life")) if "life" in fields else ORIGINAL
+            topology = cls(**fields, nodes=nodes, datacenters=changes, ready=ready, buckets=buckets, life=life)
         except (ValueError, TypeError, KeyError, AttributeError, RecursionError) as error:
             raise ProtocolError(f"not a topology document: {error}") from None
         topology._check()

@@ -103,7 +103,7 @@ class BucketFigures:
     def _is_complete(self, name: str) -> bool:
         """Return whether this node stores a bucket, and is not still being filled with it."""
         cluster, bucket = self._cluster, name.encode()
-        if name not in cluster.buckets or bucket in cluster.closed or cluster.is_learner or cluster.is_being_filled:
+        if name not in cluster.buckets or bucket in cluster.closed or not cluster.may.vouch:
             return False
         return not cluster.is_bypassed(cluster.shards.first_of(bucket))
 

@@ -251,7 +251,7 @@ class NodeServer:
     def _steady_headroom(self) -> int | None:
         """Return the headroom of the disk; None while the node receives shards, which is growth that will end."""
         cluster = self.core.parts.kernel.cluster
-        is_receiving = cluster.is_learner or cluster.is_being_filled or self.core.parts.anti_entropy.shards_to_copy
+        is_receiving = not cluster.may.vouch or self.core.parts.anti_entropy.shards_to_copy
         return None if is_receiving else self._disk.headroom_bytes
 
     def _host_status(self) -> dict[str, Any]:

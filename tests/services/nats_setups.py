@@ -17,7 +17,7 @@ from crdtkv.config.model import ClusterConfig
 from crdtkv.local.nats_server import binary
 from crdtkv.local.ports import free_ports
 from crdtkv.local.processes import Child
-from crdtkv.node.kernel.events import BusDown, BusUp, StandingElsewhere, StreamMessage
+from crdtkv.node.kernel.events import BusDown, BusUp, PeerTopology, StreamMessage
 from crdtkv.runtime import direct_http
 from tests.integration.waiting import eventually
 
@@ -79,15 +79,15 @@ class Buses:
 
     def __init__(self, config):
         self.config, self.state, self.received, self.tasks = config, None, [], []
-        self.standing = None
+        self.document = None
         self.home = HomeBus(config, "eu", "eu-1", self._put)
         self.remote = RemoteBus(config, "us", "us-1", "eu", config.nats_url("eu", "us"), self._put, itertools.count())
 
     def _put(self, event):
         if isinstance(event, (BusUp, BusDown)):
             self.state = getattr(event, "reason", "up")
-        elif isinstance(event, StandingElsewhere):
-            self.standing = event
+        elif isinstance(event, PeerTopology):
+            self.document = event.topology
         elif isinstance(event, StreamMessage):
             self.received.append(event.payload)
             self.remote.ack(event.handle, applied=True)

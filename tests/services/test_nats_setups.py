@@ -9,7 +9,6 @@ import pytest
 
 import crdtkv
 from crdtkv.bus.connection import Connection
-from crdtkv.bus.pulling import Pulling
 from crdtkv.config.loader import dump
 from crdtkv.config.model import NatsConfig
 from crdtkv.errors import BusError
@@ -17,6 +16,8 @@ from crdtkv.local.machines import with_nodes
 from crdtkv.local.nats_server import NatsServer
 from crdtkv.local.ports import free_ports
 from crdtkv.local.processes import Child, crdtkv_command
+from crdtkv.node.kernel.effects import Proposal
+from crdtkv.ring.peers import with_peer, without_peer
 from crdtkv.ring.topology import Topology
 from tests.integration import program
 from tests.integration.waiting import eventually, nothing_lags
@@ -65,21 +66,19 @@ async def site(tmp_path):
         yield site
 
 
-async def test_a_data_center_that_is_added_between_a_look_and_a_pull_learns_that_it_is_known(site, monkeypatch):
+async def test_a_data_center_learns_of_its_removal_and_addition_before_the_routine_look(site, monkeypatch):
+    monkeypatch.setattr("crdtkv.bus.remote.DOCUMENT_EVERY_S", 3600)
+    monkeypatch.setattr("crdtkv.bus.remote.STARTING_EVERY_S", 3600)
     buses = await site.buses(await site.server())
-    await until(lambda: buses.standing)
-    pull = Pulling.run
-
-    async def add_and_pull(pulling):
-        if buses.standing.removed:
-            buses.home.follow_peers(["us"], [])
-            await until(lambda: buses.home._is_prepared)
-        return await pull(pulling)
-
-    monkeypatch.setattr(Pulling, "run", add_and_pull)
+    first = await until(lambda: buses.document)
+    removed = without_peer(first, "us")
+    added = with_peer(removed, buses.config.description_of("us", "eu"))
+    await buses.home.topology.propose(Proposal(first, removed))
     buses.home.follow_peers([], ["us"])
-    await until(lambda: buses.standing.removed)
-    await until(lambda: buses.standing.is_known)
+    await until(lambda: buses.document == removed)
+    await buses.home.topology.propose(Proposal(removed, added))
+    buses.home.follow_peers(["us"], [])
+    await until(lambda: buses.document == added)
     await buses.assert_delivers()
 
 

@@ -3,10 +3,8 @@
 from collections.abc import Sequence
 from typing import Any
 
-from crdtkv.node.geo_rpc.changes import DatacenterChanges
-from crdtkv.node.kernel.cluster_view import ShardMap
 from crdtkv.node.replica.comparison_marks import ComparisonMarks
-from crdtkv.ring import agreement
+from crdtkv.ring import agreement, joining
 
 from .planting import Bug, replaced
 
@@ -30,15 +28,9 @@ def added_data_center_not_marked() -> Any:
     return replaced(ComparisonMarks, "follow", wrong)
 
 
-def writes_in_a_removed_data_center():
-    """A node serves clients although it has read that its data center was removed."""
-    right = ShardMap.note_removers
-    return replaced(ShardMap, "note_removers", lambda self, datacenters: right(self, ()))
-
-
-def fill_taken_for_stale_data():
-    """A node that is added again stops if entries arrive before it sees that the notes of its removal are gone."""
-    return replaced(DatacenterChanges, "_may_be_added_again", lambda self, removers: False)
+def writes_before_a_data_center_is_added():
+    """An empty data center takes itself for a founder of the cluster."""
+    return replaced(joining, "_is_senior", lambda other, own: False)
 
 
 #: Bug: within how many seeds it must be found, all in runs of the class `added`.
@@ -46,7 +38,6 @@ BUGS_OF_DATACENTERS: dict[Bug, int] = {
     added_data_center_forgotten_with_its_bucket: 150,
     reads_of_a_data_center_that_is_not_filled: 150,
     added_data_center_not_marked: 150,
-    writes_in_a_removed_data_center: 50,
-    fill_taken_for_stale_data: 150,
+    writes_before_a_data_center_is_added: 50,
 }
 CLASSES_OF_DATACENTERS: dict[Bug, str] = dict.fromkeys(BUGS_OF_DATACENTERS, "added")

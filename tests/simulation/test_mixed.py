@@ -13,7 +13,7 @@ from crdtkv.sim.runs.run import Run
 from crdtkv.sim.runs.runner import run_plan
 
 from . import planted_in_mixed_runs as planted
-from .planted_in_datacenters import writes_in_a_removed_data_center
+from .planted_in_datacenters import writes_before_a_data_center_is_added
 from .scripts import call, mixed
 
 
@@ -89,7 +89,7 @@ RECREATED = mixed(
 )
 ADDED_AGAIN = mixed((), grow(0.0, 1), incidents=[Incident(3.0, DATACENTER_ADDED, "us", AGAIN)], datacenters=2, nodes=1)
 DETECTED = [
-    (writes_in_a_removed_data_center, ADDED_AGAIN, "no-lost-write"),
+    (writes_before_a_data_center_is_added, ADDED_AGAIN, "no-lost-write"),
     (planted.wall_clock_never_overruled, JUMPED, "no-lost-write"),
     (planted.watch_that_outlives_its_bucket, RECREATED, "watch"),
     (

@@ -3,6 +3,7 @@
 - `enrollment`: enters this node's disk and address into the document, as a learner if the disk has lost anything.
 - `continuity`: notices a restored disk. `lost_shards`: shards without an intact replica.
 - `power_loss`: gets back the writes that a power loss has taken.
+- `datacenter_life`: how the whole data center joins the cluster, and learns of its removal.
 
 Invariant: a node whose disk may lack acknowledged writes counts in no quorum. Imported by the core only.
 """

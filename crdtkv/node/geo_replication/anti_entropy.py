@@ -258,6 +258,12 @@ class GeoAntiEntropy(Scheduled):
         """Whether this node is a member."""
         return self._cluster.counts
 
+    @property
+    def awaits_full_source(self) -> bool:
+        """Whether this data center lacks entries, and another that is not known to lack any has yet to give them."""
+        sources = [name for name, pair in self._pairs.items() if not pair.is_unfilled]
+        return self._cluster.is_being_filled and any(self.marks.awaits_fill_by(name) for name in sources)
+
     def shards(self, datacenter: str) -> list[int]:
         """Return the shards that this node and a data center hold, those whose first replica this node is first."""
         cluster = self._cluster
@@ -346,6 +352,8 @@ class _Pair:
         self._call: ExchangeCall | None = None
         self._session: Session | None = None
         self._awaits_catalog = False
+        #: Whether the last answer said that the other data center is being filled itself.
+        self.is_unfilled = False
         self.turns = Turns(self._cluster, nodes)
         #: By node and shard: when the last exchange began in which it was compared.
         self._compared_at: dict[str, dict[int, float]] = {node: {} for node in self.nodes}
@@ -466,6 +474,10 @@ class _Pair:
         pause_s = max(PAUSE_S, findings.moved_bytes / (config.compare_max_mib_per_s * 1024 * 1024))
         if findings.differences:
             self._step.stats.count("geo_repaired", findings.differences)
+        if findings.is_answered:
+            self.is_unfilled = findings.is_unfilled
+        if findings.is_unfilled and self._geo.awaits_full_source:
+            return  # two empty data centers are equal, and neither is filled
         if session is not None and session is self._session and not self._is_outdated:
             was_unasked = findings.peer in session.unasked
             session.note(findings)

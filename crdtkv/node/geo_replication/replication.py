@@ -301,8 +301,8 @@ class GeoReplication(Scheduled):
 
     def received(self, datacenter: str, handle: int, payload: bytes, sender: str) -> None:
         """Apply a message from another data center's stream; `sender` is the node whose subject it has."""
-        if self._cluster.is_quarantined or not self._fence.applies(datacenter):
-            # It may be older than a collection that this node has forgotten.
+        if self._cluster.is_quarantined or datacenter in self._cluster.strangers or not self._fence.applies(datacenter):
+            # It may be older than a collection or a drop that this node does not know.
             self._step.effects.held_acks.append(AckStream(handle, False))
             return
         try:

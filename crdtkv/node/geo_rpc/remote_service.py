@@ -86,6 +86,8 @@ class RemoteService:
                 raise InvalidRequest(f"{self._cluster.datacenter} does not store this key's bucket")
             entry = Entry.from_peer(request.entry, key.type_tag)
             self._applier.check_restorable(entry)
+            if not self._cluster.standing.writes:
+                raise self._cluster.standing.refusal(1)
             if not self._may_serve:
                 raise Overloaded("the node is not accepting entries: back off and retry")
         except CrdtkvError as error:
@@ -139,8 +141,7 @@ class RemoteService:
         def refuse(_: CrdtkvError) -> None:
             self._bus.send(sender, GeoEntry(request.id, None, False))
 
-        is_filled = not self._cluster.is_being_filled
-        if not is_filled or not self._serves(sender, key):
+        if not self._cluster.may.vouch or not self._serves(sender, key):
             refuse(ProtocolError("this node is not serving requests"))
             return
         self._step.stats.count("geo_reads")

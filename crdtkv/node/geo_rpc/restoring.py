@@ -49,6 +49,8 @@ class Restoring:
 
         outcomes: list[object] = []
         try:
+            if not self._cluster.standing.writes:
+                raise self._cluster.standing.refusal(1)
             if not self._cluster.counts or len(self._calls) >= self._calls_max:
                 raise Overloaded("the node is not accepting entries: back off and retry")
             placed = self._placed(request.rows)

@@ -13,11 +13,12 @@ from crdtkv.errors import CrdtkvError, StaleReplica, Unavailable
 from crdtkv.hashing import digest_of
 from crdtkv.node.kernel.remote_liveness import RemoteLiveness
 from crdtkv.node.kernel.responsible import Responsible, WriteQuorum, responsibles_of
-from crdtkv.node.kernel.standing import SERVING, Standing, standing_of
+from crdtkv.node.kernel.standing import OUTSIDE, SERVING, Permissions, Standing, permissions_of, standing_of
 from crdtkv.quorum.level import ConsistencyLevel
 from crdtkv.quorum.tally import Joint
 from crdtkv.ring.changes import ring_after
 from crdtkv.ring.hash_ring import HashRing
+from crdtkv.ring.lives import MEMBER
 from crdtkv.ring.peers import peers_of
 from crdtkv.ring.shards import EVERYWHERE, Layout, Placement, Shards, is_undeclared
 from crdtkv.ring.token import bucket_in
@@ -100,7 +101,12 @@ class ShardMap:
         self.removers: Sequence[str] = ()
         #: Whether reads here would miss entries, because this data center is being filled by the others.
         self.is_being_filled = False
+        self._lacks_entries = False
+        self._is_quarantined = False
         self.standing: Standing = SERVING
+        self.may = Permissions()
+        #: The data centers whose entries and catalogs are refused: removers, and those that may yet turn out senior.
+        self.strangers: frozenset[str] = frozenset()
         #: The topology documents of the other data centers, as far as they have been read since the start.
         self.peer_topologies: dict[str, Topology] = {}
         #: By shard.
@@ -374,16 +380,26 @@ class ShardMap:
         self.removers = [name for name in datacenters if name in self.peers]
         self._find_standing()
 
-    def note_filling(self, is_being_filled: bool) -> None:
+    def note_filling(self, lacks_entries: bool) -> None:
         """Note whether this data center lacks entries that the others will give it."""
-        self.is_being_filled = is_being_filled
-        self._find_standing()
+        if lacks_entries != self._lacks_entries:
+            self._lacks_entries = lacks_entries
+            self._find_standing()
 
     def _find_standing(self) -> None:
+        topology, life = self._ring.topology, self._ring.topology.life
+        unmet = [name for name in self.peers if life.state != MEMBER and life.meeting(name) is None]
+        self.strangers = frozenset([*unmet, *self.removers])
         self.standing = standing_of(
-            is_removed=bool(self.removers),
-            is_leaving=self._ring.topology.is_leaving,
-            lacks_entries=self.is_being_filled,
+            topology, self.node, is_removed=bool(self.removers), lacks_entries=self._lacks_entries
+        )
+        self.is_being_filled = self._lacks_entries or self.standing in OUTSIDE
+        self.may = permissions_of(
+            topology,
+            self.standing,
+            counts=not (self._is_quarantined or self.is_learner),
+            is_being_filled=self.is_being_filled,
+            has_learners=bool(self._ring.learners),
         )
 
 
@@ -404,7 +420,6 @@ class ClusterView(ShardMap):
         super().__init__(node, datacenter, ring, configured, shards)
         self._alive: set[str] = set()
         self.remote_liveness = RemoteLiveness()
-        self._is_quarantined = False
         #: By shard, and whether the level is sloppy.
         self._responsibles: dict[tuple[int, bool], tuple[Responsible, ...]] = {}
         self._counted: dict[tuple[int, bool], tuple[str, ...]] = {}
@@ -435,6 +450,7 @@ class ClusterView(ShardMap):
     def is_quarantined(self, is_quarantined: bool) -> None:
         if is_quarantined != self._is_quarantined:
             self._is_quarantined = is_quarantined
+            self._find_standing()
             self._forget()
             self._serves = {}
             self._answers_alone = {}

@@ -136,14 +136,6 @@ class PeerTopology(NamedTuple):
     topology: Topology
 
 
-class StandingElsewhere(NamedTuple):
-    """Whether another data center has a consumer for this one, and the data centers that it has removed."""
-
-    datacenter: str
-    is_known: bool
-    removed: tuple[str, ...]
-
-
 #: What is left of the space below the floor (`replica.reserve`).
 SPENT: Final = 0
 SCARCE: Final = 1
@@ -170,5 +162,5 @@ class PositionRecorded(NamedTuple):
 Event = (
     Received | PeerUp | PeerClock | PeerDown | ClientGone | Durable | BusUp | BusDown | Published
     | StreamMessage | BusMessage | ConsumerIdle | TopologyChanged | DiskSpace | DatacenterReached | PeerTopology
-    | StandingElsewhere | PositionRecorded | Fetched
+    | PositionRecorded | Fetched
 )  # fmt: skip

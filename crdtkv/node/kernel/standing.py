@@ -1,11 +1,14 @@
-"""`Standing`: where a data center stands in its cluster, and what that allows.
+"""What a node may do now: by the `Standing` of its data center, and by its own condition (`Permissions`).
 
-`ClusterView.standing` has the row in force. Refusals, `/readyz`, the status and the manual take their reason from it.
+`ClusterView` has the rows in force, and finds them again at every change. Refusals, `/readyz`, the status and the
+manual take their reason from the standing.
 """
 
 from typing import Final, NamedTuple
 
 from crdtkv.errors import Unavailable
+from crdtkv.ring import lives
+from crdtkv.ring.topology import Topology
 
 
 class Standing(NamedTuple):
@@ -22,6 +25,19 @@ class Standing(NamedTuple):
 
 
 SERVING: Final = Standing("serving", reads=True, writes=True, reason="")
+ASKING: Final = Standing(
+    "asking",
+    reads=False,
+    writes=False,
+    reason="the data center has started empty, and is asking the others whether they have data: retry",
+)
+PROVISIONAL: Final = Standing("provisional", reads=True, writes=True, reason="")
+JOINING: Final = Standing(
+    "joining",
+    reads=False,
+    writes=False,
+    reason="the data center waits to be admitted: if it is new or was removed, run `crdtkv datacenter add`",
+)
 FILLING: Final = Standing(
     "filling",
     reads=False,
@@ -40,12 +56,49 @@ REMOVED: Final = Standing(
     writes=False,
     reason="the data center was removed from the cluster: `crdtkv datacenter add` adds it again if it is empty",
 )
+#: A data center with one of these standings has neither the entries nor the bucket catalog of its cluster.
+OUTSIDE: Final = (ASKING, JOINING)
 
 
-def standing_of(*, is_removed: bool, is_leaving: bool, lacks_entries: bool) -> Standing:
-    """Return the most restrictive row that applies."""
-    if is_removed:
-        return REMOVED
-    if is_leaving:
-        return LEAVING
-    return FILLING if lacks_entries else SERVING
+def standing_of(topology: Topology, node: str, *, is_removed: bool, lacks_entries: bool) -> Standing:
+    """Return the most restrictive row that applies at a node."""
+    life = topology.life
+    rows = [
+        (is_removed, REMOVED),
+        (topology.is_leaving, LEAVING),
+        (life.state == lives.ASKING, ASKING),
+        (node in life.joining, JOINING),
+        (lacks_entries, FILLING),
+        (life.state == lives.PROVISIONAL, PROVISIONAL),
+    ]
+    return next((standing for applies, standing in rows if applies), SERVING)
+
+
+class Permissions(NamedTuple):
+    """What a node may do with its own store."""
+
+    #: Say that a key or bucket which it lacks does not exist.
+    vouch: bool = True
+    #: Answer clients from it, as a watch needs.
+    serve: bool = True
+    #: Give entries to their new holders, and declare that done.
+    hand_over: bool = True
+    #: Write on its own, to remove what has expired.
+    upkeep: bool = True
+    #: Agree to the collection of tombstones.
+    collect: bool = True
+
+
+def permissions_of(
+    topology: Topology, standing: Standing, *, counts: bool, is_being_filled: bool, has_learners: bool
+) -> Permissions:
+    """Return what no condition forbids. A node `counts` unless it is quarantined or a learner."""
+    rows = [
+        (not counts, "vouch serve hand_over upkeep collect"),
+        (is_being_filled, "vouch"),
+        (not standing.reads, "serve"),
+        (not standing.writes, "upkeep"),
+        (bool(topology.phase), "hand_over upkeep collect"),
+        (has_learners, "collect"),
+    ]
+    return Permissions(**{action: False for applies, actions in rows if applies for action in actions.split()})

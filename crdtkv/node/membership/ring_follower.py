@@ -103,16 +103,16 @@ class RingFollower:
     def _is_contradicted(self, topology: Topology, known: Topology) -> bool:
         """Return whether a document lacks something that is known here.
 
-        That is a disk that does not count, or a change of data centers or buckets. A document that names another disk
-        in the place of this node's own is followed: it makes this node quarantined.
+        That is a disk that does not count, or a change of data centers, buckets or the life. A document that names
+        another disk in the place of this node's own is followed: it makes this node quarantined.
         """
         right = corrected(topology, known)
         if (right.ring_version, right.cluster_version) != (topology.ring_version, topology.cluster_version):
             return True
+        if (right.datacenters, right.buckets, right.life) != (topology.datacenters, topology.buckets, topology.life):
+            return True
         wrong = [node for node, other in zip(topology.nodes, right.nodes, strict=True) if node != other]
-        return (right.datacenters, right.buckets) != (topology.datacenters, topology.buckets) or any(
-            node.name != self._cluster.node or not node.incarnation for node in wrong
-        )
+        return any(node.name != self._cluster.node or not node.incarnation for node in wrong)
 
     def heard_older(self, node: str) -> None:
         """Send the document to a node that uses an older epoch, at most once per `TELL_EVERY_S`."""

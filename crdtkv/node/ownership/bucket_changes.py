@@ -18,6 +18,7 @@ from crdtkv.ids import check_name
 from crdtkv.node.handoff.hints import Hints
 from crdtkv.node.kernel.effects import Proposal
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
+from crdtkv.node.kernel.standing import OUTSIDE
 from crdtkv.node.ownership.catalog_exchange import CatalogExchange
 from crdtkv.node.ownership.ring_requests import check_nodes
 from crdtkv.node.replica.bucket_layout import BucketLayout, placements_in
@@ -88,10 +89,13 @@ class BucketChanges(Scheduled):
 
         Raises:
             InvalidKey, InvalidRequest, UnknownBucket: it is malformed, or contradicts the cluster.
+            Unavailable: this data center has yet to get the catalog.
         """
         cluster, known = self._cluster, self._cluster.ring.topology
         if (request.node, request.epoch) != (cluster.node, known.epoch):
             return
+        if cluster.standing in OUTSIDE:
+            raise cluster.standing.refusal(1)
         if not known.features.catalog:
             raise InvalidRequest(
                 f"changing buckets requires cluster version {version_with('catalog')}: run `crdtkv upgrade` first"
@@ -205,7 +209,7 @@ class BucketChanges(Scheduled):
 
     def _has_finished_round(self, definition: Definition, own: Holding) -> bool:
         cluster, name = self._cluster, definition.name
-        if not cluster.counts or cluster.is_changing or self._held.leftover or name.encode() in cluster.closed:
+        if not cluster.may.hand_over or self._held.leftover or name.encode() in cluster.closed:
             return False
         if not cluster.standing.writes and cluster.datacenter in definition.placement.datacenters:
             return False  # others would delete their copies in favor of a data center that is being removed

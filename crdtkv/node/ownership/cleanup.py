@@ -151,7 +151,7 @@ class Cleanup(Scheduled):
     def is_due(self) -> bool:
         """Whether this node has entries to give away, or is to leave the ring."""
         cluster = self._cluster
-        return (bool(self._held.leftover) or cluster.is_leaving) and not cluster.is_changing and cluster.counts
+        return (bool(self._held.leftover) or cluster.is_leaving) and cluster.may.hand_over
 
     @property
     def shards_left(self) -> int:

@@ -109,6 +109,8 @@ class BucketLayout:
     def follow(self) -> None:
         """Use the catalog of the present topology document, in the store's current batch."""
         cluster, topology = self._cluster, self._cluster.ring.topology
+        for kept in topology.life.kept:
+            self._note_emptied(kept.bucket, [kept.generation, kept.emptied])
         buckets = in_force(self._config, topology.buckets)
         layouts = {name: Layout(bucket.placement) for name, bucket in buckets.items()}
         closed: list[str] = []
@@ -131,9 +133,12 @@ class BucketLayout:
 
     def purged(self, definition: Definition) -> None:
         """Note that this disk has no old entry of a bucket, in the store's current batch."""
-        if self._is_behind(definition):
-            mark = self._emptied[definition.name] = self._mark_of(definition)
-            self._store.put(rows.EMPTIED_RANGE[0] + definition.name.encode(), cbor.encode(mark))
+        self._note_emptied(definition.name, self._mark_of(definition))
+
+    def _note_emptied(self, name: str, mark: list[int]) -> None:
+        if self._emptied.get(name, [0, 0]) < mark:
+            self._emptied[name] = mark
+            self._store.put(rows.EMPTIED_RANGE[0] + name.encode(), cbor.encode(mark))
 
     def _is_behind(self, definition: Definition) -> bool:
         return self._emptied.get(definition.name, [0, 0]) < self._mark_of(definition)

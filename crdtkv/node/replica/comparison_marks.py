@@ -79,6 +79,10 @@ class ComparisonMarks:
         """Let the view of the cluster know whether this data center is being filled."""
         cluster.note_filling(self.lacks_entries(cluster.sharing))
 
+    def awaits_fill_by(self, datacenter: str) -> bool:
+        """Return whether another data center may still hold what this one lacks, at a majority of its replicas."""
+        return datacenter in self._not_given_by
+
     def filled_by(self, datacenter: str) -> None:
         """Note that this data center holds all that a majority of the replicas in another one held."""
         self._not_given_by.discard(datacenter)

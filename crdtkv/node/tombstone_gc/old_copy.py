@@ -59,6 +59,10 @@ class OldCopy(Scheduled):
         self._first_horizons = dict(horizons.by_bucket)
         names = [*cluster.buckets] if has_strays or has_entries else []
         names = [name for name in names if has_strays or may_have_entries(store, name.encode())]
+        # Collection takes all holders, so it cannot have reached entries of which one has never heard.
+        is_joining = cluster.node in cluster.ring.topology.life.joining
+        unmet = frozenset(cluster.peers) if is_joining else cluster.strangers.difference(cluster.removers)
+        names = [name for name in names if unmet.isdisjoint(cluster.holders(cluster.shards.first_of(name.encode())))]
         #: The buckets of which this disk may bring something back, with their generations.
         self._stored = {name: cluster.generation_of(name.encode()) for name in names}
         self._is_checked = False

@@ -145,7 +145,7 @@ class Stability:
     @property
     def _is_at_rest(self) -> bool:
         cluster = self._cluster
-        return self._fence.is_known and not (cluster.is_quarantined or cluster.is_changing or cluster.ring.learners)
+        return self._fence.is_known and cluster.may.collect
 
     def _is_placed(self, bucket: str) -> bool:
         """Return whether every data center has followed the last move: one that has not may be filling unnoticed."""

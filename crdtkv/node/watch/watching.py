@@ -538,7 +538,7 @@ class Watching(Scheduled):
     def _served(self, placements: Sequence[int]) -> int:
         """Return the partitions, as a mask, of which this node holds all buckets with these placements, and counts."""
         cluster = self._cluster
-        if not cluster.counts or not cluster.standing.reads:
+        if not cluster.may.serve:
             return 0
         if self._of_epoch != cluster.epoch:
             self._of_epoch, self._homes = cluster.epoch, {}
@@ -552,7 +552,7 @@ class Watching(Scheduled):
 
     def _refuse_what_is_not_served(self) -> None:
         cluster = self._cluster
-        now = cluster.epoch, cluster.counts and cluster.standing.reads
+        now = cluster.epoch, cluster.may.serve
         if now != self._served_before:
             self._served_before = now
             for number in self._waiting:

@@ -11,7 +11,7 @@ from functools import partial
 from crdtkv.ids import identity_of
 from crdtkv.node.kernel.events import AMPLE, SCARCE, DiskSpace
 from crdtkv.sim.actors.operator import Operator
-from crdtkv.sim.plan.incidents import Incident
+from crdtkv.sim.plan.incidents import WITH_IDENTITIES, Incident
 from crdtkv.sim.world.host import SimNode
 from crdtkv.sim.world.sim_world import SimWorld
 from crdtkv.sim.world.stream import Stream
@@ -193,10 +193,10 @@ class Chaos:
         self._until(incident, lambda: self._world.start(node))
 
     def _datacenter_lost(self, incident: Incident) -> None:
-        """Lose all stores and NATS. The identity files remain: without them, the nodes are a new data center."""
+        """Lose all stores and NATS. With `WITH_IDENTITIES`, nothing shows the nodes that they have run before."""
         for name, node in self._world.nodes.items():
             if node.place.datacenter == incident.target:
-                self._wipe(replace(incident, target=name, strength=1.0))
+                self._wipe(replace(incident, target=name, strength=float(incident.other != WITH_IDENTITIES)))
         self._stream_wipe(incident)
         self._bucket_wipe(incident)
         self._operator.rebuild(incident.target)

@@ -3,10 +3,13 @@
 It sends the same requests to the nodes, again while a node does not answer or does not follow, and lets clients use the
 data center as soon as that refuses the reads that it cannot answer yet.
 
-`no-lost-write`: until then, a node that knows that its data center was removed refuses writes.
+Between two steps it may pause, so that faults strike there.
+
+`no-lost-write`: a data center refuses writes before it is added, whether it is new or was removed.
 """
 
 from collections.abc import Iterable
+from random import Random
 
 from crdtkv.ids import DEFAULT_BUCKET, identity_of
 from crdtkv.node.kernel.events import Received
@@ -20,11 +23,12 @@ from crdtkv.wire.codec import decode_frame
 
 ACCEPTS_EVERY_S = 10.0
 LOOKS_EVERY_S = 0.5
+PAUSES_S = (0.2, 0.5, 0.5, 2.0)
 #: How often a change of a ring is requested again while it is refused.
 TRIES = 60
 #: The weights that a node may get.
 WEIGHTS = (0.0, 0.0, 0.0, 0.5, 1.0, 1.0, 3.0)
-#: A write to a removed data center. All other requests have the id 0.
+#: A write to a data center that was not added. All other requests have the id 0.
 STRAY_WRITE = MutateRequest(1, identity_of(DEFAULT_BUCKET, "register", "stray"), "put", [b"v"], None, 0, "ONE", 100)
 
 
@@ -35,10 +39,11 @@ class Operator:
 
     def __init__(self, world: SimWorld) -> None:
         self._world = world
+        self._random = Random(f"operator {world.plan.seed}")
         datacenter = self.datacenter = world.plan.newcomer
         self._new = [node for node in world.nodes.values() if node.place.datacenter == datacenter]
         self._old = [node for node in world.nodes.values() if node.place.datacenter != datacenter]
-        self._steps = [self._write_while_removed, self._fill, self._add, self._fill, self._admit]
+        self._steps = [self._write_early, self._fill, self._add, self._fill, self._admit]
         #: The nodes that have answered in this step.
         self._answered: set[str] = set()
         #: The nodes whose weights are requested, again while another change is under way or a node is down.
@@ -58,9 +63,9 @@ class Operator:
         """Note an answer: what was asked for is durable."""
         for message in decode_frame(payload).messages:
             if isinstance(message, MutateReply):
-                violated("no-lost-write", f"{sender} acknowledges a write, although its data center was removed")
+                violated("no-lost-write", f"{sender} acknowledges a write, although its data center was not added yet")
             elif getattr(message, "id", 0) == STRAY_WRITE.id:
-                self._world.count("refused_while_removed")
+                self._world.count("refused_before_added")
             else:
                 self._answered.add(sender)
 
@@ -72,17 +77,17 @@ class Operator:
 
     def begin(self) -> None:
         """Take the next step, or the same again, and go on until all are done."""
+        pause_s = LOOKS_EVERY_S
         if self._steps[0]():
+            pause_s = self._random.choice(PAUSES_S)
             del self._steps[0]
             self._answered = set()
         if self._steps:
-            self._world.scheduler.after(LOOKS_EVERY_S, self.begin)
+            self._world.scheduler.after(pause_s, self.begin)
 
     def rebuild(self, datacenter: str) -> None:
         """Prepare the restart of a lost data center, which has forgotten the newcomer's removal and addition."""
         lost = [node for node in self._old if node.place.datacenter == datacenter]
-        if lost and self._write_while_removed in self._steps:
-            self._steps.remove(self._write_while_removed)
         if self._add not in self._steps:
             for node in lost:
                 node.config = self._world.config
@@ -137,9 +142,9 @@ class Operator:
                 node.put(Received(node.number_of(self.name), 0, [request]))
                 return
 
-    def _write_while_removed(self) -> bool:
-        """Send a write to the new nodes if all know of their removal, since one may forward it; return True."""
-        if all(map(self._world.nats.removal_notes.has_told, self._new)):
+    def _write_early(self) -> bool:
+        """Send a write to the new nodes, unless a lost disk may have made them provisional; return True."""
+        if not self._world.plan.loses_data:
             request = STRAY_WRITE._replace(begin_by_ms=int(1000 * self._world.now) + STRAY_WRITE.timeout_ms)
             for node in self._new:
                 node.put(Received(node.number_of(self.name), 0, [request]))

@@ -112,7 +112,7 @@ REQUIRED: Mapping[str, str] = {
     "geo_reads": "a read at a level of several data centers was answered elsewhere",
     "keys_hot": "clients read keys at all their home replicas, because many read them",
     "datacenters_added": "a data center was added to the others, and was given what they hold",
-    "refused_while_removed": "a node of a removed data center refused a write",
+    "refused_before_added": "a data center that was not added yet refused a write",
     "entries_paced": "a node waited before it sent a large entry to other data centers again",
     "bucket_purged_events": "a node deleted the entries of a bucket that was dropped or moved away",
     "recreated_buckets_read": "a bucket that had the name of a dropped one ended with entries",

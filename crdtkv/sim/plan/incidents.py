@@ -64,6 +64,8 @@ BUCKET_CHANGED = "bucket_changed"
 CLOCK_WRONG = "clock_wrong"
 #: A data center loses the disks of all its nodes and of NATS, and is rebuilt.
 DATACENTER_LOST = "datacenter_lost"
+#: As the `other` of that loss: the identity files are lost too.
+WITH_IDENTITIES = "with identities"
 #: A disk is below its floor, and takes removals; the more `strength`, the less is left of its reserve.
 DISK_LOW = "disk_low"
 #: All messages of a stream age out, or an operator erases them.

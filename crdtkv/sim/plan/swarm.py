@@ -6,7 +6,16 @@ from dataclasses import replace
 from random import Random
 
 from crdtkv.sim.plan import bucket_changes, settings, storylines
-from crdtkv.sim.plan.incidents import CLOCK_WRONG, DATACENTER_LOST, DISK_LOW, KINDS, STREAM_AGED, Incident, draw_focused
+from crdtkv.sim.plan.incidents import (
+    CLOCK_WRONG,
+    DATACENTER_LOST,
+    DISK_LOW,
+    KINDS,
+    STREAM_AGED,
+    WITH_IDENTITIES,
+    Incident,
+    draw_focused,
+)
 from crdtkv.sim.plan.shape import COMPARES_S, Shape, Weather
 from crdtkv.sim.plan.switches import CHANGES, GEO
 
@@ -18,6 +27,8 @@ _KINDS = {
     "streams": (*(kind for kind in KINDS if kind.startswith("stream_")), "consumer_lost"),
     "ring": ("ring_change",),
 }
+#: These strike all nodes of a host together.
+_OF_A_HOST = ("kill", "power_loss", "pause", "slow_disk")
 #: Data centers, and nodes in each.
 _ONE, _SEVERAL = ((1, 2), (1, 3), (1, 3), (1, 3), (1, 4)), ((2, 1), (2, 1), (2, 2), (2, 3), (2, 3), (3, 1))
 #: By how much a wrong clock is off, in seconds.
@@ -27,7 +38,7 @@ _ERRORS_S = (2.0, 4.0, 10.0, 7200.0, 7200.0, 1e9)
 def shaped(on: Collection[str], random: Random, shape: Shape) -> Shape:
     """Return a small cluster with users of the shared bucket."""
     datacenters, nodes = random.choice(_SEVERAL if GEO.intersection(on) or random.random() < 0.3 else _ONE)
-    shares_host = "wrong clock" in on and (datacenters, nodes) == (1, 4)
+    shares_host = not {"wrong clock", "processes"}.isdisjoint(on) and (datacenters, nodes) == (1, 4)
     is_tight = "memory" in on
     return replace(
         shape,
@@ -72,8 +83,10 @@ def incidents(
         drawn += (one for one in storylines.weights(*where) if one.kind != "cut" or "links" in on)
     datacenter = random.choice(datacenters)
     sick, *neighbors = (f"{datacenter}-{number}" for number in random.sample(range(1, shape.nodes + 1), shape.nodes))
+    host = [f"{datacenter}-{number}" for number in range(1, shape.nodes_on_one_host + 1)]
+    of_host = [one for one in drawn if one.kind in _OF_A_HOST and one.target in host]
+    drawn += [replace(one, target=node) for one in of_host for node in host if node != one.target]
     if "wrong clock" in on:
-        host = [f"{datacenter}-{number}" for number in range(1, shape.nodes_on_one_host + 1)]
         drawn += _wrong_clock(random, host if sick in host else [sick], seconds)
     if "links" in on and neighbors and {"weather", "collection"}.isdisjoint(on):
         # On a network that is otherwise fast, a message may take two seconds, in which many later calls end.
@@ -82,7 +95,10 @@ def incidents(
         # Only the topology bucket shows that a directory is a copy.
         drawn = [replace(one, kind="rollback") if one.kind == "restored_copy" else one for one in drawn]
         at_s, for_s = round(random.uniform(0.3, 0.8) * seconds, 4), round(random.uniform(0.1, 1), 4)
-        drawn.append(Incident(at_s, DATACENTER_LOST, random.choice(datacenters), "", for_s))
+        # One that reaches no member would serve provisionally, and its reads would fail the checks.
+        reaches_member = {"nats", "datacenter added"}.isdisjoint(on)
+        extent = copy(random).choice(("", WITH_IDENTITIES, WITH_IDENTITIES)) if reaches_member else ""
+        drawn.append(Incident(at_s, DATACENTER_LOST, random.choice(datacenters), extent, for_s))
     if "datacenter added" in on:
         drawn += storylines.one_is_added(random, shape, datacenters, seconds / 2)
     drawn += _shortages(on, copy(random), shape, datacenters, seconds)  # a copy, so that later draws stay

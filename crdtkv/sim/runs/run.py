@@ -15,6 +15,7 @@ from crdtkv.checking.history import Operation
 from crdtkv.checking.verdict import judge
 from crdtkv.checking.violation import Violation
 from crdtkv.ids import identity_of
+from crdtkv.node.kernel.standing import ASKING
 from crdtkv.ring.token import storage_key_of
 from crdtkv.ring.topology import Topology
 from crdtkv.sim.actors.chaos import Chaos
@@ -168,7 +169,7 @@ class Run:
         """Wait until all nodes have entered themselves into the topology: a new cluster is not used before."""
         scheduler = self._scheduler
         nodes = self._world.nodes.values()
-        while any(node.core is None or node.core.parts.enrollment.state != "member" for node in nodes):
+        while not all(map(_has_started, nodes)):
             if scheduler.now > FIRST_START_WITHIN_S:
                 raise InvariantViolated([Violation("convergence", "a new cluster does not come up")])
             scheduler.run_until(scheduler.now + READ_STEP_S)
@@ -279,6 +280,11 @@ class Run:
         return ""
 
 
+def _has_started(node: SimNode) -> bool:
+    health = node.core.health if node.core is not None else None
+    return health is not None and health.standing == "member" and health.datacenter_standing is not ASKING
+
+
 def _why_busy(node: SimNode, collects: bool) -> str:
     core = node.core
     if core is None:
@@ -294,6 +300,7 @@ def _why_busy(node: SimNode, collects: bool) -> str:
         (len(hints) or hints.needs_repair, f"keeps {len(hints)} hints, {hints.needing_repair} need repair"),
         (node.disk.committed(*rows.PROPOSAL_RANGE), "keeps open proposals"),
         (state != "member", f"is {state}"),
+        (core.parts.datacenter_life.next_timer() is not None, "has yet to join the cluster"),
         (core.topology.phase, f"has a ring that is changing ({core.topology.phase})"),
         (core.parts.kernel.cluster.is_taken_over, "has no share of the ring, although it is up again"),
         (core.parts.cleanup.is_due, "has entries of which it is no home replica"),

@@ -4,10 +4,10 @@ from crdtkv.ring.topology import Topology
 
 
 class TopologyBucket:
-    """The document of one data center, as bytes; it keeps every version, for `rewind`."""
+    """The document of one data center, as parsed from its bytes; it keeps every version, for `rewind`."""
 
     def __init__(self) -> None:
-        self._versions: list[bytes] = []
+        self._versions: list[Topology] = []
         self._lost = 0
         self._starts: dict[str, int] = {}
         self.positions: dict[str, bytes] = {}
@@ -19,13 +19,13 @@ class TopologyBucket:
 
     def read(self) -> tuple[Topology | None, int]:
         """Return the document, None if there is none, and its revision."""
-        return (Topology.from_json(self._versions[-1]) if self._versions else None), self.revision
+        return (self._versions[-1] if self._versions else None), self.revision
 
     def write(self, topology: Topology, revision: int) -> bool:
         """Replace the document if it still has that revision."""
         if revision != self.revision:
             return False
-        self._versions.append(topology.to_json())
+        self._versions.append(Topology.from_json(topology.to_json()))
         return True
 
     def starts_of(self, node: str) -> int:

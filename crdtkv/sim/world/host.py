@@ -128,7 +128,7 @@ class SimNode:
         self.disk.keep_backup()
         stored = self.disk.get(rows.TOPOLOGY)
         known = Topology.from_json(stored) if stored is not None else None
-        topology = self._bus.first_topology(self.place.datacenter, known)
+        topology = self._bus.first_topology(self, known)
         self.disk.put(rows.TOPOLOGY, topology.to_json())
         self.disk.commit()
         self.disk.sync()

@@ -24,13 +24,13 @@ from crdtkv.node.kernel.events import (
     TopologyChanged,
 )
 from crdtkv.ring.agreement import document_to_write
+from crdtkv.ring.lives import new_life
 from crdtkv.ring.peers import without_peer
 from crdtkv.ring.topology import Topology
 from crdtkv.sim.world.bucket import TopologyBucket
 from crdtkv.sim.world.environment import Environment
 from crdtkv.sim.world.host import SimNode
 from crdtkv.sim.world.peer_topologies import PeerTopologies
-from crdtkv.sim.world.removal_notes import RemovalNotes
 from crdtkv.sim.world.stream import UNFINISHED_MAX, Stream
 
 POLL_S = 1.0
@@ -62,9 +62,9 @@ class SimNats:
         if plan.newcomer_was_removed:
             for dc in self._config.peers_of(plan.newcomer):
                 self.buckets[dc].write(without_peer(self._config.first_topology(dc), plan.newcomer), 0)
-        self.removal_notes = RemovalNotes(environment, nodes, self._reaches)
-        self._peer_topologies = PeerTopologies(environment, nodes, self._reaches)
+        self._peer_topologies = PeerTopologies(environment, self.buckets, self._reaches)
         self._cuts: dict[tuple[str, str], int] = {}
+        self._lives = itertools.count(1)
         self._numbers = itertools.count(1)
         #: By the handle that a node gets: the data center, sequence number and payload of a message.
         self._handles: dict[int, tuple[str, int, bytes]] = {}
@@ -88,9 +88,8 @@ class SimNats:
         if self.streams[dc].is_up:
             node.put(BusUp())
         self._tell_reach([node])
-        self.removal_notes.connect(node)
-        if self._config.peers_of(dc):
-            self._peer_topologies.poll(node)
+        for peer in self._config.peers_of(dc):
+            self._peer_topologies.poll(node, peer)
         self.pull(dc)
 
     def turn(self, datacenter: str, is_up: bool) -> None:
@@ -217,9 +216,11 @@ class SimNats:
 
     # Topology documents.
 
-    def first_topology(self, datacenter: str, stored: Topology | None) -> Topology:
+    def first_topology(self, host: SimNode, stored: Topology | None) -> Topology:
         """See `Bus.first_topology`: the agreed one, or the last known one if NATS is unreachable."""
-        first = self._config.first_topology(datacenter)
+        datacenter = host.place.datacenter
+        life = new_life(int(1000 * self._scheduler.now), next(self._lives), host.config.peers_of(datacenter))
+        first = replace(self._config.first_topology(datacenter), life=life)
         if not self.streams[datacenter].is_up:
             return stored or first
         bucket = self.buckets[datacenter]

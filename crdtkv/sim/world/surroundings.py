@@ -32,7 +32,7 @@ class Bus(Protocol[Host_contra]):
         """Read the topology document soon."""
         ...
 
-    def first_topology(self, datacenter: str, stored: Topology | None) -> Topology:
+    def first_topology(self, host: Host_contra, stored: Topology | None) -> Topology:
         """Return the topology with which a node starts."""
         ...
 

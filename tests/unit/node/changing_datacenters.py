@@ -1,10 +1,13 @@
 """Requests that add and remove a data center of a `World`, and writes beside them."""
 
+from dataclasses import replace
+from functools import reduce
 from typing import Any
 
 from crdtkv.encoding import cbor
 from crdtkv.ids import identity_of
-from crdtkv.node.kernel.events import Received
+from crdtkv.node.kernel.events import PeerTopology, Received
+from crdtkv.ring.peers import without_peer
 from crdtkv.wire.client_messages import (
     DatacenterRequest,
     MutateRequest,
@@ -45,3 +48,11 @@ def put(world: World, name: str, key: str, level: str = "LOCAL_QUORUM") -> Messa
 
 def identity(key: str) -> bytes:
     return identity_of("default", "register", key)
+
+
+def hears(world, datacenter, *removed):
+    """Give us-1 the document of a data center that has removed others; return why it stops, if it does."""
+    document = replace(world.config.first_topology("eu"), datacenter=datacenter)
+    if datacenter != "eu":
+        document = replace(document, nodes=(replace(document.nodes[0], name=f"{datacenter}-1"),))
+    return world.step("us-1", PeerTopology(reduce(without_peer, removed, document))).stop

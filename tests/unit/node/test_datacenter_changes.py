@@ -7,7 +7,7 @@ import pytest
 from crdtkv.admin.routes import why_not_ready
 from crdtkv.encoding import cbor
 from crdtkv.ids import identity_of
-from crdtkv.node.kernel.events import Received, StandingElsewhere
+from crdtkv.node.kernel.events import Received
 from crdtkv.node.replica.comparison_marks import EXCHANGE, GIVE
 from crdtkv.ring.token import storage_key_of
 from crdtkv.storage import rows
@@ -24,7 +24,7 @@ from crdtkv.wire.client_messages import (
     WatchRequest,
 )
 from crdtkv.wire.messages import Message
-from tests.unit.node.changing_datacenters import EU, US, US_NODES, add_us, ask, change, identity, put
+from tests.unit.node.changing_datacenters import EU, US, US_NODES, add_us, ask, change, hears, identity, put
 from tests.unit.node.several_nodes import CLIENT
 from tests.unit.node.two_datacenters import NAMES, World
 
@@ -174,18 +174,12 @@ def test_a_data_center_that_leaves_serves_no_client_and_empties_its_outboxes() -
     assert isinstance(put(world, "us-1", "after"), MutateReply)
 
 
-def stands(world: World, datacenter: str, is_known: bool, was_removed: bool, also_removed=()) -> str | None:
-    """Return why us-1 stops when it hears what another data center says of its own."""
-    standing = StandingElsewhere(datacenter, is_known, ("us", *also_removed) if was_removed else also_removed)
-    return world.step("us-1", standing).stop
-
-
 def test_a_removed_data_center_that_comes_back_with_its_data_stops() -> None:
     world = World()
     put(world, "us-1", "old")
     world.crash("us-1")
     world.start("us-1")
-    stopped = stands(world, "eu", is_known=False, was_removed=True)
+    stopped = hears(world, "eu", "us")
     assert stopped is not None
     assert "data center us was removed from the cluster, according to eu" in stopped
     assert "crdtkv datacenter add us" in stopped
@@ -193,20 +187,20 @@ def test_a_removed_data_center_that_comes_back_with_its_data_stops() -> None:
 
 def test_a_removed_data_center_with_empty_disks_refuses_clients_until_it_is_added_again() -> None:
     world = World()
-    assert stands(world, "eu", is_known=False, was_removed=True) is None
+    assert hears(world, "eu", "us") is None
     for answer in (put(world, "us-1", "k"), put(world, "us-1", "k", "ONE"), get(world, "us-1", "k", "ONE")):
         assert isinstance(answer, ErrorReply)
         assert answer.code == "unavailable"
     assert "crdtkv datacenter add" in why_not_ready(world.cores["us-1"], was_ready=True)
-    assert stands(world, "eu", is_known=False, was_removed=True) is None
-    assert stands(world, "eu", is_known=True, was_removed=False) is None
+    assert hears(world, "eu", "us") is None
+    assert hears(world, "eu") is None
     assert why_not_ready(world.cores["us-1"], was_ready=True) is None
     assert isinstance(put(world, "us-1", "k"), MutateReply)
 
 
 def test_the_removal_by_a_data_center_that_is_itself_removed_no_longer_counts() -> None:
     world = World()
-    stands(world, "eu", is_known=False, was_removed=True)
+    hears(world, "eu", "us")
     change(world, "us-1", "remove", "eu")
     assert isinstance(put(world, "us-1", "k"), MutateReply)
 
@@ -216,10 +210,10 @@ def test_only_a_data_center_that_is_in_the_cluster_keeps_a_removed_one_running(w
     world = World()
     change(world, "us-1", "add", "ap", "nats://ap:4222", [["ap-1", "127.0.0.1", 7601]])
     put(world, "us-1", "old")
-    assert stands(world, "ap", is_known=True, was_removed=False) is None
+    assert hears(world, "ap") is None
     if who_removed_ap == "us":
         change(world, "us-1", "remove", "ap")
-    stopped = stands(world, "eu", False, True, also_removed=("ap",) if who_removed_ap == "eu" else ())
+    stopped = hears(world, "eu", "us", *["ap"] * (who_removed_ap == "eu"))
     assert (stopped is None) == (who_removed_ap is None)
 
 
@@ -229,72 +223,32 @@ def test_the_first_member_that_removes_a_data_center_ends_its_service(is_ap_a_me
     world = World()
     change(world, "us-1", "add", "ap", "nats://ap:4222", [["ap-1", "127.0.0.1", 7601]])
     put(world, "us-1", "old")
-    stands(world, "eu", True, False, also_removed=() if is_ap_a_member else ("ap",))
-    stands(world, "ap", is_known=True, was_removed=False)
-    assert stands(world, "ap", is_known=False, was_removed=True) is None, "the removal may yet be aborted"
+    hears(world, "eu", *["ap"] * (not is_ap_a_member))
+    hears(world, "ap")
+    assert hears(world, "ap", "us") is None, "the removal may yet be aborted"
     for answer in (put(world, "us-1", "new"), get(world, "us-1", "old")):
         assert isinstance(answer, ErrorReply) == is_ap_a_member
-    stands(world, "ap", is_known=True, was_removed=False)
+    hears(world, "ap")
     assert isinstance(put(world, "us-1", "new"), MutateReply)
 
 
-def test_a_data_center_that_is_added_again_goes_on_while_not_all_others_have_followed() -> None:
+def test_a_node_remembers_its_removal_through_a_restart_that_reaches_nobody():
     world = World()
-    change(world, "us-1", "add", "ap", "nats://ap:4222", [["ap-1", "127.0.0.1", 7601]])
-    change(world, "us-1", "fill", "us")
-    put(world, "us-1", "new")
+    hears(world, "eu", "us")
+    world.flow()
     world.crash("us-1")
     world.start("us-1")
-    assert stands(world, "ap", is_known=False, was_removed=True) is None, "eu may know it"
-    assert stands(world, "eu", is_known=True, was_removed=False) is None
-    assert stands(world, "ap", is_known=False, was_removed=True) is None
-    assert stands(world, "eu", is_known=False, was_removed=False) is not None
+    assert put(world, "us-1", "k").code == "unavailable"
 
 
-@pytest.mark.parametrize("is_filled_by_eu", [False, True])
-def test_entries_that_arrive_before_the_news_of_being_added_again_stop_no_node(is_filled_by_eu: bool) -> None:
+def test_entries_of_a_fill_that_overtake_the_news_of_the_addition_stop_no_node():
     world = World()
-    change(world, "us-1", "add", "ap", "nats://ap:4222", [["ap-1", "127.0.0.1", 7601]])
-    for other in ("eu", "ap"):
-        assert stands(world, other, is_known=False, was_removed=True) is None
+    assert hears(world, "eu", "us") is None
     change(world, "us-1", "fill", "us")
     put(world, "eu-1", "new")
-    world.settle(1)
-    assert world.cores["us-1"].status()["has_entries"]
-    marks = world.cores["us-1"].parts.marks
-    marks.set("eu", EXCHANGE)
-    if is_filled_by_eu:
-        marks.clear("eu")
-    for other in ("ap", "eu"):
-        assert stands(world, other, is_known=False, was_removed=True) is None
-    assert stands(world, "eu", is_known=True, was_removed=False) is None
-    assert stands(world, "eu", is_known=False, was_removed=True) is not None, "it was removed once more"
-
-
-@pytest.mark.parametrize("has_read_a_note", [False, True])
-def test_a_note_that_the_whole_fill_has_overtaken_stops_no_node(has_read_a_note):
-    world = World()
-    if has_read_a_note:
-        stands(world, "eu", is_known=False, was_removed=True)
-    put(world, "eu-1", "new")
-    world.settle(1)
+    world.settle(5)
     assert "us-1" in holders(world, "new")
-    assert stands(world, "eu", is_known=False, was_removed=True) is None
-
-
-@pytest.mark.parametrize("has_ap_followed", [False, True])
-def test_an_old_note_stops_no_node_when_the_data_center_that_filled_it_forgets_it(has_ap_followed):
-    world = World()
-    change(world, "us-1", "add", "ap", "nats://ap:4222", [["ap-1", "127.0.0.1", 7601]])
-    stands(world, "ap", is_known=False, was_removed=True)
-    stands(world, "eu", is_known=True, was_removed=False)
-    assert isinstance(put(world, "us-1", "new"), MutateReply)
-    if has_ap_followed:
-        stands(world, "ap", is_known=True, was_removed=False)
-        stands(world, "ap", is_known=False, was_removed=True)
-    stopped = stands(world, "eu", is_known=False, was_removed=False)
-    assert (stopped is not None) == has_ap_followed, "only a second removal stops it"
-    assert put(world, "us-1", "refused").code == "unavailable"
+    assert hears(world, "eu", "us") is None
 
 
 def test_a_node_that_loses_its_disk_while_its_data_center_is_being_filled_waits_to_be_filled_too() -> None:

@@ -7,17 +7,27 @@ import pytest
 
 from crdtkv.admin.routes import why_not_ready
 from crdtkv.errors import error_from_wire
-from crdtkv.node.kernel.events import StandingElsewhere
-from crdtkv.node.kernel.standing import FILLING, LEAVING, REMOVED, SERVING
+from crdtkv.node.kernel.standing import ASKING, FILLING, JOINING, LEAVING, PROVISIONAL, REMOVED, SERVING
 from crdtkv.wire.client_messages import ErrorReply, GetRequest, WatchRequest
-from tests.unit.node.changing_datacenters import ask, change, identity, put
+from tests.unit.node.changing_datacenters import ask, change, hears, identity, put
+from tests.unit.node.lives_world import LivesWorld
 from tests.unit.node.two_datacenters import World
 
+
+def begin_anew(world, seconds, is_cut):
+    world.is_cut = is_cut
+    world.begin_anew("us")
+    world.settle(seconds)
+
+
 CAUSES = {
+    ASKING: lambda world: begin_anew(world, 1, is_cut=True),
+    PROVISIONAL: lambda world: begin_anew(world, 5, is_cut=True),
+    JOINING: lambda world: begin_anew(world, 5, is_cut=False),
     SERVING: lambda world: None,
     FILLING: lambda world: change(world, "us-1", "fill", "us"),
     LEAVING: lambda world: change(world, "us-1", "leave", "us"),
-    REMOVED: lambda world: world.step("us-1", StandingElsewhere("eu", False, ("us",))),
+    REMOVED: lambda world: hears(world, "eu", "us"),
 }
 each_standing = pytest.mark.parametrize("standing", CAUSES, ids=lambda one: one.name)
 
@@ -32,7 +42,7 @@ def refusal(answer):
 
 @each_standing
 def test_a_node_gives_the_reason_of_its_standing(standing):
-    world = World(is_us_added=False)
+    world = LivesWorld(is_us_added=False)
     CAUSES[standing](world)
     core = world.cores["us-1"]
     assert core.status()["datacenter_standing"] == standing.name

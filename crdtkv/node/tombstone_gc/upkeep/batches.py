@@ -63,7 +63,7 @@ class Upkeep:
     def may_write(self) -> bool:
         """Whether this node may make operations now."""
         cluster = self._cluster
-        if not cluster.counts or not cluster.standing.writes or cluster.is_changing or self._replica.unconfirmed_by:
+        if not cluster.may.upkeep or self._replica.unconfirmed_by:
             return False
         return cluster.features.upkeep and self._replica.entries.takes_removals and not self._step.time.is_pending
 

@@ -1,0 +1,163 @@
+"""How a data center finds its place in a cluster, from the topology documents of the others (`ring.lives`).
+
+    asking -> provisional -> member
+
+A new life *asks*. If it finds a *senior*, a data center that has served without it, it becomes a member whose nodes are
+all joining. If all others are new too, they are cofounders, and serve at once. If some stay silent it serves
+*provisionally*, until it has met them all or has found a senior after all.
+
+Data centers do not agree on any of this. Where their views differ, one is filled that need not have been.
+"""
+
+from collections.abc import Collection, Mapping
+from dataclasses import replace
+
+from crdtkv.ring.catalog import DRAINING, SETTLING, Catalog, Definition, definition_in
+from crdtkv.ring.lives import ASKING, MEMBER, ORIGINAL, PROVISIONAL, Kept, Life, Met
+from crdtkv.ring.moves import merged
+from crdtkv.ring.shards import Placement
+from crdtkv.ring.topology import Topology
+
+#: The documents of the other data centers that have been read, by name.
+Heard = Mapping[str, Topology]
+
+
+def advanced(
+    own: Topology, heard: Heard, peers: Collection[str], stored: Mapping[str, Placement], has_waited: bool
+) -> Topology:
+    """Return the next document, `own` if no step is due. `stored` says where this data center has put each bucket."""
+    life = own.life
+    if life == ORIGINAL:
+        return own
+    others = [heard[name] for name in sorted(heard)]
+    if life.state == MEMBER:
+        clusters = [one.life.cluster for one in others if one.life.state == MEMBER]
+        return _with(own, replace(_having_met(own, others, False), cluster=min([life.cluster, *clusters])))
+    if life.state == PROVISIONAL:
+        # One that asks will find this one senior, and a newcomer to another cluster lacks the catalog of that cluster.
+        others = [one for one in others if not _is_newcomer(one) or _has_joined(one, own)]
+    seniors = [one for one in others if _is_senior(one, own)]
+    if seniors:
+        senior = min(seniors, key=_seniority)
+        nodes = tuple([node.name for node in own.nodes])
+        member = replace(_having_met(own, others, False), cluster=senior.life.cluster, state=MEMBER, joining=nodes)
+        if life.state == ASKING:
+            return _with(own, member)
+        catalog, kept = _keeping_entries(own, senior, stored)
+        wanted = merged(own, catalog, stored, [own.datacenter, *peers])
+        return replace(wanted, epoch=own.epoch + 1, life=replace(member, kept=kept))
+    if life.state == ASKING and len(others) < len(peers) and not has_waited:
+        return own
+    life = _having_met(own, others, True)
+    state = MEMBER if all(life.meeting(name) is not None for name in peers) else PROVISIONAL
+    return _with(own, replace(life, state=state, cluster=min([life.cluster, *[one.life.cluster for one in others]])))
+
+
+def admitted(own: Topology, node: str) -> Topology:
+    """Return the document in which a node has finished joining."""
+    return _with(own, replace(own.life, joining=tuple([name for name in own.life.joining if name != node])))
+
+
+def admitters(heard: Heard, peers: Collection[str]) -> list[str]:
+    """Return the data centers whose catalog lets a node finish joining: no other newcomer, unless all are."""
+    settled = [name for name in sorted(heard) if not _is_newcomer(heard[name])]
+    return settled if settled or len(heard) < len(peers) else sorted(heard)
+
+
+def members_among(heard: Heard) -> list[str]:
+    """Return the data centers whose word counts: those that no other has removed, or all if that leaves none."""
+    removed = {name for one in heard.values() for name in one.removed}
+    return sorted(heard.keys() - removed) or sorted(heard)
+
+
+def has_removed(other: Topology, own: Topology) -> bool:
+    """Return whether another data center has removed this life, and not an earlier one of the same name."""
+    if own.datacenter not in other.removed:
+        return False
+    met = own.life.meeting(other.datacenter)
+    if met is None:
+        return own.life == ORIGINAL or _is_cofounder(own, other)
+    return other.life.id != met.life or _last_change(other, own) > met.since
+
+
+def _is_senior(other: Topology, own: Topology) -> bool:
+    """Return whether another data center may have data, or a catalog, that replication alone will not bring here."""
+    theirs, met = other.life, own.life.meeting(other.datacenter)
+    if met is not None and met.life == theirs.id:
+        return False
+    if _has_dropped_more(other, own):
+        return True
+    if _is_cofounder(own, other) or _has_joined(other, own):
+        return False
+    awaits_first_life = own.datacenter in theirs.listed and theirs.meeting(own.datacenter) is None
+    if theirs.state == MEMBER or not awaits_first_life or _last_change(other, own):
+        return True
+    return (theirs.state, own.life.state) == (PROVISIONAL, ASKING)
+
+
+def _has_joined(other: Topology, own: Topology) -> bool:
+    """Return whether another data center has joined the cluster of this one, under any of its earlier identities."""
+    identities = [own.life.id, own.life.cluster, *[one.life for one in own.life.met]]
+    return other.life.state != ASKING and other.life.cluster in identities
+
+
+def _is_cofounder(own: Topology, other: Topology) -> bool:
+    met = other.life.meeting(own.datacenter)
+    return met is not None and met.is_cofounder and met.life == own.life.id
+
+
+def _has_dropped_more(other: Topology, own: Topology) -> bool:
+    generations = {one.name: one.generation for one in own.buckets}
+    return any(one.generation > generations.get(one.name, 0) for one in other.buckets)
+
+
+def _is_newcomer(topology: Topology) -> bool:
+    return topology.life.state == ASKING or all(node.name in topology.life.joining for node in topology.nodes)
+
+
+def _seniority(topology: Topology) -> tuple[bool, str]:
+    return _is_newcomer(topology), topology.life.cluster
+
+
+def _last_change(other: Topology, own: Topology) -> int:
+    """Return the epoch in which another data center last added or removed this one's name, 0 if it never has."""
+    return max([one.since for one in other.datacenters if one.name == own.datacenter], default=0)
+
+
+def _having_met(own: Topology, others: list[Topology], as_cofounders: bool) -> Life:
+    new = [
+        Met(one.datacenter, one.life.id, 0 if _is_cofounder(own, one) else _last_change(one, own), as_cofounders)
+        for one in others
+        if own.life.meeting(one.datacenter) is None
+    ]
+    return replace(own.life, met=tuple(sorted([*own.life.met, *new])))
+
+
+def _keeping_entries(
+    own: Topology, senior: Topology, stored: Mapping[str, Placement]
+) -> tuple[Catalog, tuple[Kept, ...]]:
+    """Return a senior's catalog, and the buckets that it must not empty here: clients wrote them after those drops.
+
+    A bucket that no longer belongs here is drained, as at the end of a move.
+    """
+    here = own.datacenter
+    catalog: list[Definition] = []
+    kept: list[Kept] = []
+    for definition in [one.public() for one in senior.buckets]:
+        name, holding = definition.name, definition.holding(here)
+        mine = definition_in(own.buckets, name)
+        is_stored = name in stored and stored[name].includes(here) and (mine is None or not mine.holding(here).stale)
+        is_kept = is_stored and not definition.is_dropped
+        if is_kept:
+            kept.append(Kept(name, definition.generation, holding.emptied))
+        if is_kept and not definition.placement.includes(here):
+            factor = stored[name].replication_factor
+            draining = replace(holding, role=DRAINING, placed=definition.placed, round=SETTLING, factor=factor)
+            catalog.append(replace(definition, is_moved=True).with_holding(draining))
+        else:
+            catalog.append(definition)
+    return tuple(catalog), tuple(kept)
+
+
+def _with(own: Topology, life: Life) -> Topology:
+    return own if life == own.life else replace(own, epoch=own.epoch + 1, life=life)

@@ -1,0 +1,74 @@
+"""Lives of data centers: their stored form, their join, and whose removal a document records."""
+
+import json
+from dataclasses import replace
+from itertools import combinations
+
+import pytest
+
+from crdtkv.errors import ProtocolError
+from crdtkv.ring.agreement import document_to_write
+from crdtkv.ring.joining import admitted, admitters, advanced, has_removed
+from crdtkv.ring.lives import ORIGINAL, new_life
+from crdtkv.ring.peers import with_peer, without_peer
+from crdtkv.ring.topology import Topology
+from tests.unit.node.several_nodes import config
+
+CONFIG = config(1, ("eu", "us", "ap"))
+OLD = CONFIG.first_topology("eu")
+
+
+def begun(name, at_ms=1):
+    return replace(CONFIG.first_topology(name), life=new_life(at_ms, ord(name[0]), CONFIG.peers_of(name)))
+
+
+def having_read(own, *others, has_waited=False):
+    return advanced(own, {one.datacenter: one for one in others}, CONFIG.peers_of(own.datacenter), {}, has_waited)
+
+
+def test_a_document_that_was_set_back_undoes_no_step():
+    alone = having_read(begun("us"), has_waited=True)
+    joining = having_read(alone, OLD)
+    steps = [begun("us"), alone, joining, admitted(joining, "us-1")]
+    for earlier, later in combinations(steps, 2):
+        assert Topology.from_json(later.to_json()) == later
+        assert document_to_write(replace(earlier, epoch=9), later, earlier).life == later.life
+        assert document_to_write(later, earlier, earlier) is None
+
+
+@pytest.mark.parametrize("known", [OLD, begun("eu")])
+def test_an_empty_node_with_an_empty_nats_does_not_end_the_life_of_its_neighbors(known):
+    assert document_to_write(replace(begun("eu", 2), epoch=9), known, known).life == known.life
+
+
+def test_a_document_of_an_earlier_release_stays_as_it_is():
+    assert "life" not in json.loads(OLD.to_json())
+    assert having_read(OLD, begun("us")).life == ORIGINAL
+
+
+def test_two_newcomers_neither_found_a_cluster_nor_admit_each_other():
+    us, ap = begun("us"), begun("ap")
+    assert having_read(us, ap) is us
+    assert admitters({"eu": OLD, "ap": having_read(ap, OLD)}, ["eu", "ap"]) == ["eu"]
+
+
+def test_a_rebuilt_founder_joins_although_the_third_has_never_started():
+    eu = having_read(begun("eu"), begun("us"), has_waited=True)
+    assert not having_read(begun("us"), eu, has_waited=True).life.joining
+    assert having_read(having_read(begun("us", 2), has_waited=True), eu).life.joining
+
+
+def test_only_a_removal_after_the_first_sight_ends_a_life():
+    removed = without_peer(OLD, "us")
+    us = having_read(begun("us"), removed)
+    assert not has_removed(removed, begun("us"))
+    assert not has_removed(removed, us)
+    assert has_removed(without_peer(with_peer(removed, CONFIG.description_of("us", "eu")), "us"), us)
+
+
+@pytest.mark.parametrize("wrong", [{"id": 1}, {"state": "x"}, {"met": [["eu"]]}, {"kept": 1}, {"joining": [None]}])
+def test_a_malformed_life_is_refused(wrong):
+    fields = json.loads(begun("us").to_json())
+    fields["life"] |= wrong
+    with pytest.raises(ProtocolError):
+        Topology.from_json(json.dumps(fields).encode())
