@@ -4,7 +4,8 @@ Dots are counted per key, so there is no shorter summary than a causal context f
 to a bound.
 
 The dots of a dropped bucket never come back, so contexts belong to one generation of their bucket. A token has it in a
-row without a type and with an empty context, which earlier releases skip.
+row without a type and with an empty context, which earlier releases skip. So it has the identity of the cluster that
+counted those generations, unless all are 0.
 
 Source: Terry et al., "Session Guarantees for Weakly Consistent Replicated Data" (1994).
 """
@@ -22,6 +23,7 @@ MAX_KEYS = 10_000
 #: Requests in flight may exceed `MAX_KEYS`, so a token may hold more keys.
 MAX_KEYS_IN_TOKEN = 2 * MAX_KEYS
 _FORMAT = 1
+_CLUSTER = re.compile(rb"\0([0-9a-f]{1,32})")
 _GENERATION = re.compile(rb"([^\0]+)\0\0(\d{1,18})")
 
 
@@ -32,6 +34,7 @@ class Seen:
         self.contexts: dict[bytes, CausalContext] = {}
         #: By bucket: the generation of its contexts, if that is known.
         self.generations: dict[bytes, int] = {}
+        self.cluster_id = ""
         self.newest: HybridTimestamp = 0
 
     def __len__(self) -> int:
@@ -47,6 +50,12 @@ class Seen:
             self.generations[bucket] = generation
             self.contexts = {key: context for key, context in self.contexts.items() if _bucket_of(key) != bucket}
         return generation >= known
+
+    def enter_cluster(self, cluster_id: str) -> None:
+        """Note the identity of the cluster. A rebuilt one counts generations anew, but may have restored the writes."""
+        if cluster_id and self.cluster_id not in ("", cluster_id):
+            self.generations = {}
+        self.cluster_id = cluster_id or self.cluster_id
 
     def is_in(self, identity: bytes, context: CausalContext) -> bool:
         """Return whether a context of a key includes all operations of the key that were seen."""
@@ -84,7 +93,9 @@ class Seen:
         """
         if len(self.contexts.keys() | other.contexts.keys()) > MAX_KEYS:
             raise InvalidRequest(f"a session can track at most {MAX_KEYS:,} keys: the merged session would exceed that")
-        dropped = [bucket for bucket, generation in other.generations.items() if not self.enter(bucket, generation)]
+        self.cluster_id = self.cluster_id or other.cluster_id
+        generations = other.generations if other.cluster_id in ("", self.cluster_id) else {}
+        dropped = [bucket for bucket, generation in generations.items() if not self.enter(bucket, generation)]
         for identity, context in other.contexts.items():
             if _bucket_of(identity) not in dropped:
                 self.read(identity, context)
@@ -93,6 +104,8 @@ class Seen:
     def to_token(self) -> str:
         """Return everything as a string without spaces."""
         rows = {b"%s\0\0%d" % named: EMPTY for named in self.generations.items()} | self.contexts
+        if self.cluster_id and any(self.generations.values()):
+            rows[b"\0" + self.cluster_id.encode()] = EMPTY
         wire = [_FORMAT, self.newest, [[key, context.to_wire()] for key, context in rows.items()]]
         return cbor.encode_text(wire)
 
@@ -120,6 +133,8 @@ class Seen:
                     match row:
                         case [bytes() as identity, _] if named := _GENERATION.fullmatch(identity):
                             seen.generations[named[1]] = int(named[2])
+                        case [bytes() as identity, _] if named := _CLUSTER.fullmatch(identity):
+                            seen.cluster_id = named[1].decode()
                         case [bytes() as identity, context]:
                             seen.read(identity, CausalContext.from_wire(context))
                         case _:

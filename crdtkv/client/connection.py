@@ -74,9 +74,7 @@ class Connection:
         if self._hello.cluster and hello.cluster != self._hello.cluster:
             raise ProtocolError(f"{self._address} belongs to cluster {hello.cluster!r}, not {self._hello.cluster!r}")
         self._link, self._heard_at = link, time.time()
-        known = self._host.core.routing.links.get(self._number)
-        is_back = known is not None and known.server is not None
-        self._host.step([LinkUp(self._number, hello, link.clock_ahead_s, is_back)])
+        self._host.step([LinkUp(self._number, hello, link.clock_ahead_s)])
 
     def frame(self, link: Link, frame: Frame) -> None:
         """Pass a frame to the core."""

@@ -2,7 +2,7 @@
 
 A watch has a cursor at every replica that it polls. The token has the replicas, the partitions of each, and the
 cursors (`wire.watch_cursor`). It has a digest of the watched prefixes, because a watch of other
-prefixes would skip keys. It ends with the generation of the bucket, if that is known.
+prefixes would skip keys. It ends with the generation of the bucket and the identity of the cluster, each if known.
 """
 
 from collections.abc import Iterable, Sequence
@@ -20,11 +20,17 @@ _DIGEST_BYTES = 8
 MAX_CURSOR_BYTES = 4096
 
 
-def to_token(prefixes: Sequence[bytes], partitions: int, parts: Iterable[Part], generation: int | None = None) -> str:
+def to_token(
+    prefixes: Sequence[bytes],
+    partitions: int,
+    parts: Iterable[Part],
+    generation: int | None = None,
+    cluster_id: str = "",
+) -> str:
     """Return the token of a watch of these prefixes; `partitions` is the number of partitions of the ring."""
     rows = [[part.node, to_bits(part.mask, partitions), part.cursor] for part in parts]
     fields = [VERSION, _digest(prefixes), partitions, rows]
-    return cbor.encode_text(fields if generation is None else [*fields, generation])
+    return cbor.encode_text([*fields, *[one for one in (generation, cluster_id) if one not in (None, "")]])
 
 
 def parts_in(token: str, prefixes: Sequence[bytes], partitions: int) -> list[Part]:
@@ -50,7 +56,13 @@ def parts_in(token: str, prefixes: Sequence[bytes], partitions: int) -> list[Par
 def generation_in(token: str) -> int | None:
     """Return the generation in a token that `parts_in` accepts, None if it has none."""
     fields: Any = cbor.decode_text(token)
-    return fields[4] if len(fields) > 4 else None
+    return next((one for one in fields[4:] if type(one) is int), None)
+
+
+def cluster_in(token: str) -> str:
+    """Return the identity of the cluster in a token that `parts_in` accepts, "" if it has none."""
+    fields: Any = cbor.decode_text(token)
+    return next((one for one in fields[4:] if type(one) is str), "")
 
 
 def _parts(rows: list[object], partitions: int) -> list[Part]:
@@ -70,6 +82,8 @@ def _parts(rows: list[object], partitions: int) -> list[Part]:
 
 
 def _are(version: int, counted: int, more: list[object]) -> bool:
+    if more and type(more[-1]) is str:
+        more = more[:-1]
     numbers = [version, counted, *more]
     return version == VERSION and len(more) <= 1 and all(type(one) is int and 0 <= one < 2**63 for one in numbers)
 

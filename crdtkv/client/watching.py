@@ -16,7 +16,7 @@ from crdtkv.client.codecs import Codec, V
 from crdtkv.client.core.events import PageDelivered, PageTaken
 from crdtkv.client.core.subscription import Subscription, WatchPage
 from crdtkv.client.request_executor import RequestExecutor
-from crdtkv.client.watch_token import generation_in, parts_in, to_token
+from crdtkv.client.watch_token import cluster_in, generation_in, parts_in, to_token
 from crdtkv.crdt.entry import Entry
 from crdtkv.errors import CrdtkvError
 
@@ -37,7 +37,8 @@ class Watch(Generic[V]):
         view = executor.view
         parts = parts_in(token, prefixes, view.ring.partitions) if token is not None else None
         generation = generation_in(token) if token is not None else None
-        self._subscription = Subscription(view, prefixes, parts, generation=generation)
+        cluster_id = cluster_in(token) if token is not None else ""
+        self._subscription = Subscription(view, prefixes, parts, generation=generation, cluster_id=cluster_id)
         self._pages: asyncio.Queue[WatchPage | CrdtkvError | None] = asyncio.Queue()
         self._end: asyncio.Future[Any] | None = None
         self._is_closed = False
@@ -53,7 +54,8 @@ class Watch(Generic[V]):
         processed.
         """
         subscription = self._subscription
-        return to_token(self._prefixes, subscription.partitions, subscription.delivered_parts, subscription.generation)
+        partitions, parts = subscription.partitions, subscription.delivered_parts
+        return to_token(self._prefixes, partitions, parts, subscription.generation, subscription.cluster_id)
 
     def __aiter__(self) -> "Watch[V]":
         return self
@@ -64,7 +66,8 @@ class Watch(Generic[V]):
         Raises:
             ClosedError: the client was closed.
             UnknownBucket: the bucket does not exist, or was dropped since the watch or its token began.
-            WatchExpired: deletes since the watch's position may be forgotten; begin anew without a token.
+            WatchExpired: deletes since the watch's position may be forgotten, or the cluster was rebuilt; begin anew
+                without a token.
             InvalidRequest: this is not the client's event loop, or the nodes refuse the watch.
         """
         self._executor.host.check_loop()

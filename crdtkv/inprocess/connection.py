@@ -37,7 +37,7 @@ class Connection:
         self._thread_id = native.thread_id()
         #: The client's number at the node, as the node and as the client know it now; 0 while the link is down.
         self._at_node = self._at_client = 0
-        self._was_open = self._is_closed = False
+        self._is_closed = False
 
     # In the client's event loop:
 
@@ -66,8 +66,8 @@ class Connection:
         """See `NodeConnection`: there is no socket."""
 
     def _opened(self, number: int, hello: Hello) -> None:
-        self._at_client, was_open, self._was_open = number, self._was_open, True
-        self._host.step([LinkUp(self._link, hello, self._driver.ahead_s, was_open)])
+        self._at_client = number
+        self._host.step([LinkUp(self._link, hello, self._driver.ahead_s)])
 
     def _lost(self) -> None:
         self._at_client = 0

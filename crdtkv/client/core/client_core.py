@@ -126,10 +126,10 @@ class ClientCore:
         if link is None:
             return
         match event:
-            case LinkUp(_, hello, clock_ahead_s, may_have_restarted):
+            case LinkUp(_, hello, clock_ahead_s):
+                is_back = link.server is not None
                 link.up(hello, clock_ahead_s)
-                if may_have_restarted or self.routing.is_late(link):
-                    self.routing.reopened(link)
+                self.routing.opened(link, is_back)
             case LinkDown(_, refused):
                 link.down(refused)
             case Returned(_, answers):

@@ -67,6 +67,7 @@ class DatacenterView:
         self.entry_bytes = reply.entry_bytes
         #: The cluster version; 0 if the node is too old to send it.
         self.cluster_version = details.cluster_version
+        self.id, self.cluster_id = details.datacenter_id, details.cluster_id
         self._ring_version = details.ring_version
         generations = {name.encode(): int(one["generation"]) for name, one in described.items()}
         self._generations = generations if generations and self.features.generations else None
@@ -84,6 +85,11 @@ class DatacenterView:
     def features(self) -> Features:
         """What the cluster version enables."""
         return features_of(self.cluster_version)
+
+    def differs_from(self, reply: TopologyReply) -> bool:
+        """Return whether a node describes another life of this data center, another ring, or other buckets."""
+        theirs = details_in(reply).datacenter_id, reply.document, reply.buckets
+        return theirs != (self.id, self.told.document, self.told.buckets)
 
     def tentative_under(self, identity: bytes, level: ConsistencyLevel, level_text: str) -> int | None:
         """Return the ring version or label under which a write can be tentative; None if it cannot be."""

@@ -37,7 +37,6 @@ class LinkUp(NamedTuple):
     link: int
     hello: Hello
     clock_ahead_s: float = 0.0
-    may_have_restarted: bool = False
 
 
 class LinkDown(NamedTuple):

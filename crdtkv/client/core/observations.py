@@ -9,6 +9,7 @@ from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import HybridTimestamp
 from crdtkv.causality.seen import Seen
 from crdtkv.client.core.forgetting import without
+from crdtkv.client.core.routing import Routing
 from crdtkv.wire.client_messages import MutateReply
 
 
@@ -26,6 +27,11 @@ class Observations:
         self.newest = max(self.newest, timestamp)
         if self.seen is not None:
             self.seen.observe(timestamp)
+
+    def enter_cluster(self, routing: Routing) -> None:
+        """Note, in a session, which cluster the next request goes to."""
+        if self.seen is not None and routing.views:
+            self.seen.enter_cluster(routing.current.cluster_id)
 
     def written(self, identity: bytes, reply: MutateReply, generation: int | None = None) -> None:
         """Note an acknowledged write: its timestamp, and in a session its dot."""

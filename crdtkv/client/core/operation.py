@@ -36,6 +36,7 @@ class OperationCall(RoutedCall):
         """Draw the operation id and send; in a session, only if the session has room for the key."""
         self.parts = parts
         self.operation_id = parts.random.randbytes(OPERATION_ID_BYTES)
+        self._observations.enter_cluster(parts.routing)
         try:
             self._observations.check_room(self.identity)
         except InvalidRequest as error:

@@ -31,7 +31,6 @@ from crdtkv.ring.token import partition_at
 from crdtkv.wire.client_messages import TopologyReply, TopologyRequest
 
 TOPOLOGY_TIMEOUT_S = 5.0
-LATE_LINK_S = 0.25
 #: After a pause of the client, its data center has this long to answer again before requests go elsewhere.
 RESUMING_S = 2.0
 _ORDERED = frozenset(type_tag.encode() for type_tag in ORDERED)
@@ -244,15 +243,13 @@ class Routing:
         if view is not None and link.is_open:
             self.refresh(view, link)
 
-    def is_late(self, link: NodeLink) -> bool:
-        """Return whether a data center's only open link connected so late that its topology may predate a rebuild."""
-        view = self._view_of.get(link.number)
-        return view is not None and link.connected_in_s > LATE_LINK_S and len(view.linked) == 1
+    def opened(self, link: NodeLink, is_back: bool) -> None:
+        """Check the topology over a link that is back, or is the only one to its data center.
 
-    def reopened(self, link: NodeLink) -> None:
-        """Request the topology over a link that is back or late: its node may have restarted with other buckets."""
+        Epochs would not show the change: a new life counts them anew, and a node may restart with other buckets.
+        """
         view = self._view_of.get(link.number)
-        if view is not None:
+        if view is not None and (is_back or len(view.linked) == 1):
             link.ask(TopologyRequest(link.next_id()), _TopologyRefresh(self, view, link, False), TOPOLOGY_TIMEOUT_S)
 
     def refresh(self, view: DatacenterView, link: NodeLink) -> None:
@@ -372,11 +369,7 @@ class _TopologyRefresh:
 
     def answered(self, reply: Any) -> None:
         self._view.is_refreshing = False
-        told = self._view.told
-        # A data center that was rebuilt counts its epochs anew, so its frames cause no request.
-        if isinstance(reply, TopologyReply) and (
-            self._is_needed or (reply.buckets, reply.document) != (told.buckets, told.document)
-        ):
+        if isinstance(reply, TopologyReply) and (self._is_needed or self._view.differs_from(reply)):
             self._routing.relearn(self._view, reply)
 
     def failed(self, _: CrdtkvError) -> None:

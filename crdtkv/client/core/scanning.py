@@ -118,6 +118,7 @@ class PagedScan(Call):
     def _ask(self) -> None:
         self._asked_at = self.parts.step.now
         self._part = call = self._page_call()
+        self._observations.enter_cluster(self.parts.routing)
         call.seen_generation = self._observations.generation_of(call.prefix)
         call.begin(self.parts)
 

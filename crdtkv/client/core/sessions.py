@@ -68,6 +68,7 @@ class SessionRead(Call):
         """Read at the requested level, if the session has room for the key."""
         self.parts = parts
         self._deadline_s = parts.step.now + self._timeout_s
+        self._observations.enter_cluster(parts.routing)
         try:
             self._observations.check_room(self.identity)
         except InvalidRequest as error:

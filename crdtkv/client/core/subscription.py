@@ -26,7 +26,7 @@ from crdtkv.client.core.failures import LinkLost
 from crdtkv.client.core.node_link import NodeLink
 from crdtkv.client.core.parts import ClientParts
 from crdtkv.client.core.timers import Timer
-from crdtkv.errors import CrdtkvError, InvalidRequest, Overloaded, Unavailable, UnknownBucket
+from crdtkv.errors import CrdtkvError, InvalidRequest, Overloaded, Unavailable, UnknownBucket, WatchExpired
 from crdtkv.ring.catalog import watched_bucket_dropped
 from crdtkv.ring.partition_set import each_in, mask_of, to_bits
 from crdtkv.wire.client_messages import WatchReply, WatchRequest
@@ -113,6 +113,8 @@ class Group:
         """Handle a page."""
         assert isinstance(reply, WatchReply)
         self._end_poll()
+        if not self.subscription.enter_cluster():
+            return
         if not self.subscription.enter(self._generation):
             self.subscription.lost(self)
             return
@@ -165,7 +167,8 @@ class Subscription(Call):
 
     Without `parts` the watch is new, and begins with the keys that exist.
 
-    `generation` is that of the keys that were returned, None if there were none or it is unknown.
+    `generation` is that of the keys that were returned, None if there were none or it is unknown. `cluster_id` is the
+    identity of their cluster, or "".
     """
 
     waits_for_links = True
@@ -177,8 +180,10 @@ class Subscription(Call):
         parts: Sequence[Part] | None,
         paging: Paging | None = None,
         generation: int | None = None,
+        cluster_id: str = "",
     ) -> None:
         super().__init__()
+        self.cluster_id = cluster_id
         self.generation = generation
         self._has_pages = False
         self.view = view
@@ -226,6 +231,15 @@ class Subscription(Call):
         """The generation for a poll to name; None if the nodes cannot check it."""
         current = self.view.generation_of(self.prefixes[0])
         return current if current is None or self.generation is None else self.generation
+
+    def enter_cluster(self) -> bool:
+        """Note the cluster of a page; end the watch and return False if earlier pages came from another."""
+        self.cluster_id = self.cluster_id or self.view.cluster_id
+        if self.view.cluster_id in ("", self.cluster_id):
+            return True
+        problem = "the cluster was rebuilt since the watch began, and cannot tell which keys it has lost"
+        self.end(error=WatchExpired(f"{problem}: watch again without a token, and discard the keys that it omits"))
+        return False
 
     def enter(self, generation: int | None) -> bool:
         """Note the generation of a page; return False if another page had another one."""

@@ -18,6 +18,7 @@ from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.read.replica_reads import inspected
 from crdtkv.node.replica.comparison_marks import GIVE
+from crdtkv.ring.lives import MEMBER
 from crdtkv.wire.bucket_messages import BucketRequest
 from crdtkv.wire.client_messages import (
     BackupRequest,
@@ -207,6 +208,9 @@ class OperatorRequests:
         buckets = bucket_status.bucket_descriptions(self._parts)
         forwarded = forwarded_rings(cluster, self._parts.bus.unreached)
         details = Details(addresses, buckets, cluster.ring_version, cluster.ring.topology.cluster_version, forwarded)
+        if cluster.features.lives:
+            life = cluster.ring.topology.life
+            details = details._replace(datacenter_id=life.id, cluster_id=life.cluster if life.state == MEMBER else "")
         reply = TopologyReply(
             request.id,
             # Addresses of NATS servers may contain passwords, and are not for clients.

@@ -158,9 +158,7 @@ class ClientHost:
             return
         self._linked.add(name)
         number = self._number_of[name]
-        known = self.core.routing.links.get(number)
-        is_back = known is not None and known.server is not None
-        self.step(LinkUp(number, Hello("sim", node.place.datacenter, "node", name), 0.0, is_back))
+        self.step(LinkUp(number, Hello("sim", node.place.datacenter, "node", name)))
 
     def _link_broke(self, name: str, number: int) -> None:
         self._breaking.discard(name)

@@ -137,7 +137,7 @@ class SimWatcher:
     def ended(self, call: Call, result: Any, error: CrdtkvError | None) -> None:
         """Begin anew if the bucket or its deletes are gone, and continue later if it is out of reach."""
         if isinstance(error, WatchExpired):
-            self._expired()
+            self._expired(isinstance(call, Subscription) and call.cluster_id != call.view.cluster_id)
             return
         is_out_of_reach = isinstance(error, InvalidRequest) and not self._world.plan.is_calm
         if self.bucket != CHANGING_BUCKET or not (isinstance(error, UnknownBucket) or is_out_of_reach):
@@ -147,9 +147,10 @@ class SimWatcher:
             self.finds_no_bucket = self._quiet_pages is not None
         self._stop(keeps_cursors=is_out_of_reach)
 
-    def _expired(self) -> None:
+    def _expired(self, is_of_other_cluster: bool) -> None:
         plan, behind_s = self._world.plan, self._world.now - min(self._current_s)
-        if plan.has_good_clocks and (not plan.collects or (plan.is_calm and behind_s < plan.shape.gc_grace_s / 2)):
+        is_recent = not plan.collects or (plan.is_calm and behind_s < plan.shape.gc_grace_s / 2)
+        if plan.has_good_clocks and is_recent and not (is_of_other_cluster and plan.loses_data):
             violated("watch", f"{self.name} is refused as too old, {behind_s:.1f} s after it had all changes")
         self._world.count("watches_expired")
         self.received = {}

@@ -12,7 +12,7 @@ from crdtkv.crdt.entry import Entry
 from crdtkv.errors import CrdtkvError
 from crdtkv.ids import identity_of
 from crdtkv.ring.topology import RingNode, Topology
-from crdtkv.wire.client_messages import ErrorReply, TopologyReply
+from crdtkv.wire.client_messages import ErrorReply, TopologyReply, TopologyRequest
 from crdtkv.wire.compat.topology import Details
 from crdtkv.wire.messages import Hello, Message
 
@@ -75,7 +75,16 @@ class Stage:
         self.step(Canceled(call))
 
     def up(self, node: str, datacenter: str = "") -> None:
-        self.step(LinkUp(self.link(node).number, Hello("shop", datacenter or node[:2], "node", node)))
+        """Open a link to a node that confirms the topology."""
+        link = self.link(node)
+        effects = self.core.handle([LinkUp(link.number, Hello("shop", datacenter or node[:2], "node", node))], self.now)
+        sent = effects.sends.pop(link.number, [])
+        check = sent.pop(0) if sent and isinstance(sent[0], TopologyRequest) else None
+        if sent:
+            effects.sends[link.number] = sent
+        self.carry_out(effects)
+        if check is not None:
+            self.receive(link.number, self.core.routing._view_of[link.number].told._replace(id=check.id), epoch=0)
 
     def down(self, node: str) -> None:
         self.step(LinkDown(self.link(node).number))

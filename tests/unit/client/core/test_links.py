@@ -153,7 +153,7 @@ def test_a_link_to_a_given_address_that_is_back_learns_of_a_rebuilt_datacenter()
     stage.step(TopologySeen("eu", 1, topology_reply(topology(epoch=6)), (("gateway", 1),)))
     view = stage.core.routing.views[1]
     [contact] = view.contacts
-    stage.step(LinkUp(contact.number, Hello("shop", "eu", "node", "eu-1"), 0.0, True))
+    stage.step(LinkUp(contact.number, Hello("shop", "eu", "node", "eu-1")))
     request = stage.take("gateway", TopologyRequest)
     stage.receive(contact.number, topology_reply(topology(epoch=2), request.id), epoch=2)
     assert view.ring.topology.epoch == 2
@@ -162,8 +162,7 @@ def test_a_link_to_a_given_address_that_is_back_learns_of_a_rebuilt_datacenter()
 def test_a_datacenter_that_was_rebuilt_before_its_first_link_opened_is_learned():
     stage = Stage(topology("us"))
     stage.step(TopologySeen("eu", 1, topology_reply(topology(nodes=1, epoch=6))))
-    stage.advance(1)
-    stage.up("eu-1")
+    stage.step(LinkUp(stage.link("eu-1").number, Hello("shop", "eu", "node", "eu-1")))
     request = stage.take("eu-1", TopologyRequest)
     stage.answer("eu-1", topology_reply(topology(nodes=1, epoch=2), request.id), epoch=2)
     assert stage.core.routing.views[1].ring.topology.epoch == 2
@@ -172,7 +171,7 @@ def test_a_datacenter_that_was_rebuilt_before_its_first_link_opened_is_learned()
 def test_a_rebuilt_datacenter_is_learned_although_the_first_answer_is_lost() -> None:
     stage = Stage(topology(nodes=1, epoch=6))
     stage.down("eu-1")
-    stage.step(LinkUp(stage.link("eu-1").number, Hello("shop", "eu", "node", "eu-1"), 0.0, True))
+    stage.step(LinkUp(stage.link("eu-1").number, Hello("shop", "eu", "node", "eu-1")))
     stage.take("eu-1", TopologyRequest)
     stage.advance(2 * TOPOLOGY_TIMEOUT_S)
     stage.sent.clear()
