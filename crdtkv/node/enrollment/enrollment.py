@@ -10,7 +10,7 @@ sessions are done it holds everything that was acknowledged before, and enters i
 A node without an incarnation in the document, at the first start of a cluster, enters its incarnation and counts at
 once, unless its disk replaces an earlier one: the bucket may be lost, and the document be that of a first start
 although the cluster is old. The disk itself may know that, or another node remembers another incarnation of this node.
-So the node waits until another node has sent its row about this node, but not longer than `HEARSAY_S`.
+So the node waits until a node on another host has sent its row about this node, but not longer than `HEARSAY_S`.
 
 A learner is not promoted while one of its shards has no intact replica (`lost_shards`). One that has learned from other
 learners, or from nodes that wait to be filled, also fetches from the other data centers (`geo_replication`).

@@ -27,6 +27,7 @@ from crdtkv.node.membership.gossip import (
     Load,
     Member,
 )
+from crdtkv.ring.failure_domains import domains_of
 from crdtkv.wire.node_messages import MembersPush, MembersReply
 
 #: The bounds of a row's numbers: generation, heartbeat, incarnation, and four figures of load.
@@ -137,7 +138,7 @@ class Membership(Scheduled):
             ProtocolError: the rows are malformed.
         """
         self._gossip.receive(GossipReply(_parsed(message.rows)), self._step.now.monotonic_s)
-        if not self._pass_on_memory():
+        if not self._pass_on_memory() and not self._shares_host(node):
             self._remembered(None)
         self._judge()
 
@@ -163,6 +164,11 @@ class Membership(Scheduled):
                 **row.load._asdict(),
             }
         return snapshot
+
+    def _shares_host(self, node: str) -> bool:
+        """Return whether a node may have lost its disk together with this one, so that its ignorance proves nothing."""
+        domains = domains_of(self._cluster.ring.topology.nodes, has_several_hosts=False)
+        return domains.get(node) == domains.get(self._cluster.node)
 
     def _pass_on_memory(self) -> bool:
         remembered, self._gossip.remembered = self._gossip.remembered, None

@@ -106,8 +106,11 @@ class AbsentNodes(Scheduled):
                 left = len(replicas) - len(set(replicas).intersection(absent))
                 if 2 * left < len(replicas):
                     raise InvalidRequest(f"{left} of {len(replicas)} replicas of some keys would be left")
-                if len(after.replicas_of(partition, placement.replication_factor)) < len(replicas):
+                successors = after.replicas_of(partition, placement.replication_factor)
+                if len(successors) < len(replicas):
                     raise InvalidRequest(f"too few nodes would be left for {len(replicas)} replicas of each key")
+                if _is_quorum_on_one_host(wanted, successors) and not _is_quorum_on_one_host(wanted, replicas):
+                    raise InvalidRequest("one host would hold a quorum of the replicas of some keys")
 
     def _tell(self, what: str, error: InvalidRequest) -> None:
         """Log why the ring stays as it is, once for each reason."""
@@ -115,3 +118,8 @@ class AbsentNodes(Scheduled):
         if line != self._told:
             self._step.effects.notes.append(line)
         self._told = line
+
+
+def _is_quorum_on_one_host(topology: Topology, replicas: tuple[str, ...]) -> bool:
+    hosts = [node.host for node in topology.nodes if node.name in replicas]
+    return any(2 * hosts.count(host) > len(hosts) for host in hosts)

@@ -7,6 +7,7 @@ import pytest
 from crdtkv.node.kernel.events import Received
 from crdtkv.ring.topology import FILLING
 from crdtkv.wire.client_messages import RingRequest
+from tests.unit.node import several_nodes
 from tests.unit.node.several_nodes import CLIENT, Ring
 
 SOON: dict[str, Any] = {"membership": {"remove_after_s": 30.0}, "gossip": {"interval_s": 0.5}}
@@ -155,3 +156,15 @@ def test_several_lost_nodes_are_removed_in_one_change() -> None:
         "",
         [name for name in ring.names if name not in lost],
     )
+
+
+@pytest.mark.parametrize(("hosts", "is_taken_over"), [("aabc", False), ("abcd", True)])
+def test_a_takeover_puts_no_quorum_on_one_host(monkeypatch, hosts, is_taken_over):
+    model = several_nodes.config(**SOON)
+    nodes = model.datacenters["eu"].nodes
+    nodes[:] = [node.model_copy(update={"host": host, "zone": host}) for node, host in zip(nodes, hosts, strict=True)]
+    monkeypatch.setattr(several_nodes, "config", lambda *_, **__: model)
+    ring = Ring()
+    ring.stop("eu-4")
+    ring.run(45)
+    assert bool(ring.phases) == is_taken_over

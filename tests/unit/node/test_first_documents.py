@@ -1,5 +1,6 @@
 """A node and the document of a first start: it counts at once, unless its disk replaces one that the cluster knew."""
 
+from dataclasses import replace
 from random import Random
 
 import pytest
@@ -20,9 +21,12 @@ INCARNATION = 0xAB
 class Starting:
     """eu-1 with the document of a first start, in which no node has entered an incarnation."""
 
-    def __init__(self, nodes: int = 3, starts: int = 1, is_replacement: bool = False) -> None:
+    def __init__(self, nodes: int = 3, starts: int = 1, is_replacement: bool = False, hosts: str = "abc") -> None:
         model = config(nodes)
         first = model.first_topology("eu")
+        first = replace(
+            first, nodes=tuple(replace(one, zone=host) for one, host in zip(first.nodes, hosts, strict=False))
+        )
         settings = NodeSettings(model, "eu", "eu-1", first, INCARNATION, starts, True, is_replacement)
         self.now_s = 100.0
         self.core = NodeCore(settings, MemoryStore(), Random(1), self._now())
@@ -55,6 +59,10 @@ def test_a_node_that_hears_from_no_other_enters_itself_in_a_moment() -> None:
     entered = node.step()
     assert entered is not None
     assert not entered.is_learner
+
+
+def test_the_ignorance_of_a_node_on_the_same_host_proves_nothing():
+    assert Starting(hosts="aab").hear(MembersReply([])) is None
 
 
 def test_a_node_alone_in_its_data_center_does_not_wait() -> None:
