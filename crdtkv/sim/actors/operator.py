@@ -1,9 +1,7 @@
 """`Operator`: adds a data center to the simulated cluster, as `crdtkv datacenter add` does, and changes rings.
 
-It sends the same requests to the nodes, again while a node does not answer or does not follow, and lets clients use the
-data center as soon as that refuses the reads that it cannot answer yet.
-
-Between two steps it may pause, so that faults strike there.
+It sends the same requests to the nodes, again while a node does not answer or does not follow. Between two steps it
+may pause, so that faults strike there. Clients use the new data center from the start, except in runs that lose data.
 
 `no-lost-write`: a data center refuses writes before it is added, whether it is new or was removed.
 """
@@ -51,8 +49,8 @@ class Operator:
 
     @property
     def is_busy(self) -> bool:
-        """Whether it has not got all changes of rings that it wants."""
-        return bool(self._reweighing)
+        """Whether it has yet to add the newcomer, or to get a change of a ring."""
+        return bool(self._reweighing or (self.datacenter and self._steps))
 
     # What the world reports (`Endpoint`):
 
@@ -175,7 +173,7 @@ class Operator:
             return False
         self._world.note(f"{self.datacenter} was added")
         self._world.count("datacenters_added")
-        self._world.admit(self.datacenter)
+        self._world.admit()
         return True
 
     def _ask(self, asked: Iterable[SimNode], change: str, url: str = "", nodes: list[object] | None = None) -> None:

@@ -66,8 +66,8 @@ class SimWorld(Environment):
             for node_config in dc_config.nodes:
                 self.nodes[node_config.name] = SimNode(Place(dc, node_config.name), self, self.nats, self)
         self._endpoints: dict[str, Endpoint] = {}
-        #: The data center that no client uses yet, "" if there is none.
-        self.hidden = plan.newcomer
+        #: The data center that no client uses yet, "" if there is none. Only a loss lets a newcomer serve too early.
+        self.hidden = plan.newcomer if plan.loses_data else ""
         #: Since when all nodes know the newcomer, and whether it was filled when a data center was lost.
         self.newcomer_known_s = math.inf
         self._was_filled_in_time = False
@@ -93,9 +93,9 @@ class SimWorld(Environment):
         for endpoint in self._endpoints.values():
             endpoint.connect()
 
-    def admit(self, datacenter: str) -> None:
-        """Let the clients of a data center that was added connect."""
-        self.hidden = ""
+    def admit(self) -> None:
+        """Let the clients of the hidden data center connect."""
+        datacenter, self.hidden = self.hidden, ""
         for endpoint in self._endpoints.values():
             if endpoint.datacenter == datacenter:
                 endpoint.connect()

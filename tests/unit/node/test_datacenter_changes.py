@@ -332,7 +332,7 @@ def test_clients_learn_the_data_centers_and_no_address_of_a_nats_server(world: W
     reply = ask(world, "eu-1", TopologyRequest)
     assert isinstance(reply, TopologyReply)
     assert reply.datacenters == ["eu", "us"]
-    assert reply.elsewhere[:-3] == [["us", [["127.0.0.1", 7501], ["127.0.0.1", 7502], ["127.0.0.1", 7503]]]]
+    assert reply.elsewhere[:-4] == [["us", [["127.0.0.1", 7501], ["127.0.0.1", 7502], ["127.0.0.1", 7503]]]]
     assert b"nats://" not in reply.document
 
 

@@ -21,7 +21,7 @@ def begin_anew(world, seconds, is_cut):
 
 
 CAUSES = {
-    ASKING: lambda world: begin_anew(world, 1, is_cut=True),
+    ASKING: lambda world: begin_anew(world, 2.5, is_cut=True),
     PROVISIONAL: lambda world: begin_anew(world, 5, is_cut=True),
     JOINING: lambda world: begin_anew(world, 5, is_cut=False),
     SERVING: lambda world: None,

@@ -278,8 +278,6 @@ def test_a_home_that_was_away_at_connect_becomes_the_first_choice() -> None:
     meeting.stage.advance(1.0)
     opened(meeting, "us")
     assert meeting.stage.ended[meeting.call] is None
-    node, request = meeting.stage.take_any(TopologyRequest)  # over the first of the late links
-    meeting.stage.answer(node, meeting.stage.core.routing.views[0].told._replace(id=request.id))
     assert goes_to(meeting.stage, read()) == "us"
     meeting.stage.advance(60.0)
     meeting.greet("eu-1")
