@@ -141,6 +141,14 @@ class _Changing:
                 f"{name} is the only remaining data center: check that the configuration lists all data centers"
             )
         self.statuses: Statuses = asyncio.run(ask_everybody(config))
+        self.others = [other for other in self.others if not self._awaits_addition(other)] or self.others
+
+    def _awaits_addition(self, datacenter: str) -> bool:
+        """Return whether another data center runs, but is not part of the cluster yet."""
+        nodes = _answers(self.statuses, [datacenter])
+        members = [node for node in _answers(self.statuses, self.others) if not _is_joining(node)]
+        is_known = any(datacenter in node["datacenters"] for node in members)
+        return bool(nodes) and all(map(_is_joining, nodes)) and not is_known
 
     def check(self, needs_all_of: str | None) -> None:
         """Check that all other data centers answer, all nodes of one if it is given, and that no other change is made.
@@ -160,7 +168,7 @@ class _Changing:
                         f"{dc} is being removed: finish the removal (crdtkv datacenter remove {dc}) or abort it "
                         f"(crdtkv datacenter add {dc})"
                     )
-                if node["is_being_filled"] and not _is_joining(node):
+                if node["is_being_filled"] and needs_all_of:  # it may be waiting for one that is lost
                     raise InvalidRequest(
                         f"{dc} is still catching up: wait for it to finish (crdtkv datacenter add {dc})"
                     )

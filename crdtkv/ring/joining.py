@@ -2,9 +2,9 @@
 
     asking -> provisional -> member
 
-A new life *asks*. If it finds a *senior*, a data center that has served without it, it becomes a member whose nodes are
-all joining. If all others are new too, they are cofounders, and serve at once. If some stay silent it serves
-*provisionally*, until it has met them all or has found a senior after all.
+A new life *asks*. If it finds a *senior*, a data center that has served without it, all its nodes are *joining*, and it
+is as provisional as that one. If all others are new too, they are cofounders, and serve at once. If some stay silent it
+serves *provisionally*, until it has met them all or has found a senior after all.
 
 Data centers do not agree on any of this. Where their views differ, one is filled that need not have been.
 """
@@ -15,6 +15,7 @@ from dataclasses import replace
 from crdtkv.ring.catalog import DRAINING, SETTLING, Catalog, Definition, definition_in
 from crdtkv.ring.lives import ASKING, MEMBER, ORIGINAL, PROVISIONAL, Kept, Life, Met
 from crdtkv.ring.moves import merged
+from crdtkv.ring.purges import purge_mark
 from crdtkv.ring.shards import Placement
 from crdtkv.ring.topology import Topology
 
@@ -35,14 +36,15 @@ def advanced(
         return _with(own, replace(_having_met(own, others, False), cluster=min([life.cluster, *clusters])))
     if life.state == PROVISIONAL:
         # One that asks will find this one senior, and a newcomer to another cluster lacks the catalog of that cluster.
-        others = [one for one in others if not _is_newcomer(one) or _has_joined(one, own)]
+        others = [one for one in others if not _is_newcomer(one) or one.life.kept or _has_joined(one, own)]
     seniors = [one for one in others if _is_senior(one, own)]
     if seniors:
         senior = min(seniors, key=_seniority)
         nodes = tuple([node.name for node in own.nodes])
         member = replace(_having_met(own, others, False), cluster=senior.life.cluster, state=MEMBER, joining=nodes)
         if life.state == ASKING:
-            return _with(own, member)
+            is_provisional = all(one.life.state == PROVISIONAL for one in seniors)
+            return _with(own, replace(member, state=PROVISIONAL) if is_provisional else member)
         catalog, kept = _keeping_entries(own, senior, stored)
         wanted = merged(own, catalog, stored, [own.datacenter, *peers])
         return replace(wanted, epoch=own.epoch + 1, life=replace(member, kept=kept))
@@ -58,10 +60,32 @@ def admitted(own: Topology, node: str) -> Topology:
     return _with(own, replace(own.life, joining=tuple([name for name in own.life.joining if name != node])))
 
 
-def admitters(heard: Heard, peers: Collection[str]) -> list[str]:
-    """Return the data centers whose catalog lets a node finish joining: no other newcomer, unless all are."""
+def admitters(here: str, heard: Heard, peers: Collection[str]) -> list[str]:
+    """Return the data centers whose catalog lets a node finish joining: no other newcomer, unless all are.
+
+    One that an operator has added may know this one only from its configuration, so it admits none that was not added.
+    """
     settled = [name for name in sorted(heard) if not _is_newcomer(heard[name])]
-    return settled if settled or len(heard) < len(peers) else sorted(heard)
+    names = settled if settled or len(heard) < len(peers) else sorted(heard)
+    additions = [(one.life.id, peer.name) for one in heard.values() for peer in one.added]
+    if all(name != here for _, name in additions):
+        later = [name for adder, name in additions if name in heard and adder < heard[name].life.id]
+        names = [name for name in names if name not in later]
+    return [name for name in names if here not in heard[name].removed]
+
+
+def may_merge(own: Topology, sender: Topology | None, catalog: Catalog) -> bool:
+    """Return whether a catalog may be merged now; `sender` is the last known document of its data center.
+
+    A provisional data center waits until that document shows each drop, and shows that none came from a senior.
+    """
+    if own.life.state == MEMBER:
+        return True
+    if sender is None or _is_senior(sender, own):
+        return False
+    here = own.datacenter
+    shown = dict(sorted([(one.name, purge_mark(one, here)) for one in [*own.buckets, *sender.buckets]]))
+    return all(purge_mark(one, here) <= shown.get(one.name, [0, 0]) for one in catalog)
 
 
 def members_among(heard: Heard) -> list[str]:
@@ -84,7 +108,7 @@ def _is_senior(other: Topology, own: Topology) -> bool:
     """Return whether another data center may have data, or a catalog, that replication alone will not bring here."""
     theirs, met = other.life, own.life.meeting(other.datacenter)
     if met is not None and met.life == theirs.id:
-        return False
+        return bool(theirs.kept) and not _has_joined(other, own)  # it has found a senior since
     if _has_dropped_more(other, own):
         return True
     if _is_cofounder(own, other) or _has_joined(other, own):

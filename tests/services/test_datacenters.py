@@ -95,6 +95,9 @@ async def test_one_is_added_and_another_removed_under_load(files: Path) -> None:
         writing = [asyncio.create_task(write(name)) for name in ("eu", "us")]
         async with LocalCluster(three, files / "added", datacenters=["ap"]):
             await eventually(lambda: asyncio.sleep(0, len(acknowledged)), lambda count: count > 200)
+            async with crdtkv.connect(*addresses(three, "ap"), datacenter="ap", failover=False) as kv:
+                with pytest.raises(crdtkv.Unavailable, match="crdtkv datacenter add"):
+                    await kv.put("k:early", 1)
             before = set(acknowledged)
             added = await datacenter(files, "add", "ap")
             assert added.code == 0, added.err
@@ -148,6 +151,9 @@ async def test_a_lost_one_is_removed_and_added_again_with_empty_disks_only(files
                 await eventually(lambda: held(three, "ap"), lambda keys: len(keys) == 100)
                 added = await datacenter(files, "add", "ap")
                 assert added.code == 0, added.err
+                assert len(await held(three, "ap")) == 100
+            shutil.rmtree(files / "ap")  # a member that loses everything needs no command
+            async with LocalCluster(three, files / "ap", datacenters=["ap"]):
                 assert len(await held(three, "ap")) == 100
 
 

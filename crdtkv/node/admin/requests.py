@@ -16,6 +16,7 @@ from crdtkv.node.kernel.events import (
 )
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import PlacedKey
+from crdtkv.node.kernel.standing import OUTSIDE
 from crdtkv.node.read.replica_reads import inspected
 from crdtkv.node.replica.comparison_marks import GIVE
 from crdtkv.ring.lives import MEMBER
@@ -252,8 +253,11 @@ class OperatorRequests:
         self._show_status(peer, request)
 
     def _change_ring(self, request: RingRequest) -> None:
+        standing = self._parts.kernel.cluster.standing
         if request.change == "accept-loss":
             self._parts.enrollment.lost.accept()
+        elif standing in OUTSIDE:  # a new node would not be among those that are joining
+            raise standing.refusal(1)
         else:
             self._parts.ring_requests.requested(request)
 

@@ -1,7 +1,7 @@
 """`DatacenterLife`: one node's part in how its data center joins the cluster, and learns of its removal.
 
 The node reads the topology documents of the other data centers, and proposes the steps of `ring.joining`. While it is
-joining, it asks for a bucket catalog, which only a data center that knows this one sends. It then marks all others for
+joining, it asks for a bucket catalog, which only a data center that knows this one sends. It then marks the others for
 a fill, and takes itself off the list once those marks are durable.
 
 One member that has removed this life is enough to refuse clients, whose writes would reach nobody. The node stores
@@ -19,6 +19,7 @@ from crdtkv.node.kernel.standing import ASKING, JOINING, PROVISIONAL, REMOVED, S
 from crdtkv.node.replica.bucket_layout import placements_in
 from crdtkv.node.replica.comparison_marks import EXCHANGE, ComparisonMarks
 from crdtkv.ring.joining import admitted, admitters, advanced, has_removed, members_among
+from crdtkv.ring.lives import MEMBER
 from crdtkv.ring.topology import Topology
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store
@@ -49,7 +50,7 @@ class DatacenterLife(Scheduled):
         self._epoch = 0
         self._next_at: float | None = None
         self._asks_until: float | None = None
-        self._has_marked = False
+        self._marked: list[str] = []
         self._logged = SERVING
         self._cluster.note_removers((store.get(rows.REMOVED_BY) or b"").decode().split())
 
@@ -106,12 +107,14 @@ class DatacenterLife(Scheduled):
         wanted = advanced(known, cluster.peer_topologies, cluster.peers, placements_in(self._store), has_waited)
         if wanted is not known or cluster.node not in known.life.joining:
             return wanted
-        answered = [name for name in admitters(cluster.peer_topologies, cluster.peers) if self._has_catalog_of(name)]
-        if cluster.peers and not answered:
+        asked = admitters(cluster.datacenter, cluster.peer_topologies, cluster.peers)
+        if cluster.peers and not [name for name in asked if self._has_catalog_of(name)]:
             return known
-        if not self._has_marked:
-            self._has_marked = True
-            self._marks.set_all(EXCHANGE)
+        sources = [name for name in cluster.peers if known.life.state == MEMBER or name not in cluster.strangers]
+        if sources != self._marked:
+            self._marked = sources
+            for name in sources:
+                self._marks.set(name, EXCHANGE)
             self._marks.tell(cluster)
         return admitted(known, cluster.node)
 

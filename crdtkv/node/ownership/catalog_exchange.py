@@ -17,6 +17,7 @@ from crdtkv.node.kernel.cluster_view import ClusterView
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.replica.bucket_layout import placements_in
 from crdtkv.ring.catalog import Catalog, Definition, catalog_from, fields_of_catalog, joined_catalogs
+from crdtkv.ring.joining import may_merge
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store
 from crdtkv.wire.bucket_messages import CatalogNews
@@ -153,6 +154,8 @@ class CatalogExchange(Scheduled):
             raise ProtocolError("a bucket catalog must be JSON") from None
         heard = tuple([one.public() for one in catalog_from(fields)])
         datacenter = self._bus.datacenter_of(node)
+        if not may_merge(self._cluster.ring.topology, self._cluster.peer_topologies.get(datacenter), heard):
+            return
         self._heard[datacenter] = {one.name: one for one in heard}
         heard = self.newcomers.accepted(datacenter, heard)
         if not self._own:

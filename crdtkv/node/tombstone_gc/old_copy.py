@@ -59,10 +59,6 @@ class OldCopy(Scheduled):
         self._first_horizons = dict(horizons.by_bucket)
         names = [*cluster.buckets] if has_strays or has_entries else []
         names = [name for name in names if has_strays or may_have_entries(store, name.encode())]
-        # Collection takes all holders, so it cannot have reached entries of which one has never heard.
-        is_joining = cluster.node in cluster.ring.topology.life.joining
-        unmet = frozenset(cluster.peers) if is_joining else cluster.strangers.difference(cluster.removers)
-        names = [name for name in names if unmet.isdisjoint(cluster.holders(cluster.shards.first_of(name.encode())))]
         #: The buckets of which this disk may bring something back, with their generations.
         self._stored = {name: cluster.generation_of(name.encode()) for name in names}
         self._is_checked = False
@@ -175,8 +171,13 @@ class OldCopy(Scheduled):
         return horizon_ms > max(0, self._alive_ms - (self._horizons.grace_ms(bucket) if self._has_strays else 0))
 
     def _check(self) -> None:
+        cluster = self._cluster
+        if cluster.node in cluster.ring.topology.life.joining:  # that cluster has never had the entries of this disk
+            self._stored, self._overtaken = {}, ""
         if not self._overtaken:
             return
+        if not cluster.strangers.isdisjoint(cluster.holders(cluster.shards.first_of(self._overtaken.encode()))):
+            return  # this data center may be about to join
         mine = self._cluster.ring.topology.node(self._cluster.node)
         is_member = mine is not None and not mine.is_learner and mine.incarnation == f"{self._replica.incarnation:016x}"
         if self._has_old_fence or not is_member:

@@ -5,10 +5,11 @@ import pytest
 from crdtkv.admin.findings import _not_serving
 from crdtkv.node.enrollment.datacenter_life import ASK_S
 from crdtkv.node.kernel.standing import JOINING
+from crdtkv.wire.client_messages import RingRequest
 from tests.unit.node.bucket_world import BUCKET, CONFIGURED, EU, US, recreate
 from tests.unit.node.changing_datacenters import add_us, change
 from tests.unit.node.lives_world import LivesWorld
-from tests.unit.node.several_nodes import STEP_S
+from tests.unit.node.several_nodes import GRACE_S, STEP_S
 from tests.unit.node.two_datacenters import NAMES
 
 
@@ -55,6 +56,7 @@ def test_a_new_data_center_refuses_clients_until_it_is_added_also_after_a_restar
     assert world.standings(US) == {"joining"}
     assert not world.put("early", at="us-1")
     assert world.change("create", at="us-1", name="other") is not None
+    assert world.request("us-1", RingRequest(0, "weight", weights=[["us-1", 2000]])).code == "unavailable"
     assert JOINING.reason in next(_not_serving({"us": {"us-1": world.cores["us-1"].status()}}))
     world.is_cut = False
     add_us(world)
@@ -122,6 +124,25 @@ def test_a_stream_brings_it_no_entry_of_a_dropped_generation_and_a_later_drop_em
     assert world.change("drop") is None
     world.complete()
     assert not any(world.keys_on(name, BUCKET) for name in NAMES)
+
+
+def test_its_disks_are_no_old_copies_although_the_cluster_has_collected_while_they_were_down():
+    world = LivesWorld(buckets=CONFIGURED)
+    serve_alone(world, "us")
+    assert world.put("alone", at="us-1")
+    for name in US:
+        world.crash(name)
+    world.wait(2 * GRACE_S)
+    for core in world.cores.values():
+        core.parts.horizons.adopt({BUCKET: core.parts.kernel.step.now.wall_ms}, completes=True)
+        core.parts.fence.set(9)
+    world.is_cut, world.reads_documents = False, False
+    for name in US:
+        world.start(name)
+    world.settle(3)
+    world.reads_documents = True
+    until_serving(world)
+    assert world.holders("alone") == NAMES
 
 
 def test_two_that_began_apart_merge_without_refusing_anything():

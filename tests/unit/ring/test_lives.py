@@ -6,11 +6,14 @@ from itertools import combinations
 
 import pytest
 
+from crdtkv.config.buckets import created, dropped
+from crdtkv.config.model import BucketConfig
 from crdtkv.errors import ProtocolError
 from crdtkv.ring.agreement import document_to_write
-from crdtkv.ring.joining import admitted, admitters, advanced, has_removed
-from crdtkv.ring.lives import ORIGINAL, new_life
+from crdtkv.ring.joining import admitted, admitters, advanced, has_removed, may_merge
+from crdtkv.ring.lives import ORIGINAL, PROVISIONAL, Kept, new_life
 from crdtkv.ring.peers import with_peer, without_peer
+from crdtkv.ring.shards import EVERYWHERE
 from crdtkv.ring.topology import Topology
 from tests.unit.node.several_nodes import config
 
@@ -23,7 +26,9 @@ def begun(name, at_ms=1):
 
 
 def having_read(own, *others, has_waited=False):
-    return advanced(own, {one.datacenter: one for one in others}, CONFIG.peers_of(own.datacenter), {}, has_waited)
+    return advanced(
+        own, {one.datacenter: one for one in others}, CONFIG.peers_of(own.datacenter), {"carts": EVERYWHERE}, has_waited
+    )
 
 
 def test_a_document_that_was_set_back_undoes_no_step():
@@ -49,7 +54,22 @@ def test_a_document_of_an_earlier_release_stays_as_it_is():
 def test_two_newcomers_neither_found_a_cluster_nor_admit_each_other():
     us, ap = begun("us"), begun("ap")
     assert having_read(us, ap) is us
-    assert admitters({"eu": OLD, "ap": having_read(ap, OLD)}, ["eu", "ap"]) == ["eu"]
+    ap = having_read(ap, OLD)
+    assert admitters("us", {"eu": OLD, "ap": ap}, ["eu", "ap"]) == ["eu"]
+    eu = with_peer(OLD, CONFIG.description_of("ap", "eu"))
+    assert admitters("us", {"eu": eu, "ap": admitted(ap, "ap-1")}, ["eu", "ap"]) == ["eu"]
+    assert admitters("us", {"eu": without_peer(OLD, "us")}, ["eu", "ap"]) == []
+
+
+def test_two_that_serve_provisionally_both_keep_their_writes_when_one_finds_the_cluster():
+    eu = replace(OLD, buckets=(created((dropped((), "carts"),), {}, "carts", BucketConfig(), ["eu"]),))
+    us = having_read(begun("us"), has_waited=True)
+    ap = admitted(having_read(begun("ap", 2), us), "ap-1")
+    assert ap.life.state == PROVISIONAL
+    joined = having_read(us, ap, eu)
+    assert may_merge(ap, us, ())
+    assert not any(may_merge(ap, last_read, joined.buckets) for last_read in (None, us, joined))
+    assert having_read(ap, joined).life.kept == joined.life.kept == (Kept("carts", 1, 0),)
 
 
 def test_a_rebuilt_founder_joins_although_the_third_has_never_started():
