@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from crdtkv.bus.home import POLL_S
 from crdtkv.bus.pulling import EXPIRES_S
-from crdtkv.bus.remote import NODES_EVERY_S
+from crdtkv.bus.remote import DOCUMENT_EVERY_S
 from crdtkv.causality.dot import Dot
 from crdtkv.config.model import GeoConfig
 from crdtkv.crdt.causal import Event
@@ -58,7 +58,7 @@ class GeoFigures:
 def compute(datacenters: int, nodes: int) -> GeoFigures:
     """Derive the figures of that many data centers."""
     remote = datacenters - 1
-    polls_per_s = (remote + _TOPOLOGY_REQUESTS) / POLL_S + remote * _REMOTE_REQUESTS / NODES_EVERY_S
+    polls_per_s = (remote + _TOPOLOGY_REQUESTS) / POLL_S + remote * _REMOTE_REQUESTS / DOCUMENT_EVERY_S
     fetches_per_s = remote / EXPIRES_S
     one = [actor_name("dc01-1", 2**63)]
     everyone = [
