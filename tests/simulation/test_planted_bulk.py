@@ -29,7 +29,7 @@ QUERIED = script(
 FILLED = script(
     call(0.0, "put", "first", key="old"),
     Incident(0.5, DATACENTER_ADDED, "us", "", 0.0),
-    *(call(0.5 + 0.02 * number, "put", f"v{number}") for number in range(150)),
+    *(call(0.5 + 0.02 * number, "put", f"v{number}") for number in range(300)),
     datacenters=2,
     nodes=1,
 )
@@ -72,7 +72,7 @@ OVERRULED = script(
         (bugs.restore_that_overwrites, RESTORED, "monotonic-context"),
         (bugs.restore_that_keeps_new_keys_to_itself, RESTORED, "restore"),
         (bugs.query_that_counts_expired_members, QUERIED, "query"),
-        (bugs.fill_that_overwrites, FILLED, "convergence"),
+        (bugs.fill_that_overwrites, FILLED, "monotonic-context"),
         (bugs.removal_that_trusts_the_clock, JUMPED, "expiry"),
         (bugs.removal_without_a_comparison, UNCOMPARED, "expiry"),
         (bugs.voiding_that_trusts_the_clock, JUMPED_IN_A_BOARD, "expiry"),

@@ -75,7 +75,7 @@ def test_a_token_has_the_generation_of_its_bucket_if_that_is_known(generation: i
     assert (parts_in(token, PREFIXES, 4), generation_in(token)) == (PARTS, generation)
 
 
-@pytest.mark.parametrize("more", [[-1], [True], ["1"], [1, 1]], ids=repr)
+@pytest.mark.parametrize("more", [[-1], [True], ["1", 1], ["1", "c"], [1, 1]], ids=repr)
 def test_a_token_with_a_malformed_generation_is_refused(more: list[object]) -> None:
     fields = cbor.decode_text(to_token(PREFIXES, 4, PARTS))
     with pytest.raises(InvalidRequest, match="invalid watch token"):

@@ -1,12 +1,16 @@
 """How soon and how fast tombstones are collected, in virtual time, with every setting at its default."""
 
+import gc
 import math
+import sys
 from collections import deque
+from types import FunctionType, ModuleType
 
 import pytest
 
 from crdtkv.config.model import CollectionConfig
 from crdtkv.ids import identity_of
+from crdtkv.node.replica import tombstones
 from crdtkv.node.tombstone_gc.sweep import BATCHES_IN_FLIGHT
 from crdtkv.storage import rows
 from tests.unit.node.default_world import DefaultWorld
@@ -70,14 +74,18 @@ def test_a_dead_key_of_any_kind_is_gone_two_hours_after_one_grace_period():
             assert store.scan(*kind, 1) == []
 
 
-def test_a_backlog_goes_at_ten_thousand_a_second_over_a_slow_link_with_few_keys_in_memory():
-    world, backlog = DistantWorld(), 24_000
+def store_tombstones(world, backlog):
     world.write([key("model")], "delete")
     tombstone = world.stored("eu-1", key("model")).to_bytes().replace(b"eu-", b"ap-")
     for name, core in world.cores.items():
         for number in range(backlog - 1):
             core.parts.replica.receive(core.parts.keys.from_peer(key(f"session:{number}")), tombstone)
         world.step(name)
+
+
+def test_a_backlog_goes_at_ten_thousand_a_second_over_a_slow_link_with_few_keys_in_memory():
+    world, backlog = DistantWorld(), 24_000
+    store_tombstones(world, backlog)
     world.wait(GRACE_S + 1)
     due_s, world.tick_s = world.now_s, 10
     while not world.counted("tombstones_collected"):
@@ -101,3 +109,35 @@ def test_a_backlog_goes_at_ten_thousand_a_second_over_a_slow_link_with_few_keys_
     assert min(shares.values()) > backlog / 12, "every node collects"
     assert sum(rates.values()) > 10_000
     assert world.counted("tombstones_collected") == 6 * backlog, "repair has brought none back"
+
+
+def heap_bytes(world, name):
+    """Return the size of all objects of a node, without its store."""
+    seen, unvisited, size = {id(world), id(world.stores[name])}, [world.cores[name]], 0
+    while unvisited:
+        one = unvisited.pop()
+        if id(one) not in seen and not isinstance(one, (type, ModuleType, FunctionType)):
+            seen.add(id(one))
+            size += sys.getsizeof(one)
+            unvisited += gc.get_referents(one)
+    return size
+
+
+@pytest.mark.interpreted
+def test_collection_keeps_nothing_in_memory_for_each_key(monkeypatch):
+    monkeypatch.setattr(tombstones, "DROPPED_MAX", 500)
+    world, backlog = DistantWorld(), 12_000
+    store_tombstones(world, backlog)
+    world.flow()
+    for name in NAMES:  # this empties the caches
+        world.crash(name)
+        world.start(name)
+    before = heap_bytes(world, "eu-1")
+    world.wait(GRACE_S + 1)
+    due_s, world.tick_s = world.now_s, 10
+    for left in (backlog - 1, backlog // 2, 0):
+        while world.left() > left:
+            assert world.now_s < due_s + HOUR_S
+            world.settle(world.tick_s)
+        world.tick_s = 0.05
+        assert heap_bytes(world, "eu-1") - before < 32 * backlog
