@@ -4,9 +4,11 @@ Most files share one cluster, which they leave whole. A file that sets `NEEDS_OW
 """
 
 import asyncio
+import json
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 
+import nats
 import pytest
 import pytest_asyncio
 
@@ -20,7 +22,7 @@ from crdtkv.local.ports import on_free_ports
 
 from .forked_nodes import ForkedNode
 
-#: The epoch of a data center of three nodes that has just come up: each has entered itself.
+#: The lowest epoch of a data center of three nodes that has come up: each has entered itself.
 FIRST_EPOCH = 4
 DATACENTERS = Path(__file__).parents[2] / "datacenters.yaml"
 
@@ -28,6 +30,13 @@ DATACENTERS = Path(__file__).parents[2] / "datacenters.yaml"
 def addresses(config: ClusterConfig, datacenter: str) -> list[str]:
     """Return where the nodes of one data center listen."""
     return [f"{node.host}:{node.port}" for node in config.datacenters[datacenter].nodes]
+
+
+async def agreed_epoch(cluster, datacenter):
+    """Return the epoch in the topology bucket; the first one depends on the order in which data centers start."""
+    async with await nats.connect(cluster.config.datacenters[datacenter].nats.url) as nc:
+        bucket = await nc.jetstream().key_value(f"crdtkv-shop-{datacenter}-topology")
+        return json.loads((await bucket.get("topology")).value)["epoch"]
 
 
 class Shared:

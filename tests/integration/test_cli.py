@@ -12,7 +12,7 @@ from crdtkv.local.cluster import LocalCluster
 from tests import without_extras
 
 from . import program
-from .conftest import FIRST_EPOCH
+from .conftest import agreed_epoch
 from .program import Outcome
 from .waiting import nothing_lags, put_all
 
@@ -203,10 +203,10 @@ async def test_the_status_shows_every_node(run: Run) -> None:
     assert told["eu"]["eu-1"]["peers_up"] == ["eu-2", "eu-3"]
 
 
-async def test_the_ring_shows_nodes_and_shares(run: Run) -> None:
+async def test_the_ring_shows_nodes_and_shares(run: Run, cluster: LocalCluster) -> None:
     assert (await run("ring")).code == 0
     told = (await run("ring", "--json", "--dc", "us")).json
-    assert told["epoch"] == FIRST_EPOCH
+    assert told["epoch"] == await agreed_epoch(cluster, "us")
     assert [node["node"] for node in told["nodes"]] == ["us-1", "us-2", "us-3"]
     assert sum(node["share"] for node in told["nodes"]) == pytest.approx(1)
 

@@ -15,7 +15,7 @@ from crdtkv.local.cluster import LocalCluster
 from crdtkv.server.disk_forecast import FILE_NAME
 
 from . import program
-from .conftest import FIRST_EPOCH
+from .conftest import agreed_epoch
 from .metrics import figure, page, samples
 from .waiting import eventually, nothing_lags
 
@@ -156,7 +156,7 @@ async def test_the_state_of_a_node_is_shown(cluster: LocalCluster) -> None:
         shown = {name: value for (name, labels), value in (await samples(cluster, node)).items() if not labels}
         assert shown["crdtkv_peers_up"] == 2
         assert shown["crdtkv_bus_up"] == 1
-        assert shown["crdtkv_ring_epoch"] == FIRST_EPOCH
+        assert shown["crdtkv_ring_epoch"] == await agreed_epoch(cluster, node[:2])
         assert shown["crdtkv_disk_space_sufficient"] == 1
         assert shown["crdtkv_comparing_datacenters"] == 0
         assert shown["crdtkv_cpu_seconds"] > 0

@@ -25,7 +25,6 @@ from crdtkv.wire.messages import Hello, Message
 from crdtkv.wire.node_messages import ReadPartition, ReadReplica, RightsRequest, WriteReplica
 from crdtkv.wire.table import NUMBERS
 
-from .conftest import FIRST_EPOCH
 from .metrics import figure, node_named, page, samples
 from .waiting import eventually, nothing_lags, put_all
 
@@ -436,7 +435,7 @@ async def test_a_damaged_ring_document_leaves_the_last_good_one_in_use(
     finally:
         await bucket.put("topology", good.value)
         await nc.close()
-    assert {node["epoch"] for node in (await us.status()).values() if node} == {FIRST_EPOCH}
+    assert {node["epoch"] for node in (await us.status()).values() if node} == {json.loads(good.value)["epoch"]}
     await us.put("after the damage", 1, consistency=LOCAL_ALL)
 
 

@@ -125,7 +125,8 @@ async def test_the_ring_is_a_document_people_can_read(nc: NatsClient) -> None:
     document = json.loads(entry.value)
     assert document["cluster"] == "shop"
     assert document["datacenter"] == "eu"
-    assert document["epoch"] == FIRST_EPOCH
+    assert document["epoch"] > FIRST_EPOCH
+    assert document["life"]["state"] == "member"
     assert document["partitions"] == 256
     assert document["replication_factor"] == 3
     assert [node["name"] for node in document["nodes"]] == ["eu-1", "eu-2", "eu-3"]

@@ -6,7 +6,7 @@ import pytest
 from crdtkv import Client
 from crdtkv.local.cluster import LocalCluster
 from tests.integration import program
-from tests.integration.conftest import FIRST_EPOCH
+from tests.integration.conftest import agreed_epoch
 from tests.integration.load import Load
 from tests.integration.waiting import eventually, nothing_lags
 
@@ -103,10 +103,11 @@ async def test_a_node_serves_without_nats_under_the_last_ring_it_knew(
     cluster: LocalCluster, eu: Client, us: Client
 ) -> None:
     await eu.put("before", 1)
+    epoch = await agreed_epoch(cluster, "eu")
     await cluster.nats["eu"].stop()
     await cluster.nodes["eu-1"].kill()
     await cluster.start_node("eu-1")
-    assert f"serving under the last known epoch, {FIRST_EPOCH}" in cluster.nodes["eu-1"].log_file.read_text()
+    assert f"serving under the last known epoch, {epoch}" in cluster.nodes["eu-1"].log_file.read_text()
     assert await eu.get("before") == 1
     values = {f"without nats:{number}": number for number in range(100)}
     told = await eventually(lambda: eu.put_many(values), lambda told: set(told.values()) == {None})
@@ -119,6 +120,7 @@ async def test_a_node_serves_without_nats_under_the_last_ring_it_knew(
 async def test_the_ring_document_is_written_again_after_it_was_lost(
     cluster: LocalCluster, eu: Client, us: Client
 ) -> None:
+    epoch = await agreed_epoch(cluster, "us")
     await cluster.nats["us"].stop()
     cluster.nats["us"].wipe()
     await cluster.nats["us"].start()
@@ -128,4 +130,4 @@ async def test_the_ring_document_is_written_again_after_it_was_lost(
     await nothing_lags(eu, us)
     assert await eu.get("with a new document") == 1
     told = await us.status()
-    assert {node["epoch"] for node in told.values() if node} == {FIRST_EPOCH}
+    assert {node["epoch"] for node in told.values() if node} == {epoch}
