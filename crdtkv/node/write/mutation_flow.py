@@ -504,8 +504,8 @@ class MutationFlow:
         and the nodes that it names would conclude that they have lost them.
         """
         if seen is None:
-            if quorum.read_required == 1:
-                return 0
+            if quorum.read_required == 1 and self._cluster.standing.reads:
+                return 0  # this replica is the one that would be read
             needs_quorum_read = TYPES[key.type_tag].needs_quorum_read(request.operation, request.arguments)
             return quorum.read_required if needs_quorum_read or is_guarded or quorum.level.is_linearizable else 0
         if not self._local.has_seen(key, seen):

@@ -93,8 +93,10 @@ def test_a_data_center_that_is_being_filled_refuses_reads_and_takes_writes(world
         assert isinstance(refused, ErrorReply)
         assert refused.code == "unavailable", refused
     removal = [identity_of("default", "set", "cart"), "remove", [cbor.encode_value("book")], None, 0]
-    refused = ask(world, "us-1", MutateRequest, *removal, "LOCAL_QUORUM", 4000)
-    assert isinstance(refused, ErrorReply), "it depends on what was read"
+    for write in (removal, [identity("here"), "delete", [], None, 0]):
+        for level in ("LOCAL_QUORUM", "ONE"):
+            refused = ask(world, "us-1", MutateRequest, *write, level, 4000)
+            assert isinstance(refused, ErrorReply), "it depends on what was read"
     assert isinstance(put(world, "us-1", "there"), MutateReply)
     assert not world.cores["us-1"].health.is_being_filled or world.cores["us-1"].health.standing == "member"
     add_us(world)
