@@ -141,14 +141,14 @@ class _Changing:
                 f"{name} is the only remaining data center: check that the configuration lists all data centers"
             )
         self.statuses: Statuses = asyncio.run(ask_everybody(config))
-        self.others = [other for other in self.others if not self._awaits_addition(other)] or self.others
+        self.others = [other for other in self.others if not self._is_outside(other)] or self.others
 
-    def _awaits_addition(self, datacenter: str) -> bool:
-        """Return whether another data center runs, but is not part of the cluster yet."""
+    def _is_outside(self, datacenter: str) -> bool:
+        """Return whether another data center runs, but is not part of the cluster."""
         nodes = _answers(self.statuses, [datacenter])
         members = [node for node in _answers(self.statuses, self.others) if not _is_joining(node)]
         is_known = any(datacenter in node["datacenters"] for node in members)
-        return bool(nodes) and all(map(_is_joining, nodes)) and not is_known
+        return bool(nodes) and all(_is_joining(node) or node.get("is_removed") for node in nodes) and not is_known
 
     def check(self, needs_all_of: str | None) -> None:
         """Check that all other data centers answer, all nodes of one if it is given, and that no other change is made.

@@ -12,7 +12,7 @@ Data centers do not agree on any of this. Where their views differ, one is fille
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 
-from crdtkv.ring.catalog import DRAINING, SETTLING, Catalog, Definition, definition_in
+from crdtkv.ring.catalog import DRAINING, SETTLING, Catalog, Definition, Option, definition_in
 from crdtkv.ring.lives import ASKING, MEMBER, ORIGINAL, PROVISIONAL, Kept, Life, Met
 from crdtkv.ring.moves import merged
 from crdtkv.ring.purges import purge_mark
@@ -60,18 +60,24 @@ def admitted(own: Topology, node: str) -> Topology:
     return _with(own, replace(own.life, joining=tuple([name for name in own.life.joining if name != node])))
 
 
-def admitters(here: str, heard: Heard, peers: Collection[str]) -> list[str]:
+def admitters(own: Topology, heard: Heard, peers: Collection[str]) -> list[str]:
     """Return the data centers whose catalog lets a node finish joining: no other newcomer, unless all are.
 
     One that an operator has added may know this one only from its configuration, so it admits none that was not added.
     """
-    settled = [name for name in sorted(heard) if not _is_newcomer(heard[name])]
+    here = own.datacenter
+    settled = [name for name in sorted(heard) if not (_is_newcomer(heard[name]) or is_apart(heard[name], own))]
     names = settled if settled or len(heard) < len(peers) else sorted(heard)
     additions = [(one.life.id, peer.name) for one in heard.values() for peer in one.added]
     if all(name != here for _, name in additions):
         later = [name for adder, name in additions if name in heard and adder < heard[name].life.id]
         names = [name for name in names if name not in later]
     return [name for name in names if here not in heard[name].removed]
+
+
+def is_apart(other: Topology, own: Topology) -> bool:
+    """Return whether another data center serves provisionally outside this one's cluster, and so lacks its data."""
+    return other.life.state == PROVISIONAL and not _has_joined(own, other)
 
 
 def may_merge(own: Topology, sender: Topology | None, catalog: Catalog) -> bool:
@@ -167,9 +173,10 @@ def _keeping_entries(
     here = own.datacenter
     catalog: list[Definition] = []
     kept: list[Kept] = []
-    for definition in [one.public() for one in senior.buckets]:
-        name, holding = definition.name, definition.holding(here)
-        mine = definition_in(own.buckets, name)
+    for theirs in senior.buckets:
+        name, mine = theirs.name, definition_in(own.buckets, theirs.name)
+        definition = _prevailing(theirs.public(), mine)
+        holding = definition.holding(here)
         is_stored = name in stored and stored[name].includes(here) and (mine is None or not mine.holding(here).stale)
         is_kept = is_stored and not definition.is_dropped
         if is_kept:
@@ -181,6 +188,17 @@ def _keeping_entries(
         else:
             catalog.append(definition)
     return tuple(catalog), tuple(kept)
+
+
+def _prevailing(theirs: Definition, mine: Definition | None) -> Definition:
+    """Return a senior's definition in a form that wins against one that was made here in ignorance of it."""
+    if mine is None or theirs.is_dropped or mine.generation != theirs.generation:
+        return theirs
+    both, texts = theirs.joined(mine), {one.name: one.text for one in theirs.options}
+    lost = [one.name for one in both.options if one.text != texts.get(one.name, "null")]
+    options = {one.name: one for one in both.options}
+    options |= {name: Option(name, both.version + 1, texts.get(name, "null")) for name in lost}
+    return replace(both, options=tuple(options.values()))
 
 
 def _with(own: Topology, life: Life) -> Topology:

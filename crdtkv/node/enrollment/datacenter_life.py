@@ -107,7 +107,7 @@ class DatacenterLife(Scheduled):
         wanted = advanced(known, cluster.peer_topologies, cluster.peers, placements_in(self._store), has_waited)
         if wanted is not known or cluster.node not in known.life.joining:
             return wanted
-        asked = admitters(cluster.datacenter, cluster.peer_topologies, cluster.peers)
+        asked = admitters(known, cluster.peer_topologies, cluster.peers)
         if cluster.peers and not [name for name in asked if self._has_catalog_of(name)]:
             return known
         sources = [name for name in cluster.peers if known.life.state == MEMBER or name not in cluster.strangers]

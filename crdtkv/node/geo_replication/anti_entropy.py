@@ -31,6 +31,7 @@ from crdtkv.node.repair.exchange import Bounds, ExchangeCall, Findings, Taken, a
 from crdtkv.node.repair.tree_comparison import Item, TreeComparison
 from crdtkv.node.replica.comparison_marks import EXCHANGE, GIVE, ComparisonMarks
 from crdtkv.node.replica.replica import Replica
+from crdtkv.ring.joining import is_apart
 from crdtkv.ring.token import bucket_in, identity_in
 from crdtkv.storage.store import Store
 from crdtkv.wire.bulk_messages import ReadShard
@@ -352,7 +353,7 @@ class _Pair:
         self._call: ExchangeCall | None = None
         self._session: Session | None = None
         self._awaits_catalog = False
-        #: Whether the last answer said that the other data center is being filled itself.
+        #: Whether the other data center lacked entries itself at its last answer.
         self.is_unfilled = False
         self.turns = Turns(self._cluster, nodes)
         #: By node and shard: when the last exchange began in which it was compared.
@@ -475,8 +476,9 @@ class _Pair:
         if findings.differences:
             self._step.stats.count("geo_repaired", findings.differences)
         if findings.is_answered:
-            self.is_unfilled = findings.is_unfilled
-        if findings.is_unfilled and self._geo.awaits_full_source:
+            theirs, own = self._cluster.peer_topologies.get(self._datacenter), self._cluster.ring.topology
+            self.is_unfilled = findings.is_unfilled or (theirs is not None and is_apart(theirs, own))
+        if self.is_unfilled and self._geo.awaits_full_source:
             return  # two empty data centers are equal, and neither is filled
         if session is not None and session is self._session and not self._is_outdated:
             was_unasked = findings.peer in session.unasked

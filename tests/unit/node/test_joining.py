@@ -110,6 +110,23 @@ def test_what_it_acknowledges_alone_is_kept_when_the_others_appear(history):
     assert world.holders("alone") == world.holders("old") == holders
 
 
+@pytest.mark.parametrize("datacenters", [["eu"], None])
+def test_a_bucket_that_it_creates_alone_gets_the_options_of_the_cluster(datacenters):
+    world = LivesWorld()
+    assert world.change("create", datacenters=datacenters, conditional_datacenter="eu") is None
+    world.complete()
+    options = world.described("eu-1")["options"]
+    serve_alone(world, "us")
+    assert world.change("create", at="us-1", ttl_s=900.0) is None
+    assert world.put("alone", at="us-1")
+    world.is_cut = False
+    until_serving(world)
+    world.complete()
+    world.settle(5)
+    assert [world.described(name)["options"] for name in NAMES] == 6 * [options]
+    assert world.holders("alone") == (EU if datacenters else NAMES)
+
+
 def test_a_stream_brings_it_no_entry_of_a_dropped_generation_and_a_later_drop_empties_it():
     world = LivesWorld(buckets=CONFIGURED)
     world.is_cut = True

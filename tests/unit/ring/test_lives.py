@@ -55,10 +55,10 @@ def test_two_newcomers_neither_found_a_cluster_nor_admit_each_other():
     us, ap = begun("us"), begun("ap")
     assert having_read(us, ap) is us
     ap = having_read(ap, OLD)
-    assert admitters("us", {"eu": OLD, "ap": ap}, ["eu", "ap"]) == ["eu"]
+    assert admitters(us, {"eu": OLD, "ap": ap}, ["eu", "ap"]) == ["eu"]
     eu = with_peer(OLD, CONFIG.description_of("ap", "eu"))
-    assert admitters("us", {"eu": eu, "ap": admitted(ap, "ap-1")}, ["eu", "ap"]) == ["eu"]
-    assert admitters("us", {"eu": without_peer(OLD, "us")}, ["eu", "ap"]) == []
+    assert admitters(us, {"eu": eu, "ap": admitted(ap, "ap-1")}, ["eu", "ap"]) == ["eu"]
+    assert admitters(us, {"eu": without_peer(OLD, "us")}, ["eu", "ap"]) == []
 
 
 def test_two_that_serve_provisionally_both_keep_their_writes_when_one_finds_the_cluster():
@@ -67,6 +67,8 @@ def test_two_that_serve_provisionally_both_keep_their_writes_when_one_finds_the_
     ap = admitted(having_read(begun("ap", 2), us), "ap-1")
     assert ap.life.state == PROVISIONAL
     joined = having_read(us, ap, eu)
+    assert admitters(joined, {"eu": eu, "ap": ap}, ["eu", "ap"]) == ["eu"]
+    assert admitters(ap, {"us": us}, ["eu", "us"]) == ["us"]
     assert may_merge(ap, us, ())
     assert not any(may_merge(ap, last_read, joined.buckets) for last_read in (None, us, joined))
     assert having_read(ap, joined).life.kept == joined.life.kept == (Kept("carts", 1, 0),)
