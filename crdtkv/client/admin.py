@@ -3,6 +3,7 @@
 `Client` exposes each method under the same name, and documents its arguments and errors.
 """
 
+import asyncio
 import json
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, NamedTuple
@@ -22,6 +23,7 @@ from crdtkv.wire.client_messages import (
     RepairRequest,
     RingRequest,
     StatusRequest,
+    TopologyRequest,
     UpgradeRequest,
 )
 from crdtkv.wire.messages import Message
@@ -69,12 +71,22 @@ class Admin:
         zone: str,
         timeout: float,
     ) -> Documents:
-        """Start a ring change."""
+        """Start a ring change. It is refused only if no node accepts it, because one is enough to begin it."""
         host, port = address
         rows: list[object] = [[node, round(1000 * weight)] for node, weight in (weights or {}).items()]
-        return await self._ask_all(
-            lambda number: RingRequest(number, change, name, rows, by, host, port, zone), timeout
-        )
+
+        def request(number: int) -> Message:
+            return RingRequest(number, change, name, rows, by, host, port, zone)
+
+        # A stalled node would carry the request out when it resumes, after the others have refused it.
+        awake = await self._answers(TopologyRequest, timeout)
+        asking = [self._answers(request, timeout, only=node) for node in sorted(awake)]
+        outcomes = await asyncio.gather(*asking, return_exceptions=True)
+        answers = {node: reply for one in outcomes if isinstance(one, dict) for node, reply in one.items()}
+        refusals = [one for one in outcomes if isinstance(one, BaseException)]
+        if refusals and not answers:
+            raise refusals[0]
+        return self._documents(answers)
 
     async def upgrade(self, cluster_version: int, timeout: float) -> Documents:
         """Raise the cluster version, if every node supports it."""
@@ -120,12 +132,14 @@ class Admin:
         return sorted(self._executor.view.links)
 
     async def _ask_all(self, request: Callable[[int], Message], timeout: float) -> dict[str, Any]:
-        answers = await self._answers(request, timeout)
+        return self._documents(await self._answers(request, timeout))
+
+    def _documents(self, answers: dict[str, Any]) -> dict[str, Any]:
         return {name: json.loads(answers[name].document) if name in answers else None for name in self._node_names}
 
-    async def _answers(self, request: Callable[[int], Message], timeout: float) -> dict[str, Any]:
-        """Send a request to every linked node; return the answers by node name."""
+    async def _answers(self, request: Callable[[int], Message], timeout: float, only: str = "") -> dict[str, Any]:
+        """Send a request to every linked node, or `only` to one; return the answers by node name."""
         self._executor.host.check_loop()
         timeout_s = checked_timeout(timeout, self._executor.timeout_s)
-        answers: dict[str, Any] = await self._executor.host.run(AskEach(request, timeout_s))
+        answers: dict[str, Any] = await self._executor.host.run(AskEach(request, timeout_s, only))
         return answers
