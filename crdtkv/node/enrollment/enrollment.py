@@ -13,7 +13,7 @@ although the cluster is old. The disk itself may know that, or another node reme
 So the node waits until a node on another host has sent its row about this node, but not longer than `HEARSAY_S`.
 
 A learner is not promoted while one of its shards has no intact replica (`lost_shards`). One that has learned from other
-learners, or from nodes that wait to be filled, also fetches from the other data centers (`geo_replication`).
+learners, from nodes that wait to be filled, or from nobody, also fetches from the other data centers.
 
 A restored copy of a whole data directory has the right incarnation, and only other nodes remember that it has been
 started more often since. The host reads the topology bucket before it starts the core. If it could not, the node waits
@@ -36,6 +36,7 @@ from crdtkv.node.membership.gossip import Member
 from crdtkv.node.repair.anti_entropy import AntiEntropy, Comparisons
 from crdtkv.node.replica.comparison_marks import EXCHANGE, ComparisonMarks
 from crdtkv.node.replica.fence import CollectionFence
+from crdtkv.node.replica.held_shards import without_intact_replica
 from crdtkv.node.replica.replica import Replica
 from crdtkv.node.tombstone_gc.old_copy import OldCopy
 from crdtkv.ring.changes import not_ready
@@ -240,7 +241,8 @@ class Enrollment(Scheduled):
         elif self.lost.shards:
             self.lost.search()
         elif not self._comparisons.left:
-            if self._learned_from_learners or not self._anti_entropy.unfilled.isdisjoint(peers):
+            was_last_replica = any(self._cluster.holders(shard) for shard in without_intact_replica(self._cluster))
+            if was_last_replica or self._learned_from_learners or not self._anti_entropy.unfilled.isdisjoint(peers):
                 self._learned_from_learners = False
                 self._marks.set_all(EXCHANGE)
                 self._marks.tell(self._cluster)

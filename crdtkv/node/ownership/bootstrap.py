@@ -6,13 +6,14 @@ ready. Nodes that are lost or taken over are not asked; one that is down is wait
 copy of the gained shards (`repair.copying`), which leaves little to the comparison.
 
 A node that gives a shard away may have noted that another data center lacks entries of it (`comparison_marks`). So the
-nodes that gain shards compare themselves with all other data centers, too, after the change.
+nodes that gain shards compare themselves with all other data centers, too, after the change. One that gets its
+shards from a node that is being filled must be filled as well.
 """
 
 from crdtkv.node.kernel.effects import Proposal
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.repair.anti_entropy import AntiEntropy, Comparisons
-from crdtkv.node.replica.comparison_marks import GIVE, ComparisonMarks
+from crdtkv.node.replica.comparison_marks import EXCHANGE, GIVE, ComparisonMarks
 from crdtkv.node.replica.held_shards import without_intact_replica
 from crdtkv.ring.changes import with_ready
 from crdtkv.ring.topology import FILLING, JOINT
@@ -72,6 +73,9 @@ class Bootstrap(Scheduled):
             self._propose_at = now_s + PROPOSE_EVERY_S
             if without_intact_replica(self._cluster):
                 return  # this node would pass for an intact replica
+            if not self._anti_entropy.unfilled.isdisjoint(peers):
+                self._marks.set_all(EXCHANGE)
+                self._marks.tell(self._cluster)
             if topology.phase == JOINT:
                 self._marks.set_all(GIVE)
             wanted = with_ready(topology, self._cluster.node, self._cluster.movers)

@@ -188,3 +188,28 @@ def test_a_data_center_that_is_being_filled_does_not_count_as_a_source():
     for name in ("eu-1", "us-1"):
         change(world, name, "remove", "ap")
     until_serving(world)
+
+
+def test_a_node_that_gains_shards_from_unfilled_ones_waits_to_be_filled_too():
+    world = LivesWorld(buckets={BUCKET: {"replication_factor": 1}})
+    assert world.put("probe", level="EACH_QUORUM")
+    holder = world.holders("probe")[-1]
+    world.is_cut = True
+    assert world.put("k")
+    change(world, holder, "fill", "us")
+    assert world.change("alter", at="us-1", replication_factor=3) is None
+    world.settle(15)
+    assert {world.get("k", at=name, level="ONE") for name in US} == {"unavailable"}
+    world.is_cut = False
+    until_serving(world, "k")
+
+
+def test_the_only_replica_of_a_bucket_on_a_new_disk_is_filled_before_it_serves():
+    world = LivesWorld(buckets={BUCKET: {"replication_factor": 1}})
+    assert world.put("k", level="EACH_QUORUM")
+    world.settle(1)
+    holder = world.holders("k")[-1]
+    world.lose_disk(holder)
+    world.start(holder)
+    world.settle(15)
+    assert holder in world.holders("k")
