@@ -14,6 +14,8 @@ from crdtkv.ring.topology import RingNode, Topology
 _LOOK_EVERY_S = 0.5
 #: How long all nodes may take to follow the first document of a change.
 _BEGUN_WITHIN_S = 30.0
+#: A change that has shown progress, and then none for this long without being complete, was aborted.
+_ABORTED_AFTER_S = 10.0
 
 
 class Change:
@@ -53,14 +55,23 @@ class Change:
 async def completed(
     client: Client, change: Change, wait: float, say: Callable[[str], None], is_quiet: bool = False
 ) -> bool:
-    """Wait until all nodes have completed a change, with progress; return whether they have."""
-    began_s, shown = time.monotonic(), ""
+    """Wait until all nodes have completed a change, with progress; return whether they have.
+
+    Raises:
+        InvalidRequest: it does not begin, or was aborted.
+    """
+    began_s = active_s = time.monotonic()
+    shown = ""
     while True:
         nodes = [node for node in (await client.status()).values() if node is not None]
         told = progress(nodes)
         if not told and nodes and all(change.is_followed(node["ring"]) for node in nodes):
             say(f"done after {time.monotonic() - began_s:.1f} s")
             return True
+        if told or not nodes or any(change.is_followed(node["ring"]) for node in nodes):
+            active_s = time.monotonic()
+        elif shown and time.monotonic() - active_s >= _ABORTED_AFTER_S:
+            raise InvalidRequest("the change was aborted: run the command again to repeat it")
         if told and told != shown:
             if not is_quiet:
                 say(told)
