@@ -164,6 +164,8 @@ class Operator:
         self._ask(strangers, "add", described.nats_url, nodes)
         if not strangers:
             self._world.newcomer_known_s = self._world.now
+            for datacenter in self._world.config.peers_of(self.datacenter):
+                self._world.nats.pull(datacenter)  # it may have published since the first of them knew it
         return not strangers
 
     def _admit(self) -> bool:
