@@ -181,3 +181,28 @@ def test_inspect_and_guards_get_lww_fields_in_the_form_of_earlier_releases():
     assert (stored.has_newer_form, shown.has_newer_form, shown.context) == (True, False, stored.context)
     assert shown.to_bytes() == cluster.read(MAP).to_bytes()
     check_guard(guard_of(STATE, None, shown.state), stored, 0)
+
+
+def test_voiding_the_last_value_removes_no_other_whose_time_has_not_really_passed():
+    cluster = nodes()
+    cluster.mutate("increment", b"m" + LONG, 1, key=BOARD, ttl_ms=3_000_000, at="eu-1")
+    jump(cluster, 2990)
+    cluster.mutate("increment", b"brief", 1, key=BOARD, ttl_ms=25_000, at="eu-1")
+    cluster.stop("eu-3")  # only voiding goes on without it
+    cluster.run(25 + GONE_S)
+    cluster.start("eu-3")
+    cluster.run(GONE_S)
+    state = Entry.from_bytes(cluster.stored("eu-1", BOARD)).state
+    assert (state.score_of(b"m" + LONG), state.score_of(b"brief")) == (1, None)
+
+
+def test_an_increment_of_a_retired_actor_stays_until_its_time_has_really_passed():
+    cluster = nodes()
+    scored(cluster, 3000)
+    jump(cluster, 7200)
+    cluster.run(5)
+    for core in cluster.cores.values():
+        core.parts.replica.write_actor.power_lost(1, 0)
+    scored(cluster)
+    cluster.run(GONE_S)
+    assert stored_score(cluster) == 1

@@ -37,15 +37,15 @@ class ExpiredMembers(Rule):
         """Void what has certainly expired, and move the row to the next own expiry."""
         (item,) = items
         own = self._pending(storage_key, entry)
+        unproven = self._unproven(entry, item)
         left, end = sorted(set(own.values())), entry.expires_at
         if end is not None and end <= self._replica.expiry_now:
-            # `ExpiredValues` or collection removes all of it. A late write would bring a new row, which trusts the
-            # wall clock, so this one stays until its times have really passed.
-            left = [at for at in left if not self._upkeep.has_expired(wall_ms_of(at), ends_in(item).of(wall_ms_of(at)))]
+            left = []  # `ExpiredValues` or collection removes all of it
         elif left and self.is_ready(item):
             until = self._last_final(item, left)
             self._upkeep.void(storage_key, _ended(entry, own, until))
             left = [at for at in left if at > until]
+        left = sorted([*left, *unproven])
         if not left:
             self.queue.remove(item)
         elif wall_ms_of(left[0]) > item.at_ms:
@@ -60,6 +60,16 @@ class ExpiredMembers(Rule):
             for dot in [*expiring_writes(entry, actor), *voided_dots(entry)]:
                 own.pop(dot, None)
         return own
+
+    def _unproven(self, entry: Entry, item: Item) -> list[HybridTimestamp]:
+        """Return the own expiries that have not really passed, whichever rule will remove their values.
+
+        The row stays for these: a later write would bring a new one, which trusts the wall clock.
+        """
+        ends, own = ends_in(item), self._members.own_expiries(entry)
+        for dot in voided_dots(entry) if entry.type_tag in TRACED else []:
+            own.pop(dot, None)
+        return [at for at in own.values() if not self._upkeep.has_expired(wall_ms_of(at), ends.of(wall_ms_of(at)))]
 
     def _last_final(self, item: Item, expiries: list[HybridTimestamp]) -> HybridTimestamp:
         """Return the last of some sorted expiries that has both proofs, 0 if none has."""

@@ -39,5 +39,7 @@ class ExpiredTraces(Rule):
                 self.queue.remove(item)
         self._upkeep.void(storage_key, dots)
         after = self._replica.entries.get(storage_key)
-        if dots and after is not None and after.expires_at != entry.expires_at:
+        if not dots or after is None or after.expires_at == entry.expires_at:
+            return
+        if after.expires_at not in expiring_writes(after, actor).values():  # else its own window has yet to end
             self._expiring.outlived(storage_key, after)
