@@ -28,6 +28,8 @@ from crdtkv.storage.store import Store
 ASK_S: Final = 3.0
 #: How often a node looks again while it waits, and repeats a proposal that had no effect.
 LOOK_EVERY_S: Final = 0.25
+#: After an orderly removal a node runs on for this long, so that its clients learn why they are refused.
+LINGER_S: Final = 10.0
 
 
 class DatacenterLife(Scheduled):
@@ -50,6 +52,7 @@ class DatacenterLife(Scheduled):
         self._epoch = 0
         self._next_at: float | None = None
         self._asks_until: float | None = None
+        self._stops_at: float | None = None
         self._marked: list[str] = []
         self._logged = SERVING
         self._cluster.note_removers((store.get(rows.REMOVED_BY) or b"").decode().split())
@@ -72,17 +75,14 @@ class DatacenterLife(Scheduled):
         if cluster.features.lives and cluster.peers and row != (self._store.get(rows.REMOVED_BY) or b""):
             self._store.put(rows.REMOVED_BY, row)
         # The entries of a node that is being filled may come from an addition that it has not heard of yet.
-        if removers and removers == members and not cluster.is_being_filled and self._changes.has_entries:
-            here = cluster.datacenter
-            self._step.effects.stop = (
-                f"data center {here} was removed from the cluster, according to {removers[0]}: this node's data is "
-                f"stale and could resurrect deleted keys. To add {here} again, start its nodes and NATS server with "
-                f"empty directories, then run `crdtkv datacenter add {here}`"
-            )
+        if not removers or removers != members or cluster.is_being_filled or not self._changes.has_entries:
+            self._stops_at = None
+        elif self._stops_at is None:
+            self._stops_at = self._step.now.monotonic_s + (LINGER_S if cluster.ring.topology.is_leaving else 0.0)
 
     def next_timer(self) -> float | None:
         """Return when to look again, None while nothing is due."""
-        return self._next_at
+        return self._stops_at if self._next_at is None else self._next_at
 
     def run_due(self) -> None:
         """Propose the next document, if one is due."""
@@ -90,6 +90,8 @@ class DatacenterLife(Scheduled):
         if self._epoch != cluster.epoch:
             self._epoch = cluster.epoch
             self.documents_changed()
+        if self._stops_at is not None and now_s >= self._stops_at:
+            self._stop()
         if self._next_at is None or now_s < self._next_at:
             return
         self._log_standing()
@@ -117,6 +119,15 @@ class DatacenterLife(Scheduled):
                 self._marks.set(name, EXCHANGE)
             self._marks.tell(cluster)
         return admitted(known, cluster.node)
+
+    def _stop(self) -> None:
+        self._stops_at = None
+        here, removers = self._cluster.datacenter, self._cluster.removers
+        self._step.effects.stop = (
+            f"data center {here} was removed from the cluster, according to {removers[0]}: this node's data is "
+            f"stale and could resurrect deleted keys. To add {here} again, start its nodes and NATS server with "
+            f"empty directories, then run `crdtkv datacenter add {here}`"
+        )
 
     def _log_standing(self) -> None:
         cluster, standing = self._cluster, self._cluster.standing

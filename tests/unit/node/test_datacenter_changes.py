@@ -7,6 +7,7 @@ import pytest
 from crdtkv.admin.routes import why_not_ready
 from crdtkv.encoding import cbor
 from crdtkv.ids import identity_of
+from crdtkv.node.enrollment.datacenter_life import LINGER_S
 from crdtkv.node.kernel.events import Received
 from crdtkv.node.replica.comparison_marks import EXCHANGE, GIVE
 from crdtkv.ring.token import storage_key_of
@@ -232,6 +233,16 @@ def test_the_first_member_that_removes_a_data_center_ends_its_service(is_ap_a_me
         assert isinstance(answer, ErrorReply) == is_ap_a_member
     hears(world, "ap")
     assert isinstance(put(world, "us-1", "new"), MutateReply)
+
+
+def test_after_an_orderly_removal_a_node_tells_its_clients_before_it_stops():
+    world = World()
+    put(world, "us-1", "old")
+    change(world, "us-1", "leave", "us")
+    assert hears(world, "eu", "us") is None
+    assert put(world, "us-1", "new").code == "unavailable"
+    world.now_s += LINGER_S
+    assert "was removed" in world.step("us-1").stop
 
 
 def test_a_node_remembers_its_removal_through_a_restart_that_reaches_nobody():
