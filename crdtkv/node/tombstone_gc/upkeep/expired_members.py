@@ -36,8 +36,15 @@ class ExpiredMembers(Rule):
     def look(self, storage_key: bytes, entry: Entry, items: list[Item]) -> None:
         """Void what has certainly expired, and move the row to the next own expiry."""
         (item,) = items
-        own = self._pending(storage_key, entry)
-        unproven = self._unproven(entry, item)
+        own = self._members.own_expiries(entry)
+        traced: dict[Dot, HybridTimestamp] = {}
+        if entry.type_tag in TRACED:
+            traced = expiring_writes(entry, self._replica.write_actor.name_for(storage_key, entry.context))
+            for dot in voided_dots(entry):
+                own.pop(dot, None)
+        unproven = self._unproven(own, item)
+        for dot in traced:  # `ExpiredTraces` deals with these
+            own.pop(dot, None)
         left, end = sorted(set(own.values())), entry.expires_at
         if end is not None and end <= self._replica.expiry_now:
             left = []  # `ExpiredValues` or collection removes all of it
@@ -52,23 +59,12 @@ class ExpiredMembers(Rule):
             at_ms = max(wall_ms_of(left[0]), self._step.now.wall_ms + SPACING_MARGINS * self._expiring.margin_ms)
             self._members.queue.replace(item, Item(at_ms, storage_key, item.value))
 
-    def _pending(self, storage_key: bytes, entry: Entry) -> dict[Dot, HybridTimestamp]:
-        """Return the own expiries, without those of traces and those that `ExpiredTraces` deals with."""
-        own = self._members.own_expiries(entry)
-        if entry.type_tag in TRACED:
-            actor = self._replica.write_actor.name_for(storage_key, entry.context)
-            for dot in [*expiring_writes(entry, actor), *voided_dots(entry)]:
-                own.pop(dot, None)
-        return own
-
-    def _unproven(self, entry: Entry, item: Item) -> list[HybridTimestamp]:
+    def _unproven(self, own: dict[Dot, HybridTimestamp], item: Item) -> list[HybridTimestamp]:
         """Return the own expiries that have not really passed, whichever rule will remove their values.
 
         The row stays for these: a later write would bring a new one, which trusts the wall clock.
         """
-        ends, own = ends_in(item), self._members.own_expiries(entry)
-        for dot in voided_dots(entry) if entry.type_tag in TRACED else []:
-            own.pop(dot, None)
+        ends = ends_in(item)
         return [at for at in own.values() if not self._upkeep.has_expired(wall_ms_of(at), ends.of(wall_ms_of(at)))]
 
     def _last_final(self, item: Item, expiries: list[HybridTimestamp]) -> HybridTimestamp:
