@@ -4,7 +4,7 @@ Dots are counted per key, so there is no shorter summary than a causal context f
 to a bound.
 
 The dots of a dropped bucket never come back, so contexts belong to one generation of their bucket. A token has it in a
-row without a type and with an empty context, which earlier releases skip. So it has the identity of the cluster that
+row without a type and with an empty context, which earlier releases skip. Another such row names the cluster that
 counted those generations, unless all are 0.
 
 Source: Terry et al., "Session Guarantees for Weakly Consistent Replicated Data" (1994).
