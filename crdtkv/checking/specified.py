@@ -61,7 +61,9 @@ def _is_as_told(key: KeyHistory, made: Mapping[Dot, Made]) -> Iterator[Violation
         if write.dot is None:
             continue
         one = made.get(write.dot)
-        if one is None or (one.name, one.arguments, one.timestamp) != (write.kind, write.arguments, write.timestamp):
+        # A touch that names no time to live keeps the expiry of a whole key.
+        names = ("touch", "cover") if write.kind == "touch" and not write.ttl_ms else (write.kind,)
+        if one is None or one.name not in names or (one.arguments, one.timestamp) != (write.arguments, write.timestamp):
             yield Violation("unique-dots", f"a client received {write}, but it is {one}")
 
 

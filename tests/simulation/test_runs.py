@@ -13,11 +13,12 @@ from crdtkv.sim.actors.chaos import Chaos
 from crdtkv.sim.cluster import SimCluster
 from crdtkv.sim.plan.incidents import Incident
 from crdtkv.sim.runs.run import Run
+from crdtkv.sim.runs.runner import run_plan
 from crdtkv.sim.world.host import SimNode
 from crdtkv.storage import rows
 from tests.unit.checking.histories import broken, delete, final, get, put
 
-from .scripts import call, script
+from .scripts import call, mixed, script
 
 FLAG = identity_of("default", "dwflag", "k")
 
@@ -135,3 +136,8 @@ def test_a_node_learns_that_a_client_has_hung_up_to_dial_it_again(monkeypatch):
     host.given = ()
     host._dial(Dial(99, "eu-1", "127.0.0.1", 2))
     assert gone == [("eu-1", host.name)]
+
+
+def test_a_touch_without_a_ttl_may_keep_the_expiry_of_its_key():
+    calls = call(0.0, "put", "v", type="lww"), call(0.2, "set_expiry", type="lww"), call(0.4, "touch", type="lww")
+    assert run_plan(replace(mixed(()), calls=calls)).failure is None
