@@ -230,6 +230,7 @@ class TreeComparison:
         self.keys = keys
         self.forest = forest
         self.held = held
+        self._is_local = is_local
         self.trees = ComparedTrees(kernel.cluster, forest, is_local)
         self.pages = EntryPages(kernel, replica, store, forest)
         self.bookmarks = Bookmarks()
@@ -269,7 +270,8 @@ class TreeComparison:
         """Return the leaves of up to `trees_max` trees that differ, and the shards that were not compared.
 
         None is compared while a request is in flight that began before the present change of the ring: it may still be
-        acknowledged by the earlier replicas alone.
+        acknowledged by the earlier replicas alone. Another data center counts a majority of those who answer for a
+        shard, so a node that is gaining it does not.
 
         Raises:
             ProtocolError: there is not one root per shard.
@@ -286,6 +288,10 @@ class TreeComparison:
                 unheld.append(shard)
                 if type(shard) is int and (shard in leftover or self._cluster.shards.layout_of(shard) is None):
                     left.append(shard)
+                continue
+            if not self._is_local and self._cluster.node not in self._cluster.replica_set(shard).before:
+                unheld.append(shard)
+                left.append(shard)
                 continue
             tree = self.trees.tree(shard) if is_settled else None
             if tree is None:

@@ -30,6 +30,9 @@ class LivesWorld(BucketWorld):
             self.crash(name)
             self.start(name)
 
+    def topology_of(self, datacenter):
+        return self._topologies[datacenter]
+
     def told(self, field, names=NAMES):
         return {self.cores[name].status()[field] for name in names}
 

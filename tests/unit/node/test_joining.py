@@ -213,3 +213,21 @@ def test_the_only_replica_of_a_bucket_on_a_new_disk_is_filled_before_it_serves()
     world.start(holder)
     world.settle(15)
     assert holder in world.holders("k")
+
+
+def test_nodes_that_are_gaining_a_shard_do_not_count_as_its_source():
+    world = LivesWorld(buckets={BUCKET: {"replication_factor": 1}})
+    assert world.put("k", level="EACH_QUORUM")
+    world.settle(1)
+    holder = world.holders("k")[0]
+    world.loses = lambda sender, receiver, _: holder in (sender, receiver)
+    assert world.change("alter", at=holder, replication_factor=3) is None
+    world.settle(3)
+    world.crash(holder)
+    world.loses = lambda *_: False
+    assert world.topology_of("eu").phase
+    world.begin_anew("us")
+    world.settle(30)
+    assert {world.get("k", at=name, level="ONE") for name in US} == {"unavailable"}
+    world.start(holder)
+    until_serving(world, "k")
