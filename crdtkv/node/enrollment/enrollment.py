@@ -34,7 +34,7 @@ from crdtkv.node.kernel.effects import Proposal
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.membership.gossip import Member
 from crdtkv.node.repair.anti_entropy import AntiEntropy, Comparisons
-from crdtkv.node.replica.comparison_marks import EXCHANGE, ComparisonMarks
+from crdtkv.node.replica.comparison_marks import ComparisonMarks
 from crdtkv.node.replica.fence import CollectionFence
 from crdtkv.node.replica.held_shards import without_intact_replica
 from crdtkv.node.replica.replica import Replica
@@ -244,8 +244,7 @@ class Enrollment(Scheduled):
             was_last_replica = any(self._cluster.holders(shard) for shard in without_intact_replica(self._cluster))
             if was_last_replica or self._learned_from_learners or not self._anti_entropy.unfilled.isdisjoint(peers):
                 self._learned_from_learners = False
-                self._marks.set_all(EXCHANGE)
-                self._marks.tell(self._cluster)
+                self._marks.fill(self._cluster)
             self._enter(is_learner=False)
 
     def _enter(self, is_learner: bool) -> None:

@@ -9,7 +9,7 @@ from crdtkv.config.checks import check_added
 from crdtkv.errors import InvalidRequest
 from crdtkv.node.kernel.effects import Proposal
 from crdtkv.node.kernel.kernel import Kernel
-from crdtkv.node.replica.comparison_marks import EXCHANGE, ComparisonMarks
+from crdtkv.node.replica.comparison_marks import ComparisonMarks
 from crdtkv.ring.peers import leaving, with_peer, without_peer
 from crdtkv.ring.topology import ADDED, DatacenterChange, PeerDatacenter, Topology
 from crdtkv.storage import rows
@@ -44,8 +44,7 @@ class DatacenterChanges:
         """
         known = self._cluster.ring.topology
         if request.change == "fill":
-            self._marks.set_all(EXCHANGE)
-            self._marks.tell(self._cluster)
+            self._marks.fill(self._cluster)
             return
         wanted = self._wanted(known, request)
         if wanted is not known:

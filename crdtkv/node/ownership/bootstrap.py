@@ -7,14 +7,15 @@ copy of the gained shards (`repair.copying`), which leaves little to the compari
 
 A node that gives a shard away may have noted that another data center lacks entries of it (`comparison_marks`). So the
 nodes that gain shards compare themselves with all other data centers, too, after the change. One that gets its
-shards from a node that is being filled must be filled as well.
+shards from a node that is being filled must be filled as well, and so must one that succeeds a lost majority.
 """
 
 from crdtkv.node.kernel.effects import Proposal
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.repair.anti_entropy import AntiEntropy, Comparisons
-from crdtkv.node.replica.comparison_marks import EXCHANGE, GIVE, ComparisonMarks
+from crdtkv.node.replica.comparison_marks import GIVE, ComparisonMarks
 from crdtkv.node.replica.held_shards import without_intact_replica
+from crdtkv.quorum.level import majority
 from crdtkv.ring.changes import with_ready
 from crdtkv.ring.topology import FILLING, JOINT
 
@@ -73,13 +74,21 @@ class Bootstrap(Scheduled):
             self._propose_at = now_s + PROPOSE_EVERY_S
             if without_intact_replica(self._cluster):
                 return  # this node would pass for an intact replica
-            if not self._anti_entropy.unfilled.isdisjoint(peers):
-                self._marks.set_all(EXCHANGE)
-                self._marks.tell(self._cluster)
+            if not self._anti_entropy.unfilled.isdisjoint(peers) or self._succeeds_lost_majority():
+                self._marks.fill(self._cluster)
             if topology.phase == JOINT:
                 self._marks.set_all(GIVE)
             wanted = with_ready(topology, self._cluster.node, self._cluster.movers)
             self._step.effects.held_proposal = Proposal(topology, wanted)
+
+    def _succeeds_lost_majority(self) -> bool:
+        """Return whether this node is about to serve a shard of which only other data centers may have all writes."""
+        cluster, topology = self._cluster, self._cluster.ring.topology
+        lost = {node.name for node in topology.nodes if node.is_lost}
+        if not lost or topology.phase != JOINT:
+            return False
+        former = [cluster.replica_set(shard).before for shard in self._gained() if cluster.holders(shard)]
+        return any(len(lost.intersection(names)) >= majority(len(names)) for names in former)
 
     def _gained(self) -> list[int]:
         cluster = self._cluster

@@ -110,6 +110,11 @@ class ComparisonMarks:
         for datacenter in self.peers:
             self.set(datacenter, kind)
 
+    def fill(self, cluster: ClusterView) -> None:
+        """Fetch what all other data centers hold, and serve no reads meanwhile."""
+        self.set_all(EXCHANGE)
+        self.tell(cluster)
+
     def clear(self, datacenter: str) -> None:
         """Clear a mark, in the store's current batch."""
         self.filled_by(datacenter)

@@ -9,7 +9,7 @@ from crdtkv.wire.client_messages import RingRequest
 from tests.unit.node.bucket_world import BUCKET, CONFIGURED, EU, US, recreate
 from tests.unit.node.changing_datacenters import add_us, change
 from tests.unit.node.lives_world import LivesWorld
-from tests.unit.node.several_nodes import GRACE_S, STEP_S
+from tests.unit.node.several_nodes import GRACE_S, STEP_S, config
 from tests.unit.node.two_datacenters import NAMES
 
 
@@ -231,3 +231,22 @@ def test_nodes_that_are_gaining_a_shard_do_not_count_as_its_source():
     assert {world.get("k", at=name, level="ONE") for name in US} == {"unavailable"}
     world.start(holder)
     until_serving(world, "k")
+
+
+def test_the_successor_of_a_lost_only_replica_is_filled_before_it_serves():
+    model = config(3, ("eu", "us"), geo={"compare_interval_s": 3600}, buckets=CONFIGURED)
+    single = {name: one.model_copy(update={"replication_factor": 1}) for name, one in model.datacenters.items()}
+    world = LivesWorld(model=model.model_copy(update={"datacenters": single}))
+    assert world.put("k", level="EACH_QUORUM")
+    world.settle(1)
+    holder = world.holders("k")[-1]
+    others = [name for name in US if name != holder]
+    world.crash(holder)
+    world.is_cut = True
+    world.request(others[0], RingRequest(0, "lost", holder))
+    world.settle(10)
+    assert world.topology_of("us").node(holder) is None
+    assert {world.get("k", at=name) for name in others} == {"unavailable"}
+    world.is_cut = False
+    world.settle(15)
+    assert all(world.get("k", at=name) == world.get("k") for name in others)
