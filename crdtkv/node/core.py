@@ -199,6 +199,7 @@ class NodeCore:
         """
         parts = self.parts
         effects = parts.kernel.step.begin(now)
+        parts.clocks.follow_time()
         gate = parts.gate
         gate.begin_step()
         for event in events:

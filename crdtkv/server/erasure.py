@@ -154,5 +154,5 @@ def _standing(core: NodeCore) -> tuple[float, bool, bool]:
     health, topology, cluster = core.health, core.topology, core.parts.kernel.cluster
     factors = [bucket.replication_factor or topology.replication_factor for bucket in cluster.buckets.values()]
     is_replicated = min([len(topology.nodes), *factors]) > 1 and not core.parts.enrollment.lost.shards
-    is_serving = health.standing == "member" and not health.is_being_filled and not health.awaits_time
+    is_serving = cluster.may.vouch and not health.awaits_time
     return core.parts.kernel.step.now.wall_ms / 1000, is_serving, is_replicated

@@ -13,6 +13,7 @@ from typing import Final
 
 from crdtkv.errors import DamagedStore, ProtocolError
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
+from crdtkv.node.kernel.standing import Condition
 from crdtkv.node.replica.replica import Replica
 from crdtkv.storage import positions, rows
 from crdtkv.storage.store import Store
@@ -44,7 +45,7 @@ class Continuity(Scheduled):
         self._is_past_grace = alive_at is not None and now.wall_ms - int.from_bytes(alive_at, "big") >= grace_s * 1000
         positions.archive_last_run(store)
         if self._is_witnessed and store.get(rows.POWER_LOSS) is not None:
-            replica.unconfirmed_by = self._peers()
+            self._await(self._peers())
         self._wait_ends_s = now.monotonic_s + WAIT_S
 
     @property
@@ -71,7 +72,7 @@ class Continuity(Scheduled):
         if isinstance(message, PositionRemembered):
             self.check(node, message.position)
             self._announced[node] = 0
-            self._replica.unconfirmed_by = [name for name in self._replica.unconfirmed_by if name != node]
+            self._await([name for name in self._replica.unconfirmed_by if name != node])
             self._schedule()
         elif message.position:
             self._received[node] = message.position
@@ -120,7 +121,11 @@ class Continuity(Scheduled):
         if replica.unconfirmed_by and self._epoch != self._cluster.epoch:
             self._epoch = self._cluster.epoch
             remaining = self._peers()
-            replica.unconfirmed_by = [name for name in replica.unconfirmed_by if name in remaining]
+            self._await([name for name in replica.unconfirmed_by if name in remaining])
+
+    def _await(self, peers: list[str]) -> None:
+        self._replica.unconfirmed_by = peers
+        self._cluster.note(Condition.UNCONFIRMED_DISK, bool(peers))
 
     @property
     def _is_witnessed(self) -> bool:

@@ -12,6 +12,7 @@ from typing import Final
 from crdtkv.node.geo_rpc.bus_link import AllNodes, BusLink
 from crdtkv.node.kernel.agreed_time import Reading, offset_of
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
+from crdtkv.node.kernel.standing import Condition
 from crdtkv.ring.failure_domains import domains_of
 from crdtkv.ring.topology import RingNode
 from crdtkv.wire.node_messages import ClockReply, ClockRequest
@@ -46,6 +47,11 @@ class ClockExchange(Scheduled):
         self._epoch = kernel.cluster.epoch
         self._is_overruled = False
         self._time.has_witnesses = self._has_witnesses
+        self.follow_time()
+
+    def follow_time(self) -> None:
+        """Tell the view of the cluster whether this node waits for a witness; called when a step begins."""
+        self._cluster.note(Condition.AWAITS_TIME, self._time.is_pending)
 
     def linked(self) -> None:
         """Ask at the end of this step, because another node can be reached now."""
@@ -122,6 +128,7 @@ class ClockExchange(Scheduled):
             self._step.effects.send(node, message)
 
     def _report(self) -> None:
+        self.follow_time()
         correction_ms = self._time.correction_ms
         if self._is_overruled == (correction_ms != 0):
             return

@@ -98,7 +98,7 @@ class RemoteService:
 
     @property
     def _may_serve(self) -> bool:
-        return self._cluster.counts and len(self._calls) < self._calls_max
+        return self._cluster.may.serve_remote and len(self._calls) < self._calls_max
 
     def _serves(self, sender: str, key: PlacedKey) -> bool:
         is_shared = self._cluster.shares(key.shard, self._bus.datacenter_of(sender))

@@ -13,7 +13,7 @@ from crdtkv.errors import CrdtkvError, StaleReplica, Unavailable
 from crdtkv.hashing import digest_of
 from crdtkv.node.kernel.remote_liveness import RemoteLiveness
 from crdtkv.node.kernel.responsible import Responsible, WriteQuorum, responsibles_of
-from crdtkv.node.kernel.standing import OUTSIDE, SERVING, Permissions, Standing, permissions_of, standing_of
+from crdtkv.node.kernel.standing import OUTSIDE, SERVING, Condition, Permissions, Standing, permissions_of, standing_of
 from crdtkv.quorum.level import ConsistencyLevel
 from crdtkv.quorum.tally import Joint
 from crdtkv.ring.changes import ring_after
@@ -101,7 +101,7 @@ class ShardMap:
         self.removers: Sequence[str] = ()
         #: Whether reads here would miss entries, because this data center is being filled by the others.
         self.is_being_filled = False
-        self._lacks_entries = False
+        self.conditions: set[Condition] = set()
         self._is_quarantined = False
         self.standing: Standing = SERVING
         self.may = Permissions()
@@ -380,27 +380,20 @@ class ShardMap:
         self.removers = [name for name in datacenters if name in self.peers]
         self._find_standing()
 
-    def note_filling(self, lacks_entries: bool) -> None:
-        """Note whether this data center lacks entries that the others will give it."""
-        if lacks_entries != self._lacks_entries:
-            self._lacks_entries = lacks_entries
+    def note(self, condition: Condition, applies: bool) -> None:
+        """Note whether a condition applies to this node."""
+        if applies != (condition in self.conditions):
+            self.conditions ^= {condition}
             self._find_standing()
 
     def _find_standing(self) -> None:
         topology, life = self._ring.topology, self._ring.topology.life
         unmet = [name for name in self.peers if life.state != MEMBER and life.meeting(name) is None]
         self.strangers = frozenset([*unmet, *self.removers])
-        self.standing = standing_of(
-            topology, self.node, is_removed=bool(self.removers), lacks_entries=self._lacks_entries
-        )
-        self.is_being_filled = self._lacks_entries or self.standing in OUTSIDE
-        self.may = permissions_of(
-            topology,
-            self.standing,
-            counts=not (self._is_quarantined or self.is_learner),
-            is_being_filled=self.is_being_filled,
-            has_learners=bool(self._ring.learners),
-        )
+        lacks_entries = Condition.LACKS_ENTRIES in self.conditions
+        self.standing = standing_of(topology, self.node, is_removed=bool(self.removers), lacks_entries=lacks_entries)
+        self.is_being_filled = lacks_entries or self.standing in OUTSIDE
+        self.may = permissions_of(self._ring, self.node, self.standing, self.conditions)
 
 
 __all__ = ["ClusterView", "Replicas"]
@@ -450,7 +443,7 @@ class ClusterView(ShardMap):
     def is_quarantined(self, is_quarantined: bool) -> None:
         if is_quarantined != self._is_quarantined:
             self._is_quarantined = is_quarantined
-            self._find_standing()
+            self.note(Condition.QUARANTINED, is_quarantined)
             self._forget()
             self._serves = {}
             self._answers_alone = {}

@@ -1,13 +1,16 @@
-"""What a node may do now: by the `Standing` of its data center, and by its own condition (`Permissions`).
+"""What a node may do now: by the `Standing` of its data center, and by its own `Condition`s (`Permissions`).
 
 `ClusterView` has the rows in force, and finds them again at every change. Refusals, `/readyz`, the status and the
 manual take their reason from the standing.
 """
 
+from collections.abc import Set
+from enum import Enum, auto
 from typing import Final, NamedTuple
 
 from crdtkv.errors import Unavailable
 from crdtkv.ring import lives
+from crdtkv.ring.hash_ring import HashRing
 from crdtkv.ring.topology import Topology
 
 
@@ -74,6 +77,23 @@ def standing_of(topology: Topology, node: str, *, is_removed: bool, lacks_entrie
     return next((standing for applies, standing in rows if applies), SERVING)
 
 
+class Condition(Enum):
+    """What may be the matter with one node; the part that knows tells `ClusterView.note`."""
+
+    #: The topology document does not list its disk (`enrollment`).
+    QUARANTINED = auto()
+    #: Other data centers have yet to fill it (`comparison_marks`).
+    LACKS_ENTRIES = auto()
+    #: No witness has confirmed its clock since a start or a jump (`agreed_time`).
+    AWAITS_TIME = auto()
+    #: After a power loss, a peer has yet to confirm its disk (`continuity`).
+    UNCONFIRMED_DISK = auto()
+    #: Its disk was unused for so long that tombstones may have been collected without it (`old_copy`).
+    LONG_UNUSED = auto()
+    #: Its process is about to stop.
+    STOPPING = auto()
+
+
 class Permissions(NamedTuple):
     """What a node may do with its own store."""
 
@@ -81,24 +101,34 @@ class Permissions(NamedTuple):
     vouch: bool = True
     #: Answer clients from it, as a watch needs.
     serve: bool = True
+    #: Take new work of other data centers.
+    serve_remote: bool = True
     #: Give entries to their new holders, and declare that done.
     hand_over: bool = True
+    #: Extend the expiry of a key to concurrent writes that it merges.
+    cover: bool = True
     #: Write on its own, to remove what has expired.
     upkeep: bool = True
     #: Agree to the collection of tombstones.
     collect: bool = True
+    #: Record that the disk is up to date now.
+    note_alive: bool = True
 
 
-def permissions_of(
-    topology: Topology, standing: Standing, *, counts: bool, is_being_filled: bool, has_learners: bool
-) -> Permissions:
-    """Return what no condition forbids. A node `counts` unless it is quarantined or a learner."""
+def permissions_of(ring: HashRing, node: str, standing: Standing, conditions: Set[Condition]) -> Permissions:
+    """Return what nothing forbids."""
+    topology, learners = ring.topology, ring.learners
     rows = [
-        (not counts, "vouch serve hand_over upkeep collect"),
-        (is_being_filled, "vouch"),
+        (Condition.QUARANTINED in conditions or node in learners, "vouch serve serve_remote hand_over upkeep collect"),
+        (Condition.LACKS_ENTRIES in conditions or standing in OUTSIDE, "vouch"),
+        (Condition.AWAITS_TIME in conditions, "cover upkeep collect note_alive"),
+        (Condition.UNCONFIRMED_DISK in conditions, "upkeep note_alive"),
+        (Condition.LONG_UNUSED in conditions and topology.features.barriers, "collect note_alive"),
+        (Condition.STOPPING in conditions, "serve_remote"),
         (not standing.reads, "serve"),
-        (not standing.writes, "upkeep"),
+        (not standing.writes, "cover upkeep"),
+        (not topology.features.upkeep, "upkeep"),
         (bool(topology.phase), "hand_over upkeep collect"),
-        (has_learners, "collect"),
+        (bool(learners), "collect"),
     ]
     return Permissions(**{action: False for applies, actions in rows if applies for action in actions.split()})

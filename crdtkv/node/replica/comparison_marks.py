@@ -13,6 +13,7 @@ with, because any of them may hold the only copy.
 from collections.abc import Iterable, Sequence
 
 from crdtkv.node.kernel.cluster_view import ClusterView
+from crdtkv.node.kernel.standing import Condition
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store
 
@@ -77,7 +78,7 @@ class ComparisonMarks:
 
     def tell(self, cluster: ClusterView) -> None:
         """Let the view of the cluster know whether this data center is being filled."""
-        cluster.note_filling(self.lacks_entries(cluster.sharing))
+        cluster.note(Condition.LACKS_ENTRIES, self.lacks_entries(cluster.sharing))
 
     def awaits_fill_by(self, datacenter: str) -> bool:
         """Return whether another data center may still hold what this one lacks, at a majority of its replicas."""

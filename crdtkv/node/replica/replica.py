@@ -325,7 +325,7 @@ class Replica:
             self._held.received(self._cluster.shards.shard_of(key.storage_key))
             if before is not None and not supersede_before and key.type_tag in CONFLICTING:
                 self._look_for_conflict(key, before, incoming, result, reports)
-            if result.needs_cover(self.expiry_now) and self._cluster.standing.writes and not self._step.time.is_pending:
+            if result.needs_cover(self.expiry_now) and self._cluster.may.cover:
                 self.mutate(key, COVER, [], None, 0, 0)
         if trimmed is None:
             return None

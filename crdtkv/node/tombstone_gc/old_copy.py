@@ -19,6 +19,7 @@ from typing import Final
 from crdtkv.errors import DamagedStore
 from crdtkv.node.geo_rpc.bus_link import AllNodes
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
+from crdtkv.node.kernel.standing import Condition
 from crdtkv.node.replica.fence import CollectionFence
 from crdtkv.node.replica.horizons import Horizons, flat_horizons, horizons_from
 from crdtkv.node.replica.key_index import may_have_entries
@@ -54,7 +55,7 @@ class OldCopy(Scheduled):
         self._nodes = nodes
         self._has_strays = has_strays
         self._alive_ms = int.from_bytes(store.get(rows.ALIVE_AT) or b"", "big")
-        self._started_ms = kernel.step.now.wall_ms
+        cluster.note(Condition.LONG_UNUSED, kernel.step.now.wall_ms - self._alive_ms > 1000 * horizons.settle_s)
         self._first_fence = fence.number
         self._first_horizons = dict(horizons.by_bucket)
         names = [*cluster.buckets] if has_strays or has_entries else []
@@ -76,14 +77,13 @@ class OldCopy(Scheduled):
     @property
     def is_suspect(self) -> bool:
         """Whether keys may have been collected without this disk, for all that this node knows."""
-        if self._is_checked or not self._cluster.features.barriers:
-            return False
-        return self._started_ms - self._alive_ms > 1000 * self._horizons.settle_s
+        return Condition.LONG_UNUSED in self._cluster.conditions and self._cluster.features.barriers
 
     def note_alive(self) -> None:
         """Record that the disk is in use, unless it may be an old copy, which must keep showing its age."""
         self._note_at = self._step.now.monotonic_s + self._horizons.settle_s / 3
-        if not (self.is_suspect or self._replica.unconfirmed_by or self._step.time.is_pending):
+        if self._cluster.may.note_alive:
+            self._cluster.note(Condition.LONG_UNUSED, False)
             self._alive_ms = self._step.now.wall_ms
             self._replica.note_alive()
             self._horizons.follow_clock()
@@ -149,7 +149,8 @@ class OldCopy(Scheduled):
             if cluster.peer_of.get(node, node) not in unreachable:
                 self._nodes.send(node, HorizonsRequest(self._id))
         if not silent:
-            self._is_checked, self._ask_at = True, None
+            self._ask_at = None
+            self._conclude()
             self._horizons.adopt({}, completes=True)
 
     def _hear(self, node: str, reply: HorizonsReply) -> None:
@@ -162,8 +163,13 @@ class OldCopy(Scheduled):
                 self._has_old_fence = self._has_old_fence or reply.fence > self._first_fence + 1
         if self.is_suspect and any(at_ms > self._horizons.of(bucket) for bucket, at_ms in told.items()):
             self._fence.heard(reply.fence)  # a node that learns these horizons from this one needs that evidence too
-        self._is_checked = self._is_checked or reply.is_informed
+        if reply.is_informed:
+            self._conclude()
         self._horizons.adopt(told, completes=reply.is_informed)
+
+    def _conclude(self) -> None:
+        self._is_checked = True
+        self._cluster.note(Condition.LONG_UNUSED, False)
 
     def _is_overtaken(self, bucket: str, horizon_ms: int) -> bool:
         if self._cluster.generation_of(bucket.encode()) != self._stored.get(bucket):

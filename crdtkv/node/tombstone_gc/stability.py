@@ -160,8 +160,6 @@ class Stability:
         cluster = self._cluster
         if first not in cluster.placements or not self._tombstones.is_queueing or not self._is_at_rest:
             return b""
-        if self._old_copy.is_suspect or self._step.time.is_pending:
-            return b""
         if self._of_epoch != cluster.epoch:
             self._of_epoch, self._bases = cluster.epoch, {}
         if first not in self._bases:

@@ -11,6 +11,7 @@ from crdtkv.encoding import cbor
 from crdtkv.ids import identity_of
 from crdtkv.node.geo_rpc.remote_calls import ATTEMPT_S
 from crdtkv.node.kernel.events import BusDown, BusMessage, BusUp, Received
+from crdtkv.node.kernel.standing import Condition
 from crdtkv.quorum.level import level_named
 from crdtkv.ring.token import storage_key_of
 from crdtkv.storage import rows
@@ -262,7 +263,7 @@ def test_a_cluster_of_one_data_center_takes_the_levels_as_local_ones() -> None:
     assert level_named("LOCAL_ALL").remote_quorum(3) == 0
 
 
-def test_a_node_that_does_not_count_refuses_and_strangers_are_not_served(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_node_that_does_not_count_refuses_and_strangers_are_not_served() -> None:
     world = World()
     entry = cbor.encode([1, "register", ["eu-1.0000000000000001", 1, 5, ADA], ["eu-1.0000000000000001", 1], [], None])
     requests: list[Message] = [GeoWrite(3, KEY, entry, False, 1000), GeoRead(4, KEY, False, 1000)]
@@ -270,7 +271,7 @@ def test_a_node_that_does_not_count_refuses_and_strangers_are_not_served(monkeyp
         world.step("us-1", BusMessage(encode_frame(0, [BusSender("mars-1"), request]), "eu"))
     assert world.bus == []
     assert world.cores["us-1"].stats.counters["geo_messages_of_strangers"] == 2
-    monkeypatch.setattr(world.cores["us-1"].parts.kernel.cluster, "_is_quarantined", True)
+    world.cores["us-1"].parts.kernel.cluster.note(Condition.QUARANTINED, True)
     world.step("us-1", *(BusMessage(encode_frame(0, [BusSender("eu-1"), request]), "eu") for request in requests))
     world.sync("us-1")
     assert on_the_bus(world) == [GeoWritten(3, False), GeoEntry(4, None, False)]

@@ -62,10 +62,7 @@ class Upkeep:
     @property
     def may_write(self) -> bool:
         """Whether this node may make operations now."""
-        cluster = self._cluster
-        if not cluster.may.upkeep or self._replica.unconfirmed_by:
-            return False
-        return cluster.features.upkeep and self._replica.entries.takes_removals and not self._step.time.is_pending
+        return self._cluster.may.upkeep and self._replica.entries.takes_removals
 
     def serves(self, storage_key: bytes) -> bool:
         """Return whether this node is a replica of a key, and still stores its bucket."""
