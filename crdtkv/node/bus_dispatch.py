@@ -144,7 +144,7 @@ class BusDispatch:
         if not isinstance(message, StatusReply) and (is_stranger or parts.bus.refuses(sender)):
             parts.kernel.step.stats.count("geo_messages_refused")
         elif type(message) in ADMITTED:
-            parts.bus.has_forwarded_requests = True
+            parts.bus.forwarded_s = parts.kernel.step.now.monotonic_s
             self._admission.arrived(node, message)
         elif not parts.remote_service.received(node, message):
             parts.geo_anti_entropy.received(node, message)

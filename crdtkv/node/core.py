@@ -18,6 +18,7 @@ from crdtkv.node.admin.status import Health, health_of, status_of
 from crdtkv.node.assembly import NodeSettings, assemble
 from crdtkv.node.bus_dispatch import BusDispatch
 from crdtkv.node.dispatch import Dispatch
+from crdtkv.node.geo_rpc.remote_forwarding import FORGOTTEN_S
 from crdtkv.node.kernel.effects import Effects
 from crdtkv.node.kernel.events import (
     BusMessage,
@@ -33,10 +34,12 @@ from crdtkv.node.kernel.events import (
     PeerUp,
     PositionRecorded,
     Received,
+    Stopping,
     StreamMessage,
     TopologyChanged,
 )
 from crdtkv.node.kernel.requester import Withdrawals
+from crdtkv.node.kernel.standing import Condition
 from crdtkv.node.kernel.stats import Stats
 from crdtkv.node.requests.admission import Admission
 from crdtkv.node.requests.disk_waits import DiskWaits
@@ -186,6 +189,10 @@ class NodeCore:
         """Whether `Durable` should cause a step; otherwise it need only precede the next event."""
         return self.parts.own_answers.awaits_commit
 
+    def is_forwarded_to(self, now_s: float) -> bool:
+        """Return whether another data center may forward more requests here without a probe, or awaits an answer."""
+        return now_s < self.parts.bus.forwarded_s + FORGOTTEN_S
+
     @property
     def held_bytes(self) -> int:
         """The size of the large requests that wait or are in progress; a host may stop reading more."""
@@ -287,6 +294,8 @@ class NodeCore:
             case PeerDown(node):
                 self.parts.gate.forget(node)
                 self.parts.membership.peer_down(node)
+            case Stopping():
+                self.parts.kernel.cluster.note(Condition.STOPPING, True)
             case PositionRecorded(position):
                 self.parts.enrollment.position_recorded(position)
             case TopologyChanged(topology):

@@ -26,7 +26,7 @@ from crdtkv.errors import BusError, ConfigError, DamagedStore, StorageError
 from crdtkv.node.admin.status import config_differences
 from crdtkv.node.assembly import NodeSettings
 from crdtkv.node.core import NodeCore
-from crdtkv.node.kernel.events import Event, Fetched
+from crdtkv.node.kernel.events import Event, Fetched, Stopping
 from crdtkv.security.certificates import Certificates
 from crdtkv.server.backups import Backups
 from crdtkv.server.bucket_figures import BucketFigures
@@ -35,7 +35,7 @@ from crdtkv.server.data_directory import mark_damaged
 from crdtkv.server.disk_forecast import DiskForecast
 from crdtkv.server.erasure import Erasure
 from crdtkv.server.node_disk import NodeDisk
-from crdtkv.server.node_links import NodeLinks
+from crdtkv.server.node_links import DRAIN_S, NodeLinks
 from crdtkv.server.node_world import NodeWorld
 from crdtkv.server.open_files import files_for_store
 from crdtkv.server.page_client import PageClient
@@ -212,8 +212,12 @@ class NodeServer:
         return world
 
     async def drain(self) -> None:
-        """Ask clients to leave, and wait until they have (`NodeLinks.drain`)."""
+        """Wait until clients and other data centers have turned to other nodes, for at most `DRAIN_S`."""
+        until_s = time.monotonic() + DRAIN_S
+        self._put(Stopping())
         await self._links.drain()
+        while time.monotonic() < until_s and self.core.is_forwarded_to(clock().monotonic_s):  # noqa: ASYNC110
+            await asyncio.sleep(0.1)
 
     def reload(self) -> None:
         """Reload the certificates and the access list now. An invalid file is logged and not applied."""

@@ -5,6 +5,7 @@ of their sender, and what is older than a collection of tombstones is refused (`
 """
 
 from collections.abc import Collection
+from typing import Final
 
 from crdtkv.errors import ProtocolError
 from crdtkv.node.kernel.effects import SendBus
@@ -17,6 +18,7 @@ from crdtkv.wire.messages import Message
 
 #: The most bytes of requests that a step sends to one node of another data center.
 BYTES_A_STEP = 8 * 1024 * 1024
+_NEVER: Final = float("-inf")
 
 
 class BusLink:
@@ -28,8 +30,8 @@ class BusLink:
         self._step = kernel.step
         #: Whether this data center's NATS answers: without it, no message of another data center arrives here.
         self.is_up = False
-        #: Whether a node of another data center has ever forwarded a request to this one.
-        self.has_forwarded_requests = False
+        #: When this node last got or answered a request that another data center has forwarded, monotonic.
+        self.forwarded_s = _NEVER
         self._reached: set[str] = set()
 
     @property
@@ -89,11 +91,12 @@ class BusLink:
         """Send what this step has for nodes of other data centers: probes, and answers to forwarded requests."""
         if self._cluster.remote_liveness.watched:
             self._probe()
-        if not self.has_forwarded_requests:
+        if self.forwarded_s == _NEVER:
             return
         effects = self._step.effects
         for sends in (effects.at_once, effects.held):
             for node in [peer for peer in sends if peer in self._cluster.peer_of]:
+                self.forwarded_s = self._step.now.monotonic_s
                 for message in sends.pop(node):
                     self.send(str(node), message)
 

@@ -53,6 +53,8 @@ PROBE_WITHIN_S = 0.9
 #: A node is used at once if it has answered within `ALIVE_S`, and within `SERVING_S` shown that it serves requests.
 ALIVE_S = 1.0
 SERVING_S = 3.0
+#: So a node that has stopped answering probes gets no more requests after a pause of this length, with a round trip.
+FORGOTTEN_S = ALIVE_S + 0.5
 #: The pause between probes of a node that is in use.
 REPROBE_EVERY_S = 0.5
 #: After how long without any answer of its node a conditional write is given up.

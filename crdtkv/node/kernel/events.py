@@ -159,8 +159,12 @@ class PositionRecorded(NamedTuple):
     position: bytes
 
 
+class Stopping(NamedTuple):
+    """The process will stop in order, once its clients and the other data centers have turned to other nodes."""
+
+
 Event = (
     Received | PeerUp | PeerClock | PeerDown | ClientGone | Durable | BusUp | BusDown | Published
     | StreamMessage | BusMessage | ConsumerIdle | TopologyChanged | DiskSpace | DatacenterReached | PeerTopology
-    | PositionRecorded | Fetched
+    | PositionRecorded | Fetched | Stopping
 )  # fmt: skip

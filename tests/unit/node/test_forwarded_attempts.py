@@ -8,7 +8,8 @@ from crdtkv import LOCAL_QUORUM
 from crdtkv.client.core.observations import Observations
 from crdtkv.client.core.writing import Mutation, Write
 from crdtkv.ids import identity_of
-from crdtkv.node.kernel.events import PeerTopology
+from crdtkv.node.kernel.events import PeerTopology, Stopping
+from crdtkv.server.node_links import DRAIN_S
 from crdtkv.sim.world.shown import plain, values_of
 from crdtkv.wire.client_messages import MutateReply, MutateRequest
 from crdtkv.wire.compat.attempts import attempt_id, ring_label
@@ -69,3 +70,19 @@ def test_an_attempt_for_another_ring_is_refused(world):
         attempt = attempt_id(bytes(16), 1, ring)
         request = MutateRequest(0, HITS, "increment", [1], None, 0, "LOCAL_QUORUM", 4000, None, attempt)
         assert world.request("eu-1", request).code == "stale_replica"
+
+
+def test_a_node_that_stops_in_order_fails_no_write_although_none_is_tentative(world):
+    def write():
+        answer = world.request("eu-1", MutateRequest(0, HITS, "increment", [1], None, 0, "ONE", 4000))
+        assert isinstance(answer, MutateReply)
+        world.settle(0.2)
+        return answer.actor.partition(".")[0]
+
+    contact, until_s = write(), world.now_s + DRAIN_S
+    world.step(contact, Stopping())
+    while world.cores[contact].is_forwarded_to(world.now_s):
+        assert world.now_s < until_s
+        write()
+    world.crash(contact)
+    assert write() != contact
