@@ -30,8 +30,9 @@ from peers import cpu
 import crdtkv
 from cluster.one_datacenter import config_of
 from cluster.spread import spread
+from crdtkv.admin.lag import is_behind
 from crdtkv.local.cluster import LocalCluster
-from crdtkv.operations.lag import is_behind, lag_after
+from crdtkv.operations.lag import lag_after
 from crdtkv.runtime.event_loop import new_event_loop
 
 KEYS = 10_000

@@ -2,9 +2,8 @@
 
 import asyncio
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 
-from crdtkv.admin.bucket_findings import handover
 from crdtkv.admin.findings import Statuses, answering
 from crdtkv.client.bucket_description import BucketDescription
 from crdtkv.client.client import Client
@@ -45,32 +44,6 @@ async def live_buckets(client: Client, config: ClusterConfig) -> dict[str, Bucke
             for name, one in config.all_buckets.items()
         ]
     return {one.name: one for one in described}
-
-
-def check_can_do_without(config: ClusterConfig, leaving: Collection[str]) -> None:
-    """Check that every bucket is stored and decided in data centers that stay, and is not about to leave them.
-
-    Raises:
-        InvalidRequest: one is not.
-    """
-    described = asyncio.run(_described(config, None))
-    places = [(name, bucket.datacenters) for name, bucket in config.all_buckets.items()]
-    if described is not None:
-        places = [(one.name, names) for one in described for names in (one.datacenters, one.served_by)]
-    for name, holders in places:
-        if holders and set(holders) <= set(leaving):
-            raise InvalidRequest(
-                f"bucket {name!r} is stored only in {', '.join(holders)}: move it first (`crdtkv bucket alter {name} "
-                "--datacenters …`), or discard its entries with --lost"
-            )
-    deciders = {name: bucket.conditional_datacenter for name, bucket in config.all_buckets.items()}
-    if described is not None:
-        deciders = {
-            one.name: one.conditional_datacenter for one in described if one.conditional_datacenter in one.served_by
-        }
-    for name, decider in deciders.items():
-        if decider in leaving:
-            raise InvalidRequest(f"{decider} decides the conditional writes of bucket {name!r}: first {handover(name)}")
 
 
 def check_brings_no_drop(statuses: Statuses, added: str) -> None:

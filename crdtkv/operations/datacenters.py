@@ -11,12 +11,13 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Any, NamedTuple
 
 from crdtkv.admin.bucket_findings import without_decider
+from crdtkv.admin.departure import left_to_send, obstacles
 from crdtkv.admin.findings import Statuses, answering
+from crdtkv.admin.lag import comparisons_left
 from crdtkv.config.model import ClusterConfig
 from crdtkv.config.selection import only
 from crdtkv.errors import CrdtkvError, InvalidRequest, NoNodeReachable
-from crdtkv.operations.buckets import check_brings_no_drop, check_can_do_without
-from crdtkv.operations.lag import comparisons_left, lag_rows
+from crdtkv.operations.buckets import check_brings_no_drop
 from crdtkv.operations.survey import (
     FOLLOWED_WITHIN_S,
     LOOK_EVERY_S,
@@ -81,13 +82,13 @@ def remove(config: ClusterConfig, names: Sequence[str], lost: bool, wait_s: floa
 
     Raises the errors of `add`.
     """
-    if not lost:
-        check_can_do_without(config, names)
     without = names if lost else []
-    return all(_remove(_Changing(config, name, without), name, lost, wait_s, progress) for name in names)
+    return all(_remove(_Changing(config, name, without), name, names, lost, wait_s, progress) for name in names)
 
 
-def _remove(changing: "_Changing", name: str, lost: bool, wait_s: float, progress: Progress) -> bool:
+def _remove(
+    changing: "_Changing", name: str, leaving: Sequence[str], lost: bool, wait_s: float, progress: Progress
+) -> bool:
     if changing.is_removed():
         progress.step(f"{name} is not part of the cluster")
         return True
@@ -95,11 +96,14 @@ def _remove(changing: "_Changing", name: str, lost: bool, wait_s: float, progres
     has_sent_all = changing.was_removed() and changing.is_leaving()
     changing.check(needs_all_of=None if lost or has_sent_all else name)
     if not lost and not has_sent_all:
+        changing.check_can_do_without(leaving)
         progress.step(f"{name} stops serving clients and sends its remaining writes to {', '.join(changing.others)}")
         changing.send(name, "leave", name)
         changing.follow(lambda statuses: None not in statuses[name].values() and changing.is_leaving())
+        changing.ask()  # a node begins its last comparisons at the end of the step in which it begins to leave
         if not changing.wait(f"{name} sends", wait_s, changing.rows_left, progress):
             return False
+        changing.check_can_do_without(leaving)  # a bucket may have changed meanwhile
     elif lost and _answers(changing.statuses, [name]):
         # Its surviving nodes would serve stale reads. They may be unable to agree, which must not block the removal.
         try:
@@ -179,6 +183,16 @@ class _Changing:
             if not self.is_unknown():
                 problem += f"; if it is permanently lost: crdtkv datacenter remove {self._name} --lost"
             raise InvalidRequest(problem)
+
+    def check_can_do_without(self, leaving: Sequence[str]) -> None:
+        """Check that every bucket is stored and decided in data centers that stay.
+
+        Raises:
+            InvalidRequest: one is not.
+        """
+        for line in obstacles(self._config, self.statuses, leaving):
+            resumes = f". {self._name} refuses clients until you run `crdtkv datacenter add {self._name}`"
+            raise InvalidRequest(line + resumes if self.is_leaving() else line)
 
     def is_known_everywhere(self) -> bool:
         """Return whether all nodes that answer know all data centers."""
@@ -268,11 +282,7 @@ class _Changing:
 
     def rows_left(self) -> int:
         """Return how many rows, or comparisons, this data center has still to send to the others."""
-        rows = [row for row in lag_rows(self._config, self.statuses) if row[0] == self._name]
-        silent = sum(row[4] for row in rows)
-        hints = sum(kept["rows"] for node in _answers(self.statuses, [self._name]) for kept in node["hints"].values())
-        comparisons = self.comparisons_left() if not all(row[5] for row in rows) else 0
-        return int(sum(row[2] for row in rows) + silent + hints + comparisons)
+        return left_to_send(self._config, self.statuses, self._name)
 
     def ask(self) -> Statuses:
         """Refresh and return the status of all nodes."""

@@ -15,10 +15,10 @@ from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from typing import Any
 
+from crdtkv.admin.lag import comparisons_left
 from crdtkv.client.client import Client
 from crdtkv.config.model import ClusterConfig
 from crdtkv.errors import BusError, InvalidRequest, Overloaded
-from crdtkv.operations.lag import comparisons_left
 from crdtkv.operations.survey import LOOK_EVERY_S, check_configured, connected, in_each
 
 Status = dict[str, Any]

@@ -6,13 +6,14 @@ import time
 from collections.abc import Callable
 from typing import NamedTuple
 
+from crdtkv.admin.lag import is_behind
 from crdtkv.checking.history import Operation
 from crdtkv.checking.verdict import judge
 from crdtkv.checking.violation import Violation
 from crdtkv.config.model import ClusterConfig
 from crdtkv.errors import UnknownBucket
 from crdtkv.loadgen.recording import Recorder
-from crdtkv.operations.lag import is_behind, lag_after
+from crdtkv.operations.lag import lag_after
 from crdtkv.operations.survey import connect_to
 
 PROGRESS_EVERY_S = 5.0

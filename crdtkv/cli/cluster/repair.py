@@ -6,6 +6,7 @@ from typing import Annotated, Any
 
 import typer
 
+from crdtkv.admin.lag import comparisons_left
 from crdtkv.cli.options import CONFIG, ConfigFile, Datacenter, Json, Wait
 from crdtkv.cli.output import EXIT_NO, as_json, complain, say, table
 from crdtkv.cli.session import with_client
@@ -13,7 +14,6 @@ from crdtkv.client.client import Client
 from crdtkv.config.loader import load
 from crdtkv.config.model import ClusterConfig
 from crdtkv.errors import InvalidRequest, NoNodeReachable
-from crdtkv.operations.lag import comparisons_left
 from crdtkv.operations.survey import ask_everybody
 
 _HINTS = ("datacenter", "node", "for", "rows", "bytes", "oldest_s", "dropped")

@@ -6,6 +6,7 @@ from typing import Annotated, Any
 import typer
 
 from crdtkv.admin.findings import Statuses, answering, bus_problems, findings, names_by
+from crdtkv.admin.lag import comparisons_left, is_behind, strangers
 from crdtkv.cli.arguments import key_of
 from crdtkv.cli.options import CONFIG, BucketName, ConfigFile, Datacenter, Json, TypeName, Wait
 from crdtkv.cli.output import EXIT_NO, as_json, complain, named, say, shown, table
@@ -16,7 +17,7 @@ from crdtkv.config.loader import load
 from crdtkv.errors import CrdtkvError, InvalidRequest
 from crdtkv.ids import DEFAULT_BUCKET, identity_of
 from crdtkv.operations.buckets import with_live_buckets
-from crdtkv.operations.lag import comparisons_left, is_behind, lag_after, strangers
+from crdtkv.operations.lag import lag_after
 from crdtkv.operations.survey import ask_everybody
 from crdtkv.ring.agreement import differences
 from crdtkv.ring.hash_ring import HashRing

@@ -9,13 +9,13 @@ import typer
 
 from crdtkv.admin.bucket_findings import differences_from, short_of_replicas, without_decider
 from crdtkv.admin.findings import OTHERS, URGENT, Statuses, answering, findings
+from crdtkv.admin.lag import strangers
 from crdtkv.cli.observe.hot_keys import hottest
 from crdtkv.cli.options import CONFIG, ConfigFile, Json
 from crdtkv.cli.output import EXIT_NO, as_json, complain, escaped, say
 from crdtkv.config.loader import load
 from crdtkv.config.model import ClusterConfig
 from crdtkv.operations.host_checks import Report, check_placement, check_ports
-from crdtkv.operations.lag import strangers
 from crdtkv.operations.nats_checks import check_nats
 from crdtkv.operations.survey import ask_everybody
 from crdtkv.security.revocations import REVOKED, revoked_in

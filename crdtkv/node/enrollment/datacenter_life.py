@@ -4,6 +4,9 @@ The node reads the topology documents of the other data centers, and proposes th
 joining, it asks for a bucket catalog, which only a data center that knows this one sends. It then marks the others for
 a fill, and takes itself off the list once those marks are durable.
 
+While its data center leaves, the node compares all entries with the others, once the requests that it had begun are
+over. Its outbox does not list those yet, nor entries that only this data center has received from a third one.
+
 One member that has removed this life is enough to refuse clients, whose writes would reach nobody. The node stores
 that itself, because NATS may be gone by then. When all members that it has heard agree, a node with entries stops:
 they may include keys that were deleted since.
@@ -17,7 +20,7 @@ from crdtkv.node.kernel.effects import Proposal
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.kernel.standing import ASKING, JOINING, PROVISIONAL, REMOVED, SERVING
 from crdtkv.node.replica.bucket_layout import placements_in
-from crdtkv.node.replica.comparison_marks import EXCHANGE, ComparisonMarks
+from crdtkv.node.replica.comparison_marks import EXCHANGE, GIVE, ComparisonMarks
 from crdtkv.ring.joining import admitted, admitters, advanced, has_removed, members_among
 from crdtkv.ring.lives import MEMBER
 from crdtkv.ring.topology import Topology
@@ -45,6 +48,7 @@ class DatacenterLife(Scheduled):
     ) -> None:
         self._cluster = kernel.cluster
         self._step = kernel.step
+        self._calls = kernel.calls
         self._store = store
         self._marks = marks
         self._changes = changes
@@ -54,6 +58,8 @@ class DatacenterLife(Scheduled):
         self._asks_until: float | None = None
         self._stops_at: float | None = None
         self._marked: list[str] = []
+        #: The last call before the data center began to leave, while any up to it is in flight.
+        self._last_call: int | None = None
         self._logged = SERVING
         self._cluster.note_removers((store.get(rows.REMOVED_BY) or b"").decode().split())
 
@@ -90,6 +96,12 @@ class DatacenterLife(Scheduled):
         if self._epoch != cluster.epoch:
             self._epoch = cluster.epoch
             self.documents_changed()
+            if cluster.ring.topology.is_leaving:
+                self._last_call = self._calls.last_number
+        if self._last_call is not None:
+            self._marks.set_all(GIVE)
+            if not self._calls.has_any_until(self._last_call):
+                self._last_call = None
         if self._stops_at is not None and now_s >= self._stops_at:
             self._stop()
         if self._next_at is None or now_s < self._next_at:

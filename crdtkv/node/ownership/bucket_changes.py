@@ -18,7 +18,6 @@ from crdtkv.ids import check_name
 from crdtkv.node.handoff.hints import Hints
 from crdtkv.node.kernel.effects import Proposal
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
-from crdtkv.node.kernel.standing import OUTSIDE
 from crdtkv.node.ownership.catalog_exchange import CatalogExchange
 from crdtkv.node.ownership.ring_requests import check_nodes
 from crdtkv.node.replica.bucket_layout import BucketLayout, placements_in
@@ -89,12 +88,12 @@ class BucketChanges(Scheduled):
 
         Raises:
             InvalidKey, InvalidRequest, UnknownBucket: it is malformed, or contradicts the cluster.
-            Unavailable: this data center has yet to get the catalog.
+            Unavailable: this data center has yet to get the catalog, or may be gone before the others have it.
         """
         cluster, known = self._cluster, self._cluster.ring.topology
         if (request.node, request.epoch) != (cluster.node, known.epoch):
             return
-        if cluster.standing in OUTSIDE:
+        if not cluster.standing.writes:
             raise cluster.standing.refusal(1)
         if not known.features.catalog:
             raise InvalidRequest(

@@ -3,6 +3,7 @@
 from typing import Any
 
 from crdtkv.admin.findings import Statuses
+from crdtkv.admin.lag import _compared_s, comparisons_left, lag_rows, strangers
 from crdtkv.cli.cluster.repair import _hint_rows
 from crdtkv.cli.observe.cluster_status import (
     _comparing,
@@ -11,7 +12,6 @@ from crdtkv.cli.observe.cluster_status import (
     _versions,
 )
 from crdtkv.config.loader import parse
-from crdtkv.operations.lag import _compared_s, comparisons_left, lag_rows, strangers
 
 CONFIG = parse("""
 datacenters:
