@@ -18,7 +18,7 @@ from crdtkv.sim.world.host import SimNode
 from crdtkv.storage import rows
 from tests.unit.checking.histories import broken, delete, final, get, put
 
-from .scripts import call, mixed, script
+from .scripts import call, script
 
 FLAG = identity_of("default", "dwflag", "k")
 
@@ -140,4 +140,4 @@ def test_a_node_learns_that_a_client_has_hung_up_to_dial_it_again(monkeypatch):
 
 def test_a_touch_without_a_ttl_may_keep_the_expiry_of_its_key():
     calls = call(0.0, "put", "v", type="lww"), call(0.2, "set_expiry", type="lww"), call(0.4, "touch", type="lww")
-    assert run_plan(replace(mixed(()), calls=calls)).failure is None
+    assert run_plan(script(*calls)).failure is None

@@ -31,6 +31,7 @@ class Chaos:
     def __init__(self, world: SimWorld, operator: Operator) -> None:
         self._world = world
         self._operator = operator
+        self._procedures = operator.procedures
         self._scheduler = world.scheduler
         self._undoing: dict[int, Callable[[], None]] = {}
         self._incidents = 0
@@ -41,7 +42,7 @@ class Chaos:
     def heal(self) -> None:
         """End all faults, and start all processes."""
         world = self._world
-        self._is_healed = True
+        self._is_healed = self._procedures.is_healed = True
         for undo in list(self._undoing.values()):
             undo()
         self._undoing = {}
@@ -344,8 +345,19 @@ class Chaos:
         self._world.nats.buckets[incident.target].rewind()
 
     def _datacenter_added(self, incident: Incident) -> None:
-        """Begin to add a data center; the operator goes on until that is done, also when everything has healed."""
-        self._operator.begin()
+        self._procedures.begin(self._procedures.add_newcomer())
+
+    def _datacenter_removed(self, incident: Incident) -> None:
+        self._procedures.begin(self._procedures.remove_datacenter(incident.target))
+
+    def _node_removed(self, incident: Incident) -> None:
+        self._procedures.begin(self._procedures.remove_node(incident.target, is_lost=False))
+
+    def _node_lost(self, incident: Incident) -> None:
+        self._procedures.begin(self._procedures.remove_node(incident.target, is_lost=True))
+
+    def _upgraded(self, incident: Incident) -> None:
+        self._procedures.begin(self._procedures.upgrade())
 
     def _bucket_changed(self, incident: Incident) -> None:
         self._operator.change_bucket(incident.target, incident.other)

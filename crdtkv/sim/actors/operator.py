@@ -1,56 +1,41 @@
-"""`Operator`: adds a data center to the simulated cluster, as `crdtkv datacenter add` does, and changes rings.
-
-It sends the same requests to the nodes, again while a node does not answer or does not follow. Between two steps it
-may pause, so that faults strike there. Clients use the new data center from the start, except in runs that lose data.
+"""`Operator`: changes the rings and the bucket of the simulated cluster, and runs its `procedures`.
 
 `no-lost-write`: a data center refuses writes before it is added, whether it is new or was removed.
 """
 
-from collections.abc import Iterable
-from random import Random
-
-from crdtkv.ids import DEFAULT_BUCKET, identity_of
 from crdtkv.node.kernel.events import Received
+from crdtkv.sim.actors.procedures import LOOKS_EVERY_S, STRAY_WRITE, Procedures
 from crdtkv.sim.plan.bucket_changes import CHANGING_BUCKET
 from crdtkv.sim.world.host import SimNode
 from crdtkv.sim.world.sim_world import SimWorld
 from crdtkv.sim.world.stored import violated
 from crdtkv.wire.bucket_messages import BucketRequest
-from crdtkv.wire.client_messages import DatacenterRequest, MutateReply, MutateRequest, RingRequest
+from crdtkv.wire.client_messages import MutateReply, RingRequest
 from crdtkv.wire.codec import decode_frame
 
 ACCEPTS_EVERY_S = 10.0
-LOOKS_EVERY_S = 0.5
-PAUSES_S = (0.2, 0.5, 0.5, 2.0)
 #: How often a change of a ring is requested again while it is refused.
 TRIES = 60
 #: The weights that a node may get.
 WEIGHTS = (0.0, 0.0, 0.0, 0.5, 1.0, 1.0, 3.0)
-#: A write to a data center that was not added. All other requests have the id 0.
-STRAY_WRITE = MutateRequest(1, identity_of(DEFAULT_BUCKET, "register", "stray"), "put", [b"v"], None, 0, "ONE", 100)
 
 
 class Operator:
-    """The operator of a run; it adds the plan's newcomer, if there is one."""
+    """The operator of a run."""
 
     name = "operator"
 
     def __init__(self, world: SimWorld) -> None:
         self._world = world
-        self._random = Random(f"operator {world.plan.seed}")
-        datacenter = self.datacenter = world.plan.newcomer
-        self._new = [node for node in world.nodes.values() if node.place.datacenter == datacenter]
-        self._old = [node for node in world.nodes.values() if node.place.datacenter != datacenter]
-        self._steps = [self._write_early, self._fill, self._add, self._fill, self._admit]
-        #: The nodes that have answered in this step.
-        self._answered: set[str] = set()
+        self.datacenter = world.plan.newcomer
+        self.procedures = Procedures(world, self.name)
         #: The nodes whose weights are requested, again while another change is under way or a node is down.
         self._reweighing: dict[str, tuple[int, int]] = {}
 
     @property
     def is_busy(self) -> bool:
-        """Whether it has yet to add the newcomer, or to get a change of a ring."""
-        return bool(self._reweighing or (self.datacenter and self._steps))
+        """Whether it has yet to finish a procedure, or to get a change of a ring."""
+        return bool(self._reweighing or self.procedures)
 
     # What the world reports (`Endpoint`):
 
@@ -65,7 +50,7 @@ class Operator:
             elif getattr(message, "id", 0) == STRAY_WRITE.id:
                 self._world.count("refused_before_added")
             else:
-                self._answered.add(sender)
+                self.procedures.answered.add(sender)
 
     def node_started(self, node: SimNode) -> None:
         """See `Endpoint.node_started`."""
@@ -73,21 +58,10 @@ class Operator:
     def node_stopped(self, node: SimNode) -> None:
         """See `Endpoint.node_stopped`."""
 
-    def begin(self) -> None:
-        """Take the next step, or the same again, and go on until all are done."""
-        pause_s = LOOKS_EVERY_S
-        if self._steps[0]():
-            pause_s = self._random.choice(PAUSES_S)
-            del self._steps[0]
-            self._answered = set()
-        if self._steps:
-            self._world.scheduler.after(pause_s, self.begin)
-
     def rebuild(self, datacenter: str) -> None:
         """Prepare the restart of a lost data center, which has forgotten the newcomer's removal and addition."""
-        lost = [node for node in self._old if node.place.datacenter == datacenter]
-        if self._add not in self._steps:
-            for node in lost:
+        for node in self._world.nodes.values():
+            if node.place.datacenter == datacenter and self._world.newcomer_known_s <= self._world.now:
                 node.config = self._world.config
 
     def reweigh(self, node: str, strength: float) -> None:
@@ -139,46 +113,3 @@ class Operator:
             if node.place.datacenter == datacenter and node.is_up and not node.is_paused:
                 node.put(Received(node.number_of(self.name), 0, [request]))
                 return
-
-    def _write_early(self) -> bool:
-        """Send a write to the new nodes, unless a lost disk may have made them provisional; return True."""
-        if not self._world.plan.loses_data:
-            request = STRAY_WRITE._replace(begin_by_ms=int(1000 * self._world.now) + STRAY_WRITE.timeout_ms)
-            for node in self._new:
-                node.put(Received(node.number_of(self.name), 0, [request]))
-        return True
-
-    def _fill(self) -> bool:
-        """Let all new nodes fetch what the others hold; return whether all have answered."""
-        silent = [node for node in self._new if node.place.node not in self._answered]
-        self._ask(silent, "fill")
-        return not silent
-
-    def _add(self) -> bool:
-        """Tell the nodes that do not know it; return whether there are none."""
-        strangers = [
-            node for node in self._old if node.core is None or node.is_paused or self.datacenter not in node.core.peers
-        ]
-        described = self._world.config.description_of(self.datacenter, self._old[0].place.datacenter)
-        nodes: list[object] = [[node.name, node.host, node.port] for node in described.nodes]
-        self._ask(strangers, "add", described.nats_url, nodes)
-        if not strangers:
-            self._world.newcomer_known_s = self._world.now
-            for datacenter in self._world.config.peers_of(self.datacenter):
-                self._world.nats.pull(datacenter)  # it may have published since the first of them knew it
-        return not strangers
-
-    def _admit(self) -> bool:
-        """Let clients connect, if a node of every data center can tell them of it."""
-        running = {node.place.datacenter for node in self._world.nodes.values() if node.is_up}
-        if len(running) < len(self._world.plan.datacenters):
-            return False
-        self._world.note(f"{self.datacenter} was added")
-        self._world.count("datacenters_added")
-        self._world.admit()
-        return True
-
-    def _ask(self, asked: Iterable[SimNode], change: str, url: str = "", nodes: list[object] | None = None) -> None:
-        for node in asked:
-            request = DatacenterRequest(0, change, self.datacenter, url, nodes)
-            node.put(Received(node.number_of(self.name), 0, [request]))

@@ -53,7 +53,10 @@ KINDS: dict[str, tuple[str, float]] = {
 
 #: An operator adds a data center that did not belong to the cluster; `other` is `AGAIN` if it was removed before.
 DATACENTER_ADDED, AGAIN = "datacenter_added", "again"
-
+#: An operator removes a data center, a node, or a node that is lost with its disk; each returns on empty disks.
+DATACENTER_REMOVED, NODE_REMOVED, NODE_LOST = "datacenter_removed", "node_removed", "node_lost"
+#: An operator raises the cluster version. Such a run begins at the previous one.
+UPGRADED = "upgraded"
 #: An operator gives a node another weight, so that data moves, or takes that back.
 REWEIGHED, RING_ABORTED = "reweighed", "ring_aborted"
 #: Nodes tell clients that all keys are hot, as they do of keys with many reads.
@@ -81,6 +84,10 @@ RARE = (
     BUCKET_CHANGED,
     CLOCK_WRONG,
     DATACENTER_LOST,
+    DATACENTER_REMOVED,
+    NODE_REMOVED,
+    NODE_LOST,
+    UPGRADED,
 )
 
 DATA_LOSSES = frozenset(("wipe", "rollback", "restored_copy", "restored_snapshot", "unreadable_disk"))

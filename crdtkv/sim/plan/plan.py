@@ -23,11 +23,14 @@ from crdtkv.sim.plan.incidents import (
     DATA_LOSSES,
     DATACENTER_ADDED,
     DATACENTER_LOST,
+    DATACENTER_REMOVED,
     HOT_KEYS,
     KINDS,
+    NODE_LOST,
     RARE,
     REWEIGHED,
     RING_ABORTED,
+    UPGRADED,
     Incident,
     draw_incidents,
 )
@@ -86,7 +89,8 @@ class Plan:
     @property
     def lost_disks(self) -> int:
         """How often a disk loses synced data; a data center counts as two, because it takes a majority."""
-        return sum((one.kind in DATA_LOSSES) + 2 * (one.kind == DATACENTER_LOST) for one in self.incidents)
+        single = DATA_LOSSES | {NODE_LOST}
+        return sum((one.kind in single) + 2 * (one.kind == DATACENTER_LOST) for one in self.incidents)
 
     @property
     def holders(self) -> tuple[str, ...]:
@@ -102,6 +106,11 @@ class Plan:
     def newcomer_was_removed(self) -> bool:
         """Whether the others have removed that data center before the run; it returns with empty disks."""
         return any((one.kind, one.other) == (DATACENTER_ADDED, AGAIN) for one in self.incidents)
+
+    @property
+    def is_upgraded(self) -> bool:
+        """Whether the cluster begins at the previous cluster version."""
+        return any(one.kind == UPGRADED for one in self.incidents)
 
     @property
     def ends_equal(self) -> bool:
@@ -177,7 +186,8 @@ class Plan:
         plan = _with_bursts(_with_geo_levels(_with_watchers(_with_more_types(plan))))
         plan = replace(plan, calls=with_guards(Random(f"guards {seed}"), plan.calls))
         may_collect = (shape.datacenters == 1 and not shape.users) or _focus(plan).collects
-        return _with_scans_and_moves(_with_uses(_with_grace(_collecting(plan)) if may_collect else plan))
+        plan = _with_procedures_in_order(_with_grace(_collecting(plan)) if may_collect else plan)
+        return _with_scans_and_moves(_with_uses(plan))
 
     def to_json(self) -> str:
         """Return the whole plan, to be stored and replayed."""
@@ -307,6 +317,17 @@ def _with_grace(plan: Plan) -> Plan:
     incidents = [*plan.incidents, *grace_changes(random, plan.shape, members, plan.seconds)]
     shape = replace(plan.shape, bucket_grace_s=random.choice(GRACES_S))
     return replace(plan, shape=shape, incidents=tuple(sorted(incidents, key=lambda incident: incident.at_s)))
+
+
+def _with_procedures_in_order(plan: Plan) -> Plan:
+    """Let an upgrade precede the addition of a data center, and that a removal, as the commands require."""
+    ordered = [
+        one for kind in (UPGRADED, DATACENTER_ADDED, DATACENTER_REMOVED) for one in plan.incidents if one.kind == kind
+    ]
+    times = sorted(one.at_s for one in ordered)
+    moved = [replace(one, at_s=at_s) for one, at_s in zip(ordered, times, strict=True)]
+    incidents = [*(one for one in plan.incidents if one not in ordered), *moved]
+    return replace(plan, incidents=tuple(sorted(incidents, key=lambda incident: incident.at_s)))
 
 
 def _with_more_types(plan: Plan) -> Plan:

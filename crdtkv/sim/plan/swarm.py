@@ -8,10 +8,15 @@ from random import Random
 from crdtkv.sim.plan import bucket_changes, settings, storylines
 from crdtkv.sim.plan.incidents import (
     CLOCK_WRONG,
+    DATA_LOSSES,
     DATACENTER_LOST,
+    DATACENTER_REMOVED,
     DISK_LOW,
     KINDS,
+    NODE_LOST,
+    NODE_REMOVED,
     STREAM_AGED,
+    UPGRADED,
     WITH_IDENTITIES,
     Incident,
     draw_focused,
@@ -102,7 +107,27 @@ def incidents(
     if "datacenter added" in on:
         drawn += storylines.one_is_added(random, shape, datacenters, seconds / 2)
     drawn += _shortages(on, copy(random), shape, datacenters, seconds)  # a copy, so that later draws stay
-    return drawn
+    return _with_procedures(on, drawn, *where)
+
+
+def _with_procedures(
+    on: Collection[str],
+    drawn: list[Incident],
+    random: Random,
+    shape: Shape,
+    datacenters: tuple[str, ...],
+    seconds: float,
+) -> list[Incident]:
+    """Add an upgrade and removals. Nothing is removed beside the loss of a data center, and no old disk returns."""
+    targets = {UPGRADED: datacenters[0]} if "upgrade" in on else {}
+    if "datacenter removed" in on and "datacenter loss" not in on:
+        targets[DATACENTER_REMOVED] = random.choice(datacenters)
+        drawn = [replace(one, kind="wipe") if one.kind in DATA_LOSSES else one for one in drawn]
+    if "node removed" in on and "datacenter loss" not in on and shape.nodes > shape.replication_factor:
+        is_lost = "disk loss" in on or random.random() < 0.3
+        targets[NODE_LOST if is_lost else NODE_REMOVED] = f"{datacenters[0]}-{random.randint(1, shape.nodes)}"
+        drawn = [one for one in drawn if one.kind not in DATA_LOSSES]
+    return drawn + [Incident(round(random.uniform(0, seconds / 2), 4), *named) for named in targets.items()]
 
 
 def _shortages(

@@ -50,6 +50,9 @@ FAULTS: Odds = {
     "skew": 0.15,
     "memory": 0.08,
     "datacenter added": 0.12,
+    "datacenter removed": 0.12,
+    "node removed": 0.25,
+    "upgrade": 0.12,
 }
 MIXED: Odds = {**OPERATIONS, **CHANGES, **FAULTS}
 #: The option of the bucket that each change alters.
@@ -57,7 +60,7 @@ OPTIONS = {"move": "datacenters", "factor": "replication_factor", "decider": "co
 #: These count as tested whenever they are on; the others only if they have succeeded.
 ALWAYS_IN_EFFECT = frozenset(("sessions", "watch", "restore", "cancels", "races", *FAULTS))
 #: These need several data centers.
-GEO = frozenset(("move", "decider", "streams", "datacenter loss", "datacenter added"))
+GEO = frozenset(("move", "decider", "streams", "datacenter loss", "datacenter added", "datacenter removed"))
 
 _COMMON: Odds = {"weather": 0.8, "processes": 0.9, "links": 0.8, "disk loss": 0.3}
 CONDITIONS: Odds = {**_COMMON, "conditional": 1, "modify": 1, "plain": 0.2, "guards": 0.2, "races": 1, "ring": 0.7}

@@ -210,7 +210,7 @@ class Run:
     def _why_not_quiet(self) -> str:
         """Return the first activity that has not ended, "" if the cluster is quiet."""
         if self.cluster.operator.is_busy:
-            return "the operator adds a data center, or changes a ring"
+            return "the operator runs a procedure, or changes a ring"
         documents: dict[str, set[Topology]] = {}
         for node in self._world.nodes.values():
             why = _why_busy(node, self._collects_all)

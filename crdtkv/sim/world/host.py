@@ -67,6 +67,8 @@ class SimNode:
         self.marked = Marked()
         self.durable_position = b""
         self.is_paused = False
+        #: Whether its next start is on a new disk after its removal, which is no loss of data.
+        self.is_reinstalled = False
         #: Called once, soon after the next commit: a fault that strikes while a commit is not synced.
         self.ambush: Callable[[], None] | None = None
         self.clients: dict[int, str] = {}
@@ -147,6 +149,7 @@ class SimNode:
             self._note_renewal(self._who.renewed_because)
         self.core = NodeCore(settings, self.disk, self._random, self._now(), self.gauge)
         self.core.parts.replica.observer = NodeWrites(self, self._environment.observer)
+        self.is_reinstalled = False
         self._inbox: list[Event] = []
         self._step_is_due = False
         self._group = GroupCommit()
@@ -156,7 +159,7 @@ class SimNode:
     def _note_renewal(self, reason: str) -> None:
         """Report a start under a new incarnation, unless it is the first one of the node."""
         self._environment.note(f"{self.place.node} starts as a new incarnation: {reason}")
-        if reason != "first start" or self._who.starts > 1:
+        if (reason != "first start" or self._who.starts > 1) and not self.is_reinstalled:
             self._environment.count("incarnations_new_at_start")
             self._environment.observer.lost_data(self, reason)
 
@@ -301,8 +304,8 @@ class SimNode:
             self.later(self.gauge.delay_s(), partial(self._read, row))
 
     def halt(self, reason: str) -> None:
-        """See `World.halt`: no name has two processes, and no removed data center returns with entries."""
-        raise AssertionError(reason)
+        """See `World.halt`."""
+        self.later(0.0, partial(self._surroundings.halted, self, reason))
 
     # The process.
 

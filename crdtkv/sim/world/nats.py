@@ -59,9 +59,12 @@ class SimNats:
             for dc in plan.datacenters
         }
         self.buckets = {dc: TopologyBucket() for dc in plan.datacenters}
-        if plan.newcomer_was_removed:
-            for dc in self._config.peers_of(plan.newcomer):
-                self.buckets[dc].write(without_peer(self._config.first_topology(dc), plan.newcomer), 0)
+        for dc in [name for name in plan.datacenters if name != plan.newcomer]:
+            first = self._config.first_topology(dc)
+            earlier = without_peer(first, plan.newcomer) if plan.newcomer_was_removed else first
+            earlier = replace(earlier, cluster_version=first.cluster_version - plan.is_upgraded)
+            if earlier != first:
+                self.buckets[dc].write(earlier, 0)
         self._peer_topologies = PeerTopologies(environment, self.buckets, self._reaches)
         self._cuts: dict[tuple[str, str], int] = {}
         self._lives = itertools.count(1)

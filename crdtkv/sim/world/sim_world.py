@@ -72,6 +72,9 @@ class SimWorld(Environment):
         self.newcomer_known_s = math.inf
         self._was_filled_in_time = False
         self._lost = ""
+        #: The nodes that an operator is removing, and those of them whose machines are gone.
+        self.departing: set[str] = set()
+        self._retired: set[str] = set()
         self._linked: dict[tuple[str, str], None] = {}
         #: When a clock was set, and the largest error of all clocks before that.
         self._clock_errors: list[tuple[float, float]] = []
@@ -137,7 +140,11 @@ class SimWorld(Environment):
 
     def start(self, node: SimNode) -> None:
         """Start a process that does not run, and link it to the others that do."""
-        if node.is_up:
+        document, _ = self.nats.buckets[node.place.datacenter].read()
+        if node.is_up or node.place.node in self._retired:
+            return
+        if document is not None and document.node(node.place.node) is None:  # as a server waits for `crdtkv join`
+            self.scheduler.after(RESTART_S, lambda: self.start(node))
             return
         try:
             node.start()
@@ -173,6 +180,29 @@ class SimWorld(Environment):
             endpoint.node_stopped(node)
         for other in self.neighbors(node):
             self.update_link(node, other)
+
+    def retire(self, node: SimNode) -> None:
+        """Discard the machine of a node, with its disk."""
+        self._retired.add(node.place.node)
+        self.stop(node, 0)
+        node.disk.wipe(with_record=True)
+        node.is_reinstalled = True
+
+    def retire_datacenter(self, datacenter: str) -> None:
+        """Discard the nodes and the NATS server of a data center."""
+        for node in self.nodes.values():
+            if node.place.datacenter == datacenter:
+                self.retire(node)
+                node.config = self.config
+        self.nats.streams[datacenter].wipe()
+        self.nats.buckets[datacenter].wipe()
+        self.observer.lost_datacenter(datacenter)
+
+    def reinstall(self, node: SimNode) -> None:
+        """End the removal of a node: start it, on a new machine if it was retired."""
+        self.departing.discard(node.place.node)
+        self._retired.discard(node.place.node)
+        self.start(node)
 
     def neighbors(self, node: NodeView) -> list[SimNode]:
         """Return the other nodes of a node's data center."""
@@ -218,6 +248,11 @@ class SimWorld(Environment):
         """See `Surroundings.deliver`."""
         node = self.nodes.get(receiver)
         return node.receive if node is not None else self._endpoints[receiver].receive
+
+    def halted(self, host: SimNode, reason: str) -> None:
+        """See `Surroundings.halted`."""
+        assert host.place.node in self.departing, reason
+        self.stop(host)
 
     def disk_failed(self, host: SimNode) -> None:
         """See `Surroundings.disk_failed`."""

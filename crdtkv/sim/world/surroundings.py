@@ -59,3 +59,7 @@ class Surroundings(Protocol[Host_contra]):
     def disk_failed(self, host: Host_contra) -> None:
         """Stop the process, and start it again later."""
         ...
+
+    def halted(self, host: Host_contra, reason: str) -> None:
+        """Stop a process that finds that it no longer belongs to the cluster."""
+        ...
