@@ -235,6 +235,8 @@ class SimNode:
     def send(self, peer: Peer, messages: list[Message]) -> None:
         """See `World.send`."""
         assert self.core is not None
+        if isinstance(peer, str) and not peer.startswith(f"{self.place.datacenter}-"):
+            return  # an answer for a data center that has just been removed: there is no link
         if self.hot and not isinstance(peer, str) and any(isinstance(message, EntriesReply) for message in messages):
             messages = [*messages, *self.hot]
         outgoing = packed(self.core.topology.epoch, messages)
