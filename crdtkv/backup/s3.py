@@ -98,7 +98,7 @@ class S3:
                 self._put(key, io.BytesIO(content), IfNoneMatch="*")
             except ClientError as error:
                 status = error.response["ResponseMetadata"]["HTTPStatusCode"]
-                if status == HTTPStatus.NOT_IMPLEMENTED:
+                if status in (HTTPStatus.NOT_IMPLEMENTED, HTTPStatus.BAD_REQUEST):  # any other cause fails again
                     self._put(key, io.BytesIO(content))
                 elif status != HTTPStatus.PRECONDITION_FAILED:
                     raise

@@ -72,8 +72,8 @@ class Request(BaseHTTPRequestHandler):
         return self.answer(206 if start else 200, store.objects[self.key][start:], sent=store.breaks_after)
 
     def put(self, store):
-        if "If-None-Match" in self.headers and not store.has_conditions:
-            return self.refuse(501, "NotImplemented")
+        if "If-None-Match" in self.headers and store.refusal_of_conditions:
+            return self.refuse(*store.refusal_of_conditions)
         if "If-None-Match" in self.headers and self.key in store.objects:
             return self.refuse(412, "PreconditionFailed")
         store.objects[self.key] = self.body
@@ -90,7 +90,7 @@ class Store(HTTPServer):
         self.objects, self.storage_class = {}, {}
         self.now_s = self.fails_until_s = self.requests = 0
         self.fault = self.breaks_after = None
-        self.has_conditions, self.has_versions = True, False
+        self.refusal_of_conditions, self.has_versions = None, False
 
     def sleep(self, seconds):
         self.now_s += seconds
@@ -176,12 +176,12 @@ def test_a_manifest_whose_acknowledgment_is_lost_keeps_its_name(store, bucket):
     assert [*store.objects] == ["manifests/one.json"]
 
 
-@pytest.mark.parametrize(("has_conditions", "kept"), [(True, b"first"), (False, b"second")])
-def test_a_new_object_replaces_none_if_the_server_has_conditional_writes(store, bucket, has_conditions, kept):
-    store.has_conditions = has_conditions
+@pytest.mark.parametrize("refusal", [None, (501, "NotImplemented"), (400, "NotImplemented"), (400, "InvalidArgument")])
+def test_a_new_object_replaces_none_if_the_server_has_conditional_writes(store, bucket, refusal):
+    store.refusal_of_conditions = refusal
     for content in (b"first", b"second"):
         bucket.put_new("manifests/one", content)
-    assert store.objects == {"manifests/one": kept}
+    assert store.objects == {"manifests/one": b"second" if refusal else b"first"}
 
 
 def test_an_archived_file_is_not_reused(store, bucket):
