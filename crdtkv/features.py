@@ -73,6 +73,8 @@ class Features:
         self.ring_labels = version >= 5
         #: Nodes tell clients the life of their data center (`ring.lives`), and store who has removed it.
         self.lives = version >= 5
+        #: Buckets can refuse applications while they are restored (`ring.restores`).
+        self.restores = version >= 5
 
 
 @lru_cache(maxsize=16)

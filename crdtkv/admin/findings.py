@@ -9,7 +9,7 @@ from typing import Any, NamedTuple, TypeVar
 
 from crdtkv.admin.backlog_findings import behind, filling_disks, uncollected
 from crdtkv.admin.bucket_findings import disagreements
-from crdtkv.node.kernel.standing import JOINING, PROVISIONAL
+from crdtkv.node.kernel.standing import JOINING, PROVISIONAL, RESTORING
 
 K = TypeVar("K")
 #: The status of each node by data center, None for a node that does not answer.
@@ -213,6 +213,8 @@ def _not_serving(statuses: Statuses) -> Iterator[str]:
             f"{dc} was removed from the cluster and refuses clients: stop it, or run `crdtkv datacenter add {dc}`, "
             "which requires its nodes to be empty"
         )
+    for name in sorted({name for _, _, node in answering(statuses) for name in node.get("restoring_buckets", ())}):
+        yield f"bucket {name!r} refuses applications: {RESTORING.reason}"
 
 
 def _taken_over(statuses: Statuses) -> list[str]:

@@ -30,6 +30,7 @@ from crdtkv.node.handoff.hints import entry_in
 from crdtkv.node.replica.bucket_layout import emptied_in, placements_in
 from crdtkv.ring.catalog import Catalog, joined_catalogs
 from crdtkv.ring.hash_ring import HashRing
+from crdtkv.ring.lives import ORIGINAL
 from crdtkv.ring.shards import EVERYWHERE, Placement
 from crdtkv.ring.token import bucket_in, identity_in
 from crdtkv.ring.topology import Topology
@@ -193,6 +194,15 @@ class Backup(NamedTuple):
     def disks(self) -> set[str]:
         """The incarnations of all nodes in the data centers of the copies."""
         return {member.incarnation for node in self.nodes for member in node.ring.topology.nodes} - {""}
+
+    def is_of(self, nodes: Iterable[Mapping[str, Any]]) -> bool:
+        """Return whether nodes with these statuses are of the backup's cluster, and so continue its generations.
+
+        Clusters from before version 5 all have one identity.
+        """
+        lives = [node.ring.topology.life for node in self.nodes]
+        known = {identity for life in lives for identity in (life.id, life.cluster)}
+        return any(node.get(field, ORIGINAL.id) in known for node in nodes for field in ("cluster_id", "datacenter_id"))
 
     def read(
         self, buckets: Collection[str] = (), prefix: bytes = b"", start: bytes = b""

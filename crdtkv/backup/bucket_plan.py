@@ -3,7 +3,7 @@
 | the bucket in the cluster | action |
 |---|---|
 | does not exist | created as in the backup |
-| was dropped | none, unless the operator names it: a restore undoes no deletion |
+| was dropped, even if it was created again | none, unless the operator names it: a restore undoes no deletion |
 | is in a new cluster, and nobody has chosen its options there | altered to those of the backup |
 | exists otherwise | none; refused if it would put the data into a data center that did not store it |
 
@@ -66,6 +66,8 @@ def plan_buckets(
         now = live.get(name)
         if now is None and name in stay_dropped:
             plan.notes.append(f"bucket {name} has been dropped: to create it again, pass --bucket {name}")
+        elif name in stay_dropped:
+            plan.notes.append(f"bucket {name} was dropped and created again: to restore its keys, pass --bucket {name}")
         elif now is None:
             plan.create[name] = _fitted(name, bucket, config.datacenters, may_relocate)
         elif may_alter and _is_due(name, bucket, now, config, may_relocate):

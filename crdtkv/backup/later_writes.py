@@ -1,8 +1,9 @@
-"""Finds the keys that have begun again since a backup, which a restore must leave as they are.
+"""Finds the keys that were replaced in ignorance of their backup, whose backed-up values a restore sets aside.
 
 A write normally follows the writes that a backup has, and so wins the merge. One in a new cluster, a recreated bucket
 or a shard that was lost has seen none of them. To a merge it is concurrent: a deleted value would return, and a
-replaced one would become a sibling.
+replaced one would become a sibling. Changes to a part of a key, such as adds and increments, are meant to merge.
+A key that shows nothing counts as deleted, because entries do not say which call has left them empty.
 
 A node never continues an actor in a key that it has forgotten. So such a write has an actor that the backup's entry
 lacks, which tells it without a clock. The first write of a node to a key that was truly concurrent looks the same.
@@ -11,16 +12,41 @@ The exception is the actor of a data center's conditional writes, which is conti
 
 from bisect import bisect_right
 from collections.abc import Mapping
+from typing import NamedTuple
 
+from crdtkv.backup.refusing import level_for
 from crdtkv.causality.context import CausalContext
 from crdtkv.client.client import Client
 from crdtkv.client.core.scanning import Page, PartitionScan
 from crdtkv.client.scanning import PAGE_ROWS
+from crdtkv.crdt.deltas import REPLACED_WHOLE
 from crdtkv.crdt.entry import Entry
 from crdtkv.ids import node_of
 from crdtkv.node.conditional.acceptor import actor_of
-from crdtkv.quorum.level import LOCAL_QUORUM
 from crdtkv.ring.token import TOKEN_BYTES, partition_in, storage_key_of
+
+#: The types of which every write replaces the whole value.
+_WHOLE = REPLACED_WHOLE | {"flag", "dwflag"}
+
+
+class BucketsSince(NamedTuple):
+    """The buckets that began `anew` since a backup, in another cluster or generation; the `emptied` ones stay so."""
+
+    anew: frozenset[str] = frozenset()
+    emptied: frozenset[str] = frozenset()
+
+
+def is_replaced(present: Entry, saved: Entry, is_anew: bool) -> bool:
+    """Return whether a key was put or deleted as a whole by a write that may not have seen its backup.
+
+    A conditional write covers all lower ranks, seen or not. In a bucket that `is_anew`, it is taken not to have.
+    """
+    if present.type_tag not in _WHOLE and not present.is_tombstone:
+        return False
+    is_decided = all(actor == actor_of(node_of(actor)) for actor in saved.context.actors())
+    if is_anew and is_decided and not saved.context.descends(present.context):
+        return True
+    return has_begun_again(present.context, saved.context)
 
 
 def has_begun_again(present: CausalContext, saved: CausalContext) -> bool:
@@ -32,8 +58,8 @@ def has_begun_again(present: CausalContext, saved: CausalContext) -> bool:
     )
 
 
-async def begun_again(client: Client, saved: Mapping[bytes, Entry], timeout_s: float) -> set[bytes]:
-    """Return which entries of one bucket and partition have begun again in a client's data center.
+async def replaced_in(client: Client, saved: Mapping[bytes, Entry], is_anew: bool, timeout_s: float) -> set[bytes]:
+    """Return which entries of one bucket and partition were replaced in a client's data center.
 
     A scan shows tombstones, and covers a page of a backup in about one request. Raises the errors of a read.
     """
@@ -44,14 +70,14 @@ async def begun_again(client: Client, saved: Mapping[bytes, Entry], timeout_s: f
     found, after = set(), b""
     while keys:
         after, limit = max(after, keys[0][:TOKEN_BYTES]), min(2 * len(keys), PAGE_ROWS)
-        scan = PartitionScan(partition, prefixes, limit, LOCAL_QUORUM, timeout_s, executor.observations, after, 0)
+        scan = PartitionScan(partition, prefixes, limit, level_for(client), timeout_s, executor.observations, after, 0)
         await executor.host.run(scan, pages.append)
         page = pages.pop()
         for identity, encoded in page.rows:
             entry = saved.get(identity)
             if entry is None or entry.to_bytes() == encoded:
                 continue
-            if has_begun_again(Entry.from_bytes(encoded).context, entry.context):
+            if is_replaced(Entry.from_bytes(encoded), entry, is_anew):
                 found.add(identity)
         if page.end is None:
             break

@@ -2,8 +2,8 @@
 
 Entries travel in pages, and the node that stores a page reports what each merge did. Those that it leaves out are sent
 alone, as are bounded counters, and all entries before cluster version 3; each of these keys is read first for the
-report. A merge never replaces a write or deletion that has seen the entry, and keys with others are left out
-(`later_writes`). So an interrupted restore may continue at any earlier key.
+report. A merge never replaces a write or deletion that has seen the entry, and keys that others have replaced are set
+aside (`later_writes`). So an interrupted restore may continue at any earlier key.
 """
 
 import asyncio
@@ -11,20 +11,20 @@ import time
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 
-from crdtkv.backup.later_writes import begun_again
+from crdtkv.backup.later_writes import BucketsSince, has_begun_again, replaced_in
 from crdtkv.backup.pages import Page, pages_of
+from crdtkv.backup.refusing import level_for
 from crdtkv.backup.restore_progress import RestoreProgress
 from crdtkv.backup.tally import Tally
 from crdtkv.causality.hybrid_clock import from_wall_ms
 from crdtkv.client.client import Client
 from crdtkv.client.core.waiting import RestorePage
 from crdtkv.client.for_each import for_each
-from crdtkv.client.handles import BoundedCounterHandle
 from crdtkv.crdt.bounded_counter import BoundedCounter
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.merge_outcome import SUPERSEDED, UNCHANGED, WRITTEN, merge_outcome
 from crdtkv.errors import CrdtkvError, InvalidKey, InvalidRequest, ProtocolError, UnknownBucket, ValueTooLarge
-from crdtkv.ids import parse_identity
+from crdtkv.ids import Key, parse_identity
 from crdtkv.ring.shards import Placement, Shards
 
 #: The most pages in flight, and the most keys of each that are in flight alone.
@@ -55,7 +55,8 @@ def check_version(clients: Mapping[str, Client], of_backup: int) -> None:
 class Restore:
     """One restore at up to `mib_per_s`; `clients` are by data center, `placements` by bucket.
 
-    If it `merges_all`, it also merges keys that have begun again since the backup.
+    If it `merges_all`, it also merges keys that were replaced since the backup; otherwise `sets_aside` gets each of
+    them.
     """
 
     def __init__(
@@ -65,7 +66,14 @@ class Restore:
         tally: Tally,
         mib_per_s: float,
         merges_all: bool = False,
+        sets_aside: Callable[[Key], None] = lambda _: None,
+        since: BucketsSince | None = None,
     ) -> None:
+        self.set_aside = 0
+        self.failed_buckets: set[str] = set()
+        self._sets_aside = sets_aside
+        self._since = since or BucketsSince()
+        self._emptied = tuple(f"{name}\0".encode() for name in self._since.emptied)
         self._merges_all = merges_all
         self._clients = clients
         self._placements = placements
@@ -95,12 +103,14 @@ class Restore:
 
     def _pages(self, entries: Iterable[tuple[bytes, Entry]]) -> Iterator[Page]:
         shards = Shards(next(iter(self._clients.values())).topology.partitions, self._placements)
-        return pages_of(self._unexpired(entries), shards)
+        return pages_of(self._wanted(entries), shards)
 
-    def _unexpired(self, entries: Iterable[tuple[bytes, Entry]]) -> Iterator[tuple[bytes, Entry]]:
+    def _wanted(self, entries: Iterable[tuple[bytes, Entry]]) -> Iterator[tuple[bytes, Entry]]:
         for found in entries:
             if found[1].expires_at is not None and _visible(found[1]).is_tombstone:
                 self._tally.count("expired")
+            elif found[0].startswith(self._emptied):
+                self._tally.count(SUPERSEDED)
             else:
                 yield found
 
@@ -111,7 +121,9 @@ class Restore:
         await asyncio.sleep(begins_at - now_s)
         alone = [found for found in page.entries if found[1].type_tag == BoundedCounter.type_tag]
         together = [found for found in page.entries if found[1].type_tag != BoundedCounter.type_tag]
-        if newer := await self._begun_again(together):
+        if newer := await self._replaced(together):
+            for identity in sorted(newer):
+                self._put_aside(identity)
             self._tally.count(SUPERSEDED, len(newer))
             together = [found for found in together if found[0] not in newer]
         outcomes = await self._outcomes(together) if together else []
@@ -120,18 +132,24 @@ class Restore:
         alone += [found for found, outcome in zip(together, outcomes, strict=True) if not outcome]
         await for_each(alone, self._restore_alone, min(KEYS_AT_ONCE, len(alone)))
 
-    async def _begun_again(self, entries: list[tuple[bytes, Entry]]) -> set[bytes]:
+    def _put_aside(self, identity: bytes) -> None:
+        self.set_aside += 1
+        self._sets_aside(parse_identity(identity))
+
+    async def _replaced(self, entries: list[tuple[bytes, Entry]]) -> set[bytes]:
         """Return the keys of one partition that must be left as they are, because of any data center."""
         by_bucket: dict[bytes, dict[bytes, Entry]] = {}
         for identity, entry in [] if self._merges_all else entries:
             by_bucket.setdefault(identity[: identity.find(b"\0")], {})[identity] = entry
         newer: set[bytes] = set()
-        for saved in by_bucket.values():
+        for bucket, saved in by_bucket.items():
             try:
                 clients = self._holders(next(iter(saved)))
             except UnknownBucket:  # each key reports it
                 continue
-            newer = newer.union(*await asyncio.gather(*(begun_again(client, saved, RESTORE_S) for client in clients)))
+            is_anew = bucket.decode() in self._since.anew
+            reading = [replaced_in(client, saved, is_anew, RESTORE_S) for client in clients]
+            newer = newer.union(*await asyncio.gather(*reading))
         return newer
 
     async def _outcomes(self, entries: list[tuple[bytes, Entry]]) -> list[str]:
@@ -152,16 +170,35 @@ class Restore:
         try:
             self._tally.count(await self._restore(*found))
         except _OF_ONE_KEY as error:
+            self.failed_buckets.add(parse_identity(found[0]).bucket)
             self._tally.fail(repr(parse_identity(found[0])), error)
 
     async def _restore(self, identity: bytes, entry: Entry) -> str:
-        key, clients = parse_identity(identity), self._holders(identity)
+        clients = self._holders(identity)
         if isinstance(entry.state, BoundedCounter):
-            counters = [client.bucket(key.bucket).bcounter(key.key) for client in clients]
-            return await _restore_bounded(counters, entry.state.value)
+            return await self._restore_bounded(identity, entry, entry.state.value)
         outcomes = await asyncio.gather(*(_outcome_in(client, identity, _visible(entry)) for client in clients))
         await asyncio.gather(*(client.restore(identity, entry.to_bytes(), timeout=RESTORE_S) for client in clients))
         return _overall(outcomes)
+
+    async def _restore_bounded(self, identity: bytes, entry: Entry, value: int) -> str:
+        """Restore only the value: the rights in the backup may belong to nodes that no longer exist.
+
+        It is not added to other increments, one of which may be that of an earlier restore.
+        """
+        key = parse_identity(identity)
+        counters = [(one.bucket(key.bucket).bcounter(key.key), level_for(one)) for one in self._holders(identity)]
+        present = await asyncio.gather(*(one.entry(consistency=level, timeout=RESTORE_S) for one, level in counters))
+        written = [one for one in present if one.context.seen]
+        if value and not written:
+            first, level = counters[0]
+            await first.increment(value, consistency=level, timeout=RESTORE_S)
+            return WRITTEN
+        if all((one.value or 0) == value for one in written):
+            return UNCHANGED
+        if value and any(has_begun_again(one.context.seen, entry.context) for one in written):
+            self._put_aside(identity)
+        return SUPERSEDED
 
     def _holders(self, identity: bytes) -> list[Client]:
         """Return the clients of the data centers that store a key's bucket."""
@@ -189,17 +226,7 @@ def _overall(outcomes: Collection[str]) -> str:
 async def _outcome_in(client: Client, identity: bytes, entry: Entry) -> str:
     key = parse_identity(identity)
     try:
-        found = await client.bucket(key.bucket).of_type(key.type_tag, key.key).entry(consistency="LOCAL_QUORUM")
+        found = await client.bucket(key.bucket).of_type(key.type_tag, key.key).entry(consistency=level_for(client))
     except CrdtkvError:
         return WRITTEN  # a range that lost its replicas cannot be read, and is what a restore is for
     return WRITTEN if found.state is None else merge_outcome(Entry(found.state, found.context.seen), entry)
-
-
-async def _restore_bounded(counters: list[BoundedCounterHandle], value: int) -> str:
-    """Restore only the value: the rights in the backup may belong to nodes that no longer exist."""
-    present = await asyncio.gather(*(one.entry(consistency="LOCAL_QUORUM", timeout=RESTORE_S) for one in counters))
-    written = [entry.value or 0 for entry in present if entry.context.seen]
-    if written or not value:
-        return UNCHANGED if all(one == value for one in written) else SUPERSEDED
-    await counters[0].increment(value, consistency="LOCAL_QUORUM", timeout=RESTORE_S)
-    return WRITTEN

@@ -86,6 +86,7 @@ backup prune s3://backups/crdtkv --keep-days 30 --dry-run
 backup undelete s3://backups/crdtkv --name nightly --bucket carts --prefix user:
 backup verify copies/
 backup restore s3://backups/crdtkv --name latest
+backup abandon --bucket carts
 backup export copies/ --bucket carts --prefix user:
 """
 

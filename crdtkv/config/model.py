@@ -14,6 +14,7 @@ from crdtkv.config.memory import MEMORY_MIB_MIN, MemoryBudget, budget_of, ninth_
 from crdtkv.config.section import Section
 from crdtkv.ids import DEFAULT_BUCKET
 from crdtkv.ring.catalog import PAUSED
+from crdtkv.ring.restores import Restores
 from crdtkv.ring.shards import Placement
 from crdtkv.ring.token import MAX_PARTITIONS
 from crdtkv.ring.topology import PeerDatacenter, PeerNode, RingNode, Topology
@@ -275,6 +276,9 @@ class ClusterConfig(Section):
     """Cluster name. It is part of NATS subjects and certificates, and cannot be changed later."""
     partitions: int = Field(default=256, ge=1, le=MAX_PARTITIONS)
     """Number of ring partitions, a power of two. Fixed at the first start."""
+    await_restore: bool = False
+    """Whether a cluster that starts on empty disks refuses applications until `crdtkv backup restore` has run. It has
+    no effect on later starts."""
     datacenters: dict[ShortName, DatacenterConfig] = Field(min_length=1)
     """Data centers by name."""
     buckets: dict[Name, BucketConfig] = Field(default_factory=dict)
@@ -348,6 +352,7 @@ class ClusterConfig(Section):
                 for node in sorted(dc.nodes, key=lambda node: node.name)
             ),
             cluster_version=CLUSTER_VERSION,
+            restores=Restores(awaits_all=self.await_restore),
         )
 
     @property

@@ -22,6 +22,7 @@ from crdtkv.node.replica.generations import is_stale_write
 from crdtkv.node.requests.admission import ADMITTED, Admission
 from crdtkv.node.requests.bucket_traffic import BucketTraffic
 from crdtkv.node.requests.hot_keys import HotKeys
+from crdtkv.node.requests.restoring_buckets import without_restoring
 from crdtkv.wire.client_messages import (
     ErrorReply,
     RepairRequest,
@@ -108,6 +109,8 @@ class Dispatch:
         """
         peer, epoch, messages = frame
         if isinstance(peer, int):
+            if self._cluster.ring.topology.restores.is_active:
+                messages = without_restoring(self._cluster, self._step.effects, peer, messages)
             self._of_client(peer, messages)
             return
         if epoch > self._cluster.epoch:

@@ -18,6 +18,7 @@ from dataclasses import dataclass, field
 from crdtkv.errors import InvalidRequest
 
 MAX_TEXT = 16
+RESTORE_TEXT = "RESTORE"
 #: The largest explicit count, above the number of replicas of any data center.
 MAX_COUNT = 9_999
 #: The names of all levels, the weakest first.
@@ -33,6 +34,8 @@ class ConsistencyLevel:
     name: str
     read: int = 0
     write: int = 0
+    #: Whether a bucket that is being restored serves it.
+    is_of_restore: bool = False
     #: Whether fallback replicas count.
     is_sloppy: bool = field(init=False, repr=False, compare=False)
     #: Whether writes have two phases, and reads return nothing that a later read could miss.
@@ -98,6 +101,8 @@ class ConsistencyLevel:
 
     def to_wire(self) -> str:
         """Return the level as text: its name, or `r,w` for explicit counts."""
+        if self.is_of_restore:
+            return RESTORE_TEXT
         return f"{self.read},{self.write}" if self.read else self.name
 
     def _count(self, explicit: int, replication_factor: int) -> int:
@@ -127,6 +132,8 @@ LINEARIZABLE = ConsistencyLevel("LINEARIZABLE")
 REMOTE_QUORUM = ConsistencyLevel("REMOTE_QUORUM")
 EACH_QUORUM = ConsistencyLevel("EACH_QUORUM")
 ALL = ConsistencyLevel("ALL")
+#: The level of a restore's own reads and writes.
+OF_RESTORE = ConsistencyLevel("LOCAL_QUORUM", is_of_restore=True)
 
 _NAMED = {
     level.name: level
@@ -154,7 +161,7 @@ def level_named(text: str) -> ConsistencyLevel:
         InvalidRequest: there is no such level.
     """
     if isinstance(text, str) and len(text) <= MAX_TEXT:
-        level = _NAMED.get(text.upper())
+        level = OF_RESTORE if text == RESTORE_TEXT else _NAMED.get(text.upper())
         if level is not None:
             return level
         read, comma, write = text.partition(",")

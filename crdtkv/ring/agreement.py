@@ -14,7 +14,7 @@ Invariants:
   incarnation of every disk (`corrected`).
 - No data center that was added or removed is forgotten, and no step of a change of the ring is undone, for the same
   reason: nodes that have ended a change, and nodes that have not begun it, would have quorums that do not overlap.
-- No change of the bucket catalog is undone: a dropped bucket would come back.
+- No change of the bucket catalog is undone: a dropped bucket would come back. Nor is the beginning or end of a restore.
 - A data center keeps its life, and every step of it, while any node has them (`ring.lives`).
 - The version of the cluster only grows: entries may need it. But the document of a first start, which names the newest
   version, does not raise that of a cluster whose bucket was lost: its disks are unknown there.
@@ -66,6 +66,7 @@ def corrected(found: Topology, known: Topology) -> Topology:
     buckets = joined_catalogs(found.buckets, known.buckets)
     life = found.life.joined(known.life)
     right = replace(right, nodes=nodes, datacenters=datacenters, cluster_version=version, buckets=buckets, life=life)
+    right = replace(right, restores=found.restores.joined(known.restores))
     return found if right == found else right
 
 

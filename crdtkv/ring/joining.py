@@ -40,6 +40,8 @@ def advanced(
     seniors = [one for one in others if _is_senior(one, own)]
     if seniors:
         senior = min(seniors, key=_seniority)
+        if own.restores != senior.restores:  # it is filled with whatever the cluster has
+            own = replace(own, restores=replace(senior.restores, serial=own.restores.serial + 1))
         nodes = tuple([node.name for node in own.nodes])
         member = replace(_having_met(own, others, False), cluster=senior.life.cluster, state=MEMBER, joining=nodes)
         if life.state == ASKING:

@@ -2,7 +2,8 @@
 
 It also names the data centers that were added to the cluster, or removed from it, while it runs (`ring.peers`); all
 others are those of the configuration. And it says how far a change of the ring has come (`ring.changes`),
-which buckets operators have created, altered or dropped (`ring.catalog`), and whose document it is (`ring.lives`).
+which buckets operators have created, altered or dropped (`ring.catalog`), which are being restored (`ring.restores`),
+and whose document it is (`ring.lives`).
 
 The document is agreed, not gossiped: one JSON document per data center, changed only by compare-and-set, each change
 with the next epoch. Every frame between nodes carries the epoch, and a replica refuses requests of another epoch, so
@@ -19,6 +20,7 @@ from crdtkv.features import Features, features_of
 from crdtkv.ids import MAX_EPOCH
 from crdtkv.ring.catalog import Catalog, catalog_from, fields_of_catalog
 from crdtkv.ring.lives import ORIGINAL, Life, life_from
+from crdtkv.ring.restores import NO_RESTORES, Restores, restores_from
 from crdtkv.ring.token import MAX_PARTITIONS
 from crdtkv.version import CLUSTER_VERSION
 
@@ -152,6 +154,7 @@ class Topology:
     cluster_version: int = 1
     buckets: Catalog = ()
     life: Life = ORIGINAL
+    restores: Restores = NO_RESTORES
 
     @property
     def added(self) -> tuple[PeerDatacenter, ...]:
@@ -217,6 +220,9 @@ class Topology:
         fields["life"] = _fields_of(self.life)
         if self.life == ORIGINAL:
             del fields["life"]
+        fields["restores"] = self.restores.fields
+        if self.restores == NO_RESTORES:
+            del fields["restores"]
         if self.cluster_version == 1:
             del fields["cluster_version"]
         return json.dumps(fields, indent=1, sort_keys=True).encode()
@@ -238,6 +244,7 @@ class Topology:
             ready = tuple(fields.pop("ready", ()))
             buckets = catalog_from(fields.pop("buckets", {}))
             life = life_from(fields.pop("life")) if "life" in fields else ORIGINAL
+            fields["restores"] = restores_from(fields["restores"]) if "restores" in fields else NO_RESTORES
             topology = cls(**fields, nodes=nodes, datacenters=changes, ready=ready, buckets=buckets, life=life)
         except (ValueError, TypeError, KeyError, AttributeError, RecursionError) as error:
             raise ProtocolError(f"not a topology document: {error}") from None

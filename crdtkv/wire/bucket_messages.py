@@ -7,6 +7,7 @@ class BucketRequest(NamedTuple):
     """`create`, `alter` or `drop` a bucket; `options` are JSON. Answered by `StatusReply`; the change follows soon.
 
     Only `node` carries it out, and only under the topology `epoch`, so a request that arrives late changes nothing.
+    From cluster version 5, the action `restores` names no bucket, and its `options` are the next `ring.restores`.
     """
 
     id: int

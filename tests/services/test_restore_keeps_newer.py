@@ -33,7 +33,7 @@ async def write_new(bucket: Bucket) -> None:
         await bucket.delete(f"k{number}")
     await bucket.put("k1", "new")
     await bucket.put("k2", "new", ttl=0.001)
-    await bucket.set("roles").remove("admin")
+    await bucket.set("roles").delete()
     await bucket.counter("visits").delete()
     await bucket.map("profile").delete()
 
@@ -60,11 +60,14 @@ async def test_later_writes_win_in_a_recreated_bucket_and_in_a_new_cluster(tmp_p
         await kv.drop_bucket("logins")
         assert "bucket logins has been dropped" in (await run("restore", place)).err
         await kv.create_bucket("logins")
+        assert "dropped and created again" in (await run("restore", place)).err
+        assert await kv.bucket("logins").get("k0") is None
         for verb in ("restore", "undelete"):
             assert "confined to eu" in (await run(verb, place, "--bucket", "logins")).complaint
         await write_new(kv.bucket("logins"))
         restored = await run("restore", place, "--bucket", "logins", "--allow-relocation", "--json")
         assert (restored.json["written"], restored.json["superseded"]) == (198, 105)
+        assert restored.json["set_aside"] == restored.err.count("set aside: logins/") == 105
         await check(kv.bucket("logins"))
 
     async with LocalCluster(two_datacenters(1), tmp_path / "new") as new:

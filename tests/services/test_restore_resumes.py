@@ -37,6 +37,8 @@ async def test_an_interrupted_restore_sends_only_the_rest(tmp_path: Path, monkey
     async with LocalCluster(alone(), tmp_path / "second") as second, crdtkv.connect(second.config) as kv:
         arguments = ["backup", "restore", copy["directory"], "--config", str(second.directory / "datacenters.yaml")]
         assert (await asyncio.to_thread(CliRunner().invoke, app, arguments)).exit_code
+        with pytest.raises(crdtkv.Unavailable, match="backup restore"):
+            await kv.get("k0")
 
         async def restore() -> Outcome:  # not `run`, whose fork server has the environment of an earlier test
             process = await start(*arguments, "--json", cwd=second.directory)
@@ -48,3 +50,15 @@ async def test_an_interrupted_restore_sends_only_the_rest(tmp_path: Path, monkey
         assert (resumed.json["written"], resumed.json["unchanged"]) == (200 - len(sent), 1)
         assert await kv.get_many(values) == values
         assert (await restore()).json["unchanged"] == 200
+
+
+async def test_the_wait_for_a_restore_can_be_abandoned(tmp_path: Path) -> None:
+    config = alone().model_copy(update={"await_restore": True})
+    async with LocalCluster(config, tmp_path) as cluster, crdtkv.connect(config) as kv:
+        assert "carts" in (await run("backup", "abandon", "--bucket", "carts", cwd=cluster.directory)).out
+        await kv.bucket("carts").put("k", 1)
+        with pytest.raises(crdtkv.Unavailable, match="backup abandon"):
+            await kv.put("k", 1)
+        assert "all buckets" in (await run("backup", "abandon", cwd=cluster.directory)).out
+        await kv.put("k", 1)
+        assert "nothing was waiting" in (await run("backup", "abandon", cwd=cluster.directory)).out

@@ -1,5 +1,6 @@
 """The drill: two data centers are destroyed, and one command rebuilds them from S3."""
 
+import asyncio
 import itertools
 import json
 import shutil
@@ -89,21 +90,37 @@ async def populate(cluster: LocalCluster) -> None:
             await bucket.expire("trip:int", 3600)
 
 
+async def order(kv: crdtkv.Client) -> int:
+    """Return the next invoice number, as an application that retries through an outage."""
+    while True:
+        try:
+            return await kv.bucket("plain").modify("invoice", lambda last: last + 1, default=0)
+        except (crdtkv.Unavailable, crdtkv.UnknownBucket):
+            await asyncio.sleep(0.02)
+
+
 async def test_one_command_rebuilds_a_cluster_of_which_only_the_backup_is_left(tmp_path: Path) -> None:
     async with LocalCluster(two_datacenters(2, filed=BucketConfig(consistency="ONE")), tmp_path / "old") as old:
         await succeeded("create", "--to", PLACE, cwd=old.directory)
         await populate(old)
         before = await exports(old)
         assert {json.loads(line).get("type", "register") for line in before["plain in us"]} == set(TYPES)
+        async with crdtkv.connect(old.config) as kv:
+            await kv.bucket("plain").put_if_absent("invoice", 700)
         await succeeded("create", "--to", PLACE, cwd=old.directory)
     shutil.rmtree(tmp_path / "old")
 
     options = {name: one for name, one in before.items() if " in " not in name}
     assert (await succeeded("list", "--from", PLACE, cwd=tmp_path))[-1]["buckets"] == options
     assert (await succeeded("verify", PLACE, "--name", "latest", cwd=tmp_path))["buckets"] == options
-    async with LocalCluster(two_datacenters(1, prefix="new-"), tmp_path / "new") as new:
-        await succeeded("restore", PLACE, "--name", "latest", cwd=new.directory)
-        async with crdtkv.connect(new.config) as eu, crdtkv.connect(new.config, datacenter="us") as us:
+    waiting = two_datacenters(1, prefix="new-").model_copy(update={"await_restore": True})
+    async with LocalCluster(waiting, tmp_path / "new") as new:
+        async with crdtkv.connect(new.config, timeout=30) as eu, crdtkv.connect(new.config, datacenter="us") as us:
+            async with asyncio.timeout(120), asyncio.TaskGroup() as group:
+                ordered = group.create_task(order(eu))
+                await succeeded("restore", PLACE, "--name", "latest", cwd=new.directory)
+            assert ordered.result() == 701
+            await eu.bucket("plain").delete("invoice", consistency="EACH_QUORUM")
             for kv, name in itertools.product((eu, us), ("filed", "plain", "sessions", "locks", "recreated")):
                 await eventually(kv.bucket(name).bcounter("trip:bounded").value, bool)  # it is written in one place
         assert await exports(new) == before
@@ -112,4 +129,4 @@ async def test_one_command_rebuilds_a_cluster_of_which_only_the_backup_is_left(t
                 held = await us.inspect(identity_of(name, "register", "trip:int"))
                 assert [one.encoded for one in held.values()] == [None]
         again = await succeeded("restore", PLACE, "--name", "latest", cwd=new.directory)
-        assert (again["written"], again["superseded"]) == (0, 0)
+        assert (again["written"], again["superseded"]) == (0, 1), "the invoice"

@@ -1,4 +1,4 @@
-"""`backup restore`: brings back the buckets of a backup, then merges its keys into them."""
+"""`backup restore` brings back the buckets of a backup, then merges its keys into them; `backup abandon` gives up."""
 
 import asyncio
 import os
@@ -11,7 +11,9 @@ import typer
 
 from crdtkv.admin.findings import Statuses, answering
 from crdtkv.backup.bucket_plan import BucketPlan, check_not_dropped, plan_buckets
+from crdtkv.backup.later_writes import BucketsSince
 from crdtkv.backup.outdated import Outdated, outdated_in, with_live_keys
+from crdtkv.backup.refusing import change_restores
 from crdtkv.backup.restore_progress import RestoreProgress, state_directory
 from crdtkv.backup.restoring import Restore, check_version
 from crdtkv.backup.tally import Tally
@@ -22,11 +24,14 @@ from crdtkv.cli.output import as_json, complain, say
 from crdtkv.client.client import Client
 from crdtkv.config.loader import load
 from crdtkv.config.model import BucketConfig, ClusterConfig
+from crdtkv.config.selection import only
 from crdtkv.errors import InvalidRequest, NoNodeReachable
 from crdtkv.features import features_of
+from crdtkv.ids import Key, check_name
 from crdtkv.operations.buckets import live_buckets, with_live_buckets
 from crdtkv.operations.survey import FOLLOWED_WITHIN_S, LOOK_EVERY_S, connected, in_each
 from crdtkv.ring.catalog import GRACE, PAUSED
+from crdtkv.ring.restores import Restores
 
 if TYPE_CHECKING:
     from crdtkv.backup.backup_files import Backup
@@ -48,7 +53,7 @@ def restore(
     cache: Cache = None,
     allow_relocation: AllowRelocation = False,
     merge: Annotated[
-        bool, typer.Option("--merge", help="Also merge keys that were written anew; deleted values may return.")
+        bool, typer.Option("--merge", help="Also merge keys that were put or deleted anew; deleted values may return.")
     ] = False,
     allow_outdated: Annotated[
         bool, typer.Option("--allow-outdated", help="Proceed even if deletes since the backup may be forgotten.")
@@ -56,8 +61,13 @@ def restore(
     dry_run: Annotated[
         bool, typer.Option("--dry-run", help="Only name the buckets in which deleted keys could come back.")
     ] = False,
+    online: Annotated[
+        bool, typer.Option("--online", help="Keep serving applications, although they see incomplete buckets.")
+    ] = False,
 ) -> None:
     """Restore buckets and keys into a running cluster. Run it again to resume.
+
+    Buckets that it creates, and those of a new cluster, refuse applications until their keys are back.
 
     Keys that were changed or deleted after the backup are left as they are and counted as superseded. To get their old
     values back, use `backup undelete`. Keys whose tombstones were collected do come back; the command names the buckets
@@ -75,30 +85,91 @@ def restore(
             return
         if outdated and not allow_outdated:
             _run(cluster, datacenters, partial(_check_consent, cluster, backup, outdated))
-        _run(cluster, datacenters, partial(_restore_buckets, cluster, backup, selected, allow_relocation))
+        refuses = not (online or prefix)
+        since = _run(
+            cluster, datacenters, partial(_restore_buckets, cluster, backup, selected, allow_relocation, refuses)
+        )
         placements = with_live_buckets(cluster, datacenters[0]).placements
         copies = sorted((one.cluster, one.node, one.made_at_s) for one in backup.nodes)
         noted = RestoreProgress(state_directory(), [copies, sorted(selected), prefix, merge], complain, not restart)
         with progress_bar("restoring") as progress:
             tally = Tally(progress)
 
-            async def restore_keys(clients: dict[str, Client]) -> None:
-                work = Restore(clients, placements, tally, cluster.repair.max_mib_per_s, merge)
+            async def restore_keys(clients: dict[str, Client]) -> int:
+                work = Restore(clients, placements, tally, cluster.repair.max_mib_per_s, merge, _list, since)
                 client = clients[datacenters[0]]
                 before = await live_buckets(client, cluster)
                 await work.resume(partial(backup.read, selected, os.fsencode(prefix)), noted)
                 check_not_dropped(selected or backup.buckets, before, await live_buckets(client, cluster))
+                await _serve_again(backup, selected, bool(prefix), work.failed_buckets, clients)
+                return work.set_aside
 
-            _run(cluster, datacenters, restore_keys)
+            set_aside = _run(cluster, datacenters, restore_keys)
         for one in _run(cluster, datacenters, find_outdated).values():  # collection has gone on meanwhile
             if outdated.get(one.bucket) != one:
                 outdated[one.bucket] = one
                 complain(str(one))
     merged = sum(tally.counts[outcome] for outcome in ("written", "unchanged", "superseded"))
-    report(json_output, time.monotonic() - began, tally.counts, restored=merged, outdated_buckets=_fields(outdated))
-    if tally.counts["superseded"]:
+    report(
+        json_output,
+        time.monotonic() - began,
+        tally.counts,
+        restored=merged,
+        set_aside=set_aside,
+        outdated_buckets=_fields(outdated),
+    )
+    if set_aside:
+        complain(
+            f"{set_aside:,} keys were put or deleted anew, and stay so. To get a backed-up value, "
+            "run `crdtkv backup export`, or `crdtkv backup undelete --overwrite`, with its --bucket and --prefix"
+        )
+    elif tally.counts["superseded"]:
         complain("superseded keys have a newer write or deletion: to roll them back, use `backup undelete`")
     exit_on_failures(tally)
+
+
+def abandon(
+    bucket: Annotated[list[str] | None, typer.Option("--bucket", "-b", help="Only this bucket; repeatable.")] = None,
+    config: ConfigFile = CONFIG,
+    datacenter: Annotated[str | None, typer.Option("--dc", help="Only this data center. Default: all.")] = None,
+) -> None:
+    """Stop waiting for a restore: the buckets serve applications with the keys that they have."""
+    cluster, ended = load(config), set[str]()
+    names = [check_name("bucket", name) for name in bucket or ()]
+
+    def change(known: Restores) -> Restores:
+        ended.update(filter(known.refuses, names or known.begun))
+        if known.awaits_all and not names:
+            ended.add("all buckets")
+        return known.changed(end=names or known.begun, ends_wait=not names)
+
+    chosen = cluster if datacenter is None else only(cluster, datacenter)
+    _run(cluster, [*chosen.datacenters], partial(change_restores, change=change))
+    say(
+        f"no longer waiting for a restore: {', '.join(sorted(ended))}" if ended else "nothing was waiting for a restore"
+    )
+
+
+def _list(key: Key) -> None:
+    complain(f"set aside: {key!r}")
+
+
+async def _serve_again(
+    backup: "Backup", selected: list[str], is_partial: bool, failed: set[str], clients: dict[str, Client]
+) -> None:
+    """End the restore of the buckets that have all their keys; after a whole backup, no other one waits any more."""
+    unfinished = failed.union(backup.omitted_buckets)
+    finished = {*(selected or backup.buckets)} - unfinished
+
+    def change(known: Restores) -> Restores:
+        waiting = [*filter(known.refuses, unfinished)]
+        return known if is_partial else known.changed(waiting, finished, ends_wait=not selected)
+
+    states = await change_restores(clients, change)
+    names = sorted({name for one in states for name in one.begun})
+    names += ["buckets that were not restored"] if any(one.awaits_all for one in states) else []
+    if names:
+        complain(f"still refusing applications: {', '.join(names)}; restore them, or run `crdtkv backup abandon`")
 
 
 async def _available(cluster: ClusterConfig, may_be_incomplete: bool) -> list[str]:
@@ -167,14 +238,25 @@ def _is_new(backup: "Backup", clients: dict[str, Client]) -> bool:
 
 
 async def _restore_buckets(
-    cluster: ClusterConfig, backup: "Backup", selected: list[str], may_relocate: bool, clients: dict[str, Client]
-) -> None:
-    """Give the cluster the selected buckets (all) of a backup; change nothing if one of them is refused."""
+    cluster: ClusterConfig,
+    backup: "Backup",
+    selected: list[str],
+    may_relocate: bool,
+    refuses: bool,
+    clients: dict[str, Client],
+) -> BucketsSince:
+    """Give the cluster the selected buckets (all) of a backup; change nothing if one of them is refused.
+
+    If it `refuses`, those that are rebuilt from nothing refuse applications from now on.
+    """
     check_version(clients, max(node.cluster_version for node in backup.nodes))
     saved = {name: bucket for name, bucket in backup.buckets.items() if name in selected or not selected}
     live = await live_buckets(next(iter(clients.values())), cluster)
     nodes = [node for _, _, node in answering(await _statuses(clients))]
-    dropped = {name for node in nodes for name, drops in node.get("bucket_generations", {}).items() if drops}
+    is_same = backup.is_of(nodes)
+    before = {one.name: one.generation for one in backup.catalog} if is_same else {}
+    generations = [one for node in nodes for one in node.get("bucket_generations", {}).items()]
+    dropped = {name for name, drops in generations if drops > before.get(name, 0)}
     has_catalog = all(client._scope.executor.view.features.catalog for client in clients.values())
     if not has_catalog:  # the keys of the others fail
         saved = {name: bucket for name, bucket in saved.items() if name in live}
@@ -183,9 +265,25 @@ async def _restore_buckets(
     plan = plan_buckets(saved, live, cluster, dropped - {*selected}, may_alter, may_relocate)
     for note in plan.notes:
         complain(note)
+    if refuses:
+        created = plan.create.keys() - backup.omitted_buckets
+        rebuilt = set() if is_same else saved.keys() - dropped - {*backup.omitted_buckets}
+        await _refuse_applications(created, rebuilt, clients)
     await _carry_out(plan, clients)
     for name, options in (plan.create | plan.alter).items():
         complain(f"restored bucket {name}: {saved[name]._replace(options=BucketConfig(**options))}")
+    emptied = dropped.intersection(live).difference(selected)
+    return BucketsSince(frozenset(dropped if is_same else saved), frozenset(emptied))
+
+
+async def _refuse_applications(created: set[str], rebuilt: set[str], clients: dict[str, Client]) -> None:
+    """Begin the restore of some buckets. A `rebuilt` one that has had a restore is in use, and keeps serving."""
+    states = await change_restores(clients, lambda known: known.changed(created | rebuilt.difference(known.ended)))
+    if names := sorted({name for one in states for name in one.begun}):
+        complain(
+            f"refusing applications until their keys are back: {', '.join(names)}; if this is interrupted, run it "
+            "again, or run `crdtkv backup abandon`"
+        )
 
 
 async def _carry_out(plan: BucketPlan, clients: dict[str, Client]) -> None:

@@ -21,7 +21,7 @@ from crdtkv.backup.repository import repository_at
 from crdtkv.backup.uploading import Upload, Uploaded
 from crdtkv.cli.cluster import backup_repository as stored
 from crdtkv.cli.cluster.backup_places import AllowIncomplete, Cache, OfName, Places, opened, transfer_progress
-from crdtkv.cli.cluster.backup_restore import restore
+from crdtkv.cli.cluster.backup_restore import abandon, restore
 from crdtkv.cli.cluster.backup_undelete import undelete
 from crdtkv.cli.data.progress import report
 from crdtkv.cli.options import CONFIG, ConfigFile, Datacenter, Json
@@ -55,6 +55,7 @@ def register(app: typer.Typer) -> None:
     verbs.command("prune")(stored.prune)
     verbs.command("verify")(verify)
     verbs.command("restore")(restore)
+    verbs.command("abandon")(abandon)
     verbs.command("undelete")(undelete)
     verbs.command("export")(export)
     app.add_typer(verbs, name="backup")

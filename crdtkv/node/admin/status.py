@@ -80,6 +80,8 @@ def status_of(parts: Parts, config: ClusterConfig, requests_waiting: int, starte
         "config_differs": config_differences(parts, config),
         "buckets": bucket_descriptions(parts),
         "bucket_generations": {name.decode(): generation for name, generation in cluster.generations.items()},
+        "restores": cluster.ring.topology.restores.fields,
+        "restoring_buckets": sorted(filter(cluster.ring.topology.restores.refuses, cluster.buckets)),
         "datacenters": [*cluster.peers],
         "unreached_datacenters": parts.bus.unreached,
         "removed_datacenters": [*cluster.ring.topology.removed],

@@ -59,6 +59,13 @@ REMOVED: Final = Standing(
     writes=False,
     reason="the data center was removed from the cluster: `crdtkv datacenter add` adds it again if it is empty",
 )
+#: The standing of single buckets (`ring.restores`).
+RESTORING: Final = Standing(
+    "restoring",
+    reads=False,
+    writes=False,
+    reason="the bucket waits for `crdtkv backup restore` to finish: retry, or give up with `crdtkv backup abandon`",
+)
 #: A data center with one of these standings has neither the entries nor the bucket catalog of its cluster.
 OUTSIDE: Final = (ASKING, JOINING)
 

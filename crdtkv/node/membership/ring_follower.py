@@ -103,13 +103,15 @@ class RingFollower:
     def _is_contradicted(self, topology: Topology, known: Topology) -> bool:
         """Return whether a document lacks something that is known here.
 
-        That is a disk that does not count, or a change of data centers, buckets or the life. A document that names
-        another disk in the place of this node's own is followed: it makes this node quarantined.
+        That is a disk that does not count, or a change of data centers, buckets, restores or the life. A document that
+        names another disk in the place of this node's own is followed: it makes this node quarantined.
         """
         right = corrected(topology, known)
         if (right.ring_version, right.cluster_version) != (topology.ring_version, topology.cluster_version):
             return True
         if (right.datacenters, right.buckets, right.life) != (topology.datacenters, topology.buckets, topology.life):
+            return True
+        if right.restores != topology.restores:
             return True
         wrong = [node for node, other in zip(topology.nodes, right.nodes, strict=True) if node != other]
         return any(node.name != self._cluster.node or not node.incarnation for node in wrong)

@@ -34,6 +34,7 @@ from crdtkv.ring.catalog import (
 )
 from crdtkv.ring.moves import have_settled, is_paused, merged, targets_of, with_factors_changing
 from crdtkv.ring.purges import with_purges_owed
+from crdtkv.ring.restores import restores_from
 from crdtkv.ring.token import bucket_in
 from crdtkv.ring.topology import Topology
 from crdtkv.storage import rows
@@ -99,7 +100,10 @@ class BucketChanges(Scheduled):
             raise InvalidRequest(
                 f"changing buckets requires cluster version {version_with('catalog')}: run `crdtkv upgrade` first"
             )
-        wanted = self._merged((self._defined(request),))
+        if request.action == "restores" and known.features.restores:
+            wanted = _with_restores(known, request.options)
+        else:
+            wanted = self._merged((self._defined(request),))
         if wanted is not known:
             self._propose(wanted)
 
@@ -237,3 +241,11 @@ class BucketChanges(Scheduled):
 
     def _has_earlier_calls(self, name: str, task: str) -> bool:
         return self._calls.has_any_until(self._begun[name, task][1])
+
+
+def _with_restores(known: Topology, document: bytes) -> Topology:
+    try:
+        restores = restores_from(json.loads(document))
+    except (ValueError, TypeError, KeyError, RecursionError) as error:
+        raise InvalidRequest(f"not a list of restores: {error!s:.200}") from None
+    return replace(known, epoch=known.epoch + 1, restores=replace(restores, serial=known.restores.serial + 1))

@@ -3,6 +3,7 @@
 import pytest
 
 import crdtkv
+from crdtkv.backup.later_writes import BucketsSince
 from crdtkv.backup.restoring import Restore
 from crdtkv.backup.tally import Tally
 from crdtkv.crdt.entry import Entry
@@ -36,3 +37,31 @@ async def test_a_restore_keeps_newer_writes_that_only_one_datacenter_has(datacen
             for kv in clients.values():
                 assert {key: (await kv.entry(key)).siblings for key in expected} == expected
     assert (tally.counts["written"], tally.counts["superseded"]) == (1, 2)
+
+
+async def test_changes_to_parts_merge_and_each_replaced_key_is_listed():
+    async def write(kv, number):
+        await kv.set("k").add(number)
+        await kv.counter("k").increment(number)
+        await kv.map("k").register(f"f{number}").put(number)
+        await kv.bcounter("k").increment(number)
+        await kv.put_if_absent("k", number)
+        await kv.rwset("k").add(number)
+
+    async with crdtkv.embedded() as lost:
+        await write(lost, 700)
+        keys = [
+            identity_of("default", kind, "k") for kind in ("set", "counter", "map", "bcounter", "register", "rwset")
+        ]
+        saved = [(key, Entry.from_bytes(held.encoded)) for key in keys for held in (await lost.inspect(key)).values()]
+    async with crdtkv.embedded() as kv:
+        await write(kv, 1)
+        await kv.rwset("k").delete()
+        for _ in range(2):
+            listed, since = [], BucketsSince(anew=frozenset(["default"]))
+            await Restore({"local": kv}, {"default": Placement()}, Tally(), 1024, False, listed.append, since).run(
+                saved
+            )
+            assert sorted(key.type_tag for key in listed) == ["bcounter", "register", "rwset"]
+            assert (await kv.set("k").size(), await kv.counter("k").value(), await kv.map("k").size()) == (2, 701, 2)
+            assert (await kv.get("k"), await kv.rwset("k").size()) == (1, 0)

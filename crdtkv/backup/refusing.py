@@ -1,0 +1,53 @@
+"""Makes buckets refuse applications while they are restored, and serve them again (`ring.restores`)."""
+
+import asyncio
+import json
+import time
+from collections.abc import Callable, Mapping
+from functools import partial
+
+from crdtkv.client.client import Client
+from crdtkv.client.core.asking import AskEach
+from crdtkv.errors import BusError
+from crdtkv.quorum.level import LOCAL_QUORUM, OF_RESTORE, ConsistencyLevel
+from crdtkv.ring.restores import Restores, restores_from
+from crdtkv.wire.bucket_messages import BucketRequest
+
+FOLLOWED_WITHIN_S = 30.0
+ANSWER_S = 2.0
+PAUSE_S = 0.1
+
+
+def level_for(client: Client) -> ConsistencyLevel:
+    """Return the level at which a restore reads and writes a local quorum."""
+    return OF_RESTORE if client._scope.executor.view.features.restores else LOCAL_QUORUM
+
+
+async def change_restores(clients: Mapping[str, Client], change: Callable[[Restores], Restores]) -> list[Restores]:
+    """Change the state of each data center whose cluster version has one; return those states.
+
+    Raises:
+        BusError: the nodes that answer do not follow in time.
+    """
+    able = {name: client for name, client in clients.items() if client._scope.executor.view.features.restores}
+    return await asyncio.gather(*(_change(name, client, change) for name, client in able.items()))
+
+
+async def _change(datacenter: str, client: Client, change: Callable[[Restores], Restores]) -> Restores:
+    until_s = time.monotonic() + FOLLOWED_WITHIN_S
+    while time.monotonic() < until_s:
+        nodes = [node for node in (await client.status(timeout=ANSWER_S)).values() if node is not None]
+        if newest := max(nodes, key=lambda node: node["epoch"], default=None):
+            known = restores_from(newest["restores"])
+            if change(known) != known:
+                options, node = json.dumps(change(known).fields).encode(), newest["node"]
+                request = partial(
+                    BucketRequest, action="restores", name="", options=options, node=node, epoch=newest["epoch"]
+                )
+                await client._scope.executor.host.run(AskEach(request, ANSWER_S, node))
+            elif all(node["restores"] == newest["restores"] for node in nodes):
+                return known
+        await asyncio.sleep(PAUSE_S)
+    raise BusError(
+        f"{datacenter} has not confirmed which buckets are being restored: check its NATS server, then retry"
+    )

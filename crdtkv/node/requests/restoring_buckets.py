@@ -1,0 +1,64 @@
+"""Refuses the requests of applications for buckets that are being restored (`ring.restores`).
+
+The node to which a client is connected does that, so requests that nodes forward need no mark of their origin.
+"""
+
+from itertools import groupby
+from typing import Any
+
+from crdtkv.errors import Unavailable
+from crdtkv.node.kernel.cluster_view import ClusterView
+from crdtkv.node.kernel.effects import Effects
+from crdtkv.node.kernel.keys import MAX_PREFIXES
+from crdtkv.node.kernel.standing import RESTORING
+from crdtkv.quorum.level import RESTORE_TEXT
+from crdtkv.wire.client_messages import (
+    ErrorReply,
+    GetRequest,
+    MutateRequest,
+    QueryRequest,
+    RangeRequest,
+    ScanRequest,
+    WatchRequest,
+)
+from crdtkv.wire.conditional_messages import ConditionalRequest, is_withdrawal
+from crdtkv.wire.messages import Message
+
+
+def without_restoring(cluster: ClusterView, effects: Effects, client: int, messages: list[Message]) -> list[Message]:
+    """Return the messages of a client that may go on, and refuse the others."""
+    restores = cluster.ring.topology.restores
+    # With a missing data center, a client does not conclude that this one fails for other buckets too.
+    refusal = Unavailable(1, 0, [cluster.datacenter, RESTORING.reason.encode()])
+
+    def is_refused(identity: object) -> bool:
+        return type(identity) is bytes and restores.refuses(identity.partition(b"\0")[0].decode(errors="replace"))
+
+    passed: list[Message] = []
+    for message in messages:
+        request: Any = message
+        if getattr(message, "level", "") == RESTORE_TEXT or not any(map(is_refused, _identities_in(message))):
+            passed.append(message)
+        elif isinstance(message, GetRequest):
+            first = message.id
+            for are_refused, run in groupby(message.identities, is_refused):
+                identities = [*run]
+                if are_refused:
+                    for number in range(first, first + len(identities)):
+                        effects.send(client, ErrorReply.of(number, refusal))
+                else:
+                    passed.append(message._replace(id=first, identities=identities))
+                first += len(identities)
+        else:
+            effects.send(client, ErrorReply.of(request.id, refusal))
+    return passed
+
+
+def _identities_in(message: Message) -> list[object]:
+    if isinstance(message, GetRequest):
+        return message.identities
+    if isinstance(message, (ScanRequest, RangeRequest, WatchRequest)):
+        return message.prefixes[: MAX_PREFIXES + 1]
+    if isinstance(message, (MutateRequest, QueryRequest, ConditionalRequest)) and not is_withdrawal(message):
+        return [message.identity]
+    return []

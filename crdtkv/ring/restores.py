@@ -1,0 +1,75 @@
+"""`Restores`: the buckets that refuse applications in a data center until a restore has brought their data back.
+
+They are named in the topology document, not in the catalog: a name must refuse requests before its bucket is created,
+and a bucket of the configuration file must keep following that file.
+"""
+
+from collections.abc import Collection
+from dataclasses import dataclass
+from typing import Any, Final
+
+from crdtkv.ids import MAX_EPOCH, is_name
+
+#: Twice the names that a catalog can have.
+_NAMES_MAX: Final = 2048
+
+
+@dataclass(frozen=True, slots=True)
+class Restores:
+    """The restores that have `begun`, and those that have `ended`. If it `awaits_all`, any other bucket waits for one.
+
+    `serial` counts the changes.
+    """
+
+    serial: int = 0
+    awaits_all: bool = False
+    begun: tuple[str, ...] = ()
+    ended: tuple[str, ...] = ()
+
+    @property
+    def is_active(self) -> bool:
+        """Whether any bucket refuses applications."""
+        return self.awaits_all or bool(self.begun)
+
+    def refuses(self, bucket: str) -> bool:
+        """Return whether a bucket refuses applications."""
+        return bucket in self.begun or (self.awaits_all and bucket not in self.ended)
+
+    def changed(self, begin: Collection[str] = (), end: Collection[str] = (), ends_wait: bool = False) -> "Restores":
+        """Return the next state, or this one if it is the same."""
+        awaits_all = self.awaits_all and not ends_wait
+        begun = tuple(sorted({*self.begun, *begin}.difference(end)))
+        ended = tuple(sorted({*self.ended, *[name for name in end if self.refuses(name)]}.difference(begun)))
+        if (awaits_all, begun, ended) == (self.awaits_all, self.begun, self.ended):
+            return self
+        return Restores(self.serial + 1, awaits_all, begun, ended)
+
+    def joined(self, other: "Restores") -> "Restores":
+        """Return the later state. The document of a first start does not make a running data center wait."""
+        return self if self._rank >= other._rank else other
+
+    @property
+    def fields(self) -> dict[str, Any]:
+        """The state as JSON values."""
+        return {"serial": self.serial, "awaits_all": self.awaits_all, "begun": [*self.begun], "ended": [*self.ended]}
+
+    @property
+    def _rank(self) -> tuple[int, bool, tuple[str, ...], tuple[str, ...]]:
+        return self.serial, not self.awaits_all, self.begun, self.ended
+
+
+NO_RESTORES: Final = Restores()
+
+
+def restores_from(fields: Any) -> Restores:
+    """Parse `Restores.fields`.
+
+    Raises:
+        ValueError, TypeError, KeyError: they are something else.
+    """
+    serial, begun, ended = fields["serial"], fields["begun"], fields["ended"]
+    if [type(one) for one in (serial, fields["awaits_all"], begun, ended)] != [int, bool, list, list]:
+        raise ValueError("restores have a serial number, a flag and two lists")
+    if not 0 <= serial < MAX_EPOCH or len(begun + ended) > _NAMES_MAX or not all(is_name(one) for one in begun + ended):
+        raise ValueError(f"restores name at most {_NAMES_MAX} buckets")
+    return Restores(serial, fields["awaits_all"], tuple(begun), tuple(ended))

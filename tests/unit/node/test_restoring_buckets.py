@@ -1,0 +1,98 @@
+"""A bucket that is being restored refuses applications, and nothing else."""
+
+import json
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from crdtkv import LOCAL_QUORUM, Unavailable
+from crdtkv.admin.findings import findings
+from crdtkv.client.core.reading import Read
+from crdtkv.errors import error_from_wire
+from crdtkv.ids import identity_of
+from crdtkv.node.kernel.events import Received
+from crdtkv.node.kernel.standing import RESTORING
+from crdtkv.ring.agreement import document_to_write
+from crdtkv.ring.restores import Restores
+from crdtkv.wire.bucket_messages import BucketRequest
+from crdtkv.wire.client_messages import EntriesReply, ErrorReply, GetRequest, MutateRequest, ScanRequest, WatchRequest
+from tests.unit.node.bucket_world import BUCKET, CONFIGURED, EU, KEY, US, swap_of
+from tests.unit.node.client_world import ClientWorld
+from tests.unit.node.lives_world import LivesWorld
+from tests.unit.node.several_nodes import CLIENT
+
+OTHER = identity_of("default", "register", "k")
+BEGUN = Restores(begun=(BUCKET,))
+
+
+def announce(world, fields, at="eu-1"):
+    options = json.dumps(fields).encode()
+    return world.request(at, BucketRequest(0, "restores", "", options, at, world.cores[at].topology.epoch))
+
+
+def test_every_request_is_refused_with_the_reason_also_after_a_restart():
+    world = LivesWorld(buckets=CONFIGURED)
+    announce(world, BEGUN.fields)
+    world.restart(EU)
+    world.settle(3)
+    for request in (
+        GetRequest(0, [KEY], "ONE", 1000),
+        MutateRequest(0, KEY, "put", [b"\1"], None, 0, "ANY", 1000),
+        ScanRequest(0, 0, [KEY], b"", 9, "ONE", 1000),
+        WatchRequest(0, [KEY], b"\1", b"", 9, 0),
+        swap_of(world),
+    ):
+        answer = world.request("eu-2", request)
+        assert str(error_from_wire(answer.code, answer.fields)) == RESTORING.reason
+    assert any(RESTORING.reason in one.text for one in findings({"eu": {"eu-1": world.cores["eu-1"].status()}}))
+    assert world.put("k", bucket="default")
+    assert world.put("k", level="RESTORE")
+    announce(world, BEGUN.changed(end=[BUCKET]).fields)
+    assert world.get("k") == world.stored("eu-1", KEY)
+
+
+def test_reads_of_other_buckets_in_the_same_message_are_answered():
+    world = LivesWorld(buckets=CONFIGURED)
+    announce(world, BEGUN.fields)
+    outcomes = [world.expect(number) for number in range(10, 14)]
+    world.step("eu-1", Received(CLIENT, 0, [GetRequest(10, [OTHER, KEY, KEY, OTHER], "ONE", 1000)]))
+    assert [type(one.answer) for one in outcomes] == [EntriesReply, ErrorReply, ErrorReply, EntriesReply]
+
+
+def test_a_client_stays_in_its_data_center_for_other_buckets():
+    world = ClientWorld(buckets=CONFIGURED)
+    for name in ("eu-1", "us-1"):
+        announce(world, BEGUN.fields, name)
+    world.connect()
+    assert isinstance(world.call(Read(KEY, LOCAL_QUORUM, 2.0)), Unavailable)
+    read = Read(OTHER, LOCAL_QUORUM, 2.0)
+    assert (world.call(read), read.view.name) == (None, "eu")
+
+
+@pytest.mark.parametrize("fields", [None, {}, {**BEGUN.fields, "begun": ["a b"]}, {**BEGUN.fields, "awaits_all": 1}])
+def test_a_malformed_state_is_refused(fields):
+    assert announce(LivesWorld(), fields).code == "invalid_request"
+
+
+@pytest.mark.parametrize("of_cluster", [Restores(), BEGUN])
+def test_a_rebuilt_data_center_follows_its_cluster_whatever_its_file_says(of_cluster):
+    world = LivesWorld(buckets=CONFIGURED, await_restore=True)
+    announce(world, of_cluster.fields)
+    world.begin_anew("us")
+    world.settle(15)
+    assert [world.cores[name].status()["restoring_buckets"] for name in US] == [[*of_cluster.begun]] * 3
+
+
+@pytest.mark.parametrize("kept", [Restores(), replace(BEGUN, serial=1)])
+def test_the_document_of_a_first_start_changes_nothing(kept):
+    known = replace(LivesWorld().topology_of("eu"), restores=kept)
+    found = replace(known, epoch=known.epoch + 1, restores=Restores(awaits_all=True))
+    assert document_to_write(found, known, found).restores == kept
+
+
+def test_the_manual_has_the_row():
+    assert (
+        f"| `restoring` | No | No | {RESTORING.reason} |"
+        in (Path(__file__).parents[3] / "docs/resizing.md").read_text()
+    )
