@@ -190,7 +190,7 @@ class NodeCore:
         return self.parts.own_answers.awaits_commit
 
     def is_forwarded_to(self, now_s: float) -> bool:
-        """Return whether another data center may forward more requests here without a probe, or awaits an answer."""
+        """Return whether another data center may forward more requests here without a probe."""
         return now_s < self.parts.bus.forwarded_s + FORGOTTEN_S
 
     @property

@@ -30,7 +30,7 @@ class BusLink:
         self._step = kernel.step
         #: Whether this data center's NATS answers: without it, no message of another data center arrives here.
         self.is_up = False
-        #: When this node last got or answered a request that another data center has forwarded, monotonic.
+        #: When this node last got, answered or invited a request that another data center forwards, monotonic.
         self.forwarded_s = _NEVER
         self._reached: set[str] = set()
 

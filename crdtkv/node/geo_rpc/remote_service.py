@@ -62,6 +62,8 @@ class RemoteService:
                 call.answered(sender, message)
         elif isinstance(message, Probe):
             if self._may_serve and self._cluster.standing.reads:
+                if message.id:  # the sender is looking for a node to forward to
+                    self._bus.forwarded_s = self._step.now.monotonic_s
                 self._bus.send(sender, Probed(message.id, int(self._step.now.monotonic_s * 1000)))
         elif isinstance(message, GeoWrite):
             self._write(sender, message)

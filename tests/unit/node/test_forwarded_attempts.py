@@ -72,14 +72,16 @@ def test_an_attempt_for_another_ring_is_refused(world):
         assert world.request("eu-1", request).code == "stale_replica"
 
 
-def test_a_node_that_stops_in_order_fails_no_write_although_none_is_tentative(world):
+@pytest.mark.parametrize("contact", US)
+def test_a_node_that_stops_in_order_fails_no_write_although_none_is_tentative(world, contact):
     def write():
         answer = world.request("eu-1", MutateRequest(0, HITS, "increment", [1], None, 0, "ONE", 4000))
         assert isinstance(answer, MutateReply)
         world.settle(0.2)
         return answer.actor.partition(".")[0]
 
-    contact, until_s = write(), world.now_s + DRAIN_S
+    write()
+    until_s = world.now_s + DRAIN_S
     world.step(contact, Stopping())
     while world.cores[contact].is_forwarded_to(world.now_s):
         assert world.now_s < until_s
