@@ -39,7 +39,7 @@ class Restores:
         """Return the next state, or this one if it is the same."""
         awaits_all = self.awaits_all and not ends_wait
         begun = tuple(sorted({*self.begun, *begin}.difference(end)))
-        ended = tuple(sorted({*self.ended, *[name for name in end if self.refuses(name)]}.difference(begun)))
+        ended = tuple(sorted({*self.ended, *end}.difference(begun)))
         if (awaits_all, begun, ended) == (self.awaits_all, self.begun, self.ended):
             return self
         return Restores(self.serial + 1, awaits_all, begun, ended)

@@ -59,6 +59,23 @@ async def test_the_wait_for_a_restore_can_be_abandoned(tmp_path: Path) -> None:
         await kv.bucket("carts").put("k", 1)
         with pytest.raises(crdtkv.Unavailable, match="backup abandon"):
             await kv.put("k", 1)
-        assert "all buckets" in (await run("backup", "abandon", cwd=cluster.directory)).out
+        assert "default" in (await run("backup", "abandon", cwd=cluster.directory)).out
         await kv.put("k", 1)
-        assert "nothing was waiting" in (await run("backup", "abandon", cwd=cluster.directory)).out
+        assert "no such bucket was waiting" in (await run("backup", "abandon", cwd=cluster.directory)).out
+
+
+async def test_a_bucket_whose_keys_are_skipped_keeps_refusing_and_a_restored_one_keeps_serving(tmp_path: Path) -> None:
+    place = tmp_path / "backups"
+    async with LocalCluster(alone(), tmp_path / "first") as first, crdtkv.connect(first.config) as kv:
+        await kv.bucket("carts").put("k", 1)
+        assert (await run("backup", "create", "--to", place, cwd=first.directory)).code == 0
+    config = alone().model_copy(update={"await_restore": True})
+    async with LocalCluster(config, tmp_path / "second") as second, crdtkv.connect(config) as kv:
+        await kv.drop_bucket("carts")
+        await kv.create_bucket("carts")
+        assert (
+            "still refusing applications: carts;" in (await run("backup", "restore", place, cwd=second.directory)).err
+        )
+        assert (await run("backup", "restore", place, "--bucket", "carts", cwd=second.directory)).code == 0
+        assert await kv.bucket("carts").get("k") == 1
+        assert "refusing" not in (await run("backup", "restore", place, cwd=second.directory)).err

@@ -62,7 +62,7 @@ def restore(
         bool, typer.Option("--dry-run", help="Only name the buckets in which deleted keys could come back.")
     ] = False,
     online: Annotated[
-        bool, typer.Option("--online", help="Keep serving applications, although they see incomplete buckets.")
+        bool, typer.Option("--online", help="Make no bucket refuse applications that does not already.")
     ] = False,
 ) -> None:
     """Restore buckets and keys into a running cluster. Run it again to resume.
@@ -101,7 +101,7 @@ def restore(
                 before = await live_buckets(client, cluster)
                 await work.resume(partial(backup.read, selected, os.fsencode(prefix)), noted)
                 check_not_dropped(selected or backup.buckets, before, await live_buckets(client, cluster))
-                await _serve_again(backup, selected, bool(prefix), work.failed_buckets, clients)
+                await _serve_again(backup, selected, bool(prefix), since, work.failed_buckets, clients)
                 return work.set_aside
 
             set_aside = _run(cluster, datacenters, restore_keys)
@@ -134,20 +134,16 @@ def abandon(
     datacenter: Annotated[str | None, typer.Option("--dc", help="Only this data center. Default: all.")] = None,
 ) -> None:
     """Stop waiting for a restore: the buckets serve applications with the keys that they have."""
-    cluster, ended = load(config), set[str]()
-    names = [check_name("bucket", name) for name in bucket or ()]
+    cluster, names = load(config), {check_name("bucket", name) for name in bucket or ()}
 
-    def change(known: Restores) -> Restores:
-        ended.update(filter(known.refuses, names or known.begun))
-        if known.awaits_all and not names:
-            ended.add("all buckets")
-        return known.changed(end=names or known.begun, ends_wait=not names)
+    async def end(clients: dict[str, Client]) -> set[str]:
+        nodes = [node for _, _, node in answering(await _statuses(clients))]
+        waiting = {name for node in nodes for name in node.get("restoring_buckets", ()) if name in names or not names}
+        await change_restores(clients, lambda known: known.changed(end=waiting, ends_wait=not names))
+        return waiting
 
-    chosen = cluster if datacenter is None else only(cluster, datacenter)
-    _run(cluster, [*chosen.datacenters], partial(change_restores, change=change))
-    say(
-        f"no longer waiting for a restore: {', '.join(sorted(ended))}" if ended else "nothing was waiting for a restore"
-    )
+    ended = _run(cluster, [*(cluster if datacenter is None else only(cluster, datacenter)).datacenters], end)
+    say(f"no longer waiting for a restore: {', '.join(sorted(ended))}" if ended else "no such bucket was waiting")
 
 
 def _list(key: Key) -> None:
@@ -155,15 +151,21 @@ def _list(key: Key) -> None:
 
 
 async def _serve_again(
-    backup: "Backup", selected: list[str], is_partial: bool, failed: set[str], clients: dict[str, Client]
+    backup: "Backup",
+    selected: list[str],
+    is_partial: bool,
+    since: BucketsSince,
+    failed: set[str],
+    clients: dict[str, Client],
 ) -> None:
     """End the restore of the buckets that have all their keys; after a whole backup, no other one waits any more."""
-    unfinished = failed.union(backup.omitted_buckets)
+    unfinished = failed.union(backup.omitted_buckets, since.emptied)
     finished = {*(selected or backup.buckets)} - unfinished
 
     def change(known: Restores) -> Restores:
         waiting = [*filter(known.refuses, unfinished)]
-        return known if is_partial else known.changed(waiting, finished, ends_wait=not selected)
+        ended = [name for name in finished if known.refuses(name) or name in since.anew]
+        return known if is_partial else known.changed(waiting, ended, ends_wait=not selected)
 
     states = await change_restores(clients, change)
     names = sorted({name for one in states for name in one.begun})
@@ -256,7 +258,7 @@ async def _restore_buckets(
     is_same = backup.is_of(nodes)
     before = {one.name: one.generation for one in backup.catalog} if is_same else {}
     generations = [one for node in nodes for one in node.get("bucket_generations", {}).items()]
-    dropped = {name for name, drops in generations if drops > before.get(name, 0)}
+    dropped = {name for name, drops in generations if drops > before.get(name, 0) or name not in live}
     has_catalog = all(client._scope.executor.view.features.catalog for client in clients.values())
     if not has_catalog:  # the keys of the others fail
         saved = {name: bucket for name, bucket in saved.items() if name in live}

@@ -55,7 +55,7 @@ def status_of(parts: Parts, config: ClusterConfig, requests_waiting: int, starte
     cluster, step = parts.kernel.cluster, parts.kernel.step
     now_s, datacenter = step.now.monotonic_s, cluster.datacenter
     lags = {peer: parts.outbox.lag(peer, now_s) for peer in cluster.peers}
-    counters = step.stats.counters
+    counters, restores = step.stats.counters, cluster.ring.topology.restores
     aliases = {old: counters[new] for old, new in DEPRECATED_COUNTERS.items() if new in counters}
     return {
         "node": cluster.node,
@@ -80,8 +80,8 @@ def status_of(parts: Parts, config: ClusterConfig, requests_waiting: int, starte
         "config_differs": config_differences(parts, config),
         "buckets": bucket_descriptions(parts),
         "bucket_generations": {name.decode(): generation for name, generation in cluster.generations.items()},
-        "restores": cluster.ring.topology.restores.fields,
-        "restoring_buckets": sorted(filter(cluster.ring.topology.restores.refuses, cluster.buckets)),
+        "restores": restores.fields,
+        "restoring_buckets": sorted(filter(restores.refuses, {*cluster.buckets, *restores.begun})),
         "datacenters": [*cluster.peers],
         "unreached_datacenters": parts.bus.unreached,
         "removed_datacenters": [*cluster.ring.topology.removed],
