@@ -118,8 +118,7 @@ class SimNats:
         self._cuts = {}
         self._loss = 0.0
         for dc, stream in self.streams.items():
-            stream.ack_loss = 0.0
-            stream.refuses = False
+            stream.heal()
             self.turn(dc, is_up=True)
 
     def _tell_reach(self, nodes: Iterable[SimNode]) -> None:

@@ -3,7 +3,8 @@
 It has all known faults of the real one. Messages are delivered again. Acknowledgments of publishers and of consumers
 get lost. A wiped or damaged stream loses all messages, its end, or a piece of its middle, and *uses sequence numbers
 again*, so an acknowledgment of an old message may apply to a new one. A lost consumer begins again at the first
-message. A consumer whose position is beyond the new end of a stream skips all messages up to that position.
+message. A consumer whose position is beyond the new end of a stream skips messages until the run heals; nats-server
+moves it back as soon as it starts.
 """
 
 from collections import deque
@@ -112,6 +113,12 @@ class Stream:
         if rewind and lost:
             self._sequence = lost[0] - 1
         return len(lost)
+
+    def heal(self) -> None:
+        """End all faults."""
+        self.ack_loss, self.refuses = 0.0, False
+        for consumer in self.consumers.values():
+            consumer.position = min(consumer.position, self._sequence)
 
     def lose_middle(self, share: float) -> int:
         """Lose a piece of the stream, as by a damaged block file; return how many messages were lost."""
