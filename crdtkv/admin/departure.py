@@ -26,18 +26,18 @@ def obstacles(config: ClusterConfig, statuses: Statuses, leaving: Collection[str
             yield f"{decider} decides the conditional writes of bucket {name!r}: first {handover(name)}"
 
 
-def left_to_send(config: ClusterConfig, statuses: Statuses, leaving: str) -> int:
-    """Return how many rows, comparisons and bucket changes a data center still owes the others.
+def left_to_send(config: ClusterConfig, statuses: Statuses, leaving: str, others: Collection[str]) -> int:
+    """Return how many rows, comparisons and bucket changes a data center still owes the `others`, which stay.
 
     A node that does not answer, or still takes writes, counts as one.
     """
-    left = 0
-    for _, to, rows, _, silent, is_complete, _ in [row for row in lag_rows(config, statuses) if row[0] == leaving]:
-        senders = [node for node in statuses[leaving].values() if node is not None]
-        left += rows + silent + (0 if is_complete else max(1, sum(comparisons_left(node, to) for node in senders)))
-    for _, _, node in answering({leaving: statuses[leaving]}):
+    left, senders = 0, [node for node in statuses[leaving].values() if node is not None]
+    for source, to, rows, _, silent, is_complete, _ in lag_rows(config, statuses):
+        if source == leaving and to in others:
+            left += rows + silent + (0 if is_complete else max(1, sum(comparisons_left(node, to) for node in senders)))
+    for node in senders:
         left += sum(kept["rows"] for kept in node["hints"].values()) + (not node["is_leaving"])
-        left += sum(bool(bucket["unaware"]) for bucket in node.get("buckets", {}).values())
+        left += sum(len({*others}.intersection(bucket["unaware"])) for bucket in node.get("buckets", {}).values())
     return left
 
 

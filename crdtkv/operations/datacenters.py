@@ -148,11 +148,14 @@ class _Changing:
         self.others = [other for other in self.others if not self._is_outside(other)] or self.others
 
     def _is_outside(self, datacenter: str) -> bool:
-        """Return whether another data center runs, but is not part of the cluster."""
+        """Return whether another data center of the configuration was removed, or has yet to be added."""
         nodes = _answers(self.statuses, [datacenter])
         members = [node for node in _answers(self.statuses, self.others) if not _is_joining(node)]
-        is_known = any(datacenter in node["datacenters"] for node in members)
-        return bool(nodes) and all(_is_joining(node) or node.get("is_removed") for node in nodes) and not is_known
+        if any(datacenter in node["datacenters"] for node in members if not node.get("is_removed")):
+            return False
+        if any(datacenter in node["removed_datacenters"] for node in members):
+            return True
+        return bool(nodes) and all(_is_joining(node) or node.get("is_removed") for node in nodes)
 
     def check(self, needs_all_of: str | None) -> None:
         """Check that all other data centers answer, all nodes of one if it is given, and that no other change is made.
@@ -282,7 +285,7 @@ class _Changing:
 
     def rows_left(self) -> int:
         """Return how many rows, or comparisons, this data center has still to send to the others."""
-        return left_to_send(self._config, self.statuses, self._name)
+        return left_to_send(self._config, self.statuses, self._name, self.others)
 
     def ask(self) -> Statuses:
         """Refresh and return the status of all nodes."""

@@ -166,3 +166,13 @@ async def test_two_lost_ones_are_removed_together(files: Path) -> None:
         assert removed.code == 0, removed.err
         async with crdtkv.connect(*addresses(three, "eu"), datacenter="eu", failover=False) as kv:
             await kv.put("k", 1, consistency=crdtkv.EACH_QUORUM)
+
+
+async def test_two_that_run_are_removed_in_turn_although_the_file_still_lists_the_first(files: Path) -> None:
+    three = load(files / "three.yaml")
+    async with LocalCluster(three, files / "all"):
+        async with crdtkv.connect(*addresses(three, "ap"), datacenter="ap", failover=False) as kv:
+            await kv.put("k", 1)
+        removed = await datacenter(files, "remove", "us", "ap", "--wait", "40")
+        assert removed.code == 0, removed.err
+        assert len(await held(three, "eu")) == 1

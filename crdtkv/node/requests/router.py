@@ -16,7 +16,6 @@ from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import KeyCheck, PlacedKey
 from crdtkv.node.kernel.requester import Requester
 from crdtkv.node.kernel.responsible import WriteQuorum
-from crdtkv.node.kernel.standing import OUTSIDE
 from crdtkv.node.quorum_calls.replica_selector import ReplicaSelector
 from crdtkv.node.replica.stored_entries import StoredEntries
 from crdtkv.quorum.level import ConsistencyLevel, level_named
@@ -131,7 +130,7 @@ class RequestRouter:
         """
         if self._cluster.takes_requests(shard):
             return False
-        if self._cluster.standing in OUTSIDE:
+        if not self._cluster.standing.writes:
             raise self._cluster.standing.refusal(1)
         if not is_withdrawal(request):
             self.check_load()

@@ -76,7 +76,7 @@ class Procedures:
             return
         yield self._pause()
         yield from self._tell(name, DatacenterRequest(0, "leave", name), lambda core: core.topology.is_leaving)
-        while left_to_send(world.config, self._statuses(), name):
+        while left_to_send(world.config, self._statuses(), name, others):
             yield LOOKS_EVERY_S
         if self._is_needed(name):
             yield from self._tell(name, DatacenterRequest(0, "stay", name), lambda core: not core.topology.is_leaving)

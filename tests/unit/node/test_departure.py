@@ -16,7 +16,7 @@ def statuses(world):
 
 
 def left(world):
-    return left_to_send(world.config, statuses(world), "us")
+    return left_to_send(world.config, statuses(world), "us", ["eu"])
 
 
 def test_it_waits_for_a_write_that_is_in_no_outbox_yet():
@@ -49,3 +49,10 @@ def test_it_takes_no_change_of_a_bucket_while_it_leaves():
     change(world, "us-1", "leave", "us")
     assert world.change("drop", at="us-1") is not None
     assert world.described("us-1")["generation"] == 0
+
+
+def test_it_forwards_nothing_while_it_leaves():
+    world = LivesWorld(buckets={BUCKET: {"datacenters": ["eu"]}})
+    assert world.put("k", at="us-1")
+    change(world, "us-1", "leave", "us")
+    assert (world.put("k", at="us-1"), world.get("k", at="us-1")) == (False, "unavailable")
