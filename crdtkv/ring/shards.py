@@ -73,6 +73,8 @@ class Shards:
         #: The layouts in use, by their first shard.
         self.layouts: dict[int, Layout] = {}
         self.void: frozenset[bytes] = frozenset()
+        #: The buckets that this node does not serve until other data centers have filled it (`comparison_marks`).
+        self.unfilled: frozenset[bytes] = frozenset()
         self.first_void = partitions << _NUMBER_BITS
         #: Whether keys have changed their shards since the start, so that a number found earlier may be outdated.
         self.were_regrouped = False

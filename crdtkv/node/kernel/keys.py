@@ -82,7 +82,19 @@ class KeyCheck:
         kind = self._last
         if kind is None or not identity.startswith(kind.prefix):
             kind = self._last = self._kind_for_client(identity)
+        if self._shards.unfilled:
+            self.check_filled(identity)
         return self._placed(identity, kind)
+
+    def check_filled(self, prefix: bytes) -> None:
+        """Check that this node does not wait for the entries of a bucket.
+
+        Raises:
+            Unavailable: it does.
+        """
+        if prefix.partition(b"\0")[0] in self._shards.unfilled:
+            reason = "the bucket has lost its only replica here, and is being filled by other data centers: retry"
+            raise Unavailable.because(reason)
 
     def _kind_for_client(self, identity: bytes) -> _Kind:
         kind = self._known.get(_prefix_of(identity))

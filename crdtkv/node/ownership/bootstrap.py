@@ -74,21 +74,27 @@ class Bootstrap(Scheduled):
             self._propose_at = now_s + PROPOSE_EVERY_S
             if without_intact_replica(self._cluster):
                 return  # this node would pass for an intact replica
-            if not self._anti_entropy.unfilled.isdisjoint(peers) or self._succeeds_lost_majority():
+            if not self._anti_entropy.unfilled.isdisjoint(peers):
                 self._marks.fill(self._cluster)
             if topology.phase == JOINT:
+                self._fill_lost_shards()
                 self._marks.set_all(GIVE)
             wanted = with_ready(topology, self._cluster.node, self._cluster.movers)
             self._step.effects.held_proposal = Proposal(topology, wanted)
 
-    def _succeeds_lost_majority(self) -> bool:
-        """Return whether this node is about to serve a shard of which only other data centers may have all writes."""
-        cluster, topology = self._cluster, self._cluster.ring.topology
-        lost = {node.name for node in topology.nodes if node.is_lost}
-        if not lost or topology.phase != JOINT:
-            return False
-        former = [cluster.replica_set(shard).before for shard in self._gained() if cluster.holders(shard)]
-        return any(len(lost.intersection(names)) >= majority(len(names)) for names in former)
+    def _fill_lost_shards(self) -> None:
+        """Fetch the gained shards of which only other data centers may have all writes."""
+        cluster, shards = self._cluster, self._cluster.shards
+        lost = {node.name for node in cluster.ring.topology.nodes if node.is_lost}
+        placements = {
+            shard - shards.partition_of(shard)
+            for shard in self._gained()
+            if len(lost.intersection(cluster.replica_set(shard).before)) >= majority(cluster.factor(shard))
+        }
+        buckets = [name.encode() for name in cluster.buckets if shards.first_of(name.encode()) in placements]
+        if buckets := [name for name in buckets if cluster.holders(shards.first_of(name))]:
+            are_sole = all(cluster.factor(shards.first_of(name)) == 1 for name in buckets)
+            self._marks.fill(cluster, buckets if are_sole else [])
 
     def _gained(self) -> list[int]:
         cluster = self._cluster

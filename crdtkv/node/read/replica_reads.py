@@ -110,6 +110,7 @@ class ReplicaReads:
     def read_range(self, node: str, request: ReadRange) -> None:
         """Answer with a page of a key range."""
         keys = KeyRange(prefixes_in(request.prefixes), request.start, request.stop, request.reverse)
+        self._keys.check_filled(keys.prefixes[0])
         if request.skips_at is None:
             limit = min(max(request.limit, 1), MAX_PAGE_ROWS)
             page, end = read_range(self._cluster, self._store, self._entries, keys, limit)

@@ -282,7 +282,8 @@ class TreeComparison:
         left: list[int] = []
         unheld: list[object] = []
         is_settled = not (self._cluster.is_changing and self._calls.has_outdated)
-        leftover = frozenset(self.held.leftover)
+        leftover, shards = frozenset(self.held.leftover), self._cluster.shards
+        unfilled = [shards.first_of(bucket) for bucket in shards.unfilled]
         for number, shard in enumerate(request.shards):
             if type(shard) is not int or not self._holds(shard):
                 unheld.append(shard)
@@ -293,7 +294,8 @@ class TreeComparison:
                 unheld.append(shard)
                 left.append(shard)
                 continue
-            tree = self.trees.tree(shard) if is_settled else None
+            is_withheld = self._is_local and shard - shards.partition_of(shard) in unfilled  # from a successor
+            tree = self.trees.tree(shard) if is_settled and not is_withheld else None
             if tree is None:
                 left.append(shard)
             elif tree.root_bytes != request.roots[number * DIGEST_BYTES : (number + 1) * DIGEST_BYTES]:
@@ -302,7 +304,8 @@ class TreeComparison:
                 else:
                     left.append(shard)
         rest = Left(left, self.trees.fingerprint, bool(trees) and self.uses_spans)
-        return RootsReply(request.id, trees, rest.to_wire(), unheld, self._cluster.is_being_filled)
+        is_unfilled = self._cluster.is_being_filled or (bool(unfilled) and not self._is_local)
+        return RootsReply(request.id, trees, rest.to_wire(), unheld, is_unfilled)
 
     def leaf_reply(self, request: LeafRequest, entry_bytes_max: int) -> LeafReply:
         """Return the entries that the other node lacks, and the keys that this node wants.

@@ -7,7 +7,8 @@ same commit as the change that makes it necessary, and cleared when a session of
 
 There are two kinds. `GIVE`: the other data center may lack entries of this node; it is enough to compare each partition
 with a majority of its replicas there. `EXCHANGE`: this one may lack entries, too; every node there must be compared
-with, because any of them may hold the only copy.
+with, because any of them may hold the only copy. Meanwhile the node serves no reads, unless it is known to lack only
+some buckets of which it is the sole replica: then it refuses just those.
 """
 
 from collections.abc import Iterable, Sequence
@@ -33,6 +34,8 @@ class ComparisonMarks:
         self._times_set = dict.fromkeys(self._kinds, 1)
         #: The data centers that may hold what no majority of any data center has given to this one.
         self._not_given_by = {datacenter for datacenter, kind in self._kinds.items() if kind == EXCHANGE}
+        #: The buckets that the present fill is for; none if it is for all.
+        self._only = (store.get(rows.UNFILLED_BUCKETS) or b"").split()
         self._fills_begun: dict[str, int] = {}
         #: Whether the store had no entries when the node started.
         self.started_empty = not store.scan(*rows.DATA_RANGE, 1)
@@ -78,7 +81,11 @@ class ComparisonMarks:
 
     def tell(self, cluster: ClusterView) -> None:
         """Let the view of the cluster know whether this data center is being filled."""
-        cluster.note(Condition.LACKS_ENTRIES, self.lacks_entries(cluster.sharing))
+        cluster.note(Condition.LACKS_ENTRIES, not self._only and self.lacks_entries(cluster.sharing))
+        shards = cluster.shards
+        if self._only or shards.unfilled:
+            lacking = [name for name in self._only if self.lacks_entries([cluster.holders(shards.first_of(name))])]
+            shards.unfilled = frozenset(lacking)
 
     def awaits_fill_by(self, datacenter: str) -> bool:
         """Return whether another data center may still hold what this one lacks, at a majority of its replicas."""
@@ -100,6 +107,7 @@ class ComparisonMarks:
         """Set a mark, in the store's current batch; `EXCHANGE` includes `GIVE`."""
         self._times_set[datacenter] = self.times_set(datacenter) + 1
         if kind == EXCHANGE:
+            self._confine([])
             self._not_given_by.add(datacenter)
             self._fills_begun[datacenter] = self.fills_begun(datacenter) + 1
         if self._kinds.get(datacenter) not in (EXCHANGE, kind):
@@ -111,13 +119,22 @@ class ComparisonMarks:
         for datacenter in self.peers:
             self.set(datacenter, kind)
 
-    def fill(self, cluster: ClusterView) -> None:
-        """Fetch what all other data centers hold, and serve no reads meanwhile."""
+    def fill(self, cluster: ClusterView, only: Sequence[bytes] = ()) -> None:
+        """Fetch what all other data centers hold; this node lacks entries of any bucket, or `only` of some."""
+        lacked = sorted({*only, *self._only}) if only and Condition.LACKS_ENTRIES not in cluster.conditions else []
         self.set_all(EXCHANGE)
+        self._confine(lacked if cluster.features.lives else [])
         self.tell(cluster)
+
+    def _confine(self, buckets: list[bytes]) -> None:
+        if buckets != self._only:
+            self._only = buckets
+            self._store.put(rows.UNFILLED_BUCKETS, b" ".join(buckets))
 
     def clear(self, datacenter: str) -> None:
         """Clear a mark, in the store's current batch."""
         self.filled_by(datacenter)
         if self._kinds.pop(datacenter, None) is not None:
             self._store.delete(rows.compare_row(datacenter))
+        if EXCHANGE not in self._kinds.values():
+            self._confine([])

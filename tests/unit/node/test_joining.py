@@ -234,9 +234,9 @@ def test_nodes_that_are_gaining_a_shard_do_not_count_as_its_source():
 
 
 def test_the_successor_of_a_lost_only_replica_is_filled_before_it_serves():
-    model = config(3, ("eu", "us"), geo={"compare_interval_s": 3600}, buckets=CONFIGURED)
-    single = {name: one.model_copy(update={"replication_factor": 1}) for name, one in model.datacenters.items()}
-    world = LivesWorld(model=model.model_copy(update={"datacenters": single}))
+    model = config(3, ("eu", "us"), geo={"compare_interval_s": 3600}, buckets={BUCKET: {"replication_factor": 1}})
+    fewer = {name: one.model_copy(update={"replication_factor": 2}) for name, one in model.datacenters.items()}
+    world = LivesWorld(model=model.model_copy(update={"datacenters": fewer}))
     assert world.put("k", level="EACH_QUORUM")
     world.settle(1)
     holder = world.holders("k")[-1]
@@ -246,7 +246,11 @@ def test_the_successor_of_a_lost_only_replica_is_filled_before_it_serves():
     world.request(others[0], RingRequest(0, "lost", holder))
     world.settle(10)
     assert world.topology_of("us").node(holder) is None
-    assert {world.get("k", at=name) for name in others} == {"unavailable"}
+    for _ in range(2):
+        assert {world.get("k", at=name) for name in others} == {"unavailable"}
+        assert world.standings(others) == {"serving"}, "the other buckets have lost nothing"
+        world.restart(others)
+        world.settle(3)
     world.is_cut = False
     world.settle(15)
     assert all(world.get("k", at=name) == world.get("k") for name in others)
