@@ -5,6 +5,7 @@ from typing import Any
 
 from crdtkv.node.replica.comparison_marks import ComparisonMarks
 from crdtkv.ring import agreement, joining
+from crdtkv.sim.actors import procedures
 
 from .planting import Bug, replaced
 
@@ -31,6 +32,11 @@ def added_data_center_not_marked() -> Any:
 def writes_before_a_data_center_is_added():
     """An empty data center takes itself for a founder of the cluster."""
     return replaced(joining, "_is_senior", lambda other, own: False)
+
+
+def removal_that_does_not_wait():
+    """A data center is removed as soon as it refuses clients."""
+    return replaced(procedures, "left_to_send", lambda *_: 0)
 
 
 #: Bug: within how many seeds it must be found, all in runs of the class `added`.

@@ -5,7 +5,18 @@ from dataclasses import replace
 import pytest
 
 from crdtkv.client.core.early_retries import FIRST_LIMIT
-from crdtkv.sim.plan.incidents import AGAIN, BUCKET_CHANGED, CLOCK_WRONG, DATACENTER_ADDED, DATACENTER_LOST, Incident
+from crdtkv.sim.plan.incidents import (
+    AGAIN,
+    BUCKET_CHANGED,
+    CLOCK_WRONG,
+    DATACENTER_ADDED,
+    DATACENTER_LOST,
+    DATACENTER_REMOVED,
+    NODE_LOST,
+    NODE_REMOVED,
+    UPGRADED,
+    Incident,
+)
 from crdtkv.sim.plan.plan import Plan
 from crdtkv.sim.plan.switches import MIXED, OPERATIONS, pairs_of
 from crdtkv.sim.plan.uses import GROWING, LOCK, LONG_MS, VALUE
@@ -13,7 +24,7 @@ from crdtkv.sim.runs.run import Run
 from crdtkv.sim.runs.runner import run_plan
 
 from . import planted_in_mixed_runs as planted
-from .planted_in_datacenters import writes_before_a_data_center_is_added
+from .planted_in_datacenters import removal_that_does_not_wait, writes_before_a_data_center_is_added
 from .scripts import call, mixed
 
 
@@ -70,6 +81,22 @@ def test_a_lost_data_center_recovers_what_an_added_one_has_received(lost_s, fina
     assert read == {("eu", final), ("us", final)}
 
 
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("kind", "target", "counter"),
+    [
+        (UPGRADED, "eu", "clusters_upgraded"),
+        (DATACENTER_REMOVED, "eu", "datacenters_removed"),
+        (NODE_REMOVED, "eu-1", "nodes_removed"),
+        (NODE_LOST, "eu-1", "lost_nodes_removed"),
+    ],
+)
+def test_the_operator_completes_a_procedure_beside_writes(kind, target, counter):
+    adds = [grow(0.3 * number, 3 * number) for number in range(12)]
+    verdict = run_plan(mixed((), *adds, incidents=[Incident(0.5, kind, target)], datacenters=2, replication_factor=2))
+    assert (verdict.failure, verdict.coverage.counts[counter]) == (None, 1)
+
+
 LOCKS = [lock(0.3 * number, number % 3) for number in range(8)]
 JUMPED = mixed(
     (),
@@ -88,7 +115,18 @@ RECREATED = mixed(
     watchers=1,
 )
 ADDED_AGAIN = mixed((), grow(0.0, 1), incidents=[Incident(3.0, DATACENTER_ADDED, "us", AGAIN)], datacenters=2, nodes=1)
+REMOVED_IN_A_CUT = mixed(
+    (),
+    grow(0.1, 1),
+    incidents=[
+        *(Incident(0.0, "bus_cut", *ends, 8.0) for ends in (("eu", "us"), ("us", "eu"))),
+        Incident(0.5, DATACENTER_REMOVED, "eu"),
+    ],
+    datacenters=2,
+    nodes=1,
+)
 DETECTED = [
+    (removal_that_does_not_wait, REMOVED_IN_A_CUT, "no-lost-write"),
     (writes_before_a_data_center_is_added, ADDED_AGAIN, "no-lost-write"),
     (planted.wall_clock_never_overruled, JUMPED, "no-lost-write"),
     (planted.watch_that_outlives_its_bucket, RECREATED, "watch"),

@@ -133,7 +133,7 @@ def abandon(
     config: ConfigFile = CONFIG,
     datacenter: Annotated[str | None, typer.Option("--dc", help="Only this data center. Default: all.")] = None,
 ) -> None:
-    """Stop waiting for a restore: the buckets serve applications with the keys that they have."""
+    """Stop waiting for a restore, and serve the keys that are there."""
     cluster, names = load(config), {check_name("bucket", name) for name in bucket or ()}
 
     async def end(clients: dict[str, Client]) -> set[str]:
