@@ -11,6 +11,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 
+from crdtkv.admin.findings import Statuses, answering
 from crdtkv.backup.later_writes import BucketsSince, has_begun_again, replaced_in
 from crdtkv.backup.pages import Page, pages_of
 from crdtkv.backup.refusing import level_for
@@ -24,7 +25,7 @@ from crdtkv.crdt.bounded_counter import BoundedCounter
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.merge_outcome import SUPERSEDED, UNCHANGED, WRITTEN, merge_outcome
 from crdtkv.errors import CrdtkvError, InvalidKey, InvalidRequest, ProtocolError, UnknownBucket, ValueTooLarge
-from crdtkv.ids import Key, parse_identity
+from crdtkv.ids import Key, incarnation_of, parse_identity
 from crdtkv.ring.shards import Placement, Shards
 
 #: The most pages in flight, and the most keys of each that are in flight alone.
@@ -50,6 +51,21 @@ def check_version(clients: Mapping[str, Client], of_backup: int) -> None:
                 f"the backup needs cluster version {of_backup}, but {datacenter} is at an earlier one: "
                 "run `crdtkv upgrade` first"
             )
+
+
+def disks_in(statuses: Statuses) -> dict[str, str]:
+    """Return the incarnation of each node that answers."""
+    return {name: incarnation_of(node["actor"]) for _, name, node in answering(statuses)}
+
+
+def check_same_disks(before: Mapping[str, str], statuses: Statuses) -> None:
+    """Check that no node has lost what a restore had sent to it.
+
+    Raises:
+        InvalidRequest: one has.
+    """
+    if lost := [name for name, disk in disks_in(statuses).items() if before.get(name, disk) != disk]:
+        raise InvalidRequest(f"{', '.join(lost)} lost data during the restore, so keys may be missing: run it again")
 
 
 class Restore:

@@ -1,6 +1,7 @@
 """`crdtkv backup restore` continues where it was interrupted."""
 
 import asyncio
+import shutil
 from pathlib import Path
 
 import pytest
@@ -61,7 +62,8 @@ async def test_the_wait_for_a_restore_can_be_abandoned(tmp_path: Path) -> None:
             await kv.put("k", 1)
         assert "default" in (await run("backup", "abandon", cwd=cluster.directory)).out
         await kv.put("k", 1)
-        assert "no such bucket was waiting" in (await run("backup", "abandon", cwd=cluster.directory)).out
+        assert "no bucket was waiting" in (await run("backup", "abandon", cwd=cluster.directory)).out
+        assert (await run("backup", "abandon", "--bucket", "typo", cwd=cluster.directory)).code == 1
 
 
 async def test_a_bucket_whose_keys_are_skipped_keeps_refusing_and_a_restored_one_keeps_serving(tmp_path: Path) -> None:
@@ -79,3 +81,34 @@ async def test_a_bucket_whose_keys_are_skipped_keeps_refusing_and_a_restored_one
         assert (await run("backup", "restore", place, "--bucket", "carts", cwd=second.directory)).code == 0
         assert await kv.bucket("carts").get("k") == 1
         assert "refusing" not in (await run("backup", "restore", place, cwd=second.directory)).err
+
+
+async def test_a_restore_fails_if_the_cluster_is_rebuilt_under_it(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
+    resume, loop = restoring.Restore.resume, asyncio.get_running_loop()
+    async with LocalCluster(alone(), tmp_path / "cluster") as cluster:
+        assert (await run("backup", "create", "--to", tmp_path / "backups", cwd=cluster.directory)).code == 0
+        [name], [nats] = cluster.nodes, cluster.nats.values()
+
+        async def rebuild():
+            await cluster.nodes[name].kill()
+            await nats.stop()
+            shutil.rmtree(cluster.directory / name)
+            nats.wipe()
+            await nats.start()
+            await cluster.start_node(name)
+
+        async def then_rebuilt(self, *arguments):
+            await resume(self, *arguments)
+            await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(rebuild(), loop))
+
+        monkeypatch.setattr(restoring.Restore, "resume", then_rebuilt)
+        arguments = [
+            "backup",
+            "restore",
+            str(tmp_path / "backups"),
+            "--config",
+            str(cluster.directory / "datacenters.yaml"),
+        ]
+        result = await asyncio.to_thread(CliRunner().invoke, app, arguments)
+        assert "lost data during the restore" in f"{result.exception} {result.output}"

@@ -15,12 +15,12 @@ from crdtkv.backup.later_writes import BucketsSince
 from crdtkv.backup.outdated import Outdated, outdated_in, with_live_keys
 from crdtkv.backup.refusing import change_restores
 from crdtkv.backup.restore_progress import RestoreProgress, state_directory
-from crdtkv.backup.restoring import Restore, check_version
+from crdtkv.backup.restoring import Restore, check_same_disks, check_version, disks_in
 from crdtkv.backup.tally import Tally
 from crdtkv.cli.cluster.backup_places import AllowRelocation, Cache, OfName, Places, opened
 from crdtkv.cli.data.progress import exit_on_failures, progress_bar, report
 from crdtkv.cli.options import CONFIG, ConfigFile, Json
-from crdtkv.cli.output import as_json, complain, say
+from crdtkv.cli.output import EXIT_NO, as_json, complain, say
 from crdtkv.client.client import Client
 from crdtkv.config.loader import load
 from crdtkv.config.model import BucketConfig, ClusterConfig
@@ -98,9 +98,10 @@ def restore(
             async def restore_keys(clients: dict[str, Client]) -> int:
                 work = Restore(clients, placements, tally, cluster.repair.max_mib_per_s, merge, _list, since)
                 client = clients[datacenters[0]]
-                before = await live_buckets(client, cluster)
+                before, disks = await live_buckets(client, cluster), disks_in(await _statuses(clients))
                 await work.resume(partial(backup.read, selected, os.fsencode(prefix)), noted)
                 check_not_dropped(selected or backup.buckets, before, await live_buckets(client, cluster))
+                check_same_disks(disks, await _statuses(clients))
                 await _serve_again(backup, selected, bool(prefix), since, work.failed_buckets, clients)
                 return work.set_aside
 
@@ -120,7 +121,7 @@ def restore(
     )
     if set_aside:
         complain(
-            f"{set_aside:,} keys were put or deleted anew, and stay so. To get a backed-up value, "
+            f"keys that were put or deleted anew stay so ({set_aside:,} set aside). To get a backed-up value, "
             "run `crdtkv backup export`, or `crdtkv backup undelete --overwrite`, with its --bucket and --prefix"
         )
     elif tally.counts["superseded"]:
@@ -143,7 +144,11 @@ def abandon(
         return waiting
 
     ended = _run(cluster, [*(cluster if datacenter is None else only(cluster, datacenter)).datacenters], end)
-    say(f"no longer waiting for a restore: {', '.join(sorted(ended))}" if ended else "no such bucket was waiting")
+    if ended or not names:
+        say(f"no longer waiting for a restore: {', '.join(sorted(ended))}" if ended else "no bucket was waiting")
+    if names - ended:
+        complain(f"not waiting for a restore: {', '.join(sorted(names - ended))}")
+        raise typer.Exit(EXIT_NO)
 
 
 def _list(key: Key) -> None:
