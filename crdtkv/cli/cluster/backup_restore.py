@@ -9,29 +9,27 @@ from typing import TYPE_CHECKING, Annotated, Any, TypeVar
 
 import typer
 
-from crdtkv.admin.findings import Statuses, answering
-from crdtkv.backup.bucket_plan import BucketPlan, check_not_dropped, plan_buckets
-from crdtkv.backup.later_writes import BucketsSince
+from crdtkv.admin.findings import answering
+from crdtkv.backup.bucket_plan import check_not_dropped
 from crdtkv.backup.outdated import Outdated, outdated_in, with_live_keys
 from crdtkv.backup.refusing import change_restores
 from crdtkv.backup.restore_progress import RestoreProgress, state_directory
-from crdtkv.backup.restoring import Restore, check_same_disks, check_version, disks_in
+from crdtkv.backup.restoring import Restore, check_same_disks, disks_in
 from crdtkv.backup.tally import Tally
+from crdtkv.cli.cluster.backup_buckets import has_new_disks, restore_buckets, serve_again, statuses_of
 from crdtkv.cli.cluster.backup_places import AllowRelocation, Cache, OfName, Places, opened
 from crdtkv.cli.data.progress import exit_on_failures, progress_bar, report
 from crdtkv.cli.options import CONFIG, ConfigFile, Json
 from crdtkv.cli.output import EXIT_NO, as_json, complain, say
 from crdtkv.client.client import Client
 from crdtkv.config.loader import load
-from crdtkv.config.model import BucketConfig, ClusterConfig
+from crdtkv.config.model import ClusterConfig
 from crdtkv.config.selection import only
 from crdtkv.errors import InvalidRequest, NoNodeReachable
 from crdtkv.features import features_of
 from crdtkv.ids import Key, check_name
 from crdtkv.operations.buckets import live_buckets, with_live_buckets
-from crdtkv.operations.survey import FOLLOWED_WITHIN_S, LOOK_EVERY_S, connected, in_each
-from crdtkv.ring.catalog import GRACE, PAUSED
-from crdtkv.ring.restores import Restores
+from crdtkv.operations.survey import connected
 
 if TYPE_CHECKING:
     from crdtkv.backup.backup_files import Backup
@@ -87,7 +85,7 @@ def restore(
             _run(cluster, datacenters, partial(_check_consent, cluster, backup, outdated))
         refuses = not (online or prefix)
         since = _run(
-            cluster, datacenters, partial(_restore_buckets, cluster, backup, selected, allow_relocation, refuses)
+            cluster, datacenters, partial(restore_buckets, cluster, backup, selected, allow_relocation, refuses)
         )
         placements = with_live_buckets(cluster, datacenters[0]).placements
         copies = sorted((one.cluster, one.node, one.made_at_s) for one in backup.nodes)
@@ -98,11 +96,11 @@ def restore(
             async def restore_keys(clients: dict[str, Client]) -> int:
                 work = Restore(clients, placements, tally, cluster.repair.max_mib_per_s, merge, _list, since)
                 client = clients[datacenters[0]]
-                before, disks = await live_buckets(client, cluster), disks_in(await _statuses(clients))
+                before, disks = await live_buckets(client, cluster), disks_in(await statuses_of(clients))
                 await work.resume(partial(backup.read, selected, os.fsencode(prefix)), noted)
                 check_not_dropped(selected or backup.buckets, before, await live_buckets(client, cluster))
-                check_same_disks(disks, await _statuses(clients))
-                await _serve_again(backup, selected, bool(prefix), since, work.failed_buckets, clients)
+                check_same_disks(disks, await statuses_of(clients))
+                await serve_again(backup, selected, bool(prefix), since, work.failed_buckets, clients)
                 return work.set_aside
 
             set_aside = _run(cluster, datacenters, restore_keys)
@@ -138,7 +136,7 @@ def abandon(
     cluster, names = load(config), {check_name("bucket", name) for name in bucket or ()}
 
     async def end(clients: dict[str, Client]) -> set[str]:
-        nodes = [node for _, _, node in answering(await _statuses(clients))]
+        nodes = [node for _, _, node in answering(await statuses_of(clients))]
         waiting = {name for node in nodes for name in node.get("restoring_buckets", ()) if name in names or not names}
         await change_restores(clients, lambda known: known.changed(end=waiting, ends_wait=not names))
         return waiting
@@ -155,30 +153,6 @@ def _list(key: Key) -> None:
     complain(f"set aside: {key!r}")
 
 
-async def _serve_again(
-    backup: "Backup",
-    selected: list[str],
-    is_partial: bool,
-    since: BucketsSince,
-    failed: set[str],
-    clients: dict[str, Client],
-) -> None:
-    """End the restore of the buckets that have all their keys; after a whole backup, no other one waits any more."""
-    unfinished = failed.union(backup.omitted_buckets, since.emptied)
-    finished = {*(selected or backup.buckets)} - unfinished
-
-    def change(known: Restores) -> Restores:
-        waiting = [*filter(known.refuses, unfinished)]
-        ended = [name for name in finished if known.refuses(name) or name in since.anew]
-        return known if is_partial else known.changed(waiting, ended, ends_wait=not selected)
-
-    states = await change_restores(clients, change)
-    names = sorted({name for one in states for name in one.begun})
-    names += ["buckets that were not restored"] if any(one.awaits_all for one in states) else []
-    if names:
-        complain(f"still refusing applications: {', '.join(names)}; restore them, or run `crdtkv backup abandon`")
-
-
 async def _available(cluster: ClusterConfig, may_be_incomplete: bool) -> list[str]:
     """Return the data centers that can take a restore: all, unless it `may_be_incomplete`.
 
@@ -186,7 +160,7 @@ async def _available(cluster: ClusterConfig, may_be_incomplete: bool) -> list[st
         NoNodeReachable: one cannot.
     """
     async with connected(cluster, cluster.datacenters) as clients:
-        statuses = await _statuses(clients)
+        statuses = await statuses_of(clients)
     problems = {name: f"no node of {name} answers" for name in cluster.datacenters if name not in statuses}
     for name, nodes in statuses.items():
         if any(node and node.get("lost_shards") for node in nodes.values()):
@@ -203,7 +177,7 @@ async def _available(cluster: ClusterConfig, may_be_incomplete: bool) -> list[st
 async def _outdated(
     backup: "Backup", selected: list[str], prefix: bytes, clients: dict[str, Client]
 ) -> dict[str, Outdated]:
-    found = outdated_in(await _statuses(clients), selected or backup.buckets, backup.made_at_s)
+    found = outdated_in(await statuses_of(clients), selected or backup.buckets, backup.made_at_s)
     return with_live_keys(found, backup.read(found, prefix))
 
 
@@ -233,101 +207,11 @@ async def _check_consent(
     """Refuse outdated buckets that have their own grace period, unless the cluster is a new one."""
     live = await live_buckets(next(iter(clients.values())), cluster)
     refused = [name for name in outdated if name in live and live[name].gc_grace_s is not None]
-    if refused and not _is_new(backup, clients):
+    if refused and not has_new_disks(backup, clients):
         raise InvalidRequest(
             f"nothing was restored, because deleted keys could come back in bucket {', '.join(refused)}: "
             "select the other buckets with --bucket, or pass --allow-outdated"
         )
-
-
-def _is_new(backup: "Backup", clients: dict[str, Client]) -> bool:
-    return backup.disks.isdisjoint(node.incarnation for client in clients.values() for node in client.topology.nodes)
-
-
-async def _restore_buckets(
-    cluster: ClusterConfig,
-    backup: "Backup",
-    selected: list[str],
-    may_relocate: bool,
-    refuses: bool,
-    clients: dict[str, Client],
-) -> BucketsSince:
-    """Give the cluster the selected buckets (all) of a backup; change nothing if one of them is refused.
-
-    If it `refuses`, those that are rebuilt from nothing refuse applications from now on.
-    """
-    check_version(clients, max(node.cluster_version for node in backup.nodes))
-    saved = {name: bucket for name, bucket in backup.buckets.items() if name in selected or not selected}
-    live = await live_buckets(next(iter(clients.values())), cluster)
-    nodes = [node for _, _, node in answering(await _statuses(clients))]
-    is_same = backup.is_of(nodes)
-    before = {one.name: one.generation for one in backup.catalog} if is_same else {}
-    generations = [one for node in nodes for one in node.get("bucket_generations", {}).items()]
-    dropped = {name for name, drops in generations if drops > before.get(name, 0) or name not in live}
-    has_catalog = all(client._scope.executor.view.features.catalog for client in clients.values())
-    if not has_catalog:  # the keys of the others fail
-        saved = {name: bucket for name, bucket in saved.items() if name in live}
-    # A change waits for every data center, so without one it would leave a bucket paused.
-    may_alter = has_catalog and _is_new(backup, clients) and len(clients) == len(cluster.datacenters)
-    plan = plan_buckets(saved, live, cluster, dropped - {*selected}, may_alter, may_relocate)
-    for note in plan.notes:
-        complain(note)
-    if refuses:
-        created = plan.create.keys() - backup.omitted_buckets
-        rebuilt = set() if is_same else saved.keys() - dropped - {*backup.omitted_buckets}
-        await _refuse_applications(created, rebuilt, clients)
-    await _carry_out(plan, clients)
-    for name, options in (plan.create | plan.alter).items():
-        complain(f"restored bucket {name}: {saved[name]._replace(options=BucketConfig(**options))}")
-    emptied = dropped.intersection(live).difference(selected)
-    return BucketsSince(frozenset(dropped if is_same else saved), frozenset(emptied))
-
-
-async def _refuse_applications(created: set[str], rebuilt: set[str], clients: dict[str, Client]) -> None:
-    """Begin the restore of some buckets. A `rebuilt` one that has had a restore is in use, and keeps serving."""
-    states = await change_restores(clients, lambda known: known.changed(created | rebuilt.difference(known.ended)))
-    if names := sorted({name for one in states for name in one.begun}):
-        complain(
-            f"refusing applications until their keys are back: {', '.join(names)}; if this is interrupted, run it "
-            "again, or run `crdtkv backup abandon`"
-        )
-
-
-async def _carry_out(plan: BucketPlan, clients: dict[str, Client]) -> None:
-    client = next(iter(clients.values()))
-    for name, options in plan.create.items():
-        await client.create_bucket(name, **options)
-        await _followed(clients, name, options, has_moved=False)
-    for name, options in plan.alter.items():
-        steps = [options]
-        if (await client.describe_bucket(name)).conditional_datacenter != options["conditional_datacenter"]:
-            complain(f"pausing the conditional writes of bucket {name}: if this is interrupted, run it again")
-            steps.insert(0, options | {"conditional_datacenter": PAUSED})
-        for step in steps:
-            complete: dict[str, Any] = {GRACE: None, **step}
-            await client.alter_bucket(name, **complete)
-            await _followed(clients, name, step, has_moved=True)
-
-
-async def _followed(clients: dict[str, Client], name: str, options: dict[str, Any], has_moved: bool) -> None:
-    """Wait until every data center has a bucket with these options, and until its move is complete.
-
-    Raises:
-        NoNodeReachable: that takes too long.
-    """
-    until_s = time.monotonic() + FOLLOWED_WITHIN_S
-    for client in clients.values():
-        while not any(
-            one.name == name and one.options == options and not (has_moved and one.pending)
-            for one in await client.describe_buckets()
-        ):
-            if time.monotonic() >= until_s:
-                raise NoNodeReachable(f"bucket {name!r} is not ready: see `crdtkv bucket show {name}`, then retry")
-            await asyncio.sleep(LOOK_EVERY_S)
-
-
-async def _statuses(clients: dict[str, Client]) -> Statuses:
-    return await in_each(clients, lambda name: clients[name].status())
 
 
 def _run(cluster: ClusterConfig, datacenters: list[str], act: Callable[[dict[str, Client]], Awaitable[T]]) -> T:

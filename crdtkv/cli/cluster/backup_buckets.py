@@ -1,0 +1,138 @@
+"""What `backup restore` does to buckets, before it sends their keys and afterwards."""
+
+import asyncio
+import time
+from typing import TYPE_CHECKING, Any
+
+from crdtkv.admin.findings import Statuses, answering
+from crdtkv.backup.bucket_plan import BucketPlan, plan_buckets
+from crdtkv.backup.later_writes import BucketsSince
+from crdtkv.backup.refusing import change_restores
+from crdtkv.backup.restoring import check_version
+from crdtkv.cli.output import complain
+from crdtkv.client.client import Client
+from crdtkv.config.model import BucketConfig, ClusterConfig
+from crdtkv.errors import NoNodeReachable
+from crdtkv.operations.buckets import live_buckets
+from crdtkv.operations.survey import FOLLOWED_WITHIN_S, LOOK_EVERY_S, in_each
+from crdtkv.ring.catalog import GRACE, PAUSED
+from crdtkv.ring.restores import Restores
+
+if TYPE_CHECKING:
+    from crdtkv.backup.backup_files import Backup
+
+
+async def restore_buckets(
+    cluster: ClusterConfig,
+    backup: "Backup",
+    selected: list[str],
+    may_relocate: bool,
+    refuses: bool,
+    clients: dict[str, Client],
+) -> BucketsSince:
+    """Give the cluster the selected buckets (all) of a backup; change nothing if one of them is refused.
+
+    If it `refuses`, those that are rebuilt from nothing refuse applications from now on.
+    """
+    check_version(clients, max(node.cluster_version for node in backup.nodes))
+    saved = {name: bucket for name, bucket in backup.buckets.items() if name in selected or not selected}
+    live = await live_buckets(next(iter(clients.values())), cluster)
+    nodes = [node for _, _, node in answering(await statuses_of(clients))]
+    is_same = backup.is_of(nodes)
+    before = {one.name: one.generation for one in backup.catalog} if is_same else {}
+    generations = [one for node in nodes for one in node.get("bucket_generations", {}).items()]
+    dropped = {name for name, drops in generations if drops > before.get(name, 0) or name not in live}
+    has_catalog = all(client._scope.executor.view.features.catalog for client in clients.values())
+    if not has_catalog:  # the keys of the others fail
+        saved = {name: bucket for name, bucket in saved.items() if name in live}
+    # A change waits for every data center, so without one it would leave a bucket paused.
+    may_alter = has_catalog and has_new_disks(backup, clients) and len(clients) == len(cluster.datacenters)
+    plan = plan_buckets(saved, live, cluster, dropped - {*selected}, may_alter, may_relocate)
+    for note in plan.notes:
+        complain(note)
+    if refuses:
+        created = plan.create.keys() - backup.omitted_buckets
+        rebuilt = set() if is_same else saved.keys() - dropped - {*backup.omitted_buckets}
+        await _refuse_applications(created, rebuilt, clients)
+    await _carry_out(plan, clients)
+    for name, options in (plan.create | plan.alter).items():
+        complain(f"restored bucket {name}: {saved[name]._replace(options=BucketConfig(**options))}")
+    emptied = dropped.intersection(live).difference(selected)
+    return BucketsSince(frozenset(dropped if is_same else saved), frozenset(emptied))
+
+
+async def serve_again(
+    backup: "Backup",
+    selected: list[str],
+    is_partial: bool,
+    since: BucketsSince,
+    failed: set[str],
+    clients: dict[str, Client],
+) -> None:
+    """End the restore of the buckets that have all their keys; after a whole backup, no other one waits any more."""
+    unfinished = failed.union(backup.omitted_buckets, since.emptied)
+    finished = {*(selected or backup.buckets)} - unfinished
+
+    def change(known: Restores) -> Restores:
+        waiting = [*filter(known.refuses, unfinished)]
+        ended = [name for name in finished if known.refuses(name) or name in since.anew]
+        return known if is_partial else known.changed(waiting, ended, ends_wait=not selected)
+
+    states = await change_restores(clients, change)
+    names = sorted({name for one in states for name in one.begun})
+    names += ["buckets that were not restored"] if any(one.awaits_all for one in states) else []
+    if names:
+        complain(f"still refusing applications: {', '.join(names)}; restore them, or run `crdtkv backup abandon`")
+
+
+def has_new_disks(backup: "Backup", clients: dict[str, Client]) -> bool:
+    """Return whether no node still has the disk that it had at the time of a backup."""
+    return backup.disks.isdisjoint(node.incarnation for client in clients.values() for node in client.topology.nodes)
+
+
+async def statuses_of(clients: dict[str, Client]) -> Statuses:
+    """Return the status of all nodes in the data centers of these clients."""
+    return await in_each(clients, lambda name: clients[name].status())
+
+
+async def _refuse_applications(created: set[str], rebuilt: set[str], clients: dict[str, Client]) -> None:
+    """Begin the restore of some buckets. A `rebuilt` one that has had a restore is in use, and keeps serving."""
+    states = await change_restores(clients, lambda known: known.changed(created | rebuilt.difference(known.ended)))
+    if names := sorted({name for one in states for name in one.begun}):
+        complain(
+            f"refusing applications until their keys are back: {', '.join(names)}; if this is interrupted, run it "
+            "again, or run `crdtkv backup abandon`"
+        )
+
+
+async def _carry_out(plan: BucketPlan, clients: dict[str, Client]) -> None:
+    client = next(iter(clients.values()))
+    for name, options in plan.create.items():
+        await client.create_bucket(name, **options)
+        await _followed(clients, name, options, has_moved=False)
+    for name, options in plan.alter.items():
+        steps = [options]
+        if (await client.describe_bucket(name)).conditional_datacenter != options["conditional_datacenter"]:
+            complain(f"pausing the conditional writes of bucket {name}: if this is interrupted, run it again")
+            steps.insert(0, options | {"conditional_datacenter": PAUSED})
+        for step in steps:
+            complete: dict[str, Any] = {GRACE: None, **step}
+            await client.alter_bucket(name, **complete)
+            await _followed(clients, name, step, has_moved=True)
+
+
+async def _followed(clients: dict[str, Client], name: str, options: dict[str, Any], has_moved: bool) -> None:
+    """Wait until every data center has a bucket with these options, and until its move is complete.
+
+    Raises:
+        NoNodeReachable: that takes too long.
+    """
+    until_s = time.monotonic() + FOLLOWED_WITHIN_S
+    for client in clients.values():
+        while not any(
+            one.name == name and one.options == options and not (has_moved and one.pending)
+            for one in await client.describe_buckets()
+        ):
+            if time.monotonic() >= until_s:
+                raise NoNodeReachable(f"bucket {name!r} is not ready: see `crdtkv bucket show {name}`, then retry")
+            await asyncio.sleep(LOOK_EVERY_S)
