@@ -12,8 +12,10 @@ from crdtkv.sim.plan.incidents import (
     DATACENTER_ADDED,
     DATACENTER_LOST,
     DATACENTER_REMOVED,
+    FOR_GOOD,
     NODE_LOST,
     NODE_REMOVED,
+    REPLACED,
     UPGRADED,
     Incident,
 )
@@ -83,17 +85,19 @@ def test_a_lost_data_center_recovers_what_an_added_one_has_received(lost_s, fina
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("kind", "target", "counter"),
+    ("incident", "counter"),
     [
-        (UPGRADED, "eu", "clusters_upgraded"),
-        (DATACENTER_REMOVED, "eu", "datacenters_removed"),
-        (NODE_REMOVED, "eu-1", "nodes_removed"),
-        (NODE_LOST, "eu-1", "lost_nodes_removed"),
+        ((UPGRADED, "eu"), "clusters_upgraded"),
+        ((DATACENTER_REMOVED, "eu"), "datacenters_removed"),
+        ((DATACENTER_LOST, "us", FOR_GOOD), "datacenters_removed"),
+        ((NODE_REMOVED, "eu-1"), "nodes_removed"),
+        ((NODE_LOST, "eu-1"), "lost_nodes_removed"),
+        ((NODE_LOST, "eu-1", REPLACED), "nodes_replaced"),
     ],
 )
-def test_the_operator_completes_a_procedure_beside_writes(kind, target, counter):
+def test_the_operator_completes_a_procedure_beside_writes(incident, counter):
     adds = [grow(0.3 * number, 3 * number) for number in range(12)]
-    verdict = run_plan(mixed((), *adds, incidents=[Incident(0.5, kind, target)], datacenters=2, replication_factor=2))
+    verdict = run_plan(mixed((), *adds, incidents=[Incident(0.5, *incident)], datacenters=2, replication_factor=2))
     assert (verdict.failure, verdict.coverage.counts[counter]) == (None, 1)
 
 

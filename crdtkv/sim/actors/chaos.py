@@ -11,7 +11,7 @@ from functools import partial
 from crdtkv.ids import identity_of
 from crdtkv.node.kernel.events import AMPLE, SCARCE, DiskSpace
 from crdtkv.sim.actors.operator import Operator
-from crdtkv.sim.plan.incidents import WITH_IDENTITIES, Incident
+from crdtkv.sim.plan.incidents import ABORTED, FOR_GOOD, REPLACED, WITH_IDENTITIES, Incident
 from crdtkv.sim.world.host import SimNode
 from crdtkv.sim.world.sim_world import SimWorld
 from crdtkv.sim.world.stream import Stream
@@ -202,6 +202,9 @@ class Chaos:
         self._bucket_wipe(incident)
         self._operator.rebuild(incident.target)
         self._world.note_loss(incident.target)
+        if incident.other == FOR_GOOD:
+            self._world.retire_datacenter(incident.target)
+            self._procedures.begin(self._procedures.remove_at_once(incident.target))
 
     def _stop_to_restore(self, node: SimNode, incident: Incident) -> None:
         """End a process before a backup is restored; the machine boots, too, or runs on."""
@@ -348,13 +351,16 @@ class Chaos:
         self._procedures.begin(self._procedures.add_newcomer())
 
     def _datacenter_removed(self, incident: Incident) -> None:
-        self._procedures.begin(self._procedures.remove_datacenter(incident.target))
+        self._procedures.begin(self._procedures.remove_datacenter(incident.target, incident.other == ABORTED))
 
     def _node_removed(self, incident: Incident) -> None:
         self._procedures.begin(self._procedures.remove_node(incident.target, is_lost=False))
 
     def _node_lost(self, incident: Incident) -> None:
-        self._procedures.begin(self._procedures.remove_node(incident.target, is_lost=True))
+        if incident.other == REPLACED:
+            self._procedures.begin(self._procedures.replace_node(incident.target))
+        else:
+            self._procedures.begin(self._procedures.remove_node(incident.target, is_lost=True))
 
     def _upgraded(self, incident: Incident) -> None:
         self._procedures.begin(self._procedures.upgrade())

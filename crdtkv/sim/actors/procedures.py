@@ -6,7 +6,7 @@ returns on empty disks, so a run ends with the cluster of its plan, which must s
 """
 
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator
 from random import Random
 
 from crdtkv.admin.departure import left_to_send, obstacles
@@ -67,8 +67,8 @@ class Procedures:
             yield LOOKS_EVERY_S
         world.admit()
 
-    def remove_datacenter(self, name: str) -> Procedure:
-        """Remove a data center, unless a bucket needs it (`crdtkv datacenter remove`); add it again after healing."""
+    def remove_datacenter(self, name: str, is_aborted: bool) -> Procedure:
+        """Remove a data center, unless a bucket needs it (`crdtkv datacenter remove`)."""
         world, others = self._world, self._world.config.peers_of(name)
         while not all(_shows(node, lambda core: not core.health.is_being_filled) for node in world.nodes.values()):
             yield LOOKS_EVERY_S
@@ -76,13 +76,18 @@ class Procedures:
             return
         yield self._pause()
         yield from self._tell(name, DatacenterRequest(0, "leave", name), lambda core: core.topology.is_leaving)
-        while left_to_send(world.config, self._statuses(), name, others):
+        while not is_aborted and left_to_send(world.config, self._statuses(), name, others):
             yield LOOKS_EVERY_S
-        if self._is_needed(name):
+        if is_aborted or self._is_needed(name):
             yield from self._tell(name, DatacenterRequest(0, "stay", name), lambda core: not core.topology.is_leaving)
             return
+        yield from self.remove_at_once(name)
+
+    def remove_at_once(self, name: str) -> Procedure:
+        """Take the last step of a removal, which is the only one with `--lost`; add it again after healing."""
+        world = self._world
         world.departing.update(node.place.node for node in self._nodes(name))
-        for other in others:
+        for other in world.config.peers_of(name):
             yield from self._tell(other, DatacenterRequest(0, "remove", name), lambda core: name not in core.peers)
         world.retire_datacenter(name)
         world.count("datacenters_removed")
@@ -96,28 +101,51 @@ class Procedures:
 
     def remove_node(self, name: str, is_lost: bool) -> Procedure:
         """Remove a node (`crdtkv leave`), and let it join again on an empty disk (`crdtkv join`)."""
-        world, node, tries = self._world, self._world.nodes[name], TRIES
-        world.departing.add(name)
+        node = self._world.nodes[name]
         if is_lost:
+            self._world.retire(node)
+        if (yield from self._remove(node, RingRequest(0, "lost" if is_lost else "leave", name))):
+            self._world.count("lost_nodes_removed" if is_lost else "nodes_removed")
+        yield from self._join(node)
+
+    def replace_node(self, name: str) -> Procedure:
+        """Free a spare node, lose another, and put the spare in its place (`crdtkv replace`); then both are back."""
+        world, node = self._world, self._world.nodes[name]
+        spare = self._random.choice(world.neighbors(node))
+        if (yield from self._remove(spare, RingRequest(0, "leave", spare.place.node))):
             world.retire(node)
+            world.reinstall(spare)  # it waits until it is in the ring
+            request = self._joining(spare)._replace(change="replace", name=name, by=spare.place.node)
+            world.count("nodes_replaced", (yield from self._remove(node, request)))
+            yield from self._join(node)
+        yield from self._join(spare)
+
+    def _remove(self, node: SimNode, request: RingRequest) -> Generator[float, None, bool]:
+        """Repeat a request until a node is out of the ring; return False if it keeps being refused."""
+        world, tries = self._world, TRIES
+        world.departing.add(node.place.node)
         while any(listed := self._listings(node)) or not listed:
             if listed and not any(one is None or one.leaves or one.is_lost for one in listed):
                 if not tries:
-                    break
+                    return False
                 tries -= 1
-                self._ask(world.neighbors(node), RingRequest(0, "lost" if is_lost else "leave", name))
-            yield LOOKS_EVERY_S
-        else:
-            world.retire(node)
-            world.count("lost_nodes_removed" if is_lost else "nodes_removed")
-            yield self._pause()
-            [placed] = [one for one in world.config.nodes if one.name == name]
-            request = RingRequest(0, "join", name, host=placed.host, port=placed.port, zone=placed.zone)
-            while not all(listed := self._listings(node)) or not listed:
                 self._ask(world.neighbors(node), request)
-                yield LOOKS_EVERY_S
-            yield self._pause()
-        world.reinstall(node)
+            yield LOOKS_EVERY_S
+        world.retire(node)
+        yield self._pause()
+        return True
+
+    def _join(self, node: SimNode) -> Procedure:
+        """Let a node join, unless it is in the ring, and start it."""
+        while not all(listed := self._listings(node)) or not listed:
+            self._ask(self._world.neighbors(node), self._joining(node))
+            yield LOOKS_EVERY_S
+        yield self._pause()
+        self._world.reinstall(node)
+
+    def _joining(self, node: SimNode) -> RingRequest:
+        [placed] = [one for one in self._world.config.nodes if one.name == node.place.node]
+        return RingRequest(0, "join", placed.name, host=placed.host, port=placed.port, zone=placed.zone)
 
     def _add(self, name: str) -> Procedure:
         """Add a data center (`crdtkv datacenter add`)."""
@@ -155,10 +183,12 @@ class Procedures:
         yield self._pause()
 
     def _listings(self, node: SimNode) -> list[RingNode | None]:
-        """Return what the documents of all its neighbors say of a node; nothing while one is down or paused."""
-        others = self._world.neighbors(node)
-        found = [one.core.topology.node(node.place.node) for one in others if one.core and not one.is_paused]
-        return found if len(found) == len(others) else []
+        """Return what the others in its ring say of a node; nothing while one of them is down or paused."""
+        others = [one for one in self._world.neighbors(node) if one.core and not one.is_paused]
+        documents = [one.core.topology for one in others if one.core]
+        members = {member.name for document in documents for member in document.nodes}
+        are_all = members <= {one.place.node for one in (node, *others)}
+        return [document.node(node.place.node) for document in documents] if are_all else []
 
     def _is_needed(self, datacenter: str) -> bool:
         return any(obstacles(self._world.config, self._statuses(), [datacenter]))

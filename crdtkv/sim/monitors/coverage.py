@@ -115,6 +115,7 @@ REQUIRED: Mapping[str, str] = {
     "datacenters_removed": "a data center sent the others all that it had, and was removed",
     "nodes_removed": "a node handed over its entries, and left the ring",
     "lost_nodes_removed": "a node was lost with its disk, and was removed from the ring",
+    "nodes_replaced": "a new node took the place of a lost one",
     "clusters_upgraded": "the cluster version was raised in one data center after the other",
     "refused_before_added": "a data center that was not added yet refused a write",
     "entries_paced": "a node waited before it sent a large entry to other data centers again",

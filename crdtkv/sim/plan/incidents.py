@@ -55,6 +55,8 @@ KINDS: dict[str, tuple[str, float]] = {
 DATACENTER_ADDED, AGAIN = "datacenter_added", "again"
 #: An operator removes a data center, a node, or a node that is lost with its disk; each returns on empty disks.
 DATACENTER_REMOVED, NODE_REMOVED, NODE_LOST = "datacenter_removed", "node_removed", "node_lost"
+#: As the `other` of the removal of a data center, of the loss of a node, and of the loss of a data center.
+ABORTED, REPLACED, FOR_GOOD = "aborted", "replaced", "for good"
 #: An operator raises the cluster version. Such a run begins at the previous one.
 UPGRADED = "upgraded"
 #: An operator gives a node another weight, so that data moves, or takes that back.

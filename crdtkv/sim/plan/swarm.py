@@ -7,14 +7,17 @@ from random import Random
 
 from crdtkv.sim.plan import bucket_changes, settings, storylines
 from crdtkv.sim.plan.incidents import (
+    ABORTED,
     CLOCK_WRONG,
     DATA_LOSSES,
     DATACENTER_LOST,
     DATACENTER_REMOVED,
     DISK_LOW,
+    FOR_GOOD,
     KINDS,
     NODE_LOST,
     NODE_REMOVED,
+    REPLACED,
     STREAM_AGED,
     UPGRADED,
     WITH_IDENTITIES,
@@ -118,7 +121,7 @@ def _with_procedures(
     datacenters: tuple[str, ...],
     seconds: float,
 ) -> list[Incident]:
-    """Add an upgrade and removals. Nothing is removed beside the loss of a data center, and no old disk returns."""
+    """Add an upgrade and removals. Nothing else is removed beside a lost data center, and no old disk returns."""
     targets = {UPGRADED: datacenters[0]} if "upgrade" in on else {}
     if "datacenter removed" in on and "datacenter loss" not in on:
         targets[DATACENTER_REMOVED] = random.choice(datacenters)
@@ -127,7 +130,12 @@ def _with_procedures(
         is_lost = "disk loss" in on or random.random() < 0.3
         targets[NODE_LOST if is_lost else NODE_REMOVED] = f"{datacenters[0]}-{random.randint(1, shape.nodes)}"
         drawn = [one for one in drawn if one.kind not in DATA_LOSSES]
-    return drawn + [Incident(round(random.uniform(0, seconds / 2), 4), *named) for named in targets.items()]
+    drawn = drawn + [Incident(round(random.uniform(0, seconds / 2), 4), *named) for named in targets.items()]
+    variants = {DATACENTER_REMOVED: (ABORTED, 0.15), NODE_LOST: (REPLACED, 0.5)}
+    if {"datacenter added", "upgrade", "disk loss"}.isdisjoint(on):
+        variants[DATACENTER_LOST] = FOR_GOOD, 0.4
+    chosen = {kind: variant for kind, (variant, odds) in variants.items() if copy(random).random() < odds}
+    return [replace(one, other=chosen.get(one.kind, one.other)) for one in drawn]
 
 
 def _shortages(
