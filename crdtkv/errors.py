@@ -81,6 +81,8 @@ class Unavailable(_LevelError):
                 f"{self.required} data centers are required, but {', '.join(self.missing)} cannot be reached: check "
                 "them and the local NATS server, or use a level that needs fewer data centers"
             )
+        if type(self.alive) is type(self.required) is int and self.alive >= self.required:  # they come from the wire
+            return "the ring is changing, and too few of the key's old or new replicas are available: retry"
         return (
             f"{self.required} replicas are required, {self.alive} available: use a lower consistency level, or wait "
             "for nodes to recover"

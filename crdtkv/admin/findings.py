@@ -215,6 +215,9 @@ def _not_serving(statuses: Statuses) -> Iterator[str]:
         )
     for name in sorted({name for _, _, node in answering(statuses) for name in node.get("restoring_buckets", ())}):
         yield f"bucket {name!r} refuses applications: {RESTORING.reason}"
+    for _, name, node in answering(statuses):
+        for bucket in node.get("unfilled_buckets", ()):
+            yield f"{name} refuses bucket {bucket!r} until another data center has filled it: see `crdtkv lag`"
 
 
 def _taken_over(statuses: Statuses) -> list[str]:

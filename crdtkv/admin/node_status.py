@@ -197,6 +197,7 @@ class NodeStatus(_Checked):
     taken_over: Texts = []
     config_differs: Texts = []
     datacenter_standing: Text = ""
+    unfilled_buckets: Texts = []
     restoring_buckets: Texts = []
     is_being_filled: bool = False
     is_removed: bool = False

@@ -118,6 +118,7 @@ def test_the_text_of_an_error_is_its_message_as_it_is() -> None:
 
 def test_quorum_errors_name_their_figures_and_the_next_step() -> None:
     assert str(errors.Unavailable(2, 1)).startswith("2 replicas are required, 1 available: use a lower")
+    assert str(errors.Unavailable(2, 2)).startswith("the ring is changing")
     assert str(errors.ReadTimeout(1, 2)).startswith("1 of 2 required replicas answered in time: retry")
     assert str(errors.WriteTimeout(1, 2)).endswith("read the key before retrying")
     assert "split it across several keys" in str(errors.ValueTooLarge(9, 8))

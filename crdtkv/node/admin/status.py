@@ -91,6 +91,7 @@ def status_of(parts: Parts, config: ClusterConfig, requests_waiting: int, starte
         "is_leaving": cluster.ring.topology.is_leaving,
         "is_removed": parts.datacenter_life.is_name_removed,
         "is_being_filled": cluster.is_being_filled,
+        "unfilled_buckets": sorted([name.decode() for name in cluster.shards.unfilled]),
         "has_entries": parts.datacenter_changes.has_entries,
         "uptime_s": round(now_s - started_s, 3),
         "wall_ms": step.wall_ms,

@@ -64,6 +64,7 @@ def test_a_node_that_is_linked_to_others_and_silent_hangs() -> None:
         ({"unconfirmed_by": ["eu-2"]}, "eu-1 refuses bounded-counter writes", False),
         ({"commit_ms": 40}, "", False),
         ({"is_being_filled": True}, "eu refuses reads until", True),
+        ({"unfilled_buckets": ["cache"]}, "eu-1 refuses bucket 'cache'", True),
         ({"is_removed": True}, "eu was removed from the cluster and refuses clients", True),
         ({"standing": "learner"}, "eu-1 is learner", False),
         ({"taken_over": ["eu-9"]}, "eu-9 has been down for a long time", False),

@@ -249,6 +249,7 @@ def test_the_successor_of_a_lost_only_replica_is_filled_before_it_serves():
     for _ in range(2):
         assert {world.get("k", at=name) for name in others} == {"unavailable"}
         assert world.standings(others) == {"serving"}, "the other buckets have lost nothing"
+        assert [BUCKET] in [world.cores[name].status()["unfilled_buckets"] for name in others]
         world.restart(others)
         world.settle(3)
     world.is_cut = False
