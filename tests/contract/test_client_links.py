@@ -7,7 +7,7 @@ from crdtkv.links.link import Link
 from crdtkv.server.client_links import HALF_OPEN_MAX, ClientLinks
 from crdtkv.wire.messages import Hello
 
-from .test_link import NODE, Owner
+from .link_ends import NODE, Owner
 
 
 def connections(count: int) -> list[Link]:

@@ -10,7 +10,7 @@ from crdtkv.links import link as link_module
 from crdtkv.links.link import Link
 from crdtkv.wire.messages import ReadsVersion
 from crdtkv.wire.node_messages import ReplicaEntry
-from tests.contract.test_link import CLIENT, NODE, Owner, frames_for
+from tests.contract.link_ends import CLIENT, NODE, Owner, frames_for
 
 pytestmark = pytest.mark.interpreted
 

@@ -8,13 +8,13 @@ import pytest
 from crdtkv.links.link import Link
 from crdtkv.server import intake as intake_module
 from crdtkv.server.intake import LARGE_FRAME_BYTES, READ_BYTES, Intake
-from tests.contract.test_link import PATIENCE_S, Listener, Raw, listener  # noqa: F401
+from tests.contract.link_ends import PATIENCE_S, Listener, Raw
 
 LIMIT = 3 * READ_BYTES
 
 
 @pytest.fixture
-async def links(listener: Listener, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[list[Link]]:  # noqa: F811
+async def links(listener: Listener, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[list[Link]]:
     """Four clients whose last frames were large."""
     monkeypatch.setattr(intake_module, "PAUSE_MAX_S", 3600)
     raws = [Raw(*await asyncio.open_connection("127.0.0.1", listener.port)) for _ in range(4)]

@@ -1,172 +1,35 @@
-"""`Link` and `Dialer` over real TCP on loopback: handshake, framing, liveness, bounds, reconnection."""
+"""`Link` over real TCP on loopback: handshake, framing, liveness, bounds."""
 
 import asyncio
 import contextlib
-import socket
 import time
-from collections.abc import AsyncIterator, Callable
-from dataclasses import dataclass, field
-from functools import partial
+from collections.abc import AsyncIterator
 
 import pytest
 
 from crdtkv.encoding import cbor
-from crdtkv.errors import Overloaded, ProtocolError
 from crdtkv.links import link as link_module
-from crdtkv.links.dialer import Dialer, connect
+from crdtkv.links.dialer import connect
 from crdtkv.links.link import Link
 from crdtkv.links.room import Room
-from crdtkv.local.ports import free_ports
 from crdtkv.version import VERSION
 from crdtkv.wire.client_messages import EntriesReply, ErrorReply, MutateReply
 from crdtkv.wire.codec import MAX_ITEMS, MAX_MESSAGE_BYTES, Frame, decode_frame, encode_frame
 from crdtkv.wire.frames import HEARTBEAT, MAX_FRAME_BYTES, TARGET_FRAME_BYTES, framed
 from crdtkv.wire.messages import BUS_VERSION, LINK_VERSION, WIRE_VERSION, Beat, Hello, Message, ReadsVersion
 from crdtkv.wire.node_messages import ReplicaEntry, WriteReplica
-from crdtkv.wire.outgoing import Outgoing, packed
-
-NODE = Hello("shop", "eu", "node", "eu-1")
-CLIENT = Hello("shop", "eu", "client", "python-1")
-EPOCH = 7
-#: What each side sends first.
-GREETING: list[Message] = [NODE, ReadsVersion(WIRE_VERSION)]
-PATIENCE_S = 20.0
-
-
-def frames_for(epoch: int, messages: list[Message]) -> bytes:
-    return b"".join(packed(epoch, messages).frames)
-
-
-def timeless(message: Message) -> Message:
-    """Return a message without the clock of its sender."""
-    return message._replace(clock_ms=0) if isinstance(message, Hello) else message
-
-
-def frame_in(payload: bytes) -> Frame:
-    frame = decode_frame(payload)
-    return frame._replace(messages=[timeless(message) for message in frame.messages])
-
-
-class Owner:
-    """A `LinkUser` that records its calls."""
-
-    def __init__(self, refuses: bool = False) -> None:
-        self.refuses = refuses
-        self.is_full = False
-        self.links: list[Link] = []
-        self.greetings: list[Hello] = []
-        self.frames: list[Frame] = []
-        self.reasons: list[str] = []
-        self.outgoing: list[Outgoing] = []
-        self.close_at_first_frame = False
-        self.beats = 0
-        self._changed = asyncio.Event()
-
-    def greeted(self, link: Link, hello: Hello) -> None:
-        if self.refuses:
-            raise ProtocolError("not you")
-        if self.is_full:
-            raise Overloaded("no place")
-        self.links.append(link)
-        self.greetings.append(hello._replace(clock_ms=0))
-        self._changed.set()
-
-    def frame(self, link: Link, frame: Frame) -> None:
-        self.frames.append(frame)
-        if self.close_at_first_frame:
-            link.close("enough")
-        self._changed.set()
-
-    def unsent(self, link: Link, outgoing: Outgoing) -> None:
-        self.outgoing.append(outgoing)
-        self._changed.set()
-
-    def beat(self, link: Link) -> None:
-        self.beats += 1
-        self._changed.set()
-
-    def lost(self, link: Link, reason: str) -> None:
-        self.reasons.append(reason)
-        self._changed.set()
-
-    @property
-    def messages(self) -> list[Message]:
-        return [message for frame in self.frames for message in frame.messages]
-
-    async def until(self, is_so: Callable[["Owner"], bool]) -> None:
-        """Wait until something was told that makes it so."""
-        async with asyncio.timeout(PATIENCE_S):
-            while not is_so(self):
-                self._changed.clear()
-                await self._changed.wait()
-
-
-@dataclass
-class Listener:
-    """A port whose connections become links of one owner."""
-
-    port: int
-    owner: Owner
-    hello: Hello = NODE
-    made: list[Link] = field(default_factory=list)
-    room: Room = field(default_factory=Room)
-    server: asyncio.Server | None = None
-
-    async def open(self) -> None:
-        self.server = await asyncio.get_running_loop().create_server(self._accept, "127.0.0.1", self.port)
-
-    async def close(self) -> None:
-        for link in self.made:
-            link.close("the listener closes")
-        if self.server is not None:
-            self.server.close()
-            await self.server.wait_closed()
-            self.server = None
-
-    def _accept(self) -> Link:
-        self.made.append(Link(self.owner, self.hello, lambda: EPOCH, self.room))
-        return self.made[-1]
-
-
-class Raw:
-    """The other side of a link, byte by byte."""
-
-    def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        self.reader = reader
-        self.writer = writer
-
-    def write(self, data: bytes) -> None:
-        self.writer.write(data)
-
-    def greet(self, hello: Hello = CLIENT) -> None:
-        self.write(frames_for(0, [hello]))
-
-    async def payload(self) -> bytes:
-        """Return the next frame's payload, empty for a heartbeat."""
-        async with asyncio.timeout(PATIENCE_S):
-            length = int.from_bytes(await self.reader.readexactly(4), "big")
-            return await self.reader.readexactly(length)
-
-    async def ended(self) -> bool:
-        """Wait until the other side has closed."""
-        async with asyncio.timeout(PATIENCE_S):
-            try:
-                while await self.reader.read(65536):
-                    pass
-            except ConnectionError:
-                pass
-            return True
-
-    def close(self) -> None:
-        self.writer.close()
-
-
-@pytest.fixture
-async def listener() -> AsyncIterator[Listener]:
-    listener = Listener(free_ports(1)[0], Owner())
-    await listener.open()
-    yield listener
-    await listener.close()
+from tests.contract.link_ends import (
+    CLIENT,
+    EPOCH,
+    GREETING,
+    NODE,
+    Listener,
+    Owner,
+    Raw,
+    frame_in,
+    frames_for,
+    timeless,
+)
 
 
 @pytest.fixture
@@ -715,127 +578,3 @@ async def test_a_client_that_does_not_read_its_answers_is_not_read_from_until_it
     await listener.owner.until(lambda owner: bool(owner.messages))
     assert listener.owner.messages == [ReplicaEntry(2, None)]
     assert link.is_open
-
-
-# Dialing.
-
-
-class Kept:
-    """An owner whose links a dialer keeps."""
-
-    def __init__(self, port: int) -> None:
-        self.owner = Owner()
-        self.dialer = Dialer(lambda: Link(self, CLIENT, lambda: 0), "127.0.0.1", port)
-
-    def greeted(self, link: Link, hello: Hello) -> None:
-        self.owner.greeted(link, hello)
-
-    def frame(self, link: Link, frame: Frame) -> None:
-        self.owner.frame(link, frame)
-
-    def unsent(self, link: Link, outgoing: Outgoing) -> None:
-        self.owner.unsent(link, outgoing)
-
-    def beat(self, link: Link) -> None:
-        self.owner.beat(link)
-
-    def lost(self, link: Link, reason: str) -> None:
-        self.owner.lost(link, reason)
-        self.dialer.lost()
-
-    async def stop(self) -> None:
-        await self.dialer.stop()
-        for link in self.owner.links:
-            link.close("stopped")
-
-
-async def test_connecting_where_nobody_listens_is_an_os_error() -> None:
-    with pytest.raises(OSError, match=r".+"):
-        await connect(lambda: Link(Owner(), CLIENT, lambda: 0), "127.0.0.1", free_ports(1)[0])
-
-
-async def test_a_dialer_keeps_trying_until_somebody_listens() -> None:
-    listener = Listener(free_ports(1)[0], Owner())
-    kept = Kept(listener.port)
-    kept.dialer.start()
-    await asyncio.sleep(0.2)
-    assert kept.owner.greetings == []
-    await listener.open()
-    await kept.owner.until(lambda owner: owner.greetings == [NODE])
-    await kept.stop()
-    await listener.close()
-
-
-def greeted(count: int, owner: Owner) -> bool:
-    return len(owner.greetings) == count
-
-
-def lost(count: int, owner: Owner) -> bool:
-    return len(owner.reasons) == count
-
-
-async def test_a_dialer_connects_again_when_the_link_breaks() -> None:
-    listener = Listener(free_ports(1)[0], Owner())
-    await listener.open()
-    kept = Kept(listener.port)
-    kept.dialer.start()
-    for count in range(1, 4):
-        await kept.owner.until(partial(greeted, count))
-        await listener.owner.until(partial(greeted, count))
-        listener.owner.links[-1].close("kicked")
-        await kept.owner.until(partial(lost, count))
-    await kept.owner.until(lambda owner: len(owner.greetings) == 4)
-    await kept.stop()
-    await listener.close()
-
-
-async def test_a_dialer_connects_again_when_the_listener_was_restarted() -> None:
-    listener = Listener(free_ports(1)[0], Owner())
-    await listener.open()
-    kept = Kept(listener.port)
-    kept.dialer.start()
-    await kept.owner.until(lambda owner: len(owner.greetings) == 1)
-    await listener.close()
-    await kept.owner.until(lambda owner: len(owner.reasons) == 1)
-    await listener.open()
-    await kept.owner.until(lambda owner: len(owner.greetings) == 2)
-    assert kept.owner.links[-1].is_open
-    await kept.stop()
-    await listener.close()
-
-
-async def test_a_dialer_keeps_one_link_at_a_time(listener: Listener) -> None:
-    kept = Kept(listener.port)
-    kept.dialer.start()
-    await kept.owner.until(lambda owner: len(owner.greetings) == 1)
-    await asyncio.sleep(0.3)  # several times its first pause between attempts
-    assert len(listener.made) == 1
-    await kept.stop()
-
-
-async def test_a_stopped_dialer_leaves_the_port_alone(listener: Listener) -> None:
-    kept = Kept(listener.port)
-    kept.dialer.start()
-    await kept.owner.until(lambda owner: len(owner.greetings) == 1)
-    await kept.stop()
-    await kept.owner.until(lambda owner: len(owner.reasons) == 1)
-    await asyncio.sleep(0.3)
-    assert len(listener.made) == 1
-
-
-@pytest.mark.parametrize("loop", ["asyncio", "uvloop"])
-def test_a_link_whose_connect_is_canceled_as_it_opens_is_lost_once(loop):
-    """A paused node's connect timed out at that moment, and its next write to the link stopped the node."""
-
-    async def main():
-        owner = Owner()
-        link = Link(owner, NODE, lambda: EPOCH, opened=lambda _: connecting.cancel())
-        with socket.create_server(("127.0.0.1", 0)) as server:
-            connecting = asyncio.create_task(connect(lambda: link, *server.getsockname()))
-            await asyncio.wait([connecting])
-            link.send([Beat(1)])
-            await owner.until(lambda owner: owner.reasons)
-        return link.is_open, owner.reasons
-
-    is_open, reasons = pytest.importorskip(loop).run(main())
-    assert (is_open, len(reasons)) == (False, 1)

@@ -24,7 +24,7 @@ from crdtkv.server.tls_accepting import TlsAccepting
 from crdtkv.wire.client_messages import EntriesReply
 from crdtkv.wire.messages import Hello
 
-from .test_link import Owner, Raw
+from .link_ends import Owner, Raw
 
 NODE = Principal("shop", "node", "eu-1", "eu")
 WEB = Principal("shop", "client", "web")

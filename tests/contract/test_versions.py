@@ -16,7 +16,7 @@ from crdtkv.wire.client_messages import ErrorReply, MutateReply, ScanRequest, To
 from crdtkv.wire.codec import decode_frame, encode_frame
 from crdtkv.wire.compat.versions import LEGACY_CLIENT
 from crdtkv.wire.frames import FrameSplitter, framed
-from tests.contract.test_link import CLIENT, NODE, PATIENCE_S, Owner
+from tests.contract.link_ends import CLIENT, NODE, PATIENCE_S, Owner
 
 HELLO = [1, *NODE]
 

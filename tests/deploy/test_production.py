@@ -30,7 +30,7 @@ from crdtkv.links.dialer import connect
 from crdtkv.links.link import Link
 from crdtkv.security.certificates import node_certificates
 from crdtkv.wire.messages import Hello
-from tests.contract.test_link import Owner
+from tests.contract.link_ends import Owner
 
 async def main():
     old, owner = node_certificates(pathlib.Path("old"), "eu-2a"), Owner()
