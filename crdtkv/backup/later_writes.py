@@ -30,9 +30,11 @@ _WHOLE = REPLACED_WHOLE | {"flag", "dwflag"}
 
 
 class BucketsSince(NamedTuple):
-    """The buckets that began `anew` since a backup, in another cluster or generation; the `emptied` ones stay so."""
+    """What has happened to the buckets since a backup."""
 
+    #: Those that are in another cluster or generation now.
     anew: frozenset[str] = frozenset()
+    #: Those that were dropped and created again, and whose keys the restore skips.
     emptied: frozenset[str] = frozenset()
 
 

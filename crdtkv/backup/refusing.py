@@ -39,8 +39,8 @@ async def _change(datacenter: str, client: Client, change: Callable[[Restores], 
         nodes = [node for node in (await client.status(timeout=ANSWER_S)).values() if node is not None]
         if newest := max(nodes, key=lambda node: node["epoch"], default=None):
             known = restores_from(newest["restores"])
-            if change(known) != known:
-                options, node = json.dumps(change(known).fields).encode(), newest["node"]
+            if (wanted := change(known)) != known:
+                options, node = json.dumps(wanted.fields).encode(), newest["node"]
                 request = partial(
                     BucketRequest, action="restores", name="", options=options, node=node, epoch=newest["epoch"]
                 )

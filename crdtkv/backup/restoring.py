@@ -186,8 +186,9 @@ class Restore:
         try:
             self._tally.count(await self._restore(*found))
         except _OF_ONE_KEY as error:
-            self.failed_buckets.add(parse_identity(found[0]).bucket)
-            self._tally.fail(repr(parse_identity(found[0])), error)
+            key = parse_identity(found[0])
+            self.failed_buckets.add(key.bucket)
+            self._tally.fail(repr(key), error)
 
     async def _restore(self, identity: bytes, entry: Entry) -> str:
         clients = self._holders(identity)

@@ -60,7 +60,7 @@ def restore(
         bool, typer.Option("--dry-run", help="Only name the buckets in which deleted keys could come back.")
     ] = False,
     online: Annotated[
-        bool, typer.Option("--online", help="Make no bucket refuse applications that does not already.")
+        bool, typer.Option("--online", help="Keep serving the buckets that serve applications now.")
     ] = False,
 ) -> None:
     """Restore buckets and keys into a running cluster. Run it again to resume.
@@ -119,7 +119,7 @@ def restore(
     )
     if set_aside:
         complain(
-            f"keys that were put or deleted anew stay so ({set_aside:,} set aside). To get a backed-up value, "
+            f"newer puts and deletes were kept ({set_aside:,} set aside). To get a backed-up value, "
             "run `crdtkv backup export`, or `crdtkv backup undelete --overwrite`, with its --bucket and --prefix"
         )
     elif tally.counts["superseded"]:
