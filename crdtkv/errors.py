@@ -65,13 +65,15 @@ class Unavailable(_LevelError):
         # On the wire, the reason is a bytes item in the list `missing`; clients of earlier releases skip it.
         reasons = [item for item in missing if isinstance(item, bytes) and item]
         self.reason = reasons[0].decode(errors="replace") if reasons else ""
+        #: Whether the earlier attempts of a retried write are ruled out as well; on the wire, an item `True`.
+        self.is_conclusive = any(item is True for item in missing)
         if reasons:
-            self.args = self.fields = (required, alive, [*self.missing, reasons[0]])
+            self.args = self.fields = (required, alive, [*self.missing, reasons[0], *[True] * self.is_conclusive])
 
     @classmethod
-    def because(cls, reason: str, required: int = 1, alive: int = 0) -> "Unavailable":
+    def because(cls, reason: str, required: int = 1, alive: int = 0, is_conclusive: bool = False) -> "Unavailable":
         """Return the error of replicas that are alive, but must not serve the request."""
-        return cls(required, alive, [reason.encode()])
+        return cls(required, alive, [reason.encode(), is_conclusive])
 
     def __str__(self) -> str:
         if self.reason:

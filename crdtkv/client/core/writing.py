@@ -12,7 +12,8 @@ coordinator only searches the operation, and completes it if another node has it
 
 A retry stays in the data center of the nodes that were tried, because others do not know the operation yet: if none of
 its nodes is reachable, the outcome stays unknown. Only an operation that changes nothing when it is applied twice
-(`registry.REPEATABLE`) is repeated in another data center then.
+(`registry.REPEATABLE`) is repeated in another data center then. A data center that refuses clients still searches, and
+its refusal says whether it has ruled out the earlier attempts (`Unavailable.is_conclusive`).
 
 A retry also stays in the generation of its bucket: what a drop has deleted must not return in a new bucket.
 
@@ -20,6 +21,7 @@ A write whose outcome is unknown at its deadline ends with `WriteTimeout`. A nod
 client has given up; when all such attempts are refused, the client knows that none of them was applied.
 """
 
+from functools import partial
 from typing import Any, NamedTuple
 
 from crdtkv.causality.context import CausalContext
@@ -88,7 +90,9 @@ class Write(OperationCall):
         self._tried_in: DatacenterView | None = None
         #: No node begins an attempt of unknown outcome after this.
         self._settled_at = 0.0
-        self._unknown_attempts = self._attempts = 0
+        self._attempts = 0
+        #: The numbers of the attempts of unknown outcome, each with its data center.
+        self._unknown_attempts: tuple[tuple[int, DatacenterView], ...] = ()
         #: The ring version under which the last attempt was tentative, as were all of unknown outcome; else None.
         self._ring_version: int | None = None
         self._may_be_tentative = True
@@ -157,7 +161,7 @@ class Write(OperationCall):
         )
         self._sent_at = now
         # Each retry fences the one before, so on slow disks none would end unless they get more and more time.
-        patience_s = BEGIN_WITHIN_S if ring_version is None else BEGIN_WITHIN_S * self._unknown_attempts
+        patience_s = BEGIN_WITHIN_S if ring_version is None else BEGIN_WITHIN_S * len(self._unknown_attempts)
         is_limited = ring_version is not None and self.timeout_s >= LIMITED_FROM_S
         if self._is_labeled:  # the node is silent for a round trip to another data center
             patience_s += BEGIN_WITHIN_S
@@ -203,6 +207,8 @@ class Write(OperationCall):
             if self._is_labeled:
                 self._request_labels()
             self._ask_about_context()
+        if isinstance(error, Unavailable) and error.is_conclusive:
+            self._rule_out([number for number, view in self._unknown_attempts if view is self.view])
         is_unknown = leaves_unknown(error)
         if is_unknown and self._may_begin:
             self._note_unknown(error)
@@ -241,12 +247,12 @@ class Write(OperationCall):
         self._settled_at = self._sent_at + BEGIN_WITHIN_S
         required = self.level.writes_wanted(self.view.factor_of(self.identity))
         self._timeout = error if isinstance(error, WriteTimeout) else WriteTimeout(0, required)
-        self._unknown_attempts += 1
+        self._unknown_attempts += ((self._attempts, self.view),)
         if isinstance(error, NoAnswer):
-            self._link.on_late_refusal(error.request_id, self._note_refused)
+            self._link.on_late_refusal(error.request_id, partial(self._rule_out, [self._attempts]))
 
-    def _note_refused(self) -> None:
-        """Note that an attempt of unknown outcome was not applied; after the last one, retries need no search."""
-        self._unknown_attempts -= 1
+    def _rule_out(self, numbers: list[int]) -> None:
+        """Note that some attempts were not applied; once no outcome is unknown, retries need no search."""
+        self._unknown_attempts = tuple([one for one in self._unknown_attempts if one[0] not in numbers])
         if not self._unknown_attempts:
             self._tried, self._tried_in, self._timeout, self._settled_at = (), None, None, 0.0

@@ -22,9 +22,9 @@ class Standing(NamedTuple):
     writes: bool
     reason: str
 
-    def refusal(self, required: int) -> Unavailable:
+    def refusal(self, required: int, is_conclusive: bool = False) -> Unavailable:
         """Return the error of a request that this node cannot serve; it names the reason if this row has one."""
-        return Unavailable.because(self.reason, required)
+        return Unavailable.because(self.reason, required, is_conclusive=is_conclusive)
 
 
 SERVING: Final = Standing("serving", reads=True, writes=True, reason="")

@@ -16,6 +16,7 @@ from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import KeyCheck, PlacedKey
 from crdtkv.node.kernel.requester import Requester
 from crdtkv.node.kernel.responsible import WriteQuorum
+from crdtkv.node.kernel.standing import LEAVING
 from crdtkv.node.quorum_calls.replica_selector import ReplicaSelector
 from crdtkv.node.replica.stored_entries import StoredEntries
 from crdtkv.quorum.level import ConsistencyLevel, level_named
@@ -130,7 +131,9 @@ class RequestRouter:
         """
         if self._cluster.takes_requests(shard):
             return False
-        if not self._cluster.standing.writes:
+        # Only the holders can tell what became of a write that was forwarded before the removal began.
+        is_retry = isinstance(request, MutateRequest) and request.tried is not None
+        if not self._cluster.standing.writes and not (is_retry and self._cluster.standing is LEAVING):
             raise self._cluster.standing.refusal(1)
         if not is_withdrawal(request):
             self.check_load()

@@ -192,8 +192,6 @@ class MutationFlow:
             self._check_version(SEVERAL_AT_ONCE)
         self._elsewhere.check(key, level)
         read_first = self._read_first(key, request, seen, guard is not None, quorum)
-        if read_first:
-            router.check_filled(read_first)
         router.hold_entry(requester, key)
         return Mutation(
             requester,
@@ -224,8 +222,13 @@ class MutationFlow:
         self._earlier_tries.find(search)
 
     def _read(self, mutation: Mutation) -> None:
-        """Read first, if the operation needs it."""
-        key, required = mutation.key, mutation.quorum.read_required
+        """Read first, if the operation needs it. No earlier try has been carried out."""
+        key, required, standing = mutation.key, mutation.quorum.read_required, self._cluster.standing
+        if not standing.reads and (mutation.read_first or not standing.writes):
+            # A retry that could begin here may begin in another data center instead.
+            could_begin = mutation.request.tried is not None and not mutation.is_expired(self._step.now.monotonic_s)
+            mutation.refuse(self._step, standing.refusal(mutation.read_first or mutation.quorum.required, could_begin))
+            return
         if mutation.read_first == 0:
             # The write would remove the expired contents, and this node may have missed a renewal.
             if key.type_tag in REPLACED_WHOLE or required == 1 or not self._local.write_drops_renewable(key):

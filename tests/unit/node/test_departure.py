@@ -1,8 +1,14 @@
 """A data center is removed only when the others have all that it has acknowledged."""
 
+from copy import copy
+
+import pytest
+
 from crdtkv.admin.departure import left_to_send, obstacles
 from crdtkv.encoding import cbor
+from crdtkv.errors import error_from_wire
 from crdtkv.ids import identity_of
+from crdtkv.node.attempts.operations import ID_BYTES
 from crdtkv.node.kernel.events import Received
 from crdtkv.wire.client_messages import DatacenterRequest, MutateReply, MutateRequest
 from tests.unit.node.bucket_world import BUCKET, CONFIGURED, EU, US
@@ -56,3 +62,38 @@ def test_it_forwards_nothing_while_it_leaves():
     assert world.put("k", at="us-1")
     change(world, "us-1", "leave", "us")
     assert (world.put("k", at="us-1"), world.get("k", at="us-1")) == (False, "unavailable")
+
+
+def attempt(operation, tried=None, begin_by_ms=0):
+    arguments = [cbor.encode(1)] if operation == "put" else []
+    request = MutateRequest(
+        0, identity_of(BUCKET, "register", "k"), operation, arguments, None, 0, "LOCAL_QUORUM", 4000
+    )
+    return request._replace(operation_id=b"1" * ID_BYTES, tried=tried, begin_by_ms=begin_by_ms)
+
+
+@pytest.mark.parametrize(("how", "operation"), [("leave", "put"), ("leave", "delete"), ("fill", "delete")])
+@pytest.mark.parametrize(
+    ("tried", "begin_by_ms", "is_conclusive"), [(["us-1"], 0, True), (["us-1"], 1, False), (None, 0, False)]
+)
+def test_its_refusal_of_a_retry_says_whether_that_may_begin_elsewhere(
+    how, operation, tried, begin_by_ms, is_conclusive
+):
+    world = LivesWorld(buckets=CONFIGURED)
+    world.is_cut = True
+    change(world, "us-2", how, "us")
+    answer = world.request("us-2", attempt(operation, tried, begin_by_ms))
+    assert copy(error_from_wire(answer.code, answer.fields)).is_conclusive == is_conclusive
+
+
+@pytest.mark.parametrize("operation", ["put", "delete"])
+@pytest.mark.parametrize("buckets", [CONFIGURED, {BUCKET: {"datacenters": ["eu"]}}], ids=["held", "forwarded"])
+def test_it_completes_a_write_that_was_applied_before_it_began_to_leave(operation, buckets):
+    world = LivesWorld(buckets=buckets)
+    first = world.request("us-1", attempt(operation))
+    world.settle(1)
+    change(world, "us-1", "leave", "us")
+    retry = world.request("us-2", attempt(operation, ["us-1"]))
+    world.settle(1)
+    assert isinstance(retry, MutateReply)
+    assert retry[1:] == first[1:]

@@ -1,5 +1,6 @@
 """Failover: when requests, writes and watches go to another data center, and when they come back."""
 
+from dataclasses import replace
 from random import Random
 from typing import Any
 
@@ -17,9 +18,11 @@ from crdtkv.client.core.routing import RESUMING_S
 from crdtkv.client.core.subscription import ELSEWHERE_S, RETRY_S, Subscription
 from crdtkv.client.core.writing import Mutation, Write
 from crdtkv.ids import identity_of
+from crdtkv.node.kernel.standing import LEAVING
 from crdtkv.quorum.level import ConsistencyLevel
 from crdtkv.wire.client_messages import (
     EntriesReply,
+    ErrorReply,
     GetRequest,
     MutateReply,
     MutateRequest,
@@ -387,3 +390,33 @@ def test_a_client_that_was_paused_gives_its_data_center_time_to_link_again(back_
     stage.up("eu-2")
     stage.advance(1)
     assert next(iter(stage.sent))[:2] == expected
+
+
+def retried_at_a_leaving_home(is_conclusive):
+    """Return a write whose first node is silent, and whose retry was refused; and that node with its request."""
+    stage, write = Stage(*[replace(topology(name), cluster_version=5) for name in ("eu", "us")]), put()
+    stage.begin(write)
+    first = stage.take_any(MutateRequest)
+    stage.advance(0.25)
+    for _ in range(3):
+        node, retry = stage.take_any(MutateRequest)
+        stage.answer(node, ErrorReply.of(retry.id, LEAVING.refusal(2, is_conclusive and bool(retry.tried))))
+        while not stage.sent:
+            stage.advance(0.01)
+    return stage, write, first
+
+
+@pytest.mark.parametrize(("is_conclusive", "datacenter"), [(True, "us"), (False, "eu")])
+def test_a_retry_leaves_a_data_center_only_if_that_has_ruled_out_the_earlier_attempts(is_conclusive, datacenter):
+    stage, _, _ = retried_at_a_leaving_home(is_conclusive)
+    node, sent = stage.take_any(MutateRequest)
+    assert (node[:2], sent.tried is None) == (datacenter, is_conclusive)
+
+
+def test_the_late_refusal_of_an_attempt_that_was_ruled_out_says_nothing_about_a_later_one():
+    stage, _, first = retried_at_a_leaving_home(is_conclusive=True)
+    node, _ = stage.take_any(MutateRequest)
+    stage.down(node)
+    stage.refuse(*first, Unavailable(2, 0))
+    stage.advance(0.1)
+    assert stage.take_any(MutateRequest)[1].tried == [node]
