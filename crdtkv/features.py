@@ -76,6 +76,8 @@ class Features:
         self.lives = version >= 5
         #: Buckets can refuse applications while they are restored (`ring.restores`).
         self.restores = version >= 5
+        #: Nodes number their stream messages for an archive (`node.geo_replication.archive_feed`).
+        self.archives = version >= 5
 
 
 @lru_cache(maxsize=16)

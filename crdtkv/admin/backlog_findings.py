@@ -14,6 +14,7 @@ from crdtkv.features import version_with
 Nodes = Iterable[tuple[str, str, dict[str, Any]]]
 
 WEEK_S = 7 * 86_400
+ARCHIVE_LAG_S = 300
 _NEEDS_ALL_NODES = "check that all nodes are up, connected and not overloaded"
 _NEEDS_REPLICAS = "check that the other replicas are up, and that no disk is full"
 _NEEDS_DISK = "check whether the disk is full or slow"
@@ -82,6 +83,20 @@ def filling_disks(nodes: Nodes) -> Iterator[str]:
             yield (
                 f"the disk of {name} will be full in about {_roughly(full_in_s)} at its present rate: delete data, "
                 "enlarge the disk, or add nodes"
+            )
+
+
+def lagging_archives(nodes: Nodes) -> Iterator[str]:
+    """Yield a line for each archive that cannot recover a recent time; the node that has heard of it last counts."""
+    lags_s: dict[str, float] = {}
+    for _, _, node in nodes:
+        for archive, lag_s in node.get("archive_lag_s", {}).items():
+            lags_s[archive] = min(lag_s, lags_s.get(archive, lag_s))
+    for archive, lag_s in sorted(lags_s.items()):
+        if lag_s > ARCHIVE_LAG_S:
+            yield (
+                f"archive {archive} cannot recover the last {_roughly(lag_s)}: check that `crdtkv backup follow` runs, "
+                "and read its log; to end the archive, run it with --stop"
             )
 
 

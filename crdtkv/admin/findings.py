@@ -7,7 +7,7 @@ fields.
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, NamedTuple, TypeVar
 
-from crdtkv.admin.backlog_findings import behind, filling_disks, uncollected
+from crdtkv.admin.backlog_findings import behind, filling_disks, lagging_archives, uncollected
 from crdtkv.admin.bucket_findings import disagreements
 from crdtkv.node.kernel.standing import JOINING, PROVISIONAL, RESTORING
 
@@ -324,6 +324,7 @@ OTHERS: dict[str, Examine] = {
     "all disks are confirmed as current": _unconfirmed_disks,
     "tombstones are collected": lambda statuses: uncollected(answering(statuses)),
     "background work keeps up": lambda statuses: behind(answering(statuses)),
+    "no archive lags": lambda statuses: lagging_archives(answering(statuses)),
     "no disk is about to fill": lambda statuses: filling_disks(answering(statuses)),
     "no node is away for long": _taken_over,
     "key indexes are complete": _indexing,

@@ -191,6 +191,12 @@ class NodeCollector(Collector):
         for node, latency in status["latencies"].items():
             usual.add_metric([node], latency["usual_ms"] / 1e3)
         yield usual
+        archives = GaugeMetricFamily(
+            "crdtkv_archive_lag_seconds", "Age of the latest time that an archive can recover", labels=["archive"]
+        )
+        for archive, lag_s in status.get("archive_lag_s", {}).items():
+            archives.add_metric([archive], lag_s)
+        yield archives
         yield from _of_buckets(status.get("bucket_figures", {}))
         yield from _of_backlogs(status["backlogs"])
         full_in_s = status.get("disk_full_in_s")

@@ -217,6 +217,7 @@ class NodeStatus(_Checked):
     calls_in_flight: Whole = 0
     requests_waiting: Whole = 0
     hints: dict[Text, HintsKept] = {}
+    archive_lag_s: dict[Text, Number] = {}
     outbox_rows: Whole = 0
     lag: dict[Text, Lag] = {}
     tombstones: Tombstones = Tombstones()

@@ -254,6 +254,8 @@ class HomeBus:
             subjects.HEADER_TIME: datetime.now(UTC).isoformat(timespec="milliseconds"),
             subjects.HEADER_CONTENT_TYPE: subjects.CONTENT_TYPE,
         }
+        if publish.mark:
+            headers[subjects.HEADER_ARCHIVE] = publish.mark
         try:
             await self._connection.js.publish(
                 self._names.log(self._node, publish.receiver),

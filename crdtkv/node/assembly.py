@@ -21,6 +21,7 @@ from crdtkv.node.enrollment.enrollment import Disk, Enrollment
 from crdtkv.node.enrollment.lost_shards import LostShards
 from crdtkv.node.enrollment.power_loss import PowerLoss
 from crdtkv.node.geo_replication.anti_entropy import GeoAntiEntropy
+from crdtkv.node.geo_replication.archive_feed import ArchiveFeed
 from crdtkv.node.geo_replication.lost_outboxes import LostOutboxes
 from crdtkv.node.geo_replication.replication import ENVELOPE_BYTES, GeoReplication
 from crdtkv.node.geo_rpc.applying import Applier
@@ -165,6 +166,7 @@ class Parts:
     hot_keys: HotKeys
     traffic: BucketTraffic
     geo: GeoReplication
+    archive_feed: ArchiveFeed
     geo_anti_entropy: GeoAntiEntropy
     fence: CollectionFence
     horizons: Horizons
@@ -276,8 +278,9 @@ def assemble(  # noqa: PLR0915
     applier = Applier(kernel, replica, quorum_calls)
     remote_service = RemoteService(kernel, bus, keys, applier, quorum_calls, calls_max)
     entry_bytes_max = config.limits.message_bytes - ENVELOPE_BYTES
+    feed = ArchiveFeed(kernel, replica, outbox, marks, random, config.all_buckets)
     geo = GeoReplication(
-        kernel, replica, outbox, fence, store, keys, applier, config.geo.batch_max, entry_bytes_max, Preread(gate)
+        kernel, replica, outbox, fence, store, keys, applier, config.geo.batch_max, entry_bytes_max, Preread(gate), feed
     )
     geo_anti_entropy = GeoAntiEntropy(
         kernel, replica, store, comparison, applier, anti_entropy, marks, bus, config.geo, entry_bytes_max, has_catalog
@@ -374,6 +377,7 @@ def assemble(  # noqa: PLR0915
         hot_keys=HotKeys(kernel.step, keys),
         traffic=BucketTraffic(cluster),
         geo=geo,
+        archive_feed=feed,
         geo_anti_entropy=geo_anti_entropy,
         fence=fence,
         horizons=horizons,

@@ -46,9 +46,10 @@ log = logging.getLogger("crdtkv.node")
 
 
 class Backups:
-    """The backups of one node."""
+    """The backups of one node. `correction_ms` returns what its agreed time adds to its clock."""
 
-    def __init__(self, data: Path, store: RocksStore, owner: Owner) -> None:
+    def __init__(self, data: Path, store: RocksStore, owner: Owner, correction_ms: Callable[[], int] = int) -> None:
+        self._correction_ms = correction_ms
         self._directory = data / "backups"
         self._store = store
         self._owner = owner
@@ -162,6 +163,7 @@ class Backups:
             excerpt.put(row, value)
         about = {
             "made_at_s": round(made_at_s, 3),
+            "period_ms": [round(1000 * at_s) + self._correction_ms() for at_s in (made_at_s, time.time())],
             "cluster": self._owner.cluster,
             "datacenter": self._owner.datacenter,
             "node": self._owner.node,

@@ -82,8 +82,8 @@ class ClientAccess:
         if throttled := len(passed.answers) - len(passed.forbidden):
             stats.count("requests_throttled", throttled)
         for message in passed.requests:
-            # An upload makes thousands of reads, which would crowd out other lines. Its `stage` request is logged.
-            if isinstance(message, _CHANGES) and getattr(message, "action", "") != "read":
+            # The thousands of these requests would crowd out other lines. The `stage` request of an upload is logged.
+            if isinstance(message, _CHANGES) and getattr(message, "action", "") not in ("read", "follow"):
                 self._audit(link.principal, link, type(message).__name__, b"", "allowed")
         if passed.answers:
             link.send(passed.answers)

@@ -178,7 +178,9 @@ class NodeServer:
     def _start_core(self, settings: NodeSettings, owner: identity.Owner) -> NodeWorld:
         """Build the core, and what feeds it and carries out its effects."""
         on_stop, store = self._on_stop, self._disk.store
-        self._backups = backups = Backups(self._data, store, owner)
+        self._backups = backups = Backups(
+            self._data, store, owner, lambda: self.core.parts.kernel.step.time.correction_ms
+        )
         on_stop.push_async_callback(backups.close)
         self.core = self._links.core = NodeCore(settings, store, SystemRandom(), clock(), store)
         self._erasure = Erasure(self._data, store, self._config.storage, backups, lambda work: work(self.core))
@@ -216,8 +218,14 @@ class NodeServer:
         until_s = time.monotonic() + DRAIN_S
         self._put(Stopping())
         await self._links.drain()
-        while time.monotonic() < until_s and self.core.is_forwarded_to(clock().monotonic_s):  # noqa: ASYNC110
+        while time.monotonic() < until_s and self._is_needed():  # noqa: ASYNC110
             await asyncio.sleep(0.1)
+
+    def _is_needed(self) -> bool:
+        """Return whether requests may still be forwarded here, or an archive lacks writes of this node."""
+        parts, now_s = self.core.parts, clock().monotonic_s
+        is_publishing = parts.outbox.is_archived and parts.geo.bus_is_up and parts.outbox.unarchived_for_s(now_s) != 0
+        return is_publishing or self.core.is_forwarded_to(now_s)
 
     def reload(self) -> None:
         """Reload the certificates and the access list now. An invalid file is logged and not applied."""

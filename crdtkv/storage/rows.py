@@ -21,7 +21,7 @@ m <name>                 metadata of the node (identity, starts, those noted in 
                          open offers, fenced attempts, bytes dropped since the last full compaction, running time,
                          the wall time of the last run, eras, horizons and barriers of tombstone collection, progress
                          of its queue, the age of deleted values in the files, the progress of their erasure and of the
-                         search for leftovers, the times up to which its shards were compared)
+                         search for leftovers, the times up to which its shards were compared, the feed of archives)
 p <minute 4> <number 8>  the operation records of one step, each its dot and timestamp, or the nodes it was forwarded
                          to; only minutes in which the node ran count (earlier versions: one row per operation id)
 z <kind 1> <time 7> <storage key>   when upkeep looks at a key (`due_rows`): for `expiry_queue` and `expiry_windows`,
@@ -58,6 +58,8 @@ TOPOLOGY: Final = _META + b"topology"
 OPERATIONS_MINUTE: Final = _META + b"operations-minute"
 OPERATIONS_LOST: Final = _META + b"operations-lost"
 OUTBOX_NUMBERS: Final = _META + b"outbox-numbers"
+ARCHIVE_FEED: Final = _META + b"archive-feed"
+UNARCHIVED_FROM: Final = _META + b"unarchived-from"
 FENCE: Final = _META + b"fence"
 GEO_PEERS: Final = _META + b"geo-peers"
 UNCHECKED_PEERS: Final = _META + b"unchecked-peers"

@@ -195,8 +195,8 @@ class InspectRequest(NamedTuple):
 class BackupRequest(NamedTuple):
     """Request the receiver to `create` or `delete` the backup `name` on its disk, or only to `list` its backups.
 
-    Answered by `StatusReply` with the list of its backups. Further actions on the receiver's files are in
-    `server.backup_uploads` and `server.erasure`.
+    Answered by `StatusReply` with the list of its backups. Further actions are in `server.backup_uploads`,
+    `server.erasure` and `node.geo_replication.archive_feed`.
     """
 
     id: int

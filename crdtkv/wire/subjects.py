@@ -3,7 +3,7 @@
 For cluster `c`, data center `d`, node `n`:
 
     crdtkv.c.d.log.n           messages that n publishes; captured by the stream of d
-    crdtkv.c.d.log.n.e         the same, for data center e only
+    crdtkv.c.d.log.n.e         the same, for data center e only; if e is d, for archivers
     crdtkv.c.d.geo.e.n         from data center e to node n of d: confirmations, requests for rights
     crdtkv.c.d.event.n.KIND    events for operators that n reports, as JSON; stored nowhere
     CRDTKV_c_d                 the stream of d
@@ -18,11 +18,12 @@ TOPOLOGY_KEY = "topology"
 #: In the metadata of a stream: the data centers that were removed from the cluster, separated by spaces.
 REMOVED_DATACENTERS = "crdtkv-removed-datacenters"
 
-# Headers of log messages, for people and tools; correctness reads only the payload.
+# Headers of log messages, for people and tools; nodes read only the payload.
 HEADER_NODE = "Crdtkv-Node"
 HEADER_COUNT = "Crdtkv-Count"
 HEADER_FIRST_KEY = "Crdtkv-First-Key"
 HEADER_TIME = "Crdtkv-Time"
+HEADER_ARCHIVE = "Crdtkv-Archive"
 HEADER_CONTENT_TYPE = "Content-Type"
 CONTENT_TYPE = "application/cbor; schema=crdtkv-geo-batch"
 
@@ -68,6 +69,11 @@ class DatacenterNames(NamedTuple):
 def sender_of(subject: str) -> str:
     """Return the sender that a subject names: the node of a `log` subject, the data center of a `geo` subject."""
     return subject.split(".")[4]
+
+
+def receiver_of(subject: str) -> str:
+    """Return the data center to which a `log` subject is addressed; "" for all."""
+    return "".join(subject.split(".")[5:])
 
 
 def starts_key(node: str) -> str:

@@ -132,3 +132,17 @@ tests:
             exp_annotations:
               summary: The disk of eu-1 will be full in 3d 0h 0m 0s
               action: Delete data, make the disk larger, or add nodes (`crdtkv join`).
+  - name: an archive that stands still, and one of which only a node has not heard
+    interval: 1m
+    input_series:
+      - { series: 'crdtkv_archive_lag_seconds{instance="eu-1", archive="shop"}', values: "0+60x10" }
+      - { series: 'crdtkv_archive_lag_seconds{instance="eu-1", archive="shop.eu"}', values: "0+60x10" }
+      - { series: 'crdtkv_archive_lag_seconds{instance="eu-2", archive="shop.eu"}', values: "4x10" }
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: CrdtkvArchiveLags
+        exp_alerts:
+          - exp_labels: { severity: warning, archive: shop }
+            exp_annotations:
+              summary: Archive shop cannot recover the last 10m 0s
+              action: Check that `crdtkv backup follow` runs, and read its log.

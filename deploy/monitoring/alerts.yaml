@@ -105,6 +105,13 @@ groups:
         annotations:
           summary: "The background process {{ $labels.process }} is behind in {{ $labels.dc }}"
           action: "`crdtkv doctor` names the nodes and the remedy."
+      - alert: CrdtkvArchiveLags
+        expr: min by (archive) (crdtkv_archive_lag_seconds) > 300
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "Archive {{ $labels.archive }} cannot recover the last {{ $value | humanizeDuration }}"
+          action: Check that `crdtkv backup follow` runs, and read its log.
       - alert: CrdtkvDiskFilling
         expr: crdtkv_disk_full_in_seconds < 7 * 86400 and crdtkv_disk_space_sufficient == 1
         for: 15m

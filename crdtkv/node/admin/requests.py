@@ -8,6 +8,7 @@ from crdtkv.config.model import ClusterConfig
 from crdtkv.errors import CrdtkvError, InvalidRequest
 from crdtkv.node.admin import bucket_status
 from crdtkv.node.assembly import Parts
+from crdtkv.node.geo_replication import archive_feed
 from crdtkv.node.geo_rpc.bus_link import AllNodes
 from crdtkv.node.geo_rpc.ring_labels import forwarded_rings
 from crdtkv.node.kernel.calls import Call
@@ -262,7 +263,16 @@ class OperatorRequests:
             self._parts.ring_requests.requested(request)
 
     def _back_up(self, peer: Peer, request: BackupRequest) -> None:
-        self._parts.kernel.step.effects.backups.append((peer, request))
+        effects = self._parts.kernel.step.effects
+        if request.action not in archive_feed.ACTIONS:
+            effects.backups.append((peer, request))
+            return
+        try:
+            document = self._parts.archive_feed.answer(request.action, request.name)
+        except InvalidRequest as error:
+            effects.send(peer, ErrorReply.of(request.id, error))
+        else:
+            effects.send_when_durable(peer, StatusReply(request.id, document))
 
     def _change(self, peer: Peer, request: Any, requested: Callable[[Any], None]) -> None:
         """Change the topology document, as an operator has requested."""

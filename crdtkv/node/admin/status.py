@@ -114,6 +114,7 @@ def status_of(parts: Parts, config: ClusterConfig, requests_waiting: int, starte
         },
         "needing_repair": parts.hints.needing_repair,
         "tombstones": parts.collection.snapshot,
+        "archive_lag_s": parts.archive_feed.lags_s,
         "outbox_rows": len(parts.outbox),
         # Deprecated in favor of `is_complete` in `lag`.
         "outbox_dropped": any(parts.marks.kind(peer) is not None for peer in lags),

@@ -4,6 +4,7 @@
 - `pacing`: lets rows wait, so that large entries are sent less often, and batches grow under load.
 - `anti_entropy`: compares Merkle trees with other data centers, and exchanges what differs.
 - `filling`: copies pages into a data center that may lack entries, before it compares.
+- `archive_feed`: numbers the messages, so that an archiver can prove that it has them all.
 - `lost_outboxes`: begins a comparison after a node of this data center has lost its outbox.
 
 Invariant: a stream message is acknowledged when a majority of this data center has all of it on disk; an outbox row is

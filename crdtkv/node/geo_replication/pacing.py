@@ -11,6 +11,8 @@ LEAST_BYTES_PER_S = 64 * 1024
 ROUND_TRIPS = 4
 #: A data center that confirms nothing for this long is ignored: it may be down, or removed.
 SILENT_S = 5.0
+#: The longest rest while the cluster is archived, if `BYTES_PER_S` allows it; a longer one would leave a gap.
+ARCHIVED_REST_S = 2.0
 
 
 @dataclass(slots=True)
@@ -21,6 +23,7 @@ class _Transfer:
     waiting_for: set[str]
     #: When the rest ends for the receivers that have confirmed so far.
     until: float
+    longest_s: float
 
 
 class Pacing:
@@ -43,11 +46,20 @@ class Pacing:
         #: By data center that has confirmed nothing since a transfer: from when it counts as silent.
         self._silent_from: dict[str, float] = {}
 
-    def sent(self, outbox_seq: int, storage_key: bytes, size: int, receivers: Iterable[str], now: float) -> None:
+    def sent(
+        self,
+        outbox_seq: int,
+        storage_key: bytes,
+        size: int,
+        receivers: Iterable[str],
+        now: float,
+        is_archived: bool = False,
+    ) -> None:
         """Note that an entry of this size was sent to some data centers."""
         size *= self._scale
         if size > FREE_BYTES:
-            transfer = self._transfers[outbox_seq] = _Transfer(storage_key, size, now, set(receivers), inf)
+            longest_s = min(size / LEAST_BYTES_PER_S, max(ARCHIVED_REST_S, size / BYTES_PER_S) if is_archived else inf)
+            transfer = self._transfers[outbox_seq] = _Transfer(storage_key, size, now, set(receivers), inf, longest_s)
             for datacenter in transfer.waiting_for:
                 self._silent_from.setdefault(datacenter, now + SILENT_S)
 
@@ -75,7 +87,7 @@ class Pacing:
     def _end_of(self, one: _Transfer) -> float:
         """Return when a rest ends unless another confirmation arrives."""
         awaited_until = [self._silent_from.get(datacenter, inf) for datacenter in one.waiting_for]
-        return min(max([one.until, *awaited_until]), one.sent_at + one.size / LEAST_BYTES_PER_S)
+        return min(max([one.until, *awaited_until]), one.sent_at + one.longest_s)
 
 
 #: The longest time between two batches while rows wait.
@@ -104,9 +116,11 @@ class Gathering:
         """The earliest time for the next batch, unless it is full."""
         return self._sent_at + self._gap_s
 
-    def sent(self, now: float) -> None:
-        """Note that a batch has left."""
+    def sent(self, now: float, is_awaited: bool = True) -> None:
+        """Note that a batch has left. If no data center awaits them, batches are only archived, and need not hurry."""
         self._sent_at = now
+        if not is_awaited:
+            self._gap_s = GATHER_MAX_S
 
     def confirmed(self, datacenter: str, round_trip_s: float, now: float) -> None:
         """Note that a data center has confirmed a batch, so long after it left."""

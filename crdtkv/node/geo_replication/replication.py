@@ -12,11 +12,12 @@ a collection of tombstones is refused in the same way (`replica.fence`). A messa
 """
 
 from collections.abc import Sequence
-from typing import cast
+from typing import Any, cast
 
 from crdtkv.errors import CrdtkvError, ProtocolError
 from crdtkv.ids import Actor, actor_name, node_of, parse_identity
 from crdtkv.logs.log_text import LineRate
+from crdtkv.node.geo_replication.archive_feed import ArchiveFeed
 from crdtkv.node.geo_replication.pacing import Gathering, Pacing
 from crdtkv.node.geo_rpc.applying import Applier, ArrivedEntry
 from crdtkv.node.kernel.cluster_view import ClusterView, Replicas
@@ -110,7 +111,9 @@ class GeoReplication(Scheduled):
         batch_max: int,
         entry_bytes_max: int,
         preread: Preread,
+        feed: ArchiveFeed,
     ) -> None:
+        self._feed = feed
         self._preread = preread
         self._cluster = kernel.cluster
         self._step = kernel.step
@@ -152,6 +155,7 @@ class GeoReplication(Scheduled):
     def published(self, number: int, ok: bool, problem: str = "") -> None:
         """Handle the stream's answer to a batch."""
         outbox_seqs = self._in_flight.pop(number, [])
+        self._feed.published(number, ok)
         if self._bus_is_up:
             self.bus_problem = problem
         if ok:
@@ -195,6 +199,9 @@ class GeoReplication(Scheduled):
         """Withhold the rows of buckets whose placement this node does not know; return the others."""
         declared: list[tuple[int, bytes]] = []
         for outbox_seq, storage_key in batch:
+            if self._cluster.closed and self._outbox.is_archived and bucket_in(storage_key) in self._cluster.closed:
+                self._outbox.leave_unarchived(outbox_seq)
+                continue
             if not is_undeclared(self._cluster.shards.shard_of(storage_key)):
                 declared.append((outbox_seq, storage_key))
                 continue
@@ -209,12 +216,15 @@ class GeoReplication(Scheduled):
         return declared
 
     def _receivers(self, batch: list[tuple[int, bytes]], holders: Sequence[str]) -> Sequence[str]:
-        """Return the data centers to address a batch to; "" stands for all, including any that are added later."""
+        """Return the data centers to address a batch to; "" stands for all, including any that are added later.
+
+        Only archivers read what is addressed to this one.
+        """
         shards = self._cluster.shards
         for _, storage_key in batch:
             placement = shards.placement_of(shards.shard_of(storage_key))
             if placement is not None and placement.datacenters:
-                return holders
+                return (*holders, self._cluster.datacenter) if self._outbox.is_archived else holders
         return ("",)
 
     def _may_publish(self) -> bool:
@@ -231,6 +241,7 @@ class GeoReplication(Scheduled):
         content: list[object] = []
         size = 0
         taken = 0
+        now_s = self._step.now.monotonic_s
         holders = self._cluster.holders(self._cluster.shards.shard_of(batch[0][1]))
         for outbox_seq, storage_key in batch:
             entry = self._replica.entries.encoded(storage_key)
@@ -240,30 +251,39 @@ class GeoReplication(Scheduled):
             if entry is None:
                 # The disk has lost the data row; there is nothing to send.
                 self._step.stats.count("outbox_rows_without_entry")
+                self._outbox.leave_unarchived(outbox_seq)
             elif len(entry) > self._entry_bytes_max:
                 self._set_aside(outbox_seq, storage_key, len(entry))
             else:
                 content.append([outbox_seq, identity_in(storage_key), entry])
                 size += len(entry)
-                self.pacing.sent(outbox_seq, storage_key, len(entry), holders, self._step.now.monotonic_s)
+                self.pacing.sent(outbox_seq, storage_key, len(entry), holders, now_s, self._outbox.is_archived)
         if content:
-            self._gathering.sent(self._step.now.monotonic_s)
-            message = GeoBatch(self._cluster.node, self._sender, content, self._fence.number)
-            payload = encode_for_bus(*stamps_for(self._cluster, message), message)
-            for receiver in self._receivers(batch[:taken], holders):
-                self._publishes += 1
-                self._in_flight[self._publishes] = [row[0] for row in content]  # type: ignore[index]
-                self._step.effects.held_publishes.append(
-                    Publish(
-                        number=self._publishes,
-                        payload=payload,
-                        message_id=f"{self._sender}-{batch[0][0]}-{self._publishes}",
-                        entries=len(content),
-                        first_key=repr(parse_identity(identity_in(batch[0][1]))),
-                        receiver=receiver,
-                    )
-                )
+            self._gathering.sent(now_s, is_awaited=bool(self._cluster.peers))
+            self._publish(content, batch[0], self._receivers(batch[:taken], holders))
         return batch[taken:]
+
+    def _publish(self, content: list[Any], first: tuple[int, bytes], receivers: Sequence[str]) -> None:
+        message = GeoBatch(self._cluster.node, self._sender, content, self._fence.number)
+        payload, outbox_seqs = encode_for_bus(*stamps_for(self._cluster, message), message), [row[0] for row in content]
+        marks = [""] * len(receivers)
+        if self._outbox.is_archived:
+            marks = self._feed.publishing(self._publishes + 1, receivers, outbox_seqs)
+        for receiver, mark in zip(receivers, marks, strict=True):
+            self._publishes += 1
+            self._in_flight[self._publishes] = outbox_seqs
+            self._step.effects.held_publishes.append(
+                Publish(
+                    number=self._publishes,
+                    payload=payload,
+                    # With the mark, or a message after a restart could pass for a duplicate.
+                    message_id="-".join([f"{self._sender}-{first[0]}-{self._publishes}", *mark.split()[:2]]),
+                    entries=len(content),
+                    first_key=repr(parse_identity(identity_in(first[1]))),
+                    receiver=receiver,
+                    mark=mark,
+                )
+            )
 
     def _set_aside(self, outbox_seq: int, storage_key: bytes, size_bytes: int) -> None:
         """Set aside a row that is too large for a message, so that it does not block others, and log that."""

@@ -64,6 +64,11 @@ class Applier:
         entry = Entry.lasting(encoded, key.type_tag, context) if plain_at else Entry.from_peer(encoded, key.type_tag)
         return ArrivedEntry(key, entry, is_part, plain_at)
 
+    def note_restored(self, entries: int) -> None:
+        """Count entries of a backup, which pass no outbox."""
+        self._step.stats.count("entries_restored", entries)
+        self._replica.note_unsent()
+
     def check_restorable(self, entry: Entry) -> None:
         """Check an entry of a backup, which may be of a cluster at a later version.
 

@@ -95,7 +95,7 @@ class RemoteService:
         except CrdtkvError as error:
             refuse(error)
         else:
-            self._step.stats.count("entries_restored")
+            self._applier.note_restored(1)
             self._store(key, entry, request, stored, refuse)
 
     @property

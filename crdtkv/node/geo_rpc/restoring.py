@@ -74,7 +74,7 @@ class Restoring:
         if not arrived and not new:
             stored()
             return
-        step.stats.count("entries_restored", len(arrived) + len(new))
+        self._applier.note_restored(len(arrived) + len(new))
         deadline_s = step.now.monotonic_s + min(request.timeout_ms, MAX_TIMEOUT_MS) / 1000
         homes = self._cluster.homes(page[0][0].shard)
         self._applier.apply(homes, arrived, stored, refuse, None, deadline_s, new)

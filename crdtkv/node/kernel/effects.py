@@ -24,7 +24,7 @@ Sends = dict[Peer, list[Message]]
 class Publish(NamedTuple):
     """Send a payload to this data center's stream; answered by `Published`.
 
-    `entries` and `first_key` go into its headers. With a `receiver`, only that data center gets it.
+    `entries`, `first_key` and `mark` go into its headers. With a `receiver`, only that data center gets it.
     """
 
     number: int
@@ -33,6 +33,7 @@ class Publish(NamedTuple):
     entries: int
     first_key: str
     receiver: str = ""
+    mark: str = ""
 
 
 class SendBus(NamedTuple):

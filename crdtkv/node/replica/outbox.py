@@ -14,6 +14,9 @@ Bound: at `rows_max` rows, or `bytes_max` of memory, the outbox gives up on the 
 marks that one for a comparison (`comparison_marks`), durably, and drops what only that one has not confirmed, the
 oldest rows first. So the rows of other data centers stay, and the newest ones of all.
 
+While the cluster is archived, a row also waits for `ARCHIVE`, which the stream's acknowledgement confirms. Until then a
+later write does not replace it, so the oldest such row tells up to when all writes were published (`archive_feed`).
+
 Rows are linked in the order of their numbers, and each data center has its positions in that list. So nothing that runs
 periodically depends on the number of rows.
 """
@@ -26,6 +29,8 @@ from crdtkv.node.replica.comparison_marks import GIVE, ComparisonMarks
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store, scan_all
 
+#: No data center can have this name.
+ARCHIVE = "_archive"
 _NUMBERS_BLOCK = 1 << 20
 #: How many rows are looked at for a batch, as a multiple of its size, where rows of other data centers are among them.
 _LOOKED_AT = 4
@@ -105,6 +110,15 @@ def _without(datacenters: tuple[str, ...], datacenter: str) -> tuple[str, ...]:
     return tuple([name for name in datacenters if name != datacenter])
 
 
+@lru_cache(maxsize=1024)
+def _with_archive(datacenters: tuple[str, ...]) -> tuple[str, ...]:
+    return (*datacenters, ARCHIVE)
+
+
+def _nothing() -> None:
+    """Ignore a write that no archive will get."""
+
+
 class Outbox:
     """The rows of one node. Times are the caller's monotonic seconds."""
 
@@ -139,6 +153,12 @@ class Outbox:
         numbers = store.get(rows.OUTBOX_NUMBERS)
         # The unused numbers of the last block are skipped.
         self._next_number = self._reserved = int.from_bytes(numbers, "big") if numbers else 1
+        self._first_of_run = self._next_number
+        #: Whether this process has made a write.
+        self.has_recorded = False
+        self.is_archived = False
+        #: Called for a write that may never reach the stream.
+        self.missed: Callable[[], None] = _nothing
         self._load(now)
 
     def __len__(self) -> int:
@@ -150,7 +170,7 @@ class Outbox:
         Rows that only a removed one had not confirmed are deleted. No row waits for one that is new: it is marked for a
         comparison.
         """
-        for gone in [datacenter for datacenter in self._unconfirmed if datacenter not in peers]:
+        for gone in [datacenter for datacenter in self._unconfirmed if datacenter not in (*peers, ARCHIVE)]:
             self._drop_oldest(gone, len(self._rows))
             del self._unconfirmed[gone]
         self._peers = tuple(peers)
@@ -160,10 +180,42 @@ class Outbox:
     def follow_buckets(self) -> None:
         """Stop waiting for data centers that no longer get a row's key, and queue withheld rows again."""
         for outbox_seq, row in list(self._rows.items()):
-            for gone in sorted(set(row.waiting_for).difference(self._holders(row.storage_key))):
+            for gone in sorted(set(row.waiting_for).difference(self._holders(row.storage_key), [ARCHIVE])):
                 self._confirmed(row, gone)
             if row.waiting_for and row.sent_at is None and outbox_seq not in self._aside:
                 self._queued[outbox_seq] = None
+
+    def set_archived(self, is_archived: bool) -> None:
+        """Let later rows wait for `ARCHIVE`, or none any more, in the store's current batch."""
+        if is_archived and not self.is_archived:
+            self._unconfirmed[ARCHIVE] = _Unconfirmed(ARCHIVE)
+            self.archived([])
+        elif self.is_archived and not is_archived:
+            self._drop_oldest(ARCHIVE, len(self._rows))
+            del self._unconfirmed[ARCHIVE]
+            self._store.delete(rows.UNARCHIVED_FROM)
+        self.is_archived = is_archived
+
+    def archived(self, outbox_seqs: Iterable[int]) -> None:
+        """Note that the stream has taken these rows."""
+        self.confirm(ARCHIVE, outbox_seqs)
+        oldest = self._unconfirmed[ARCHIVE].oldest
+        first = self._next_number if oldest is None else oldest.outbox_seq
+        self._store.put(rows.UNARCHIVED_FROM, first.to_bytes(8, "big"))
+
+    def leave_unarchived(self, outbox_seq: int) -> None:
+        """Stop waiting for `ARCHIVE` with a row that cannot be sent."""
+        row = self._rows[outbox_seq]
+        if ARCHIVE in row.waiting_for:
+            self._confirmed(row, ARCHIVE)
+            self.missed()
+
+    def unarchived_for_s(self, now: float) -> float | None:
+        """Return the age of the oldest write that the stream has not taken; None if it precedes this process."""
+        oldest = self._unconfirmed[ARCHIVE].oldest
+        if oldest is None:
+            return 0.0
+        return None if oldest.outbox_seq < self._first_of_run else now - oldest.recorded_at
 
     def _every_peer(self, _: bytes) -> tuple[str, ...]:
         return self._peers
@@ -186,6 +238,9 @@ class Outbox:
     def record(self, storage_key: bytes, now: float) -> None:
         """Record, in the store's current batch, that a key was written here."""
         holders = self._holders(storage_key) if self._peers else ()
+        self.has_recorded = True
+        if self.is_archived:
+            holders = _with_archive(holders)
         if not holders:
             return
         earlier = self._newest.get(storage_key)
@@ -193,15 +248,15 @@ class Outbox:
             row = self._rows[earlier]
             if row.sent_at is None and earlier in self._queued and len(row.waiting_for) == len(holders):
                 return  # never sent: the row will carry this write, too
-            self._forget(earlier)
+            self._replace(row)
         while len(self._rows) >= self._rows_max:
             self._give_up()
-        for _ in self._peers:  # not `while`: after a restart with a lower budget, that could take seconds
+        for _ in self._unconfirmed:  # not `while`: after a restart with a lower budget, that could take seconds
             if self._bytes >= self._bytes_max:
                 self._give_up()
         outbox_seq = self._take_number()
         self._store.put(rows.outbox_row(outbox_seq), storage_key)
-        self._add(outbox_seq, storage_key, now)
+        self._add(outbox_seq, storage_key, now, holders)
 
     def next_batch(self, limit: int, now: float, resting: frozenset[bytes] = frozenset()) -> list[tuple[int, bytes]]:
         """Take up to `limit` rows to send as `(outbox_seq, storage key)`, the oldest first; they count as sent.
@@ -241,16 +296,18 @@ class Outbox:
         """Keep a row without sending it, until the next start or the next write of its key."""
         self._queued.pop(outbox_seq, None)
         self._rows[outbox_seq].sent_at = None
+        self.leave_unarchived(outbox_seq)
 
     def abandon(self, storage_key: bytes) -> None:
         """Delete the row of a key, if it has one, because other nodes will give its entry to the other data centers."""
         if storage_key in self._newest:
             self._forget(self._newest[storage_key])
+            self.missed()
 
     def set_aside(self, outbox_seq: int) -> None:
         """Set aside a row whose entry is too large to be sent; the next write of its key replaces it."""
-        self.withhold(outbox_seq)
         self._aside[outbox_seq] = None
+        self.withhold(outbox_seq)
 
     def set_aside_keys(self, limit: int) -> list[bytes]:
         """Return the storage keys of the first rows that were set aside."""
@@ -301,15 +358,23 @@ class Outbox:
         return unconfirmed.count, 0.0 if unconfirmed.oldest is None else now - unconfirmed.oldest.recorded_at
 
     def _load(self, now: float) -> None:
+        unarchived_from = self._store.get(rows.UNARCHIVED_FROM)
+        if unarchived_from is not None:
+            self.is_archived, self._unconfirmed[ARCHIVE] = True, _Unconfirmed(ARCHIVE)
         for row, storage_key in scan_all(self._store, *rows.OUTBOX_RANGE):
-            if not self._peers or not self._holders(storage_key):  # no other data center holds it any more
+            outbox_seq, waiting_for = rows.outbox_seq_in(row), self._holders(storage_key) if self._peers else ()
+            if unarchived_from is not None and outbox_seq >= int.from_bytes(unarchived_from, "big"):
+                waiting_for = _with_archive(waiting_for)
+            if not waiting_for:  # no other data center holds it any more
                 self._store.delete(row)
                 continue
+            if storage_key in self._newest:
+                self._replace(self._rows[self._newest[storage_key]])
             # The row may have been sent before the restart, and a late confirmation may refer to that.
-            self._add(rows.outbox_seq_in(row), storage_key, now).sent_at = now
+            self._add(outbox_seq, storage_key, now, waiting_for).sent_at = now
 
-    def _add(self, outbox_seq: int, storage_key: bytes, now: float) -> OutboxRow:
-        row = self._rows[outbox_seq] = OutboxRow(outbox_seq, storage_key, now, self._holders(storage_key))
+    def _add(self, outbox_seq: int, storage_key: bytes, now: float, waiting_for: tuple[str, ...]) -> OutboxRow:
+        row = self._rows[outbox_seq] = OutboxRow(outbox_seq, storage_key, now, waiting_for)
         if self._last is not None:
             self._last.newer = row
         row.older, self._last = self._last, row
@@ -320,10 +385,21 @@ class Outbox:
         self._queued[outbox_seq] = None
         return row
 
+    def _replace(self, row: OutboxRow) -> None:
+        """Leave the data centers of a row to a later row of its key."""
+        if ARCHIVE in row.waiting_for:
+            for datacenter in _without(row.waiting_for, ARCHIVE):
+                self._confirmed(row, datacenter)
+        else:
+            self._forget(row.outbox_seq)
+
     def _give_up(self) -> None:
         """Drop the oldest rows of the data center that has confirmed least, and mark it for a comparison."""
-        last = max(self._peers, key=lambda datacenter: self._unconfirmed[datacenter].count)
-        self._marks.set(last, GIVE)
+        last = max(self._unconfirmed, key=lambda datacenter: self._unconfirmed[datacenter].count)
+        if last == ARCHIVE:
+            self.missed()
+        else:
+            self._marks.set(last, GIVE)
         self.overflows += 1
         too_many = len(self._rows) - self._rows_max + 1
         limit = max(1, too_many, min(min(len(self._rows), self._rows_max) // 10, _GIVEN_UP_MAX))

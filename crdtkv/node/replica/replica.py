@@ -458,6 +458,10 @@ class Replica:
         """Put a key into the outbox, in the same commit as its write."""
         self._outbox.record(key.storage_key, self._step.now.monotonic_s)
 
+    def note_unsent(self) -> None:
+        """Note that a change is acknowledged, or may be, although it is in no outbox."""
+        self._outbox.missed()
+
     def event(self, actor: Actor, stored: Entry, observed: HybridTimestamp, is_touch: bool = False) -> Event:
         """Mint the dot and timestamp of a new operation of `actor` on `stored`."""
         wall_ms = self._step.now.wall_ms

@@ -216,6 +216,8 @@ class Offers(Scheduled):
                     self._local.add_hint_ref(write.key, target)
         if is_stored:
             self._own_answers.add(numbers, ReplicaWritten([*numbers]))
+        else:
+            self._replica.note_unsent()
         if self._waiting:
             for storage_key in closed:
                 self._wake(storage_key)
