@@ -169,6 +169,20 @@ services:
       ap-2: { condition: service_healthy }
       ap-3: { condition: service_healthy }
 
+  archiver:                # only with `--profile archive`; for S3, set CRDTKV_BACKUPS and the AWS settings
+    <<: [*container, *running]
+    profiles: [archive]
+    command: ["backup", "follow", "${CRDTKV_BACKUPS:-backups}"]
+    healthcheck: { disable: true }
+    networks: [eu, us, ap]
+    volumes: [*configuration, "certificates-admin:/etc/crdtkv-certificates:ro", "archiver:/var/lib/crdtkv"]
+    environment:
+      TMPDIR: /var/lib/crdtkv
+      AWS_ACCESS_KEY_ID:
+      AWS_SECRET_ACCESS_KEY:
+      AWS_DEFAULT_REGION:
+      AWS_ENDPOINT_URL:
+
   prometheus:              # only with `--profile monitoring`
     <<: [*container, *running]
     profiles: [monitoring]
@@ -209,6 +223,7 @@ volumes:
   certificates-ap:
   certificates-admin:
   certificates-monitoring: # the token for the metrics
+  archiver:
   prometheus:
   grafana:
   nats-eu:

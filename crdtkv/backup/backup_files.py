@@ -158,6 +158,11 @@ class Backup(NamedTuple):
         return reduce(joined_catalogs, [node.catalog for node in self.nodes])
 
     @property
+    def generations(self) -> dict[str, int]:
+        """The generations of the names in the catalog."""
+        return {definition.name: definition.generation for definition in self.catalog}
+
+    @property
     def placements(self) -> dict[str, Placement]:
         """Where the buckets were stored in full."""
         noted = {bucket: placement for node in self.nodes for bucket, placement in node.placements.items()}
@@ -215,9 +220,7 @@ class Backup(NamedTuple):
         beginnings = tuple(f"{bucket}\0".encode() for bucket in buckets)
         plain = PlainValues(lambda encoded, _: Entry.from_bytes(encoded))
         kind, type_tag = b"", ""  # bucket and type of the last key
-        generations = {definition.name: definition.generation for definition in self.catalog}
-        sources = [pages for node in self.nodes for pages in node.read(start, generations)]
-        for storage_key, versions in _by_key(sources):
+        for storage_key, versions in _by_key(self.sources(start)):
             identity = identity_in(storage_key)
             if beginnings and not identity.startswith(beginnings):
                 continue
@@ -230,6 +233,11 @@ class Backup(NamedTuple):
             entry = Entry.lasting(versions[0], type_tag) if is_plain else _joined(versions)
             if entry.expires_at != 0:
                 yield identity, entry
+
+    def sources(self, start: bytes) -> list[Iterator[list[Row]]]:
+        """Return all that `read` merges from a storage key on, as `NodeBackup.read` does."""
+        generations = self.generations
+        return [pages for node in self.nodes for pages in node.read(start, generations)]
 
     def live_keys(self) -> Counter[tuple[str, str]]:
         """Read everything; return the number of unexpired keys by bucket and type."""

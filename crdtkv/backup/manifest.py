@@ -45,6 +45,8 @@ class NodeCopy(_Part):
     made_at_s: float
     files: list[File]
     incarnation: str = ""
+    #: When the checkpoint began and ended, by the agreed time; since release 0.5.0.
+    period_ms: tuple[int, int] | None = None
 
 
 class BucketCopy(_Part):
@@ -74,6 +76,8 @@ class Manifest(_Part):
     #: Empty if release 0.3.0 wrote the manifest.
     buckets: dict[Name, BucketCopy] = {}
     dropped_buckets: list[Name] = []
+    #: Those whose copies are complete by themselves; since release 0.5.0.
+    complete_datacenters: list[Name] = []
 
     @property
     def omitted_buckets(self) -> list[str]:
@@ -84,6 +88,12 @@ class Manifest(_Part):
     def made_at_s(self) -> float:
         """When the first checkpoint was taken."""
         return min(node.made_at_s for node in self.nodes)
+
+    @property
+    def period_ms(self) -> tuple[int, int]:
+        """When the first checkpoint began, and the last one ended."""
+        times = [at_ms for node in self.nodes for at_ms in node.period_ms or [int(1000 * node.made_at_s)]]
+        return min(times), max(times)
 
     @property
     def sizes(self) -> dict[str, int]:

@@ -1,10 +1,11 @@
 """Makes a key equal to its record, expiries included, by writing only the differences.
 
 All differences are found before anything is written; `record_commit` sends them. Concurrent writes of other clients are
-kept. Grow-only types (gset, maxreg, minreg, hll) are joined with the current value instead of replacing it.
+kept. Grow-only types (gset, maxreg, minreg, hll) are joined with the current value unless the caller `replaces` it.
 """
 
 import math
+import operator
 import time
 from collections.abc import Callable
 from typing import Any, Literal
@@ -53,6 +54,7 @@ async def write_record(
     bucket_ttl_s: float = 0,
     present: ValueEntry[Any] | None = None,
     is_dry: bool = False,
+    replaces: bool = False,
 ) -> Outcome:
     """Make a key equal to a record; an expired record leaves the key alone.
 
@@ -77,7 +79,9 @@ async def write_record(
     default_s = bucket_ttl_s if expiry is None and "expires_at_s" not in record else 0
     outcome: Outcome = "unchanged"
     for is_first in (True, False):
-        plan = _Plan(present, default_s, cutoff, await cutoff_s_of(handle, present), handle._ref.changes_several)
+        plan = _Plan(
+            present, default_s, cutoff, await cutoff_s_of(handle, present), handle._ref.changes_several, replaces
+        )
         writes = plan.writes_for(record, expiry)
         if not writes:
             break
@@ -102,7 +106,9 @@ class _Plan:
         cutoff: Expiry,
         present_cutoff: Expiry,
         changes_several: bool,
+        replaces: bool,
     ) -> None:
+        self._replaces = replaces
         self._present = present
         self._default_s = default_s
         self._cutoff = cutoff
@@ -123,7 +129,19 @@ class _Plan:
         return [*self._writes, ending]
 
     def _any(self, path: FieldPath, state: Any, record: Record, expiry: Expiry) -> None:
+        if self._replaces and state is not None and self._exceeds(state, record, expiry):
+            self._remove(path, "delete", is_causal=True)
+            state = None
         _BY_TYPE[type_in(record)](self, path, state, record, expiry)
+
+    def _exceeds(self, state: Any, record: Record, expiry: Expiry) -> bool:
+        """Return whether a grow-only value has something that its record lacks."""
+        kind = type_in(record)
+        if kind == "hll":
+            return any(map(operator.gt, registers_of(state.joined), registers_of(sketch_in(record))))
+        if kind in ("maxreg", "minreg"):
+            return bool(state.joined > number_in(record) if kind == "maxreg" else state.joined < number_in(record))
+        return kind == "gset" and bool(self._parts(state, record, expiry)[2])
 
     def _write(self, path: FieldPath, operation: str, *arguments: Any, until: Expiry, is_causal: bool = False) -> None:
         self._writes.append(Write(path, operation, [*arguments], self._life(until), is_causal))

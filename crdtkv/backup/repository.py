@@ -32,6 +32,8 @@ from crdtkv.ids import check_name, is_name
 from crdtkv.runtime.extras import require
 
 FILES, MANIFESTS, UNFINISHED, SWEEPING = "files", "manifests", "unfinished", "sweeping"
+#: The folder of `crdtkv.archive`.
+ARCHIVES = "archives"
 #: A mark lapses after `LEASE_S`. A sweep renews it after `RENEW_S`, and gives up if it could not within `TRUSTED_S`;
 #: the rest of the lease is for a delete that is still under way.
 LEASE_S, TRUSTED_S, RENEW_S = 300.0, 140.0, 20.0
@@ -245,7 +247,8 @@ def is_repository(place: str) -> bool:
     if _is_url(place):
         return True
     has = {folder: (Path(place) / folder).is_dir() for folder in (FILES, MANIFESTS, UNFINISHED)}
-    return has[UNFINISHED] or (has[FILES] and has[MANIFESTS])
+    has_archive = any((Path(place) / ARCHIVES).glob("*.json.gz"))
+    return has_archive or has[UNFINISHED] or (has[FILES] and has[MANIFESTS])
 
 
 def repository_at(place: str, may_be_new: bool = False) -> Repository:

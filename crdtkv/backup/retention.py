@@ -17,14 +17,17 @@ class Retention(NamedTuple):
     newest: int = 1
     days: float = 0.0
 
+    def keeps(self, newer: int, age_s: float) -> bool:
+        """Return whether a backup stays for its age, or because there are so few `newer` ones."""
+        return newer < max(1, self.newest) or (self.days > 0 and age_s < self.days * 86_400)
+
     def expired(self, manifests: Iterable[Manifest], now_s: float) -> tuple[list[str], dict[str, str]]:
         """Return the other backups, the newest first: those to delete, and the last copies with what they preserve."""
         series: dict[tuple[str, ...], list[Manifest]] = {}
         expired, last_copies = [], {}
         for one in sorted(manifests, key=lambda one: (one.made_at_s, one.name), reverse=True):
             newer = series.setdefault((one.cluster, *sorted(one.datacenters)), [])
-            is_young = self.days > 0 and now_s - one.made_at_s < self.days * 86_400
-            if len(newer) >= max(1, self.newest) and not is_young:
+            if not self.keeps(len(newer), now_s - one.made_at_s):
                 if what := _only_in(one, newer):
                     last_copies[one.name] = what
                 else:

@@ -9,14 +9,19 @@ What happens to a key depends on what it holds now:
 | the backup's content | `unchanged` |
 | anything else | `kept`, or `overwritten` on request |
 
+A *rollback* overwrites, also grow-only values, and then `removed` counts the keys that the backup does not show.
+
 The expiry of a whole key can be set only after its content is written, so an interrupted run may have left it out.
 
 A dry run makes the same decisions, and writes nothing.
 """
 
+import contextlib
+import sqlite3
 import time
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Awaitable, Callable, Iterable, Iterator
+from functools import partial
 
 from crdtkv.backup.importing import WORKERS, Retries
 from crdtkv.backup.lifetimes import Expiry, earliest, is_same
@@ -42,8 +47,8 @@ from crdtkv.client.values import shown_key
 from crdtkv.crdt.causal import CausalState
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.number import MAX_WHOLE
-from crdtkv.errors import CrdtkvError
-from crdtkv.ids import Key, parse_identity
+from crdtkv.errors import CrdtkvError, StorageError
+from crdtkv.ids import Key, identity_of, parse_identity
 
 NAMED_KEYS = 10
 _Parts = dict[tuple[object, ...], tuple[object, Expiry]]
@@ -57,18 +62,39 @@ class Undelete:
         self._tally = tally
         self._is_dry = is_dry
         self._overwrites = overwrites
+        self._replaces = False
         self._retries = Retries()
         self.by_type: dict[str, Counter[str]] = {}
         self.examples: dict[str, list[bytes]] = {}
 
     async def run(self, entries: Iterable[tuple[bytes, Entry]]) -> None:
         """Handle the entries of a backup. After cancellation some keys may be partly written; a new run ends them."""
-        await for_each(entries, self._count, WORKERS)
+        keyed = ((parse_identity(identity), entry) for identity, entry in entries)
+        await for_each(keyed, lambda found: self._count(found[0], partial(self._undelete, *found)), WORKERS)
 
-    async def _count(self, found: tuple[bytes, Entry]) -> None:
-        key = parse_identity(found[0])
+    async def roll_back(self, entries: Iterable[tuple[bytes, Entry]], bucket: str, prefix: bytes) -> None:
+        """Make the keys of a bucket with a prefix equal to those of a backup. Raises the errors of a scan."""
+        self._overwrites = self._replaces = True
+        with _temporary_index() as index:
+
+            def noted() -> Iterator[tuple[bytes, Entry]]:
+                for identity, entry in entries:
+                    if not entry.at(from_wall_ms(int(time.time() * 1000))).is_tombstone:
+                        index.execute("INSERT INTO shown VALUES (?)", (identity,))
+                    yield identity, entry
+
+            await self.run(noted())
+            async for name, entry in self._client.bucket(bucket).keys_of(None).scan(prefix):
+                if entry.exists and entry.state is not None and (entry.state.type_tag != "bcounter" or entry.value):
+                    index.execute("INSERT INTO present VALUES (?)", (identity_of(bucket, entry.state.type_tag, name),))
+            newer = (
+                parse_identity(row[0]) for row in index.execute("SELECT * FROM present EXCEPT SELECT * FROM shown")
+            )
+            await for_each(newer, lambda key: self._count(key, partial(self._remove, key)), WORKERS)
+
+    async def _count(self, key: Key, act: Callable[[], Awaitable[str]]) -> None:
         try:
-            outcome = await self._retries.run(lambda: self._undelete(key, found[1]))
+            outcome = await self._retries.run(act)
         except CrdtkvError as error:
             self._tally.fail(repr(key), error)
             return
@@ -77,6 +103,16 @@ class Undelete:
         examples = self.examples.setdefault(outcome, [])
         if len(examples) < NAMED_KEYS:
             examples.append(key.key)
+
+    async def _remove(self, key: Key) -> str:
+        bucket, name = self._client.bucket(key.bucket), shown_key(key.key)
+        if key.type_tag == "bcounter":  # it cannot be deleted, and one that was never written reads 0 too
+            await write_record(
+                bucket, {"key_hex": key.key.hex(), "type": key.type_tag, "value": 0}, is_dry=self._is_dry
+            )
+        elif not self._is_dry:
+            await bucket.of_type(key.type_tag, name).delete()
+        return "removed"
 
     async def _undelete(self, key: Key, stored: Entry) -> str:
         saved = stored.at(from_wall_ms(int(time.time() * 1000)))
@@ -105,8 +141,19 @@ class Undelete:
             return "unchanged"  # one that was never written reads 0 too
         if outcome == "kept" or self._is_dry:
             return outcome
-        result = await write_record(bucket, record, present=present)
+        result = await write_record(bucket, record, present=present, replaces=self._replaces)
         return outcome if result == "written" else result
+
+
+@contextlib.contextmanager
+def _temporary_index() -> Iterator[sqlite3.Connection]:
+    """Yield two tables of identities on disk."""
+    try:
+        with contextlib.closing(sqlite3.connect("")) as index:
+            index.executescript("CREATE TABLE shown (identity); CREATE TABLE present (identity)")
+            yield index
+    except* sqlite3.Error as failed:
+        raise StorageError(f"the list of keys cannot be stored ({failed.exceptions[0]}): set TMPDIR") from None
 
 
 def _shows_any_of(state: CausalState, stored: Entry) -> bool:

@@ -123,11 +123,14 @@ class Upload:
         topologies = [witness.ring.topology for witness in witnesses]
         catalog: Catalog = reduce(joined_catalogs, [topology.buckets for topology in topologies], ())
         noted = [placement for source in working for placement in source.placements]
-        is_complete = bool(working) and not any(
-            partitions_missing_writes(witnesses, placement)
-            for placement in {EVERYWHERE, *noted, *moving_placements(catalog).values()}
-            if any(map(placement.includes, self._datacenters))
-        )
+        placements = {EVERYWHERE, *noted, *moving_placements(catalog).values()}
+
+        def is_complete_in(datacenters: Sequence[str]) -> bool:
+            copies = [witness for witness in witnesses if witness.datacenter in datacenters]
+            stored = [placement for placement in placements if any(map(placement.includes, datacenters))]
+            return bool(copies) and not any(partitions_missing_writes(copies, placement) for placement in stored)
+
+        is_complete = is_complete_in(self._datacenters)
         if not is_complete and not (working and may_be_incomplete):
             causes = "; ".join(f"{node}: {why}" for node, why in sorted(self._failures.items()))
             raise NoNodeReachable(
@@ -140,6 +143,7 @@ class Upload:
             cluster=working[0].cluster,
             datacenters=self._datacenters,
             is_complete=is_complete,
+            complete_datacenters=[name for name in self._datacenters if is_complete_in([name])],
             missing_nodes=sorted(self._failures),
             nodes=[source.copy for source in working],
             buckets={

@@ -93,6 +93,7 @@ async def stream_of(config: ClusterConfig, datacenter: str) -> StreamFigures | N
                 one.num_redelivered or 0,
             )
             for one in sorted(consumers, key=lambda one: one.name)
+            if one.config.durable_name
         ],
     )
 

@@ -80,6 +80,7 @@ cert create-operator ann
 cert list
 cert revoke certs/node.eu-1.crt
 backup create --to s3://backups/crdtkv --dc eu --keep 14
+backup follow s3://backups/crdtkv --dc eu
 backup list
 backup delete before-release
 backup prune s3://backups/crdtkv --keep-days 30 --dry-run

@@ -8,6 +8,7 @@ import contextlib
 import json
 import os
 import urllib.request
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -188,6 +189,20 @@ async def test_grafana_shows_the_dashboard_with_the_metrics_of_prometheus(deploy
     answer = await asyncio.to_thread(told, "datasources/proxy/uid/prometheus/api/v1/query?query=up")
     assert answer["status"] == "success"
     await deployment.compose("--profile", "monitoring", "rm", "--force", "--stop", "grafana", "prometheus")
+
+
+async def test_the_archiver_follows_all_data_centers_over_tls(deployment: Deployment) -> None:
+    compose = partial(deployment.compose, "--profile", "archive")
+    kv = partial(compose, "exec", "-T", "archiver", "crdtkv")
+    await compose("up", "--detach", "archiver")
+    try:
+        await eventually(partial(compose, "logs", "archiver"), lambda log: "can be recovered" in log, 90)
+        await kv("put", "archived", "1", "--dc", "us")
+        await asyncio.sleep(3)
+        assert '"archived"' in await kv("backup", "export", "backups", "--at", "0s ago", "--prefix", "archived")
+    finally:
+        await compose("rm", "--force", "--stop", "archiver")
+    await deployment.compose("exec", "-T", "client", "crdtkv", "backup", "follow", "backups", "--stop")
 
 
 async def test_prometheus_reads_the_metrics_of_all_nodes(deployment: Deployment) -> None:

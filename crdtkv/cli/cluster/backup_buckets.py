@@ -39,7 +39,7 @@ async def restore_buckets(
     live = await live_buckets(next(iter(clients.values())), cluster)
     nodes = [node for _, _, node in answering(await statuses_of(clients))]
     is_same = backup.is_of(nodes)
-    before = {one.name: one.generation for one in backup.catalog} if is_same else {}
+    before = backup.generations if is_same else {}
     generations = [one for node in nodes for one in node.get("bucket_generations", {}).items()]
     dropped = {name for name, drops in generations if drops > before.get(name, 0) or name not in live}
     has_catalog = all(client._scope.executor.view.features.catalog for client in clients.values())

@@ -2,7 +2,7 @@
 
 import contextlib
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -10,16 +10,22 @@ import typer
 from rich.console import Console
 from rich.progress import BarColumn, DownloadColumn, Progress, TextColumn, TimeRemainingColumn, TransferSpeedColumn
 
+from crdtkv.archive.spans import shown_time
+from crdtkv.backup.recovery import choose, recoverable_at
 from crdtkv.backup.repository import LATEST, is_repository, repository_at
+from crdtkv.cli.cluster.backup_times import time_ms_of
 from crdtkv.cli.output import complain
 from crdtkv.errors import ConfigError
 from crdtkv.runtime.extras import require
+from crdtkv.wire.archive_marks import RESOLUTION_MS
 
 if TYPE_CHECKING:
     from crdtkv.backup.backup_files import Backup
 
 #: Without a terminal, progress is one line at this interval.
 LINE_EVERY_S = 10.0
+#: `--at` waits for the archive to reach a time that is this recent.
+ARCHIVED_WITHIN_S = 10.0
 
 Places = Annotated[
     list[str],
@@ -44,10 +50,19 @@ Cache = Annotated[
 
 @contextlib.contextmanager
 def opened(
-    places: list[str], name: str | None, cache: Path | None = None, skips_damage: bool = False
+    places: list[str],
+    name: str | None,
+    cache: Path | None = None,
+    skips_damage: bool = False,
+    at: str | None = None,
+    buckets: Collection[str] = (),
 ) -> Iterator["Backup"]:
-    """Open the backup at one destination, or in directories of copies."""
+    """Open the backup at one destination, or in directories of copies; with `at`, some `buckets` (all) at that time."""
     require("server")
+    if at is not None:
+        with _opened_at(places, name, cache, skips_damage, time_ms_of(at), buckets) as data:
+            yield data
+        return
     from crdtkv.backup.backup_files import backup_in
     from crdtkv.backup.downloading import laid_out
 
@@ -65,6 +80,39 @@ def opened(
         if name == LATEST:
             complain(f"the latest backup is {backup.nodes[0].name}")
         yield backup
+
+
+@contextlib.contextmanager
+def _opened_at(
+    places: list[str],
+    name: str | None,
+    cache: Path | None,
+    may_be_incomplete: bool,
+    at_ms: int | None,
+    buckets: Collection[str],
+) -> Iterator["Backup"]:
+    from crdtkv.backup.replay import replayed
+
+    if len(places) > 1:
+        raise ConfigError("--at requires one place: the destination of `backup follow`")
+    repository = repository_at(places[0])
+    manifests = repository.finished(complain) if name in (None, LATEST) else [repository.manifest(name)]
+    found = recoverable_at(repository.destination, manifests)
+    while (
+        at_ms
+        and 0 <= time.time() - at_ms / 1000 < ARCHIVED_WITHIN_S
+        and any(one.ledger.until_ms < at_ms for one in found)
+    ):
+        time.sleep(0.5)
+        found = recoverable_at(repository.destination, manifests)
+    source, chosen_ms = choose(found, at_ms, buckets, complain if may_be_incomplete else None)
+    complain(f"the data at {shown_time(chosen_ms)}, from backup {source.base.name} and the changes since")
+    if at_ms is None and source.ledger.last_ms > chosen_ms + RESOLUTION_MS:
+        complain(f"the archive goes on to {shown_time(source.ledger.last_ms)} with gaps: see --allow-incomplete")
+    with opened(places, source.base.name, cache, may_be_incomplete) as backup, contextlib.ExitStack() as stack:
+        with transfer_progress("replaying") as progress:
+            data = stack.enter_context(replayed(backup, source, chosen_ms, buckets, progress))
+        yield data
 
 
 @contextlib.contextmanager

@@ -2,12 +2,17 @@
 
 import datetime as dt
 import time
+from operator import add
 from typing import Annotated, Any
 
 import typer
 
+from crdtkv.archive.spans import obstacle_at, shown_time, united
+from crdtkv.backup.archive_objects import archives_at
+from crdtkv.backup.destination import UnreadableObject
 from crdtkv.backup.manifest import Manifest
-from crdtkv.backup.repository import Repository, repository_at
+from crdtkv.backup.recovery import Recoverable, recoverable_at
+from crdtkv.backup.repository import Repository, Swept, repository_at
 from crdtkv.backup.retention import Retention
 from crdtkv.backup.uploading import Uploaded
 from crdtkv.cli.cluster.backup_places import mib
@@ -15,6 +20,7 @@ from crdtkv.cli.options import Json
 from crdtkv.cli.output import EXIT_NO, as_json, complain, say, table
 from crdtkv.config.buckets import values_of
 from crdtkv.errors import InvalidRequest, StorageError
+from crdtkv.wire.archive_marks import RESOLUTION_MS
 
 Keep = Annotated[
     int | None, typer.Option(min=1, metavar="N", help="Keep the newest N complete backups, and delete older ones.")
@@ -41,7 +47,7 @@ def prune(
         found: dict[str, Any] = {"would_delete": expired}
         text = f"would delete {', '.join(expired) or 'no backup'}"
     else:
-        found, text = remove(repository, expired)
+        found, text = remove(repository, expired, retention)
     if json_output:
         as_json(found)
     else:
@@ -53,11 +59,13 @@ def retention_of(keep: int | None, keep_days: int | None) -> Retention | None:
     return Retention(keep or 1, keep_days or 0) if keep or keep_days else None
 
 
-def remove(repository: Repository, names: list[str]) -> tuple[dict[str, Any], str]:
-    """Delete backups and all unneeded files; return the report for programs and for people."""
+def remove(repository: Repository, names: list[str], retention: Retention | None = None) -> tuple[dict[str, Any], str]:
+    """Delete backups, and all unneeded files and changes; return the report for programs and for people."""
     for name in names:
         repository.forget(name)
     swept = repository.sweep()
+    for archive in archives_at(repository.destination):
+        swept = Swept(*map(add, swept, archive.prune(repository.finished(), retention, time.time())))
     text = f"deleted {', '.join(names) or 'no backup'}; freed {mib(swept.size)} in {swept.files:,} files"
     if swept.versioned_size:
         text += f"; the bucket keeps {mib(swept.versioned_size)} as old versions until a lifecycle rule expires them"
@@ -81,7 +89,7 @@ def conclude(repository: Repository, made: Uploaded, retention: Retention | None
     if retention is not None and manifest.is_complete:
         # An older backup may be dated later, by a wrong clock.
         expired = [name for name in _expired(repository, retention) if name != manifest.name]
-        removed, text = remove(repository, expired)
+        removed, text = remove(repository, expired, retention)
         found |= removed
         if not json_output:
             say(text)
@@ -95,13 +103,19 @@ def conclude(repository: Repository, made: Uploaded, retention: Retention | None
 def show_all(repository: Repository, json_output: bool) -> None:
     """List the backups at a destination; then exit with code 2 if a manifest is unreadable."""
     problems: list[str] = []
-    found = [_summary(one) for one in repository.finished(problems.append)]
+    finished, recoverable = repository.finished(problems.append), []
+    try:
+        recoverable = recoverable_at(repository.destination, finished)
+    except UnreadableObject as error:
+        problems.append(str(error))
+    found = [{**_summary(one), "recoverable": _spans_from(one, recoverable)} for one in finished]
     found += [{**_summary(one), "state": "unfinished"} for one in repository.unfinished(problems.append)]
     if json_output:
         as_json(found)
     elif found:
         columns = ("backup", "made (UTC)", "state", "datacenters", "nodes", "bytes", "buckets")
         table("", columns, [_row(one) for one in found])
+        _show_spans(recoverable)
     elif not problems:
         say("no backups")
     if problems:
@@ -127,6 +141,26 @@ def _expired(repository: Repository, retention: Retention) -> list[str]:
     for name, what in last_copies.items():
         complain(f"keeping {name} until you delete it: it is the last copy of {what}")
     return expired
+
+
+def _spans_from(manifest: Manifest, recoverable: list[Recoverable]) -> list[dict[str, Any]]:
+    return [
+        {"archive": one.archive.name, "from_s": span.first_ms / 1000, "until_s": span.last_ms / 1000}
+        for one in recoverable
+        if one.base.name == manifest.name
+        for span in one.spans
+    ]
+
+
+def _show_spans(recoverable: list[Recoverable]) -> None:
+    for name, ledger in {one.archive.name: one.ledger for one in recoverable}.items():
+        spans = united(span for one in recoverable if one.ledger is ledger for span in one.spans)
+        say("")
+        say(f"archive {name} ({mib(sum(one.size for one in ledger.series))}) can recover{':' if spans else ' no time'}")
+        for first_ms, last_ms in spans:
+            is_end = last_ms >= max(ledger.until_ms, ledger.last_ms - RESOLUTION_MS)
+            reason = "" if is_end else f", then a gap: {obstacle_at(ledger, last_ms + 1)}"
+            say(f"  {shown_time(first_ms)} to {shown_time(last_ms)}{reason}")
 
 
 def _row(one: dict[str, Any]) -> list[Any]:

@@ -18,6 +18,7 @@ from crdtkv.backup.restoring import Restore, check_same_disks, disks_in
 from crdtkv.backup.tally import Tally
 from crdtkv.cli.cluster.backup_buckets import has_new_disks, restore_buckets, serve_again, statuses_of
 from crdtkv.cli.cluster.backup_places import AllowRelocation, Cache, OfName, Places, opened
+from crdtkv.cli.cluster.backup_times import At
 from crdtkv.cli.data.progress import exit_on_failures, progress_bar, report
 from crdtkv.cli.options import CONFIG, ConfigFile, Json
 from crdtkv.cli.output import EXIT_NO, as_json, complain, say
@@ -62,6 +63,7 @@ def restore(
     online: Annotated[
         bool, typer.Option("--online", help="Keep serving the buckets that serve applications now.")
     ] = False,
+    at: At = None,
 ) -> None:
     """Restore buckets and keys into a running cluster. Run it again to resume.
 
@@ -73,7 +75,7 @@ def restore(
     """
     cluster, selected, began = load(config), bucket or [], time.monotonic()
     datacenters = asyncio.run(_available(cluster, allow_incomplete))  # before a long download
-    with opened(places, name, cache, allow_incomplete) as backup:
+    with opened(places, name, cache, allow_incomplete, at, selected) as backup:
         backup.select(selected, os.fsencode(prefix), allow_incomplete)
         find_outdated = partial(_outdated, backup, selected, os.fsencode(prefix))
         outdated = _run(cluster, datacenters, find_outdated)
@@ -89,7 +91,8 @@ def restore(
         )
         placements = with_live_buckets(cluster, datacenters[0]).placements
         copies = sorted((one.cluster, one.node, one.made_at_s) for one in backup.nodes)
-        noted = RestoreProgress(state_directory(), [copies, sorted(selected), prefix, merge], complain, not restart)
+        task = [copies, sorted(selected), prefix, merge, *([backup.made_at_s] if at else [])]
+        noted = RestoreProgress(state_directory(), task, complain, not restart)
         with progress_bar("restoring") as progress:
             tally = Tally(progress)
 

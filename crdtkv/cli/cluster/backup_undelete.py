@@ -12,6 +12,7 @@ from crdtkv.backup.tally import Tally
 from crdtkv.backup.undeleting import Undelete
 from crdtkv.cli.cluster.backup_places import AllowIncomplete, AllowRelocation, Cache, OfName, Places, opened
 from crdtkv.cli.cluster.backup_repository import utc
+from crdtkv.cli.cluster.backup_times import At
 from crdtkv.cli.data.progress import exit_on_failures, progress_bar, report
 from crdtkv.cli.options import CONFIG, ConfigFile, Datacenter, Json
 from crdtkv.cli.output import as_json, complain, shown, table
@@ -29,6 +30,7 @@ _TIMEOUT_S = 10.0
 _COLUMNS = {
     "written": "to bring back",
     "overwritten": "to overwrite",
+    "removed": "to remove",
     "kept": "changed, kept",
     "unchanged": "unchanged",
     "expired": "expired",
@@ -40,7 +42,9 @@ def undelete(
     bucket: Annotated[str, typer.Option("--bucket", "-b", help="Bucket whose keys were deleted.")],
     prefix: Annotated[str, typer.Option(help="Only keys with this prefix.")] = "",
     name: OfName = None,
-    overwrite: Annotated[bool, typer.Option("--overwrite", help="Also roll back keys that exist and differ.")] = False,
+    overwrite: Annotated[
+        bool, typer.Option("--overwrite", help="Also roll back keys that differ; with --at, remove newer keys too.")
+    ] = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Stop after the dry run.")] = False,
     yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
     config: ConfigFile = CONFIG,
@@ -49,12 +53,13 @@ def undelete(
     allow_incomplete: AllowIncomplete = False,
     cache: Cache = None,
     allow_relocation: AllowRelocation = False,
+    at: At = None,
 ) -> None:
-    """Bring deleted keys back from a backup.
+    """Bring deleted keys back from a backup, or return keys to an earlier time.
 
     Shows what would be written, then asks for confirmation. Run it again to resume.
     """
-    cluster = load(config)
+    cluster, rolls_back = load(config), overwrite and at is not None
 
     async def described(client: Client) -> BucketDescription:
         live = await live_buckets(client, cluster)
@@ -63,29 +68,35 @@ def undelete(
         return live[bucket]
 
     def run(backup: "Backup", is_dry: bool) -> tuple[Undelete, Tally]:
-        entries = backup.select([bucket], os.fsencode(prefix), allow_incomplete)
+        start = os.fsencode(prefix)
+        # A rollback may find only newer keys with the prefix. It must not take a missing bucket for an empty one.
+        is_required = rolls_back and bucket in backup.omitted_buckets
+        backup.select([bucket], b"" if rolls_back else start, allow_incomplete and not is_required)
+        entries = backup.read([bucket], start)
 
         async def act(client: Client) -> tuple[Undelete, Tally]:
             with progress_bar("comparing" if is_dry else "writing") as progress:
                 tally = Tally(progress)
                 work = Undelete(client, tally, is_dry, overwrite)
-                await work.run(entries)
+                await (work.roll_back(entries, bucket, start) if rolls_back else work.run(entries))
             return work, tally
 
         return with_client(config, dc, "LOCAL_QUORUM", _TIMEOUT_S, act)
 
     target = with_client(config, dc, None, _TIMEOUT_S, described)  # before a long download
-    with opened(places, name, cache, allow_incomplete) as backup:
+    with opened(places, name, cache, allow_incomplete, at, [bucket]) as backup:
         if not allow_relocation and (saved := backup.buckets.get(bucket)):
             check_confined(bucket, saved, target, cluster.datacenters)
         plan, tally = run(backup, is_dry=True)
-        count = tally.counts["written"] + tally.counts.get("overwritten", 0)
+        count = sum(tally.counts.get(outcome, 0) for outcome in ("written", "overwritten", "removed"))
         if not json_output:
-            made_at_s = min(node.made_at_s for node in backup.nodes)
-            _show(plan, f"dry run with backup {backup.nodes[0].name} of {utc(made_at_s)} UTC")
+            source = "the data" if at else f"backup {backup.nodes[0].name}"
+            _show(plan, f"dry run with {source} of {utc(backup.made_at_s)} UTC")
+        if at and not overwrite:
+            complain("keys that were changed or created since are kept: to roll them back, pass --overwrite")
         if dry_run or not count or tally.failures:
             if json_output:
-                as_json({"kept": 0, "overwritten": 0, **tally.counts, "dry_run": True})
+                as_json({**_optional(tally), **tally.counts, "dry_run": True})
             complain("nothing was written")
             exit_on_failures(tally)
             return
@@ -100,12 +111,12 @@ def undelete(
 
 
 def _optional(tally: Tally) -> dict[str, int]:
-    return {outcome: tally.counts.get(outcome, 0) for outcome in ("kept", "overwritten")}
+    return {outcome: tally.counts.get(outcome, 0) for outcome in ("kept", "overwritten", "removed")}
 
 
 def _show(plan: Undelete, title: str) -> None:
     rows = [[kind, *(counts[outcome] for outcome in _COLUMNS)] for kind, counts in sorted(plan.by_type.items())]
     table(title, ("type", *_COLUMNS.values()), rows)
-    for outcome in ("written", "overwritten", "kept"):
+    for outcome in ("written", "overwritten", "removed", "kept"):
         if keys := plan.examples.get(outcome):
             complain(f"{_COLUMNS[outcome]}, for example: {', '.join(map(shown, sorted(keys)))}")

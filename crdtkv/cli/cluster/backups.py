@@ -16,25 +16,24 @@ import typer
 
 from crdtkv.backup.catalog import Catalog, Listing
 from crdtkv.backup.exporting import export_entries
-from crdtkv.backup.node_source import silent_source, sources_of
 from crdtkv.backup.repository import repository_at
-from crdtkv.backup.uploading import Upload, Uploaded
 from crdtkv.cli.cluster import backup_repository as stored
-from crdtkv.cli.cluster.backup_places import AllowIncomplete, Cache, OfName, Places, opened, transfer_progress
+from crdtkv.cli.cluster.backup_follow import follow
+from crdtkv.cli.cluster.backup_places import AllowIncomplete, Cache, OfName, Places, opened
 from crdtkv.cli.cluster.backup_restore import abandon, restore
+from crdtkv.cli.cluster.backup_times import At
 from crdtkv.cli.cluster.backup_undelete import undelete
+from crdtkv.cli.cluster.backup_upload import name_or_time, upload
 from crdtkv.cli.data.progress import report
 from crdtkv.cli.options import CONFIG, ConfigFile, Datacenter, Json
 from crdtkv.cli.output import EXIT_CLUSTER, EXIT_NO, as_json, complain, say, table
 from crdtkv.cli.session import connect_to
 from crdtkv.client.client import Client
 from crdtkv.config.loader import load
-from crdtkv.config.model import BucketConfig, ClusterConfig
+from crdtkv.config.model import ClusterConfig
 from crdtkv.config.selection import only
 from crdtkv.errors import InvalidRequest
 from crdtkv.ids import DEFAULT_BUCKET, check_name
-from crdtkv.operations.buckets import live_buckets
-from crdtkv.operations.survey import connected
 
 T = TypeVar("T")
 _COLUMNS = ("backup", "made (UTC)", "datacenter", "node", "bytes", "directory")
@@ -50,6 +49,7 @@ def register(app: typer.Typer) -> None:
     """Add the verbs."""
     verbs = typer.Typer(no_args_is_help=True, help="Create, verify and restore backups.")
     verbs.command("create")(create)
+    verbs.command("follow")(follow)
     verbs.command("list")(list_)
     verbs.command("delete")(delete)
     verbs.command("prune")(stored.prune)
@@ -80,24 +80,11 @@ def create(
     One data center (--dc) is enough if it stores every bucket. With --to, only files that the destination lacks are
     uploaded. If the command fails or is interrupted, run it again to resume.
     """
-    chosen = check_name("backup", name or time.strftime("%Y-%m-%dT%H%M%S", time.gmtime()))
+    chosen = name_or_time(name)
     if to is not None:
         cluster, repository = load(config), repository_at(to, may_be_new=True)
         datacenters = [*(only(cluster, dc) if dc else cluster).datacenters]
-
-        async def upload() -> Uploaded:
-            async with connected(cluster, datacenters, wait) as clients:
-                live = await live_buckets(next(iter(clients.values())), cluster)
-                buckets = {bucket: BucketConfig(**one.options) for bucket, one in live.items()}
-                rate = cluster.repair.max_mib_per_s
-                sources = [source for client in clients.values() for source in sources_of(client, wait, rate)]
-                down = [cluster.datacenters[one] for one in datacenters if one not in clients]
-                sources += [silent_source(node.name) for one in down for node in one.nodes]
-                with transfer_progress("uploading") as progress:
-                    work = Upload(repository, chosen, datacenters, sources, buckets, progress, complain)
-                    return await work.run(allow_incomplete, full, may_rename=not name)
-
-        made = asyncio.run(upload())
+        made = asyncio.run(upload(cluster, repository, name, datacenters, wait, allow_incomplete, full))
         stored.conclude(repository, made, stored.retention_of(keep, keep_days), json_output)
         return
     stored.refuse_without_destination(keep=keep, keep_days=keep_days, full=full, allow_incomplete=allow_incomplete)
@@ -126,12 +113,12 @@ def delete(name: Name, config: ConfigFile = CONFIG, dc: Datacenter = None, sourc
     say("deleted")
 
 
-def verify(places: Places, name: OfName = None, json_output: Json = False) -> None:
+def verify(places: Places, name: OfName = None, json_output: Json = False, at: At = None) -> None:
     """Check that a backup is intact and complete.
 
     Reads the whole backup. Exits with 0 if it has every write that a quorum acknowledged before it was taken.
     """
-    with opened(places, name) as backup:
+    with opened(places, name, at=at) as backup:
         kinds = backup.live_keys()
         missing = backup.missing_writes()
         buckets, omitted = backup.buckets, backup.omitted_buckets
@@ -166,6 +153,7 @@ def export(
     bucket: Annotated[list[str], typer.Option("--bucket", "-b", help="Bucket to export.")] = [DEFAULT_BUCKET],  # noqa: B006
     allow_incomplete: AllowIncomplete = False,
     cache: Cache = None,
+    at: At = None,
 ) -> None:
     """Export one bucket of a backup as JSON Lines.
 
@@ -174,7 +162,7 @@ def export(
     if len(set(bucket)) > 1:
         raise InvalidRequest(f"--bucket must name one bucket, not {', '.join(bucket)}: export each to its own file")
     began = time.monotonic()
-    with opened(places, name, cache, allow_incomplete) as backup:
+    with opened(places, name, cache, allow_incomplete, at, bucket) as backup:
         counts = export_entries(backup.select(bucket, os.fsencode(prefix), allow_incomplete), to)
     report(False, time.monotonic() - began, counts)
 

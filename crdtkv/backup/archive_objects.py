@@ -1,0 +1,151 @@
+"""`Archive`: the objects of one archive at the destination of its backups.
+
+| key | object |
+|---|---|
+| `changes/ARCHIVE@SERIES-RUN-NUMBER` | a *segment*: `Change`s as a CBOR array, in gzip; never rewritten |
+| `archives/ARCHIVE.json.gz` | the ledger, which counts the segments; replaced after each of them |
+| `archives/ARCHIVE.floor` | the time before which changes may have been pruned; written before they are |
+
+Only an archiver writes the ledger, and only pruning raises the floor, so neither needs a lock. Each archiver run has
+its own segments. So if two overlap for a moment, the ledger of either one is true.
+"""
+
+import gzip
+import io
+import re
+import zlib
+from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from itertools import islice
+from typing import TypeVar
+
+import cbor2
+
+from crdtkv.archive.accounting import SERIES_MS, SKEW_MS, Change
+from crdtkv.archive.ledger import Ledger, Series
+from crdtkv.archive.spans import Base, base_of
+from crdtkv.backup.destination import PARTIAL, Destination, MissingObject, UnreadableObject
+from crdtkv.backup.manifest import Manifest
+from crdtkv.backup.repository import ARCHIVES, RESERVED_S, Swept
+from crdtkv.backup.retention import Retention
+
+T = TypeVar("T")
+
+CHANGES = "changes"
+OBJECTS_AT_ONCE = 8
+_LEDGER = ".json.gz"
+
+
+class Archive:
+    """One archive. Methods block, and raise `StorageError` if the destination fails or an object is damaged."""
+
+    def __init__(self, destination: Destination, name: str) -> None:
+        self._destination = destination
+        self.name = name
+
+    def ledger(self) -> Ledger | None:
+        """Return the ledger, None if the archive has not begun."""
+        try:
+            return self._read(f"{ARCHIVES}/{self.name}{_LEDGER}", Ledger.model_validate_json)
+        except MissingObject:
+            return None
+
+    def floor_ms(self) -> int:
+        """Return the floor."""
+        try:
+            return self._read(f"{ARCHIVES}/{self.name}.floor", int)
+        except MissingObject:
+            return 0
+
+    def set_floor(self, floor_ms: int) -> None:
+        """Store the floor."""
+        self._write(f"{ARCHIVES}/{self.name}.floor", b"%d" % floor_ms)
+
+    def append(self, ledger: Ledger, changes: list[Change]) -> None:
+        """Store changes as the next segment of the last series, and then the ledger."""
+        if changes:
+            series = ledger.series[-1]
+            series.size += self._write(self._segment(series, series.segments), cbor2.dumps(changes))
+            series.segments += 1
+        self._write(f"{ARCHIVES}/{self.name}{_LEDGER}", ledger.model_dump_json().encode())
+
+    def changes(
+        self, ledger: Ledger, from_ms: int, until_ms: int, progress: Callable[[int, int], None]
+    ) -> Iterator[bytes]:
+        """Yield the messages of a period; `progress` gets the bytes that were read, and those to read."""
+        needed = [one for one in ledger.series if one.first_ms <= until_ms and one.last_ms >= from_ms]
+        done, total = 0, sum(one.size for one in needed)
+        with ThreadPoolExecutor(OBJECTS_AT_ONCE) as threads:
+            for series in needed:
+                keys = (self._segment(series, number) for number in range(series.segments))
+                while some := [*islice(keys, OBJECTS_AT_ONCE)]:
+                    for changes in threads.map(lambda key: self._read(key, cbor2.loads), some):
+                        yield from (payload for at_ms, payload in changes if from_ms <= at_ms <= until_ms)
+                        done += series.size // series.segments
+                        progress(done, total)
+
+    def prune(self, manifests: Iterable[Manifest], retention: Retention | None, now_s: float) -> Swept:
+        """Delete the changes from before all of these backups, or before those that a retention would keep.
+
+        That counts them together: a last copy, or the backup of other data centers, may stay without limit.
+        """
+        listed = {folder: self._destination.listing(folder) for folder in (CHANGES, ARCHIVES)}  # before the ledger
+        ledger = self.ledger()
+        if ledger is None or not ledger.series:
+            return Swept(0, 0)
+        starts_ms = [
+            base.from_ms or base.began_ms
+            for newer, base in enumerate(sorted(bases_of(ledger, manifests), key=lambda one: -one.began_ms))
+            if retention is None or retention.keeps(newer, now_s - base.began_ms / 1000)
+        ]
+        floor_ms = max(self.floor_ms(), min(starts_ms) - SKEW_MS if starts_ms else ledger.last_ms + 1)
+        self.set_floor(floor_ms)
+        last = ledger.series[-1]
+        # An archiver may still extend the last series, unless it was stopped or has been gone for long.
+        is_open = ledger.run == last.run and floor_ms < last.began_ms + 2 * SERIES_MS
+        kept = {one.number for one in ledger.series if one.last_ms >= floor_ms}
+        kept |= {last.number} if is_open else set()
+        newest_s = max(one.written_at_s for one in listed[ARCHIVES].values())
+        unneeded = {}
+        for folder, objects in listed.items():
+            for name, stored in objects.items():
+                segment = re.match(rf"{re.escape(self.name)}@([0-9]+)-", name)
+                is_old = segment and int(segment[1]) <= last.number and int(segment[1]) not in kept
+                if is_old or (name.endswith(PARTIAL) and newest_s - stored.written_at_s > RESERVED_S):
+                    unneeded[f"{folder}/{name}"] = stored.size
+        with ThreadPoolExecutor(OBJECTS_AT_ONCE) as threads:
+            is_versioned = any([*threads.map(self._destination.delete, unneeded)])
+        size = sum(unneeded.values())
+        return Swept(0, 0, size) if is_versioned else Swept(len(unneeded), size)
+
+    def _segment(self, series: Series, number: int) -> str:
+        return f"{CHANGES}/{self.name}@{series.number:06}-{series.run}-{number:06}"
+
+    def _write(self, key: str, content: bytes) -> int:
+        compressed = gzip.compress(content, compresslevel=1)
+        self._destination.put(key, io.BytesIO(compressed))
+        return len(compressed)
+
+    def _read(self, key: str, parse: Callable[[bytes], T]) -> T:
+        compressed = b"".join(self._destination.chunks(key))
+        try:
+            return parse(gzip.decompress(compressed))
+        except (OSError, EOFError, ValueError, zlib.error, cbor2.CBORError):
+            raise UnreadableObject(
+                f"{self._destination.shown}/{key} is damaged, or was written by a later version of crdtkv"
+            ) from None
+
+
+def archives_at(destination: Destination) -> list[Archive]:
+    """Return the archives at a destination."""
+    names = sorted(name.removesuffix(_LEDGER) for name in destination.listing(ARCHIVES) if name.endswith(_LEDGER))
+    return [Archive(destination, name) for name in names]
+
+
+def bases_of(ledger: Ledger, manifests: Iterable[Manifest]) -> Iterator[Base]:
+    """Yield the complete backups that have all buckets of an archive."""
+    for one in manifests:
+        has_buckets = ledger.datacenter in one.complete_datacenters if ledger.datacenter else not one.omitted_buckets
+        is_dated = one.period_ms[0] not in ledger.misdated_ms
+        if one.cluster == ledger.cluster and one.is_complete and has_buckets and is_dated:
+            yield base_of(ledger, one.name, one.period_ms, one.complete_datacenters)

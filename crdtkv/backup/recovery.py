@@ -1,0 +1,87 @@
+"""`Recoverable`: what the archives at a destination can recover, and which archive and backup serve a time."""
+
+from collections.abc import Callable, Collection, Iterable
+from typing import NamedTuple
+
+from crdtkv.archive.accounting import SKEW_MS
+from crdtkv.archive.ledger import BucketState, Ledger
+from crdtkv.archive.spans import Base, Span, obstacle_at, replay_from_ms, shown_time, spans_of
+from crdtkv.backup.archive_objects import Archive, archives_at, bases_of
+from crdtkv.backup.destination import Destination
+from crdtkv.backup.manifest import Manifest
+from crdtkv.errors import ConfigError
+
+
+class Recoverable(NamedTuple):
+    """A backup and an archive whose changes since that backup were not pruned."""
+
+    archive: Archive
+    ledger: Ledger
+    base: Base
+    spans: list[Span]
+
+    @property
+    def from_ms(self) -> int:
+        """Where a replay begins."""
+        return replay_from_ms(self.ledger, self.base) if self.spans else self.base.began_ms - SKEW_MS
+
+    def buckets_at(self, at_ms: int) -> dict[str, BucketState]:
+        """Return the buckets at a time."""
+        return self.ledger.buckets_at(self.base.from_ms or self.base.began_ms, at_ms)
+
+    def omitted_at(self, at_ms: int, selected: Collection[str]) -> int:
+        """Return how many of the selected buckets (all) the archive lacks at a time."""
+        return sum(not one.is_held for name, one in self.buckets_at(at_ms).items() if name in selected or not selected)
+
+
+def recoverable_at(destination: Destination, manifests: Collection[Manifest]) -> list[Recoverable]:
+    """Return what can be recovered from some backups. Raises `StorageError`."""
+    found = []
+    for archive in archives_at(destination):
+        ledger, floor_ms = archive.ledger(), archive.floor_ms()
+        if ledger is not None:
+            bases = [base for base in bases_of(ledger, manifests) if base.began_ms > floor_ms]
+            found += [Recoverable(archive, ledger, base, spans_of(ledger, base, floor_ms)) for base in bases]
+    return found
+
+
+def choose(
+    found: list[Recoverable], at_ms: int | None, selected: Collection[str], warn: Callable[[str], None] | None
+) -> tuple[Recoverable, int]:
+    """Return what recovers some buckets (all) at a time, and that time; without one, at the latest time.
+
+    With `warn`, writes may be missing, and it gets the reason.
+
+    Raises:
+        ConfigError: the time cannot be recovered.
+    """
+    if not found:
+        raise ConfigError("--at requires a complete backup and an archive that follows it: see `crdtkv backup follow`")
+    if len(clusters := sorted({one.ledger.cluster for one in found})) > 1:
+        raise ConfigError(f"the destination has archives of {', '.join(clusters)}: pass --name with a backup of one")
+    omitted = [one.omitted_at(one.ledger.last_ms if at_ms is None else at_ms, selected) for one in found]
+    found = sorted((one for one, count in zip(found, omitted, strict=True) if count == min(omitted)), key=_end_of)
+    spans = [span for one in found for span in one.spans]
+    if at_ms is None:
+        at_ms = max(span.last_ms for span in spans) if spans and not warn else max(one.ledger.last_ms for one in found)
+    if exact := [one for one in found if any(span.first_ms <= at_ms <= span.last_ms for span in one.spans)]:
+        return exact[-1], at_ms
+    inexact = [one for one in found if one.base.ended_ms <= at_ms <= one.ledger.last_ms]
+    is_early = at_ms < found[0].base.ended_ms
+    obstacle = "no backup of the archive precedes it" if is_early else obstacle_at((inexact or found)[-1].ledger, at_ms)
+    if inexact and warn:
+        warn(f"writes before {shown_time(at_ms)} may be missing: {obstacle}")
+        return inexact[-1], at_ms
+    advice = [*_nearest(spans, at_ms), *(["--allow-incomplete recovers what there is"] if inexact else [])]
+    raise ConfigError("; ".join([f"{shown_time(at_ms)} cannot be recovered: {obstacle}", *advice]))
+
+
+def _end_of(one: Recoverable) -> int:
+    return one.base.ended_ms
+
+
+def _nearest(spans: list[Span], at_ms: int) -> Iterable[str]:
+    if earlier := [span.last_ms for span in spans if span.last_ms < at_ms]:
+        yield f"the nearest earlier time is {shown_time(max(earlier))}"
+    if later := [span.first_ms for span in spans if span.first_ms > at_ms]:
+        yield f"the nearest later time is {shown_time(min(later))}"

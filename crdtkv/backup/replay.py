@@ -1,0 +1,114 @@
+"""`Replayed`: a backup with the changes up to a time, which reads like a backup of that time.
+
+The changes are first merged by key in a temporary store, so memory does not grow with them. That store is then read
+like the copy of one more node.
+"""
+
+import contextlib
+import tempfile
+from collections.abc import Callable, Collection, Iterator, Mapping
+from pathlib import Path
+
+from crdtkv.archive.ledger import BucketState
+from crdtkv.archive.messages import entries_in
+from crdtkv.backup.backup_files import Backup
+from crdtkv.backup.bucket_plan import SavedBucket
+from crdtkv.backup.recovery import Recoverable
+from crdtkv.config.model import BucketConfig
+from crdtkv.crdt.entry import Entry
+from crdtkv.errors import ConfigError
+from crdtkv.ring.shards import EVERYWHERE, Placement
+from crdtkv.ring.token import storage_key_of
+from crdtkv.storage import rows
+from crdtkv.storage.rocks import RocksStore
+from crdtkv.storage.store import Row, Store
+
+_PAGE_ROWS = 1000
+
+
+class Replayed(Backup):
+    """The data at `at_ms`: the copies of the nodes, the `changes` since, and the `states` of the buckets then."""
+
+    at_ms: int
+    changes: Store
+    states: Mapping[str, BucketState]
+
+    @property
+    def made_at_s(self) -> float:
+        """The time of the data."""
+        return self.at_ms / 1000
+
+    @property
+    def generations(self) -> dict[str, int]:
+        """See `Backup.generations`; the backup may know of a drop a moment before the archive does."""
+        before = super().generations
+        return before | {name: max(one.generation, before.get(name, 0)) for name, one in self.states.items()}
+
+    @property
+    def buckets(self) -> dict[str, SavedBucket]:
+        """See `Backup.buckets`."""
+        found, before = Backup(self.nodes).buckets, super().generations
+        for name, one in self.states.items():
+            if one.options is not None and one.generation >= before.get(name, 0):
+                found[name] = SavedBucket(BucketConfig(**one.options), one.is_managed, True)
+            elif one.generation > before.get(name, 0):
+                found.pop(name, None)
+        return dict(sorted(found.items()))
+
+    @property
+    def placements(self) -> dict[str, Placement]:
+        """Where the buckets were at the time of the backup; one that is newer needs no copies."""
+        before, then, now = super().placements, super().generations, self.generations
+        return {
+            name: before.get(name, EVERYWHERE) if then.get(name, 0) == now.get(name, 0) else EVERYWHERE
+            for name in self.buckets
+        }
+
+    @property
+    def omitted_buckets(self) -> list[str]:
+        """The buckets that the backup or the archive lacks."""
+        return sorted({*super().omitted_buckets, *(name for name, one in self.states.items() if not one.is_held)})
+
+    def select(self, buckets: Collection[str], prefix: bytes, may_be_incomplete: bool) -> Iterator[tuple[bytes, Entry]]:
+        """See `Backup.select`."""
+        omitted = [name for name in self.omitted_buckets if name in buckets or not buckets]
+        if omitted and not may_be_incomplete:
+            raise ConfigError(
+                f"the archive is incomplete: bucket {', '.join(omitted)} was stored only in other data centers; "
+                "select the other buckets with --bucket, or pass --allow-incomplete"
+            )
+        return super().select(buckets, prefix, may_be_incomplete)
+
+    def sources(self, start: bytes) -> list[Iterator[list[Row]]]:
+        """See `Backup.sources`."""
+        return [*super().sources(start), self._changed(rows.data_row(start))]
+
+    def _changed(self, start: bytes) -> Iterator[list[Row]]:
+        while found := self.changes.scan(start, rows.DATA_RANGE[1], _PAGE_ROWS):
+            start = found[-1][0] + b"\0"
+            yield found
+
+
+@contextlib.contextmanager
+def replayed(
+    backup: Backup, source: Recoverable, at_ms: int, selected: Collection[str], progress: Callable[[int, int], None]
+) -> Iterator[Replayed]:
+    """Yield the data of some buckets (all) at a time. Raises `StorageError` if a segment is missing or damaged."""
+    with (
+        tempfile.TemporaryDirectory(prefix="crdtkv-replay-") as directory,
+        contextlib.closing(RocksStore(Path(directory))) as store,
+    ):
+        data = Replayed(backup.nodes)
+        data.at_ms, data.changes, data.states = at_ms, store, source.buckets_at(at_ms)
+        generations = data.generations
+        wanted = {name.encode(): generations.get(name, 0) for name in data.buckets if name in selected or not selected}
+        for payload in source.archive.changes(source.ledger, source.from_ms, at_ms, progress):
+            for identity, encoded in entries_in(payload, wanted):
+                row = rows.data_row(storage_key_of(identity))
+                before = store.get(row)
+                if before is None:
+                    store.put(row, encoded)
+                elif before != encoded:
+                    store.put(row, Entry.from_bytes(before).merge(Entry.from_bytes(encoded)).to_bytes())
+            store.commit()
+        yield data

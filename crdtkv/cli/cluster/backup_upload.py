@@ -1,0 +1,41 @@
+"""Takes a backup to a destination, for `backup create --to` and `backup follow`."""
+
+import time
+
+from crdtkv.backup.node_source import silent_source, sources_of
+from crdtkv.backup.repository import Repository
+from crdtkv.backup.uploading import Upload, Uploaded
+from crdtkv.cli.cluster.backup_places import transfer_progress
+from crdtkv.cli.output import complain
+from crdtkv.config.model import BucketConfig, ClusterConfig
+from crdtkv.ids import check_name
+from crdtkv.operations.buckets import live_buckets
+from crdtkv.operations.survey import connected
+
+
+def name_or_time(name: str | None) -> str:
+    """Return the checked name of a new backup; by default, the current UTC time."""
+    return check_name("backup", name or time.strftime("%Y-%m-%dT%H%M%S", time.gmtime()))
+
+
+async def upload(
+    cluster: ClusterConfig,
+    repository: Repository,
+    name: str | None,
+    datacenters: list[str],
+    wait_s: float,
+    may_be_incomplete: bool = False,
+    is_full: bool = False,
+) -> Uploaded:
+    """Back up some data centers. Raises the errors of `Upload.run`."""
+    chosen = name_or_time(name)
+    async with connected(cluster, datacenters, wait_s) as clients:
+        live = await live_buckets(next(iter(clients.values())), cluster)
+        buckets = {bucket: BucketConfig(**one.options) for bucket, one in live.items()}
+        rate = cluster.repair.max_mib_per_s
+        sources = [source for client in clients.values() for source in sources_of(client, wait_s, rate)]
+        down = [cluster.datacenters[one] for one in datacenters if one not in clients]
+        sources += [silent_source(node.name) for one in down for node in one.nodes]
+        with transfer_progress("uploading") as progress:
+            work = Upload(repository, chosen, datacenters, sources, buckets, progress, complain)
+            return await work.run(may_be_incomplete, is_full, may_rename=not name)

@@ -1,0 +1,297 @@
+"""`Archiver`: asks the nodes for reports, reads the streams, and stores both, in rounds.
+
+It keeps nothing that is not in the stored ledger, so it can be killed at any time. After a loss it takes a backup.
+"""
+
+import asyncio
+import contextlib
+import itertools
+import json
+import secrets
+import time
+from collections.abc import Awaitable, Callable, Iterable
+
+from crdtkv.archive.accounting import SKEW_MS, Arrived, Change, Report, Round
+from crdtkv.archive.ledger import Ledger, Position
+from crdtkv.archive.spans import Base, awaited_at, is_current, shown_time, spans_of
+from crdtkv.backup.archive_objects import Archive, bases_of
+from crdtkv.backup.destination import Stored
+from crdtkv.backup.manifest import Manifest
+from crdtkv.backup.repository import MANIFESTS, Repository
+from crdtkv.bus.connection import canceled
+from crdtkv.bus.tailing import Tail
+from crdtkv.client.client import Client
+from crdtkv.client.core.asking import AskEach
+from crdtkv.config.model import ClusterConfig
+from crdtkv.errors import BusError, CrdtkvError, InvalidRequest, NoNodeReachable, Overloaded, StorageError
+from crdtkv.features import version_with
+from crdtkv.operations.survey import connect_to, in_each
+from crdtkv.wire import subjects
+from crdtkv.wire.archive_marks import mark_in
+from crdtkv.wire.client_messages import BackupRequest
+
+ROUND_S = 2.0
+ANSWER_S = 2.0
+#: How often the backups are listed while one of them is current.
+LIST_EVERY_S = 60.0
+#: The pause between two backups after losses grows, so that a recurring fault does not fill the destination.
+FIRST_PAUSE_S, LONGEST_PAUSE_S = 5.0, 3600.0
+#: An archiver takes over once the ledger has not been written for so long.
+STANDBY_MS = 8000
+#: A node is named once the archive has waited so long for it.
+AWAITED_MS = 30_000
+_STOPPED = "the archive was stopped"
+
+
+class Archiver:
+    """One run, for the buckets of a `datacenter` or for all. `back_up` backs these up; `note` takes messages."""
+
+    def __init__(
+        self,
+        config: ClusterConfig,
+        repository: Repository,
+        datacenter: str | None,
+        back_up: Callable[[], Awaitable[object]],
+        note: Callable[[str], None],
+    ) -> None:
+        self._config = config
+        self._repository = repository
+        self._back_up = back_up
+        self._note = note
+        self._ledger = Ledger(cluster=config.cluster, datacenter=datacenter)
+        self._archive = Archive(repository.destination, self._ledger.name)
+        self._tails = {name: Tail(config, name, self._ledger.receivers_in(name)) for name in config.datacenters}
+        self._clients: dict[str, Client] = {}
+        self._listed: dict[str, Stored] = {}
+        self._manifests: list[Manifest] = []
+        self._floor_ms = 0
+        self._list_at_s = self._back_up_at_s = self._pause_s = 0.0
+        self._backup: asyncio.Task[None] | None = None
+        self._told: dict[str, str] = {}
+
+    @property
+    def recoverable_ms(self) -> int:
+        """The latest time that can be recovered, 0 if there is none."""
+        spans = [span for base in self._bases for span in spans_of(self._ledger, base, self._floor_ms)]
+        return max([span.last_ms for span in spans], default=0)
+
+    async def run(self, once_within_s: float | None = None) -> None:
+        """Archive until canceled; with `once_within_s`, until the time of this call can be recovered, or a later one.
+
+        Raises:
+            InvalidRequest: the cluster cannot be archived, or another archiver has taken over.
+            NoNodeReachable: the archive has stood still for `once_within_s`.
+            StorageError: the destination failed.
+        """
+        await self._stand_by(once_within_s)
+        await asyncio.to_thread(self._take_over, secrets.token_hex(4))
+        began_ms, moved_s, polled_ms = 0, time.monotonic(), self._ledger.polled_ms
+        for number in itertools.count():
+            next_s = time.monotonic() + (ROUND_S if once_within_s is None and number else ROUND_S / 4)
+            is_behind = await self._round()
+            if once_within_s is not None:
+                began_ms = began_ms or (self._ledger.polled_ms if self._ledger.polled_ms != polled_ms else 0)
+                if 0 < began_ms <= self.recoverable_ms:
+                    await self._reports()
+                    await asyncio.to_thread(self._store, [], 0)
+                    return
+                if is_behind or self._backup is not None:
+                    moved_s = time.monotonic()
+                elif time.monotonic() > moved_s + once_within_s:
+                    raise NoNodeReachable("the streams are archived, but the present time cannot be recovered")
+            await asyncio.sleep(0 if is_behind else next_s - time.monotonic())
+
+    async def stop(self) -> bool:
+        """End the archiver that runs, and the feed of the nodes; return whether there was an archive.
+
+        Raises:
+            NoNodeReachable: some nodes still feed it.
+        """
+        ledger = await asyncio.to_thread(self._archive.ledger)
+        had_archive = bool(ledger and ledger.run)
+        while ledger and ledger.run:  # a round that is under way may undo it
+            await asyncio.to_thread(self._take_over, "")
+            await asyncio.sleep(ROUND_S + ANSWER_S)
+            ledger = await asyncio.to_thread(self._archive.ledger)
+        answers = await in_each(self._tails, lambda name: self._ask(name, "unfollow", self._archive.name))
+        silent = [name for name in answers if name not in self._clients]
+        silent += [
+            one.name for dc, kv in self._clients.items() for one in kv.topology.nodes if one.name not in answers[dc]
+        ]
+        if silent:
+            raise NoNodeReachable(f"{', '.join(silent)} did not answer: run this again when they are up")
+        return had_archive or any(json.loads(one) for some in answers.values() for one in some.values())
+
+    async def aclose(self) -> None:
+        """Close all connections."""
+        await canceled([self._backup] if self._backup else [])
+        await asyncio.gather(
+            *(one.close() for one in self._tails.values()), *(one.close() for one in self._clients.values())
+        )
+
+    @property
+    def _bases(self) -> list[Base]:
+        return [*bases_of(self._ledger, self._manifests)]
+
+    @property
+    def _has_current_base(self) -> bool:
+        return any(is_current(self._ledger, base, self._floor_ms) for base in self._bases)
+
+    async def _stand_by(self, within_s: float | None) -> None:
+        """Wait until no other archiver runs."""
+        began_s, stored = time.monotonic(), await asyncio.to_thread(self._archive.ledger)
+        while stored and stored.run and abs(_now_ms() - stored.written_ms) < STANDBY_MS:
+            self._tell("standby", [stored.name], "waiting until no other archiver writes archive {}")
+            if within_s is not None and time.monotonic() > began_s + within_s:
+                raise InvalidRequest("another archiver is running")
+            await asyncio.sleep(ROUND_S / 2)
+            stored = await asyncio.to_thread(self._archive.ledger)
+            if stored and not stored.run:
+                raise InvalidRequest(_STOPPED)
+
+    def _take_over(self, run: str) -> None:
+        self._ledger = self._archive.ledger() or self._ledger
+        self._ledger.run, self._ledger.written_ms = run, _now_ms()
+        self._archive.append(self._ledger, [])
+        self._list()
+        # The streams may reach back to the last backup, which `--allow-incomplete` can use.
+        start_ms = max([base.began_ms for base in self._bases], default=_now_ms()) - SKEW_MS
+        self._ledger.positions = dict.fromkeys(self._tails, Position(0, start_ms)) | self._ledger.positions
+
+    async def _round(self) -> bool:
+        """Return whether a stream has more to read."""
+        ledger, reports = self._ledger, await self._reports()
+        rebuilt = [ledger.cluster] if self._is_rebuilt(reports.values()) else []
+        self._tell(
+            "rebuilt", rebuilt, "cluster {} has new disks: once its data is back, run `crdtkv backup create --to`"
+        )
+        if rebuilt:
+            self._list_at_s = 0.0
+            await asyncio.to_thread(self._store, [], _now_ms())
+            return False
+        this = Round(ledger, reports, _now_ms())
+        read = await in_each(self._tails, self._read)
+        drained = [name for name, (_, is_drained) in read.items() if is_drained]
+        changes = this.enter([message for messages, _ in read.values() for message in messages], drained)
+        if this.reports:
+            await asyncio.to_thread(self._reject_future)
+        await asyncio.to_thread(self._store, changes, _now_ms())
+        self._tell("loss", this.causes, "the archive has a gap until the next backup: {}")
+        skewed = [node for node, one in reports.items() if one.now_ms and node not in this.reports]
+        self._tell("clocks", skewed, "the clock of this machine differs from that of {}: correct it")
+        self._tell(
+            "unlisted", sorted(ledger.memberships.keys() - self._tails), "add {} to the configuration, and restart"
+        )
+        is_behind = any(messages and not is_drained for messages, is_drained in read.values())
+        if not is_behind:
+            self._tell("awaited", awaited_at(ledger, ledger.polled_ms - AWAITED_MS), "the archive waits for {}")
+        self._close_gap(this)
+        return is_behind
+
+    async def _reports(self) -> dict[str, Report]:
+        name = f"{self._archive.name}/{self.recoverable_ms}"
+        answers = await in_each(self._tails, lambda datacenter: self._ask(datacenter, "follow", name))
+        self._tell("silent", [datacenter for datacenter, some in answers.items() if not some], "no node of {} answers")
+        return {node: Report.model_validate_json(one) for some in answers.values() for node, one in some.items()}
+
+    async def _ask(self, datacenter: str, action: str, name: str) -> dict[str, bytes]:
+        """Return the answers of the nodes of a data center. If there are none, it may come back with other nodes."""
+        with contextlib.suppress(NoNodeReachable, Overloaded):
+            if datacenter not in self._clients:
+                self._clients[datacenter] = await connect_to(self._config, datacenter, timeout=ANSWER_S)
+            executor = self._clients[datacenter]._scope.executor
+            if not executor.view.features.archives:
+                raise InvalidRequest(f"archives need cluster version {version_with('archives')}: run `crdtkv upgrade`")
+            if answers := await executor.host.run(
+                AskEach(lambda number: BackupRequest(number, action, name), ANSWER_S)
+            ):
+                return {node: answer.document for node, answer in answers.items()}
+        if datacenter in self._clients:
+            await self._clients.pop(datacenter).close()
+        return {}
+
+    async def _read(self, datacenter: str) -> tuple[list[Arrived], bool]:
+        try:
+            messages, is_drained = await self._tails[datacenter].read(*self._ledger.positions[datacenter])
+        except BusError as error:
+            self._tell(f"stream {datacenter}", [str(error)], "{}")
+            return [], False
+        self._told.pop(f"stream {datacenter}", None)
+        if messages:
+            self._ledger.positions[datacenter] = Position(messages[-1].number, messages[-1].at_ms)
+        return [
+            Arrived(
+                subjects.sender_of(one.subject),
+                subjects.receiver_of(one.subject),
+                mark_in(one.headers.get(subjects.HEADER_ARCHIVE, "")),
+                one.at_ms,
+                one.payload,
+            )
+            for one in messages
+            if subjects.HEADER_NODE in one.headers  # else somebody has published it by hand
+        ], is_drained
+
+    def _store(self, changes: list[Change], written_ms: int) -> None:
+        stored = self._archive.ledger()
+        if stored is None:
+            raise StorageError(f"{self._repository.destination.shown}: the archive was deleted")
+        if stored.run != self._ledger.run:
+            raise InvalidRequest("another archiver has taken over" if stored.run else _STOPPED)
+        self._ledger.written_ms = written_ms
+        self._archive.append(self._ledger, changes)
+        if time.monotonic() >= self._list_at_s or not self._has_current_base:
+            self._list()
+
+    def _reject_future(self) -> None:
+        """Undo what was dated by clocks that have since been corrected."""
+        now_ms = self._ledger.polled_ms
+        self._ledger.misdated_ms |= {base.began_ms for base in self._bases if base.ended_ms > now_ms + SKEW_MS}
+        if self._floor_ms > now_ms + SKEW_MS:
+            self._floor_ms = now_ms
+            self._archive.set_floor(now_ms)
+
+    def _is_rebuilt(self, reports: Iterable[Report]) -> bool:
+        """Return whether no backup is of the cluster's disks. Its empty state must not become the latest one."""
+        copies = [node for one in self._manifests if one.cluster == self._ledger.cluster for node in one.nodes]
+        copied = {node.datacenter for node in copies if node.incarnation}
+        disks = [one.disks for one in reports if one.datacenter in copied]
+        return bool(disks) and {node.incarnation for node in copies}.isdisjoint(itertools.chain(*disks))
+
+    def _list(self) -> None:
+        self._list_at_s, listed = time.monotonic() + LIST_EVERY_S, self._repository.destination.listing(MANIFESTS)
+        if listed != self._listed:
+            self._listed, self._manifests = listed, self._repository.finished(self._note)
+        self._floor_ms = self._archive.floor_ms()
+        self._ledger.forget_before(self._floor_ms)
+
+    def _close_gap(self, this: Round) -> None:
+        """Begin a backup if none is current, and one would be."""
+        ledger = self._ledger
+        current = [base.ended_ms for base in self._bases if is_current(ledger, base, self._floor_ms)]
+        self._tell("current", [shown_time(min(current))] if current else [], "times from {} on can be recovered")
+        if not current and ledger.polled_ms > ledger.lost_until_ms + AWAITED_MS:
+            self._tell("replication", ledger.unreplicated, "the next backup waits for the writes of {} to replicate")
+        if not (current or self._backup) and this.can_back_up and time.monotonic() >= self._back_up_at_s:
+            self._backup = asyncio.create_task(self._take_backup())
+
+    async def _take_backup(self) -> None:
+        is_recurring = self._pause_s and time.monotonic() < self._back_up_at_s + LONGEST_PAUSE_S
+        self._pause_s = min(LONGEST_PAUSE_S, 2 * self._pause_s) if is_recurring else FIRST_PAUSE_S
+        self._note("taking a backup for the archive to continue from")
+        try:
+            await self._back_up()
+        except CrdtkvError as error:
+            self._note(f"the backup failed, and will be repeated: {error}")
+        finally:
+            self._backup, self._back_up_at_s = None, time.monotonic() + self._pause_s
+
+    def _tell(self, topic: str, items: list[str], template: str) -> None:
+        """Note a condition when it begins or changes; it holds if there are `items`."""
+        text = template.format(", ".join(items)) if items else ""
+        if text and text != self._told.get(topic):
+            self._note(text)
+        self._told[topic] = text
+
+
+def _now_ms() -> int:
+    return int(1000 * time.time())

@@ -1,0 +1,110 @@
+"""The stored archive: which backup serves a time, what pruning leaves, and damage."""
+
+import time
+
+import pytest
+
+from crdtkv.archive.accounting import Change
+from crdtkv.archive.ledger import Gap, Ledger, Series
+from crdtkv.backup.archive_objects import Archive
+from crdtkv.backup.destination import Directory
+from crdtkv.backup.manifest import Manifest, NodeCopy
+from crdtkv.backup.recovery import choose, recoverable_at
+from crdtkv.backup.retention import Retention
+from crdtkv.cli.cluster.backup_times import time_ms_of
+from crdtkv.errors import ConfigError, InvalidRequest, StorageError
+
+
+def ms(hours):
+    return int(hours * 3_600_000)
+
+
+def backup(hours, datacenters=("eu",)):
+    times = {"made_at_s": hours * 3600, "period_ms": (ms(hours), ms(hours) + 500)}
+    node = NodeCopy(node="eu-1", datacenter="eu", epoch=1, version="", files=[], **times)
+    where = {"cluster": "shop", "datacenters": datacenters, "complete_datacenters": datacenters}
+    return Manifest(name=f"at{int(hours)}", is_complete=True, missing_nodes=[], nodes=[node], **where)
+
+
+BACKUPS = [backup(1.5, ("eu", "us")), backup(3.5), backup(7.5)]
+
+
+@pytest.fixture
+def archive(tmp_path):
+    """Nine hours with a change in each, and a loss in the sixth."""
+    archive = Archive(Directory(tmp_path), "shop")
+    ledger = Ledger(cluster="shop", run="0", until_ms=ms(10), losses=[Gap(ms(6), ms(7), "eu-1 was removed")])
+    for hour in range(1, 10):
+        times = {"began_ms": ms(hour), "first_ms": ms(hour), "last_ms": ms(hour + 1)}
+        ledger.series.append(Series(number=hour, run="0", replicated_ms={}, **times))
+        archive.append(ledger, [Change(ms(hour + 0.75), b"%d" % hour)])
+    return archive
+
+
+def replay(directory, hours, warn=None):
+    source, at_ms = choose(recoverable_at(Directory(directory), BACKUPS), hours and ms(hours), [], warn)
+    return source.base.name, b"".join(source.archive.changes(source.ledger, source.from_ms, at_ms, lambda *_: None))
+
+
+@pytest.mark.usefixtures("archive")
+@pytest.mark.parametrize(("hours", "found"), [(3.5, ("at1", b"12")), (5.5, ("at3", b"34")), (None, ("at7", b"789"))])
+def test_a_time_is_replayed_from_the_last_backup_that_had_ended(tmp_path, hours, found):
+    assert replay(tmp_path, hours) == found
+
+
+@pytest.mark.usefixtures("archive")
+def test_a_time_in_a_gap_is_refused_with_its_neighbors_unless_writes_may_be_missing(tmp_path):
+    with pytest.raises(ConfigError, match=r"eu-1 was removed.*earlier.*T06:00:00.000Z.*later.*T07:30:00.500Z"):
+        replay(tmp_path, 7.2)
+    warnings = []
+    assert replay(tmp_path, 7.2, warnings.append) == ("at3", b"3456")
+    assert "may be missing: eu-1 was removed" in warnings[0]
+    for hours in (1, 11):
+        with pytest.raises(ConfigError, match="cannot be recovered"):
+            replay(tmp_path, hours, warnings.append)
+
+
+def test_pruning_follows_the_retention_although_a_backup_of_other_data_centers_stays(archive, tmp_path):
+    assert archive.prune(BACKUPS, None, 36_000).files == 0
+    assert archive.prune(BACKUPS, Retention(newest=2), 36_000).files == 2
+    assert replay(tmp_path, 5.5) == ("at3", b"34")
+    with pytest.raises(ConfigError, match="no backup of the archive precedes"):
+        replay(tmp_path, 2.5, print)
+
+
+def test_without_backups_only_a_running_archiver_keeps_changes(archive, tmp_path):
+    assert archive.prune([], None, 36_000).files == 8
+    archive.append(archive.ledger().model_copy(update={"run": ""}), [])
+    assert (archive.prune([], None, 36_000).files, [*(tmp_path / "changes").iterdir()]) == (1, [])
+
+
+@pytest.mark.usefixtures("archive")
+@pytest.mark.parametrize("pattern", ["changes/*@000004-*", "archives/*.gz"])
+@pytest.mark.parametrize("damage", [lambda _: b"", lambda data: data[:-3], lambda data: data[:14] + b"?" + data[15:]])
+def test_damage_is_an_error_that_names_the_object(tmp_path, pattern, damage):
+    (path,) = tmp_path.glob(pattern)
+    path.write_bytes(damage(path.read_bytes()))
+    with pytest.raises(StorageError, match=path.name):
+        replay(tmp_path, 5.5)
+
+
+@pytest.mark.usefixtures("archive")
+def test_a_missing_segment_is_an_error(tmp_path):
+    next(tmp_path.glob("changes/*@000004-*")).unlink()
+    with pytest.raises(StorageError, match="missing"):
+        replay(tmp_path, 5.5)
+
+
+@pytest.mark.parametrize(
+    "text",
+    ["1970-01-01T02:00:00.000Z", "1970-01-01 02:00 UTC", "1970-01-01T03:00+01:00", "1h 30m ago", "90 minutes ago"],
+)
+def test_the_forms_of_a_time(text, monkeypatch):
+    monkeypatch.setattr(time, "time", lambda: 3.5 * 3600)
+    assert time_ms_of(text) == ms(2)
+
+
+@pytest.mark.parametrize("text", ["", "10m", "5 months ago", "1ms ago", "20260308", "0001-01-01", "999999999d ago"])
+def test_anything_else_is_no_time(text):
+    with pytest.raises(InvalidRequest, match="--at must be"):
+        time_ms_of(text)
