@@ -1,5 +1,6 @@
 """`SimCluster`: the world, the actors and the monitors of one simulated run, put together."""
 
+from crdtkv.sim.actors.archiver import Archiver
 from crdtkv.sim.actors.client import clients_of
 from crdtkv.sim.actors.operator import Operator
 from crdtkv.sim.actors.querier import Querier
@@ -25,5 +26,6 @@ class SimCluster:
         self.watchers = watchers_of(self.world)
         self.users = Users(self.world, self.monitors.bucket, self.restorer)
         self.operator = Operator(self.world)
+        self.archiver = Archiver(self.world)
         hosts = [host for client in self.clients for host in client.hosts.values()]
-        self.world.begin([*hosts, *self.users.hosts, *self.watchers, self.operator])
+        self.world.begin([*hosts, *self.users.hosts, *self.watchers, self.operator, self.archiver])

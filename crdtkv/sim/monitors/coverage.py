@@ -25,6 +25,7 @@ REQUIRED: Mapping[str, str] = {
     "entries_copied": "a new replica or a learner copied a page of a shard",
     "entries_filled": "a data center that lacked entries copied a page of another one",
     "restored_entries_written": "a page of a backup brought an entry to a replica that lacked it",
+    "archived_writes": "a recovered time had a write that was made after its backup",
     "queries_answered": "a node answered a query about a collection",
     "expired_values_dropped": "a node replaced an expired entry by a tombstone",
     "entries_pruned": "a node removed the traces of removed members or fields",

@@ -12,6 +12,7 @@ from crdtkv.node.kernel.effects import Effects
 from crdtkv.node.kernel.events import Event, Peer
 from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.replica.writes import MadeOperation
+from crdtkv.sim.monitors.archived import Archived
 from crdtkv.sim.monitors.changing_bucket import ChangingBucket
 from crdtkv.sim.monitors.collecting import Collecting
 from crdtkv.sim.monitors.coverage import Coverage
@@ -45,6 +46,7 @@ class Monitors(WorldObserver):
         self.operation_log = OperationLog(world, self.collecting)
         self.watch = WatchMonitor(world, homes, self.collecting)
         self.times = Times(world)
+        self.archived = Archived(world, self.collecting)
         self.coverage = Coverage()
         self._in_order: tuple[WorldObserver, ...] = (
             homes,
@@ -61,6 +63,7 @@ class Monitors(WorldObserver):
             Removals(world, homes, self.collecting),
             DerivedRows(world),
             self.watch,
+            *([self.archived] if "archive" in world.plan.switches else []),
             self.times,
             self.coverage,
         )

@@ -83,6 +83,8 @@ class Run:
         self.cluster.users.try_everything()
         # These reads repair replicas: they write a tombstone back to a replica that has just collected it.
         self._wait_for_quiet()
+        if "archive" in self.plan.switches:
+            self._check_archive()
         self._check()
 
     def _break(self) -> None:
@@ -124,6 +126,24 @@ class Run:
             ]
         if violations:
             raise InvariantViolated(violations)
+
+    def _check_archive(self) -> None:
+        """Check some times that the archive can recover; with good clocks, it must reach the present."""
+        monitor, has_good_clocks = self.cluster.monitors.archived, self.plan.has_good_clocks
+        if has_good_clocks:
+            self._until_nothing_is_cleared(self._wait_for_archive)
+        samples = [*self.cluster.archiver.samples()]
+        for sample in samples:
+            self._world.count("archived_writes", monitor.check(*sample))
+        if has_good_clocks and not self.plan.loses_data:
+            monitor.check_end(*samples[-1][2:])
+
+    def _wait_for_archive(self) -> None:
+        archiver, began_ms = self.cluster.archiver, self.cluster.archiver.now_ms
+        while archiver.recoverable_ms < began_ms + 1000:
+            if archiver.now_ms > began_ms + 1000 * QUIET_WITHIN_S:
+                raise InvariantViolated([Violation("archive", f"all is quiet, but it lags: {archiver.ledger}")])
+            self._scheduler.run_until(self._scheduler.now + CHECK_EVERY_S)
 
     def _begin(self, calls: list[Call]) -> None:
         """Begin calls of one client together."""

@@ -136,7 +136,7 @@ class SimNats:
         """See `Bus.publish`."""
         dc = host.place.datacenter
         self._environment.trace.sent(host.place.node, f"stream of {dc}", publish.payload)
-        ok = self.streams[dc].publish(publish.payload, publish.receiver)
+        ok = self.streams[dc].publish(publish.payload, publish.receiver, host.place.node, publish.mark)
         process = host.process
 
         def answered() -> None:

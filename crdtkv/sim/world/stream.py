@@ -46,10 +46,12 @@ class Stream:
         self._messages: dict[int, bytes] = {}
         #: By message: the only data center that gets it, if there is one.
         self._receivers: dict[int, str] = {}
+        #: By message that the archiver has not read: its publisher, mark and time.
+        self._unarchived: dict[int, tuple[str, str, float]] = {}
         self._sequence = 0
         self.consumers = {peer: Consumer() for peer in peers}
 
-    def publish(self, payload: bytes, receiver: str = "") -> bool:
+    def publish(self, payload: bytes, receiver: str = "", node: str = "", mark: str = "") -> bool:
         """Append a message, for all consumers or that of one data center.
 
         Return whether the publisher gets an acknowledgment. Without one the message may be stored, too.
@@ -58,6 +60,8 @@ class Stream:
             return False
         self._sequence += 1
         self._messages[self._sequence] = payload
+        if mark:
+            self._unarchived[self._sequence] = node, mark, self._scheduler.now
         if receiver:
             self._receivers[self._sequence] = receiver
         for peer, consumer in self.consumers.items():
@@ -76,6 +80,11 @@ class Stream:
         consumer.position = max(consumer.position, sequence)
         self._scheduler.after(ACK_WAIT_S, lambda: self.redeliver(datacenter, sequence, payload))
         return sequence, payload
+
+    def tail(self) -> list[tuple[str, str, float, str, bytes]]:
+        """Return the marked messages since the last call: publisher, mark, time, receiver and payload."""
+        unread, self._unarchived = self._unarchived, {}
+        return [(*about, self._receivers.get(number, ""), self._messages[number]) for number, about in unread.items()]
 
     def ack(self, datacenter: str, sequence: int) -> None:
         """Complete a message for this consumer, unless the acknowledgment is lost."""
@@ -103,6 +112,7 @@ class Stream:
         self._sequence = 0
         self._messages = {}
         self._receivers = {}
+        self._unarchived = {}
         self.consumers = {peer: Consumer() for peer in self.consumers}
 
     def lose_suffix(self, share: float, rewind: bool) -> int:
@@ -147,6 +157,7 @@ class Stream:
         for sequence in sequences:
             del self._messages[sequence]
             self._receivers.pop(sequence, None)
+            self._unarchived.pop(sequence, None)
         for consumer in self.consumers.values():
             consumer.pending = deque(item for item in consumer.pending if item[0] not in gone)
             consumer.unacked = {number: item for number, item in consumer.unacked.items() if number not in gone}

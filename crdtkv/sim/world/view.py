@@ -140,6 +140,10 @@ class WorldView(Protocol):
         """Return the other nodes of the data center of a node."""
         ...
 
+    def clock_error_s(self, since: float) -> float:
+        """Return the most by which any clock has been off between a time and now."""
+        ...
+
     def count(self, name: str, amount: int = 1) -> None:
         """Add to a coverage counter."""
         ...
