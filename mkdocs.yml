@@ -41,6 +41,7 @@ nav:
       - monitoring.md
       - resizing.md
       - backup.md
+      - point-in-time.md
       - erasure.md
       - upgrade.md
       - troubleshooting.md
