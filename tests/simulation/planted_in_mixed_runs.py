@@ -2,9 +2,11 @@
 
 from typing import Any
 
+from crdtkv.archive.accounting import Round
 from crdtkv.client.core.failures import LinkLost
 from crdtkv.client.core.leasing import Acquire, Lease
 from crdtkv.client.core.subscription import Group, Subscription
+from crdtkv.node import dispatch
 from crdtkv.node.conditional.proposer import Proposer
 from crdtkv.node.kernel.agreed_time import AgreedTime
 from crdtkv.node.replica.replica import Replica
@@ -46,6 +48,16 @@ def watch_that_outlives_its_bucket() -> Any:
 def touch_that_removes_the_expiry() -> Any:
     """A touch without a time to live makes its value permanent."""
     return replaced(Replica, "renewal", lambda self, stored, observed: ("touch", 0))
+
+
+def archive_that_ignores_delays() -> Any:
+    """An archive offers the times at which a node had writes that it could not publish."""
+    return replaced(Round, "_delay", lambda self, from_ms, until_ms, cause: None)
+
+
+def restore_that_refuses_nobody() -> Any:
+    """A bucket that is being restored serves applications."""
+    return replaced(dispatch, "without_restoring", lambda cluster, effects, client, messages: messages)
 
 
 #: Bug: within how many seeds it must be found, all in runs of the class `mixed`.

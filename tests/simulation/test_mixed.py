@@ -16,6 +16,7 @@ from crdtkv.sim.plan.incidents import (
     NODE_LOST,
     NODE_REMOVED,
     REPLACED,
+    RESTORING,
     UPGRADED,
     Incident,
 )
@@ -96,8 +97,7 @@ def test_a_lost_data_center_recovers_what_an_added_one_has_received(lost_s, fina
     ],
 )
 def test_the_operator_completes_a_procedure_beside_writes(incident, counter):
-    adds = [grow(0.3 * number, 3 * number) for number in range(12)]
-    verdict = run_plan(mixed((), *adds, incidents=[Incident(0.5, *incident)], datacenters=2, replication_factor=2))
+    verdict = run_plan(mixed((), *ADDS, incidents=[Incident(0.5, *incident)], datacenters=2, replication_factor=2))
     assert (verdict.failure, verdict.coverage.counts[counter]) == (None, 1)
 
 
@@ -129,7 +129,15 @@ REMOVED_IN_A_CUT = mixed(
     datacenters=2,
     nodes=1,
 )
+ADDS = [grow(0.3 * number, 3 * number) for number in range(12)]
+ARCHIVED_THROUGH_AN_OUTAGE = mixed(("archive",), *ADDS, incidents=[Incident(2.0, "bus_down", "eu", "", 20.0)], nodes=1)
 DETECTED = [
+    (planted.archive_that_ignores_delays, ARCHIVED_THROUGH_AN_OUTAGE, "archive"),
+    (
+        planted.restore_that_refuses_nobody,
+        mixed((), *ADDS, incidents=[Incident(0.5, RESTORING, "eu", "", 2.0)]),
+        "restore",
+    ),
     (removal_that_does_not_wait, REMOVED_IN_A_CUT, "no-lost-write"),
     (writes_before_a_data_center_is_added, ADDED_AGAIN, "no-lost-write"),
     (planted.wall_clock_never_overruled, JUMPED, "no-lost-write"),

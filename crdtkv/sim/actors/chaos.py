@@ -365,6 +365,9 @@ class Chaos:
     def _upgraded(self, incident: Incident) -> None:
         self._procedures.begin(self._procedures.upgrade())
 
+    def _restoring(self, incident: Incident) -> None:
+        self._procedures.begin(self._procedures.refuse_applications(incident.target, incident.for_s))
+
     def _bucket_changed(self, incident: Incident) -> None:
         self._operator.change_bucket(incident.target, incident.other)
 

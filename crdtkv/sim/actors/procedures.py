@@ -5,6 +5,7 @@ two steps, so that faults strike there. Procedures run in turn, and go on after 
 returns on empty disks, so a run ends with the cluster of its plan, which must still have every acknowledged write.
 """
 
+import json
 from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator
 from random import Random
@@ -14,10 +15,12 @@ from crdtkv.admin.findings import Statuses
 from crdtkv.ids import DEFAULT_BUCKET, identity_of
 from crdtkv.node.core import NodeCore
 from crdtkv.node.kernel.events import Received
+from crdtkv.ring.restores import Restores
 from crdtkv.ring.topology import RingNode
 from crdtkv.sim.world.host import SimNode
 from crdtkv.sim.world.sim_world import SimWorld
 from crdtkv.version import CLUSTER_VERSION
+from crdtkv.wire.bucket_messages import BucketRequest
 from crdtkv.wire.client_messages import DatacenterRequest, MutateRequest, RingRequest, UpgradeRequest
 from crdtkv.wire.messages import Message
 
@@ -58,6 +61,28 @@ class Procedures:
             request = UpgradeRequest(0, CLUSTER_VERSION)
             yield from self._tell(datacenter, request, lambda core: core.topology.cluster_version == CLUSTER_VERSION)
         self._world.count("clusters_upgraded")
+
+    def refuse_applications(self, datacenter: str, for_s: float) -> Procedure:
+        """Try once to make the shared bucket refuse, as `crdtkv backup restore` does; then let it serve again."""
+        nodes, bucket = self._nodes(datacenter), self._world.plan.bucket
+
+        def request(restores: Restores) -> None:
+            options = json.dumps(restores.fields).encode()
+            for node in nodes:
+                if node.core is not None:
+                    self._ask(
+                        [node], BucketRequest(0, "restores", "", options, node.place.node, node.core.topology.epoch)
+                    )
+
+        def is_over(core: NodeCore) -> bool:
+            can_change = core.topology.features.restores and core.health.datacenter_standing.writes
+            return bucket in core.topology.restores.ended or not (can_change or core.topology.restores.is_active)
+
+        request(Restores(begun=(bucket,)))
+        yield for_s
+        while not all(_shows(node, is_over) or node.place.node in self._world.departing for node in nodes):
+            request(Restores(ended=(bucket,)))
+            yield LOOKS_EVERY_S
 
     def add_newcomer(self) -> Procedure:
         """Add the newcomer of the plan, and let its clients connect if they have had to wait."""

@@ -21,6 +21,7 @@ from crdtkv.sim.monitors.durability import DurabilityMonitor
 from crdtkv.sim.monitors.durable_entries import DurableEntries
 from crdtkv.sim.monitors.home_replicas import HomeReplicas
 from crdtkv.sim.monitors.operation_log import OperationLog
+from crdtkv.sim.monitors.refusing import Refusing
 from crdtkv.sim.monitors.releasing import Releasing
 from crdtkv.sim.monitors.removals import Removals
 from crdtkv.sim.monitors.retrying import Retrying
@@ -50,7 +51,7 @@ class Monitors(WorldObserver):
         self.coverage = Coverage()
         self._in_order: tuple[WorldObserver, ...] = (
             homes,
-            *([self.bucket] if world.plan.shape.users else []),
+            *([self.bucket, Refusing(world)] if world.plan.shape.users else []),
             self.collecting,
             StepInvariants(world, homes, self.collecting),
             StreamAcks(world, homes, self.collecting),

@@ -59,6 +59,8 @@ DATACENTER_REMOVED, NODE_REMOVED, NODE_LOST = "datacenter_removed", "node_remove
 ABORTED, REPLACED, FOR_GOOD = "aborted", "replaced", "for good"
 #: An operator raises the cluster version. Such a run begins at the previous one.
 UPGRADED = "upgraded"
+#: A restore makes the shared bucket refuse applications in a data center.
+RESTORING = "restoring"
 #: An operator gives a node another weight, so that data moves, or takes that back.
 REWEIGHED, RING_ABORTED = "reweighed", "ring_aborted"
 #: Nodes tell clients that all keys are hot, as they do of keys with many reads.
@@ -90,6 +92,7 @@ RARE = (
     NODE_REMOVED,
     NODE_LOST,
     UPGRADED,
+    RESTORING,
 )
 
 DATA_LOSSES = frozenset(("wipe", "rollback", "restored_copy", "restored_snapshot", "unreadable_disk"))

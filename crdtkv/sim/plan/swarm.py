@@ -18,6 +18,7 @@ from crdtkv.sim.plan.incidents import (
     NODE_LOST,
     NODE_REMOVED,
     REPLACED,
+    RESTORING,
     STREAM_AGED,
     UPGRADED,
     WITH_IDENTITIES,
@@ -121,7 +122,7 @@ def _with_procedures(
     datacenters: tuple[str, ...],
     seconds: float,
 ) -> list[Incident]:
-    """Add an upgrade and removals. Nothing else is removed beside a lost data center, and no old disk returns."""
+    """Add the operator's procedures. Nothing else is removed beside a lost data center, and no old disk returns."""
     targets = {UPGRADED: datacenters[0]} if "upgrade" in on else {}
     if "datacenter removed" in on and "datacenter loss" not in on:
         targets[DATACENTER_REMOVED] = random.choice(datacenters)
@@ -131,6 +132,8 @@ def _with_procedures(
         targets[NODE_LOST if is_lost else NODE_REMOVED] = f"{datacenters[0]}-{random.randint(1, shape.nodes)}"
         drawn = [one for one in drawn if one.kind not in DATA_LOSSES]
     drawn = drawn + [Incident(round(random.uniform(0, seconds / 2), 4), *named) for named in targets.items()]
+    if "restore" in on:
+        drawn.append(Incident(round(copy(random).uniform(0, seconds), 4), RESTORING, datacenters[0], "", 1.0))
     variants = {DATACENTER_REMOVED: (ABORTED, 0.15), NODE_LOST: (REPLACED, 0.5)}
     if {"datacenter added", "upgrade", "disk loss"}.isdisjoint(on):
         variants[DATACENTER_LOST] = FOR_GOOD, 0.4
