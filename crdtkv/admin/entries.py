@@ -15,6 +15,7 @@ from crdtkv.crdt.counter import Counter
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.flags import DisableWinsFlag, EnableWinsFlag
 from crdtkv.crdt.hll import HyperLogLog
+from crdtkv.crdt.intents import writers_in
 from crdtkv.crdt.joined import MaxRegister, MinRegister
 from crdtkv.crdt.lww import LastWriterWins
 from crdtkv.crdt.map import Map
@@ -101,7 +102,7 @@ def description_of(encoded: bytes) -> dict[str, Any]:
         "siblings": [{**one, "value": json_text(one["value"])} for one in siblings_in(entry)],
         "seen": [
             {"actor": actor, "until": context.vector[actor], "also": sorted(c for a, c in context.cloud if a == actor)}
-            for actor in context.actors()
+            for actor in writers_in(context)
         ],
         "written": [[dot.actor, dot.counter] for dot in sorted(state.dots())],
     }

@@ -3,7 +3,8 @@
 A write normally follows the writes that a backup has, and so wins the merge. One in a new cluster, a recreated bucket
 or a shard that was lost has seen none of them. To a merge it is concurrent: a deleted value would return, and a
 replaced one would become a sibling. Changes to a part of a key, such as adds and increments, are meant to merge.
-A key that shows nothing counts as deleted, because entries do not say which call has left them empty.
+The context says which of the two has happened (`crdt.intents`). Before cluster version 5 it does not, and a key that
+shows nothing counts as deleted.
 
 A node never continues an actor in a key that it has forgotten. So such a write has an actor that the backup's entry
 lacks, which tells it without a clock. The first write of a node to a key that was truly concurrent looks the same.
@@ -19,14 +20,11 @@ from crdtkv.causality.context import CausalContext
 from crdtkv.client.client import Client
 from crdtkv.client.core.scanning import Page, PartitionScan
 from crdtkv.client.scanning import PAGE_ROWS
-from crdtkv.crdt.deltas import REPLACED_WHOLE
 from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.intents import DELETED, SINGLE_VALUES, is_idle, writers_in
 from crdtkv.ids import node_of
 from crdtkv.node.conditional.acceptor import actor_of
-from crdtkv.ring.token import TOKEN_BYTES, partition_in, storage_key_of
-
-#: The types of which every write replaces the whole value.
-_WHOLE = REPLACED_WHOLE | {"flag", "dwflag"}
+from crdtkv.ring.token import TOKEN_BYTES, bucket_in, partition_in, storage_key_of
 
 
 class BucketsSince(NamedTuple):
@@ -36,19 +34,35 @@ class BucketsSince(NamedTuple):
     anew: frozenset[str] = frozenset()
     #: Those that were dropped and created again, and whose keys the restore skips.
     emptied: frozenset[str] = frozenset()
+    #: Whether all writes and restores since then were made at a cluster version with intents.
+    has_intents: bool = True
 
 
-def is_replaced(present: Entry, saved: Entry, is_anew: bool) -> bool:
+def is_replaced(present: Entry, saved: Entry, is_anew: bool, has_intents: bool = True) -> bool:
     """Return whether a key was put or deleted as a whole by a write that may not have seen its backup.
 
     A conditional write covers all lower ranks, seen or not. In a bucket that `is_anew`, it is taken not to have.
     """
-    if present.type_tag not in _WHOLE and not present.is_tombstone:
+    if not _is_written_whole(present, saved, has_intents):
         return False
-    is_decided = all(actor == actor_of(node_of(actor)) for actor in saved.context.actors())
+    is_decided = all(actor == actor_of(node_of(actor)) for actor in writers_in(saved.context))
     if is_anew and is_decided and not saved.context.descends(present.context):
         return True
     return has_begun_again(present.context, saved.context)
+
+
+def _is_written_whole(present: Entry, saved: Entry, has_intents: bool) -> bool:
+    if present.type_tag in SINGLE_VALUES:
+        return not is_idle(present.context)
+    if DELETED not in present.context:
+        return present.is_tombstone and not has_intents
+    # A delete from before the backup may be what both have seen.
+    return present.is_tombstone or DELETED not in saved.context or are_unrelated(present.context, saved.context)
+
+
+def are_unrelated(present: CausalContext, saved: CausalContext) -> bool:
+    """Return whether a key has seen no write of its backup."""
+    return set(writers_in(present)).isdisjoint(writers_in(saved))
 
 
 def has_begun_again(present: CausalContext, saved: CausalContext) -> bool:
@@ -56,11 +70,13 @@ def has_begun_again(present: CausalContext, saved: CausalContext) -> bool:
     known = set(saved.actors())
     return not present.descends(saved) and any(
         actor not in known or (actor == actor_of(node_of(actor)) and present.highest(actor) > saved.highest(actor))
-        for actor in present.actors()
+        for actor in writers_in(present)
     )
 
 
-async def replaced_in(client: Client, saved: Mapping[bytes, Entry], is_anew: bool, timeout_s: float) -> set[bytes]:
+async def replaced_in(
+    client: Client, saved: Mapping[bytes, Entry], since: BucketsSince, timeout_s: float
+) -> set[bytes]:
     """Return which entries of one bucket and partition were replaced in a client's data center.
 
     A scan shows tombstones, and covers a page of a backup in about one request. Raises the errors of a read.
@@ -68,6 +84,7 @@ async def replaced_in(client: Client, saved: Mapping[bytes, Entry], is_anew: boo
     executor, keys = client._scope.executor, sorted(map(storage_key_of, saved))
     partition = partition_in(keys[0], client.topology.partitions)
     prefixes = tuple({identity[: identity.index(b"\0", identity.index(b"\0") + 1) + 1] for identity in saved})
+    is_anew = bucket_in(keys[0]).decode() in since.anew
     pages: list[Page] = []
     found, after = set(), b""
     while keys:
@@ -79,7 +96,7 @@ async def replaced_in(client: Client, saved: Mapping[bytes, Entry], is_anew: boo
             entry = saved.get(identity)
             if entry is None or entry.to_bytes() == encoded:
                 continue
-            if is_replaced(Entry.from_bytes(encoded), entry, is_anew):
+            if is_replaced(Entry.from_bytes(encoded), entry, is_anew, since.has_intents):
                 found.add(identity)
         if page.end is None:
             break

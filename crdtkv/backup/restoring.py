@@ -12,10 +12,11 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 
 from crdtkv.admin.findings import Statuses, answering
-from crdtkv.backup.later_writes import BucketsSince, has_begun_again, replaced_in
+from crdtkv.backup.later_writes import BucketsSince, are_unrelated, has_begun_again, replaced_in
 from crdtkv.backup.pages import Page, pages_of
 from crdtkv.backup.refusing import level_for
 from crdtkv.backup.restore_progress import RestoreProgress
+from crdtkv.backup.restored_rights import granted_in, granting
 from crdtkv.backup.tally import Tally
 from crdtkv.causality.hybrid_clock import from_wall_ms
 from crdtkv.client.client import Client
@@ -24,9 +25,11 @@ from crdtkv.client.for_each import for_each
 from crdtkv.crdt.bounded_counter import BoundedCounter
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.merge_outcome import SUPERSEDED, UNCHANGED, WRITTEN, merge_outcome
+from crdtkv.crdt.number import MAX_WHOLE
 from crdtkv.errors import CrdtkvError, InvalidKey, InvalidRequest, ProtocolError, UnknownBucket, ValueTooLarge
-from crdtkv.ids import Key, incarnation_of, parse_identity
+from crdtkv.ids import Actor, Key, actor_name, incarnation_of, parse_identity
 from crdtkv.ring.shards import Placement, Shards
+from crdtkv.ring.token import partition_at
 
 #: The most pages in flight, and the most keys of each that are in flight alone.
 PAGES_AT_ONCE = 4
@@ -158,13 +161,12 @@ class Restore:
         for identity, entry in [] if self._merges_all else entries:
             by_bucket.setdefault(identity[: identity.find(b"\0")], {})[identity] = entry
         newer: set[bytes] = set()
-        for bucket, saved in by_bucket.items():
+        for saved in by_bucket.values():
             try:
                 clients = self._holders(next(iter(saved)))
             except UnknownBucket:  # each key reports it
                 continue
-            is_anew = bucket.decode() in self._since.anew
-            reading = [replaced_in(client, saved, is_anew, RESTORE_S) for client in clients]
+            reading = [replaced_in(client, saved, self._since, RESTORE_S) for client in clients]
             newer = newer.union(*await asyncio.gather(*reading))
         return newer
 
@@ -199,14 +201,21 @@ class Restore:
         return _overall(outcomes)
 
     async def _restore_bounded(self, identity: bytes, entry: Entry, value: int) -> str:
-        """Restore only the value: the rights in the backup may belong to nodes that no longer exist.
+        """Restore only the value (`restored_rights`).
 
-        It is not added to other increments, one of which may be that of an earlier restore.
+        Earlier releases did that by an increment. So where one may have, it is not added to other increments.
         """
         key = parse_identity(identity)
         counters = [(one.bucket(key.bucket).bcounter(key.key), level_for(one)) for one in self._holders(identity)]
         present = await asyncio.gather(*(one.entry(consistency=level, timeout=RESTORE_S) for one, level in counters))
         written = [one for one in present if one.context.seen]
+        is_anew = all(are_unrelated(one.context.seen, entry.context) for one in written)
+        grant = next(filter(None, (granted_in(one.state) for one in written)), None)
+        if self._since.has_intents and 0 < value <= MAX_WHOLE and is_anew and (grant is None or grant[0] == value):
+            clients = self._holders(identity)
+            granted = granting(*(grant or (value, _heir_in(clients[0], identity)))).to_bytes()
+            await asyncio.gather(*(client.restore(identity, granted, timeout=RESTORE_S) for client in clients))
+            return UNCHANGED if grant else WRITTEN
         if value and not written:
             first, level = counters[0]
             await first.increment(value, consistency=level, timeout=RESTORE_S)
@@ -227,6 +236,15 @@ class Restore:
         if not holders:
             raise UnknownBucket(f"bucket {bucket!r} is stored only in {placement}, which is unavailable")
         return holders
+
+
+def _heir_in(client: Client, identity: bytes) -> Actor:
+    """Return the incarnation of the first home replica of a key that answers, or else of the first one."""
+    view = client._scope.executor.view
+    homes = view.ring.replicas_of(partition_at(identity, view.ring.partitions), view.factor_of(identity))
+    nodes = [node for name in homes if (node := view.ring.topology.node(name)) and node.incarnation]
+    heir = min(nodes, key=lambda node: node.name not in view.linked)
+    return actor_name(heir.name, int(heir.incarnation, 16))
 
 
 def _visible(entry: Entry) -> Entry:

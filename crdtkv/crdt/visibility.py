@@ -10,6 +10,7 @@ from typing import Final
 from crdtkv.causality.hybrid_clock import HybridTimestamp
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.entry_format import HEADS
+from crdtkv.crdt.intents import writers_in
 from crdtkv.crdt.plain_values import VALUE_HEADS, after_bytes, after_dot
 from crdtkv.crdt.registry import CLEARED
 from crdtkv.encoding import cbor
@@ -112,4 +113,4 @@ def has_only_removed(before: Entry, tombstone: Entry) -> bool:
 
 
 def _operations_in(entry: Entry) -> int:
-    return sum(entry.context.vector.counters.values()) + len(entry.context.cloud)
+    return sum([entry.context.vector[actor] for actor in writers_in(entry.context)]) + len(entry.context.cloud)

@@ -1,7 +1,6 @@
 """The drill: two data centers are destroyed, and one command rebuilds them from S3."""
 
 import asyncio
-import itertools
 import json
 import shutil
 from functools import partial
@@ -121,8 +120,6 @@ async def test_one_command_rebuilds_a_cluster_of_which_only_the_backup_is_left(t
                 await succeeded("restore", PLACE, "--name", "latest", cwd=new.directory)
             assert ordered.result() == 701
             await eu.bucket("plain").delete("invoice", consistency="EACH_QUORUM")
-            for kv, name in itertools.product((eu, us), ("filed", "plain", "sessions", "locks", "recreated")):
-                await eventually(kv.bucket(name).bcounter("trip:bounded").value, bool)  # it is written in one place
         assert await exports(new) == before
         async with crdtkv.connect(new.config, datacenter="us") as us:
             for name in ("patients", "default"):

@@ -13,6 +13,7 @@ from crdtkv.cli.output import complain
 from crdtkv.client.client import Client
 from crdtkv.config.model import BucketConfig, ClusterConfig
 from crdtkv.errors import NoNodeReachable
+from crdtkv.features import features_of
 from crdtkv.operations.buckets import live_buckets
 from crdtkv.operations.survey import FOLLOWED_WITHIN_S, LOOK_EVERY_S, in_each
 from crdtkv.ring.catalog import GRACE, PAUSED
@@ -58,7 +59,8 @@ async def restore_buckets(
     for name, options in (plan.create | plan.alter).items():
         complain(f"restored bucket {name}: {saved[name]._replace(options=BucketConfig(**options))}")
     emptied = dropped.intersection(live).difference(selected)
-    return BucketsSince(frozenset(dropped if is_same else saved), frozenset(emptied))
+    has_intents = all(features_of(node.cluster_version).intents for node in backup.nodes)
+    return BucketsSince(frozenset(dropped if is_same else saved), frozenset(emptied), has_intents)
 
 
 async def serve_again(

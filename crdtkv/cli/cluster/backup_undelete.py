@@ -55,7 +55,7 @@ def undelete(
     allow_relocation: AllowRelocation = False,
     at: At = None,
 ) -> None:
-    """Bring deleted keys back from a backup, or return keys to an earlier time.
+    """Bring deleted keys back, or roll keys back to a time.
 
     Shows what would be written, then asks for confirmation. Run it again to resume.
     """

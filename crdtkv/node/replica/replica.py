@@ -24,6 +24,7 @@ from crdtkv.crdt.causal import Event
 from crdtkv.crdt.conflicts import CONFLICTING, conflict_in
 from crdtkv.crdt.cutoffs import COVER
 from crdtkv.crdt.entry import Entry, check_head, may_expire
+from crdtkv.crdt.intents import WITH_INTENT, with_intent
 from crdtkv.crdt.plain_values import PlainValues
 from crdtkv.crdt.registry import CLEARED, EXCLUSIVE, TYPES
 from crdtkv.crdt.renewal import renewal_of
@@ -253,6 +254,8 @@ class Replica:
         event, now = self.event(actor, stored, observed, operation == "touch"), self.expiry_now
         expires_at = now + from_wall_ms(ttl_ms) if ttl_ms else None
         delta = stored.delta(operation, arguments, event, seen, expires_at, now)
+        if operation in WITH_INTENT and self._cluster.features.intents:
+            delta = with_intent(delta, stored, operation, arguments, event.dot)
         is_partial = stored.state.has_partial_deltas
         # A complete delta without a context of its client has seen everything in the entry before: it is the result.
         merged = delta if seen is None and not is_partial else stored.merge(delta)

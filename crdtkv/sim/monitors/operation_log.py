@@ -19,6 +19,7 @@ from crdtkv.causality.dot import Dot as NodeDot
 from crdtkv.causality.hybrid_clock import HybridTimestamp, from_wall_ms
 from crdtkv.checking.specification.operation import SUPERSEDE, Dot, Operation
 from crdtkv.crdt.causal import CausalState
+from crdtkv.crdt.intents import is_intent
 from crdtkv.crdt.lww_field import LwwField
 from crdtkv.crdt.map import Map
 from crdtkv.ids import DEFAULT_BUCKET, parse_identity
@@ -49,13 +50,13 @@ class OperationLog(Monitor):
         """Add an operation of a client."""
         if parse_identity(key.identity).bucket != DEFAULT_BUCKET:
             return  # the ranks of conditional writes are too many dots to list
-        held = frozenset(operation.stored.context.dots())
+        held = _dots_in(operation.stored.context)
         made = Operation(
             (operation.event.dot.actor, operation.event.dot.counter),
             operation.event.timestamp,
             operation.operation,
             tuple(plain(operation.arguments)),
-            held if operation.seen is None else frozenset(operation.seen.dots()),
+            held if operation.seen is None else _dots_in(operation.seen),
             held,
             operation.now + from_wall_ms(operation.ttl_ms) if operation.ttl_ms else None,
             operation.now,
@@ -81,13 +82,17 @@ class OperationLog(Monitor):
         """Add the operation that has dropped older versions."""
         if parse_identity(key.identity).bucket != DEFAULT_BUCKET:
             return
-        held = frozenset(context.dots()) - {dot}
+        held = _dots_in(context) - {dot}
         self._note(key, Operation((dot.actor, dot.counter), before, SUPERSEDE, (), held, held))
 
     def _note(self, key: PlacedKey, operation: Operation) -> None:
         gone = self._collecting.dots_gone(Key(rows.data_row(key.storage_key), 0))
         operation = operation._replace(seen=operation.seen | gone, held=operation.held | gone)
         self._made.setdefault(key.identity, {})[operation.dot] = operation
+
+
+def _dots_in(context: CausalContext) -> frozenset[Dot]:
+    return frozenset(dot for dot in context.dots() if not is_intent(dot.actor))
 
 
 def field_deletes(delete: Operation, delta: CausalState, named: Callable[[bytes], Any]) -> Iterator[Operation]:

@@ -11,6 +11,7 @@ from crdtkv.checking.history import Context
 from crdtkv.crdt.causal import CausalState
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.hll import registers_of
+from crdtkv.crdt.intents import is_intent
 
 
 def values_of(state: CausalState) -> list[Any]:
@@ -42,7 +43,7 @@ def member_added_by(arguments: list[Any]) -> str:
 
 def plain_context(context: CausalContext) -> Context:
     """Return a context in the form that the checkers read."""
-    plain = {actor: [counter] for actor, counter in context.vector.items()}
+    plain = {actor: [counter] for actor, counter in context.vector.items() if not is_intent(actor)}
     for actor, counter in sorted(context.cloud):
         plain.setdefault(actor, [0]).append(counter)
     return plain

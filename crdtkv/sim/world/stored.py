@@ -62,7 +62,7 @@ def parse(entry: bytes) -> Stored:
     own, cutoffs = timed if timed and len(timed) == 2 else (timed, [])
     expiries = tuple(((actor, counter), at) for actor, counter, at in zip(*[iter(own or ())] * 3, strict=True))
     return Stored(
-        dict(zip(vector[::2], vector[1::2], strict=True)),
+        {actor: last for actor, last in zip(vector[::2], vector[1::2], strict=True) if actor[0] != "!"},  # no intents
         frozenset(zip(cloud[::2], cloud[1::2], strict=True)),
         cbor2.dumps([vector, cloud]),
         [*CLAIMS[type_tag](state), *(((dot, "expires at"), at) for dot, at in expiries)],

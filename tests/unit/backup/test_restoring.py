@@ -62,6 +62,55 @@ async def test_changes_to_parts_merge_and_each_replaced_key_is_listed():
             await Restore({"local": kv}, {"default": Placement()}, Tally(), 1024, False, listed.append, since).run(
                 saved
             )
-            assert sorted(key.type_tag for key in listed) == ["bcounter", "register", "rwset"]
+            assert sorted(key.type_tag for key in listed) == ["register", "rwset"]
+            assert await kv.bcounter("k").value() == 701
             assert (await kv.set("k").size(), await kv.counter("k").value(), await kv.map("k").size()) == (2, 701, 2)
             assert (await kv.get("k"), await kv.rwset("k").size()) == (1, 0)
+        assert await kv.bcounter("k").decrement(701) == 0
+
+
+ADD, DELETE = ("add", 1), ("delete",)
+
+
+@pytest.mark.parametrize("was_deleted", [False, True])
+@pytest.mark.parametrize(
+    ("calls", "members", "is_listed"),
+    [
+        ([("remove", 7)], {7}, False),
+        ([("expire", 60)], {7}, False),
+        ([ADD, ("remove", 1)], {7}, False),
+        ([ADD, DELETE], set(), True),
+        ([DELETE, ADD], {1}, True),
+    ],
+)
+async def test_only_the_delete_of_a_set_hides_its_backup(calls, members, is_listed, was_deleted):
+    async with crdtkv.embedded() as lost:
+        if was_deleted:
+            await lost.set("k").delete()
+        await lost.set("k").add(7)
+        identity = identity_of("default", "set", "k")
+        saved = [(identity, Entry.from_bytes(held.encoded)) for held in (await lost.inspect(identity)).values()]
+    async with crdtkv.embedded() as kv:
+        for name, *arguments in calls:
+            await getattr(kv.set("k"), name)(*arguments)
+        for _ in range(2):
+            assert await set_aside_by_restore(kv, saved) == is_listed
+            assert set(await kv.set("k").value()) == members
+
+
+async def test_renewals_of_an_absent_value_hide_nothing_unless_it_was_deleted_too():
+    expected = {"renewed": "old", "deleted first": None, "deleted last": None}
+    saved = [found async for found in backup_of(*expected)]
+    async with crdtkv.embedded() as kv:
+        await kv.delete("deleted first")
+        for key in [*expected] * 2:
+            await kv.expire(key, 60)
+        await kv.delete("deleted last")
+        assert await set_aside_by_restore(kv, saved) == 2
+        assert await kv.get_many(expected) == expected
+
+
+async def set_aside_by_restore(kv, saved):
+    restore = Restore({"local": kv}, {"default": Placement()}, Tally(), 1024)
+    await restore.run(saved)
+    return restore.set_aside
