@@ -23,6 +23,7 @@ from crdtkv.client.core.conditional import Condition, Decided
 from crdtkv.crdt.cutoffs import SET_EXPIRY
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.guards import HISTORY, guard_of
+from crdtkv.crdt.intents import DELETED
 from crdtkv.errors import CrdtkvError, GuardFailed, ValueTooLarge
 from crdtkv.resp.draft import KEPT, Draft, Lifetime
 from crdtkv.resp.keyspace import STRINGS, Guard, T, left_over
@@ -200,4 +201,4 @@ def _writes_of(register: Entry | None) -> list[object]:
 
 
 def _shows_only(later: Draft, type_tag: str, context: CausalContext) -> bool:
-    return later.had == [type_tag] and context.descends(later.read[type_tag].context)
+    return later.had == [type_tag] and context.with_dot(DELETED).descends(later.read[type_tag].context)
