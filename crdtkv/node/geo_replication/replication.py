@@ -218,8 +218,11 @@ class GeoReplication(Scheduled):
     def _receivers(self, batch: list[tuple[int, bytes]], holders: Sequence[str]) -> Sequence[str]:
         """Return the data centers to address a batch to; "" stands for all, including any that are added later.
 
-        Only archivers read what is addressed to this one.
+        Only archivers read what is addressed to this one. A sole data center collects tombstones without a fence, so
+        its messages must never reach another.
         """
+        if not holders:
+            return (self._cluster.datacenter,)
         shards = self._cluster.shards
         for _, storage_key in batch:
             placement = shards.placement_of(shards.shard_of(storage_key))

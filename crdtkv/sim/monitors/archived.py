@@ -56,7 +56,7 @@ class Archived(Monitor):
             if is_there and made_s > at_s + error_s:
                 violated("archive", f"{key} at {at_s:.3f} has {dot}, which was made at {made_s:.3f}")
             is_archived = made_s > from_s + error_s
-            is_owed = is_archived or not (self._loses_data or dot in self._collecting.dots_gone(key))
+            is_owed = is_archived or not (self._loses_data or self._collecting.are_gone(key, [dot]))
             if is_owed and acknowledged_s < at_s - RESOLUTION_MS / 1000 - error_s:
                 supplied += is_archived
                 if not is_there:

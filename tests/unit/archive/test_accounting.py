@@ -184,3 +184,10 @@ def test_a_time_excludes_the_writes_of_the_millisecond_that_it_begins():
     at_ms = world.now_ms
     world.put("k")
     assert (world.keys_now(), world.keys_at(at_ms), world.keys_at(at_ms + 1)) == (["k"], [], ["k"])
+
+
+def test_what_a_sole_data_center_archives_reaches_none_that_is_added_later():
+    world = ArchivedWorld(is_us_added=False)
+    world.put("k")
+    world.moment()
+    assert [one.receiver for one in world.unread] == ["eu"]
