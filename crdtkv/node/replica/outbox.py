@@ -170,7 +170,9 @@ class Outbox:
         Rows that only a removed one had not confirmed are deleted. No row waits for one that is new: it is marked for a
         comparison.
         """
-        for gone in [datacenter for datacenter in self._unconfirmed if datacenter not in (*peers, ARCHIVE)]:
+        for gone in [
+            datacenter for datacenter in self._unconfirmed if datacenter not in peers and datacenter != ARCHIVE
+        ]:
             self._drop_oldest(gone, len(self._rows))
             del self._unconfirmed[gone]
         self._peers = tuple(peers)

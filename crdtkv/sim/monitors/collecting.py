@@ -68,6 +68,10 @@ class Collecting(Monitor):
         """Note a node that has forgotten what was collected."""
         self._forgetful.add(node.place.node)
 
+    def lost_datacenter(self, datacenter: str) -> None:
+        """Note that its nodes have forgotten it too, although they may start as if for the first time."""
+        self._forgetful.update(name for name, node in self._world.nodes.items() if node.place.datacenter == datacenter)
+
     def stepping(self, node: NodeView, events: list[Event]) -> None:
         """Forget what the last step has dropped."""
         self._dropping.pop(node.place.node, None)
