@@ -185,7 +185,7 @@ class Round:
             before = history[-1] if history else self._state_of(None, None)
             if now[1:] == before[1:] or (_rank_of(now) < _rank_of(before) and not is_everybody):
                 continue
-            history.append(now if ledger.polled_ms else now._replace(at_ms=0))
+            history.append(now if ledger.polled_ms or now.generation else now._replace(at_ms=0))
             if ledger.polled_ms and (_rank_of(now), now.is_held) != (_rank_of(before), before.is_held):
                 self._delay(ledger.surveyed_ms, self._now_ms, f"bucket {name} was created, dropped or moved")
         if {one.datacenter for one in reports} >= ledger.memberships.keys():
@@ -242,9 +242,13 @@ class Round:
             source.is_absent, source.until_ms = True, self._now_ms
 
     def _extend_series(self, times_ms: list[int]) -> None:
-        """Let the last series cover these times; begin one in each run and hour, and when backups can follow a loss."""
+        """Let the last series cover these times.
+
+        One begins in each run and hour, and when a backup can follow a loss or a bucket's move (`spans.base_of`).
+        """
         ledger, now_ms, replicated_ms = self._ledger, self._now_ms, self._ledger.replicated_ms
-        last, lost_ms = ledger.series[-1] if ledger.series else None, ledger.lost_until_ms
+        last = ledger.series[-1] if ledger.series else None
+        lost_ms = max([ledger.lost_until_ms, *(history[-1].at_ms for history in ledger.buckets.values() if history)])
         if (
             last is None
             or last.run != ledger.run

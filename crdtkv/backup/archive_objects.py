@@ -14,7 +14,7 @@ import gzip
 import io
 import re
 import zlib
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from itertools import islice
 from typing import TypeVar
@@ -26,8 +26,9 @@ from crdtkv.archive.ledger import Ledger, Series
 from crdtkv.archive.spans import Base, base_of
 from crdtkv.backup.destination import PARTIAL, Destination, MissingObject, UnreadableObject
 from crdtkv.backup.manifest import Manifest
-from crdtkv.backup.repository import ARCHIVES, RESERVED_S, Swept
+from crdtkv.backup.repository import ARCHIVES, RESERVED_S, Skip, Swept
 from crdtkv.backup.retention import Retention
+from crdtkv.errors import StorageError
 
 T = TypeVar("T")
 
@@ -70,25 +71,44 @@ class Archive:
         self._write(f"{ARCHIVES}/{self.name}{_LEDGER}", ledger.model_dump_json().encode())
 
     def changes(
-        self, ledger: Ledger, from_ms: int, until_ms: int, progress: Callable[[int, int], None]
+        self,
+        ledger: Ledger,
+        from_ms: int,
+        until_ms: int,
+        progress: Callable[[int, int], None],
+        skip: Skip | None = None,
     ) -> Iterator[bytes]:
-        """Yield the messages of a period; `progress` gets the bytes that were read, and those to read."""
+        """Yield the messages of a period; `progress` gets the bytes that were read, and those to read.
+
+        With `skip`, a missing or damaged segment is left out, and the reason is passed to it.
+        """
+
+        def read(key: str) -> list[tuple[int, bytes]]:
+            try:
+                return [*self._read(key, cbor2.loads)]
+            except (MissingObject, UnreadableObject) as error:
+                if skip is None:
+                    raise StorageError(f"{error}: --allow-incomplete skips it") from None
+                skip(f"{error}: its changes are left out")
+                return []
+
         needed = [one for one in ledger.series if one.first_ms <= until_ms and one.last_ms >= from_ms]
         done, total = 0, sum(one.size for one in needed)
         with ThreadPoolExecutor(OBJECTS_AT_ONCE) as threads:
             for series in needed:
                 keys = (self._segment(series, number) for number in range(series.segments))
                 while some := [*islice(keys, OBJECTS_AT_ONCE)]:
-                    for changes in threads.map(lambda key: self._read(key, cbor2.loads), some):
+                    for changes in threads.map(read, some):
                         yield from (payload for at_ms, payload in changes if from_ms <= at_ms <= until_ms)
                         done += series.size // series.segments
                         progress(done, total)
 
-    def prune(self, manifests: Iterable[Manifest], retention: Retention | None, now_s: float) -> Swept:
-        """Delete the changes from before all of these backups, or before those that a retention would keep.
+    def prune(self, manifests: Collection[Manifest], retention: Retention | None, now_s: float) -> Swept:
+        """Delete the changes from before all of these backups; with a retention, before its newest and last copies.
 
-        That counts them together: a last copy, or the backup of other data centers, may stay without limit.
+        The newest are counted together, because those of a former set of data centers stay without limit.
         """
+        last_copies = retention.expired(manifests, now_s)[1] if retention else {}
         listed = {folder: self._destination.listing(folder) for folder in (CHANGES, ARCHIVES)}  # before the ledger
         ledger = self.ledger()
         if ledger is None or not ledger.series:
@@ -96,7 +116,7 @@ class Archive:
         starts_ms = [
             base.from_ms or base.began_ms
             for newer, base in enumerate(sorted(bases_of(ledger, manifests), key=lambda one: -one.began_ms))
-            if retention is None or retention.keeps(newer, now_s - base.began_ms / 1000)
+            if retention is None or base.name in last_copies or retention.keeps(newer, now_s - base.began_ms / 1000)
         ]
         floor_ms = max(self.floor_ms(), min(starts_ms) - SKEW_MS if starts_ms else ledger.last_ms + 1)
         self.set_floor(floor_ms)

@@ -14,6 +14,7 @@ from crdtkv.archive.messages import entries_in
 from crdtkv.backup.backup_files import Backup
 from crdtkv.backup.bucket_plan import SavedBucket
 from crdtkv.backup.recovery import Recoverable
+from crdtkv.backup.repository import Skip
 from crdtkv.config.model import BucketConfig
 from crdtkv.crdt.entry import Entry
 from crdtkv.errors import ConfigError
@@ -91,9 +92,14 @@ class Replayed(Backup):
 
 @contextlib.contextmanager
 def replayed(
-    backup: Backup, source: Recoverable, at_ms: int, selected: Collection[str], progress: Callable[[int, int], None]
+    backup: Backup,
+    source: Recoverable,
+    at_ms: int,
+    selected: Collection[str],
+    progress: Callable[[int, int], None],
+    skip: Skip | None,
 ) -> Iterator[Replayed]:
-    """Yield the data of some buckets (all) at a time. Raises `StorageError` if a segment is missing or damaged."""
+    """Yield the data of some buckets (all) at a time. The last two arguments are those of `Archive.changes`."""
     with (
         tempfile.TemporaryDirectory(prefix="crdtkv-replay-") as directory,
         contextlib.closing(RocksStore(Path(directory))) as store,
@@ -102,7 +108,7 @@ def replayed(
         data.at_ms, data.changes, data.states = at_ms, store, source.buckets_at(at_ms)
         generations = data.generations
         wanted = {name.encode(): generations.get(name, 0) for name in data.buckets if name in selected or not selected}
-        for payload in source.archive.changes(source.ledger, source.from_ms, at_ms, progress):
+        for payload in source.archive.changes(source.ledger, source.from_ms, at_ms, progress, skip):
             for identity, encoded in entries_in(payload, wanted):
                 row = rows.data_row(storage_key_of(identity))
                 before = store.get(row)

@@ -9,7 +9,7 @@ import itertools
 import json
 import secrets
 import time
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Collection
 
 from crdtkv.archive.accounting import SKEW_MS, Arrived, Change, Report, Round
 from crdtkv.archive.ledger import Ledger, Position
@@ -25,6 +25,7 @@ from crdtkv.client.core.asking import AskEach
 from crdtkv.config.model import ClusterConfig
 from crdtkv.errors import BusError, CrdtkvError, InvalidRequest, NoNodeReachable, Overloaded, StorageError
 from crdtkv.features import version_with
+from crdtkv.node.geo_replication.archive_feed import FOLLOWED_S
 from crdtkv.operations.survey import connect_to, in_each
 from crdtkv.wire import subjects
 from crdtkv.wire.archive_marks import mark_in
@@ -111,7 +112,7 @@ class Archiver:
         had_archive = bool(ledger and ledger.run)
         while ledger and ledger.run:  # a round that is under way may undo it
             await asyncio.to_thread(self._take_over, "")
-            await asyncio.sleep(ROUND_S + ANSWER_S)
+            await asyncio.sleep(ROUND_S + ANSWER_S + FOLLOWED_S)
             ledger = await asyncio.to_thread(self._archive.ledger)
         answers = await in_each(self._tails, lambda name: self._ask(name, "unfollow", self._archive.name))
         silent = [name for name in answers if name not in self._clients]
@@ -161,10 +162,8 @@ class Archiver:
     async def _round(self) -> bool:
         """Return whether a stream has more to read."""
         ledger, reports = self._ledger, await self._reports()
-        rebuilt = [ledger.cluster] if self._is_rebuilt(reports.values()) else []
-        self._tell(
-            "rebuilt", rebuilt, "cluster {} has new disks: once its data is back, run `crdtkv backup create --to`"
-        )
+        rebuilt = self._rebuilt(reports.values())
+        self._tell("rebuilt", rebuilt, "{} has new disks: once its data is back, run `crdtkv backup create --to`")
         if rebuilt:
             self._list_at_s = 0.0
             await asyncio.to_thread(self._store, [], _now_ms())
@@ -250,12 +249,19 @@ class Archiver:
             self._floor_ms = now_ms
             self._archive.set_floor(now_ms)
 
-    def _is_rebuilt(self, reports: Iterable[Report]) -> bool:
-        """Return whether no backup is of the cluster's disks. Its empty state must not become the latest one."""
-        copies = [node for one in self._manifests if one.cluster == self._ledger.cluster for node in one.nodes]
-        copied = {node.datacenter for node in copies if node.incarnation}
-        disks = [one.disks for one in reports if one.datacenter in copied]
-        return bool(disks) and {node.incarnation for node in copies}.isdisjoint(itertools.chain(*disks))
+    def _rebuilt(self, reports: Collection[Report]) -> list[str]:
+        """Return the data centers of whose disks there is no backup, if a bucket is in no other one that answers.
+
+        The empty state of that bucket must not become the latest one.
+        """
+        manifests = [one for one in self._manifests if one.cluster == self._ledger.cluster]
+        copies = {(node.datacenter, node.incarnation) for one in manifests for node in one.nodes if node.incarnation}
+        intact = {one.datacenter for one in reports for disk in one.disks if (one.datacenter, disk) in copies}
+        rebuilt = {one.datacenter for one in reports}.intersection(name for name, _ in copies) - intact
+        options = [history[-1].options for history in self._ledger.buckets.values() if history]
+        placements = [one["datacenters"] for one in options if one and one["datacenters"]]
+        is_lost = not intact or any(intact.isdisjoint(names) and rebuilt.intersection(names) for names in placements)
+        return sorted(rebuilt) if is_lost else []
 
     def _list(self) -> None:
         self._list_at_s, listed = time.monotonic() + LIST_EVERY_S, self._repository.destination.listing(MANIFESTS)

@@ -191,3 +191,19 @@ async def test_one_data_center_is_archived_until_that_is_stopped_and_pruned(tmp_
         assert listed["recoverable"][-1]["until_s"] >= at_s
         assert (await run("delete", listed["name"], "--from", place)).code == 0
         assert not [*(tmp_path / "backups" / "changes").iterdir()]
+
+
+async def test_latest_stays_before_the_loss_of_the_only_data_center_of_a_bucket(tmp_path):
+    config, place = two_datacenters(1), str(tmp_path / "backups")
+    async with LocalCluster(config, tmp_path / "us", datacenters=["us"]) as us:
+        run = partial(program.run, "backup", cwd=us.directory)
+        async with LocalCluster(config, tmp_path / "eu", datacenters=["eu"]), crdtkv.connect(config, timeout=30) as kv:
+            await kv.create_bucket("patients", datacenters=["eu"])
+            await kv.bucket("patients").put("ada", 1)
+            assert (await run("follow", place, "--once")).code == 0
+        async with (
+            LocalCluster(config, tmp_path / "new", datacenters=["eu"]),
+            archiving(us, place, tmp_path / "archiver.log") as archiver,
+        ):
+            await eventually(lambda: asyncio.sleep(0, archiver.last_words(9)), lambda log: "eu has new disks" in log)
+            assert '"ada"' in (await run("export", place, "--at", "latest", "--bucket", "patients")).out

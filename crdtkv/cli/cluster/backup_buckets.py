@@ -51,6 +51,12 @@ async def restore_buckets(
     plan = plan_buckets(saved, live, cluster, dropped - {*selected}, may_alter, may_relocate)
     for note in plan.notes:
         complain(note)
+    ended = {name for node in nodes for name in node.get("restores", {}).get("ended", ())}
+    if not is_same and (again := sorted(ended.intersection(saved))):
+        complain(
+            f"restored before: {', '.join(again)}. A restore deletes no key: to change from the data of one time to "
+            "that of another, use `crdtkv backup undelete --at TIME --overwrite`"
+        )
     if refuses:
         created = plan.create.keys() - backup.omitted_buckets
         rebuilt = set() if is_same else saved.keys() - dropped - {*backup.omitted_buckets}

@@ -105,13 +105,14 @@ def _opened_at(
     ):
         time.sleep(0.5)
         found = recoverable_at(repository.destination, manifests)
-    source, chosen_ms = choose(found, at_ms, buckets, complain if may_be_incomplete else None)
+    warn = complain if may_be_incomplete else None
+    source, chosen_ms = choose(found, at_ms, buckets, warn)
     complain(f"the data at {shown_time(chosen_ms)}, from backup {source.base.name} and the changes since")
     if at_ms is None and source.ledger.last_ms > chosen_ms + RESOLUTION_MS:
         complain(f"the archive goes on to {shown_time(source.ledger.last_ms)} with gaps: see --allow-incomplete")
     with opened(places, source.base.name, cache, may_be_incomplete) as backup, contextlib.ExitStack() as stack:
         with transfer_progress("replaying") as progress:
-            data = stack.enter_context(replayed(backup, source, chosen_ms, buckets, progress))
+            data = stack.enter_context(replayed(backup, source, chosen_ms, buckets, progress, warn))
         yield data
 
 

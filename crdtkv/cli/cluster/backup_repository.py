@@ -140,6 +140,8 @@ def _expired(repository: Repository, retention: Retention) -> list[str]:
     expired, last_copies = retention.expired(repository.finished(), time.time())
     for name, what in last_copies.items():
         complain(f"keeping {name} until you delete it: it is the last copy of {what}")
+    if last_copies and archives_at(repository.destination):
+        complain("a last copy also keeps all archived changes since it was taken")
     return expired
 
 

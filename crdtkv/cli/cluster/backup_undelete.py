@@ -69,9 +69,9 @@ def undelete(
 
     def run(backup: "Backup", is_dry: bool) -> tuple[Undelete, Tally]:
         start = os.fsencode(prefix)
-        # A rollback may find only newer keys with the prefix. It must not take a missing bucket for an empty one.
-        is_required = rolls_back and bucket in backup.omitted_buckets
-        backup.select([bucket], b"" if rolls_back else start, allow_incomplete and not is_required)
+        if rolls_back and bucket in backup.omitted_buckets:  # it would pass for an empty one
+            raise InvalidRequest(f"bucket {bucket!r} cannot be rolled back: it was stored only in other data centers")
+        backup.select([bucket], b"" if rolls_back else start, allow_incomplete)  # all its keys may be newer
         entries = backup.read([bucket], start)
 
         async def act(client: Client) -> tuple[Undelete, Tally]:

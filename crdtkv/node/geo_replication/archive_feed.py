@@ -35,6 +35,8 @@ ARCHIVES_MAX: Final = 32
 #: An archiver takes a message for lost if it has failed before the last so many.
 FAILURES_MAX: Final = 128
 JUMP_MS: Final = 1000
+#: Archives at different destinations share a name, so none can be ended until all archivers were silent for so long.
+FOLLOWED_S: Final = 5.0
 _NAME: Final = re.compile(r"([\w.-]{1,140})(?:/([0-9]{1,15}))?", re.ASCII)
 
 
@@ -92,6 +94,7 @@ class ArchiveFeed:
         #: Whether the chain has all writes of this process.
         self._is_whole = False
         self._offset_ms: int | None = None
+        self._followed_until_s: dict[str, float] = {}
         #: By the number of a `Publish`.
         self._in_flight: dict[int, tuple[_Batch, _Subject, int]] = {}
         outbox.missed = self._begin_chain
@@ -114,15 +117,18 @@ class ArchiveFeed:
             raise InvalidRequest(f"an archive must be named ARCHIVE/TIME, not {name!r:.80}")
         if not self._cluster.features.archives:
             raise InvalidRequest(f"archives need cluster version {version_with('archives')}: run `crdtkv upgrade`")
-        archive, was_fed = named[1], bool(self._archives)
+        archive, was_fed, now_s = named[1], bool(self._archives), self._step.now.monotonic_s
         if action == "unfollow":
+            if now_s < self._followed_until_s.get(archive, 0.0):
+                raise InvalidRequest(f"an archiver still follows {archive}, perhaps to another destination")
+            self._followed_until_s.pop(archive, None)
             was_known = self._archives.pop(archive, None) is not None
             self._outbox.set_archived(bool(self._archives))
             self._save()
             return json.dumps(was_known).encode()
         if archive not in self._archives and len(self._archives) >= ARCHIVES_MAX:
             raise InvalidRequest(f"a cluster has at most {ARCHIVES_MAX} archives: see `crdtkv backup follow --stop`")
-        now_ms = self._step.now.wall_ms
+        now_ms, self._followed_until_s[archive] = self._step.now.wall_ms, now_s + FOLLOWED_S
         self._archives[archive] = min(now_ms, int(named[2] or 0) or self._archives.get(archive, now_ms))
         if not was_fed:
             self._outbox.set_archived(True)

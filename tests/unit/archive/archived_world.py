@@ -5,13 +5,15 @@ from crdtkv.archive.ledger import Ledger
 from crdtkv.archive.messages import entries_in
 from crdtkv.archive.spans import base_of, spans_of
 from crdtkv.ids import parse_identity
-from crdtkv.node.kernel.events import Published
+from crdtkv.node.kernel.events import Now, Published
 from crdtkv.wire.archive_marks import mark_in
 from crdtkv.wire.client_messages import BackupRequest
 from tests.unit.node.bucket_world import BUCKET, BucketWorld
 
 
 class ArchivedWorld(BucketWorld):
+    jump_ms = 0
+
     def __init__(self, datacenter=None, options=None, **sections):
         self.unread, self.changes, self.causes, self.refuses = [], [], [], False
         super().__init__(buckets={BUCKET: options or {}}, **sections)
@@ -58,6 +60,10 @@ class ArchivedWorld(BucketWorld):
         at_ms = self.moment()
         self.rounds()
         return self.keys_at(at_ms)
+
+    def _now(self, name):
+        now = super()._now(name)
+        return Now(now.monotonic_s, now.wall_ms + self.jump_ms)
 
     def _publish(self, name, publish):
         if not self.refuses:

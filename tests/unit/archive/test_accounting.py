@@ -4,7 +4,7 @@ import pytest
 
 from crdtkv.admin.backlog_findings import lagging_archives
 from crdtkv.archive import accounting
-from crdtkv.archive.ledger import GAPS_MAX, Gap, with_gap
+from crdtkv.archive.ledger import GAPS_MAX, Gap, Ledger, with_gap
 from crdtkv.ids import identity_of
 from crdtkv.node.kernel.events import BusDown, BusUp
 from crdtkv.storage import rows
@@ -45,7 +45,9 @@ def test_a_bucket_that_has_moved_in_needs_a_new_backup():
     world.change("alter", datacenters=["eu"])
     world.complete()
     world.rounds()
-    held = [world.ledger.buckets_at(from_ms, world.now_ms)[BUCKET].is_held for from_ms in (0, world.now_ms)]
+    world.rounds()
+    world.back_up(["eu"])
+    held = [world.ledger.buckets_at(from_ms, world.now_ms)[BUCKET].is_held for from_ms in (0, world.base.from_ms)]
     assert held == [False, True]
 
 
@@ -102,6 +104,8 @@ def restore(world):
 
 
 def stop_feeding(world):
+    assert "still follows" in world.request("eu-1", BackupRequest(0, "unfollow", "shop")).fields[0]
+    world.settle(5)
     world.request("eu-1", BackupRequest(0, "unfollow", "shop"))
     world.put("unpublished")
     world.moment()
@@ -191,3 +195,26 @@ def test_what_a_sole_data_center_archives_reaches_none_that_is_added_later():
     world.put("k")
     world.moment()
     assert [one.receiver for one in world.unread] == ["eu"]
+
+
+def test_a_drop_that_an_archive_finds_at_its_beginning_does_not_apply_to_earlier_times():
+    world = ArchivedWorld()
+    before_ms = world.moment()
+    recreate(world)
+    world.ledger = Ledger(cluster="shop", run="0")
+    world.rounds()
+    assert [*world.ledger.buckets_at(0, before_ms)] == ["default"]
+    assert world.ledger.buckets_at(0, world.now_ms)[BUCKET].generation == 1
+
+
+@pytest.mark.parametrize("jump_s", [-86_400, -20, 86_400])
+def test_after_all_clocks_have_jumped_it_goes_on_from_a_backup(jump_s):
+    world = ArchivedWorld()
+    world.rounds()
+    world.jump_ms = 1000 * jump_s
+    world.settle(5)
+    world.rounds()
+    assert (world.keys_now(), bool(world.causes)) == (None, True)
+    world.back_up()
+    world.put("k")
+    assert world.keys_now() == (None if jump_s == -20 else ["k"]), "a small step back is waited out"

@@ -19,9 +19,9 @@ def ms(hours):
     return int(hours * 3_600_000)
 
 
-def backup(hours, datacenters=("eu",)):
+def backup(hours, datacenters=("eu",), disk=""):
     times = {"made_at_s": hours * 3600, "period_ms": (ms(hours), ms(hours) + 500)}
-    node = NodeCopy(node="eu-1", datacenter="eu", epoch=1, version="", files=[], **times)
+    node = NodeCopy(node="eu-1", datacenter="eu", epoch=1, version="", files=[], incarnation=disk, **times)
     where = {"cluster": "shop", "datacenters": datacenters, "complete_datacenters": datacenters}
     return Manifest(name=f"at{int(hours)}", is_complete=True, missing_nodes=[], nodes=[node], **where)
 
@@ -43,7 +43,9 @@ def archive(tmp_path):
 
 def replay(directory, hours, warn=None):
     source, at_ms = choose(recoverable_at(Directory(directory), BACKUPS), hours and ms(hours), [], warn)
-    return source.base.name, b"".join(source.archive.changes(source.ledger, source.from_ms, at_ms, lambda *_: None))
+    return source.base.name, b"".join(
+        source.archive.changes(source.ledger, source.from_ms, at_ms, lambda *_: None, warn)
+    )
 
 
 @pytest.mark.usefixtures("archive")
@@ -72,6 +74,11 @@ def test_pruning_follows_the_retention_although_a_backup_of_other_data_centers_s
         replay(tmp_path, 2.5, print)
 
 
+def test_the_last_copy_of_a_lost_cluster_keeps_its_changes(archive, tmp_path):
+    archive.prune([backup(3.5, disk="lost"), backup(7.5, disk="new")], Retention(), 36_000)
+    assert replay(tmp_path, 5.5) == ("at3", b"34")
+
+
 def test_without_backups_only_a_running_archiver_keeps_changes(archive, tmp_path):
     assert archive.prune([], None, 36_000).files == 8
     archive.append(archive.ledger().model_copy(update={"run": ""}), [])
@@ -93,6 +100,7 @@ def test_a_missing_segment_is_an_error(tmp_path):
     next(tmp_path.glob("changes/*@000004-*")).unlink()
     with pytest.raises(StorageError, match="missing"):
         replay(tmp_path, 5.5)
+    assert replay(tmp_path, 5.5, print) == ("at3", b"3")
 
 
 @pytest.mark.parametrize(
