@@ -101,13 +101,17 @@ def undelete(
             exit_on_failures(tally)
             return
         if not yes:
-            if not sys.stdin.isatty():
-                raise InvalidRequest(f"nothing was written: pass --yes to write {count:,} keys")
-            typer.confirm(f"Write {count:,} keys?", abort=True, err=True)
+            _confirm(count)
         began = time.monotonic()
         _, tally = run(backup, is_dry=False)
     report(json_output, time.monotonic() - began, {**tally.counts, **_optional(tally)}, dry_run=False)
     exit_on_failures(tally)
+
+
+def _confirm(count: int) -> None:
+    if not sys.stdin.isatty():
+        raise InvalidRequest(f"nothing was written: pass --yes to write {count:,} keys")
+    typer.confirm(f"Write {count:,} keys?", abort=True, err=True)
 
 
 def _optional(tally: Tally) -> dict[str, int]:
