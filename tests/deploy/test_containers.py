@@ -202,7 +202,7 @@ async def test_the_archiver_follows_all_data_centers_over_tls(deployment: Deploy
         assert '"archived"' in await kv("backup", "export", "backups", "--at", "0s ago", "--prefix", "archived")
     finally:
         await compose("rm", "--force", "--stop", "archiver")
-    await deployment.compose("exec", "-T", "client", "crdtkv", "backup", "follow", "backups", "--stop")
+    await compose("run", "--rm", "-T", "archiver", "backup", "follow", "backups", "--stop")
 
 
 async def test_prometheus_reads_the_metrics_of_all_nodes(deployment: Deployment) -> None:
