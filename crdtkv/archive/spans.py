@@ -1,7 +1,6 @@
 """The times that can be recovered: from the end of a backup to the next loss, but for the delays in between."""
 
 from collections.abc import Collection, Iterable
-from datetime import UTC, datetime, timedelta
 from typing import NamedTuple
 
 from crdtkv.archive.ledger import Ledger
@@ -84,9 +83,3 @@ def awaited_at(ledger: Ledger, at_ms: int) -> list[str]:
     """Return the data centers and nodes whose writes are not accounted for up to a time."""
     unheard = ledger.memberships.keys() - {one.datacenter for one in ledger.sources.values()}
     return sorted([*unheard, *(node for node, one in ledger.sources.items() if one.until_ms < at_ms)])
-
-
-def shown_time(at_ms: int) -> str:
-    """Return a time in UTC, as `--at` accepts it."""
-    at = datetime.fromtimestamp(0, UTC) + timedelta(milliseconds=at_ms)
-    return at.isoformat(timespec="milliseconds").replace("+00:00", "Z")

@@ -5,10 +5,11 @@ from typing import NamedTuple
 
 from crdtkv.archive.accounting import SKEW_MS
 from crdtkv.archive.ledger import BucketState, Ledger
-from crdtkv.archive.spans import Base, Span, obstacle_at, replay_from_ms, shown_time, spans_of
+from crdtkv.archive.spans import Base, Span, obstacle_at, replay_from_ms, spans_of
 from crdtkv.backup.archive_objects import Archive, archives_at, bases_of
 from crdtkv.backup.destination import Destination
 from crdtkv.backup.manifest import Manifest
+from crdtkv.backup.times import shown_time
 from crdtkv.errors import ConfigError
 
 

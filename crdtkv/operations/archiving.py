@@ -13,11 +13,12 @@ from collections.abc import Awaitable, Callable, Collection
 
 from crdtkv.archive.accounting import SKEW_MS, Arrived, Change, Report, Round
 from crdtkv.archive.ledger import Ledger, Position
-from crdtkv.archive.spans import Base, awaited_at, is_current, shown_time, spans_of
+from crdtkv.archive.spans import Base, awaited_at, is_current, spans_of
 from crdtkv.backup.archive_objects import Archive, bases_of
 from crdtkv.backup.destination import Stored
 from crdtkv.backup.manifest import Manifest
 from crdtkv.backup.repository import MANIFESTS, Repository
+from crdtkv.backup.times import shown_time
 from crdtkv.bus.connection import canceled
 from crdtkv.bus.tailing import Tail
 from crdtkv.client.client import Client

@@ -8,8 +8,8 @@ from typing import Annotated
 
 import typer
 
-from crdtkv.archive.spans import shown_time
 from crdtkv.backup.repository import repository_at
+from crdtkv.backup.times import shown_time
 from crdtkv.cli.cluster.backup_upload import upload
 from crdtkv.cli.options import CONFIG, ConfigFile
 from crdtkv.cli.output import EXIT_NO, complain, say

@@ -10,9 +10,9 @@ import typer
 from rich.console import Console
 from rich.progress import BarColumn, DownloadColumn, Progress, TextColumn, TimeRemainingColumn, TransferSpeedColumn
 
-from crdtkv.archive.spans import shown_time
 from crdtkv.backup.recovery import choose, recoverable_at
 from crdtkv.backup.repository import LATEST, is_repository, repository_at
+from crdtkv.backup.times import shown_time
 from crdtkv.cli.cluster.backup_times import time_ms_of
 from crdtkv.cli.output import complain
 from crdtkv.errors import ConfigError

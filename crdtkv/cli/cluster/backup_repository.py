@@ -7,13 +7,14 @@ from typing import Annotated, Any
 
 import typer
 
-from crdtkv.archive.spans import obstacle_at, shown_time, united
+from crdtkv.archive.spans import obstacle_at, united
 from crdtkv.backup.archive_objects import archives_at
 from crdtkv.backup.destination import UnreadableObject
 from crdtkv.backup.manifest import Manifest
 from crdtkv.backup.recovery import Recoverable, recoverable_at
 from crdtkv.backup.repository import Repository, Swept, repository_at
 from crdtkv.backup.retention import Retention
+from crdtkv.backup.times import shown_time
 from crdtkv.backup.uploading import Uploaded
 from crdtkv.cli.cluster.backup_places import mib
 from crdtkv.cli.options import Json
