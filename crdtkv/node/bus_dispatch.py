@@ -21,6 +21,7 @@ from crdtkv.node.kernel.events import (
 )
 from crdtkv.node.replica.generations import outdated_in
 from crdtkv.node.requests.admission import ADMITTED, Admission
+from crdtkv.node.requests.restoring_buckets import without_restoring
 from crdtkv.wire.bucket_messages import CatalogNews, Generations
 from crdtkv.wire.client_messages import (
     EntriesReply,
@@ -144,7 +145,15 @@ class BusDispatch:
         if not isinstance(message, StatusReply) and (is_stranger or parts.bus.refuses(sender)):
             parts.kernel.step.stats.count("geo_messages_refused")
         elif type(message) in ADMITTED:
-            parts.bus.forwarded_s = parts.kernel.step.now.monotonic_s
-            self._admission.arrived(node, message)
+            self._admit(node, message)
         elif not parts.remote_service.received(node, message):
             parts.geo_anti_entropy.received(node, message)
+
+    def _admit(self, node: str, request: Message) -> None:
+        """Take a client's request that another data center has forwarded."""
+        kernel, requests = self._parts.kernel, [request]
+        self._parts.bus.forwarded_s = kernel.step.now.monotonic_s
+        if kernel.cluster.ring.topology.restores.is_active:
+            requests = without_restoring(kernel.cluster, kernel.step.effects, node, requests)
+        for one in requests:
+            self._admission.arrived(node, one)

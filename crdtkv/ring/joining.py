@@ -38,10 +38,14 @@ def advanced(
         # One that asks will find this one senior, and a newcomer to another cluster lacks the catalog of that cluster.
         others = [one for one in others if not _is_newcomer(one) or one.life.kept or _has_joined(one, own)]
     seniors = [one for one in others if _is_senior(one, own)]
+    expects_more = life.state == ASKING and len(others) < len(peers) and not has_waited
+    if expects_more and (not seniors or _lost_buckets(own, seniors, stored)):
+        return own
     if seniors:
         senior = min(seniors, key=_seniority)
-        if own.restores != senior.restores:  # it is filled with whatever the cluster has
-            own = replace(own, restores=replace(senior.restores, serial=own.restores.serial + 1))
+        restores = senior.restores.changed(begin=_lost_buckets(own, seniors, stored))
+        if own.restores != restores:  # it is filled with whatever the cluster has
+            own = replace(own, restores=replace(restores, serial=own.restores.serial + 1))
         nodes = tuple([node.name for node in own.nodes])
         member = replace(_having_met(own, others, False), cluster=senior.life.cluster, state=MEMBER, joining=nodes)
         if life.state == ASKING:
@@ -50,8 +54,6 @@ def advanced(
         catalog, kept = _keeping_entries(own, senior, stored)
         wanted = merged(own, catalog, stored, [own.datacenter, *peers])
         return replace(wanted, epoch=own.epoch + 1, life=replace(member, kept=kept))
-    if life.state == ASKING and len(others) < len(peers) and not has_waited:
-        return own
     life = _having_met(own, others, True)
     state = MEMBER if all(life.meeting(name) is not None for name in peers) else PROVISIONAL
     return _with(own, replace(life, state=state, cluster=min([life.cluster, *[one.life.cluster for one in others]])))
@@ -60,6 +62,13 @@ def advanced(
 def admitted(own: Topology, node: str) -> Topology:
     """Return the document in which a node has finished joining."""
     return _with(own, replace(own.life, joining=tuple([name for name in own.life.joining if name != node])))
+
+
+def with_missed_restores(own: Topology, heard: Heard) -> Topology:
+    """Return the document with the notes of its cluster (`ring.restores`), `own` if it has them."""
+    notes = [note for one in heard.values() if one.life.cluster == own.life.cluster for note in one.restores.missed]
+    restores = own.restores.noting(notes if own.features.restores else [], own.datacenter)
+    return own if restores is own.restores else replace(own, epoch=own.epoch + 1, restores=restores)
 
 
 def admitters(own: Topology, heard: Heard, peers: Collection[str]) -> list[str]:
@@ -110,6 +119,22 @@ def has_removed(other: Topology, own: Topology) -> bool:
     if met is None:
         return own.life == ORIGINAL or _is_cofounder(own, other)
     return other.life.id != met.life or _last_change(other, own) > met.since
+
+
+def _lost_buckets(own: Topology, seniors: list[Topology], stored: Mapping[str, Placement]) -> list[str]:
+    """Return the buckets that wait for a restore here, and that no senior can fill."""
+    placements = dict(stored)
+    for definition in min(seniors, key=_seniority).buckets:
+        if definition.is_dropped:
+            placements.pop(definition.name, None)
+        else:
+            placements[definition.name] = definition.placement
+    return [
+        name
+        for name, placement in placements.items()
+        if own.restores.refuses(name) and placement.includes(own.datacenter)
+        if not any(placement.includes(one.datacenter) and not one.restores.refuses(name) for one in seniors)
+    ]
 
 
 def _is_senior(other: Topology, own: Topology) -> bool:

@@ -2,16 +2,27 @@
 
 They are named in the topology document, not in the catalog: a name must refuse requests before its bucket is created,
 and a bucket of the configuration file must keep following that file.
+
+A restore cannot tell a data center that is down. It notes in the others that this one has *missed* it. Every data
+center copies such notes from the documents of its cluster, and refuses a bucket when it copies a note about itself.
 """
 
-from collections.abc import Collection
-from dataclasses import dataclass
-from typing import Any, Final
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass, replace
+from typing import Any, Final, NamedTuple
 
 from crdtkv.ids import MAX_EPOCH, is_name
 
 #: Twice the names that a catalog can have.
 _NAMES_MAX: Final = 2048
+
+
+class Missed(NamedTuple):
+    """How many restores of a bucket have begun without a data center."""
+
+    datacenter: str
+    bucket: str
+    times: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,6 +36,7 @@ class Restores:
     awaits_all: bool = False
     begun: tuple[str, ...] = ()
     ended: tuple[str, ...] = ()
+    missed: tuple[Missed, ...] = ()
 
     @property
     def is_active(self) -> bool:
@@ -42,7 +54,16 @@ class Restores:
         ended = tuple(sorted({*self.ended, *end}.difference(begun)))
         if (awaits_all, begun, ended) == (self.awaits_all, self.begun, self.ended):
             return self
-        return Restores(self.serial + 1, awaits_all, begun, ended)
+        return Restores(self.serial + 1, awaits_all, begun, ended, self.missed)
+
+    def noting(self, notes: Iterable[Missed], here: str) -> "Restores":
+        """Return the state of the data center `here` with these notes, or this one if it has them."""
+        latest = {(one.datacenter, one.bucket): one for one in sorted([*self.missed, *notes])}
+        new = {*latest.values()}.difference(self.missed)
+        if not new:
+            return self
+        begun = self.changed([one.bucket for one in new if one.datacenter == here])
+        return replace(begun, serial=self.serial + 1, missed=tuple(latest.values()))
 
     def joined(self, other: "Restores") -> "Restores":
         """Return the later state. The document of a first start does not make a running data center wait."""
@@ -51,11 +72,17 @@ class Restores:
     @property
     def fields(self) -> dict[str, Any]:
         """The state as JSON values."""
-        return {"serial": self.serial, "awaits_all": self.awaits_all, "begun": [*self.begun], "ended": [*self.ended]}
+        return {
+            "serial": self.serial,
+            "awaits_all": self.awaits_all,
+            "begun": [*self.begun],
+            "ended": [*self.ended],
+            "missed": [[*one] for one in self.missed],
+        }
 
     @property
-    def _rank(self) -> tuple[int, bool, tuple[str, ...], tuple[str, ...]]:
-        return self.serial, not self.awaits_all, self.begun, self.ended
+    def _rank(self) -> tuple[int, bool, tuple[str, ...], tuple[str, ...], tuple[Missed, ...]]:
+        return self.serial, not self.awaits_all, self.begun, self.ended, self.missed
 
 
 NO_RESTORES: Final = Restores()
@@ -72,4 +99,9 @@ def restores_from(fields: Any) -> Restores:
         raise ValueError("restores have a serial number, a flag and two lists")
     if not 0 <= serial < MAX_EPOCH or len(begun + ended) > _NAMES_MAX or not all(is_name(one) for one in begun + ended):
         raise ValueError(f"restores name at most {_NAMES_MAX} buckets")
-    return Restores(serial, fields["awaits_all"], tuple(begun), tuple(ended))
+    missed = fields.get("missed", [])
+    for note in missed:
+        if not (len(note) == 3 and is_name(note[0]) and is_name(note[1]) and type(note[2]) is int):
+            raise ValueError("a missed restore has a data center, a bucket and a count")
+    notes = tuple([Missed(note[0], note[1], note[2]) for note in missed])
+    return Restores(serial, fields["awaits_all"], tuple(begun), tuple(ended), notes)

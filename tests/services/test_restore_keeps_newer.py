@@ -96,6 +96,40 @@ async def test_backups_and_restores_go_on_while_a_data_center_is_down(tmp_path: 
             assert "no node of us answers" in (await run("restore", place, "--bucket", "logins")).complaint
             assert (await run("restore", place, "--bucket", "logins", "--allow-incomplete")).code == 0
             assert await kv.bucket("logins").get("ada") == 1
+        await cluster.start_node("us-1")
+        async with crdtkv.connect(cluster.config, datacenter="us") as us:
+
+            async def refused():
+                return (await us.status())["us-1"]["restoring_buckets"] == ["logins"] and "logins" in us.buckets
+
+            await eventually(refused, bool)
+            assert (await run("restore", place, "--bucket", "logins", "--allow-incomplete")).code == 0
+            assert not await refused()
+            assert await us.bucket("logins").get("ada") == 1
+
+
+async def test_a_rebuilt_data_center_waits_for_the_buckets_that_only_it_stored(tmp_path: Path) -> None:
+    place, config = tmp_path / "backups", two_datacenters(1, orders=BucketConfig(datacenters=["us"]))
+    async with LocalCluster(config.model_copy(update={"await_restore": True}), tmp_path / "cluster") as cluster:
+        run = partial(program.run, "backup", cwd=cluster.directory)
+        assert (await run("abandon")).code == 0
+        async with crdtkv.connect(cluster.config, datacenter="us") as us:
+            await us.bucket("orders").counter("invoice").increment(700)
+            await us.put("shared", 1, consistency=crdtkv.EACH_QUORUM)
+        assert (await run("create", "--to", place)).code == 0
+        await cluster.nodes["us-1"].kill()
+        await cluster.nats["us"].stop()
+        shutil.rmtree(cluster.directory / "us-1")
+        cluster.nats["us"].wipe()
+        await cluster.nats["us"].start()
+        await cluster.start_node("us-1")
+        async with crdtkv.connect(cluster.config, datacenter="us") as us:
+            invoice = us.bucket("orders").counter("invoice")
+            assert await us.get("shared") == 1
+            with pytest.raises(crdtkv.Unavailable, match="backup restore"):
+                await invoice.increment()
+            assert (await run("restore", place, "--bucket", "orders")).code == 0
+            assert await invoice.value() == 700
 
 
 async def test_no_bucket_stays_paused_after_an_outage_or_a_repeated_restore(tmp_path: Path) -> None:

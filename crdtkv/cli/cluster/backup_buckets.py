@@ -60,7 +60,15 @@ async def restore_buckets(
     if refuses:
         created = plan.create.keys() - backup.omitted_buckets
         rebuilt = set() if is_same else saved.keys() - dropped - {*backup.omitted_buckets}
-        await _refuse_applications(created, rebuilt, clients)
+        holders = {name: plan.create[name]["datacenters"] for name in created}
+        holders |= {name: live[name].datacenters for name in rebuilt - ended if name in live}
+        left_out = [
+            (datacenter, name)
+            for name in holders
+            for datacenter in holders[name] or cluster.datacenters
+            if datacenter not in clients
+        ]
+        await _refuse_applications(created, rebuilt, left_out, clients)
     await _carry_out(plan, clients)
     for name, options in (plan.create | plan.alter).items():
         complain(f"restored bucket {name}: {saved[name]._replace(options=BucketConfig(**options))}")
@@ -103,9 +111,16 @@ async def statuses_of(clients: dict[str, Client]) -> Statuses:
     return await in_each(clients, lambda name: clients[name].status())
 
 
-async def _refuse_applications(created: set[str], rebuilt: set[str], clients: dict[str, Client]) -> None:
+async def _refuse_applications(
+    created: set[str], rebuilt: set[str], left_out: list[tuple[str, str]], clients: dict[str, Client]
+) -> None:
     """Begin the restore of some buckets. A `rebuilt` one that has had a restore is in use, and keeps serving."""
-    states = await change_restores(clients, lambda known: known.changed(created | rebuilt.difference(known.ended)))
+    states = await change_restores(
+        clients, lambda known: known.changed(created | rebuilt.difference(known.ended)), left_out
+    )
+    if states and left_out:
+        absent = ", ".join(sorted({datacenter for datacenter, _ in left_out}))
+        complain(f"{absent} will refuse applications for the buckets that it misses: run this again when it is back")
     if names := sorted({name for one in states for name in one.begun}):
         complain(
             f"refusing applications until their keys are back: {', '.join(names)}; if this is interrupted, run it "

@@ -139,6 +139,7 @@ def abandon(
     cluster, names = load(config), {check_name("bucket", name) for name in bucket or ()}
 
     async def end(clients: dict[str, Client]) -> set[str]:
+        await change_restores(clients, lambda known: known)  # a data center may have yet to learn what it has missed
         nodes = [node for _, _, node in answering(await statuses_of(clients))]
         waiting = {name for node in nodes for name in node.get("restoring_buckets", ()) if name in names or not names}
         await change_restores(clients, lambda known: known.changed(end=waiting, ends_wait=not names))

@@ -21,7 +21,7 @@ from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.kernel.standing import ASKING, JOINING, PROVISIONAL, REMOVED, SERVING
 from crdtkv.node.replica.bucket_layout import placements_in
 from crdtkv.node.replica.comparison_marks import EXCHANGE, GIVE, ComparisonMarks
-from crdtkv.ring.joining import admitted, admitters, advanced, has_removed, members_among
+from crdtkv.ring.joining import admitted, admitters, advanced, has_removed, members_among, with_missed_restores
 from crdtkv.ring.lives import MEMBER
 from crdtkv.ring.topology import Topology
 from crdtkv.storage import rows
@@ -119,8 +119,10 @@ class DatacenterLife(Scheduled):
             self._asks_until = now_s + ASK_S
         has_waited = now_s >= self._asks_until and cluster.counts
         wanted = advanced(known, cluster.peer_topologies, cluster.peers, placements_in(self._store), has_waited)
-        if wanted is not known or cluster.node not in known.life.joining:
+        if wanted is not known:
             return wanted
+        if cluster.node not in known.life.joining:
+            return with_missed_restores(known, cluster.peer_topologies)
         asked = admitters(known, cluster.peer_topologies, cluster.peers)
         if cluster.peers and not [name for name in asked if self._has_catalog_of(name)]:
             return known

@@ -1,6 +1,7 @@
 """Refuses the requests of applications for buckets that are being restored (`ring.restores`).
 
-The node to which a client is connected does that, so requests that nodes forward need no mark of their origin.
+The node at which a request enters the data center does that, from a client or from another data center. So requests
+that its nodes forward to each other need no mark of their origin.
 """
 
 from itertools import groupby
@@ -9,6 +10,7 @@ from typing import Any
 from crdtkv.errors import Unavailable
 from crdtkv.node.kernel.cluster_view import ClusterView
 from crdtkv.node.kernel.effects import Effects
+from crdtkv.node.kernel.events import Peer
 from crdtkv.node.kernel.keys import MAX_PREFIXES
 from crdtkv.node.kernel.standing import RESTORING
 from crdtkv.quorum.level import RESTORE_TEXT
@@ -25,7 +27,7 @@ from crdtkv.wire.conditional_messages import ConditionalRequest, is_withdrawal
 from crdtkv.wire.messages import Message
 
 
-def without_restoring(cluster: ClusterView, effects: Effects, client: int, messages: list[Message]) -> list[Message]:
+def without_restoring(cluster: ClusterView, effects: Effects, client: Peer, messages: list[Message]) -> list[Message]:
     """Return the messages of a client that may go on, and refuse the others."""
     restores = cluster.ring.topology.restores
     # With a missing data center, a client does not conclude that this one fails for other buckets too.

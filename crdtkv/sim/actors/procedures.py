@@ -15,8 +15,9 @@ from crdtkv.admin.findings import Statuses
 from crdtkv.ids import DEFAULT_BUCKET, identity_of
 from crdtkv.node.core import NodeCore
 from crdtkv.node.kernel.events import Received
-from crdtkv.ring.restores import Restores
+from crdtkv.ring.restores import Missed, Restores
 from crdtkv.ring.topology import RingNode
+from crdtkv.sim.plan.incidents import DATACENTER_ADDED, DATACENTER_LOST, DATACENTER_REMOVED, UPGRADED
 from crdtkv.sim.world.host import SimNode
 from crdtkv.sim.world.sim_world import SimWorld
 from crdtkv.version import CLUSTER_VERSION
@@ -63,10 +64,18 @@ class Procedures:
         self._world.count("clusters_upgraded")
 
     def refuse_applications(self, datacenter: str, for_s: float) -> Procedure:
-        """Try once to make the shared bucket refuse, as `crdtkv backup restore` does; then let it serve again."""
-        nodes, bucket = self._nodes(datacenter), self._world.plan.bucket
+        """Try once to make the shared bucket refuse, as `crdtkv backup restore` does; then let it serve again.
 
-        def request(restores: Restores) -> None:
+        The other data centers miss that restore, unless the run changes which there are, or their version.
+        """
+        plan, bucket = self._world.plan, self._world.plan.bucket
+        changes = (DATACENTER_ADDED, DATACENTER_LOST, DATACENTER_REMOVED, UPGRADED)
+        is_stable = not plan.loses_data and all(one.kind not in changes for one in plan.incidents)
+        left_out = [name for name in sorted(plan.datacenters) if name != datacenter and is_stable]
+        missed = tuple(Missed(name, bucket, 1) for name in left_out)
+        nodes = [node for name in (datacenter, *left_out) for node in self._nodes(name)]
+
+        def request(nodes: list[SimNode], restores: Restores) -> None:
             options = json.dumps(restores.fields).encode()
             for node in nodes:
                 if node.core is not None:
@@ -76,12 +85,14 @@ class Procedures:
 
         def is_over(core: NodeCore) -> bool:
             can_change = core.topology.features.restores and core.health.datacenter_standing.writes
-            return bucket in core.topology.restores.ended or not (can_change or core.topology.restores.is_active)
+            return bucket in core.topology.restores.ended or not (
+                can_change or missed or core.topology.restores.is_active
+            )
 
-        request(Restores(begun=(bucket,)))
+        request(self._nodes(datacenter), Restores(begun=(bucket,), missed=missed))
         yield for_s
-        while not all(_shows(node, is_over) or node.place.node in self._world.departing for node in nodes):
-            request(Restores(ended=(bucket,)))
+        while behind := [one for one in nodes if not (_shows(one, is_over) or one.place.node in self._world.departing)]:
+            request(behind, Restores(ended=(bucket,), missed=missed))
             yield LOOKS_EVERY_S
 
     def add_newcomer(self) -> Procedure:

@@ -14,7 +14,10 @@ from crdtkv.ids import identity_of
 from crdtkv.node.kernel.events import Received
 from crdtkv.node.kernel.standing import RESTORING
 from crdtkv.ring.agreement import document_to_write
-from crdtkv.ring.restores import Restores
+from crdtkv.ring.joining import advanced, with_missed_restores
+from crdtkv.ring.lives import new_life
+from crdtkv.ring.restores import Missed, Restores
+from crdtkv.ring.shards import Placement
 from crdtkv.wire.bucket_messages import BucketRequest
 from crdtkv.wire.client_messages import EntriesReply, ErrorReply, GetRequest, MutateRequest, ScanRequest, WatchRequest
 from tests.unit.node.bucket_world import BUCKET, CONFIGURED, EU, KEY, US, swap_of
@@ -70,7 +73,16 @@ def test_a_client_stays_in_its_data_center_for_other_buckets():
     assert (world.call(read), read.view.name) == (None, "eu")
 
 
-@pytest.mark.parametrize("fields", [None, {}, {**BEGUN.fields, "begun": ["a b"]}, {**BEGUN.fields, "awaits_all": 1}])
+@pytest.mark.parametrize(
+    "fields",
+    [
+        None,
+        {},
+        {**BEGUN.fields, "begun": ["a b"]},
+        {**BEGUN.fields, "awaits_all": 1},
+        {**BEGUN.fields, "missed": [["us", 1, 1]]},
+    ],
+)
 def test_a_malformed_state_is_refused(fields):
     assert announce(LivesWorld(), fields).code == "invalid_request"
 
@@ -82,6 +94,56 @@ def test_a_rebuilt_data_center_follows_its_cluster_whatever_its_file_says(of_clu
     world.begin_anew("us")
     world.settle(15)
     assert [world.cores[name].status()["restoring_buckets"] for name in US] == [[*of_cluster.begun]] * 3
+
+
+@pytest.mark.parametrize("is_configured", [True, False])
+def test_a_rebuilt_data_center_keeps_refusing_what_only_it_has_stored(is_configured):
+    world = LivesWorld(buckets={BUCKET: {"datacenters": ["us"]}} if is_configured else {}, await_restore=True)
+    for name in ("eu-1", "us-1"):
+        announce(world, Restores().fields, name)
+    if not is_configured:
+        world.change("create", datacenters=["us"])
+        world.complete()
+    world.begin_anew("us")
+    world.settle(15)
+    assert world.cores["us-1"].status()["restoring_buckets"] == [BUCKET]
+    for name in ("us-1", "eu-1"):
+        answer = world.request(name, GetRequest(0, [KEY], "ONE", 1000))
+        assert str(error_from_wire(answer.code, answer.fields)) == RESTORING.reason
+    announce(world, Restores().fields, "us-1")
+    assert world.put("k", at="eu-1")
+
+
+def test_a_rebuilt_data_center_hears_the_other_holder_before_it_takes_a_bucket_for_lost():
+    world = LivesWorld()
+    eu, stored = world.topology_of("eu"), {BUCKET: Placement(("ap", "us"), None)}
+    own = replace(world.topology_of("us"), life=new_life(1, 0, ["ap", "eu"]), restores=Restores(awaits_all=True))
+
+    def after(has_waited, **heard):
+        return advanced(own, heard, ["ap", "eu"], stored, has_waited)
+
+    assert after(False, eu=eu) is own
+    assert after(True, eu=eu).restores.begun == (BUCKET,)
+    assert not after(False, eu=eu, ap=replace(eu, datacenter="ap")).restores.is_active
+
+
+def test_a_data_center_refuses_a_bucket_once_for_each_restore_that_it_has_missed():
+    world = LivesWorld(buckets=CONFIGURED)
+    for times in (1, 2):
+        announce(world, Restores(missed=(Missed("us", BUCKET, times),)).fields)
+        world.settle(1)
+        assert (world.put("k", at="eu-1"), world.put("k", at="us-1")) == (True, False)
+        announce(world, world.topology_of("us").restores.changed(end=[BUCKET]).fields, "us-1")
+        world.restart(US)
+        world.settle(3)
+        assert world.put("k", at="us-1")
+
+
+def test_a_restore_into_a_provisional_data_center_does_not_stop_the_cluster():
+    world = LivesWorld(buckets=CONFIGURED)
+    eu, noted = world.topology_of("eu"), Restores(missed=(Missed("eu", BUCKET, 1),))
+    apart = replace(world.topology_of("us"), life=new_life(1, 0, ["eu"]), restores=noted)
+    assert with_missed_restores(eu, {"us": apart}) is eu
 
 
 @pytest.mark.parametrize("kept", [Restores(), replace(BEGUN, serial=1)])
