@@ -1,0 +1,45 @@
+"""What an archiver does with the stored archive: beside another archiver, and after a wrong clock."""
+
+from pathlib import Path
+
+import pytest
+
+from crdtkv.archive.ledger import Ledger
+from crdtkv.backup.archive_objects import Archive
+from crdtkv.backup.destination import Directory
+from crdtkv.backup.repository import Repository
+from crdtkv.config.loader import load
+from crdtkv.errors import InvalidRequest
+from crdtkv.operations import archiving
+from tests.unit.archive.test_stored import backup, ms
+
+CONFIG = load(Path(__file__).parents[3] / "datacenters.yaml")
+
+
+def archiver_at(directory):
+    return archiving.Archiver(CONFIG, Repository(Directory(directory)), None, None, print)
+
+
+@pytest.mark.asyncio
+async def test_a_second_archiver_stands_by_until_the_first_is_silent_and_then_fences_it(tmp_path, monkeypatch):
+    now_ms = ms(1)
+    monkeypatch.setattr(archiving, "_now_ms", lambda: now_ms)
+    first, second = archiver_at(tmp_path), archiver_at(tmp_path)
+    first._take_over("1")
+    with pytest.raises(InvalidRequest, match="another archiver is running"):
+        await second._stand_by(0)
+    now_ms += archiving.STANDBY_MS
+    await second._stand_by(0)
+    second._take_over("2")
+    with pytest.raises(InvalidRequest, match="taken over"):
+        first._store([], now_ms)
+
+
+def test_backups_and_a_floor_from_a_clock_that_was_ahead_are_set_aside(tmp_path):
+    archive, archiver = Archive(Directory(tmp_path), "shop"), archiver_at(tmp_path)
+    archive.append(Ledger(cluster="shop", polled_ms=ms(5)), [])
+    archive.set_floor(ms(8))
+    archiver._take_over("1")
+    archiver._manifests = [backup(1), backup(9)]
+    archiver._reject_future()
+    assert ([base.name for base in archiver._bases], archive.floor_ms()) == (["at1"], ms(5))
