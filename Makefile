@@ -42,7 +42,8 @@ check: $(VENV)/.for-dev            ## style, types, import rules
 	$(BIN)/mypy
 	$(BIN)/lint-imports
 
-docs: $(VENV)/.for-dev             ## build the documentation into site/; a warning or a broken link is an error
+docs: $(VENV)/.for-dev             ## update the references and build site/; a warning or a broken link is an error
+	$(BIN)/python -m docs.generate
 	NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build --strict
 
 bench: $(VENV)/.for-node           ## measure a cluster of one data center, and the disk

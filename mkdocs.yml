@@ -1,9 +1,10 @@
-# `make docs` builds the pages of docs/ into site/. A warning is an error: a broken link, a page outside the navigation,
-# a docstring that cannot be rendered.
+# `make docs` builds the pages of docs/ into site/. A warning is an error: a broken link, a page outside the navigation.
 site_name: crdtkv
 site_description: A CRDT-based, geo-replicated key-value store.
 docs_dir: docs
-exclude_docs: hooks/
+exclude_docs: |
+  generate/
+  hooks/
 
 theme:
   name: material
@@ -34,6 +35,7 @@ nav:
   - Operate:
       - production.md
       - deploying.md
+      - kubernetes.md
       - security.md
       - streams.md
       - buckets.md
@@ -77,25 +79,8 @@ nav:
 
 plugins:
   - search
-  - mkdocstrings:
-      handlers:
-        python:
-          paths: [.]
-          options:
-            docstring_style: google
-            heading_level: 3
-            members_order: source
-            separate_signature: true
-            show_root_heading: true
-            show_signature_annotations: true
-            show_source: false
-            show_symbol_type_heading: true
-            signature_crossrefs: false
-            inherited_members: false
 
 hooks:
-  - docs/hooks/cli_reference.py
-  - docs/hooks/configuration_reference.py
   - docs/hooks/repository_links.py
 
 markdown_extensions:

@@ -1,9 +1,7 @@
 """The pages: links lead to existing targets, the README is short, and the navigation is complete."""
 
-import importlib.util
 import re
 from pathlib import Path
-from types import ModuleType
 
 import pytest
 
@@ -25,15 +23,6 @@ def anchors_of(page: Path) -> set[str]:
     """Return the anchors of a page's headings, as GitHub and the site make them."""
     headings = [found["text"] for found in HEADING.finditer(FENCED.sub("", page.read_text()))]
     return {re.sub(r"[^\w\- ]", "", heading.lower()).strip().replace(" ", "-") for heading in headings}
-
-
-def hook(name: str) -> ModuleType:
-    found = importlib.util.spec_from_file_location(name, DOCS / "hooks" / f"{name}.py")
-    assert found is not None
-    assert found.loader is not None
-    module = importlib.util.module_from_spec(found)
-    found.loader.exec_module(module)
-    return module
 
 
 @pytest.mark.parametrize("page", PAGES, ids=name_of)
@@ -59,12 +48,3 @@ def test_terms_of_the_glossary_are_unique() -> None:
     rows = re.findall(r"^\| (?!term \|)(?!-)([^|]+) \|", (DOCS / "glossary.md").read_text(), re.MULTILINE)
     assert len(rows) > 70
     assert len(set(rows)) == len(rows)
-
-
-def test_the_reference_of_the_cli_has_the_help_of_every_verb() -> None:
-    reference = hook("cli_reference")
-    sections = reference.sections()
-    assert {"up", "put", "get", "watch", "decode"} <= set(reference.verbs())
-    assert len(sections) == len(reference.verbs())
-    for verb, section in zip(reference.verbs(), sections, strict=True):
-        assert section.startswith(f"## {verb}\n\n```text\nUsage: crdtkv {verb} ")

@@ -1,7 +1,4 @@
-"""Write the help text of every verb into the CLI reference when the site is built.
-
-The page holds a mark and no copy, so it cannot differ from what the program prints.
-"""
+"""The help text of every verb."""
 
 from typing import Any
 
@@ -10,17 +7,7 @@ from typer.testing import CliRunner
 
 from crdtkv.cli.app import app
 
-PAGE = "reference/cli.md"
-MARK = "<!-- verbs -->"
 COLUMNS = "100"
-
-
-def on_page_markdown(markdown: str, page: Any, **_: Any) -> str:
-    """Replace the mark of the CLI reference by one section per verb."""
-    if page.file.src_uri != PAGE:
-        return markdown
-    assert MARK in markdown, f"{PAGE} has no {MARK}"
-    return markdown.replace(MARK, "\n".join(sections()))
 
 
 def sections() -> list[str]:

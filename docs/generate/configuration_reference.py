@@ -1,4 +1,4 @@
-"""Generate the configuration reference from the models and their docstrings when the site is built."""
+"""The settings of each file, from the models and their docstrings."""
 
 import ast
 import inspect
@@ -10,19 +10,9 @@ from crdtkv.config.access import AccessConfig
 from crdtkv.config.model import ClusterConfig
 from crdtkv.config.section import Section
 
-PAGE = "reference/configuration.md"
-MARKS: dict[str, type[Section]] = {"<!-- datacenters.yaml -->": ClusterConfig, "<!-- access.yaml -->": AccessConfig}
+FILES: dict[str, type[Section]] = {"datacenters.yaml": ClusterConfig, "access.yaml": AccessConfig}
 BOUNDS = {"exclusiveMinimum": ">", "minimum": "≥", "maximum": "≤"}
 TYPES = {"array": "list", "object": "mapping"}
-
-
-def on_page_markdown(markdown: str, page: Any, **_: Any) -> str:
-    """Replace each mark on the page with the settings of its file."""
-    if page.file.src_uri == PAGE:
-        for mark, model in MARKS.items():
-            assert mark in markdown, f"{PAGE} has no {mark}"
-            markdown = markdown.replace(mark, "\n".join(lines(model)))
-    return markdown
 
 
 def lines(model: type[Section], path: str = "") -> Iterator[str]:
