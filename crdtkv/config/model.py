@@ -244,7 +244,8 @@ class LimitsConfig(Section):
     clock_drift_max_s: int = Field(default=60, ge=1)
     """Largest tolerated lead of another machine's timestamp over the node's clock."""
     entry_kib: int = Field(default=512, ge=1, le=8192)
-    """Maximum size of an entry, such as a whole set or map. `max_payload` of NATS must be 96 KiB larger."""
+    """Maximum size of an entry, such as a whole set or map. `max_payload` of NATS must be 96 KiB larger, and at
+    least 4 MiB."""
     whole_entry_bytes: int = Field(default=1024, ge=0)
     """Entries up to this size (registers: 16 times it) are replicated whole. Of larger ones, only changes are sent."""
     slow_request_ms: int = Field(default=500, ge=1)

@@ -55,7 +55,7 @@ def bench(
     incr and workloads. Writes go to the keys `bench:…` in the bucket `default`.
 
     Workloads: (a) 50% reads, 50% updates; (b) 5% updates; (c) read-only; (d) reads of recent records, 5% inserts; (e)
-    scans of 1 to 100 records in ring order, 5% inserts; (f) 50% reads, 50% read-modify-write (`update`). Keys follow
+    ranges of 1 to 100 records in key order, 5% inserts; (f) 50% reads, 50% read-modify-write (`update`). Keys follow
     YCSB's zipfian distribution, or its "latest" distribution in (d).
     """
     from crdtkv.cli.processes import run_loop
