@@ -19,6 +19,11 @@ OFFER_DELAY_S: Final = 100.0
 #: Assumed: any message between two nodes of a data center arrives within this time, or never.
 MESSAGE_DELAY_S: Final = 300.0
 
+#: How often a node reads the topology document of another data center.
+DOCUMENT_EVERY_S: Final = 5.0
+#: Assumed: a node that stays connected to another data center has read its document within this time.
+DOCUMENT_READ_S: Final = 2 * DOCUMENT_EVERY_S
+
 #: A node may begin an attempt at a plain write this long after the client sent it.
 BEGIN_WITHIN_S: Final = 1.0
 #: No retry of a plain or conditional write begins later than this after the first attempt.

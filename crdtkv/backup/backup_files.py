@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from crdtkv.backup.bucket_plan import SavedBucket
-from crdtkv.backup.completeness import Witness, moving_placements, partitions_missing_writes
+from crdtkv.backup.completeness import Witness, moving_placements, partitions_missing_writes, unrestored
 from crdtkv.backup.repository import LATEST
 from crdtkv.causality.hybrid_clock import from_wall_ms
 from crdtkv.config.buckets import in_force_over
@@ -256,6 +256,11 @@ class Backup(NamedTuple):
             if bucket not in known and next(self.read([bucket]), None) is None:
                 raise ConfigError(f"the backup has no bucket {bucket!r}: it has {', '.join(sorted(known)) or 'others'}")
         if not may_be_incomplete and (missing := max(self.missing_writes(buckets).values())):
+            if waiting := self.unrestored(buckets):
+                raise ConfigError(
+                    f"the backup is incomplete: bucket {', '.join(waiting)} was waiting for a restore; "
+                    "use an earlier backup, or pass --allow-incomplete"
+                )
             if omitted := [name for name in self.omitted_buckets if name in buckets or not buckets]:
                 raise ConfigError(
                     f"the backup is incomplete: bucket {', '.join(omitted)} was stored only in other data centers; "
@@ -273,10 +278,18 @@ class Backup(NamedTuple):
 
     def missing_writes(self, buckets: Collection[str] = ()) -> dict[str, int]:
         """Return what may be missing: by placement of buckets, the partitions of which too few replicas are here."""
-        copies = [Witness(node.node, node.datacenter, node.ring) for node in self.nodes]
-        known = self.placements
+        copies, known = self._copies, self.placements
         placements = {known.get(bucket, EVERYWHERE) for bucket in buckets} or {EVERYWHERE, *known.values()}
-        return {str(placement): partitions_missing_writes(copies, placement) for placement in sorted(placements)}
+        missing = {str(placement): partitions_missing_writes(copies, placement) for placement in sorted(placements)}
+        return missing | {str(known[name]): copies[0].ring.partitions for name in self.unrestored(buckets)}
+
+    def unrestored(self, buckets: Collection[str] = ()) -> list[str]:
+        """Return which of some buckets (all) were themselves waiting for a restore."""
+        return [name for name in unrestored(self._copies, self.placements) if name in buckets or not buckets]
+
+    @property
+    def _copies(self) -> list[Witness]:
+        return [Witness(node.node, node.datacenter, node.ring) for node in self.nodes]
 
     def close(self) -> None:
         """Close all stores."""

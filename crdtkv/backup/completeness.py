@@ -4,7 +4,7 @@ A copy counts as a replica if its node was one, and no learner, by the ring that
 everything is enough. While a ring changes, no copy says what others must have.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from crdtkv.quorum.level import majority
@@ -29,6 +29,15 @@ def partitions_missing_writes(copies: Sequence[Witness], placement: Placement) -
         if placement.includes(datacenter)
     ]
     return min(missing, default=copies[0].ring.partitions)
+
+
+def unrestored(copies: Sequence[Witness], placements: Mapping[str, Placement]) -> list[str]:
+    """Return the buckets that waited for a restore in each copy that should have them."""
+    return [
+        name
+        for name, placement in sorted(placements.items())
+        if {one.ring.topology.restores.refuses(name) for one in copies if placement.includes(one.datacenter)} == {True}
+    ]
 
 
 def moving_placements(catalog: Catalog) -> dict[str, Placement]:

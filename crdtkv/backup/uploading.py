@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import reduce
 from typing import NamedTuple
 
-from crdtkv.backup.completeness import moving_placements, partitions_missing_writes
+from crdtkv.backup.completeness import moving_placements, partitions_missing_writes, unrestored
 from crdtkv.backup.manifest import BucketCopy, File, Manifest
 from crdtkv.backup.node_source import NodeFailed, NodeSource
 from crdtkv.backup.repository import FILES, Repository
@@ -124,15 +124,21 @@ class Upload:
         catalog: Catalog = reduce(joined_catalogs, [topology.buckets for topology in topologies], ())
         noted = [placement for source in working for placement in source.placements]
         placements = {EVERYWHERE, *noted, *moving_placements(catalog).values()}
+        buckets = in_force_over(self._buckets, catalog)
+        placed = {name: bucket.placement for name, bucket in buckets.items()}
 
         def is_complete_in(datacenters: Sequence[str]) -> bool:
             copies = [witness for witness in witnesses if witness.datacenter in datacenters]
+            if unrestored(copies, placed):
+                return False
             stored = [placement for placement in placements if any(map(placement.includes, datacenters))]
             return bool(copies) and not any(partitions_missing_writes(copies, placement) for placement in stored)
 
         is_complete = is_complete_in(self._datacenters)
         if not is_complete and not (working and may_be_incomplete):
             causes = "; ".join(f"{node}: {why}" for node, why in sorted(self._failures.items()))
+            if not causes and (waiting := unrestored(witnesses, placed)):
+                causes = f"`crdtkv backup restore` or `abandon` is due for {', '.join(waiting)}"
             raise NoNodeReachable(
                 f"the backup would lack acknowledged writes ({causes or 'the ring is changing, or nodes are learners'})"
                 f": run the command again later{', or pass --allow-incomplete' if working else ''}"
@@ -148,7 +154,7 @@ class Upload:
             nodes=[source.copy for source in working],
             buckets={
                 name: BucketCopy(options=bucket, is_included=self._includes(bucket, definition_in(catalog, name)))
-                for name, bucket in sorted(in_force_over(self._buckets, catalog).items())
+                for name, bucket in sorted(buckets.items())
             },
             dropped_buckets=[definition.name for definition in catalog if definition.is_dropped],
         )

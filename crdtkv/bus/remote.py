@@ -20,6 +20,7 @@ from crdtkv.errors import ProtocolError
 from crdtkv.node.kernel.events import DatacenterReached, Event, PeerTopology, StreamMessage
 from crdtkv.ring.lives import ASKING
 from crdtkv.ring.topology import Topology
+from crdtkv.safety_windows import DOCUMENT_EVERY_S
 from crdtkv.security.certificates import Certificates
 from crdtkv.wire import subjects
 
@@ -32,8 +33,7 @@ FAILURES_TO_REPORT = 5
 ACCEPTED_S = 2.0
 RETRY_S = 1.0
 REDELIVER_S = 1.0
-#: How often a node reads the topology document of another data center, and how often while that one is starting.
-DOCUMENT_EVERY_S = 5.0
+#: How often a node reads the topology document of another data center while that one is starting.
 STARTING_EVERY_S = 0.25
 
 log = logging.getLogger("crdtkv.bus")

@@ -15,6 +15,7 @@ from crdtkv.node.conditional.inheritance import Inheritance
 from crdtkv.node.conditional.proposer import Proposer
 from crdtkv.node.conditional.requests import ConditionalRequests, Fetching
 from crdtkv.node.conditional.service import ConditionalService
+from crdtkv.node.enrollment.awaited_fills import AwaitedFills
 from crdtkv.node.enrollment.continuity import Continuity
 from crdtkv.node.enrollment.datacenter_life import DatacenterLife
 from crdtkv.node.enrollment.enrollment import Disk, Enrollment
@@ -241,7 +242,8 @@ def assemble(  # noqa: PLR0915
     catalog_exchange = CatalogExchange(kernel, bus, newcomers)
     has_catalog = catalog_exchange.catch_up_with
     datacenter_changes = DatacenterChanges(kernel, store, marks)
-    datacenter_life = DatacenterLife(kernel, store, marks, datacenter_changes, has_catalog)
+    fills = AwaitedFills(kernel.cluster, marks, bus)
+    datacenter_life = DatacenterLife(kernel, store, marks, datacenter_changes, has_catalog, fills)
     all_nodes = AllNodes(kernel, bus)
     horizons = Horizons(kernel, store, config.collection.gc_grace_s)
     has_strays = hints.has_entries or bool(held.leftover)

@@ -38,12 +38,9 @@ def advanced(
         # One that asks will find this one senior, and a newcomer to another cluster lacks the catalog of that cluster.
         others = [one for one in others if not _is_newcomer(one) or one.life.kept or _has_joined(one, own)]
     seniors = [one for one in others if _is_senior(one, own)]
-    expects_more = life.state == ASKING and len(others) < len(peers) and not has_waited
-    if expects_more and (not seniors or _lost_buckets(own, seniors, stored)):
-        return own
     if seniors:
         senior = min(seniors, key=_seniority)
-        restores = senior.restores.changed(begin=_lost_buckets(own, seniors, stored))
+        restores = replace(senior.restores, unfilled=_unfilled(own, senior, stored))
         if own.restores != restores:  # it is filled with whatever the cluster has
             own = replace(own, restores=replace(restores, serial=own.restores.serial + 1))
         nodes = tuple([node.name for node in own.nodes])
@@ -54,6 +51,8 @@ def advanced(
         catalog, kept = _keeping_entries(own, senior, stored)
         wanted = merged(own, catalog, stored, [own.datacenter, *peers])
         return replace(wanted, epoch=own.epoch + 1, life=replace(member, kept=kept))
+    if life.state == ASKING and len(others) < len(peers) and not has_waited:
+        return own
     life = _having_met(own, others, True)
     state = MEMBER if all(life.meeting(name) is not None for name in peers) else PROVISIONAL
     return _with(own, replace(life, state=state, cluster=min([life.cluster, *[one.life.cluster for one in others]])))
@@ -121,20 +120,16 @@ def has_removed(other: Topology, own: Topology) -> bool:
     return other.life.id != met.life or _last_change(other, own) > met.since
 
 
-def _lost_buckets(own: Topology, seniors: list[Topology], stored: Mapping[str, Placement]) -> list[str]:
-    """Return the buckets that wait for a restore here, and that no senior can fill."""
+def _unfilled(own: Topology, senior: Topology, stored: Mapping[str, Placement]) -> tuple[str, ...]:
+    """Return the buckets that belong here and wait for a restore."""
     placements = dict(stored)
-    for definition in min(seniors, key=_seniority).buckets:
+    for definition in senior.buckets:
         if definition.is_dropped:
             placements.pop(definition.name, None)
         else:
             placements[definition.name] = definition.placement
-    return [
-        name
-        for name, placement in placements.items()
-        if own.restores.refuses(name) and placement.includes(own.datacenter)
-        if not any(placement.includes(one.datacenter) and not one.restores.refuses(name) for one in seniors)
-    ]
+    held = [name for name in sorted(placements) if placements[name].includes(own.datacenter)]
+    return tuple([name for name in held if own.restores.refuses(name)])
 
 
 def _is_senior(other: Topology, own: Topology) -> bool:

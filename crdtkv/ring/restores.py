@@ -29,7 +29,8 @@ class Missed(NamedTuple):
 class Restores:
     """The restores that have `begun`, and those that have `ended`. If it `awaits_all`, any other bucket waits for one.
 
-    `serial` counts the changes.
+    `serial` counts the changes. The `unfilled` buckets of a rebuilt data center wait for a restore too, unless another
+    data center turns out to have them (`node.enrollment.awaited_fills`).
     """
 
     serial: int = 0
@@ -37,24 +38,25 @@ class Restores:
     begun: tuple[str, ...] = ()
     ended: tuple[str, ...] = ()
     missed: tuple[Missed, ...] = ()
+    unfilled: tuple[str, ...] = ()
 
     @property
     def is_active(self) -> bool:
         """Whether any bucket refuses applications."""
-        return self.awaits_all or bool(self.begun)
+        return self.awaits_all or bool(self.begun) or bool(self.unfilled)
 
     def refuses(self, bucket: str) -> bool:
         """Return whether a bucket refuses applications."""
-        return bucket in self.begun or (self.awaits_all and bucket not in self.ended)
+        return bucket in self.begun or bucket in self.unfilled or (self.awaits_all and bucket not in self.ended)
 
     def changed(self, begin: Collection[str] = (), end: Collection[str] = (), ends_wait: bool = False) -> "Restores":
         """Return the next state, or this one if it is the same."""
         awaits_all = self.awaits_all and not ends_wait
         begun = tuple(sorted({*self.begun, *begin}.difference(end)))
         ended = tuple(sorted({*self.ended, *end}.difference(begun)))
-        if (awaits_all, begun, ended) == (self.awaits_all, self.begun, self.ended):
-            return self
-        return Restores(self.serial + 1, awaits_all, begun, ended, self.missed)
+        unfilled = tuple([name for name in self.unfilled if name not in begin and name not in end])
+        wanted = replace(self, awaits_all=awaits_all, begun=begun, ended=ended, unfilled=unfilled)
+        return self if wanted == self else replace(wanted, serial=self.serial + 1)
 
     def noting(self, notes: Iterable[Missed], here: str) -> "Restores":
         """Return the state of the data center `here` with these notes, or this one if it has them."""
@@ -78,11 +80,12 @@ class Restores:
             "begun": [*self.begun],
             "ended": [*self.ended],
             "missed": [[*one] for one in self.missed],
+            "unfilled": [*self.unfilled],
         }
 
     @property
-    def _rank(self) -> tuple[int, bool, tuple[str, ...], tuple[str, ...], tuple[Missed, ...]]:
-        return self.serial, not self.awaits_all, self.begun, self.ended, self.missed
+    def _rank(self) -> tuple[int, bool, str]:
+        return self.serial, not self.awaits_all, str(self.fields)
 
 
 NO_RESTORES: Final = Restores()
@@ -95,13 +98,15 @@ def restores_from(fields: Any) -> Restores:
         ValueError, TypeError, KeyError: they are something else.
     """
     serial, begun, ended = fields["serial"], fields["begun"], fields["ended"]
-    if [type(one) for one in (serial, fields["awaits_all"], begun, ended)] != [int, bool, list, list]:
-        raise ValueError("restores have a serial number, a flag and two lists")
-    if not 0 <= serial < MAX_EPOCH or len(begun + ended) > _NAMES_MAX or not all(is_name(one) for one in begun + ended):
+    missed, unfilled = fields.get("missed", []), fields.get("unfilled", [])
+    parts = serial, fields["awaits_all"], begun, ended, missed, unfilled
+    if [type(one) for one in parts] != [int, bool, list, list, list, list]:
+        raise ValueError("restores have a serial number, a flag and four lists")
+    names = begun + ended + unfilled
+    if not 0 <= serial < MAX_EPOCH or not all(is_name(one) for one in names) or len({*names}) > _NAMES_MAX:
         raise ValueError(f"restores name at most {_NAMES_MAX} buckets")
-    missed = fields.get("missed", [])
     for note in missed:
         if not (len(note) == 3 and is_name(note[0]) and is_name(note[1]) and type(note[2]) is int):
             raise ValueError("a missed restore has a data center, a bucket and a count")
     notes = tuple([Missed(note[0], note[1], note[2]) for note in missed])
-    return Restores(serial, fields["awaits_all"], tuple(begun), tuple(ended), notes)
+    return Restores(serial, fields["awaits_all"], tuple(begun), tuple(ended), notes, tuple(unfilled))

@@ -125,7 +125,11 @@ async def test_a_rebuilt_data_center_waits_for_the_buckets_that_only_it_stored(t
         await cluster.start_node("us-1")
         async with crdtkv.connect(cluster.config, datacenter="us") as us:
             invoice = us.bucket("orders").counter("invoice")
+            await eventually(us.status, lambda nodes: nodes["us-1"]["restoring_buckets"] == ["orders"], 60)
             assert await us.get("shared") == 1
+            assert "is due for orders" in (await run("create", "--to", place)).complaint
+            (copy,) = (await run("create", "empty", "--dc", "us", "--json")).json
+            assert "orders was waiting" in (await run("restore", copy["directory"], "--bucket", "orders")).complaint
             with pytest.raises(crdtkv.Unavailable, match="backup restore"):
                 await invoice.increment()
             assert (await run("restore", place, "--bucket", "orders")).code == 0

@@ -86,7 +86,7 @@ async def serve_again(
     clients: dict[str, Client],
 ) -> None:
     """End the restore of the buckets that have all their keys; after a whole backup, no other one waits any more."""
-    unfinished = failed.union(backup.omitted_buckets, since.emptied)
+    unfinished = failed.union(backup.omitted_buckets, backup.unrestored(), since.emptied)
     finished = {*(selected or backup.buckets)} - unfinished
 
     def change(known: Restores) -> Restores:
@@ -95,7 +95,7 @@ async def serve_again(
         return known if is_partial else known.changed(waiting, ended, ends_wait=not selected)
 
     states = await change_restores(clients, change)
-    names = sorted({name for one in states for name in one.begun})
+    names = sorted({name for one in states for name in one.begun + one.unfilled})
     names += ["buckets that were not restored"] if any(one.awaits_all for one in states) else []
     if names:
         complain(f"still refusing applications: {', '.join(names)}; restore them, or run `crdtkv backup abandon`")

@@ -81,7 +81,7 @@ def status_of(parts: Parts, config: ClusterConfig, requests_waiting: int, starte
         "buckets": bucket_descriptions(parts),
         "bucket_generations": {name.decode(): generation for name, generation in cluster.generations.items()},
         "restores": restores.fields,
-        "restoring_buckets": sorted(filter(restores.refuses, {*cluster.buckets, *restores.begun})),
+        "restoring_buckets": sorted(filter(restores.refuses, {*cluster.buckets, *restores.begun, *restores.unfilled})),
         "datacenters": [*cluster.peers],
         "unreached_datacenters": parts.bus.unreached,
         "removed_datacenters": [*cluster.ring.topology.removed],

@@ -4,6 +4,7 @@
 - `continuity`: notices a restored disk. `lost_shards`: shards without an intact replica.
 - `power_loss`: gets back the writes that a power loss has taken.
 - `datacenter_life`: how the whole data center joins the cluster, and learns of its removal.
+- `awaited_fills`: which buckets of a rebuilt data center need no restore.
 
 Invariant: a node whose disk may lack acknowledged writes counts in no quorum. Imported by the core only.
 """

@@ -15,6 +15,7 @@ they may include keys that were deleted since.
 from collections.abc import Callable
 from typing import Final
 
+from crdtkv.node.enrollment.awaited_fills import AwaitedFills
 from crdtkv.node.geo_rpc.changes import DatacenterChanges
 from crdtkv.node.kernel.effects import Proposal
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
@@ -45,6 +46,7 @@ class DatacenterLife(Scheduled):
         marks: ComparisonMarks,
         changes: DatacenterChanges,
         has_catalog_of: Callable[[str], bool],
+        fills: AwaitedFills,
     ) -> None:
         self._cluster = kernel.cluster
         self._step = kernel.step
@@ -53,6 +55,7 @@ class DatacenterLife(Scheduled):
         self._marks = marks
         self._changes = changes
         self._has_catalog_of = has_catalog_of
+        self._fills = fills
         self._epoch = 0
         self._next_at: float | None = None
         self._asks_until: float | None = None
@@ -109,7 +112,7 @@ class DatacenterLife(Scheduled):
         self._log_standing()
         known, wanted = cluster.ring.topology, self._wanted(now_s)
         is_done = wanted is known and cluster.standing is not ASKING and cluster.node not in known.life.joining
-        self._next_at = None if is_done else now_s + LOOK_EVERY_S
+        self._next_at = None if is_done and not known.restores.unfilled else now_s + LOOK_EVERY_S
         if wanted is not known and self._step.effects.held_proposal is None:
             self._step.effects.held_proposal = Proposal(known, wanted)
 
@@ -122,7 +125,8 @@ class DatacenterLife(Scheduled):
         if wanted is not known:
             return wanted
         if cluster.node not in known.life.joining:
-            return with_missed_restores(known, cluster.peer_topologies)
+            wanted = with_missed_restores(known, cluster.peer_topologies)
+            return self._fills.advanced(known, now_s) if wanted is known else wanted
         asked = admitters(known, cluster.peer_topologies, cluster.peers)
         if cluster.peers and not [name for name in asked if self._has_catalog_of(name)]:
             return known

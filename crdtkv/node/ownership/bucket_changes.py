@@ -167,7 +167,15 @@ class BucketChanges(Scheduled):
             raise unknown_bucket(name)
         if request.action == "drop":
             return buckets.dropped(catalog, name)
-        return buckets.altered(catalog, name, cluster.buckets[name], changes, cluster.datacenters)
+        altered = buckets.altered(catalog, name, cluster.buckets[name], changes, cluster.datacenters)
+        if altered.placement != cluster.buckets[name].placement:
+            for one in [cluster.ring.topology, *cluster.peer_topologies.values()]:
+                if name in one.restores.unfilled:  # its new holders would serve it empty
+                    raise InvalidRequest(
+                        f"bucket {name!r} cannot move while {one.datacenter} waits for its data: run `crdtkv backup "
+                        "restore` or `crdtkv backup abandon` first"
+                    )
+        return altered
 
     def _merged(self, news: Catalog) -> Topology:
         return merged(self._cluster.ring.topology, news, placements_in(self._store), self._cluster.datacenters)

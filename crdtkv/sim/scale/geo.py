@@ -11,13 +11,13 @@ from dataclasses import dataclass
 
 from crdtkv.bus.home import POLL_S
 from crdtkv.bus.pulling import EXPIRES_S
-from crdtkv.bus.remote import DOCUMENT_EVERY_S
 from crdtkv.causality.dot import Dot
 from crdtkv.config.model import GeoConfig
 from crdtkv.crdt.causal import Event
 from crdtkv.crdt.entry import Entry
 from crdtkv.ids import actor_name, identity_of
 from crdtkv.node.geo_replication.replication import BATCH_BYTES
+from crdtkv.safety_windows import DOCUMENT_EVERY_S
 from crdtkv.wire.codec import encode_for_bus
 from crdtkv.wire.datacenter_messages import Confirm, GeoBatch
 

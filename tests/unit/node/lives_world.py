@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from crdtkv.node.kernel.events import PeerTopology
+from crdtkv.node.kernel.events import DatacenterReached, PeerTopology
 from crdtkv.ring.lives import new_life
 from tests.unit.node.bucket_world import BucketWorld
 from tests.unit.node.two_datacenters import NAMES
@@ -24,6 +24,7 @@ class LivesWorld(BucketWorld):
         self._topologies[datacenter] = replace(self.config.first_topology(datacenter), life=life)
         for name in names:
             self.start(name)
+            self.step(name, *(DatacenterReached(peer, not self.is_cut) for peer in self.cores[name].peers))
 
     def restart(self, names):
         for name in names:

@@ -14,10 +14,10 @@ from crdtkv.ids import identity_of
 from crdtkv.node.kernel.events import Received
 from crdtkv.node.kernel.standing import RESTORING
 from crdtkv.ring.agreement import document_to_write
-from crdtkv.ring.joining import advanced, with_missed_restores
+from crdtkv.ring.joining import with_missed_restores
 from crdtkv.ring.lives import new_life
 from crdtkv.ring.restores import Missed, Restores
-from crdtkv.ring.shards import Placement
+from crdtkv.safety_windows import DOCUMENT_EVERY_S
 from crdtkv.wire.bucket_messages import BucketRequest
 from crdtkv.wire.client_messages import EntriesReply, ErrorReply, GetRequest, MutateRequest, ScanRequest, WatchRequest
 from tests.unit.node.bucket_world import BUCKET, CONFIGURED, EU, KEY, US, swap_of
@@ -92,7 +92,7 @@ def test_a_rebuilt_data_center_follows_its_cluster_whatever_its_file_says(of_clu
     world = LivesWorld(buckets=CONFIGURED, await_restore=True)
     announce(world, of_cluster.fields)
     world.begin_anew("us")
-    world.settle(15)
+    world.settle(25)
     assert [world.cores[name].status()["restoring_buckets"] for name in US] == [[*of_cluster.begun]] * 3
 
 
@@ -105,26 +105,28 @@ def test_a_rebuilt_data_center_keeps_refusing_what_only_it_has_stored(is_configu
         world.change("create", datacenters=["us"])
         world.complete()
     world.begin_anew("us")
-    world.settle(15)
+    world.settle(25)
     assert world.cores["us-1"].status()["restoring_buckets"] == [BUCKET]
     for name in ("us-1", "eu-1"):
         answer = world.request(name, GetRequest(0, [KEY], "ONE", 1000))
         assert str(error_from_wire(answer.code, answer.fields)) == RESTORING.reason
+    assert "cannot move" in world.change("alter", datacenters=["eu", "us"])
     announce(world, Restores().fields, "us-1")
     assert world.put("k", at="eu-1")
 
 
-def test_a_rebuilt_data_center_hears_the_other_holder_before_it_takes_a_bucket_for_lost():
-    world = LivesWorld()
-    eu, stored = world.topology_of("eu"), {BUCKET: Placement(("ap", "us"), None)}
-    own = replace(world.topology_of("us"), life=new_life(1, 0, ["ap", "eu"]), restores=Restores(awaits_all=True))
-
-    def after(has_waited, **heard):
-        return advanced(own, heard, ["ap", "eu"], stored, has_waited)
-
-    assert after(False, eu=eu) is own
-    assert after(True, eu=eu).restores.begun == (BUCKET,)
-    assert not after(False, eu=eu, ap=replace(eu, datacenter="ap")).restores.is_active
+@pytest.mark.parametrize("is_lost", [True, False])
+def test_a_holder_counts_only_by_a_document_from_after_the_fill(is_lost):
+    world = LivesWorld(buckets=CONFIGURED, await_restore=True)
+    announce(world, Restores().fields)
+    world.begin_anew("us")
+    while world.standings(US) != {"serving"}:
+        world.settle(0.25)
+    world.settle(DOCUMENT_EVERY_S)
+    if is_lost:
+        announce(world, Restores(unfilled=(BUCKET,)).fields)
+    world.settle(15)
+    assert world.cores["us-1"].status()["restoring_buckets"] == [BUCKET] * is_lost
 
 
 def test_a_data_center_refuses_a_bucket_once_for_each_restore_that_it_has_missed():
