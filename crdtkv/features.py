@@ -80,6 +80,10 @@ class Features:
         self.archives = version >= 5
         #: Contexts tell a restore whether a key was deleted (`crdt.intents`).
         self.intents = version >= 5
+        #: A put waits for the round of conditional writes that its coordinator runs for the key.
+        self.ordered_puts = version >= 5
+        #: A conditional write may expect an expiry, and may set the expiry alone.
+        self.conditional_expiry = version >= 5
 
 
 @lru_cache(maxsize=16)

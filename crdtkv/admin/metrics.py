@@ -86,7 +86,7 @@ COUNTERS = {
     "operations_retried": "Writes that clients tried again here, because they may have been carried out",
     "operations_found": "Retried writes that had been carried out before, and were completed",
     "proposals_decided": "States of keys that this node decided for conditional writes",
-    "guarded_writes_postponed": "Guarded writes that waited for a round of conditional writes",
+    "guarded_writes_postponed": "Guarded writes and puts that waited for a round of conditional writes",
     "proposals_recovered": "Proposals of interrupted rounds that this node built on",
     "proposals_handed_over": "Open proposals sent to a learner or a new replica",
     "conditional_rounds_failed": "Rounds of conditional writes that were outbid or timed out, once per key",

@@ -6,6 +6,7 @@ Between nodes, one message serves all keys of a round. `proposals` are flat list
 from typing import Final, NamedTuple
 
 from crdtkv.crdt.causal import CausalState
+from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.lww import LastWriterWins
 from crdtkv.safety_windows import RETRY_WITHIN_S
 
@@ -21,6 +22,9 @@ class ConditionalRequest(NamedTuple):
 
     Answered by `ConditionalReply`. `observed`, `ttl_ms` and `generation` are as in `MutateRequest`; with `keeps_ttl`,
     a value that replaces another one expires when that would have.
+
+    From `Features.conditional_expiry`, the expected writes may be followed by their expiry (`timed_writes_in`), and
+    `set_expiry` gives the expected value a new one.
 
     `attempt` counts from 1, and grows after each attempt of unknown outcome. `begin_by_ms` is `RETRY_WITHIN_MS` after
     the first such attempt, by the receiver's monotonic clock. A request with `turn_ms` waits for its turn at the key;
@@ -136,3 +140,15 @@ def writes_in(state: CausalState | None) -> list[object]:
     if isinstance(state, LastWriterWins) and state.winner is not None:
         return [*(state.winner.written or state.winner.dot)]
     return [part for dot in state.dots() for part in dot]
+
+
+def timed_writes_in(shown: Entry | None) -> list[object]:
+    """Return `writes_in` of an entry as a reader sees it, followed by its end (0: never) if it has a value."""
+    if shown is None or shown.state.is_empty:
+        return []
+    return [*writes_in(shown.state), shown.expires_at or 0]
+
+
+def is_as_expected(shown: Entry, expected: list[object]) -> bool:
+    """Return whether the condition of a request holds for an entry as a reader sees it."""
+    return expected == (timed_writes_in(shown) if len(expected) % 2 else writes_in(shown.state))

@@ -10,6 +10,7 @@ from crdtkv.causality.context import EMPTY
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import wall_ms_of
 from crdtkv.crdt.causal import Event
+from crdtkv.crdt.cutoffs import SET_EXPIRY
 from crdtkv.crdt.deltas import KEEP
 from crdtkv.crdt.entry import Entry
 from crdtkv.errors import ProtocolError, ValueTooLarge
@@ -24,7 +25,15 @@ from crdtkv.node.replica.replica import Replica
 from crdtkv.node.replica.writes import may_adopt_write
 from crdtkv.safety_windows import DRIFT
 from crdtkv.wire.client_messages import ErrorReply
-from crdtkv.wire.conditional_messages import GET, RETRY_WITHIN_MS, ConditionalReply, ConditionalRequest, writes_in
+from crdtkv.wire.conditional_messages import (
+    DELETE,
+    GET,
+    RETRY_WITHIN_MS,
+    ConditionalReply,
+    ConditionalRequest,
+    is_as_expected,
+    writes_in,
+)
 
 
 class Findings:
@@ -201,7 +210,7 @@ class Decision:
         if effect is not None:
             self._must_propose = True
             answer = ConditionalReply(request.id, effect.counter, self._after(request, effect, shown).to_bytes())
-        elif request.operation == GET or writes_in(shown.state) != request.expected:
+        elif request.operation == GET or not is_as_expected(shown, request.expected):
             answer = ConditionalReply(request.id, 0, shown.to_bytes() if shown.context else None)
         else:
             try:
@@ -255,10 +264,10 @@ class Decision:
         rank = self._term.next_rank()
         entry, context = self.entry, covering(self.entry.context, self._actor, rank - 1)
         before = Entry(entry.state, context)
-        if operation == KEEP:
+        if operation in (KEEP, SET_EXPIRY):
             before = Entry(entry.state, context, entry.own_expiries, cutoffs=entry.cutoffs)
         write, self.entry = replica.prepare(
-            self._actor, before, operation, arguments, None, request.observed, ttl_ms if arguments else 0
+            self._actor, before, operation, arguments, None, request.observed, 0 if operation == DELETE else ttl_ms
         )
         self._effects.append(Effect(request.operation_id, rank, write.event.timestamp))
         self.writers.append(queued)

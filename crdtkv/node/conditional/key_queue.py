@@ -44,7 +44,7 @@ class KeyQueue:
     """The waiting requests of a key. After `failures` failed rounds in a row, the next begins at `paused_until_s`.
 
     A queue that `must_settle` gets a round even without requests. `epoch` is that under which `key` was placed.
-    `postponed` are the guarded writes that wait for the round in flight.
+    `postponed` are the plain writes that wait for the round in flight.
     """
 
     def __init__(self, key: PlacedKey, epoch: int) -> None:

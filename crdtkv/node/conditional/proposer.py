@@ -4,8 +4,8 @@ It keeps one ballot for all its keys until another proposer outbids it. Ballots 
 they still grow after a whole data center has been rebuilt; no promise depends on a clock. A failed round is repeated
 after a random pause, which ends duels between proposers.
 
-Guarded writes (`crdt.guards`) go to the same node, and are made between the rounds of their key. A round would neither
-see such a write nor be seen by it, and so could undo a delete or an expiry.
+Guarded writes (`crdt.guards`) and the puts of Redis gateways go to the same node, and are made between the rounds of
+their key. A round would neither see such a write nor be seen by it, and so could undo it.
 """
 
 import heapq

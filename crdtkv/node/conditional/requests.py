@@ -9,6 +9,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
+from crdtkv.crdt.cutoffs import SET_EXPIRY
 from crdtkv.errors import CrdtkvError, InsufficientStorage, InvalidRequest, StorageError, Unavailable, WriteTimeout
 from crdtkv.features import version_with
 from crdtkv.node.attempts.forwarding import ForwardCall, begin_by_at
@@ -128,7 +129,7 @@ class Fetching:
 #: A forwarded request is given up when its proposer has answered none for this long.
 SILENT_S: Final = 1.25
 _CANNOT_PROPOSE: Final = (Unavailable.code, InsufficientStorage.code)
-_KINDS: Final = {GET: "get", PUT: "put_if", DELETE: "delete_if", WITHDRAW: "withdraw"}
+_KINDS: Final = {GET: "get", PUT: "put_if", SET_EXPIRY: "put_if", DELETE: "delete_if", WITHDRAW: "withdraw"}
 #: Of a client that disconnects, at most so many requests are withdrawn: the last ones. So many withdrawals may also
 #: exceed the limit of calls in flight.
 OPEN_MAX: Final = 4096
@@ -203,7 +204,9 @@ class ConditionalRequests:
         if key.type_tag not in ("register", "lww"):
             raise InvalidRequest(f"a conditional write requires a register or an lww, not a {key.type_tag}")
         if request.operation not in _KINDS or (request.operation == PUT) != (request.value is not None):
-            raise InvalidRequest("a conditional operation must be put with a value, or delete or get without one")
+            raise InvalidRequest("a conditional operation must be put with a value, or delete, set_expiry or get")
+        if request.operation == SET_EXPIRY and not request.expected:
+            raise InvalidRequest(f"a conditional {SET_EXPIRY} must expect a value")
         if len(request.operation_id) != ID_BYTES or not 0 < request.attempt < 1 << 32:
             raise InvalidRequest(f"a conditional write needs an operation id of {ID_BYTES} bytes and an attempt from 1")
         if len(request.turn) > ID_BYTES or (request.turn_ms and not request.turn):
@@ -225,7 +228,7 @@ class ConditionalRequests:
                 raise InvalidRequest(f"the nodes disagree about which data center decides bucket {name!r}")
             if bucket.elsewhere == "refuse" and not cluster.factor(key.shard):
                 raise InvalidRequest(f"{cluster.datacenter} does not forward bucket {name!r}: connect to {decider}")
-            if request.operation == PUT:  # a delete may free a lock, and is worth an unknown outcome
+            if request.operation in (PUT, SET_EXPIRY):  # a delete may free a lock, and is worth an unknown outcome
                 self._fetching.check_majority(key)
             answered = partial(self._fetching.answered, decider, requester, request, deadline_s)
             self._remote.forward_to(decider, requester, request, key.shard, deadline_s, answered)

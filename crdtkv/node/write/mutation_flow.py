@@ -320,9 +320,9 @@ class MutationFlow:
             if must_wait:
                 self._offers.wait(mutation, self._resume)
                 return
+            if self._waits_for_round(mutation):
+                return
             if mutation.guard is not None:
-                if self._postpone(mutation.key, mutation.requester, partial(self._resume, mutation)):
-                    return  # behind a conditional write
                 self._offers.check_guard(mutation, mutation.guard)
             if mutation.attempt.number:
                 self._offer([mutation], self._prepare_offer([mutation]))
@@ -345,6 +345,20 @@ class MutationFlow:
             mutation.refuse(step, error)
             return
         self._replicate(mutation, write.event, write.entry, write.part, write.base_digest, before)
+
+    def _waits_for_round(self, mutation: Mutation) -> bool:
+        """Queue a guarded write or a put behind the conditional writes of its key, if a round is in flight.
+
+        A put that can do without a majority does not wait, because the round cannot.
+        """
+        key, quorum = mutation.key, mutation.quorum
+        is_ordered = mutation.guard is not None or (
+            mutation.request.operation == "put"
+            and self._cluster.features.ordered_puts
+            and not quorum.level.is_sloppy
+            and quorum.required >= majority(self._cluster.factor(key.shard))
+        )
+        return is_ordered and self._postpone(key, mutation.requester, partial(self._resume, mutation))
 
     def _prepare_offer(self, mutations: list[Mutation]) -> Offer:
         """Make one tentative write of operations, unless one of their attempts is fenced."""

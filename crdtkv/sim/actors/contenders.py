@@ -12,11 +12,12 @@ from crdtkv.checking.linearizable_swaps import ANY, Swap
 from crdtkv.checking.violation import Violation
 from crdtkv.client.core.conditional import Condition, ConditionalWrite
 from crdtkv.client.core.modifying import Modify
+from crdtkv.crdt.cutoffs import SET_EXPIRY
 from crdtkv.crdt.entry import Entry
 from crdtkv.sim.actors.user_calls import Outcome, UserCalls
 from crdtkv.sim.actors.value_history import PLAIN, Access, may_overlap, value_of, violations_in
 from crdtkv.sim.plan.workload import Call
-from crdtkv.wire.conditional_messages import DELETE, GET, PUT, writes_in
+from crdtkv.wire.conditional_messages import DELETE, GET, PUT, timed_writes_in, writes_in
 
 #: After healing, a request has reached its proposer within this time.
 ARRIVED_WITHIN_S = 0.25
@@ -87,6 +88,8 @@ class Contenders:
             self._calls.read(use, self._was_read)
         elif use.kind in PLAIN:
             self._write_plainly(use)
+        elif use.kind == "swap" and self._renews(use):
+            self._swap(use, SET_EXPIRY, self._known[use.client, use.type])
         elif use.kind in ("claim", "swap"):
             self._swap(use, PUT, self._known.get((use.client, use.type)) if use.kind == "swap" else None)
         elif use.kind == "take":
@@ -95,6 +98,12 @@ class Contenders:
             calls, keeps_ttl = self._calls, use.kind == "keep"
             read = Modify(calls.identity(use), use.ttl_ms, keeps_ttl, calls.timeout_s(), calls.observations[use.client])
             calls.begin(use, read, partial(self._decided, read, None, None))
+
+    def _renews(self, use: Call) -> bool:
+        """Return whether a swap sets only the expiry, as about every second one of a value does."""
+        if self._values % 2 or value_of(self._known.get((use.client, use.type))) is None:
+            return False
+        return any(view.features.conditional_expiry for view in self._calls.hosts[use.client].core.routing.views)
 
     def _was_read(self, read: Outcome) -> None:
         if read.error is None and read.use.level in ("LINEARIZABLE", "LOCAL_QUORUM"):
@@ -117,10 +126,10 @@ class Contenders:
     def _swap(self, use: Call, kind: str, on: Entry | None) -> None:
         """Begin a conditional operation that expects the entry `on`."""
         calls, value = self._calls, self._new_value() if kind == PUT else None
-        expected = writes_in(None if on is None else on.state)
+        expected = timed_writes_in(on) if kind == SET_EXPIRY else writes_in(None if on is None else on.state)
         condition = Condition(kind, None if value is None else value.encode(), expected, use.ttl_ms)
         call = ConditionalWrite(calls.identity(use), condition, calls.timeout_s(), calls.observations[use.client])
-        calls.begin(use, call, partial(self._decided, call, on, value))
+        calls.begin(use, call, partial(self._decided, call, on, ANY if kind == SET_EXPIRY else value))
 
     def _decided(self, call: ConditionalWrite, on: Entry | None, value: str | None, outcome: Outcome) -> None:
         """Enter a conditional operation into the history, and go on with the next step of its use."""

@@ -60,7 +60,7 @@ class ChangingBucket(Monitor):
         assert node.core is not None
         self.unconfirmed_time.stepped(node, self._world.now)
         for message in (one for event in events if isinstance(event, Received) for one in event.messages):
-            if isinstance(message, ConditionalRequest) and len({*message.expected[::2]}) > 1:
+            if isinstance(message, ConditionalRequest) and len({*message.expected[:-1:2]}) > 1:
                 self.contested_s[message.identity] = self._world.now
         topology, datacenter, name = node.core.topology, node.place.datacenter, node.place.node
         if name in self._filling:

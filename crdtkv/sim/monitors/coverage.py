@@ -92,7 +92,7 @@ REQUIRED: Mapping[str, str] = {
     "calls_canceled": "a caller canceled a call in flight",
     "guards_held": "a guarded write was applied",
     "guards_failed": "a guarded write found something else than its client had read",
-    "guarded_writes_postponed": "a guarded write waited for a round of conditional writes",
+    "guarded_writes_postponed": "a guarded write or a put waited for a round of conditional writes",
     "proposals_recovered": "a proposer built on a proposal that another round had left unfinished",
     "proposals_handed_over": "an open proposal was passed to a learner or a new replica",
     "session_reads_again": "a read lacked something its session had seen, and was repeated",

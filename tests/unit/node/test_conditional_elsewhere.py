@@ -116,7 +116,8 @@ def test_no_other_replica_gets_a_decided_entry_before_its_outbox_row_is_durable(
 
 @pytest.mark.parametrize("is_tentative", [False, True])
 @pytest.mark.parametrize("steps", range(6))
-def test_no_round_undoes_a_guarded_delete(steps: int, is_tentative: bool) -> None:
+@pytest.mark.parametrize("values", [[], [b"3"]])
+def test_no_round_undoes_a_guarded_delete_or_a_put(values: list[Any], steps: int, is_tentative: bool) -> None:
     world = world_with()
     cluster = next(iter(world.cores.values())).parts.kernel.cluster
     first = cluster.ring.preference_list(storage_key_of(KEY))[0]
@@ -125,17 +126,28 @@ def test_no_round_undoes_a_guarded_delete(steps: int, is_tentative: bool) -> Non
     expected = writes_in(Entry.from_bytes(answer_of(created).entry).state)
     begin_by_ms = int(world.now_s * 1000) + RETRY_WITHIN_MS
     swap = ConditionalRequest(2, KEY, "put", b"2", expected, 0, 9000, None, False, bytes(16), 1, begin_by_ms)
-    delete = MutateRequest(3, KEY, "delete", [], guard_of(EXISTS, None, True), 0, "LOCAL_QUORUM", 9000)
+    operation, guard = ("put", None) if values else ("delete", guard_of(EXISTS, None, True))
+    write = MutateRequest(3, KEY, operation, values, guard, 0, "LOCAL_QUORUM", 9000)
     world.adds_ids = is_tentative
     world.expect(2)
-    deleted = world.expect(3)
-    # The delete arrives from two steps before the conditional write to three after it.
+    written = world.expect(3)
+    # The plain write arrives from two steps before the conditional write to three after it.
     for step in range(6):
-        world.step(first, Received(CLIENT, 0, [*[swap] * (step == 2), *[delete] * (step == steps)]))
+        world.step(first, Received(CLIENT, 0, [*[swap] * (step == 2), *[write] * (step == steps)]))
         for pair in [pair for pair, messages in world.links.items() if messages]:
             while world.links[pair]:
                 world.deliver(*pair)
         for name in NAMES:
             world.sync(name)
     world.settle(1)
-    assert (repr(deleted), values_at(world, first)) == ("ok", [])
+    assert (repr(written), values_at(world, first)) == ("ok", values)
+
+
+def test_a_put_that_needs_no_majority_waits_for_no_round() -> None:
+    world = world_with()
+    first = next(iter(world.cores.values())).parts.kernel.cluster.ring.preference_list(storage_key_of(KEY))[0]
+    claim(world, first, b"1")
+    written = world.expect(2)
+    world.step(first, Received(CLIENT, 0, [MutateRequest(2, KEY, "put", [b"2"], None, 0, "ONE", 9000)]))
+    world.sync(first)
+    assert repr(written) == "ok"
