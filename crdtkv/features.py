@@ -80,7 +80,7 @@ class Features:
         self.archives = version >= 5
         #: Contexts tell a restore whether a key was deleted (`crdt.intents`).
         self.intents = version >= 5
-        #: A put waits for the round of conditional writes that its coordinator runs for the key.
+        #: A put waits for its coordinator's round of conditional writes of the key, and may have the guard `plain`.
         self.ordered_puts = version >= 5
         #: A conditional write may expect an expiry, and may set the expiry alone.
         self.conditional_expiry = version >= 5

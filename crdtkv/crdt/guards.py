@@ -5,6 +5,7 @@ A guard takes the place of the context of a request: `[probe, query, digest]`. T
 | probe    | compares                                                    |
 |----------|-------------------------------------------------------------|
 | exists   | whether the key has a value                                 |
+| plain    | whether a register has a value, and none with a note        |
 | state    | the whole value                                             |
 | expiry   | whether the key has a value, its end and its cutoff       |
 | history  | whether the key has a value, and its causal context         |
@@ -16,6 +17,8 @@ A guard takes the place of the context of a request: `[probe, query, digest]`. T
 Clients send all guarded writes of a key to its first home replica, which makes them one at a time. So while that node
 answers, exactly one of several writes that falsify their own guard succeeds. This is not consensus: two coordinators,
 or two data centers, can each let one pass, and the writes then merge like any others.
+
+The coordinator reads a quorum before it checks a guard, except for `plain`, which stands for a read of one replica.
 """
 
 from typing import Any, Final
@@ -26,11 +29,13 @@ from crdtkv.crdt.counter import Counter
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.hll import HyperLogLog, checked_sketch
 from crdtkv.crdt.queries import Query, answer, query_from_wire
+from crdtkv.crdt.register import Register
 from crdtkv.encoding import cbor
 from crdtkv.errors import GuardFailed, InvalidRequest
 from crdtkv.hashing import digest_of
 
 EXISTS: Final = "exists"
+PLAIN: Final = "plain"
 STATE: Final = "state"
 EXPIRY: Final = "expiry"
 HISTORY: Final = "history"
@@ -70,6 +75,17 @@ def run_of(counter: Counter) -> list[tuple[str, int]]:
     return [(actor, slot.reset_counter) for actor, slot in slots if slot.counter != slot.reset_counter]
 
 
+def needs_quorum(guard: list[Any] | None) -> bool:
+    """Return whether a write has a guard that must hold for a quorum."""
+    return guard is not None and guard[0] != PLAIN
+
+
+def _is_plain(state: CausalState) -> bool:
+    if not isinstance(state, Register) or state.is_empty:
+        return False
+    return not any(version.value.startswith(cbor.NOTED) for version in state.versions)
+
+
 def check_guard(guard: list[Any], entry: Entry, now: HybridTimestamp) -> None:
     """Check a guard against an entry, as a reader sees it at a hybrid time.
 
@@ -81,6 +97,8 @@ def check_guard(guard: list[Any], entry: Entry, now: HybridTimestamp) -> None:
     if probe in (EXISTS, STATE) and wire is None:
         state: CausalState = entry.at(now).state if probe == STATE else entry.state_at(now)
         actual = guard_of(probe, None, state if probe == STATE else not state.is_empty)
+    elif probe == PLAIN and wire is None:
+        actual = guard_of(probe, None, _is_plain(entry.state_at(now)))
     elif probe == EXPIRY and wire is None:
         times: Any = answer(entry, Query((), "expiry", ()), now)
         actual = guard_of(probe, None, None if entry.state_at(now).is_empty else times[1:])

@@ -24,6 +24,7 @@ from crdtkv.crdt.causal import Event
 from crdtkv.crdt.cutoffs import SET_EXPIRY
 from crdtkv.crdt.deltas import OF_NODES, REPLACED_WHOLE
 from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.guards import needs_quorum
 from crdtkv.crdt.outcome import counts, outcome_of
 from crdtkv.crdt.registry import OPERATIONS, TYPES, changes_several
 from crdtkv.encoding import cbor
@@ -191,7 +192,7 @@ class MutationFlow:
         if changes_several(key.type_tag, request.operation, request.arguments):
             self._check_version(SEVERAL_AT_ONCE)
         self._elsewhere.check(key, level)
-        read_first = self._read_first(key, request, seen, guard is not None, quorum)
+        read_first = self._read_first(key, request, seen, needs_quorum(guard), quorum)
         router.hold_entry(requester, key)
         return Mutation(
             requester,
@@ -352,7 +353,7 @@ class MutationFlow:
         A put that can do without a majority does not wait, because the round cannot.
         """
         key, quorum = mutation.key, mutation.quorum
-        is_ordered = mutation.guard is not None or (
+        is_ordered = needs_quorum(mutation.guard) or (
             mutation.request.operation == "put"
             and self._cluster.features.ordered_puts
             and not quorum.level.is_sloppy
