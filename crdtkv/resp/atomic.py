@@ -2,7 +2,7 @@
 
 | The key then has       | The commit is                                                    |
 |------------------------|------------------------------------------------------------------|
-| a string               | a conditional write of its register                              |
+| a string               | a conditional write of its register, or of its expiry alone      |
 | another type           | a guarded write, with all operations as one sequence             |
 | no value               | a conditional or guarded delete                                  |
 | no effects were made   | a conditional read, unless the key is a collection or a counter  |
@@ -24,12 +24,12 @@ from crdtkv.crdt.cutoffs import SET_EXPIRY
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.guards import HISTORY, guard_of
 from crdtkv.crdt.intents import DELETED
-from crdtkv.errors import CrdtkvError, GuardFailed, ValueTooLarge
+from crdtkv.errors import CrdtkvError, Forbidden, GuardFailed, InvalidRequest, ValueTooLarge
 from crdtkv.resp.draft import KEPT, Draft, Lifetime
 from crdtkv.resp.keyspace import STRINGS, Guard, T, left_over
 from crdtkv.resp.string_values import ACTOR, String, stored_form
 from crdtkv.resp.turns import attempts
-from crdtkv.wire.conditional_messages import DELETE, GET, PUT, writes_in
+from crdtkv.wire.conditional_messages import DELETE, GET, PUT, timed_writes_in, writes_in
 
 if TYPE_CHECKING:
     from crdtkv.resp.stored_keys import StoredKeys
@@ -76,7 +76,7 @@ class _Commit:
         self._draft = draft
         self._key = draft.key
         self._overwrites = overwrites
-        self._expected = _writes_of(draft.read.get("register"))
+        self._expected = self._writes_of(draft.read.get("register"))
         self.refused_at: Entry | None = None
 
     async def run(self) -> None:
@@ -84,6 +84,8 @@ class _Commit:
         draft = self._draft
         changed = [tag for tag in draft.types if any(effect.type_tag == tag for effect in draft.effects)]
         gone = [tag for tag in draft.had if tag not in draft.types]
+        if draft.is_exclusive and {*(changed or gone)} - {*STRINGS}:
+            await self._check_decider()
         if changed[:1] == ["register"]:
             await self._put_string()
             changed, gone = ([tag for tag in types if tag not in STRINGS] for types in (changed, gone))
@@ -95,7 +97,8 @@ class _Commit:
         elif gone:
             await self._delete(gone.pop(0))
         elif draft.had[:1] in ([], ["register"]) and draft.features.conditional_writes and not self._overwrites:
-            await self._decide(Condition(GET, None, []))
+            with contextlib.suppress(Forbidden):  # a user who may only read gets what `GET` would show
+                await self._decide(Condition(GET, None, []))
         try:
             for type_tag in changed:
                 await self._write(type_tag, False)
@@ -104,6 +107,17 @@ class _Commit:
                     await self._delete(type_tag)
         except CrdtkvError as error:
             raise left_over(error) from None
+
+    async def _check_decider(self) -> None:
+        """Refuse to write a collection outside the deciding data center: guards hold only within one."""
+        decider = self._keys.decider
+        if decider not in (None, self._keys.datacenter):
+            raise InvalidRequest(
+                f"scripts, watched transactions and HSETNX can change a collection only in the bucket's "
+                f"conditional_datacenter ({decider}): use a gateway there, or keep the lock in a string"
+            )
+        if decider is not None:
+            await self._decide(Condition(GET, None, []))  # unlike a guarded write, it never fails over
 
     def _guard(self, type_tag: str, is_needed: bool = True) -> Guard:
         context = self._draft.read[type_tag].context if type_tag in self._draft.had else None
@@ -122,6 +136,8 @@ class _Commit:
         if not steps:
             return
         reply = await self._keys.sequence(type_tag, self._key, steps, self._guard(type_tag, is_guarded), ttl_s)
+        if draft.keeps_counter and type_tag == "counter":
+            await self._keys.finish_increment(self._key, reply, 0)
         # The expiry takes a dot, and so may the slot of a counter. If it has not, one later write passes for this one.
         more = (ttl_s is not None) + (type_tag in _WITH_SLOTS)
         dots = range(reply.counter, reply.counter + entry.context.highest(ACTOR) + more)
@@ -132,7 +148,8 @@ class _Commit:
     async def _put_string(self) -> None:
         draft, value = self._draft, self._draft.value
         assert value is not None
-        written = await self._put(value)
+        is_same = not draft.steps_of("register") and draft.features.conditional_expiry
+        written = await (self._set_expiry() if is_same else self._put(value))
         draft.is_last = lambda later: _shows_only(later, "register", written.context)
         if "counter" in draft.had or "register" not in draft.had:
             try:
@@ -140,6 +157,12 @@ class _Commit:
             except CrdtkvError as error:
                 if isinstance(error, GuardFailed) or error.maybe_applied:
                     raise  # the string was taken back, or may have been
+
+    async def _set_expiry(self) -> Entry:
+        """Write the expiry alone. A put would undo what another data center has done to the value meanwhile."""
+        written = (await self._decide(Condition(SET_EXPIRY, None, [], ttl_ms(self._draft.life.ttl_s)))).entry
+        assert written is not None
+        return written
 
     async def _put(self, value: String, life: Lifetime | None = None) -> Entry:
         draft = self._draft
@@ -182,22 +205,23 @@ class _Commit:
             whole.set_string(whole.value.encoded, KEPT)
             written = await self._put(whole.value, KEPT)
             await self._keys.write("counter", self._key, ["delete"], self._guard("counter"))
-            self._expected = _writes_of(written)
+            self._expected = self._writes_of(written)
         await self._decide(Condition(DELETE, None, []))
 
     async def _decide(self, condition: Condition) -> Decided:
         """Carry out a conditional operation if the register is as it was read. Raises `GuardFailed`."""
         expected = self._expected
         decided = await self._keys.decide(self._key, condition._replace(expected=expected))
-        is_same = condition.operation == GET and _writes_of(decided.entry) == expected
+        is_same = condition.operation == GET and self._writes_of(decided.entry) == expected
         if not decided.revision and not is_same:
             self.refused_at = decided.entry
             raise GuardFailed("the string has changed since it was read")
         return decided
 
-
-def _writes_of(register: Entry | None) -> list[object]:
-    return writes_in(None if register is None else register.state)
+    def _writes_of(self, register: Entry | None) -> list[object]:
+        if self._draft.reads_expiry and self._draft.features.conditional_expiry:
+            return timed_writes_in(register)
+        return writes_in(None if register is None else register.state)
 
 
 def _shows_only(later: Draft, type_tag: str, context: CausalContext) -> bool:

@@ -149,7 +149,7 @@ async def replace(draft: Draft, value: Value | None) -> None:
 async def _read(draft: Draft) -> Value | None:
     if not draft.types:
         return None
-    type_tag = draft.types[0]
+    type_tag, draft.reads_expiry = draft.types[0], True
     state: Any = draft.entries[type_tag].state
     steps: list[Step]
     if type_tag == "register":

@@ -20,6 +20,7 @@ from crdtkv.crdt.sequences import STEPS_MAX
 from crdtkv.errors import InvalidRequest
 from crdtkv.features import Features, features_of
 from crdtkv.resp.keyspace import TYPES, Guard, Keyspace, Step, T
+from crdtkv.resp.numbers import sum_of
 from crdtkv.resp.string_values import ACTOR, String, incremented, overwritten, string_of
 from crdtkv.resp.values import quoted, stored
 
@@ -89,6 +90,12 @@ class Draft(Keyspace):
         #: The string, and the last one that the key had.
         self.value = self._last = string_of(self._state("register"), self._counter)
         self.is_used = self.is_overfull = False
+        #: Whether the effects or the replies depend on the expiry that the key had.
+        self.reads_expiry = False
+        #: Whether the effects may grant a lock (`Keyspace.exclusively`).
+        self.is_exclusive = False
+        #: Whether increments go to the counter of a key without a string. No command may then write a string.
+        self.keeps_counter = False
         self.other_key: bytes | None = None
         #: After the commit: returns whether a later draft of the key shows no write since this one.
         self.is_last: Callable[[Draft], bool] = lambda _: False
@@ -165,6 +172,7 @@ class Draft(Keyspace):
         """See `Keyspace`."""
         self._check(key)
         if kind == "expiry":
+            self.reads_expiry = True
             return [self.now_ms, self.ends_ms, self.ends_ms]
         return answer(self.entries.get(type_tag) or Entry.empty(type_tag), Query((), kind, arguments), 0)
 
@@ -191,9 +199,14 @@ class Draft(Keyspace):
         self._check(key)
         self.set_string(encoded, Lifetime(ttl_s))
 
-    async def increment(self, key: bytes, amount: int) -> None:
-        """Return None: only strings have conditional writes."""
+    async def increment(self, key: bytes, amount: int) -> int | None:
+        """See `Keyspace`. Unless the draft `keeps_counter`, it makes a string: only those have conditional writes."""
         self._check(key)
+        if not self.keeps_counter or "register" in self.had or self.types[:1] not in ([], ["counter"]):
+            return None
+        total = sum_of(0 if self.value is None else int(self.value.text), amount)
+        self.apply(Effect("counter", ["increment", amount], KEPT))
+        return total
 
     async def atomically(
         self,
@@ -204,6 +217,11 @@ class Draft(Keyspace):
         """Run `change`; its effects are committed with all others."""
         self._check(key)
         return await change(self)
+
+    async def exclusively(self, key: bytes, claim: Callable[[Keyspace], Awaitable[T]]) -> T:
+        """See `Keyspace`."""
+        self.is_exclusive = True
+        return await claim(self)
 
     def _check(self, key: bytes) -> None:
         if key != self.key or not key:

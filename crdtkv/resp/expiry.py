@@ -57,10 +57,18 @@ class Expiry:
             left_s = None if end_ms is None else (end_ms - (now_ms or time.time() * 1000)) / 1000
             if not _allows(flags, None if left_s is None else _in_units(unit, left_s), number, UNITS[unit][1]):
                 return 0
-        return int(await expire(self._keyspace, key, types, _ttl_s(unit, number), guard))
+        exists = await expire(self._keyspace, key, types, _ttl_s(unit, number), guard)
+        if await self._keyspace.has_become_string(key, types):
+            await self._expire(unit, arguments)
+        return int(exists)
 
     async def _persist(self, arguments: Arguments) -> Reply:
-        return int(await persist(self._keyspace, arguments[0], await self._keyspace.types_of(arguments[0])))
+        keyspace, key = self._keyspace, arguments[0]
+        types = await keyspace.types_of(key)
+        had_one = await persist(keyspace, key, types)
+        if await keyspace.has_become_string(key, types):
+            had_one |= await persist(keyspace, key, ["register"])
+        return int(had_one)
 
     async def _ttl(self, unit: bytes, arguments: Arguments) -> Reply:
         keyspace, key = self._keyspace, arguments[0]
@@ -86,8 +94,6 @@ async def expire(keyspace: Keyspace, key: bytes, types: list[str], ttl_s: float,
         else:
             exists |= bool(await keyspace.write(type_tag, key, [SET_EXPIRY], guard, ttl_s))
         guard = None
-    if await keyspace.has_become_string(key, types):
-        await expire(keyspace, key, ["register"], ttl_s)
     return exists
 
 
@@ -100,8 +106,6 @@ async def persist(keyspace: Keyspace, key: bytes, types: list[str], guard: Guard
         if (cutoff_ms if type_tag in COLLECTIONS else end_ms) is not None:
             first_guard = guard or unchanged if type_tag == types[0] else None
             had_one |= bool(await keyspace.write(type_tag, key, [SET_EXPIRY], first_guard, 0))
-    if await keyspace.has_become_string(key, types):
-        had_one |= await persist(keyspace, key, ["register"])
     return had_one
 
 

@@ -1,7 +1,9 @@
 """`Gateway`: accepts connections that speak the Redis protocol, and moves their bytes."""
 
 import asyncio
+import contextlib
 import logging
+import socket
 import ssl
 from pathlib import Path
 from typing import cast
@@ -24,6 +26,8 @@ UNSENT_BYTES_MAX = 64 * 1024 * 1024
 STRANGER_BYTES_MAX = 64 * 1024
 LOGIN_TIMEOUT_S = 30.0
 _COMMANDS_AT_ONCE = 1024
+#: The defaults of Redis, as far as the system has these options. macOS calls the idle time `TCP_KEEPALIVE`.
+_KEEPALIVE = {"TCP_KEEPIDLE": 300, "TCP_KEEPALIVE": 300, "TCP_KEEPINTVL": 100, "TCP_KEEPCNT": 3}
 
 log = logging.getLogger("crdtkv.resp")
 
@@ -49,6 +53,15 @@ def tls_context(certificate: Path, key: Path | None, authorities: Path | None) -
         files = ", ".join(str(file) for file in (certificate, key, authorities) if file is not None)
         raise ConfigError(f"{files}: cannot be used for TLS: {error.strerror or error}") from None
     return context
+
+
+def _keep_alive(connection: socket.socket) -> None:
+    """Probe an idle client, so that no NAT forgets it, and one that has vanished frees its place."""
+    with contextlib.suppress(OSError):  # it has closed already
+        connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        for name, value in _KEEPALIVE.items():
+            if hasattr(socket, name):
+                connection.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
 
 
 class Gateway:
@@ -98,6 +111,7 @@ class _Link(asyncio.Protocol):
             self.send(encoded(Failure("ERR max number of clients reached")))
             transport.close()
             return
+        _keep_alive(transport.get_extra_info("socket"))
         self._transport.set_write_buffer_limits(UNSENT_BYTES_MAX)
         self._links[self] = self._loop.create_task(self._serve())
 

@@ -69,6 +69,9 @@ class Hashes:
 
     async def _hsetnx(self, arguments: Arguments) -> Reply:
         key, name, value = arguments
+        return await self._keyspace.exclusively(key, lambda keyspace: Hashes(keyspace)._claim(key, name, value))
+
+    async def _claim(self, key: bytes, name: bytes, value: bytes) -> Reply:
         [held], guard = await self._keyspace.about("map", key, "types", [name])
         if not held:
             await self._set(key, {name: value}, {name: held}, guard)

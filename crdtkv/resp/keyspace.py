@@ -124,6 +124,10 @@ class Keyspace(ABC):
         If it `overwrites`, its effects do not depend on the old value of a collection, which may then change.
         """
 
+    @abstractmethod
+    async def exclusively(self, key: bytes, claim: Callable[["Keyspace"], Awaitable[T]]) -> T:
+        """Run a command that must have one winner worldwide if the bucket has a deciding data center."""
+
     async def each(self, keys: Iterable[bytes], act: Callable[[bytes], Awaitable[T]]) -> dict[bytes, T]:
         """Return the result of `act` for each distinct key."""
         return {key: await act(key) for key in dict.fromkeys(keys)}

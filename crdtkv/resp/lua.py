@@ -6,6 +6,7 @@ No Python object reaches a script: functions take and return only values of Lua,
 import hashlib
 import json
 import math
+import secrets
 from collections.abc import Callable
 from functools import partial
 from importlib.resources import files
@@ -48,6 +49,7 @@ class Lua:
             attribute_filter=_no_attribute,
             max_memory=memory_max,
         )
+        self._runtime.globals()[b"math"][b"randomseed"](secrets.randbits(31))  # or all processes draw alike
         host: dict[bytes, Callable[..., Any]]
         host = {b"call": self._call, b"sha1hex": _sha1hex, b"encode": _json_text, b"decode": self._json_value}
         functions = self._runtime.table_from({name: partial(_outcome, function) for name, function in host.items()})

@@ -45,7 +45,7 @@ class Runner:
             done = Done(Failure(f"{error} script: {job.digest.decode()}"))
         if draft.is_overfull:
             done = Done(Failure(f"ERR {TOO_MANY_WRITES}: nothing was applied"))
-        return done._replace(other_key=draft.other_key, has_used_key=draft.is_used)
+        return done._replace(other_key=draft.other_key, has_used_key=draft.is_used, reads_expiry=draft.reads_expiry)
 
     def _call(self, words: Arguments) -> Reply:
         name = words[0][:64].decode(errors="replace").lower()

@@ -51,6 +51,7 @@ class Done(NamedTuple):
     effects: Sequence[Effect] = ()
     other_key: bytes | None = None
     has_used_key: bool = False
+    reads_expiry: bool = False
 
 
 _Waiting = tuple[Job, "asyncio.Future[Done | InvalidRequest]"]

@@ -18,7 +18,7 @@ from crdtkv.client.keys import each_key
 from crdtkv.crdt.cutoffs import SET_EXPIRY
 from crdtkv.crdt.deltas import SEQUENCE
 from crdtkv.crdt.entry import Entry, may_expire
-from crdtkv.crdt.guards import RUN, STATE, guard_of, run_of
+from crdtkv.crdt.guards import PLAIN, RUN, STATE, guard_of, run_of
 from crdtkv.crdt.register import Register
 from crdtkv.crdt.sequences import STEPS_MAX
 from crdtkv.encoding import cbor
@@ -45,12 +45,14 @@ from crdtkv.resp.numbers import sum_of
 from crdtkv.resp.string_values import has_note, is_number, overwritten, stored_form, string_of
 from crdtkv.resp.turns import Turns
 from crdtkv.resp.values import shown_encoded
-from crdtkv.wire.client_messages import MutateReply
+from crdtkv.wire.client_messages import MutateReply, TopologyReply
+from crdtkv.wire.compat.topology import details_in
 
 #: The most items in the steps of one sequence; a frame has room for 131,072.
 SEQUENCE_ITEMS_MAX: Final = 100_000
 #: How long the gateway relies on one comparison of its clock with that of a node.
 CLOCK_S: Final = 1.0
+_IS_PLAIN: Final = guard_of(PLAIN, None, True)
 _ENDINGS: Final = ("delete", SET_EXPIRY)
 
 
@@ -64,6 +66,8 @@ class StoredKeys(Keyspace):
         self._turns = Turns()
         self._ahead_ms = 0
         self._compared_s = -CLOCK_S
+        self._told: TopologyReply | None = None
+        self._decider: str | None = None
 
     @property
     def features(self) -> Features:
@@ -74,6 +78,14 @@ class StoredKeys(Keyspace):
     def datacenter(self) -> str:
         """The data center of the gateway."""
         return self._executor.view.name
+
+    @property
+    def decider(self) -> str | None:
+        """The `conditional_datacenter` of the bucket."""
+        if (told := self._executor.view.told) is not self._told:
+            options = (details_in(told).buckets or {}).get(self.scope.name, {}).get("options", {})
+            self._told, self._decider = told, options.get("conditional_datacenter")
+        return self._decider
 
     @property
     def now_ms(self) -> int:
@@ -171,14 +183,18 @@ class StoredKeys(Keyspace):
     async def change(
         self, type_tag: str, key: bytes, step: Step, guard: Guard, ttl_s: float | None = None
     ) -> MutateReply:
-        """Carry out an operation as `write` does, and return the node's reply."""
+        """Carry out an operation as `write` does, and return the node's reply.
+
+        Even without a guard, a string is written at its first replica, which orders it with the conditional writes.
+        """
         if key in self._turns:
             async with self._turns.of(key):
                 pass
         executor, identity, (operation, *arguments) = self._executor, self.scope.ref(type_tag, key).identity, step
         is_ending = (arguments[0][0] if operation == SEQUENCE and type_tag == "counter" else operation) in _ENDINGS
         level = self.level(type_tag) if is_ending else self.scope.level(None)
-        if guard is None or not self.features.guards:
+        is_ordered = type_tag == "register" and self.features.ordered_puts
+        if not is_ordered and (guard is None or not self.features.guards):
             return await executor.mutate(identity, operation, arguments, None, level, None, ttl_ms(ttl_s))
         mutation = Mutation(operation, arguments, guard, ttl_ms(ttl_s))
         reply: MutateReply = await executor.host.run(
@@ -225,20 +241,11 @@ class StoredKeys(Keyspace):
                 read = Entry.from_bytes(entries["register"]).context if "register" in entries else EMPTY
                 await self._put_number(key, encoded, ttl_s, found, read)
                 return
-        # A key that was a string has no other type. One replica is asked about that beside the write, which is much
-        # cheaper than reading all other types. If it already shows this write, the other types are read.
-        before = self.reading("register", key, ONE)
+        # A key that was a plain string has no other type. Knowing that is much cheaper than reading all other types.
+        was_plain = await (self._put_text if self.features.ordered_puts else self._put_beside_read)(key, encoded, ttl_s)
         try:
-            written = await self.change("register", key, ["put", encoded], None, ttl_s)
-        except BaseException:
-            before.cancel()
-            raise
-        try:
-            state = self.shown(await before)
-            if state is None or state.newest() >= written.timestamp:
-                await self._clear(key, others("register"), ttl_s)
-            elif ttl_s is not None or has_note(state):
-                await self._clear(key, ["counter"], ttl_s)
+            if not was_plain or ttl_s is not None:
+                await self._clear(key, ["counter"] if was_plain else others("register"), ttl_s)
         except Forbidden:
             pass
         except CrdtkvError as error:
@@ -255,7 +262,10 @@ class StoredKeys(Keyspace):
             raise InvalidRequest("value is not an integer or out of range") if "hll" in other else WrongType()
         guard = guard_of(RUN, None, found["counter"]) if found else IS_ABSENT
         made = await self.change("counter", key, ["increment", amount], guard)
-        total: int = cbor.decode_value(made.value or b"")
+        return await self.finish_increment(key, made, cbor.decode_value(made.value or b""))
+
+    async def finish_increment(self, key: bytes, made: MutateReply, total: int) -> int:
+        """Return the reply to an increment of a counter. Raises `GuardFailed` if a new string has hidden it."""
         try:
             is_beneath = self.features.guards and await self.has_become_string(key, ["counter"])
             return await self._beneath_string(key, made, total) if is_beneath else total
@@ -267,6 +277,12 @@ class StoredKeys(Keyspace):
     async def atomically(self, key: bytes, change: Callable[[Draft], Awaitable[T]], overwrites: bool = False) -> T:
         """See `Keyspace`."""
         return await atomically(self, key, change, overwrites)
+
+    async def exclusively(self, key: bytes, claim: Callable[[Keyspace], Awaitable[T]]) -> T:
+        """See `Keyspace`."""
+        if self.decider is None:
+            return await claim(self)
+        return await self.atomically(key, lambda draft: draft.exclusively(key, claim))
 
     async def each(self, keys: Iterable[bytes], act: Callable[[bytes], Awaitable[T]]) -> dict[bytes, T]:
         """Run `act` for several keys at a time."""
@@ -314,6 +330,28 @@ class StoredKeys(Keyspace):
         await self.delete(key, [tag for tag in found if tag not in STRINGS])
         if "counter" in found:
             await self.reset_counter(key, found["counter"], None, ttl_s)
+
+    async def _put_text(self, key: bytes, encoded: bytes, ttl_s: float | None) -> bool:
+        """Write a string; return whether it is known to have replaced one without a note."""
+        with contextlib.suppress(GuardFailed, Forbidden):
+            await self.change("register", key, ["put", encoded], _IS_PLAIN, ttl_s)
+            return True
+        await self.change("register", key, ["put", encoded], None, ttl_s)
+        return False
+
+    async def _put_beside_read(self, key: bytes, encoded: bytes, ttl_s: float | None) -> bool:
+        """Do as `_put_text` in a cluster without that guard. The replica that is read may already show the write."""
+        before = self.reading("register", key, ONE)
+        try:
+            written = await self.change("register", key, ["put", encoded], None, ttl_s)
+        except BaseException:
+            before.cancel()
+            raise
+        try:
+            state = self.shown(await before)
+        except CrdtkvError:
+            return False
+        return state is not None and state.newest() < written.timestamp and not has_note(state)
 
     async def _put_number(
         self, key: bytes, encoded: bytes, ttl_s: float | None, found: dict[str, Any], read: CausalContext

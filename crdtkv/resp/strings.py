@@ -8,7 +8,7 @@ from collections.abc import Callable
 from functools import partial
 
 from crdtkv.crdt.guards import STATE, guard_of
-from crdtkv.errors import CrdtkvError, InvalidRequest, ValueTooLarge
+from crdtkv.errors import CrdtkvError, GuardFailed, InvalidRequest, ValueTooLarge
 from crdtkv.ids import MAX_VALUE_BYTES
 from crdtkv.resp.arguments import pairs, syntax_error
 from crdtkv.resp.draft import KEPT, Draft, Lifetime
@@ -151,6 +151,8 @@ class Strings:
             await persist(self._keyspace, key, [*found], guard)
         else:
             await expire(self._keyspace, key, [*found], ttl_s, guard)
+        if await self._keyspace.has_become_string(key, [*found]):
+            raise GuardFailed("the key has become a string")
         return value
 
     async def _getdel(self, arguments: Arguments) -> Reply:

@@ -1,15 +1,17 @@
 """`Transactions`: `MULTI` queues the commands of a connection, and `EXEC` runs them.
 
-After `WATCH`, they run on a draft of the watched key, and are committed as one write if it is unchanged (`atomic`).
-Otherwise they are a batch: other clients see its writes one by one and may write in between. As in Redis, a command
-that is refused when it is queued aborts all of them, and one that fails when it runs affects no other.
+Commands for one key run on a draft of it, and are committed as one write if it is unchanged (`atomic`). If it has
+changed, they run again, unless it was watched. Commands for several keys are a batch: other clients see its writes one
+by one and may write in between. As in Redis, a command that is refused when it is queued aborts all of them, and one
+that fails when it runs affects no other.
 """
 
 import asyncio
+import contextlib
 from collections.abc import Callable
 from typing import NamedTuple
 
-from crdtkv.errors import InvalidRequest
+from crdtkv.errors import Forbidden, InvalidRequest, ValueTooLarge
 from crdtkv.resp.calls import Call
 from crdtkv.resp.commands import Database
 from crdtkv.resp.draft import STEPS_AT_ONCE, TOO_MANY_WRITES, Draft, second_key
@@ -23,6 +25,12 @@ QUEUE_BYTES_MAX = 64 * 1024 * 1024
 _ARGUMENT_BYTES = 100
 _AT_ONCE = ("multi", "exec", "discard", "watch", "quit", "reset")
 _NOT_QUEUED = ("auth", "hello", "subscribe", "psubscribe", "unsubscribe", "punsubscribe")
+_WITHOUT_KEYS = {"acl", "client", "command", "config", "echo", "info", "ping", "publish", "pubsub", "select", "time"}
+#: The writes that leave a counter a counter, as Python programs expect to find it.
+_OF_COUNTERS = {
+    "incr", "incrby", "decr", "decrby", "del", "unlink", "expire", "pexpire", "expireat", "pexpireat", "persist",
+    "getex", "getdel",
+}  # fmt: skip
 
 
 class _Watched(NamedTuple):
@@ -105,28 +113,53 @@ class Transactions:
         if self._is_aborted or is_unwatched:
             return Failure("EXECABORT Transaction discarded because of previous errors.")
         if watched is None:
-            return [await call.run() for call in queue]
+            return await self._run_unwatched(queue)
         if watched.database is not self._database():
             raise InvalidRequest("a watched transaction must run in the database and as the user of its WATCH")
 
         async def run(draft: Draft) -> Reply:
             if draft.snapshot.entries != watched.entries:
                 return NoArray()
-            table = atomic_commands_on(draft) | self._scripts.commands_on(draft) | {"unwatch": self.table["unwatch"]}
-            for name in {call.name for call in queue} - table.keys():
-                raise InvalidRequest(f"{name.upper()} is not allowed in a watched transaction")
-            replies: list[Reply] = []
-            for call in queue:
-                replies.append(await Call(call.name, table[call.name], call.arguments).run())
-                if len(replies) % STEPS_AT_ONCE == 0:
-                    await asyncio.sleep(0)
-            if draft.is_overfull:
-                raise InvalidRequest(f"{TOO_MANY_WRITES}: nothing was applied")
-            if draft.other_key is not None:
-                raise second_key(draft.key, draft.other_key)
-            return replies
+            draft.is_exclusive = draft.reads_expiry = True
+            return await self._run_on(draft, queue)
 
         return await watched.database.keys.atomically(watched.key, run)
+
+    async def _run_unwatched(self, queue: list[Call]) -> Reply:
+        """Run the commands as one write if they can be; then those that use no key, such as `PUBLISH`."""
+        on_keys = [call for call in queue if call.name not in _WITHOUT_KEYS]
+        named = {key for call in on_keys for key in _keys_of(call)}
+        done: dict[Call, Reply] = {}
+        if len(on_keys) > 1 and len(named) == 1 and self._database().keys.features.sequences:
+            # After these errors nothing was applied. In a batch, each command succeeds or has an error of its own.
+            with contextlib.suppress(InvalidRequest, ValueTooLarge, Forbidden):
+                done = dict(zip(on_keys, await self._run_atomically(named.pop(), on_keys), strict=True))
+        return [done[call] if call in done else await call.run() for call in queue]
+
+    async def _run_atomically(self, key: bytes, queue: list[Call]) -> list[Reply]:
+        keys, writes = self._database().keys, {call.name for call in queue if call.command.flag == "write"}
+
+        async def run(draft: Draft) -> list[Reply]:
+            draft.keeps_counter = writes <= _OF_COUNTERS
+            return await self._run_on(draft, queue)
+
+        return await (keys.atomically(key, run) if writes else run(Draft(await keys.snapshot(key, False))))
+
+    async def _run_on(self, draft: Draft, queue: list[Call]) -> list[Reply]:
+        """Run commands on a draft. Raises `InvalidRequest` if it cannot be committed."""
+        table = atomic_commands_on(draft) | self._scripts.commands_on(draft) | {"unwatch": self.table["unwatch"]}
+        for name in {call.name for call in queue} - table.keys():
+            raise InvalidRequest(f"{name.upper()} is not allowed in a watched transaction")
+        replies: list[Reply] = []
+        for call in queue:
+            replies.append(await Call(call.name, table[call.name], call.arguments).run())
+            if len(replies) % STEPS_AT_ONCE == 0:
+                await asyncio.sleep(0)
+        if draft.is_overfull:
+            raise InvalidRequest(f"{TOO_MANY_WRITES}: nothing was applied")
+        if draft.other_key is not None:
+            raise second_key(draft.key, draft.other_key)
+        return replies
 
     async def _discard(self, _: Arguments) -> Reply:
         self._close("DISCARD")
@@ -138,3 +171,8 @@ class Transactions:
             raise InvalidRequest(f"{name} without MULTI")
         self.reset()
         return queue
+
+
+def _keys_of(call: Call) -> Arguments:
+    """Return the keys that a call names; of a script, the first one. A draft notices any other."""
+    return call.arguments[2:3] if call.name.startswith("eval") and call.arguments[1] != b"0" else call.keys

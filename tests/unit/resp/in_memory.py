@@ -1,6 +1,7 @@
 """A gateway whose client asks node cores in memory."""
 
 import asyncio
+import copy
 from itertools import count
 from types import SimpleNamespace
 
@@ -36,7 +37,7 @@ class Gateway:
     def __init__(self, cluster=None, random=None, scripts=None):
         self.cluster, self._random = cluster or Cluster(config(limits={"entry_kib": 1024})), random
         self.default, self.observations = "LOCAL_QUORUM", Observations()
-        self.view = SimpleNamespace(name="eu", cluster_version=4, features=features_of(4), entry_bytes=2**20)
+        self.view = SimpleNamespace(name="eu", cluster_version=5, features=features_of(5), entry_bytes=2**20, told=None)
         self.host, self.kv = self, Bucket(BucketScope(self, "default", None))
         #: A command that runs before the next write.
         self.before_write = None
@@ -51,6 +52,15 @@ class Gateway:
         await self._connection.run([line.encode().split() + [str(word).encode() for word in more]])
         answer = self._sent.pop().decode()
         return [part for part in answer.splitlines() if part[0] not in "$*" or part == "$-1"]
+
+    async def transaction(self, *lines):
+        return [await self(line) for line in ("MULTI", *lines, "EXEC")][-1]
+
+    def connected_again(self):
+        """Return another connection to this gateway."""
+        other = copy.copy(self)
+        other._connection, other._sent = Connection(self._connection._users, other, 2), []
+        return other
 
     def send(self, data):
         self._sent.append(data)

@@ -58,6 +58,7 @@ async def apart(before, *parts):
         ("SET k 10; INCRBY k 3", "INCRBY k 5", "SET k 100; INCR k", "106"),
         ("SET k 10", "INCR k; SET k 20; INCR k", "SET k 30; INCRBY k 5", "36"),
         ("SET k 10", "SET k text", "INCR k", "text"),
+        ("SET k old", "SET k text", "WATCH k; MULTI; EXPIRE k 900; EXEC", "text"),
         ("", "SET k 0 NX; INCRBY k 2", "SET k 0 NX; INCRBY k 3", "5"),
         ("SET k 10; INCRBY k 3", "DEL k; SET k 100", "INCRBY k 5", "105"),
         ("SET k 10; INCRBY k 3", "SET k text; SET k 100", "INCRBY k 5", "105"),

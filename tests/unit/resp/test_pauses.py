@@ -30,6 +30,8 @@ NEW, EXPIRING = "INCRBY {} 10", "INCRBY {0} 9; INCR {0}; EXPIRE {0} 900"
         (NEW, "GETSET {} 100", "GET {}"),
         (NEW, "GETSET {} 100", "MGET {}"),
         (NEW, "INCRBYFLOAT {} 100", "EXPIRE {} 500"),
+        (NEW, "SET {} text EX 500", "EXPIRE {} 900 NX"),
+        (NEW, "SET {} text", "GETEX {} EX 900"),
         (EXPIRING, "INCRBYFLOAT {} 100", "PERSIST {}"),
         (EXPIRING, "INCRBYFLOAT {} 100", "TTL {}"),
     ],

@@ -6,6 +6,7 @@ import pytest
 import pytest_asyncio
 
 from crdtkv.crdt.sequences import STEPS_MAX
+from crdtkv.errors import Forbidden
 from crdtkv.features import features_of
 
 from .in_memory import Gateway
@@ -34,6 +35,16 @@ async def redis(shared):
 async def test_a_rate_limit_counts_and_expires(redis):
     assert [await redis("EVAL", LIMITER, 1, "k") for _ in range(3)] == [[":1"], [":2"], [":3"]]
     assert (await redis("TTL k"), await redis.kv.get("k")) == ([":100"], "3")
+
+
+async def test_a_script_that_only_reads_needs_no_right_to_write(redis, monkeypatch):
+    async def forbid(_):
+        raise Forbidden("write", "default")
+
+    await redis("SET k v")
+    monkeypatch.setattr(redis, "run", forbid)
+    assert await redis("EVAL", "return redis.call('GET', KEYS[1])", 1, "k") == ["v"]
+    assert (await redis("EVAL", "return redis.call('DEL', KEYS[1])", 1, "k"))[0].startswith("-NOPERM")
 
 
 async def test_a_sliding_window_is_one_write(redis):
