@@ -6,7 +6,7 @@ may publish and subscribe only to what it needs, and a node gets its answers und
 - A node of the data center publishes its own messages, events and keys of the topology bucket, makes the stream and its
   consumers, and gets the messages to it.
 - A node of another one asks the consumer of its data center, and publishes messages from that to the nodes here.
-- An operator may ask JetStream for everything but what deletes data, and gets the events.
+- An operator may ask JetStream for everything but what deletes data, and gets the events and the stream.
 """
 
 import json
@@ -108,4 +108,4 @@ def _of_node(node: Principal, datacenter: str) -> tuple[list[str], list[str], li
 
 def _of_operator(operator: Principal, datacenter: str) -> tuple[list[str], list[str], list[str]]:
     names = subjects.DatacenterNames(operator.cluster, datacenter)
-    return [f"{_API}.>"], [f"{_API}.{verb}.>" for verb in _DELETING], [names.event("*", "*")]
+    return [f"{_API}.>"], [f"{_API}.{verb}.>" for verb in _DELETING], [names.event("*", "*"), names.stream_subjects]

@@ -54,7 +54,7 @@ PUBLISHED = {
 SUBSCRIBED = {
     "crdtkv.shop.eu.geo.*.eu-1": (True, False, False),
     "crdtkv.shop.eu.geo.*.eu-2": (False, False, False),
-    "crdtkv.shop.eu.log.>": (False, False, False),
+    "crdtkv.shop.eu.log.>": (False, False, True),
     "crdtkv.shop.eu.event.*.*": (False, False, True),
     f"$KV.{BUCKET}.>": (False, False, False),
     "_INBOX_node_eu_eu-1.>": (True, False, False),
