@@ -61,12 +61,12 @@ class BucketAdmin:
         check_name("bucket", name)
         return _described(name, await self._look(time.monotonic() + checked_timeout(timeout)))
 
-    async def create(self, name: str, options: Mapping[str, Any], timeout: float) -> BucketDescription:
+    async def create(self, name: str, options: Mapping[str, Any], timeout: float, exist_ok: bool) -> BucketDescription:
         """Create a bucket."""
         wanted = _checked(options, with_defaults=True)
 
         def is_done(before: _Bucket | None, now: _Bucket | None) -> bool:
-            return before is None and now is not None and now["options"] == wanted
+            return now is not None and (exist_ok or (before is None and now["options"] == wanted))
 
         return _described(name, await self._change("create", name, wanted, is_done, timeout))
 

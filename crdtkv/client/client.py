@@ -102,11 +102,12 @@ class Client(Buckets):
         return await self._bucket_admin.describe(name, timeout)
 
     async def create_bucket(
-        self, name: str, *, timeout: float = 30.0, **options: Unpack[BucketOptions]
+        self, name: str, *, exist_ok: bool = False, timeout: float = 30.0, **options: Unpack[BucketOptions]
     ) -> BucketDescription:
         """Create a bucket in all data centers, with the options of a bucket in `datacenters.yaml`.
 
         It can be used when the call returns. A data center that is unreachable gets it later; `pending` names it.
+        With `exist_ok`, a bucket that exists is returned as it is, even if its options differ.
 
         Raises:
             InvalidKey, InvalidRequest: the bucket exists, the name or an option is invalid, or the cluster version is
@@ -114,7 +115,7 @@ class Client(Buckets):
             Forbidden: the user is not an operator.
             BusError: the change was not confirmed in time. It may still take effect, as after a cancellation.
         """
-        return await self._bucket_admin.create(name, options, timeout)
+        return await self._bucket_admin.create(name, options, timeout, exist_ok)
 
     async def alter_bucket(
         self, name: str, *, timeout: float = 30.0, **options: Unpack[BucketOptions]
