@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from itertools import chain
 
 from crdtkv.backup.records import Line, Record
-from crdtkv.backup.text_input import TextInput
+from crdtkv.backup.text_input import LINE_MAX, TextInput
 from crdtkv.encoding import strict_json
 from crdtkv.errors import ConfigError
 
@@ -45,7 +45,7 @@ def _record_texts(text: TextInput, record_max: int) -> Iterator[tuple[str, str]]
 
 
 def _filled_lines(text: TextInput) -> Iterator[tuple[int, str]]:
-    for number, read in enumerate(text.lines(), 1):
+    for number, read in enumerate(text.lines(LINE_MAX, "put one record per line (for an array: `jq -c '.[]'`)"), 1):
         line = read.removeprefix("\ufeff")  # on any line, because files get concatenated
         if line and not line.isspace():
             yield number, line

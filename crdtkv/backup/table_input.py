@@ -21,6 +21,8 @@ from crdtkv.errors import ConfigError, InvalidRequest
 
 _DELIMITERS = ",\t;|"
 _LINES_BEFORE_HEADER = 20
+#: The header ends within so many characters. The search splits them many times, and cells take far more memory.
+_HEAD_MAX = 1 << 20
 _CSV_ESCAPE = re.compile(r'\\[\\"]')
 _TEXT_ESCAPE = re.compile(r"\\(x[0-9a-f]{2}|[\\nrt])")
 _ESCAPED = {"\\": "\\", "n": "\n", "r": "\r", "t": "\t"}
@@ -50,28 +52,27 @@ def table_lines(text: TextInput, table: Table, record_max: int, note: Callable[[
         ConfigError: the header lacks a column, or the quoting is broken.
     """
     csv.field_size_limit(max(record_max, csv.field_size_limit()))
-    lines = _checked(text.lines(), table)
-    first = list(islice(lines, _LINES_BEFORE_HEADER))
+    lines = _checked(text.lines(record_max, "put one row per line"), table)
+    first = _head(lines)
     if not "".join(first).strip():
         return
     delimiter, above = (_delimiter_of(first, table), 0) if table.columns else _find_header(first, table)
     is_padded = not table.columns and 0 < first[above].count(delimiter) == first[above].count(f"{delimiter} ")
     if is_padded:
         note("the header has a space after each delimiter, so spaces there are dropped in all rows")
-    rows = _rows(_reader(chain(first[above:], lines), delimiter, table, is_padded), above, table)
+    rows = _rows(chain(first[above:], lines), delimiter, table, is_padded, above, record_max)
     if titles := [line.strip() for line in first[:above] if line.strip(f'{delimiter}" \r\n')]:
         note(f"skipped what is above the header in line {above + 1}: {' '.join(titles)!r:.80}")
     header = _names(table.columns or next(rows)[1])
-    _check_header(header, table)
-    repeats = 0
+    table = _fitted(table, header)
+    repeats, may_repeat = 0, len(header) > 1 or table.dialect is None
     for number, cells in rows:
         if not any(map(str.strip, cells)):
             continue
-        if cells[0].lstrip("\ufeff").strip() == header[0] and _names(cells) == header:
+        if may_repeat and cells[0].lstrip("\ufeff").strip() == header[0] and _names(cells) == header:
             repeats += 1
             continue
-        if _is_another_header(cells, header, table):
-            raise ConfigError(f"line {number}: looks like the header of another table: import each table by itself")
+        _check_no_header(number, cells, header, table)
         try:
             yield Line(_record_of(cells, header, table), f"line {number}")
         except InvalidRequest as error:
@@ -80,13 +81,27 @@ def table_lines(text: TextInput, table: Table, record_max: int, note: Callable[[
         note(f"skipped rows that repeat the header: {repeats:,}")
 
 
-def _is_another_header(cells: list[str], header: list[str], table: Table) -> bool:
-    """Return whether a row has the names of the key columns as its key, or the header's names in another order."""
-    if not any(table.keys[0] in cell for cell in cells):
-        return False
+def _head(lines: Iterator[str]) -> list[str]:
+    """Take the lines among which the header must be; only the last one can end beyond `_HEAD_MAX`."""
+    head: list[str] = []
+    for line in islice(lines, _LINES_BEFORE_HEADER):
+        head.append(line)
+        if sum(map(len, head)) > _HEAD_MAX:
+            break
+    return head
+
+
+def _check_no_header(number: int, cells: list[str], header: list[str], table: Table) -> None:
+    """Refuse a row with the header's names in another order; without a dialect, also one with them as its key."""
+    if len(header) == 1 or not any(table.keys[0] in cell for cell in cells):
+        return
     names = _names(cells)
     row = dict(zip(header, names, strict=False))
-    return len(header) > 1 and (sorted(names) == sorted(header) or all(row.get(key) == key for key in table.keys))
+    refusal = f"line {number}: looks like the header of another table: import each table by itself"
+    if sorted(names) == sorted(header):
+        raise ConfigError(refusal)
+    if table.dialect is None and all(row.get(key) == key for key in table.keys):
+        raise ConfigError(f"{refusal}, or pass --format csv if the line is data")
 
 
 def _checked(lines: Iterable[str], table: Table) -> Iterator[str]:
@@ -110,13 +125,24 @@ def _reader(lines: Iterable[str], delimiter: str, table: Table, is_padded: bool 
     )
 
 
-def _rows(reader: Any, above: int, table: Table) -> Iterator[tuple[int, list[str]]]:
+def _rows(
+    lines: Iterable[str], delimiter: str, table: Table, is_padded: bool, above: int, record_max: int
+) -> Iterator[tuple[int, list[str]]]:
     """Yield each row with the number of its first line."""
-    number = above + 1
+    number, length = above + 1, 0
+
+    def counted(line: str) -> str:
+        nonlocal length
+        length += len(line)
+        if length > record_max:  # quotes let a row span any number of lines
+            raise csv.Error(f"a row must not exceed {record_max:,} characters")
+        return line
+
+    reader = _reader(map(counted, lines), delimiter, table, is_padded)
     try:
         for cells in reader:
             yield number, [*map(_unescaped, cells)] if table.dialect == "cassandra" else cells
-            number = above + reader.line_num + 1
+            number, length = above + reader.line_num + 1, 0
     except csv.Error as error:
         raise ConfigError(
             f"line {number}: a quoted cell is malformed, not closed or too long ({error}); if the file does not "
@@ -142,14 +168,26 @@ def _splits(lines: list[str], table: Table) -> dict[str, list[str]]:
 def _find_header(first: list[str], table: Table) -> tuple[str, int]:
     """Return the delimiter, and the number of lines above the header."""
     seen: list[str] = []
+    if sum(map(len, first)) > _HEAD_MAX:
+        first = first[:-1]
+    if not first:
+        raise ConfigError(f"line 1: a header must not exceed {_HEAD_MAX:,} characters: put one row per line")
+    # A row with the keys in another case, and its width. It is a title if a wider row has them exactly.
+    alike, alike_width = None, 0
     for above in range(len(first)):
         splits = _splits(first[above:], table)
         for delimiter, cells in splits.items():
-            if {*table.keys} <= {*_names(cells)}:
+            names = _names(cells)
+            if all(_columns_for(key, names) for key in table.keys) and sum(map(bool, names)) > alike_width:
                 titles = [_splits([line], table).get(delimiter, []) for line in first[:above]]
                 if all(sum(map(bool, title)) < max(2, len(cells)) for title in titles):
-                    return delimiter, above
+                    if {*table.keys} <= {*names}:
+                        return delimiter, above
+                    if alike is None:
+                        alike, alike_width = (delimiter, above), sum(map(bool, names))
         seen = max(seen, _names(next(iter(splits.values()), [])), key=len)
+    if alike is not None:
+        return alike
     raise ConfigError(
         f"no header has {' and '.join(map(repr, table.keys))}; the columns seem to be {seen!r:.200}: "
         "check --key and --delimiter, or name the columns of a file without a header with --columns"
@@ -170,13 +208,25 @@ def _names(cells: Iterable[str]) -> list[str]:
     return [cell.lstrip("\ufeff").strip() for cell in cells]
 
 
-def _check_header(header: list[str], table: Table) -> None:
+def _columns_for(name: str, header: list[str]) -> list[str]:
+    """Return the column of this name, or else those that differ from it only in case."""
+    return [name] if name in header else [column for column in header if column.casefold() == name.casefold()]
+
+
+def _fitted(table: Table, header: list[str]) -> Table:
+    """Return a table whose columns are spelled as in the header."""
     for name, count in Counter(header).items():
         if name and count > 1:
             raise ConfigError(f"{count} columns are named {name!r}: rename one")
-    for name in (*table.keys, *([] if table.value is None else [table.value])):
-        if not name or name not in header:
+
+    def spelled(name: str) -> str:
+        found = _columns_for(name, header)
+        if not name or len(found) != 1:
             raise ConfigError(f"there is no column {name!r}; the columns are {header!r:.200}")
+        return found[0]
+
+    value = None if table.value is None else spelled(table.value)
+    return table._replace(keys=tuple(map(spelled, table.keys)), value=value)
 
 
 def _record_of(cells: list[str], header: list[str], table: Table) -> Record:

@@ -42,20 +42,17 @@ class TextInput:
         self.stream = io.TextIOWrapper(binary, encoding, "surrogateescape", newline="")
         self.start = head.decode(encoding, "replace").removeprefix("\ufeff")
 
-    def lines(self) -> Iterator[str]:
-        """Yield all lines.
+    def lines(self, length_max: int, advice: str) -> Iterator[str]:
+        """Yield all lines; `advice` is for one of more than `length_max` characters.
 
         Raises:
             ConfigError: one is too long, or in another encoding.
         """
         number = 0
         try:
-            for number, line in enumerate(iter(lambda: self.stream.readline(LINE_MAX + 1), ""), 1):
-                if len(line) > LINE_MAX:
-                    raise ConfigError(
-                        f"line {number}: a line must not exceed {LINE_MAX:,} characters: put one record per line "
-                        "(for an array: `jq -c '.[]'`)"
-                    )
+            for number, line in enumerate(iter(lambda: self.stream.readline(length_max + 1), ""), 1):
+                if len(line) > length_max:
+                    raise ConfigError(f"line {number}: a line must not exceed {length_max:,} characters: {advice}")
                 if not line.isascii():
                     line.encode()  # fails on the escapes of undecodable bytes
                 yield line

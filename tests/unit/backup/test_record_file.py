@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from crdtkv.backup import text_input
+from crdtkv.backup import json_input
 from crdtkv.backup.record_file import RecordFile, opened
 from crdtkv.errors import ConfigError
 
@@ -154,7 +154,7 @@ def test_a_refusal_names_the_cause(content, cause) -> None:
 
 
 def test_an_oversized_line_is_refused_before_it_is_read_whole(monkeypatch) -> None:
-    monkeypatch.setattr(text_input, "LINE_MAX", 1000)
+    monkeypatch.setattr(json_input, "LINE_MAX", 1000)
     stream = io.BufferedReader(io.BytesIO(b"[" + b"{}," * 1_000_000))
     with pytest.raises(ConfigError, match="line 1: a line must not exceed"):
         RecordFile(stream, "records").survey()

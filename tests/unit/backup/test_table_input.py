@@ -103,7 +103,9 @@ def test_backslashes_of_plain_csv_stay() -> None:
     [
         (COPIED, {}, "line 2: .* pass --format cassandra"),
         ('id,text\n1,"a\\nb"\n', {"dialect": "cassandra"}, "line 2: .* Python 3.10"),
-        ("ID,name\n1,a\n", {}, r"no header has 'id'; the columns seem to be \['ID', 'name'\]"),
+        ("No,name\n1,a\n", {}, r"no header has 'id'; the columns seem to be \['No', 'name'\]"),
+        ("ID,Id\n1,a\n", {}, "no column 'id'"),
+        ("id,a\nid,b\n", {}, "--format csv if the line is data"),
         ("1,a\n2,id\n3,b\n", {}, "--columns"),
         ("1,a,b\n", {"columns": ("id", "name")}, "how the first row has 2 cells"),
         ("1;2,5\n", {"columns": ("id", "price")}, "--delimiter"),
@@ -136,4 +138,25 @@ def test_quotes_and_backslashes_are_text_in_the_plain_format() -> None:
 def test_an_option_for_etcd_is_refused(option: dict[str, Any]) -> None:
     stream, form = io.BufferedReader(io.BytesIO(b"id\n1\n")), FileFormat(Table(("id",)), **option)
     with closing(RecordFile(stream, "rows", form=form)) as file, pytest.raises(ConfigError, match="etcdctl"):
+        file.survey()
+
+
+@pytest.mark.parametrize("header", ["ID,Name", "ID\nid,name", "Export\nId,NAME"])
+def test_a_column_may_be_named_in_another_case(header: str) -> None:
+    assert read(f"{header}\n1,Ada\n", value="name")[0] == [("1", "Ada")]
+
+
+@pytest.mark.parametrize("content", ["id,name\nde,a\nid,b\n", "id\nde\nid\n", "ID\nde\nid\n"])
+def test_with_a_format_a_key_may_equal_its_column(content: str) -> None:
+    assert [key for key, _ in read(content, dialect="csv")[0]] == ["de", "id"]
+
+
+@pytest.mark.parametrize(
+    ("start", "cell", "record_max", "what"),
+    [(b"id,", b"ab,", 1000, "line"), (b"id,", b"ab,", 8 << 20, "header"), (b"id\n", b'"\n",', 1000, "row")],
+)
+def test_an_oversized_row_is_refused_before_it_is_split(start: bytes, cell: bytes, record_max: int, what: str) -> None:
+    stream = io.BufferedReader(io.BytesIO(start + cell * 400_000))
+    file = RecordFile(stream, "rows", record_max, form=FileFormat(Table(("id",))))
+    with closing(file), pytest.raises(ConfigError, match=f"a {what} must not exceed"):
         file.survey()
