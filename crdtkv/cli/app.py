@@ -67,16 +67,30 @@ SECTIONS: dict[str, tuple[Any, ...]] = {
     "Measure and debug": (tools, torture),
     "Help": (manual,),
 }
+_SYNONYMS = {"list": "ls", "ls": "list"}
+
+
+class _Group(typer.core.TyperGroup):
+    """A group of verbs, such as `backup`."""
+
+    def get_command(self, ctx: Any, cmd_name: str) -> Any:
+        """Find a verb by its name or its synonym."""
+        return self.commands.get(cmd_name) or self.commands.get(_SYNONYMS.get(cmd_name, ""))
 
 
 class _Sections(typer.core.TyperGroup):
     """The program, whose help has its verbs in sections."""
 
     def resolve_command(self, ctx: Any, args: list[str]) -> Any:
-        """Find a verb; if there is none of that name, the error names those that are spelled alike."""
-        if self.get_command(ctx, args[0]) is None and (alike := get_close_matches(args[0], self.commands)):
+        """Find a verb; if there is none of that name, the error names those in groups, or spelled alike."""
+        if self.get_command(ctx, args[0]) is None and (alike := self._alike(ctx, args[0])):
             ctx.fail(f"No such command {args[0]!r}: did you mean {' or '.join(alike)}?")
         return super().resolve_command(ctx, args)
+
+    def _alike(self, ctx: Any, verb: str) -> list[str]:
+        groups = {name: group for name, group in self.commands.items() if isinstance(group, _Group)}
+        inner = [f"`{name} {verb}`" for name, group in groups.items() if group.get_command(ctx, verb)]
+        return ["scan", *inner] if verb in _SYNONYMS else inner or get_close_matches(verb, self.commands)
 
     def format_commands(self, ctx: Any, formatter: Any) -> None:
         """Write the verbs, section by section."""
@@ -130,6 +144,8 @@ for _title, _modules in SECTIONS.items():
     _new: list[Any] = [*app.registered_commands[_before[0] :], *app.registered_groups[_before[1] :]]
     _verbs_of[_title] = [one.name or get_command_name(one.callback.__name__) for one in _new]
 
+for _group in app.registered_groups:
+    _group.cls = _Group
 _add_examples(app)
 
 #: The environment variable that makes the program print the traceback of an unexpected error.

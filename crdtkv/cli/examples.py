@@ -79,10 +79,10 @@ cert create-client web
 cert create-operator ann
 cert list
 cert revoke certs/node.eu-1.crt
-backup create --to s3://backups/crdtkv --dc eu --keep 14
+backup create s3://backups/crdtkv --dc eu --keep 14
 backup follow s3://backups/crdtkv --dc eu
-backup list
-backup delete before-release
+backup list s3://backups/crdtkv
+backup delete s3://backups/crdtkv --name before-release
 backup prune s3://backups/crdtkv --keep-days 30 --dry-run
 backup undelete s3://backups/crdtkv --name nightly --bucket carts --prefix user:
 backup verify copies/

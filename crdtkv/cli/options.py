@@ -6,6 +6,7 @@ from typing import Annotated
 import typer
 
 from crdtkv.cli.arguments import either, key_of, request_timeout, seconds
+from crdtkv.cli.client_url import checked_config
 from crdtkv.crdt.registry import TYPES
 from crdtkv.quorum.level import LEVEL_NAMES
 
@@ -14,7 +15,16 @@ YEAR_S = 365 * DAY_S
 
 #: The default of `ConfigFile`.
 CONFIG = Path("datacenters.yaml")
-ConfigFile = Annotated[Path, typer.Option("--config", "-c", envvar="CRDTKV_CONFIG", help="Cluster configuration file.")]
+ConfigFile = Annotated[
+    Path,
+    typer.Option(
+        "--config",
+        "-c",
+        envvar="CRDTKV_CONFIG",
+        help="Cluster configuration file; most commands also take a crdtkv:// URL.",
+        callback=checked_config,
+    ),
+]
 Datacenter = Annotated[
     str | None, typer.Option("--dc", envvar="CRDTKV_DC", help="Data center to connect to. Default: the first.")
 ]
@@ -27,6 +37,7 @@ Timeout = Annotated[float, typer.Option(help="Request timeout in seconds.", call
 Wait = Annotated[float, typer.Option(help="Maximum time to wait, in seconds.", callback=seconds(0, YEAR_S))]
 Json = Annotated[bool, typer.Option("--json", help="Print JSON.")]
 TypeName = Annotated[str, typer.Option("--type", "-t", help=f"{either(tuple(TYPES))}.")]
+ListedType = Annotated[str | None, typer.Option("--type", "-t", help=f"{either(tuple(TYPES))}. Default: register.")]
 # A typed key or prefix need not be UTF-8: it is then `bytes` instead of `str`.
 Key = Annotated[str, typer.Argument(help="The key.", callback=key_of)]
 Prefix = Annotated[str, typer.Argument(help="Key prefix. Default: all keys.", callback=key_of)]

@@ -24,10 +24,7 @@ _ONCE_S = 30.0
 
 
 def follow(
-    destination: Annotated[
-        str | None, typer.Argument(help="s3://BUCKET/PREFIX or a directory: that of `backup create --to`.")
-    ] = None,
-    to: Annotated[str | None, typer.Option(metavar="DESTINATION", help="The same, as an option.")] = None,
+    destination: Annotated[str, typer.Argument(help="s3://BUCKET/PREFIX or a directory: that of `backup create`.")],
     config: ConfigFile = CONFIG,
     dc: Annotated[str | None, typer.Option(help="Only the buckets that this data center stores. Default: all.")] = None,
     once: Annotated[bool, typer.Option("--once", help="Exit when the archive has caught up.")] = False,
@@ -41,11 +38,9 @@ def follow(
     require("server")
     from crdtkv.operations.archiving import Archiver
 
-    if (destination is None) == (to is None):
-        raise InvalidRequest("name one destination, as in `crdtkv backup follow s3://BUCKET/PREFIX`")
     if once and stop:
         raise InvalidRequest("--once and --stop exclude each other")
-    cluster, repository = load(config), repository_at(destination or to or "", may_be_new=True)
+    cluster, repository = load(config), repository_at(destination, may_be_new=True)
     datacenters = [*(only(cluster, dc) if dc else cluster).datacenters]
     back_up = partial(upload, cluster, repository, None, datacenters, _NODE_S)
 

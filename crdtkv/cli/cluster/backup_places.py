@@ -31,7 +31,7 @@ Places = Annotated[
     list[str],
     typer.Argument(
         metavar="PLACES...",
-        help="A destination of `create --to`, or directories that contain the nodes' copies (searched recursively).",
+        help="A destination of `create`, or directories that contain the nodes' copies (searched recursively).",
     ),
 ]
 OfName = Annotated[
@@ -70,7 +70,7 @@ def opened(
         directories, chosen = [Path(place) for place in places], name
         if any(map(is_repository, places)):
             if len(places) > 1:
-                raise ConfigError("a destination of `backup create --to` must be the only place")
+                raise ConfigError("a destination of `backup create` must be the only place")
             repository = repository_at(places[0])
             manifest, skip = repository.manifest(name, complain), complain if skips_damage else None
             chosen = manifest.name

@@ -127,7 +127,7 @@ def refuse_without_destination(**options: object) -> None:
     """Raise `InvalidRequest` if one of these options of `create --to` was given."""
     for name, value in options.items():
         if value is not None and value is not False:
-            raise InvalidRequest(f"--{name.replace('_', '-')} requires --to")
+            raise InvalidRequest(f"--{name.replace('_', '-')} requires a destination: s3://BUCKET/PREFIX or DIRECTORY/")
 
 
 def utc(seconds: float | None) -> str:

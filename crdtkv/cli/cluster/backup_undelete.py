@@ -16,10 +16,9 @@ from crdtkv.cli.cluster.backup_times import At
 from crdtkv.cli.data.progress import exit_on_failures, progress_bar, report
 from crdtkv.cli.options import CONFIG, ConfigFile, Datacenter, Json
 from crdtkv.cli.output import as_json, complain, shown, table
-from crdtkv.cli.session import with_client
+from crdtkv.cli.session import cluster_of, with_client
 from crdtkv.client.bucket_description import BucketDescription
 from crdtkv.client.client import Client
-from crdtkv.config.loader import load
 from crdtkv.errors import InvalidRequest, UnknownBucket
 from crdtkv.operations.buckets import live_buckets
 
@@ -59,7 +58,7 @@ def undelete(
 
     Shows what would be written, then asks for confirmation. Run it again to resume.
     """
-    cluster, rolls_back = load(config), overwrite and at is not None
+    cluster, rolls_back = cluster_of(config), overwrite and at is not None
 
     async def described(client: Client) -> BucketDescription:
         live = await live_buckets(client, cluster)

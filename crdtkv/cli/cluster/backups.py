@@ -1,7 +1,8 @@
 """`backup`: copies of the stores of all nodes, made while they serve, and what can be done with them.
 
-With `--to`, the command reads the copies from the nodes and stores them at a destination. Without it, they stay on the
-nodes' disks. Verbs that take PLACES read either kind without a node.
+Every verb takes the place of a backup as its argument, and the name as `--name`. With a destination, `create` reads the
+copies from the nodes and stores them there. Without one, they stay on the nodes' disks. Verbs that take PLACES read
+either kind without a node.
 """
 
 import asyncio
@@ -27,7 +28,7 @@ from crdtkv.cli.cluster.backup_upload import name_or_time, upload
 from crdtkv.cli.data.progress import report
 from crdtkv.cli.options import CONFIG, ConfigFile, Datacenter, Json
 from crdtkv.cli.output import EXIT_CLUSTER, EXIT_NO, as_json, complain, say, table
-from crdtkv.cli.session import connect_to
+from crdtkv.cli.session import cluster_of, connect_to
 from crdtkv.client.client import Client
 from crdtkv.config.loader import load
 from crdtkv.config.model import ClusterConfig
@@ -38,11 +39,13 @@ from crdtkv.ids import DEFAULT_BUCKET, check_name
 T = TypeVar("T")
 _COLUMNS = ("backup", "made (UTC)", "datacenter", "node", "bytes", "directory")
 
-Name = Annotated[str, typer.Argument(help="Backup name.")]
-From = Annotated[
+_DESTINATION = "s3://BUCKET/PREFIX or a directory. Default: the nodes' disks."
+
+DestinationOrName = Annotated[
     str | None,
-    typer.Option("--from", metavar="DESTINATION", help="s3://BUCKET/PREFIX or a directory. Default: the nodes' disks."),
+    typer.Argument(metavar="[DESTINATION]", help=f"{_DESTINATION} Without --name, a word with no slash is the name."),
 ]
+From = Annotated[str | None, typer.Option("--from", metavar="DESTINATION", help="The same as the argument.")]
 
 
 def register(app: typer.Typer) -> None:
@@ -62,13 +65,12 @@ def register(app: typer.Typer) -> None:
 
 
 def create(
-    name: Annotated[str | None, typer.Argument(help="Backup name. Default: the current UTC time.")] = None,
+    place: DestinationOrName = None,
+    name: Annotated[str | None, typer.Option(help="Backup name. Default: the current UTC time.")] = None,
     config: ConfigFile = CONFIG,
     dc: Datacenter = None,
     json_output: Json = False,
-    to: Annotated[
-        str | None, typer.Option(metavar="DESTINATION", help="s3://BUCKET/PREFIX, or a directory on this machine.")
-    ] = None,
+    to: Annotated[str | None, typer.Option(metavar="DESTINATION", help="The same as the argument.")] = None,
     keep: stored.Keep = None,
     keep_days: stored.KeepDays = None,
     full: Annotated[bool, typer.Option("--full", help="Upload even the files that the destination has.")] = False,
@@ -77,9 +79,10 @@ def create(
 ) -> None:
     """Back up a running cluster, to a destination or its own disks.
 
-    One data center (--dc) is enough if it stores every bucket. With --to, only files that the destination lacks are
+    One data center (--dc) is enough if it stores every bucket. Only files that the destination lacks are
     uploaded. If the command fails or is interrupted, run it again to resume.
     """
+    to, name = _destination_and_name(place, to, name)
     chosen = name_or_time(name)
     if to is not None:
         cluster, repository = load(config), repository_at(to, may_be_new=True)
@@ -94,22 +97,38 @@ def create(
     _show(listing, json_output)
 
 
-def list_(config: ConfigFile = CONFIG, dc: Datacenter = None, json_output: Json = False, source: From = None) -> None:
+def list_(
+    place: Annotated[str | None, typer.Argument(metavar="[DESTINATION]", help=_DESTINATION)] = None,
+    config: ConfigFile = CONFIG,
+    dc: Datacenter = None,
+    json_output: Json = False,
+    source: From = None,
+) -> None:
     """List the backups at a destination, or on the nodes' disks."""
+    source = _one_destination(place, source)
     if source is not None:
         stored.show_all(repository_at(source), json_output)
     else:
-        _show(_with_clients(load(config), dc, lambda clients: Catalog(clients.values()).listing()), json_output)
+        _show(_with_clients(cluster_of(config), dc, lambda clients: Catalog(clients.values()).listing()), json_output)
 
 
-def delete(name: Name, config: ConfigFile = CONFIG, dc: Datacenter = None, source: From = None) -> None:
+def delete(
+    place: DestinationOrName = None,
+    name: Annotated[str | None, typer.Option(help="Backup name.")] = None,
+    config: ConfigFile = CONFIG,
+    dc: Datacenter = None,
+    source: From = None,
+) -> None:
     """Delete a backup from a destination, or from the nodes' disks."""
+    source, name = _destination_and_name(place, source, name)
+    if name is None:
+        raise InvalidRequest("name the backup to delete with --name")
     check_name("backup", name)
     if source is not None:
         repository = repository_at(source)
         say(stored.remove(repository, [repository.existing(name)])[1])
         return
-    _require_all_answers(_with_clients(load(config), dc, lambda clients: Catalog(clients.values()).delete(name)))
+    _require_all_answers(_with_clients(cluster_of(config), dc, lambda clients: Catalog(clients.values()).delete(name)))
     say("deleted")
 
 
@@ -165,6 +184,21 @@ def export(
     with opened(places, name, cache, allow_incomplete, at, bucket) as backup:
         counts = export_entries(backup.select(bucket, os.fsencode(prefix), allow_incomplete), to)
     report(False, time.monotonic() - began, counts)
+
+
+def _destination_and_name(argument: str | None, option: str | None, name: str | None) -> tuple[str | None, str | None]:
+    """Also accept `NAME [--to DESTINATION]` and `NAME [--from DESTINATION]`; a name never has a slash."""
+    if argument is None or name is not None or (option is None and "/" in argument):
+        return _one_destination(argument, option), name
+    if option is None and os.path.isdir(argument):
+        complain(f"{argument!r} is taken as the name of a backup on the nodes' disks: the directory is {argument}/")
+    return option, argument
+
+
+def _one_destination(argument: str | None, option: str | None) -> str | None:
+    if argument is not None and option is not None:
+        raise InvalidRequest("the destination is given twice: pass it only as the argument")
+    return option if argument is None else argument
 
 
 def _with_clients(config: ClusterConfig, datacenter: str | None, act: Callable[[dict[str, Client]], Awaitable[T]]) -> T:

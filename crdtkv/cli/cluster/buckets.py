@@ -9,11 +9,10 @@ import typer
 
 from crdtkv.cli.options import CONFIG, ConfigFile, Datacenter, Json, Timeout, Wait
 from crdtkv.cli.output import EXIT_NO, as_json, complain, say, table
-from crdtkv.cli.session import with_client
+from crdtkv.cli.session import cluster_of, is_embedded, with_client
 from crdtkv.client.bucket_description import BucketDescription
 from crdtkv.client.client import Client
 from crdtkv.config.buckets import dropped
-from crdtkv.config.loader import load
 from crdtkv.errors import InvalidRequest
 from crdtkv.operations.buckets import wait_for_change
 from crdtkv.quorum.level import level_named
@@ -214,7 +213,9 @@ def _options(
 
 
 def _wait(config: Path, name: str, wait_s: float) -> None:
-    if not wait_for_change(load(config), name, wait_s, lambda pending: complain(f"waiting: {pending}")):
+    if is_embedded(config):
+        return
+    if not wait_for_change(cluster_of(config), name, wait_s, lambda pending: complain(f"waiting: {pending}")):
         complain("not done yet: the change continues in the background")
         raise typer.Exit(EXIT_NO)
 

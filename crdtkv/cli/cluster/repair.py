@@ -9,9 +9,8 @@ import typer
 from crdtkv.admin.lag import comparisons_left
 from crdtkv.cli.options import CONFIG, ConfigFile, Datacenter, Json, Wait
 from crdtkv.cli.output import EXIT_NO, as_json, complain, say, table
-from crdtkv.cli.session import with_client
+from crdtkv.cli.session import cluster_of, with_client
 from crdtkv.client.client import Client
-from crdtkv.config.loader import load
 from crdtkv.config.model import ClusterConfig
 from crdtkv.errors import InvalidRequest, NoNodeReachable
 from crdtkv.operations.survey import ask_everybody
@@ -51,7 +50,7 @@ def hints(config: ConfigFile = CONFIG, json_output: Json = False) -> None:
     Exits with 0 if the nodes that answer have none. "dropped" means that hint storage overflowed; anti-entropy repairs
     the target node when it returns.
     """
-    told = asyncio.run(ask_everybody(load(config)))
+    told = asyncio.run(ask_everybody(cluster_of(config)))
     rows = [row for dc, nodes in told.items() for row in _hint_rows(dc, nodes)]
     silent = [name for nodes in told.values() for name, node in nodes.items() if node is None]
     if len(silent) == sum(map(len, told.values())):
@@ -84,7 +83,7 @@ def repair(
     its progress. With --between, every node in the first data center compares its entries with a majority of the
     replicas in the second. Exits with 0 when the repair is complete.
     """
-    peer = _other_datacenter(load(config), between, partition, dc)
+    peer = _other_datacenter(cluster_of(config), between, partition, dc)
 
     async def act(client: Client) -> dict[str, Any]:
         if partition is not None and not 0 <= partition < client.topology.partitions:

@@ -11,7 +11,7 @@ import typer
 
 from crdtkv.cli.options import CONFIG, ConfigFile, Datacenter, Wait
 from crdtkv.cli.output import EXIT_NO, complain, say, table
-from crdtkv.cli.session import with_client
+from crdtkv.cli.session import cluster_of, with_client
 from crdtkv.client.client import Client
 from crdtkv.client.ring_change import Change, completed, ring_node
 from crdtkv.config.loader import load
@@ -57,7 +57,7 @@ def leave(
     remaining replicas instead. Never restart a lost node with its old disk.
     """
     change = Change("lost" if lost else "leave", weights=dict.fromkeys(names, 0.0))
-    _change(config, _datacenter_of(load(config), names[0], dc), change, dry_run, wait)
+    _change(config, _datacenter_of(cluster_of(config), names[0], dc), change, dry_run, wait)
 
 
 def replace(
@@ -88,7 +88,9 @@ def set_weight(
 
     Exits with 0 once the data has moved.
     """
-    _change(config, _datacenter_of(load(config), name, dc), Change("weight", weights={name: weight}), dry_run, wait)
+    _change(
+        config, _datacenter_of(cluster_of(config), name, dc), Change("weight", weights={name: weight}), dry_run, wait
+    )
 
 
 async def carry_out(client: Client, change: Change, dry_run: bool, wait: float) -> bool:

@@ -7,7 +7,7 @@ import typer
 
 from crdtkv.cli.options import CONFIG, ConfigFile
 from crdtkv.cli.output import say
-from crdtkv.config.loader import load
+from crdtkv.cli.session import cluster_of
 from crdtkv.features import NEEDS_CLUSTER_VERSION
 from crdtkv.operations.upgrade import raise_version
 from crdtkv.version import CLUSTER_VERSION
@@ -24,7 +24,7 @@ def upgrade(config: ConfigFile = CONFIG) -> None:
     Enables features that earlier releases cannot read, such as `touch`; it installs nothing. Nodes cannot be downgraded
     afterward. Every node in every data center must be reachable.
     """
-    version = raise_version(load(config))
+    version = raise_version(cluster_of(config))
     if version >= CLUSTER_VERSION:
         say(f"the cluster is already at version {version}, the newest this release supports")
         return

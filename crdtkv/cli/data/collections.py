@@ -7,6 +7,7 @@ import typer
 
 from crdtkv.cli.arguments import no_nan, only_for, parsed_member, parsed_number
 from crdtkv.cli.data import queries
+from crdtkv.cli.data.other_types import note_other_types
 from crdtkv.cli.data.removal import Target, absent_among, distinct, target_of, warn_of_absent
 from crdtkv.cli.options import CONFIG, AsText, BucketName, ConfigFile, Datacenter, Json, Key, LevelText, Timeout, Ttl
 from crdtkv.cli.output import EXIT_NO, as_json, complain, done, named, say, shown
@@ -122,6 +123,8 @@ def members(
 
     async def act(client: Client) -> list[Any]:
         entry = await client.bucket(bucket).of_type(type_tag, key).entry()
+        if not entry.exists:
+            await note_other_types(client.bucket(bucket), key, type_tag)
         return in_order(member for _, member, _ in ranked(entry)) if type_tag == "board" else members_of(entry)
 
     found = with_client(config, dc, level, timeout, act)
@@ -212,7 +215,10 @@ def score(
         board = client.bucket(bucket).board(key)
         if number is not None:
             await (board.increment if is_added else board.set)(who, parsed_number(number), ttl=ttl)
-        return await board.score(who)
+        found = await board.score(who)
+        if found is None:
+            await note_other_types(client.bucket(bucket), key, "board")
+        return found
 
     value = with_client(config, dc, level, timeout, act)
     if json_output:
@@ -250,6 +256,8 @@ def ranking(
     async def act(client: Client) -> list[Ranked]:
         section = Section(-math.inf if low is None else low, math.inf if high is None else high, start, stop)
         rows = await read_section(client.bucket(bucket).board(key)._ref, section)
+        if not rows:
+            await note_other_types(client.bucket(bucket), key, "board")
         return [(rank, element_value(member, CBOR), value) for rank, member, value in rows]
 
     found = with_client(config, dc, level, timeout, act)

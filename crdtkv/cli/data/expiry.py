@@ -6,6 +6,7 @@ from typing import Annotated, Any
 import typer
 
 from crdtkv.cli.data.keys import AnyType, type_of
+from crdtkv.cli.data.other_types import note_other_types
 from crdtkv.cli.data.removal import if_readable
 from crdtkv.cli.options import CONFIG, BucketName, ConfigFile, Datacenter, Json, Key, LevelText, Timeout
 from crdtkv.cli.output import EXIT_NO, as_json, complain, named, say, shown
@@ -45,6 +46,8 @@ def expire(
         """Also return the seconds that are left, if they are fewer."""
         handle, began_s = await _handle(client, bucket, key, type_tag), time.monotonic()
         exists = await handle.expire(seconds)
+        if type_tag is not None and not exists:
+            await note_other_types(client.bucket(bucket), key, type_tag)
         left_s = await if_readable(handle.ttl()) if exists else None
         is_sooner = left_s is not None and left_s < seconds - (time.monotonic() - began_s) - _SKEW_S
         return exists, left_s if is_sooner else None
@@ -72,7 +75,10 @@ def persist(
 
     async def act(client: Client) -> tuple[bool, float | None]:
         handle = await _handle(client, bucket, key, type_tag)
-        return await handle.persist(), await if_readable(handle.ttl())
+        had_one = await handle.persist()
+        if type_tag is not None and not had_one:
+            await note_other_types(client.bucket(bucket), key, type_tag)
+        return had_one, await if_readable(handle.ttl())
 
     had_one, left_s = with_client(config, dc, level, timeout, act)
     _warn_of_parts(key, left_s)
@@ -97,7 +103,10 @@ def ttl(
     """
 
     async def act(client: Client) -> float | None:
-        return await (await _handle(client, bucket, key, type_tag)).ttl()
+        left_s = await (await _handle(client, bucket, key, type_tag)).ttl()
+        if type_tag is not None and left_s is None:
+            await note_other_types(client.bucket(bucket), key, type_tag)
+        return left_s
 
     left_s = with_client(config, dc, level, timeout, act)
     text = f"{shown(key)} has no expiry" if left_s is None else str(left_s)

@@ -10,11 +10,13 @@ from typing import Annotated, Any
 import typer
 
 from crdtkv.cli.arguments import either, parsed_member, parsed_number, parsed_value, typed_bytes
+from crdtkv.cli.data.other_types import note_other_types, others_with
 from crdtkv.cli.data.removal import absent_among, distinct, if_readable, warn_of_absent
 from crdtkv.cli.options import CONFIG, AsText, BucketName, ConfigFile, Datacenter, Json, Key, LevelText, Timeout, Ttl
 from crdtkv.cli.output import EXIT_NO, complain, done, escaped, named, shown
 from crdtkv.cli.session import with_client
 from crdtkv.cli.showing import print_read
+from crdtkv.client.bucket import Bucket
 from crdtkv.client.client import Client
 from crdtkv.client.container import Container, MapHandle
 from crdtkv.client.entry import ValueEntry
@@ -79,7 +81,10 @@ def field(
     name = f"{escaped(path)} of {shown(key)}"
 
     async def read(client: Client) -> ValueEntry[Any]:
-        return await field_of(client.bucket(bucket), key, fields).entry()
+        entry = await field_of(client.bucket(bucket), key, fields).entry()
+        if not entry.exists:
+            await _note_namesakes(client.bucket(bucket), key, fields)
+        return entry
 
     async def write(client: Client) -> tuple[bool | None, list[Any] | None]:
         """Return whether a field to delete existed, and which members to remove did not."""
@@ -87,6 +92,8 @@ def field(
         before = await if_readable(handle.entry()) if operation == "delete" else None
         absent = await absent_among(handle, distinct(values)) if operation == "remove" else None
         await getattr(handle, operation)(*values, **times)
+        if absent or (before is not None and not before.exists):
+            await _note_namesakes(client.bucket(bucket), key, fields)
         return None if before is None else before.exists, absent
 
     if operation == "get":
@@ -138,6 +145,8 @@ def update(
         handle = client.bucket(bucket).map(key)
         absent = await _absent_in(handle, changes["delete"], changes["remove"])
         await handle.update(**changes, ttl=ttl)
+        if absent[0] or any(absent[1].values()):
+            await note_other_types(client.bucket(bucket), key, "map")
         return absent
 
     names, members = with_client(config, dc, level, timeout, act)
@@ -147,6 +156,19 @@ def update(
         complain(f"the map {shown(key)} has no field {', '.join(map(shown, names))}")
     for name, absent in members.items():
         warn_of_absent(f"set:{shown(name)} of {shown(key)}", absent)
+
+
+async def _note_namesakes(bucket: Bucket[Any], key: str, fields: list[tuple[str, str]]) -> None:
+    """Name the other types of a field in which nothing was found, or else those of its key."""
+    *parents, (type_tag, name) = fields
+
+    async def exists(other: str) -> bool:
+        return other in FIELD_TYPES and (await field_of(bucket, key, [*parents, (other, name)]).entry()).exists
+
+    if found := await others_with(exists, type_tag):
+        complain(f"the field {shown(name)} exists as {' and as '.join(found)}, but only the type {type_tag} was read")
+    else:
+        await note_other_types(bucket, key, "map")
 
 
 async def _absent_in(

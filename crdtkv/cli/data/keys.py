@@ -8,6 +8,7 @@ import typer
 
 from crdtkv.cli.arguments import either, key_of, only_for, parsed_number, parsed_value
 from crdtkv.cli.data.conditional import IfVersion, KeepTtl, expected_of, report, values_in
+from crdtkv.cli.data.other_types import note_other_types, note_unlisted_types
 from crdtkv.cli.data.removal import Target, target_of
 from crdtkv.cli.options import (
     CONFIG,
@@ -18,10 +19,10 @@ from crdtkv.cli.options import (
     Json,
     Key,
     LevelText,
+    ListedType,
     Prefix,
     Timeout,
     Ttl,
-    TypeName,
 )
 from crdtkv.cli.output import EXIT_NO, as_json, complain, done, named, say, shown, table
 from crdtkv.cli.session import with_client
@@ -76,7 +77,10 @@ def get(
     async def act(client: Client) -> tuple[str, ValueEntry[Any]]:
         place: Bucket[Any] = client.bucket(bucket)
         found = await type_of(place, key, type_tag)
-        return found, await place.of_type(found, key).entry()
+        entry = await place.of_type(found, key).entry()
+        if type_tag is not None and not entry.exists:
+            await note_other_types(place, key, type_tag)
+        return found, entry
 
     found, entry = with_client(config, dc, level, timeout, act)
     if not print_read(found, shown(key), named(key), entry, json_output):
@@ -111,7 +115,10 @@ def put(
 
         async def put_if(client: Client) -> ConditionalResult[Any]:
             target = values_in(client, bucket, type_tag)._conditional(key)
-            return await target.put(parsed_value(value, text), expected, ttl, keep_ttl, None)
+            result = await target.put(parsed_value(value, text), expected, ttl, keep_ttl, None)
+            if not result.entry.exists:
+                await note_other_types(client.bucket(bucket), key, type_tag)
+            return result
 
         report(with_client(config, dc, None, timeout, put_if), key, type_tag, f"wrote {shown(key)}", json_output)
         return
@@ -145,7 +152,10 @@ def delete(
     if expected is not None:
 
         async def delete_if(client: Client) -> ConditionalResult[Any]:
-            return await values_in(client, bucket, guarded)._conditional(key).delete(expected, None)
+            result = await values_in(client, bucket, guarded)._conditional(key).delete(expected, None)
+            if not result.entry.exists:
+                await note_other_types(client.bucket(bucket), key, guarded)
+            return result
 
         text = f"deleted {shown(key)}" if expected else f"nothing to delete: the {guarded} {shown(key)} has no value"
         report(with_client(config, dc, None, timeout, delete_if), key, guarded, text, json_output)
@@ -266,7 +276,7 @@ def set_(
 def scan(
     prefix: Prefix = "",
     bucket: BucketName = DEFAULT_BUCKET,
-    type_tag: TypeName = "register",
+    given_type: ListedType = None,
     limit: Annotated[int, typer.Option(help="Maximum number of keys; 0 for no limit.", min=0)] = 0,
     config: ConfigFile = CONFIG,
     dc: Datacenter = None,
@@ -275,6 +285,7 @@ def scan(
     json_output: Json = False,
 ) -> None:
     """List keys of one type and their values, in ring order. --json prints one object per line."""
+    type_tag = "register" if given_type is None else given_type
     has_siblings = type_tag in WITH_SIBLINGS
 
     async def act(client: Client) -> list[tuple[object, ...]]:
@@ -288,6 +299,8 @@ def scan(
                 rows.append((shown(key), cell_of(type_tag, entry), *([len(entry.siblings)] if has_siblings else [])))
             if count == limit:
                 break
+        if given_type is None or not count:
+            await note_unlisted_types(client.bucket(bucket), type_tag, prefix=prefix)
         return rows
 
     rows = with_client(config, dc, level, timeout, act)

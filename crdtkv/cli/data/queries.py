@@ -5,6 +5,7 @@ from typing import Annotated, Any
 import typer
 
 from crdtkv.cli.arguments import only_for, parsed_member, typed_bytes
+from crdtkv.cli.data.other_types import note_other_types
 from crdtkv.cli.options import CONFIG, AsText, BucketName, ConfigFile, Datacenter, Json, Key, LevelText, Timeout
 from crdtkv.cli.output import EXIT_NO, as_json, complain, named, say, shown
 from crdtkv.cli.session import with_client
@@ -39,7 +40,10 @@ def contains(
 
     async def act(client: Client) -> bool:
         handle: Any = client.bucket(bucket).of_type(type_tag, key)
-        return await handle.score(wanted) is not None if type_tag == "board" else bool(await handle.contains(wanted))
+        found = await handle.score(wanted) is not None if type_tag == "board" else bool(await handle.contains(wanted))
+        if not found:
+            await note_other_types(client.bucket(bucket), key, type_tag)
+        return found
 
     is_there = with_client(config, dc, level, timeout, act)
     if json_output:
@@ -65,7 +69,10 @@ def size(
 
     async def act(client: Client) -> int:
         handle: Any = client.bucket(bucket).of_type(type_tag, key)
-        return int(await handle.size())
+        found = int(await handle.size())
+        if not found:
+            await note_other_types(client.bucket(bucket), key, type_tag)
+        return found
 
     count = with_client(config, dc, level, timeout, act)
     if json_output:
@@ -92,7 +99,10 @@ def rank(
     who = parsed_member(member, text)
 
     async def act(client: Client) -> int | None:
-        return await client.bucket(bucket).board(key).rank(who)
+        found = await client.bucket(bucket).board(key).rank(who)
+        if found is None:
+            await note_other_types(client.bucket(bucket), key, "board")
+        return found
 
     position = with_client(config, dc, level, timeout, act)
     if json_output:

@@ -5,7 +5,8 @@ from typing import Annotated, Any
 import typer
 
 from crdtkv.cli.arguments import key_of
-from crdtkv.cli.options import CONFIG, BucketName, ConfigFile, Datacenter, Json, LevelText, Timeout, TypeName
+from crdtkv.cli.data.other_types import note_unlisted_types
+from crdtkv.cli.options import CONFIG, BucketName, ConfigFile, Datacenter, Json, LevelText, ListedType, Timeout
 from crdtkv.cli.output import as_json, named, shown, table
 from crdtkv.cli.session import with_client
 from crdtkv.cli.showing import cell_of, fields_of
@@ -27,7 +28,7 @@ def read_range(
     keys_only: Annotated[bool, typer.Option("--keys-only", help="Omit the values.")] = False,
     limit: Annotated[int, typer.Option(help="Maximum number of keys; 0 for all.", min=0)] = 0,
     bucket: BucketName = DEFAULT_BUCKET,
-    type_tag: TypeName = "register",
+    given_type: ListedType = None,
     config: ConfigFile = CONFIG,
     dc: Datacenter = None,
     level: LevelText = None,
@@ -35,23 +36,27 @@ def read_range(
     json_output: Json = False,
 ) -> None:
     """List keys and their values in key order. With --json, one object per line."""
-    options: dict[str, Any] = {"prefix": prefix, "after": after, "reverse": reverse, "limit": limit or None}
+    type_tag = "register" if given_type is None else given_type
+    bounds: dict[str, Any] = {"start": start, "end": end, "prefix": prefix, "after": after, "reverse": reverse}
     rows: list[tuple[object, ...]] = []
 
-    async def list_keys(client: Client) -> None:
-        async for key in client.bucket(bucket).keys_of(type_tag).range_keys(start, end, **options):
-            if json_output:
-                as_json(named(key))
-            else:
-                rows.append((shown(key),))
+    async def act(client: Client) -> None:
+        keys, key = client.bucket(bucket).keys_of(type_tag), None
+        if keys_only:
+            async for key in keys.range_keys(**bounds, limit=limit or None):
+                if json_output:
+                    as_json(named(key))
+                else:
+                    rows.append((shown(key),))
+        else:
+            async for key, entry in keys.range(**bounds, limit=limit or None):
+                if json_output:
+                    as_json({**named(key), **fields_of(type_tag, entry)})
+                else:
+                    rows.append((shown(key), cell_of(type_tag, entry)))
+        if given_type is None or key is None:
+            await note_unlisted_types(client.bucket(bucket), type_tag, **bounds)
 
-    async def list_entries(client: Client) -> None:
-        async for key, entry in client.bucket(bucket).keys_of(type_tag).range(start, end, **options):
-            if json_output:
-                as_json({**named(key), **fields_of(type_tag, entry)})
-            else:
-                rows.append((shown(key), cell_of(type_tag, entry)))
-
-    with_client(config, dc, level, timeout, list_keys if keys_only else list_entries)
+    with_client(config, dc, level, timeout, act)
     if not json_output:
         table("", ("key",) if keys_only else ("key", "value"), rows)

@@ -10,10 +10,9 @@ from crdtkv.admin.lag import comparisons_left, is_behind, strangers
 from crdtkv.cli.arguments import key_of
 from crdtkv.cli.options import CONFIG, BucketName, ConfigFile, Datacenter, Json, TypeName, Wait
 from crdtkv.cli.output import EXIT_NO, as_json, complain, named, say, shown, table
-from crdtkv.cli.session import with_client
+from crdtkv.cli.session import cluster_of, with_client
 from crdtkv.client.client import Client
 from crdtkv.client.ring_change import progress
-from crdtkv.config.loader import load
 from crdtkv.errors import CrdtkvError, InvalidRequest
 from crdtkv.ids import DEFAULT_BUCKET, identity_of
 from crdtkv.operations.buckets import with_live_buckets
@@ -38,7 +37,7 @@ def status(config: ConfigFile = CONFIG, json_output: Json = False) -> None:
 
     Exits with 1 if a node does not respond.
     """
-    statuses = asyncio.run(ask_everybody(load(config)))
+    statuses = asyncio.run(ask_everybody(cluster_of(config)))
     if json_output:
         as_json(statuses)
     else:
@@ -86,7 +85,7 @@ def check(config: ConfigFile = CONFIG) -> None:
     Exits with 0 (OK), 1 (warning), 2 (critical) or 3 (unknown).
     """
     try:
-        statuses = asyncio.run(ask_everybody(load(config)))
+        statuses = asyncio.run(ask_everybody(cluster_of(config)))
     except CrdtkvError as error:
         say(f"CRDTKV UNKNOWN - {str(error).splitlines()[0]}")
         raise typer.Exit(3) from None
@@ -143,13 +142,13 @@ def ring(
             table(title, _RING, rows)
             if changing:
                 complain(changing)
-        for difference in differences(topology, load(config).first_topology(topology.datacenter)):
+        for difference in differences(topology, cluster_of(config).first_topology(topology.datacenter)):
             complain(f"the ring differs from the configuration: {difference}")
         return
     identity = identity_of(bucket, type_tag, key)
     token = token_of(identity)
     partition = partition_of(token, topology.partitions)
-    placement = with_live_buckets(load(config), topology.datacenter).placements.get(bucket, EVERYWHERE)
+    placement = with_live_buckets(cluster_of(config), topology.datacenter).placements.get(bucket, EVERYWHERE)
     if not placement.includes(topology.datacenter):
         raise InvalidRequest(f"bucket {bucket!r} is stored in {placement}, not in {topology.datacenter}")
     replicas = hash_ring.replicas_of(partition, placement.replication_factor)
@@ -174,7 +173,7 @@ def lag(
     Exits with 0 if every write is confirmed. A data center that is new, has lost disks or overflowed an outbox is
     "complete" only after a full comparison. "compared_s" is the time since the last full comparison.
     """
-    cluster = load(config)
+    cluster = cluster_of(config)
     statuses, rows = asyncio.run(lag_after(cluster, wait))
     if json_output:
         as_json([dict(zip(_LAG, row, strict=True)) for row in rows])

@@ -8,7 +8,7 @@ import typer
 from crdtkv.admin.findings import Statuses
 from crdtkv.cli.options import CONFIG, ConfigFile, Json
 from crdtkv.cli.output import as_json, say, table
-from crdtkv.config.loader import load
+from crdtkv.cli.session import cluster_of
 from crdtkv.operations.survey import ask_everybody
 
 _COLUMNS = ("datacenter", "bucket", "type", "key", "reads/s", "writes/s", "share")
@@ -25,7 +25,7 @@ def hot(config: ConfigFile = CONFIG, json_output: Json = False) -> None:
     Lists each key's share of the requests in its data center. Nodes sample one request in 64 and report the last
     complete 10-second window.
     """
-    found = hottest(asyncio.run(ask_everybody(load(config))))
+    found = hottest(asyncio.run(ask_everybody(cluster_of(config))))
     if json_output:
         as_json(found)
     elif found:

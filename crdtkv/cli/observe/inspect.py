@@ -14,15 +14,16 @@ import typer
 
 from crdtkv.admin.entries import digest_text, siblings_in
 from crdtkv.causality.hybrid_clock import from_wall_ms, wall_ms_of
-from crdtkv.cli.options import CONFIG, BucketName, ConfigFile, Json, Key, TypeName
-from crdtkv.cli.output import EXIT_NO, as_json, escaped, named, say, table, value_text
+from crdtkv.cli.data.keys import AnyType
+from crdtkv.cli.options import CONFIG, BucketName, ConfigFile, Json, Key
+from crdtkv.cli.output import EXIT_NO, as_json, complain, escaped, named, say, shown, table, value_text
+from crdtkv.cli.session import cluster_of
 from crdtkv.cli.showing import FLAGS, cell_of, document_of
 from crdtkv.client.client import Held
 from crdtkv.client.entry import ValueEntry
-from crdtkv.config.loader import load
 from crdtkv.config.model import ClusterConfig
 from crdtkv.crdt.entry import Entry
-from crdtkv.crdt.registry import type_named
+from crdtkv.crdt.registry import TYPES, type_named
 from crdtkv.errors import NoNodeReachable
 from crdtkv.ids import DEFAULT_BUCKET, identity_of, parse_identity
 from crdtkv.operations.buckets import with_live_buckets
@@ -73,7 +74,7 @@ def register(app: typer.Typer) -> None:
 def inspect(
     key: Key,
     bucket: BucketName = DEFAULT_BUCKET,
-    type_tag: TypeName = "register",
+    type_tag: AnyType = None,
     config: ConfigFile = CONFIG,
     json_output: Json = False,
 ) -> None:
@@ -81,13 +82,20 @@ def inspect(
 
     Exits with 0 if all home replicas agree.
     """
-    type_named(type_tag)
-    identity = identity_of(bucket, type_tag, key)
-    rows = asyncio.run(_ask_everybody(with_live_buckets(load(config)), identity))
+    if type_tag is not None:
+        type_named(type_tag)
+    identities = {one: identity_of(bucket, one, key) for one in ("register", *TYPES)}
+    found = asyncio.run(_ask_everybody(with_live_buckets(cluster_of(config)), identities))
+    stored = [(one, row.encoded) for one, rows in found.items() for row in rows if row.encoded is not None]
+    live = dict.fromkeys(one for one, encoded in stored if _as_of_now(encoded, identities[one])[0].exists)
+    chosen = type_tag or next(iter(live or dict(stored)), "register")
+    if live.keys() - {chosen}:
+        complain(f"{shown(key)} exists as {' and as '.join(live)}; this is the {chosen}: choose another with --type")
+    identity, rows = identities[chosen], found[chosen]
     verdict = verdict_on(rows)
     if json_output:
         document = {**named(key), "agree": verdict.is_agreed, "nodes": [_document(row, identity) for row in rows]}
-        as_json({**document, "silent": [row.node for row in rows if row.held is None]})
+        as_json({**document, "type": chosen, "silent": [row.node for row in rows if row.held is None]})
     else:
         table("", _COLUMNS, [_cells(row, identity) for row in rows], right=["bytes"])
         for line in (*_told_once(rows), "", *verdict.lines):
@@ -117,26 +125,34 @@ def verdict_on(rows: list[Holding]) -> Verdict:
     return Verdict(len(holders) == 1 and answering == len(homes), lines)
 
 
-async def _ask_everybody(config: ClusterConfig, identity: bytes) -> list[Holding]:
-    asked = (_ask(config, datacenter, identity) for datacenter in config.datacenters)
-    return [row for rows in await asyncio.gather(*asked) for row in rows]
+async def _ask_everybody(config: ClusterConfig, identities: dict[str, bytes]) -> dict[str, list[Holding]]:
+    """Return the holdings of a key by type, as its `identities` are."""
+    answers = await asyncio.gather(*(_ask(config, datacenter, identities) for datacenter in config.datacenters))
+    return {type_tag: [row for answer in answers for row in answer[type_tag]] for type_tag in identities}
 
 
-async def _ask(config: ClusterConfig, datacenter: str, identity: bytes) -> list[Holding]:
+async def _ask(config: ClusterConfig, datacenter: str, identities: dict[str, bytes]) -> dict[str, list[Holding]]:
     """Ask the nodes of one data center; if none can be reached, use the ring of the configuration.
 
     In a data center that does not hold the bucket no node is a home replica.
     """
     ring = HashRing(config.first_topology(datacenter))
-    told: dict[str, Held | None] = dict.fromkeys(node.name for node in config.datacenters[datacenter].nodes)
-    learners: frozenset[str] = frozenset()
+    silence: dict[str, Held | None] = dict.fromkeys(node.name for node in config.datacenters[datacenter].nodes)
+    answers = [silence] * len(identities)
     try:
         async with connect_to(config, datacenter, timeout=_CONNECT_S) as client:
             ring = HashRing(client.topology)
-            learners = ring.learners
-            told = await client.inspect(identity)
+            answers = await asyncio.gather(*map(client.inspect, identities.values()))
     except NoNodeReachable:
         pass
+    return {
+        type_tag: _holdings(config, ring, identity, told)
+        for (type_tag, identity), told in zip(identities.items(), answers, strict=True)
+    }
+
+
+def _holdings(config: ClusterConfig, ring: HashRing, identity: bytes, told: dict[str, Held | None]) -> list[Holding]:
+    datacenter, learners = ring.topology.datacenter, ring.learners
     placement = config.placements.get(parse_identity(identity).bucket, EVERYWHERE)
     homes: tuple[str, ...] = ()
     if placement.includes(datacenter):

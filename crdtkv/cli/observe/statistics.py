@@ -12,10 +12,9 @@ import typer
 
 from crdtkv.cli.options import CONFIG, ConfigFile, Datacenter, Json
 from crdtkv.cli.output import as_json, say, shown, table
-from crdtkv.cli.session import with_client
+from crdtkv.cli.session import cluster_of, with_client
 from crdtkv.client.client import Client
 from crdtkv.client.for_each import for_each
-from crdtkv.config.loader import load
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.register import Register
 from crdtkv.ids import parse_identity
@@ -79,7 +78,7 @@ def stats(
 
     Also lists the largest keys in the sample.
     """
-    placements = with_live_buckets(load(config), dc).placements
+    placements = with_live_buckets(cluster_of(config), dc).placements
 
     async def act(client: Client) -> tuple[int, int, Found]:
         buckets = [bucket for bucket, placement in placements.items() if placement.includes(client.datacenter)]

@@ -13,6 +13,7 @@ import typer
 from crdtkv.cli.observe.tools import describe
 from crdtkv.cli.options import CONFIG, ConfigFile, Datacenter, Json
 from crdtkv.cli.output import EXIT_NO, as_json, complain, say, table
+from crdtkv.cli.session import cluster_of
 from crdtkv.config.loader import load
 from crdtkv.config.selection import only
 from crdtkv.encoding.json_text import json_text
@@ -132,7 +133,7 @@ def conflicts(config: ConfigFile = CONFIG, json_output: Json = False) -> None:
 
     Each node keeps the last 50 it has detected since it started. `crdtkv events --kind conflict` prints new ones.
     """
-    told = asyncio.run(ask_everybody(load(config)))
+    told = asyncio.run(ask_everybody(cluster_of(config)))
     found = [
         {"datacenter": dc, "node": name, **conflict}
         for dc, nodes in told.items()

@@ -20,8 +20,8 @@ from crdtkv.cli.observe.keyboard import reading_keys
 from crdtkv.cli.observe.top_screen import Column, Screen
 from crdtkv.cli.options import CONFIG, DAY_S, ConfigFile
 from crdtkv.cli.processes import stop_signal
+from crdtkv.cli.session import cluster_of
 from crdtkv.client.client import Client
-from crdtkv.config.loader import load
 from crdtkv.config.model import ClusterConfig
 from crdtkv.errors import ConfigError, CrdtkvError, Forbidden, ProtocolError
 from crdtkv.operations.survey import connect_to, in_each
@@ -45,7 +45,7 @@ def top(
 
     Keys: q quits; n, r, w, e and l sort; the arrows select a node; Enter opens it and Esc goes back.
     """
-    asyncio.run(_watch(load(config), every, sort, count))
+    asyncio.run(_watch(cluster_of(config), every, sort, count))
 
 
 async def _watch(config: ClusterConfig, every_s: float, sort: Column, count: int | None) -> None:

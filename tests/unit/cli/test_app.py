@@ -51,3 +51,12 @@ def test_the_manual_page_has_every_verb_and_no_other_instructions_than_its_own()
     assert len([line for line in lines if line.startswith(".SS crdtkv ")]) == len(EXAMPLES)
     instructions = {line.split()[0] for line in lines if line[:1] in (".", "'")}
     assert instructions == {".TH", ".SH", ".SS", ".B", ".I", ".PP", ".TP"}
+
+
+@pytest.mark.parametrize("group", ["backup", "bucket", "cert", "stream"])
+def test_list_and_ls_are_one_verb(group: str) -> None:
+    assert [CliRunner().invoke(app, [group, verb, "--help"]).exit_code for verb in ("list", "ls")] == [0, 0]
+
+
+def test_a_verb_without_its_group_points_there() -> None:
+    assert "did you mean `backup restore`?" in CliRunner().invoke(app, ["restore", "copies/"]).output
