@@ -155,6 +155,13 @@ class _Plan:
         # What expires with its key has no time of its own, so that `persist` and a later `expire` apply to it.
         return FOREVER if expiry == self._cutoff else expiry
 
+    def _within(self, own: Expiry, outer: Expiry) -> Expiry:
+        """Return the expiry of a part. It keeps one beyond that of its key, whose life may yet be extended.
+
+        A reader cannot see such an expiry, so the part never counts as unchanged.
+        """
+        return own if own is not None and outer == self._cutoff else earliest(own, outer)
+
     def _matches(self, present: Expiry, wanted: Expiry) -> bool:
         if self.old_cutoff is not None:
             present = self._cutoff if is_same(present, self.old_cutoff) else earliest(present, self._cutoff)
@@ -175,7 +182,8 @@ class _Plan:
     def _parts(self, state: Any, record: Record, expiry: Expiry) -> tuple[dict[bytes, Expiry], set[bytes], list[bytes]]:
         """Return the record's unexpired parts, those that are stored with the right expiry, and the surplus ones."""
         now_s, present = time.time(), part_expiries(state, self._present.expiries)
-        wanted = {part: own for part, own in parts_in(record, expiry).items() if not is_past(own, now_s)}
+        parts = {part: self._within(own, expiry) for part, own in parts_in(record, None).items()}
+        wanted = {part: own for part, own in parts.items() if not is_past(own, now_s)}
         stored = {part for part, own in wanted.items() if part in present and self._matches(present[part], own)}
         return wanted, stored, [part for part in present if part not in wanted]
 
@@ -265,7 +273,7 @@ class _Plan:
     def _fields(self, path: FieldPath, state: Any, record: Record, expiry: Expiry) -> None:
         present = dict(state.shown()) if state is not None else {}
         for inner in fields_in(record):
-            own = earliest(expiry_in(inner), expiry)
+            own = self._within(expiry_in(inner), expiry)
             if not is_past(own, time.time()):
                 field = Field(type_in(inner), key_bytes(name_in(inner, "field")))
                 self._any((*path, *field), present.pop(field, None), inner, own)

@@ -6,16 +6,16 @@ snapshot. Their sizes are asked first: a page stays small, and a key that no ent
 
 import contextlib
 import math
-import os
 import re
 import time
 from collections.abc import Iterator
 from typing import Any, NamedTuple
-from urllib.parse import urlsplit
 
 import redis
 
 from crdtkv.backup.records import CUTOFF, Line, Record, name_form, value_form
+from crdtkv.backup.redis_server import RedisServer
+from crdtkv.backup.redis_url import connection_options, name_of
 from crdtkv.client.arguments import MAX_TTL_S
 from crdtkv.errors import ConfigError, CrdtkvError, InvalidRequest
 from crdtkv.ids import printable
@@ -31,6 +31,8 @@ _READS: dict[bytes, tuple[Any, ...]] = {
     b"set": ("SMEMBERS",),
     b"zset": ("ZRANGE", 0, -1, "WITHSCORES"),
 }
+#: For a server that refuses `MEMORY USAGE`, by type: the command for a key's length, and about the bytes of each unit.
+_LENGTHS = {b"string": ("STRLEN", 1), b"hash": ("HLEN", 64), b"set": ("SCARD", 64), b"zset": ("ZCARD", 64)}
 
 
 class _Key(NamedTuple):
@@ -48,25 +50,15 @@ class RedisSource:
     def __init__(self, url: str, match: bytes | None, key_bytes_max: int, timeout_s: float) -> None:
         self._match = match
         self._key_bytes_max = key_bytes_max
-        #: The URL without its password.
-        self.name = re.sub(r"(?s)(?<=//).*@", "", url).partition("?")[0]
-        self._has_field_ttls = False
+        self._options = connection_options(url, timeout_s)
+        self.name = name_of(self._options)
+        self._knows_hpttl = self._has_unread_field_ttls = False
         #: The number of keys if it is known, and what else the user should know, after `survey`.
         self.count: int | None = None
         self.notes: list[str] = []
-        try:
-            if not url.startswith("unix:") and not re.fullmatch(r"/?\d*", urlsplit(url).path):
-                raise ValueError  # redis-py would read database 0
-            password = os.environ.get("REDISCLI_AUTH")
-            self._redis: Any = redis.Redis.from_url(
-                url, password=password, protocol=2, socket_connect_timeout=timeout_s, socket_timeout=max(timeout_s, 30)
-            )
-            self._redis.connection_pool.connection_kwargs["decode_responses"] = False
-            self._redis.connection_pool.make_connection()  # checks the options
-        except (ValueError, TypeError, redis.RedisError):
-            raise ConfigError(
-                f"{self.name}: the URL must be redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE], with options of redis-py"
-            ) from None
+        #: Why data may be missing although no key has failed, after the last of the `pages`.
+        self.gaps: list[str] = []
+        self._redis: Any = redis.Redis.from_pool(redis.ConnectionPool(**self._options))
         self._redis.response_callbacks.clear()  # replies stay bytes and flat lists
 
     def close(self) -> None:
@@ -76,20 +68,17 @@ class RedisSource:
     def survey(self) -> None:
         """Connect, and find out what the server has."""
         with self._naming_source():
-            scan, size, info, field_ttls = self._ask(
-                [("SCAN", 0, "COUNT", 1), ("DBSIZE",), ("INFO",), ("HPTTL", "crdtkv", "FIELDS", 1, "probe")]
+            self._server = self._describe()
+            if self._server.is_sentinel:
+                raise ConfigError(f"{self.name}: this is a Sentinel: name the primary that `SENTINEL MASTERS` shows")
+            scan, size, field_ttls = self._ask(
+                [("SCAN", 0, "COUNT", 1), ("DBSIZE",), ("HPTTL", "crdtkv", "FIELDS", 1, "probe")]
             )
             if isinstance(scan, Exception):
                 raise scan
         self.count = size if isinstance(size, int) and self._match is None else None
-        self._has_field_ttls = "unknown command" not in str(field_ttls).lower()
-        described = info.decode(errors="replace") if isinstance(info, bytes) else ""
-        own = self._redis.connection_pool.connection_kwargs.get("db", 0)
-        for number, keys in re.findall(r"(?m)^db(\d+):keys=(\d+)", described):
-            if int(number) != own:
-                self.notes.append(f"database {number} has {int(keys):,} keys too: end the URL with /{number} for those")
-        if "cluster_enabled:1" in described:
-            self.notes.append("this is one node of a Redis Cluster: import from each of its primaries")
+        self._knows_hpttl = "unknown command" not in str(field_ttls).lower() or bool(self._server.has_field_ttls)
+        self.notes += self._server.notes()
 
     def pages(self) -> Iterator[list[Line]]:
         """Yield all keys, some at a time. Redis may name a key twice if its number of keys changes much meanwhile."""
@@ -98,15 +87,30 @@ class RedisSource:
             while cursor != b"0":
                 cursor, names = self._redis.execute_command("SCAN", cursor or 0, "COUNT", _PAGE_KEYS, *match)
                 yield from self._pages_of(names)
+            self.gaps += self._describe().gaps_since(self._server)
+        if self._has_unread_field_ttls and self._server.has_field_ttls is not False:
+            self.gaps.append("HPTTL is refused, so hash fields have lost any TTLs: allow it, and run the import again")
+
+    def _describe(self) -> RedisServer:
+        info, hello = self._ask([("INFO",), ("HELLO", 2)])
+        return RedisServer(info, hello, self._options.get("db", 0))
+
+    def _sizes_of(self, keys: list[_Key]) -> list[int]:
+        """Return about how many bytes each key takes; 0 if the server does not say."""
+        answers = self._ask([("MEMORY", "USAGE", key.name, "SAMPLES", _SAMPLES) for key in keys])
+        sizes = {key: answer for key, answer in zip(keys, answers, strict=True) if isinstance(answer, int)}
+        rest = [key for key in keys if key not in sizes and key.kind in _LENGTHS]
+        for key, length in zip(rest, self._ask([(_LENGTHS[kind][0], name) for name, kind in rest]), strict=True):
+            if isinstance(length, int):
+                sizes[key] = length * _LENGTHS[key.kind][1]
+        return [sizes.get(key, 0) for key in keys]
 
     def _pages_of(self, names: list[bytes]) -> Iterator[list[Line]]:
-        kinds = self._ask([("TYPE", name) for name in names])
-        sizes = self._ask([("MEMORY", "USAGE", name, "SAMPLES", _SAMPLES) for name in names])
+        keys = [*map(_Key, names, self._ask([("TYPE", name) for name in names]))]
         refused: list[Line] = []
         page: list[_Key] = []
         page_bytes = 0
-        for key, answer in zip(map(_Key, names, kinds), sizes, strict=True):
-            size = answer if isinstance(answer, int) else 0  # some hosted servers do not have the command
+        for key, size in zip(keys, self._sizes_of(keys), strict=True):
             if isinstance(key.kind, Exception) or key.kind not in _READS:
                 refused.append(_unread(key, key.kind))
             elif size > self._key_bytes_max:
@@ -127,10 +131,11 @@ class RedisSource:
         hashes = {
             key: content[::2]
             for key, content in zip(keys, contents, strict=True)
-            if self._has_field_ttls and key.kind == b"hash" and isinstance(content, list) and content
+            if self._knows_hpttl and key.kind == b"hash" and isinstance(content, list) and content
         }
         asked = self._ask([("HPTTL", key.name, "FIELDS", len(names), *names) for key, names in hashes.items()])
-        field_ttls = dict(zip(hashes, asked, strict=True))
+        field_ttls = {key: ttls for key, ttls in zip(hashes, asked, strict=True) if not isinstance(ttls, Exception)}
+        self._has_unread_field_ttls |= len(field_ttls) < len(hashes)
         return [
             _line(key, content, ttl_ms, field_ttls.get(key), now_s)
             for key, content, ttl_ms in zip(keys, contents, answers[1::2], strict=True)
@@ -150,7 +155,8 @@ class RedisSource:
         except redis.AuthenticationError as error:
             raise ConfigError(f"{self.name}: put the right password in REDISCLI_AUTH or the URL: {error}") from None
         except (redis.RedisError, OSError) as error:
-            raise ConfigError(f"{self.name}: cannot be read: {error}") from None
+            cause = str(error).partition(", with args")[0]  # a server without AUTH repeats the password there
+            raise ConfigError(f"{self.name}: cannot be read: {cause}") from None
 
 
 def _unread(key: _Key, cause: bytes | Exception) -> Line:
@@ -163,7 +169,7 @@ def _unread(key: _Key, cause: bytes | Exception) -> Line:
 
 
 def _line(key: _Key, content: Any, ttl_ms: Any, field_ttls_ms: Any, now_s: float) -> Line:
-    for answer in (content, ttl_ms, field_ttls_ms):
+    for answer in (content, ttl_ms):
         if isinstance(answer, Exception):
             return _unread(key, answer)
     if content in (None, []) or ttl_ms == -2:

@@ -11,6 +11,7 @@ import pytest
 import pytest_asyncio
 from redis.asyncio import Redis
 
+from crdtkv.backup.redis_source import RedisSource
 from crdtkv.local.ports import free_ports
 from tests.integration import program
 from tests.integration.redis_gateways import gateway
@@ -126,6 +127,9 @@ async def test_a_source_that_cannot_be_read_gets_advice_without_its_password(run
         ([url.replace("reader", "nobody")], "REDISCLI_AUTH"),
         ([f"{url}/one"], "the URL must be"),
         ([f"{url.rpartition(':')[0]}:{unused}"], "cannot be read"),
+        ([url.replace("redis:", "postgres:")], "valkey://"),
+        ([url.removeprefix("redis://")], "valkey://"),
+        ([f"redis://127.0.0.1:{unused}?password=a@{PASSWORD}"], "cannot be read"),
         ([url, "--key", "id"], "only --match"),
         ([url, "--failures", tmp_path / "dump.rdb"], "already exists"),
     ]:
@@ -133,6 +137,45 @@ async def test_a_source_that_cannot_be_read_gets_advice_without_its_password(run
         assert (outcome.code, outcome.out) == (2, "")
         assert advice in outcome.complaint
         assert PASSWORD not in outcome.err
+
+
+async def test_the_url_of_an_application_is_read_without_optional_commands(eu, run, source):
+    redis, url = source
+    await redis.hset("u:hash", "name", "Ada")
+    await redis.set("u:huge", b"x" * 9_000_000)
+    await redis.execute_command("ACL", "SETUSER", "reader", "-info", "-memory")
+    outcome = await run(url.replace("redis:", "valkey:") + "/0?protocol=3&decode_responses=1&client_name=a&timeout=5")
+    assert await eu.map("u:hash").register("name").get() == "Ada"
+    assert "9,000,000 bytes in Redis" in outcome.err
+    assert "INFO is refused" in outcome.json["warnings"][0]
+
+
+async def test_a_replica_that_is_cut_off_is_no_complete_source(run, source):
+    redis, url = source
+    await redis.set("stale", 1)
+    await redis.replicaof("127.0.0.1", url.rpartition(":")[2])  # of itself, which never succeeds
+    outcome = await run(url, "--dry-run")
+    assert (outcome.code, outcome.json["would_write"]) == (1, 1)
+    assert "cut off from its primary" in outcome.complaint
+
+
+async def test_a_scan_that_may_have_changed_servers_says_so(source):
+    redis, url = source
+    await redis.execute_command("ACL", "SETUSER", "reader", "-info")
+    with contextlib.closing(RedisSource(url, None, 1000, PATIENCE_S)) as scanned:
+        scanned.survey()
+        await redis.client_kill_filter(user="reader")
+        list(scanned.pages())
+        assert "replaced during the scan" in scanned.gaps[0]
+
+
+async def test_a_server_without_auth_does_not_get_the_password_printed(run, tmp_path):
+    [port] = free_ports(1)
+    options = "--bind", "127.0.0.1", "--port", str(port), "--save", "", "--rename-command", "AUTH", ""
+    async with server("redis-server", *options, ready=b"Ready to accept", cwd=tmp_path):
+        complaint = (await run(f"redis://:{PASSWORD}@127.0.0.1:{port}")).complaint
+    assert "unknown command" in complaint
+    assert PASSWORD not in complaint
 
 
 async def test_the_keys_of_etcd_arrive_as_they_were(eu, run, tmp_path):

@@ -4,6 +4,7 @@ import asyncio
 import io
 import math
 import os
+import re
 import sys
 import time
 from collections.abc import Iterator
@@ -23,16 +24,18 @@ from crdtkv.backup.tally import Tally
 from crdtkv.cli.data.progress import exit_on_failures, progress_bar, report
 from crdtkv.cli.options import CONFIG, BucketName, ConfigFile, Datacenter, Json, LevelText, Timeout
 from crdtkv.cli.output import EXIT_INTERRUPTED, EXIT_NO, complain, escaped
-from crdtkv.cli.session import is_embedded, with_client
+from crdtkv.cli.session import cluster_of, is_embedded, with_client
 from crdtkv.client.arguments import ttl_ms
 from crdtkv.client.client import Client
-from crdtkv.config.loader import load
 from crdtkv.config.model import LimitsConfig
 from crdtkv.errors import ConfigError, InvalidRequest, UnknownBucket
 from crdtkv.ids import DEFAULT_BUCKET
 
 if TYPE_CHECKING:
     from crdtkv.backup.redis_source import RedisSource
+
+#: A source that may contain a password, and so must not be quoted as a missing file.
+_ADDRESS = re.compile(r"://|:.*@|password=")
 
 
 class RowType(Enum):
@@ -102,7 +105,7 @@ def import_(
     began = time.monotonic()
     ttl_ms(lease_ttl)
     table = _table(key, value, row_type, key_prefix, columns, delimiter, dialect)
-    record_max = longest_record((LimitsConfig() if is_embedded(config) else load(config).limits).entry_kib)
+    record_max = longest_record((LimitsConfig() if is_embedded(config) else cluster_of(config).limits).entry_kib)
     with (
         closing(_FailureList(failures)) as listed,
         _source(file, FileFormat(table, encoding, lease_ttl, empty_values), match, record_max, timeout) as source,
@@ -126,7 +129,9 @@ def import_(
         tally, interruption = with_client(config, dc, level, timeout, act)
         counts = {"would_write" if dry_run and name == "written" else name: n for name, n in tally.counts.items()}
         left_out = counts.get("left_out", 0)
-        report(json_output, time.monotonic() - began, counts, replaced=counts["superseded"], left_out=left_out)
+        gaps = [] if isinstance(source, RecordFile) else source.gaps
+        details = {"replaced": counts["superseded"], "left_out": left_out, "warnings": [*source.notes, *gaps]}
+        report(json_output, time.monotonic() - began, counts, **details)
         if interruption is not None:
             raise interruption
     if not any(counts.values()):
@@ -138,8 +143,10 @@ def import_(
         )
     if counts["failed"] > len(tally.failures):
         complain(f"{failures} lists all failures" if failures else "to list all failures, pass --failures FILE")
+    for gap in gaps:
+        complain(f"the import may be incomplete: {gap}")
     exit_on_failures(tally)
-    if left_out:
+    if left_out or gaps:
         raise typer.Exit(EXIT_NO)
 
 
@@ -215,10 +222,10 @@ def _source(
     """Open and survey a source, and print its notes."""
     with ExitStack() as stack:
         source: RecordFile | RedisSource
-        if name is not None and name.startswith(("redis://", "rediss://", "unix://")):
+        if name is not None and _ADDRESS.search(name) and not os.path.exists(name):
+            source = stack.enter_context(closing(_redis(name, match, record_max, timeout_s)))
             if form != FileFormat():
                 raise ConfigError("of the options for sources, only --match applies to Redis")
-            source = stack.enter_context(closing(_redis(name, match, record_max, timeout_s)))
             source.survey()
         elif match is not None:
             raise ConfigError("--match applies only to a redis:// source")
