@@ -9,7 +9,6 @@ and then a write.
 
 import pickle
 import struct
-import time
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any
@@ -20,6 +19,7 @@ from crdtkv.adapters.keys import fitted
 from crdtkv.client.arguments import MAX_TTL_S, ttl_ms
 from crdtkv.crdt.lww import LastWriterWins
 from crdtkv.errors import without_errors
+from crdtkv.runtime import clock
 
 #: A non-atomic increment appends its expiry and a marker to the pickle; `pickle.loads` ignores trailing bytes.
 #: Writes take a relative TTL, so otherwise latency and clock skew would postpone the expiry with every increment.
@@ -111,7 +111,7 @@ class PickledCache:
         is_touched = isinstance(entry.state, LastWriterWins) and entry.state.winner and entry.state.winner.touched
         if stored.endswith(_MARKER) and not is_touched:
             expires_at_s = float(_EXPIRY.unpack(stored[-_EXPIRY.size :])[0])
-        left_s = max(0.001, expires_at_s - time.time())
+        left_s = max(0.001, expires_at_s - clock.wall_s())
         self._kv.put(self._name(key), _dumps(value) + _EXPIRY.pack(expires_at_s, _MARKER), ttl=_ttl(left_s))
         return value
 

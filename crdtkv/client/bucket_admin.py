@@ -4,9 +4,7 @@ A change is a loop: ask all nodes what they have, and unless the change is there
 that it has just reported. So a lost proposal is repeated, and a delayed one does nothing.
 """
 
-import asyncio
 import json
-import time
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
@@ -19,6 +17,7 @@ from crdtkv.features import features_of, version_with
 from crdtkv.ids import check_name
 from crdtkv.quorum.level import ConsistencyLevel
 from crdtkv.ring.catalog import GRACE, OPTIONS, unknown_bucket, without_unset_grace
+from crdtkv.runtime import clock
 from crdtkv.wire.bucket_messages import BucketRequest
 from crdtkv.wire.client_messages import TopologyReply, TopologyRequest
 from crdtkv.wire.compat.topology import details_in
@@ -53,13 +52,13 @@ class BucketAdmin:
 
     async def describe_all(self, timeout: float) -> list[BucketDescription]:
         """Return all buckets, by name."""
-        seen = await self._look(time.monotonic() + checked_timeout(timeout))
+        seen = await self._look(clock.monotonic_s() + checked_timeout(timeout))
         return [_described(name, seen) for name in sorted(seen[0].buckets) if seen[0].live(name)]
 
     async def describe(self, name: str, timeout: float) -> BucketDescription:
         """Return one bucket."""
         check_name("bucket", name)
-        return _described(name, await self._look(time.monotonic() + checked_timeout(timeout)))
+        return _described(name, await self._look(clock.monotonic_s() + checked_timeout(timeout)))
 
     async def create(self, name: str, options: Mapping[str, Any], timeout: float, exist_ok: bool) -> BucketDescription:
         """Create a bucket."""
@@ -99,13 +98,13 @@ class BucketAdmin:
     ) -> list[_Seen]:
         """Make a change; `is_done` gets the bucket before it and now. Return what the nodes report after it."""
         check_name("bucket", name)
-        until_s = time.monotonic() + checked_timeout(timeout)
+        until_s = clock.monotonic_s() + checked_timeout(timeout)
         seen = await self._look(until_s)
         before = _decider(name, seen).live(name)
         if action != "drop" and not features_of(seen[0].cluster_version).bucket_grace:
             options = _before_grace(options, before)
         while not is_done(before, _decider(name, seen).live(name)):
-            if time.monotonic() >= until_s:
+            if clock.monotonic_s() >= until_s:
                 raise BusError(
                     f"the change of bucket {name!r} was not confirmed in time and may still take effect: check that "
                     f"NATS is running in {self._executor.view.name}, then retry"
@@ -113,11 +112,11 @@ class BucketAdmin:
             node, epoch, *_ = _decider(name, seen)
             request = BucketRequest(0, action, name, json.dumps(options).encode(), node, epoch)
             await self._ask(lambda number: request._replace(id=number), until_s)  # noqa: B023 - called before the next
-            await asyncio.sleep(PAUSE_S)
+            await clock.sleep(PAUSE_S)
             seen = await self._look(until_s, seen)
-        epoch, until_s = seen[0].epoch, min(until_s, time.monotonic() + SPREAD_S)
-        while not self._has_spread(name, epoch, seen) and time.monotonic() < until_s:
-            await asyncio.sleep(PAUSE_S)
+        epoch, until_s = seen[0].epoch, min(until_s, clock.monotonic_s() + SPREAD_S)
+        while not self._has_spread(name, epoch, seen) and clock.monotonic_s() < until_s:
+            await clock.sleep(PAUSE_S)
             seen = await self._look(until_s, seen)
         return seen
 
@@ -130,9 +129,9 @@ class BucketAdmin:
     async def _look(self, until_s: float, before: list[_Seen] | None = None) -> list[_Seen]:
         """Return what the nodes report, the newest first; `before` unless one is at least as new."""
         while not (replies := await self._ask(TopologyRequest, until_s)) and not before:
-            if time.monotonic() >= until_s:
+            if clock.monotonic_s() >= until_s:
                 raise NoNodeReachable(f"no node in {self._executor.view.name} responds")
-            await asyncio.sleep(PAUSE_S)
+            await clock.sleep(PAUSE_S)
         found = [seen for node, reply in sorted(replies.items()) if (seen := _parsed(node, reply)) is not None]
         found.sort(key=lambda one: -one.epoch)
         if before and (not found or found[0].epoch < before[0].epoch):
@@ -143,7 +142,7 @@ class BucketAdmin:
 
     async def _ask(self, request: Callable[[int], Message], until_s: float) -> dict[str, Any]:
         self._executor.host.check_loop()
-        timeout_s = min(ANSWER_S, max(until_s - time.monotonic(), PAUSE_S))
+        timeout_s = min(ANSWER_S, max(until_s - clock.monotonic_s(), PAUSE_S))
         answers: dict[str, Any] = await self._executor.host.run(AskEach(request, timeout_s))
         return answers
 

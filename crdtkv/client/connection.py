@@ -4,7 +4,6 @@ It passes events (`core.events`) to the host and sends the messages of the host.
 and decides about them when the link breaks.
 """
 
-import time
 from typing import TYPE_CHECKING
 
 from crdtkv.client.core.effects import Dial
@@ -12,6 +11,7 @@ from crdtkv.client.core.events import LinkDown, LinkUp, Resumed, Returned
 from crdtkv.errors import ProtocolError
 from crdtkv.links.dialer import Dialer
 from crdtkv.links.link import Link
+from crdtkv.runtime import clock
 from crdtkv.security.certificates import Certificates
 from crdtkv.wire.codec import Frame
 from crdtkv.wire.messages import Hello, Message
@@ -73,13 +73,13 @@ class Connection:
             raise ProtocolError(f"{self._address} is not a node")
         if self._hello.cluster and hello.cluster != self._hello.cluster:
             raise ProtocolError(f"{self._address} belongs to cluster {hello.cluster!r}, not {self._hello.cluster!r}")
-        self._link, self._heard_at = link, time.time()
+        self._link, self._heard_at = link, clock.wall_s()
         self._host.step([LinkUp(self._number, hello, link.clock_ahead_s)])
 
     def frame(self, link: Link, frame: Frame) -> None:
         """Pass a frame to the core."""
         self._notice_pause()
-        core, now = self._host.core, time.monotonic()
+        core, now = self._host.core, clock.monotonic_s()
         self._host.carry_out(core.received(self._number, frame.epoch, frame.messages, link.clock_ahead_s, now))
 
     def unsent(self, link: Link, outgoing: Outgoing) -> None:
@@ -106,7 +106,7 @@ class Connection:
             self._dialer.lost()
 
     def _notice_pause(self) -> None:
-        before, self._heard_at = self._heard_at, time.time()
+        before, self._heard_at = self._heard_at, clock.wall_s()
         if self._heard_at - before > PAUSED_S and self._link is not None:
             self._host.step([Resumed()])
 

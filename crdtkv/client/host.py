@@ -7,7 +7,6 @@ core decides which node gets a request and how a call ends.
 import asyncio
 import logging
 import math
-import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from random import SystemRandom
@@ -19,6 +18,7 @@ from crdtkv.client.core.client_core import ClientCore
 from crdtkv.client.core.effects import Break, Dial, Effects, HangUp, Move, SeveralWinners
 from crdtkv.client.core.events import Canceled, Closed, Event
 from crdtkv.errors import ClosedError, InvalidRequest
+from crdtkv.runtime import clock
 from crdtkv.security.certificates import Certificates
 from crdtkv.wire.messages import Hello, Message
 
@@ -87,7 +87,7 @@ class ClientHost:
         self._closing: set[asyncio.Task[None]] = set()
         self._begun: list[Call] = []
         self._on_page: dict[Call, OnPage] = {}
-        self._timer: asyncio.TimerHandle | None = None
+        self._timer: clock.Timer | None = None
         self._wake_at = math.inf
         self._warned_of: set[str] = set()
 
@@ -161,12 +161,12 @@ class ClientHost:
 
     def step(self, events: Iterable[Event]) -> None:
         """Pass events to the core and carry out its effects."""
-        self.carry_out(self.core.handle(events, time.monotonic()))
+        self.carry_out(self.core.handle(events, clock.monotonic_s()))
 
     def _begin_all(self) -> None:
         begun, self._begun = self._begun, []
         if begun:
-            self.carry_out(self.core.begin(begun, time.monotonic()))
+            self.carry_out(self.core.begin(begun, clock.monotonic_s()))
 
     def carry_out(self, effects: Effects) -> None:
         """Carry out effects: send messages, change links, deliver pages, and set the futures of ended calls."""
@@ -226,7 +226,7 @@ class ClientHost:
         if self._timer is not None:
             self._timer.cancel()
         self._wake_at = wake_at
-        self._timer = self._loop.call_later(max(0.0, wake_at - time.monotonic()), self._wake)
+        self._timer = clock.call_later(self._loop, max(0.0, wake_at - clock.monotonic_s()), self._wake)
 
     def _wake(self) -> None:
         self._timer, self._wake_at = None, math.inf

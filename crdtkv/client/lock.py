@@ -1,7 +1,6 @@
 """`Lock`: a lease on a name, with a fencing token. `core.leasing` makes the decisions."""
 
 import math
-import time
 from contextlib import suppress
 from typing import Self
 
@@ -21,6 +20,7 @@ from crdtkv.client.core.leasing import (
 )
 from crdtkv.client.value_ref import Ttl, ValueRef
 from crdtkv.errors import CrdtkvError, InvalidRequest, LockLost, LockTimeout
+from crdtkv.runtime import clock
 
 #: Release 0.3.0 defined all of these here.
 __all__ = ["FIRST_PAUSE_S", "LAPSES", "LAST_PAUSE_S", "RENEWALS", "Lock", "LockLost", "LockTimeout"]
@@ -60,7 +60,7 @@ class Lock:
     @property
     def is_held(self) -> bool:
         """Whether the lease lasts, by this process's clock: `ttl` seconds from when its last renewal was sent."""
-        return self._lease.is_held(time.monotonic())
+        return self._lease.is_held(clock.monotonic_s())
 
     async def acquire(self) -> bool:
         """Take the lock, waiting up to `wait` seconds; return whether it was taken. The lease is not renewed.

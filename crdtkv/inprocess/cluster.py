@@ -25,6 +25,7 @@ from crdtkv.inprocess.driver import Driver
 from crdtkv.inprocess.node import Node
 from crdtkv.node.kernel.events import BusUp, DatacenterReached, PeerClock, PeerDown, PeerUp
 from crdtkv.ring.lives import new_life
+from crdtkv.runtime import clock
 from crdtkv.runtime.extras import require
 from crdtkv.storage.identity import Owner
 from crdtkv.wire.codec import Frame
@@ -165,8 +166,8 @@ class InProcessCluster:
                 raise CrdtkvError(f"{node.name} has stopped: {node.failure}")
 
     async def _restart(self, node: Node) -> None:
-        await asyncio.sleep(self._restarted_s + RESTART_PAUSE_S - time.monotonic())
-        self._restarted_s = time.monotonic()
+        await asyncio.sleep(self._restarted_s + RESTART_PAUSE_S - clock.monotonic_s())
+        self._restarted_s = clock.monotonic_s()
         try:
             await node.disk.recover()
             self.driver.run(self._start, node)

@@ -5,7 +5,6 @@ Calls of the client go straight to the node. What the node sends is posted to th
 
 import asyncio
 import contextlib
-import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
@@ -13,7 +12,7 @@ from crdtkv.client.core.events import LinkDown, LinkUp, Returned
 from crdtkv.client.host import ClientHost
 from crdtkv.inprocess.node import Node, carried
 from crdtkv.node.kernel.events import ClientGone
-from crdtkv.runtime import native
+from crdtkv.runtime import clock, native
 from crdtkv.wire.codec import Frame
 from crdtkv.wire.messages import Hello, Message
 
@@ -75,7 +74,7 @@ class Connection:
 
     def _received(self, frame: Frame) -> None:
         core, ahead_s = self._host.core, self._driver.ahead_s
-        self._host.carry_out(core.received(self._link, frame.epoch, frame.messages, ahead_s, time.monotonic()))
+        self._host.carry_out(core.received(self._link, frame.epoch, frame.messages, ahead_s, clock.monotonic_s()))
 
     # Under the driver's lock:
 

@@ -3,12 +3,11 @@
 import asyncio
 import contextlib
 import math
-import time
 from collections.abc import Callable, Coroutine
 from typing import Any, Protocol, TypeVar
 
 from crdtkv.node.kernel.events import Now
-from crdtkv.runtime import native
+from crdtkv.runtime import clock, native
 
 #: How long after a step the timers that it has set are found.
 LOOK_AFTER_S = 0.005
@@ -45,7 +44,7 @@ class Driver:
 
     def now(self) -> Now:
         """Read the clocks."""
-        return Now(time.monotonic() + self.ahead_s, int((time.time() + self.ahead_s) * 1000))
+        return Now(clock.monotonic_s() + self.ahead_s, int((clock.wall_s() + self.ahead_s) * 1000))
 
     def run(self, act: Callable[..., T], *arguments: Any) -> T:
         """Call a function under the lock, then make the steps for all events that follow from it."""
@@ -54,7 +53,7 @@ class Driver:
             if self._ready:
                 self._step()
                 # Asking for the next timer costs a tenth of a read, so one look serves all steps of a moment.
-                if (wake_at := time.monotonic() + self.ahead_s + LOOK_AFTER_S) < self._wake_at:
+                if (wake_at := clock.monotonic_s() + self.ahead_s + LOOK_AFTER_S) < self._wake_at:
                     self._wake_at = wake_at
                     self.in_background(self._set_timer)
             return result

@@ -4,10 +4,10 @@ import asyncio
 import contextlib
 import random
 import ssl
-import time
 from collections.abc import Callable
 
 from crdtkv.links.link import Link
+from crdtkv.runtime import clock
 from crdtkv.security.certificates import Certificates
 
 CONNECT_TIMEOUT_S = 2.0
@@ -95,10 +95,10 @@ class Dialer:
             except OSError:
                 pass
             else:
-                began_at = time.monotonic()
+                began_at = clock.monotonic_s()
                 await self._lost.wait()
                 # Keep the longer pause if the other side closes every link soon after it was opened.
-                if time.monotonic() - began_at > RETRY_MAX_S:
+                if clock.monotonic_s() - began_at > RETRY_MAX_S:
                     wait_s = RETRY_MIN_S
-            await asyncio.sleep(wait_s * random.uniform(0.5, 1.5))  # noqa: S311 - jitter, not a secret
+            await clock.sleep(wait_s * random.uniform(0.5, 1.5))  # noqa: S311 - jitter, not a secret
             wait_s = min(wait_s * 2, RETRY_MAX_S)

@@ -20,12 +20,12 @@ import asyncio
 import math
 import os
 import ssl
-import time
 from collections.abc import Callable
 from typing import Protocol, cast
 
 from crdtkv.errors import CrdtkvError, Forbidden, Overloaded, ProtocolError
 from crdtkv.links.room import Room
+from crdtkv.runtime import clock
 from crdtkv.security.principal import Principal
 from crdtkv.wire.client_messages import ErrorReply
 from crdtkv.wire.codec import Frame, decode_frame, frame_version
@@ -114,10 +114,10 @@ class Link(asyncio.Protocol):
         self._transport: asyncio.Transport | None = None
         self._reason = "closed by the other side"
         #: Since when the other side's silence counts.
-        self._silent_since = time.monotonic()
+        self._silent_since = clock.monotonic_s()
         #: Whether this side has sent something since it last received anything.
         self._has_sent_last = False
-        self._timer: asyncio.TimerHandle | None = None
+        self._timer: clock.Timer | None = None
         self._opened_at = self._beat_due_at = self._silent_since
         self._beat_again_at = 0.0
         self._beat_epoch = 0
@@ -148,8 +148,8 @@ class Link(asyncio.Protocol):
         self.is_open = True
         if self._opened is not None:
             self._opened(self)
-        self.send([self._own_hello._replace(clock_ms=int(time.monotonic() * 1000)), ReadsVersion(WIRE_VERSION)])
-        self._beat_soon(time.monotonic())
+        self.send([self._own_hello._replace(clock_ms=int(clock.monotonic_s() * 1000)), ReadsVersion(WIRE_VERSION)])
+        self._beat_soon(clock.monotonic_s())
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Report the loss to the owner, once."""
@@ -177,7 +177,7 @@ class Link(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         """Decode received data; malformed data ends the link."""
-        self._silent_since, self._has_sent_last = time.monotonic(), False
+        self._silent_since, self._has_sent_last = clock.monotonic_s(), False
         try:
             for payload in self._splitter.feed(data):
                 self.frame_bytes = len(payload)
@@ -225,7 +225,7 @@ class Link(asyncio.Protocol):
         if outgoing.frames and not self._has_sent_last:
             self._has_sent_last = True
             if self._own_hello.role == "client":
-                self._silent_since = time.monotonic()
+                self._silent_since = clock.monotonic_s()
         for frame in outgoing.frames:
             self._written_bytes += len(frame)
             self._write(frame)
@@ -299,7 +299,7 @@ class Link(asyncio.Protocol):
             self._transport.pause_reading()
         elif not self._transport.is_reading():
             self._transport.resume_reading()
-            self._silent_since = time.monotonic()
+            self._silent_since = clock.monotonic_s()
 
     @property
     def address(self) -> str:
@@ -375,14 +375,14 @@ class Link(asyncio.Protocol):
             self._transport.close()
             if self._timer is not None:
                 self._timer.cancel()
-            self._timer = asyncio.get_running_loop().call_later(FAREWELL_S, self._transport.abort)
+            self._timer = clock.call_later(asyncio.get_running_loop(), FAREWELL_S, self._transport.abort)
 
     def _learn_clock(self, clock_ms: int) -> None:
         """Update the lower bound of the other clock from a received time, which is old by the delay of its message.
 
         The best value of the last minute counts. So a delayed message has no effect for long, and clocks may drift.
         """
-        now = time.monotonic()
+        now = clock.monotonic_s()
         ahead_s = clock_ms / 1000 - now
         if now >= self._clock_until:
             self._clock_until = now + CLOCK_WINDOW_S
@@ -391,7 +391,7 @@ class Link(asyncio.Protocol):
         self.clock_ahead_s = max(self._ahead_before, self._ahead_lately)
 
     def _beat(self) -> None:
-        now = time.monotonic()
+        now = clock.monotonic_s()
         assert self._transport is not None
         if now - self._beat_due_at > HEARTBEAT_S:
             self._silent_since = now  # this process was paused: messages that arrived meanwhile are not read yet
@@ -424,7 +424,7 @@ class Link(asyncio.Protocol):
             self._beat_due_at = (round(now / HEARTBEAT_S) + 1) * HEARTBEAT_S  # one wake-up for all peers
         else:
             self._beat_due_at = (int((now + HEARTBEAT_S) / HEARTBEAT_SLOT_S) + 1) * HEARTBEAT_SLOT_S
-        self._timer = asyncio.get_running_loop().call_later(self._beat_due_at - now, self._beat)
+        self._timer = clock.call_later(asyncio.get_running_loop(), self._beat_due_at - now, self._beat)
 
     def _is_stalled(self, now: float) -> bool:
         """Return whether bytes have waited for `STALLED_S`, and none of them has left."""

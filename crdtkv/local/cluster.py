@@ -13,7 +13,6 @@ import asyncio
 import contextlib
 import json
 import shutil
-import time
 from collections.abc import Collection, Mapping
 from pathlib import Path
 from types import TracebackType
@@ -27,6 +26,7 @@ from crdtkv.local.directory import check_directory
 from crdtkv.local.nats_server import NatsServer
 from crdtkv.local.processes import Child, crdtkv_command
 from crdtkv.local.proxy import CuttableLink
+from crdtkv.runtime import clock
 from crdtkv.runtime.extras import require
 from crdtkv.security import node_http
 from crdtkv.security.nats_users import users_file
@@ -190,9 +190,9 @@ class LocalCluster:
     async def _answers(self, name: str, page: str) -> None:
         found = self.config.find_node(name)
         assert found is not None
-        deadline = time.monotonic() + READY_TIMEOUT_S
+        deadline = clock.monotonic_s() + READY_TIMEOUT_S
         child = self.nodes[name]
-        while time.monotonic() < deadline:
+        while clock.monotonic_s() < deadline:
             if not child.is_running:
                 raise CrdtkvError(f"node {name} exited during startup: {child.last_words(1)} (log: {child.log_file})")
             if await asyncio.to_thread(_is_good, found[1], self.config.security, page):

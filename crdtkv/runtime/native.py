@@ -11,8 +11,16 @@ import importlib
 import socket
 import sys
 import threading
+import time
 from collections.abc import Callable
+from functools import partial
 from typing import Any
+
+#: The monotonic clock. On Unix `perf_counter` is the same one, and no release of time-machine replaces it. freezegun
+#: replaces it wherever it is an attribute of a module, so `partial` hides it.
+monotonic_s: Callable[[], float] = partial(
+    getattr(sys.modules.get("freezegun.api"), "real_perf_counter", time.perf_counter)
+)
 
 
 def has_greenlets() -> bool:
@@ -46,6 +54,10 @@ class EventLoop(asyncio.SelectorEventLoop):
     Python joins its executors before `atexit` functions run, and under gevent that join can hang. uvloop's pool is
     joined even in a forked child, which has none of its threads and crashes.
     """
+
+    def time(self) -> float:
+        """Read a clock that a test cannot freeze."""
+        return monotonic_s()
 
     async def getaddrinfo(self, host: Any, port: Any, **options: Any) -> Any:
         """Resolve a name in a thread of its own."""

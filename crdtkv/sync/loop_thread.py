@@ -15,12 +15,11 @@ import contextlib
 import math
 import os
 import sys
-import time
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, TypeVar
 
 from crdtkv.errors import ClosedError, CrdtkvError, InvalidRequest, NoNodeReachable
-from crdtkv.runtime import native
+from crdtkv.runtime import clock, native
 
 #: How often the loop records that it is turning, and how often a waiting caller checks.
 TICK_S = 0.25
@@ -54,7 +53,7 @@ class LoopThread:
         self._jobs: set[_Job] = set()
         self._loop: asyncio.AbstractEventLoop | None = None
         self._thread_id: int | None = None
-        self._ticked_at = time.monotonic()
+        self._ticked_at = clock.monotonic_s()
         self._stop = asyncio.Event()
         self._unpark, self._ended = native.Wakeup(), native.Wakeup()
         self._is_stopping = self._is_parked = self._is_exiting = False
@@ -174,8 +173,8 @@ class LoopThread:
             job.work.close()
 
     def _wait_until_parked(self) -> None:
-        deadline, never = time.monotonic() + TRANSITION_S, native.Wakeup()
-        while not (self._is_parked or self._jobs or self._is_stopping) and time.monotonic() < deadline:
+        deadline, never = clock.monotonic_s() + TRANSITION_S, native.Wakeup()
+        while not (self._is_parked or self._jobs or self._is_stopping) and clock.monotonic_s() < deadline:
             never.wait(0.001)
         never.wait(0.001)  # the flag is set a few instructions before the thread releases the GIL
 
@@ -212,7 +211,7 @@ class LoopThread:
             await asyncio.wait(tasks, timeout=TICK_S)  # lets writes report whether they may have been applied
 
     def _tick(self) -> None:
-        before, self._ticked_at = self._ticked_at, time.monotonic()
+        before, self._ticked_at = self._ticked_at, clock.monotonic_s()
         if self._ticked_at - before > PAUSE_S:
             self._resuming = asyncio.ensure_future(self._on_resume())
 

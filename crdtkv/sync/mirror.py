@@ -11,7 +11,6 @@ import functools
 import inspect
 import math
 import re
-import time
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator
 from contextlib import suppress
 from typing import Any, TypeVar
@@ -29,6 +28,7 @@ from crdtkv.client.lock import Lock
 from crdtkv.client.session import Session
 from crdtkv.client.watching import Watch
 from crdtkv.errors import ClosedError, CrdtkvError, InvalidRequest
+from crdtkv.runtime import clock
 from crdtkv.sync.client_thread import ClientThread
 
 #: The most items that a scan gets at a time from the thread of the event loop.
@@ -109,10 +109,10 @@ def _awaited(mirror: Mirror, method: Callable[..., Any], args: tuple[Any, ...], 
     if timeout_s is not None and timeout_s != given:
         options["timeout"] = timeout_s  # a deprecated value, which has been reported in the caller's thread
     if mirror._generation != thread.generation:
-        began_at = time.monotonic()
+        began_at = clock.monotonic_s()
         thread.connected(timeout_s)
         if given is not None or "timeout" in (method.__kwdefaults__ or ()):
-            options["timeout"] = max(0.001, (timeout_s or thread.timeout_s) - (time.monotonic() - began_at))
+            options["timeout"] = max(0.001, (timeout_s or thread.timeout_s) - (clock.monotonic_s() - began_at))
     return thread.run(method(mirror._plain(), *map(_plain, args), **options), timeout_s)
 
 

@@ -2,7 +2,6 @@
 
 import heapq
 import itertools
-from types import SimpleNamespace
 
 import pytest
 
@@ -76,7 +75,7 @@ class Side:
 @pytest.fixture
 def clock(monkeypatch):
     clock = Clock()
-    monkeypatch.setattr(link_module, "time", SimpleNamespace(monotonic=lambda: clock.now))
+    monkeypatch.setattr(link_module.clock, "monotonic_s", lambda: clock.now)
     monkeypatch.setattr(link_module.asyncio, "get_running_loop", lambda: clock)
     return clock
 

@@ -96,7 +96,7 @@ async def test_increments_keep_the_expiry_and_do_not_accumulate_clock_skew(
     async def hours_left(key):
         return round(((await eu.lww().entry(key)).expires_at_s - time.time()) / 3600)
 
-    monkeypatch.setattr(pickled_cache, "time", types.SimpleNamespace(time=lambda: time.time() - 1200))
+    monkeypatch.setattr(pickled_cache, "clock", types.SimpleNamespace(wall_s=lambda: time.time() - 1200))
     if not has_conditions:
         monkeypatch.setattr(features_of(CLUSTER_VERSION), "conditional_writes", False)
     flask.delete("new quota")

@@ -17,12 +17,12 @@ pytestmark = pytest.mark.interpreted
 @pytest.mark.parametrize(("gap_s", "noticed"), [(5.4, []), (CLIENT_DEAD_AFTER_S - CLIENT_HEARTBEAT_S, [Resumed])])
 def test_the_core_hears_of_a_pause_before_it_loses_the_link(monkeypatch, has_unread_beat, gap_s, noticed):
     clock, host, link = Mock(), Mock(), Mock()
-    monkeypatch.setattr(connection, "time", clock)
+    monkeypatch.setattr(connection, "clock", clock)
     monkeypatch.setattr(connection, "Dialer", Mock())
-    clock.time.return_value, host.core.routing.links = 100.0, {}
+    clock.wall_s.return_value, host.core.routing.links = 100.0, {}
     linked = connection.Connection(host, Dial(1, "eu-1", "eu-1", 1), Hello("shop", "eu", "client", "c"))
     linked.greeted(link, Hello("shop", "eu", "node", "eu-1"))
-    clock.time.return_value += gap_s
+    clock.wall_s.return_value += gap_s
     if has_unread_beat:
         linked.beat(link)
     linked.lost(link, "closed")
