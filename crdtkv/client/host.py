@@ -15,7 +15,7 @@ from typing import Any, Final, Protocol
 from crdtkv.client.connection import Connection
 from crdtkv.client.core.calls import Call
 from crdtkv.client.core.client_core import ClientCore
-from crdtkv.client.core.effects import Break, Dial, Effects, HangUp, Move, SeveralWinners
+from crdtkv.client.core.effects import Break, Dial, Effects, HangUp, Move, SeveralWinners, WatchStalled
 from crdtkv.client.core.events import Canceled, Closed, Event
 from crdtkv.errors import ClosedError, InvalidRequest
 from crdtkv.runtime import clock
@@ -195,7 +195,7 @@ class ClientHost:
         for call in effects.ended:
             self._on_page.pop(call, None)
 
-    def _change(self, change: Dial | Break | HangUp | Move | SeveralWinners) -> None:
+    def _change(self, change: Dial | Break | HangUp | Move | SeveralWinners | WatchStalled) -> None:
         match change:
             case Dial(number):
                 if self._network is None:
@@ -220,6 +220,8 @@ class ClientHost:
                 if bucket not in self._warned_of:
                     self._warned_of.add(bucket)
                     log.warning(SEVERAL_WINNERS, bucket)
+            case WatchStalled(problem):
+                log.warning("%s; it waits for them", problem)
 
     def _set_timer(self, wake_at: float) -> None:
         """Wake the core at `wake_at`. A timer that is set too early is not moved: it is set again when it has run."""

@@ -14,7 +14,7 @@ from typing import Any, Generic, Literal
 from crdtkv.client.change import CAUGHT_UP, Change, Mark
 from crdtkv.client.codecs import Codec, V
 from crdtkv.client.core.events import PageDelivered, PageTaken
-from crdtkv.client.core.subscription import Subscription, WatchPage
+from crdtkv.client.core.subscription import PATIENCE_S, Subscription, WatchPage
 from crdtkv.client.request_executor import RequestExecutor
 from crdtkv.client.watch_token import cluster_in, generation_in, parts_in, to_token
 from crdtkv.crdt.entry import Entry
@@ -38,7 +38,9 @@ class Watch(Generic[V]):
         parts = parts_in(token, prefixes, view.ring.partitions) if token is not None else None
         generation = generation_in(token) if token is not None else None
         cluster_id = cluster_in(token) if token is not None else ""
-        self._subscription = Subscription(view, prefixes, parts, generation=generation, cluster_id=cluster_id)
+        self._subscription = Subscription(
+            view, prefixes, parts, generation=generation, cluster_id=cluster_id, patience_s=PATIENCE_S
+        )
         self._pages: asyncio.Queue[WatchPage | CrdtkvError | None] = asyncio.Queue()
         self._end: asyncio.Future[Any] | None = None
         self._is_closed = False
@@ -66,6 +68,7 @@ class Watch(Generic[V]):
         Raises:
             ClosedError: the client was closed.
             UnknownBucket: the bucket does not exist, or was dropped since the watch or its token began.
+            Unavailable: for ten seconds, some keys have been only on nodes that this client has never reached.
             WatchExpired: deletes since the watch's position may be forgotten, or the cluster was rebuilt; begin anew
                 without a token.
             InvalidRequest: this is not the client's event loop, or the nodes refuse the watch.

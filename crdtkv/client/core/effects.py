@@ -39,6 +39,12 @@ class SeveralWinners(NamedTuple):
     bucket: str
 
 
+class WatchStalled(NamedTuple):
+    """A watch has been waiting for replicas for a long time, and goes on waiting."""
+
+    problem: str
+
+
 class Effects:
     """The effects of one step. A host carries out `pages` before `ended`."""
 
@@ -48,7 +54,7 @@ class Effects:
         #: Messages by link number.
         self.sends: dict[int, list[Message]] = {}
         #: Changes of links, moves to other data centers, and warnings.
-        self.changes: tuple[Dial | Break | HangUp | Move | SeveralWinners, ...] = ()
+        self.changes: tuple[Dial | Break | HangUp | Move | SeveralWinners | WatchStalled, ...] = ()
         #: Pages of scans and watches as (call, page), in the order of arrival.
         self.pages: tuple[tuple[Any, Any], ...] = ()
         #: Calls (`calls.Call`) that have ended, with a result or an error.

@@ -5,9 +5,12 @@ that are polled at one node from one cursor are a *group*, with one poll in flig
 refuses because it does not count in quorums any more, the group ends. Its partitions begin at other replicas with a
 scan: keys are returned again, and no key is skipped. They take the time of their cursor along (`wire.watch_cursor`),
 and the watch ends with `WatchExpired` if that is too old. While no replica of a partition is reachable, the
-subscription retries without end, and requests the topology again. After `ELSEWHERE_S` it moves to another data center,
+subscription retries, and requests the topology again. After `ELSEWHERE_S` it moves to another data center,
 with all partitions, if that has a replica of each; it stays there until that one cannot serve it, because every move
 returns all keys again. If its data center does not hold one of the watched buckets, it moves at once.
+
+A watch that stays incomplete says so. If the client reaches a node, but has never reached a replica of some partition,
+as through a tunnel, waiting is unlikely to help: the watch ends with `Unavailable`. Otherwise it warns, and waits.
 
 The first page ties a watch to one generation of its bucket, which all polls name from then on. When that is dropped,
 the watch ends with `UnknownBucket`: no node can say any more which keys it had. The same error ends it if all data
@@ -17,11 +20,13 @@ Pages that were fetched but not read are bounded: a group polls again after its 
 has the cursors behind the pages that were read completely (`PageDelivered`).
 """
 
+import math
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 from crdtkv.client.core.calls import Call
 from crdtkv.client.core.datacenter import DatacenterView
+from crdtkv.client.core.effects import WatchStalled
 from crdtkv.client.core.failures import LinkLost
 from crdtkv.client.core.node_link import NodeLink
 from crdtkv.client.core.parts import ClientParts
@@ -41,6 +46,8 @@ AVOID_S = 1.0
 RETRY_S = 0.25
 #: How long a partition may have no replica before the watch moves to another data center.
 ELSEWHERE_S = 2.0
+#: How long a partition of an application's watch may have no replica before that is reported.
+PATIENCE_S = 10.0
 #: The shortest pause between requests for the topology while a partition has no replica.
 REFRESH_S = 1.0
 #: How long a watch with a token waits for links to the nodes of the token.
@@ -168,7 +175,7 @@ class Subscription(Call):
     Without `parts` the watch is new, and begins with the keys that exist.
 
     `generation` is that of the keys that were returned, None if there were none or it is unknown. `cluster_id` is the
-    identity of their cluster, or "".
+    identity of their cluster, or "". A partition without a replica is reported after `patience_s`.
     """
 
     waits_for_links = True
@@ -181,6 +188,7 @@ class Subscription(Call):
         paging: Paging | None = None,
         generation: int | None = None,
         cluster_id: str = "",
+        patience_s: float = math.inf,
     ) -> None:
         super().__init__()
         self.cluster_id = cluster_id
@@ -202,6 +210,8 @@ class Subscription(Call):
         self._refresh_at = 0.0
         #: Since when a partition has no replica; None if each has one.
         self._stuck_since: float | None = None
+        self._patience_s = patience_s
+        self._warn_at = self._give_up_at = math.inf
 
     @property
     def groups(self) -> list[Group]:
@@ -333,7 +343,8 @@ class Subscription(Call):
             return
         if self._stuck_since is None:
             self._stuck_since = now
-        if self._leaves(is_stuck=now - self._stuck_since >= ELSEWHERE_S):
+            self._warn_at = self._give_up_at = now + self._patience_s
+        if self._leaves(is_stuck=now - self._stuck_since >= ELSEWHERE_S) or self._gives_up(now):
             return
         self._refresh_rings()
         self._retry = self.parts.timers.at(now + RETRY_S, self._place)
@@ -349,6 +360,33 @@ class Subscription(Call):
             self.end(error=self._refusal())
             return True
         return False
+
+    def _gives_up(self, now: float) -> bool:
+        """Report partitions that have long had no replica; return whether that has ended the watch."""
+        missing = f"{self._unplaced.bit_count()} of {self.partitions} partitions"
+        problem = f"a watch of bucket {self._bucket!r} reaches no replica of {missing}"
+        addresses = self._never_reached()
+        if not addresses:
+            self._give_up_at = now + self._patience_s
+        elif now >= self._give_up_at:
+            advice = f"it must connect to replicas directly, and this client has never reached {', '.join(addresses)}"
+            self.end(error=Unavailable.because(f"{problem}: {advice}"))
+            return True
+        if now >= self._warn_at:
+            self._warn_at = math.inf
+            self.parts.step.effects.changes += (WatchStalled(problem),)
+        return False
+
+    def _never_reached(self) -> list[str]:
+        """Return the addresses of a partition's replicas if the client has never reached one, but does reach a node."""
+        view, factor = self.view, self._factor_in(self.view)
+        if factor and view.linked:
+            reached = {link.server.name for link in [*view.links.values(), *view.contacts] if link.server is not None}
+            for partition in each_in(self._unplaced):
+                replicas = view.ring.replicas_of(partition, factor)
+                if reached.isdisjoint(replicas):
+                    return [f"{node.host}:{node.port}" for node in view.ring.topology.nodes if node.name in replicas]
+        return []
 
     def _refusal(self) -> CrdtkvError:
         """Return the error of a watch that no data center can serve."""

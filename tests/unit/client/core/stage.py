@@ -34,9 +34,9 @@ def topology_reply(ring: Topology, number: int = 0) -> TopologyReply:
 
 
 class Stage:
-    """The core, its clock, and the links by node name; at first all links are open."""
+    """The core, its clock, and the links by node name; at first all links are open, or `only` that to one node."""
 
-    def __init__(self, *rings: Topology, seed: int = 7) -> None:
+    def __init__(self, *rings: Topology, seed: int = 7, only: str = "") -> None:
         self.now = 100.0
         self.core = ClientCore(Random(seed))
         self.effects: list[Effects] = []
@@ -48,7 +48,8 @@ class Stage:
         for rank, ring in enumerate(rings or (topology(),)):
             self.step(TopologySeen(ring.datacenter, rank, topology_reply(ring)))
         for link in list(self.core.routing.links.values()):
-            self.up(link.node)
+            if only in ("", link.node):
+                self.up(link.node)
 
     def link(self, node: str) -> NodeLink:
         return next(link for link in self.core.routing.links.values() if link.node == node)

@@ -7,8 +7,18 @@ from typing import Any
 
 from crdtkv import ClosedError, InvalidRequest, Overloaded, Unavailable
 from crdtkv.client.core.client_core import ClientCore
+from crdtkv.client.core.effects import WatchStalled
 from crdtkv.client.core.events import Closed, PageDelivered, PageTaken, TopologySeen
-from crdtkv.client.core.subscription import ANSWER_S, LINKS_S, REFRESH_S, RETRY_S, WAIT_S, Part, Subscription
+from crdtkv.client.core.subscription import (
+    ANSWER_S,
+    LINKS_S,
+    PATIENCE_S,
+    REFRESH_S,
+    RETRY_S,
+    WAIT_S,
+    Part,
+    Subscription,
+)
 from crdtkv.ring.partition_set import from_bits
 from crdtkv.wire.client_messages import TopologyRequest, WatchReply, WatchRequest
 from crdtkv.wire.watch_cursor import NEW, Cursor, scan_from
@@ -22,7 +32,7 @@ class Watcher:
 
     def __init__(self, stage: Stage, parts: Sequence[Part] = ()) -> None:
         self.stage = stage
-        self.subscription = Subscription(stage.core.routing.views[0], [b"default"], parts)
+        self.subscription = Subscription(stage.core.routing.views[0], [b"default"], parts, patience_s=PATIENCE_S)
         stage.begin(self.subscription)
 
     def polls(self) -> dict[str, WatchRequest]:
@@ -99,6 +109,30 @@ def test_a_node_that_refuses_because_it_does_not_count_is_left() -> None:
     begun = watcher.polls()
     assert node not in begun
     assert begun
+
+
+def test_a_watch_through_one_of_four_nodes_ends_and_names_the_others() -> None:
+    stage = Stage(topology(nodes=4), only="eu-1")
+    watcher = Watcher(stage)
+    stage.advance(PATIENCE_S - 1)
+    assert not stage.ended
+    stage.advance(2)
+    error = stage.ended[watcher.subscription]
+    assert isinstance(error, Unavailable)
+    assert "has never reached eu-2:1, eu-3:1, eu-4:1" in str(error)
+
+
+def test_a_watch_warns_once_of_an_outage_and_outlasts_it() -> None:
+    stage = Stage(topology(nodes=4))
+    watcher = Watcher(stage)
+    for node in ("eu-2", "eu-3", "eu-4"):
+        stage.down(node)
+    stage.advance(3 * PATIENCE_S)
+    assert sum(isinstance(change, WatchStalled) for effects in stage.effects for change in effects.changes) == 1
+    stage.up("eu-2")
+    stage.advance(RETRY_S)
+    assert watcher.subscription.is_placed
+    assert not stage.ended
 
 
 def test_an_overloaded_node_is_asked_again_from_where_it_was() -> None:
