@@ -189,12 +189,25 @@ def encode_value(value: object) -> bytes:
     if not isinstance(value, _SCALARS):
         _check(value)
     try:
-        data = _head(_BYTES, len(value)) + value if type(value) is bytes else cbor2.dumps(value, canonical=True)
+        if type(value) is bytes:
+            data = _head(_BYTES, len(value)) + value
+        else:
+            data = cbor2.dumps(value, canonical=True, default=_encode_time)
     except Exception as error:
         raise InvalidRequest(f"a value of type {type(value).__name__} cannot be stored: {error}") from None
     if len(data) > MAX_VALUE_BYTES:
         raise ValueTooLarge(len(data), MAX_VALUE_BYTES)
     return data
+
+
+def _encode_time(encoder: Any, value: Any) -> None:
+    """Encode a date or time. cbor2 knows either the real classes or freezegun's: those in place at its first use."""
+    if type(value).__module__ not in ("datetime", "freezegun.api"):
+        raise ValueError(f"cannot encode type {type(value)}")
+    if hasattr(value, "hour"):
+        encoder.encode_datetime(value)
+    else:
+        encoder.encode_date(value)
 
 
 def decode_value(data: bytes) -> Any:
