@@ -58,7 +58,10 @@ class Admin:
         self, change: str, name: str, nats_url: str, nodes: Iterable[tuple[str, str, int]], timeout: float
     ) -> Documents:
         """Change which data centers this one replicates with."""
-        described: list[object] = [list(node) for node in nodes]
+        try:
+            described: list[object] = [list(node) for node in nodes]
+        except TypeError:
+            raise InvalidRequest(f"nodes must be a list of (name, host, port), not {nodes!r:.80}") from None
         return await self._ask_all(lambda number: DatacenterRequest(number, change, name, nats_url, described), timeout)
 
     async def change_ring(
@@ -72,8 +75,11 @@ class Admin:
         timeout: float,
     ) -> Documents:
         """Start a ring change. It is refused only if no node accepts it, because one is enough to begin it."""
-        host, port = address
-        rows: list[object] = [[node, round(1000 * weight)] for node, weight in (weights or {}).items()]
+        try:
+            host, port = address
+            rows: list[object] = [[node, round(1000 * weight)] for node, weight in (weights or {}).items()]
+        except (TypeError, ValueError, AttributeError, OverflowError) as error:
+            raise InvalidRequest(f"address must be (host, port), and weights numbers by node name: {error}") from None
 
         def request(number: int) -> Message:
             return RingRequest(number, change, name, rows, by, host, port, zone)
@@ -90,6 +96,8 @@ class Admin:
 
     async def upgrade(self, cluster_version: int, timeout: float) -> Documents:
         """Raise the cluster version, if every node supports it."""
+        if not isinstance(cluster_version, int):
+            raise InvalidRequest(f"a cluster version must be an integer, not {cluster_version!r:.40}")
         for name, node in (await self.status(timeout)).items():
             if node is None or node.get("cluster_version_supported", 1) < cluster_version:
                 problem = "does not answer" if node is None else "runs an earlier version of crdtkv"
@@ -109,6 +117,8 @@ class Admin:
     ) -> list[tuple[bytes, bytes]]:
         """Return a bucket's entries in one partition."""
         self._check_partition(partition)
+        if not isinstance(bucket, str):
+            raise InvalidRequest(f"a bucket name must be a string, not {bucket!r:.40}")
         level = self._executor.level(consistency, bucket)
         prefixes = tuple(identity_prefix(bucket, type_tag) + prefix_bytes(prefix) for type_tag in TYPES)
         timeout_s = checked_timeout(timeout, PAGE_TIMEOUT_S)
@@ -120,6 +130,8 @@ class Admin:
 
     async def restore(self, identity: bytes, entry: bytes, timeout: float | None) -> None:
         """Merge an entry from a backup."""
+        if not isinstance(identity, bytes) or not isinstance(entry, bytes):
+            raise InvalidRequest("identity and entry must be bytes, as `inspect` returns them")
         await self._executor.restore(identity, entry, timeout)
 
     def _check_partition(self, partition: object) -> None:

@@ -6,6 +6,7 @@ values in `cbor`; `wire.codec.check_outgoing` checks each complete request again
 
 import inspect
 import math
+import sys
 import warnings
 from collections.abc import Sequence
 from datetime import timedelta
@@ -18,6 +19,9 @@ from crdtkv.crdt.dotted import MAX_ELEMENTS
 from crdtkv.crdt.number import MAX_WHOLE
 from crdtkv.errors import InvalidRequest, ValueTooLarge
 from crdtkv.ids import MAX_KEY_BYTES
+
+#: An argument as a user has passed it. In a compiled module, any other annotation raises `TypeError` before the check.
+Unchecked = Any
 
 #: The longest timeout of a call: one day. (A node ends each request after ten minutes.)
 MAX_TIMEOUT_S = 86_400.0
@@ -144,6 +148,8 @@ def checked_bound(number: Any) -> Any:
     if isinstance(number, (Decimal, Fraction)):
         deprecated(f"a {type(number).__name__} as a score bound is deprecated: pass an int or a float")
         number = float(number)
+    if isinstance(number, int) and abs(number) > sys.float_info.max:
+        return math.inf if number > 0 else -math.inf
     if not _is_number(number) or math.isnan(number):
         raise InvalidRequest(f"a score bound must be a number, not {number!r:.40}")
     return number
@@ -174,6 +180,12 @@ def checked_codec(codec: Any) -> Codec[Any]:
     if isinstance(codec, type) or not (hasattr(codec, "to_plain") and hasattr(codec, "from_plain")):
         raise InvalidRequest(f"of= must be a codec, such as crdtkv.TEXT or crdtkv.model(User), not {codec!r:.60}")
     return codec  # type: ignore[no-any-return]
+
+
+def check_callable(name: str, function: object) -> None:
+    """Raise `InvalidRequest` unless an argument can be called."""
+    if not callable(function):
+        raise InvalidRequest(f"{name} must be callable, not {function!r:.40}")
 
 
 def _is_number(value: object) -> bool:

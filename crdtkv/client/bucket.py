@@ -13,7 +13,7 @@ import warnings
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, TypeVar, overload
 
-from crdtkv.client.arguments import checked_timeout, ttl_ms
+from crdtkv.client.arguments import check_callable, checked_timeout, ttl_ms
 from crdtkv.client.codecs import CBOR, Codec, Default, V, encoded
 from crdtkv.client.conditional import ConditionalResult, ConditionalValue
 from crdtkv.client.container import Container
@@ -172,6 +172,7 @@ class Bucket(Keys[V], Container):
             InvalidRequest: the codec rejects a stored value, and there is no `resolve`. Also the errors of `get` and
                 `put`.
         """
+        check_callable("change", change)
         found = await self.entry(key, consistency=consistency, timeout=timeout)
         everything = [*found.readable, *found.undecodable]
         value: V | None

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Generic
 
-from crdtkv.client.arguments import checked_timeout, ttl_ms
+from crdtkv.client.arguments import check_callable, checked_timeout, ttl_ms
 from crdtkv.client.codecs import Codec, V, encoded
 from crdtkv.client.core.conditional import Condition, ConditionalWrite, Decided
 from crdtkv.client.core.modifying import Modify
@@ -67,8 +67,7 @@ class ConditionalValue(Generic[V]):
         self, function: Callable[[Any], V], default: Any, ttl: Ttl, keep_ttl: bool, timeout: float | None
     ) -> V:
         """Read in turn with other callers, then write until a condition holds."""
-        if not callable(function):
-            raise InvalidRequest(f"function must be callable, not {function!r:.40}")
+        check_callable("function", function)
         observations = self._executor.observations
         call = Modify(self._identity, ttl_ms(ttl), _checked_flag(keep_ttl), self._timeout_s(timeout), observations)
         try:

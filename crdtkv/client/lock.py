@@ -1,6 +1,7 @@
 """`Lock`: a lease on a name, with a fencing token. `core.leasing` makes the decisions."""
 
 import math
+import sys
 from contextlib import suppress
 from typing import Self
 
@@ -48,9 +49,8 @@ class Lock:
         executor = ref.scope.executor
         timeout_s = checked_timeout(timeout, executor.timeout_s)
         self._host = executor.host
-        self._lease = Lease(
-            ref.identity, lease_ms, math.inf if wait is None else wait, timeout_s, executor.observations
-        )
+        wait_s = math.inf if wait is None or wait > sys.float_info.max else wait
+        self._lease = Lease(ref.identity, lease_ms, wait_s, timeout_s, executor.observations)
 
     @property
     def token(self) -> int | None:

@@ -6,7 +6,7 @@ A canceled read has no effect. A canceled write may have been applied, or may be
 import asyncio
 from typing import Any
 
-from crdtkv.client.arguments import checked_timeout
+from crdtkv.client.arguments import Unchecked, checked_timeout
 from crdtkv.client.core.datacenter import DatacenterView
 from crdtkv.client.core.observations import Observations
 from crdtkv.client.core.querying import QueryRead
@@ -45,7 +45,7 @@ class RequestExecutor:
         """The data center of rank 0: the preferred one if it was reached at `connect`."""
         return self.host.core.routing.views[0]
 
-    def level(self, explicit: ConsistencyLevel | str | None, bucket: str) -> ConsistencyLevel:
+    def level(self, explicit: Unchecked, bucket: str) -> ConsistencyLevel:
         """Return the level of a request: its own, else the client's, else the bucket's.
 
         Raises:
@@ -61,7 +61,7 @@ class RequestExecutor:
             level = self._levels[text] = level_named(text)
         return level
 
-    async def entry(self, identity: bytes, level: ConsistencyLevel, timeout: float | None) -> bytes | None:
+    async def entry(self, identity: bytes, level: ConsistencyLevel, timeout: Unchecked) -> bytes | None:
         """Read one key; return the bytes of its entry, None if there is no entry.
 
         Raises:
@@ -81,7 +81,7 @@ class RequestExecutor:
             self.host.cancel(call)
             raise
 
-    async def query(self, identity: bytes, query: Query, level: ConsistencyLevel, timeout: float | None) -> Any:
+    async def query(self, identity: bytes, query: Query, level: ConsistencyLevel, timeout: Unchecked) -> Any:
         """Return the result of a query about one key. Raises the errors of `entry`."""
         timeout_s = self.timeout_s if timeout is None else checked_timeout(timeout, self.timeout_s)
         call: QueryRead | SessionRead
@@ -104,7 +104,7 @@ class RequestExecutor:
         arguments: list[object],
         context: list[Any] | None,
         level: ConsistencyLevel,
-        timeout: float | None,
+        timeout: Unchecked,
         ttl_ms: int | None = None,
     ) -> MutateReply:
         """Execute one operation; the reply has the dot and the timestamp of the write.
@@ -122,13 +122,13 @@ class RequestExecutor:
             self.host.cancel(call)
             raise
 
-    async def wait_for(self, written: Written, datacenters: list[str], timeout: float | None) -> tuple[str, ...]:
+    async def wait_for(self, written: Written, datacenters: list[str], timeout: Unchecked) -> tuple[str, ...]:
         """Wait until a write is in these data centers. Raises the errors of `Client.wait_for`."""
         timeout_s = self.timeout_s if timeout is None else checked_timeout(timeout, self.timeout_s)
         call = Wait(written.identity, written.dot, datacenters, timeout_s)
         return Written.of(written.identity, await self.host.run(call)).datacenters
 
-    async def restore(self, identity: bytes, entry: bytes, timeout: float | None) -> None:
+    async def restore(self, identity: bytes, entry: bytes, timeout: Unchecked) -> None:
         """Merge an entry of a backup into a key. Raises the errors of `Client.restore`."""
         await self.host.run(
             Restore(identity, entry, self.timeout_s if timeout is None else checked_timeout(timeout, self.timeout_s))

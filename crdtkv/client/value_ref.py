@@ -4,7 +4,7 @@ from collections.abc import Coroutine, Sequence
 from datetime import timedelta
 from typing import Any, NamedTuple
 
-from crdtkv.client.arguments import MAX_ELEMENTS_BYTES, ttl_ms
+from crdtkv.client.arguments import MAX_ELEMENTS_BYTES, Unchecked, ttl_ms
 from crdtkv.client.entry import ReadContext
 from crdtkv.client.request_executor import RequestExecutor
 from crdtkv.client.written import Written
@@ -38,13 +38,13 @@ class Found(NamedTuple):
 class BucketScope:
     """One bucket with the default consistency level of its requests."""
 
-    def __init__(self, executor: RequestExecutor, bucket: str, consistency: Level) -> None:
+    def __init__(self, executor: RequestExecutor, bucket: Unchecked, consistency: Unchecked) -> None:
         self.executor = executor
         self.name = check_name("bucket", bucket)
         self._consistency = executor.level(consistency, bucket) if consistency is not None else None
         self._prefixes: dict[str, bytes] = {}
 
-    def level(self, explicit: Level) -> ConsistencyLevel:
+    def level(self, explicit: Unchecked) -> ConsistencyLevel:
         """Return the level of a request: `explicit`, else the default of this scope, else that of the executor.
 
         Raises:
@@ -54,7 +54,7 @@ class BucketScope:
             return self._consistency
         return self.executor.level(explicit, self.name)
 
-    def ref(self, type_tag: str, key: str | bytes) -> "ValueRef":
+    def ref(self, type_tag: str, key: Unchecked) -> "ValueRef":
         """Return the reference to a key.
 
         Raises:
@@ -79,11 +79,11 @@ class ValueRef:
         self.type_tag = type_tag
         self._path = path
 
-    def field(self, type_tag: str, name: str | bytes) -> "ValueRef":
+    def field(self, type_tag: str, name: Unchecked) -> "ValueRef":
         """Return the reference to a field of the map that this refers to."""
         return ValueRef(self.scope, self.identity, type_tag, (*self._path, type_tag, key_bytes(name)))
 
-    def beside(self, name: str | bytes) -> "ValueRef":
+    def beside(self, name: Unchecked) -> "ValueRef":
         """Return the reference to the value of this type and another name in the same bucket or map."""
         if not self._path:
             return self.scope.ref(self.type_tag, name)
@@ -104,7 +104,7 @@ class ValueRef:
         """Whether the cluster can change several fields of a map, or members of a board, in one operation."""
         return self.scope.executor.view.cluster_version >= NEEDS_CLUSTER_VERSION[SEVERAL_AT_ONCE]
 
-    async def read(self, consistency: Level, timeout: float | None) -> Found:
+    async def read(self, consistency: Unchecked, timeout: Unchecked) -> Found:
         """Read the value. Raises the errors of `RequestExecutor.entry`."""
         executor = self.scope.executor
         if self._path:
@@ -120,7 +120,7 @@ class ValueRef:
         return Found(entry, entry.state)
 
     async def read_fields(
-        self, type_tag: str, names: Sequence[bytes], consistency: Level, timeout: float | None
+        self, type_tag: str, names: Sequence[bytes], consistency: Unchecked, timeout: Unchecked
     ) -> tuple[Entry, Map]:
         """Read some fields of the map; return them as an entry with the key's context, and as its state."""
         excerpt = Entry.from_bytes(await self.query("fields", [type_tag, *names], consistency, timeout))
@@ -129,7 +129,7 @@ class ValueRef:
             raise ProtocolError(f"the fields of a map were answered with a {excerpt.type_tag}")
         return excerpt, fields
 
-    async def query(self, kind: str, arguments: Sequence[object], consistency: Level, timeout: float | None) -> Any:
+    async def query(self, kind: str, arguments: Sequence[object], consistency: Unchecked, timeout: Unchecked) -> Any:
         """Return the result of a query (`crdt.queries`) about the value. Raises the errors of `read`."""
         query = Query(self._path, kind, tuple(arguments))
         return await self.scope.executor.query(self.identity, query, self.scope.level(consistency), timeout)
@@ -138,10 +138,10 @@ class ValueRef:
         self,
         operation: str,
         arguments: list[object],
-        consistency: Level,
-        timeout: float | None,
-        context: ReadContext | None = None,
-        ttl: Ttl = None,
+        consistency: Unchecked,
+        timeout: Unchecked,
+        context: Unchecked = None,
+        ttl: Unchecked = None,
     ) -> Written:
         """Execute an operation that returns nothing else. Parameters and errors are those of `change`."""
         try:
@@ -159,10 +159,10 @@ class ValueRef:
         self,
         operation: str,
         arguments: list[object],
-        consistency: Level,
-        timeout: float | None,
-        context: ReadContext | None = None,
-        ttl: Ttl = None,
+        consistency: Unchecked,
+        timeout: Unchecked,
+        context: Unchecked = None,
+        ttl: Unchecked = None,
     ) -> Coroutine[Any, Any, MutateReply]:
         """Execute an operation on the value; return the coroutine of its reply.
 

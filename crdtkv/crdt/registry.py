@@ -83,13 +83,13 @@ def is_of_several(type_tag: object, operation: object, arguments: list[object]) 
     return operation == "set" and len(arguments) > 2
 
 
-def type_named(type_tag: str) -> type[CausalState]:
+def type_named(type_tag: object) -> type[CausalState]:
     """Return the class of a type tag.
 
     Raises:
         InvalidRequest: this version does not support the type.
     """
-    try:
-        return TYPES[type_tag]
-    except (KeyError, TypeError):  # an unhashable value is no type tag
-        raise InvalidRequest(f"unknown type {type_tag!r}: must be one of {', '.join(TYPES)}") from None
+    found = TYPES.get(type_tag) if isinstance(type_tag, str) else None
+    if found is None:
+        raise InvalidRequest(f"unknown type {type_tag!r}: must be one of {', '.join(TYPES)}")
+    return found
