@@ -17,7 +17,7 @@ from crdtkv.client.arguments import check_callable, checked_timeout, ttl_ms
 from crdtkv.client.codecs import CBOR, Codec, Default, V, encoded
 from crdtkv.client.conditional import ConditionalResult, ConditionalValue
 from crdtkv.client.container import Container
-from crdtkv.client.entry import ReadContext, ValueEntry
+from crdtkv.client.entry import ReadContext, ValueEntry, encoded_over
 from crdtkv.client.handles import BoundedCounterHandle, RegisterHandle
 from crdtkv.client.keys import Keys, each_key
 from crdtkv.client.lock import Lock
@@ -182,7 +182,8 @@ class Bucket(Keys[V], Container):
             value = next(iter(found.siblings), None)
         changed = change(value)
         context = None if self._type_tag == "lww" else found.context
-        await self.put(key, changed, context=context, ttl=ttl, consistency=consistency, timeout=timeout)
+        stored = encoded_over(found, changed, merges_siblings=resolve is not None)
+        await self._put_encoded(key, stored, context, ttl, consistency, timeout=timeout)
         return changed
 
     async def put_if_absent(
@@ -401,6 +402,11 @@ class Bucket(Keys[V], Container):
         self._scope.executor.host.check_loop()
         self._scope.level(consistency)
         checked_timeout(timeout, self._scope.executor.timeout_s)
+
+    async def _put_encoded(
+        self, key: str | bytes, value: bytes, context: ReadContext | None, ttl: Ttl, level: Level, timeout: float | None
+    ) -> None:
+        await self._scope.ref(self._type_tag, key).write("put", [value], level, timeout, context, ttl)
 
     def _at(self, type_tag: str, name: str | bytes) -> ValueRef:
         return self._scope.ref(type_tag, name)

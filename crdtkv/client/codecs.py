@@ -6,7 +6,7 @@ codec.
 
 import math
 from collections.abc import Callable
-from typing import Any, Generic, Protocol
+from typing import Any, Generic, Protocol, cast
 
 from typing_extensions import TypeVar
 
@@ -96,15 +96,15 @@ def model(of: type[V]) -> Codec[V]:
     return Model(of)
 
 
-def encoded(codec: Codec[V], value: V) -> bytes:
-    """Return the encoded bytes of a value.
+def encoded(codec: Codec[V], value: V, replaced: list[Any] | None = None) -> bytes:
+    """Return the encoded bytes of a value; for a model, with the unknown fields of the `replaced` plain data.
 
     Raises:
         InvalidRequest: the codec raised an exception of any class, or CBOR cannot encode its result.
         ValueTooLarge: the encoded value has more than 512 KiB.
     """
     try:
-        plain = codec.to_plain(value)
+        plain = codec.to_plain(value) if replaced is None else cast(Any, codec).to_plain_over(value, replaced)
     except CrdtkvError:
         raise
     except Exception as error:  # a codec of a user may raise any exception

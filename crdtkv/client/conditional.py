@@ -8,7 +8,7 @@ from crdtkv.client.arguments import check_callable, checked_timeout, ttl_ms
 from crdtkv.client.codecs import Codec, V, encoded
 from crdtkv.client.core.conditional import Condition, ConditionalWrite, Decided
 from crdtkv.client.core.modifying import Modify
-from crdtkv.client.entry import ValueEntry
+from crdtkv.client.entry import ValueEntry, encoded_over
 from crdtkv.client.value_ref import Ttl, ValueRef
 from crdtkv.errors import InvalidRequest
 from crdtkv.ids import parse_identity
@@ -75,7 +75,7 @@ class ConditionalValue(Generic[V]):
             while not decided.revision:
                 entry = self._entry_in(decided)
                 value = function(entry.value if entry.exists else default)
-                call = call.then(decided, encoded(self._codec, value))
+                call = call.then(decided, encoded_over(entry, value))
                 decided = await self._run(call)
         except BaseException:
             self._executor.host.cancel_soon(call)

@@ -5,6 +5,7 @@ from typing import Any, Generic
 
 from crdtkv.causality.context import EMPTY, CausalContext, WireContext
 from crdtkv.causality.hybrid_clock import HybridTimestamp, wall_ms_of
+from crdtkv.client import codecs
 from crdtkv.client.codecs import CBOR, Codec, V
 from crdtkv.client.values import Read, Undecodable, read_of, read_of_version
 from crdtkv.crdt.causal import CausalState
@@ -193,6 +194,14 @@ class ValueEntry(Generic[V]):
     def written_at_s(self) -> float:
         """The Unix time of the last write in seconds, by the coordinator's hybrid clock; 0 if there is no value."""
         return wall_ms_of(self.timestamp) / 1000
+
+
+def encoded_over(entry: ValueEntry[V], value: V, merges_siblings: bool = False) -> bytes:
+    """Encode a value that was computed from an entry. A model keeps the stored fields that it does not know."""
+    if not hasattr(entry._codec, "to_plain_over"):
+        return codecs.encoded(entry._codec, value)
+    siblings = read_of(entry.state, CBOR).values
+    return codecs.encoded(entry._codec, value, siblings if merges_siblings else siblings[:1])
 
 
 def entry_of_row(identity: bytes, encoded: bytes, codec: Codec[V]) -> ValueEntry[V] | None:

@@ -9,7 +9,9 @@ attributes of a model are not stored.
 Reading accepts every form, and is lax even if a model is strict: stored data has lists for tuples and text for times.
 """
 
+import contextlib
 import math
+from collections import defaultdict
 from collections.abc import Callable
 from datetime import date, datetime
 from decimal import Decimal
@@ -21,7 +23,9 @@ from uuid import UUID
 from pydantic import TypeAdapter, ValidationError
 from pydantic_core import to_jsonable_python
 
-from crdtkv.client.codecs import V
+from crdtkv.client.codecs import V, from_plain
+from crdtkv.client.model_differences import differences, parts_of
+from crdtkv.client.unknown_fields import UnknownField, unknown_fields
 from crdtkv.encoding import cbor
 from crdtkv.errors import InvalidRequest, ValueTooLarge
 
@@ -30,6 +34,9 @@ _SCALARS = (
     str, bytes, int, float, bool, type(None), datetime, date, Decimal, Fraction, UUID,
     IPv4Address, IPv4Network, IPv6Address, IPv6Network,
 )  # fmt: skip
+_DIFFERS = "decodes to a different value"
+
+_Form = Callable[[TypeAdapter[Any], Any], object]
 
 
 class Model(Generic[V]):
@@ -47,26 +54,33 @@ class Model(Generic[V]):
             InvalidRequest: the value is not valid for the type, or would be read back as another value.
             ValueTooLarge: the encoded value has more than 512 KiB.
         """
-        try:
-            checked = self._adapter.validate_python(value, strict=True)
-        except ValidationError as error:
-            raise InvalidRequest(f"not a valid {self._name}: {_first_line(error)}") from None
-        reason = ""
-        for form in self._forms:
-            try:
-                plain = form(self._adapter, checked)
-                is_same = _is_same(self.from_plain(cbor.decode_value(cbor.encode_value(plain))), checked)
-            except ValueTooLarge:
-                raise
-            except Exception as error:  # serializers and validators of a user may raise any exception
-                reason = reason or str(error).partition("\n")[0]
-                continue
-            if is_same:
-                if form is not self._forms[0]:
-                    self._forms = [form, *(other for other in self._forms if other is not form)]
-                return plain
-            reason = reason or "it decodes to a different value"
-        raise InvalidRequest(f"this {self._name} cannot be read back unchanged: {reason}")
+        checked = self._checked(value)
+        form, plain = self._dump(checked, self._forms)
+        if form is not self._forms[0]:
+            self._forms = [form, *(other for other in self._forms if other is not form)]
+        return plain
+
+    def to_plain_over(self, value: V, replaced: list[Any]) -> object:
+        """As `to_plain`, but keep the unknown fields of stored data; of several siblings, the first one wins."""
+        checked, olds = self._checked(value), []
+        for stored in replaced:
+            with contextlib.suppress(InvalidRequest):  # the caller has seen it as `Undecodable`
+                olds.append((stored, from_plain(self, stored)))
+        if not self._unknown_bytes(self._forms[0], olds):
+            return self.to_plain(value)
+        # In another form than the stored one, known fields may have other names.
+        form, plain = self._dump(checked, sorted(self._forms, key=lambda form: self._unknown_bytes(form, olds)))
+        by_name: dict[Any, list[UnknownField]] = defaultdict(list)
+        for stored, old in olds:
+            for field in unknown_fields(stored, form(self._adapter, old), plain):
+                by_name[field.name].append(field)
+        for fields in by_name.values():
+            for field in fields:
+                field.owner.setdefault(field.name, field.value)
+            if self._faults(checked, plain):  # the model does read this name, as an alias or in a validator
+                for field in fields:
+                    field.owner.pop(field.name, None)
+        return plain
 
     def from_plain(self, plain: Any) -> V:
         """Validate stored data and return the value.
@@ -79,17 +93,73 @@ class Model(Generic[V]):
         except ValidationError as error:
             raise InvalidRequest(f"the stored value is not a valid {self._name}: {_first_line(error)}") from None
 
+    def _checked(self, value: V) -> V:
+        try:
+            return self._adapter.validate_python(value, strict=True)
+        except ValidationError as error:
+            raise InvalidRequest(f"not a valid {self._name}: {_first_line(error)}") from None
+
+    def _dump(self, value: V, forms: list[_Form]) -> tuple[_Form, object]:
+        """Return the first form that is read back as the value, and its dump."""
+        refusals, failure = [], ""
+        for form in forms:
+            try:
+                plain = form(self._adapter, value)
+            except Exception as error:  # serializers of a user may raise any exception
+                failure = str(error).partition("\n")[0]
+                continue
+            if not (faults := self._faults(value, plain)):
+                return form, plain
+            refusals.append(faults)
+        reason = _likeliest(refusals) if refusals else f"{self._undumpable(value)}: {failure}"
+        raise InvalidRequest(f"this {self._name} cannot be read back unchanged: {reason}")
+
+    def _faults(self, value: V, plain: object) -> list[str]:
+        """Return why a dump would not be read as the value."""
+        try:
+            read = self._adapter.validate_python(cbor.decode_value(cbor.encode_value(plain)), strict=False)
+            return [f"{path} {_DIFFERS}" for path in differences(value, read)]
+        except ValueTooLarge:
+            raise
+        except ValidationError as error:
+            return [_first_line(error)]
+        except Exception as error:  # validators of a user may raise any exception
+            return [str(error).partition("\n")[0]]
+
+    def _undumpable(self, value: V) -> object:
+        """Return the name of the field that cannot be dumped."""
+        for name in parts_of(value):
+            try:
+                _plain(self._adapter.dump_python(value, include={name}, warnings=False))
+            except Exception:
+                return name
+        return "it"
+
+    def _unknown_bytes(self, form: _Form, olds: list[tuple[Any, V]]) -> float:
+        """Return how much stored data the dumps of their values lack; infinity if the form cannot dump them."""
+        try:
+            dumps = [(stored, form(self._adapter, old)) for stored, old in olds]
+        except Exception:
+            return math.inf
+        fields = [field for stored, known in dumps for field in unknown_fields(stored, known, known)]
+        return sum(len(cbor.encode_value(field.value)) for field in fields)
+
+
+def _likeliest(refusals: list[list[str]]) -> str:
+    """Return a fault of the form that came closest; those of the others may be faults of the form."""
+    return min(refusals, key=lambda faults: (not faults[0].endswith(_DIFFERS), len(faults)))[0]
+
 
 def _as_json(adapter: TypeAdapter[Any], value: Any, by_alias: bool) -> object:
-    return adapter.dump_python(value, mode="json", round_trip=True, by_alias=by_alias, warnings="error")
+    return adapter.dump_python(value, mode="json", round_trip=True, by_alias=by_alias, warnings=False)
 
 
 def _as_cbor(adapter: TypeAdapter[Any], value: Any, by_alias: bool) -> object:
-    return _plain(adapter.dump_python(value, round_trip=True, by_alias=by_alias, warnings="error"))
+    return _plain(adapter.dump_python(value, round_trip=True, by_alias=by_alias, warnings=False))
 
 
 #: The forms of a dump: JSON types, or bytes and times as CBOR encodes them; with field names, or with aliases.
-_FORMS: tuple[Callable[[TypeAdapter[Any], Any], object], ...] = (
+_FORMS: tuple[_Form, ...] = (
     lambda adapter, value: _as_json(adapter, value, False),
     lambda adapter, value: _as_cbor(adapter, value, False),
     lambda adapter, value: _as_json(adapter, value, True),
@@ -99,30 +169,15 @@ _FORMS: tuple[Callable[[TypeAdapter[Any], Any], object], ...] = (
 
 def _plain(value: Any) -> Any:
     """Return dumped data with all types that CBOR lacks converted to JSON types."""
-    if type(value) is datetime and value.tzinfo is None:
+    if isinstance(value, datetime) and value.tzinfo is None:
         return value.isoformat()
-    if type(value) in _SCALARS:
+    if type(value) in _SCALARS or type(value).__module__ == "freezegun.api":
         return value
     if isinstance(value, dict):
         return {_plain(key): _plain(item) for key, item in value.items()}
     if isinstance(value, (list, tuple, set, frozenset)):
         return [_plain(item) for item in value]
     return to_jsonable_python(value)
-
-
-def _is_same(one: Any, other: Any) -> bool:
-    """Return whether two values are equal. NaN equals NaN; objects without equality are compared by attributes."""
-    if one == other:
-        return True
-    if type(one) is not type(other):
-        return False
-    if isinstance(one, float):
-        return math.isnan(one) and math.isnan(other)
-    if isinstance(one, dict):
-        return one.keys() == other.keys() and all(_is_same(item, other[key]) for key, item in one.items())
-    if isinstance(one, (list, tuple)):
-        return len(one) == len(other) and all(map(_is_same, one, other))
-    return hasattr(one, "__dict__") and bool(one.__dict__) and _is_same(one.__dict__, other.__dict__)
 
 
 def _first_line(error: ValidationError) -> str:

@@ -188,8 +188,8 @@ class _InThisThread:
     async def entry(self, *args: Any, **options: Any) -> Any:
         return self._bucket.entry(*args, **options)
 
-    async def put(self, *args: Any, **options: Any) -> Any:
-        return self._bucket.put(*args, **options)
+    async def _put_encoded(self, *args: Any, **options: Any) -> Any:
+        return _awaited(self._bucket, Bucket._put_encoded, args, options)
 
     def _conditional(self, key: str | bytes) -> Any:
         target, thread = self._bucket._plain()._conditional(key), self._bucket._thread

@@ -7,6 +7,7 @@ from decimal import Decimal
 from pathlib import Path
 from typing import Annotated, Any
 from uuid import UUID
+from zoneinfo import ZoneInfo
 
 import pytest
 from pydantic import BaseModel, Field, PlainSerializer, SecretStr, computed_field
@@ -134,24 +135,48 @@ def test_a_value_is_read_as_it_was_put(of: Any, value: Any) -> None:
         assert type(read) is type(value)
 
 
+class Defaults(BaseModel, use_enum_values=True):
+    balance: Decimal = 0
+    rate: Decimal = 0.1
+    color: Color = Color.RED
+    colors: list[Color] = (Color.RED,)
+    path: Path = "/tmp"
+
+
+def test_defaults_are_stored_as_the_types_of_their_fields() -> None:
+    codec = crdtkv.model(Defaults)
+    assert decoded(codec, encoded(codec, Defaults())) == Defaults(**dict(Defaults()))
+
+
+@pytest.mark.parametrize("fold", [0, 1])
+def test_a_time_in_the_repeated_hour_is_read_as_the_same_instant(fold: int) -> None:
+    at = dt.datetime(2027, 11, 7, 1, 30, fold=fold, tzinfo=ZoneInfo("America/New_York"))
+    codec, utc = crdtkv.model(dict[dt.datetime, tuple[Strict, set[dt.datetime]]]), at.astimezone(dt.UTC)
+    read = decoded(codec, encoded(codec, {at: (Strict(at=at, tags=()), {at})}))
+    assert read == {utc: (Strict(at=utc, tags=()), {utc})}
+
+
 def test_a_number_that_differs_from_itself_is_read_as_it_was_put() -> None:
     codec = crdtkv.model(Measured)
     assert math.isnan(decoded(codec, encoded(codec, Measured(value=math.nan))).value)
 
 
 @pytest.mark.parametrize(
-    ("of", "value"),
+    ("of", "value", "field"),
     [
-        (Hidden, Hidden(shown=1, hidden=2)),
-        (Secret, Secret(password=SecretStr("s3cret"))),
-        (Picture, Larger(data=b"x", width=3)),
-        (Loose, Loose(what=(1, 2))),
-        (Rounded, Rounded(share=0.4)),
+        (Hidden, Hidden(shown=1, hidden=2), "hidden"),
+        (list[Hidden], [Hidden(shown=1, hidden=2)], "0.hidden"),
+        (Loose, Loose(what=Color.RED), "what"),
+        (Loose, Loose(what=print), "what"),
+        (Secret, Secret(password=SecretStr("s3cret")), "password"),
+        (Picture, Larger(data=b"x", width=3), "width"),
+        (Loose, Loose(what=(1, 2)), "what"),
+        (Rounded, Rounded(share=0.4), "share"),
     ],
     ids=lambda one: repr(one)[:40],
 )
-def test_a_value_that_would_be_read_as_another_one_is_refused(of: Any, value: Any) -> None:
-    with pytest.raises(InvalidRequest, match="cannot be read back unchanged"):
+def test_a_value_that_would_be_read_as_another_one_is_refused(of: Any, value: Any, field: str) -> None:
+    with pytest.raises(InvalidRequest, match=f"cannot be read back unchanged: {field}"):
         encoded(crdtkv.model(of), value)
 
 
