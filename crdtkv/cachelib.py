@@ -5,9 +5,13 @@ app.config.update(SESSION_TYPE="cachelib", SESSION_CACHELIB=crdtkv.cachelib.Cach
 
 The last write wins. `add`, `inc` and `dec` are conditional writes, so they are atomic and do not fail over to another
 data center; with `atomic=False` it is the other way around.
+
+Flask-Session saves the session after every request. If the request has not changed it, it is only renewed, so that a
+page view cannot undo a logout.
 """
 
 import logging
+import sys
 from datetime import timedelta
 from typing import Any
 
@@ -15,7 +19,7 @@ from cachelib import BaseCache
 
 import crdtkv
 import crdtkv.sync
-from crdtkv.adapters.pickled_cache import PickledCache
+from crdtkv.adapters.pickled_cache import PickledCache, snapshot
 
 log = logging.getLogger("crdtkv.client")
 
@@ -38,7 +42,10 @@ class Cache(BaseCache):
 
     def get(self, key: str) -> Any:
         """Return a value, None if there is none."""
-        return self._cache.get(key)
+        value = self._cache.get(key)
+        if isinstance(value, dict) and (loaded := self._loaded_sessions(key)) is not None and not loaded:
+            loaded[key] = snapshot(value)
+        return value
 
     def get_many(self, *keys: str) -> list[Any]:
         """Return the values of several keys, None for each that has none."""
@@ -47,6 +54,11 @@ class Cache(BaseCache):
 
     def set(self, key: str, value: Any, timeout: int | timedelta | None = None) -> bool:
         """Set a value; a timeout of 0 never expires. If it is too large, delete the previous one and return False."""
+        loaded = self._loaded_sessions(key)
+        if loaded and key in loaded:
+            if isinstance(value, dict) and loaded[key] == snapshot(value):
+                return self._cache.touch(key, self._normalize_timeout(timeout) or None)
+            loaded[key] = b""
         return bool(self.set_many({key: value}, timeout))
 
     def set_many(self, mapping: dict[str, Any], timeout: int | timedelta | None = None) -> list[Any]:
@@ -87,3 +99,14 @@ class Cache(BaseCache):
         """Delete all values of this prefix."""
         self._cache.clear()
         return True
+
+    def _loaded_sessions(self, key: str) -> dict[str, bytes] | None:
+        """Return the snapshot, by key, of the session that this request has loaded; None if `key` is no session's."""
+        flask = sys.modules.get("flask")
+        if flask is None or not flask.has_request_context():
+            return None
+        interface = flask.current_app.session_interface
+        if getattr(interface, "cache", None) is not self or not key.startswith(getattr(interface, "key_prefix", "")):
+            return None
+        loaded: dict[str, bytes] = flask.request.environ.setdefault("crdtkv.sessions", {})
+        return loaded

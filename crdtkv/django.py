@@ -10,7 +10,8 @@ CACHES = {
 SESSION_ENGINE = "django.contrib.sessions.backends.cache"
 
 The last write wins. `add`, `incr` and `decr` are conditional writes, so they are atomic and do not fail over to another
-data center; with the option `"atomic": False` it is the other way around.
+data center; with the option `"atomic": False` it is the other way around. A session that is saved unchanged is only
+renewed, so that a page view cannot undo a logout.
 """
 
 from collections.abc import Iterable, Mapping
@@ -19,7 +20,7 @@ from typing import Any
 from asgiref.sync import sync_to_async
 from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache
 
-from crdtkv.adapters.pickled_cache import PickledCache
+from crdtkv.adapters.pickled_cache import PickledCache, snapshot
 from crdtkv.adapters.shared_clients import shared_client
 from crdtkv.client.targets import Target
 from crdtkv.errors import without_errors
@@ -28,6 +29,20 @@ from crdtkv.errors import without_errors
 PREFIX = "cache:"
 #: Django adds a session under a random key, for which nobody competes. A plain write lets logins fail over.
 _SESSION_PREFIX = "django.contrib.sessions.cache"
+
+
+class _Session(dict[Any, Any]):
+    """The data of a session. Django saves the very object that it has loaded, so this can tell what it was then."""
+
+    #: The cache, the key and the snapshot; None once a change has been saved.
+    loaded: tuple[object, str, bytes] | None = None
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return dict, (dict(self),)
+
+
+def _is_session(key: object) -> bool:
+    return isinstance(key, str) and key.startswith(_SESSION_PREFIX)
 
 
 class Cache(BaseCache):  # type: ignore[misc]
@@ -53,12 +68,16 @@ class Cache(BaseCache):  # type: ignore[misc]
 
     def add(self, key: str, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
         """Set a value if the key has none; return whether it had none."""
-        is_session = isinstance(key, str) and key.startswith(_SESSION_PREFIX)
-        return self._cache.add(self._name(key, version), value, self._ttl(timeout), is_contended=not is_session)
+        return self._cache.add(self._name(key, version), value, self._ttl(timeout), is_contended=not _is_session(key))
 
     def get(self, key: str, default: Any = None, version: int | None = None) -> Any:
         """Return a value, `default` if there is none."""
-        return self._cache.get(self._name(key, version), default)
+        name = self._name(key, version)
+        value = self._cache.get(name, default)
+        if _is_session(key) and type(value) is dict and value is not default:
+            value = _Session(value)
+            value.loaded = self, name, snapshot(value)
+        return value
 
     def set(self, key: str, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> None:
         """Set a value; a timeout of 0 deletes it.
@@ -66,7 +85,13 @@ class Cache(BaseCache):  # type: ignore[misc]
         Raises:
             ValueTooLarge: the value does not fit; the previous one has been deleted.
         """
-        without_errors(self._cache.set_many({self._name(key, version): value}, self._ttl(timeout)))
+        name = self._name(key, version)
+        if isinstance(value, _Session):
+            if value.loaded == (self, name, snapshot(value)):
+                self._cache.touch(name, self._ttl(timeout))
+                return
+            value.loaded = None
+        without_errors(self._cache.set_many({name: value}, self._ttl(timeout)))
 
     def incr(self, key: str, delta: int = 1, version: int | None = None) -> Any:
         """Add to a value without changing its expiry; raise `ValueError` if the key does not exist."""

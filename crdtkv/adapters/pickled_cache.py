@@ -159,6 +159,11 @@ def _ttl(timeout_s: float | None) -> float:
     return ttl
 
 
+def snapshot(session: dict[Any, Any]) -> bytes:
+    """Return bytes that stay the same until a session changes, however deep inside."""
+    return _dumps(dict(session))
+
+
 def _dumps(value: Any) -> bytes:
     return pickle.dumps(value, pickle.HIGHEST_PROTOCOL)
 
