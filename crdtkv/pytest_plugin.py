@@ -18,7 +18,7 @@ _PLACEMENT = {"datacenters", "conditional_datacenter"}
 
 def pytest_configure(config: pytest.Config) -> None:
     """Register the marker."""
-    config.addinivalue_line("markers", "crdtkv(datacenters, nodes, buckets): the shape of the crdtkv fixtures")
+    config.addinivalue_line("markers", "crdtkv(datacenters, nodes, buckets, hold): the shape of the crdtkv fixtures")
 
 
 @pytest.fixture
@@ -49,6 +49,8 @@ def _unplaced(options: Any) -> Any:
 def _options(request: pytest.FixtureRequest) -> dict[str, Any]:
     """Return the arguments of the test's markers; the closest one wins."""
     markers = [*request.node.iter_markers("crdtkv")]
-    if any(marker.args or marker.kwargs.keys() - {"datacenters", "nodes", "buckets"} for marker in markers):
-        raise pytest.UsageError("the marker crdtkv takes only the keyword arguments datacenters, nodes and buckets")
+    if any(marker.args or marker.kwargs.keys() - {"datacenters", "nodes", "buckets", "hold"} for marker in markers):
+        raise pytest.UsageError(
+            "the marker crdtkv takes only the keyword arguments datacenters, nodes, buckets and hold"
+        )
     return {name: value for marker in reversed(markers) for name, value in marker.kwargs.items()}

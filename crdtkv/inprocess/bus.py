@@ -11,9 +11,13 @@ from crdtkv.inprocess.node import Node
 from crdtkv.node.kernel.effects import AckStream, Proposal, Publish, SendBus
 from crdtkv.node.kernel.events import BusMessage, ConsumerIdle, Published, StreamMessage, TopologyChanged
 from crdtkv.ring.topology import Topology
+from crdtkv.wire.codec import decode_frame
+from crdtkv.wire.node_messages import LeafRequest, RootsRequest, SegmentsRequest
 
 #: How often refused messages are delivered again, and idle consumers are reported.
 POLL_S = 0.5
+#: The requests of anti-entropy, which would bring over what a held stream does not.
+_COMPARING = (RootsRequest, SegmentsRequest, LeafRequest)
 
 #: The data center that has published a message, and the one that consumes it.
 Route = tuple[str, str]
@@ -27,11 +31,15 @@ class _Delivered(NamedTuple):
 
 
 class MemoryBus:
-    """All methods need the driver's lock. `cuts` are the routes on which nothing passes."""
+    """All methods need the driver's lock. `cuts` are the routes on which nothing passes.
+
+    While `is_held`, streams deliver nothing, and data centers cannot compare their entries. Requests still pass.
+    """
 
     def __init__(self, documents: dict[str, Topology], nodes: Mapping[str, Node], driver: Driver) -> None:
         self.documents = documents
         self.cuts: set[Route] = set()
+        self.is_held = False
         self._nodes = nodes
         self._driver = driver
         self._waiting: dict[Route, deque[bytes]] = defaultdict(deque)
@@ -55,6 +63,8 @@ class MemoryBus:
 
     def send(self, sender: Node, send: SendBus) -> None:
         """Pass a payload to a node of another data center, if it can be reached."""
+        if self.is_held and isinstance(decode_frame(send.payload).messages[-1], _COMPARING):
+            return
         if (sender.datacenter, send.datacenter) not in self.cuts and send.node in self._nodes:
             self._nodes[send.node].put(BusMessage(send.payload, sender.datacenter))
 
@@ -85,7 +95,7 @@ class MemoryBus:
             self._poll_at = now_s + POLL_S
             self._poll(now_s)
         for route, waiting in self._waiting.items():
-            nodes = self._running(route[1]) if route not in self.cuts else []
+            nodes = self._running(route[1]) if route not in self.cuts and not self.is_held else []
             while waiting and nodes:
                 handle, payload = next(self._handles), waiting.popleft()
                 node = nodes[handle % len(nodes)]

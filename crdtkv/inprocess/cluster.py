@@ -124,6 +124,15 @@ class InProcessCluster:
 
         self.driver.run(change)
 
+    def set_held(self, is_held: bool) -> None:
+        """Stop or resume the background replication between data centers."""
+
+        def change() -> None:
+            self.bus.is_held = is_held
+            self.driver.has_events(self.bus)
+
+        self.driver.run(change)
+
     def advance(self, seconds: float) -> None:
         """Move the clocks of all nodes forward, and wait until they serve again."""
         self.driver.run(self._advance, seconds)

@@ -15,17 +15,32 @@ from crdtkv.testing.base import BaseCluster, Buckets, config_of
 class Cluster(BaseCluster):
     """Real nodes in memory, without sockets or NATS. Its methods block briefly, and serve asynchronous tests too."""
 
-    def __init__(self, datacenters: Iterable[str] = ("eu", "us"), nodes: int = 3, buckets: Buckets = ()) -> None:
-        """Start a cluster with so many `nodes` in each data center.
+    def __init__(
+        self, datacenters: Iterable[str] = ("eu", "us"), nodes: int = 3, buckets: Buckets = (), *, hold: bool = False
+    ) -> None:
+        """Start a cluster with so many `nodes` in each data center; with `hold`, as after a call of `hold`.
 
         Raises:
             InvalidRequest, ConfigError: an argument is wrong.
         """
+        if not isinstance(hold, bool):
+            raise InvalidRequest(f"hold must be True or False, not {hold!r:.80}")
         config = config_of(datacenters, nodes, buckets)
         super().__init__(config)
         self._name = f"test-{secrets.token_hex(8)}"
         self._cluster = InProcessCluster(config)
+        self._cluster.set_held(hold)
         stores.offer(self._name, self._cluster)
+
+    def hold(self) -> None:
+        """Hold back replication: writes reach other data centers only in `settle`, or if a request takes them there."""
+        self._check_open()
+        self._cluster.set_held(True)
+
+    def release(self) -> None:
+        """End `hold`, and deliver what it has held back."""
+        self._check_open()
+        self._cluster.set_held(False)
 
     def settle(self) -> None:
         """Return when the running nodes that reach each other have the same data. The clock may advance meanwhile.
@@ -33,8 +48,12 @@ class Cluster(BaseCluster):
         Raises:
             CrdtkvError: they do not converge.
         """
-        self._check_open()
-        self._cluster.settle()
+        was_held = self._cluster.bus.is_held
+        self.release()
+        try:
+            self._cluster.settle()
+        finally:
+            self._cluster.set_held(was_held)
 
     def advance(self, duration: float | timedelta) -> None:
         """Move the clock of all nodes forward by some seconds, so that values expire and leases lapse."""

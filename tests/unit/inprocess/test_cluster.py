@@ -24,6 +24,34 @@ def test_writes_cross_a_cut_only_after_it_is_healed(crdtkv_cluster):
     assert (eu.counter("n").value(), us.counter("n").value()) == (6, 6)
 
 
+@pytest.mark.crdtkv(hold=True)
+def test_held_writes_arrive_only_when_the_test_says_so(crdtkv_cluster):
+    eu, us = crdtkv_cluster.connect("eu"), crdtkv_cluster.connect("us")
+    for number, deliver in enumerate([crdtkv_cluster.settle, crdtkv_cluster.release]):
+        eu.counter("n").increment()
+        for _ in range(8):
+            crdtkv_cluster.advance(15)
+        assert us.counter("n").value() == number
+        deliver()
+        assert us.counter("n").value() == number + 1
+
+
+@pytest.mark.crdtkv(buckets={"seats": {"conditional_datacenter": "eu"}, "people": {"datacenters": ["eu"]}})
+def test_requests_cross_while_replication_is_held(crdtkv_cluster):
+    eu, us = crdtkv_cluster.connect("eu"), crdtkv_cluster.connect("us", failover=False)
+    crdtkv_cluster.hold()
+    for _ in range(8):
+        crdtkv_cluster.advance(15)
+    with us.bucket("seats").lock("A1"):
+        assert not eu.bucket("seats").lock("A1", wait=0).acquire()
+    us.bucket("people").put("ada", 1)
+    assert eu.bucket("people").get("ada") == 1
+    eu.put("everywhere", 1, consistency="EACH_QUORUM")
+    eu.wait_for(eu.put("awaited", 1))
+    eu.put("held", 1)
+    assert [us.get(key) for key in ("everywhere", "awaited", "held")] == [1, 1, None]
+
+
 async def test_a_restarted_node_catches_up_and_serves_alone(crdtkv_cluster):
     async with crdtkv.connect(crdtkv_cluster.url("eu"), failover=False) as kv:
         await kv.put("before", 0)
