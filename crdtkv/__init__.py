@@ -3,6 +3,8 @@
 async with crdtkv.connect("127.0.0.1:7401", datacenter="eu") as kv:
 await kv.put("user:1", {"name": "Ada"})
 await kv.get("user:1", consistency=crdtkv.ONE)
+
+PYTEST_DONT_REWRITE: without this word, pytest warns if a package that has a plugin is imported before it starts.
 """
 
 from crdtkv.client.bucket import Bucket

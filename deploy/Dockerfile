@@ -19,7 +19,7 @@ COPY deploy/wheelhouse /wheelhouse
 COPY requirements/node.txt requirements.txt
 RUN /opt/crdtkv/bin/pip install --no-cache-dir --disable-pip-version-check --only-binary :all: --require-hashes \
     --no-binary nkeys ${PIP_OPTIONS} --requirement requirements.txt
-COPY pyproject.toml datacenters.yaml README.md LICENSE ./
+COPY pyproject.toml pytest_crdtkv.py datacenters.yaml README.md LICENSE ./
 COPY crdtkv crdtkv
 # What only the build needs goes; so does the NATS server, because nodes here do not start one.
 RUN install='/opt/crdtkv/bin/pip install --no-cache-dir --disable-pip-version-check --no-deps' \

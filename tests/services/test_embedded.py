@@ -152,7 +152,20 @@ def test_the_plugin_is_inert_where_it_is_not_used(tmp_path):
     (tmp_path / "test_other.py").write_text(
         "import sys, threading\n"
         "def test_nothing_runs():\n"
-        "    assert 'crdtkv.pytest_plugin' in sys.modules and 'crdtkv.node' not in sys.modules\n"
+        "    assert 'pytest_crdtkv' in sys.modules and 'crdtkv' not in sys.modules\n"
         "    assert threading.active_count() == 1\n"
     )
     assert "1 passed" in python("-m", "pytest", "--rootdir", tmp_path, cwd=tmp_path)
+
+
+def test_pytest_does_not_warn_if_the_package_was_imported_first():
+    # pytest registers the packages of an installed wheel like this, but not those of an editable installation.
+    python(
+        "-c",
+        "import crdtkv.pytest_plugin, pytest, sys\n"
+        "class Wheel:\n"
+        "    def pytest_cmdline_main(self):\n"
+        "        pytest.register_assert_rewrite('crdtkv', 'pytest_crdtkv')\n"
+        "        return 0\n"
+        "sys.exit(pytest.main(['-W', 'error::pytest.PytestAssertRewriteWarning'], [Wheel()]))",
+    )
