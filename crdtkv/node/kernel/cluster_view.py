@@ -215,6 +215,11 @@ class ShardMap:
         return self._ring.topology.epoch
 
     @property
+    def is_sole(self) -> bool:
+        """Whether the cluster has no other node, in any data center."""
+        return len(self._ring.topology.nodes) == 1 and not self.peers
+
+    @property
     def datacenters(self) -> list[str]:
         """The names of all data centers, sorted."""
         return sorted([self.datacenter, *self.peers])

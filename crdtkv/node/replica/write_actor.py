@@ -14,14 +14,22 @@ noted, and its older actors are not continued.
 A power loss may take writes that other replicas have received. Their dots must not be used again, and nobody knows of
 which keys they are. So the node writes all keys under a new actor from then on.
 
+A sole node may never be able to prove a start, and no replica has what it has lost. A new actor only keeps its writes
+apart from those in backups of other copies of its directory. So it adds no more than `SOLE_ACTORS_MAX` to a key.
+
 The dots of a tentative write reach other replicas before this store. While its key is `reserved`, they are no sign of
 lost data, and any other operation of this node on the key takes a new actor.
 """
+
+from collections.abc import Callable
+from typing import Final
 
 from crdtkv.causality.context import CausalContext
 from crdtkv.ids import Actor, actor_name, renewals_of
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store, scan_all
+
+SOLE_ACTORS_MAX: Final = 8
 
 
 class WriteActor:
@@ -39,6 +47,8 @@ class WriteActor:
         self._from: dict[bytes, int] = {}
         #: By storage key: the actor of tentative writes (`open_offers`).
         self.reserved: dict[bytes, Actor] = {}
+        #: Whether the cluster is known to have no other node.
+        self.is_sole: Callable[[], bool] = lambda: False
         value = store.get(rows.ACTOR)
         is_mine = value is not None and int.from_bytes(value[:8], "big") == incarnation
         if value is not None and is_mine:
@@ -63,7 +73,8 @@ class WriteActor:
             return self.name
         own = [renewals_of(actor) for actor in context.actors() if actor.startswith(self._first)]
         last = max(own, default=-1)
-        if last < self._from.get(storage_key, self._continued_from):
+        is_full = len(own) >= SOLE_ACTORS_MAX and self.is_sole()
+        if last < self._from.get(storage_key, 0 if is_full else self._continued_from):
             return self.name
         return actor_name(self._node, self.incarnation, last)
 
