@@ -8,6 +8,7 @@ from typing import Any, Protocol, TypeVar
 
 from crdtkv.node.kernel.events import Now
 from crdtkv.runtime import clock, native
+from crdtkv.runtime.suspension import slept_s
 
 #: How long after a step the timers that it has set are found.
 LOOK_AFTER_S = 0.005
@@ -44,7 +45,7 @@ class Driver:
 
     def now(self) -> Now:
         """Read the clocks."""
-        return Now(clock.monotonic_s() + self.ahead_s, int((clock.wall_s() + self.ahead_s) * 1000))
+        return Now(clock.monotonic_s() + self.ahead_s, int((clock.wall_s() + self.ahead_s) * 1000), 0.0, slept_s())
 
     def run(self, act: Callable[..., T], *arguments: Any) -> T:
         """Call a function under the lock, then make the steps for all events that follow from it."""

@@ -15,6 +15,7 @@ from crdtkv.errors import CrdtkvError, StorageError
 from crdtkv.node.core import NodeCore
 from crdtkv.node.kernel.events import Durable, Event, Fetched, Now
 from crdtkv.node.kernel.world import GroupCommit, World, carry_out, release
+from crdtkv.runtime.suspension import slept_s
 from crdtkv.server.sync_thread import SyncThread
 from crdtkv.storage.store import Store
 
@@ -23,7 +24,7 @@ log = logging.getLogger("crdtkv.node")
 
 def clock(last_step_s: float = 0.0) -> Now:
     """Read the clocks."""
-    return Now(time.monotonic(), time.time_ns() // 1_000_000, last_step_s)
+    return Now(time.monotonic(), time.time_ns() // 1_000_000, last_step_s, slept_s())
 
 
 class Stepper:

@@ -46,12 +46,12 @@ class ClockExchange(Scheduled):
         self._jumps = 0
         self._epoch = kernel.cluster.epoch
         self._is_overruled = False
-        self._time.has_witnesses = self._has_witnesses
+        self._time.has_witnesses, self._time.is_sole = self._has_witnesses, self._cluster.is_sole
         self.follow_time()
 
     def follow_time(self) -> None:
-        """Tell the view of the cluster whether this node waits for a witness; called when a step begins."""
-        self._cluster.note(Condition.AWAITS_TIME, self._time.is_pending)
+        """Tell the view of the cluster whether this node is unsure of its time; called when a step begins."""
+        self._cluster.note(Condition.AWAITS_TIME, self._time.is_unsure)
 
     def linked(self) -> None:
         """Ask at the end of this step, because another node can be reached now."""
@@ -71,7 +71,7 @@ class ClockExchange(Scheduled):
         pause_s = PENDING_PAUSE_S if time.is_pending else self._period_s
         if now_s < self._asked_s + pause_s and time.jumps == self._jumps:
             return
-        time.has_witnesses = self._has_witnesses
+        time.has_witnesses, time.is_sole = self._has_witnesses, self._cluster.is_sole
         self._asked_s, self._jumps = now_s, time.jumps
         witnesses = self._asked = self._witnesses() if time.has_witnesses else []
         time.keep(witnesses, now_s - READING_PERIODS * self._period_s)

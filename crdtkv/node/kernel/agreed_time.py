@@ -8,6 +8,9 @@ A jump of the wall clock is ignored until the witnesses show it too. The time th
 so two nodes suffice unless one starts with a wrong clock or drifts. Then a time that was once *confirmed*, by two
 clocks that agreed, wins against one that was not; and otherwise the earlier one wins, which expires nothing too soon.
 
+A sole node has no witness to wait for, so it follows a jump ahead at once. Unless its host was suspended for that long,
+the jump is *on trial* until it has lasted: what has expired by it is hidden, but must not be destroyed.
+
 All clocks are held as offsets from this node's monotonic clock, in milliseconds.
 """
 
@@ -22,7 +25,7 @@ from crdtkv.node.kernel.events import Now
 TOLERANCE_MS: Final = UNCERTAINTY_MS // 2
 #: After its first step, and after a jump, a node waits so long for a witness before it relies on its own clocks.
 STARTING_S: Final = 2.0
-#: A node that has never had a witness follows a jump of its wall clock after so long.
+#: A node that has never had a witness trusts a jump of its wall clock after so long.
 JUMP_LASTS_S: Final = 30.0
 
 
@@ -59,6 +62,8 @@ class AgreedTime:
         #: Set in the first step: loading the store may take long, and no link exists before that.
         self._pending_until_s = math.inf
         self._readings: dict[str, Reading] = {}
+        self._slept_s = now.slept_s
+        self.is_sole = False
         self.has_witnesses = False
         self.is_confirmed = False
         #: How often the wall clock has jumped, and when it last did, monotonic.
@@ -68,7 +73,17 @@ class AgreedTime:
     @property
     def correction_ms(self) -> int:
         """The agreed time minus the wall clock; 0 unless the wall clock is overruled."""
-        return self._agreed_ms - self._wall_ms
+        return self._agreed_ms + self.on_trial_ms - self._wall_ms
+
+    @property
+    def on_trial_ms(self) -> int:
+        """How far a jump that is on trial has moved the time ahead; 0 if there is none."""
+        return max(0, self._wall_ms - self._agreed_ms) if self.is_sole else 0
+
+    @property
+    def is_unsure(self) -> bool:
+        """Whether background work must not rely on the time."""
+        return self.is_pending or self.on_trial_ms > 0
 
     @property
     def is_pending(self) -> bool:
@@ -87,11 +102,14 @@ class AgreedTime:
         if self._pending_until_s == math.inf:
             self._pending_until_s = now.monotonic_s + STARTING_S
         if abs(self._wall_ms - before_ms) > TOLERANCE_MS:
+            if self.is_sole:
+                self._agreed_ms += round(1000 * (now.slept_s - self._slept_s))
             self._readings, self._pending_until_s = {}, now.monotonic_s + STARTING_S
             self.jumps, self._jumped_s = self.jumps + 1, now.monotonic_s
             self._decide()
         elif self._agreed_ms == before_ms:
             self._agreed_ms = self._wall_ms
+        self._slept_s = now.slept_s
         if self._agreed_ms == self._wall_ms:
             return now
         return Now(now.monotonic_s, now.wall_ms + self.correction_ms, now.last_step_s)
@@ -115,7 +133,7 @@ class AgreedTime:
         wall_ms, readings = self._wall_ms, [*self._readings.values()]
         if not readings:
             is_lasting = self._now_s - self._jumped_s >= JUMP_LASTS_S and not (self.has_witnesses and self.is_confirmed)
-            if is_lasting or abs(self.correction_ms) <= TOLERANCE_MS:
+            if is_lasting or abs(self._agreed_ms - wall_ms) <= TOLERANCE_MS:
                 self._agreed_ms = wall_ms
             return
         kept_ms = self._tie_breaker(readings)

@@ -12,15 +12,16 @@ Peer = str | int
 class Now:
     """The host's clocks at the start of a step: monotonic seconds for deadlines, Unix milliseconds for timestamps.
 
-    `last_step_s` is the duration of the previous step.
+    `last_step_s` is the duration of the previous step. `slept_s` grows by the time for which the host was suspended.
     """
 
-    __slots__ = ("last_step_s", "monotonic_s", "wall_ms")
+    __slots__ = ("last_step_s", "monotonic_s", "slept_s", "wall_ms")
 
-    def __init__(self, monotonic_s: float, wall_ms: int, last_step_s: float = 0.0) -> None:
+    def __init__(self, monotonic_s: float, wall_ms: int, last_step_s: float = 0.0, slept_s: float = 0.0) -> None:
         self.monotonic_s = monotonic_s
         self.wall_ms = wall_ms
         self.last_step_s = last_step_s
+        self.slept_s = slept_s
 
 
 class Received(NamedTuple):

@@ -91,7 +91,7 @@ class Condition(Enum):
     QUARANTINED = auto()
     #: Other data centers have yet to fill it (`comparison_marks`).
     LACKS_ENTRIES = auto()
-    #: No witness has confirmed its clock since a start or a jump (`agreed_time`).
+    #: No witness has confirmed its clock since a start or a jump, or a jump is on trial (`agreed_time`).
     AWAITS_TIME = auto()
     #: After a power loss, a peer has yet to confirm its disk (`continuity`).
     UNCONFIRMED_DISK = auto()

@@ -58,6 +58,8 @@ from crdtkv.storage.store import Store
 PENDING_RETRY_MS: Final = 200
 #: The types in which a write with a lower timestamp can be lost.
 _LAST_WRITER_WINS: Final = frozenset(("lww", "map", "board"))
+#: Without a context, these operations remove all values, expired or not.
+_REPLACE_ALL: Final = frozenset(("put", "delete"))
 
 
 def _differs(entry: Entry, before: Entry | None) -> bool:
@@ -248,7 +250,8 @@ class Replica:
         Raises:
             InvalidRequest, InsufficientRights, Overloaded, StaleReplica, ValueTooLarge: as `mutate` does.
         """
-        self.check_time(stored, ttl_ms)
+        if seen is not None or operation not in _REPLACE_ALL or self._step.time.is_pending:
+            self.check_time(stored, ttl_ms)
         if seen is not None and not stored.context.descends(seen):
             raise StaleReplica("no reachable replica has seen this context: read the key again")
         event, now = self.event(actor, stored, observed, operation == "touch"), self.expiry_now
@@ -278,8 +281,13 @@ class Replica:
         """Check that this node's time may decide what an operation does.
 
         Raises:
-            Overloaded: something expires or is ordered by timestamps, and the time is not confirmed.
+            Overloaded: something expires or is ordered by timestamps, and the time is not confirmed; or something has
+                expired only by a jump that is on trial.
         """
+        if on_trial_ms := self._step.time.on_trial_ms:
+            now = self.expiry_now
+            if stored.expired(now) != stored.expired(now - from_wall_ms(on_trial_ms)):
+                raise Overloaded("the clock has just jumped past an expiry of this key: retry", PENDING_RETRY_MS)
         if self._step.time.is_pending and (
             ttl_ms or stored.type_tag in _LAST_WRITER_WINS or stored.own_expiries or stored.cutoffs
         ):

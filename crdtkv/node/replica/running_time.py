@@ -35,7 +35,7 @@ class RunningTime:
 
     def has_passed(self, expires_ms: int, ends_ms: int) -> bool:
         """Return whether a time to live is over that ends at a wall time, and at a running time."""
-        return ends_ms <= self.now_ms or (expires_ms <= self._reached_ms and self._is_sole)
+        return ends_ms <= self.now_ms or (expires_ms <= self._reached_ms and self._cluster.is_sole)
 
     def save(self, every_ms: int) -> None:
         """Write the time in the store's current batch, unless that was done lately."""
@@ -43,9 +43,5 @@ class RunningTime:
         if now_ms >= self._save_at_ms:
             self._save_at_ms = now_ms + min(every_ms, 1 + int(_UNSAVED_SHARE * (now_ms - self._started_ms)))
             self._store.put(rows.RUNNING_TIME, now_ms.to_bytes(8, "big"))
-            if self._cluster.features.barriers:
+            if self._cluster.features.barriers and not self._step.time.on_trial_ms:
                 self._store.put(rows.RAN_UNTIL, max(0, self._step.now.wall_ms).to_bytes(8, "big"))
-
-    @property
-    def _is_sole(self) -> bool:
-        return len(self._cluster.ring.topology.nodes) == 1 and not self._cluster.peers

@@ -62,7 +62,7 @@ class LeftoverSearch(Scheduled):
         now = self._step.now
         if not self._period_ms or now.monotonic_s < self._next_at_s:
             return
-        if self._leftovers.obstacle or self._step.time.is_pending:
+        if self._leftovers.obstacle or self._step.time.is_unsure:
             self._start = b""
             return
         if not self._start and abs(now.wall_ms - self._until_ms) >= self._rest_ms:

@@ -1,0 +1,63 @@
+"""A sole node follows a jump ahead at once, and destroys nothing by it before the jump has lasted."""
+
+import pytest
+
+from crdtkv.ids import identity_of
+from crdtkv.node.kernel.agreed_time import JUMP_LASTS_S
+from crdtkv.node.kernel.events import Now, TopologyChanged
+from crdtkv.ring.peers import with_peer
+from crdtkv.ring.topology import PeerDatacenter, PeerNode
+from crdtkv.storage import rows
+
+from .several_nodes import WALL_MS
+from .test_agreed_time import COUNTER, HOUR_S, cluster_of, error_ms, shown
+
+NIGHT_S = 8 * HOUR_S
+TOKEN = identity_of("default", "register", "token")
+
+
+@pytest.fixture
+def cluster():
+    cluster = cluster_of(1)
+    cluster.mutate("increment", 100, key=COUNTER, ttl_ms=HOUR_S * 1000)
+    cluster.mutate("put", b"old", key=TOKEN, ttl_ms=HOUR_S * 1000)
+    return cluster
+
+
+def test_a_jump_ahead_hides_expired_values_and_dates_new_ones_at_once(cluster):
+    cluster.jump(NIGHT_S)
+    assert cluster.read(TOKEN).is_tombstone
+    cluster.mutate("put", b"new", key=TOKEN, ttl_ms=HOUR_S * 1000)
+    cluster.run(JUMP_LASTS_S + 3)
+    cluster.mutate("increment", 1, key=COUNTER)
+    assert (cluster.read(TOKEN).is_tombstone, shown(cluster, COUNTER)[0]) == (False, 1)
+
+
+def test_a_jump_that_is_taken_back_has_destroyed_nothing(cluster):
+    cluster.jump(NIGHT_S)
+    cluster.run(JUMP_LASTS_S - 1)
+    cluster.cores["eu-1"].parts.replica.entries.expiring.running.save(1)
+    assert cluster.try_to_mutate("increment", 1, key=COUNTER).code == "overloaded"
+    assert not cluster.cores["eu-1"].parts.kernel.cluster.may.collect
+    assert int.from_bytes(cluster.stores["eu-1"].get(rows.RAN_UNTIL) or b"", "big") < WALL_MS + HOUR_S * 1000
+    cluster.jump(-NIGHT_S)
+    cluster.mutate("increment", 1, key=COUNTER)
+    assert shown(cluster, COUNTER)[0] == 101
+
+
+def test_a_suspension_needs_no_trial(cluster):
+    awake = cluster._now
+    cluster._now = lambda name: Now(cluster.now_s, awake(name).wall_ms, slept_s=NIGHT_S)
+    cluster.jump(NIGHT_S)
+    cluster.mutate("increment", 1, key=COUNTER, ttl_ms=HOUR_S * 1000)
+    assert shown(cluster, COUNTER)[0] == 1
+    cluster.jump(NIGHT_S)
+    assert cluster.try_to_mutate("increment", 1, key=COUNTER).code == "overloaded", "it explains only one jump"
+
+
+def test_a_first_witness_decides_a_jump_that_is_on_trial(cluster):
+    cluster.jump(NIGHT_S)
+    added = with_peer(cluster.topology, PeerDatacenter("us", "nats://us", (PeerNode("us-1", "us-1", 1),)))
+    cluster.handle("eu-1", TopologyChanged(added))
+    cluster.handle("eu-1")
+    assert (cluster.cores["eu-1"].health.awaits_time, error_ms(cluster, "eu-1")) == (True, 0)
