@@ -332,6 +332,8 @@ class Round(Call):
                 is_late = queued.request.begin_by_ms < now_s * 1000 or findings.is_fenced(queued.request.operation_id)
                 if is_late or not self._is_fate_known(findings, queued):
                     self._refuse(round_key, [queued], Overloaded("the replicas of the key have just changed: retry"))
+                elif (refusal := self._replica.refusal_on_trial(decision.entry)) is not None:
+                    self._refuse(round_key, [queued], refusal)
                 else:
                     decision.evaluate(queued)
         return decision

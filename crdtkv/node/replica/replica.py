@@ -250,8 +250,9 @@ class Replica:
         Raises:
             InvalidRequest, InsufficientRights, Overloaded, StaleReplica, ValueTooLarge: as `mutate` does.
         """
-        if seen is not None or operation not in _REPLACE_ALL or self._step.time.is_pending:
-            self.check_time(stored, ttl_ms)
+        self.check_time(stored, ttl_ms)
+        if (seen is not None or operation not in _REPLACE_ALL) and (refusal := self.refusal_on_trial(stored)):
+            raise refusal
         if seen is not None and not stored.context.descends(seen):
             raise StaleReplica("no reachable replica has seen this context: read the key again")
         event, now = self.event(actor, stored, observed, operation == "touch"), self.expiry_now
@@ -281,17 +282,20 @@ class Replica:
         """Check that this node's time may decide what an operation does.
 
         Raises:
-            Overloaded: something expires or is ordered by timestamps, and the time is not confirmed; or something has
-                expired only by a jump that is on trial.
+            Overloaded: something expires or is ordered by timestamps, and the time is not confirmed.
         """
-        if on_trial_ms := self._step.time.on_trial_ms:
-            now = self.expiry_now
-            if stored.expired(now) != stored.expired(now - from_wall_ms(on_trial_ms)):
-                raise Overloaded("the clock has just jumped past an expiry of this key: retry", PENDING_RETRY_MS)
         if self._step.time.is_pending and (
             ttl_ms or stored.type_tag in _LAST_WRITER_WINS or stored.own_expiries or stored.cutoffs
         ):
             raise Overloaded("the node is waiting for another one to confirm its clock: retry", PENDING_RETRY_MS)
+
+    def refusal_on_trial(self, stored: Entry) -> Overloaded | None:
+        """Return the error for a write that would remove what has expired only by a jump that is on trial."""
+        if on_trial_ms := self._step.time.on_trial_ms:
+            now = self.expiry_now
+            if stored.expired(now) != stored.expired(now - from_wall_ms(on_trial_ms)):
+                return Overloaded("the clock has just jumped past an expiry of this key: retry", PENDING_RETRY_MS)
+        return None
 
     def has_seen(self, storage_key: bytes, context: CausalContext) -> bool:
         """Return whether the stored entry of a key has seen all of a context."""

@@ -1,7 +1,11 @@
 """A sole node follows a jump ahead at once, and destroys nothing by it before the jump has lasted."""
 
+import asyncio
+import time
+
 import pytest
 
+import crdtkv
 from crdtkv.ids import identity_of
 from crdtkv.node.kernel.agreed_time import JUMP_LASTS_S
 from crdtkv.node.kernel.events import Now, TopologyChanged
@@ -43,6 +47,19 @@ def test_a_jump_that_is_taken_back_has_destroyed_nothing(cluster):
     cluster.jump(-NIGHT_S)
     cluster.mutate("increment", 1, key=COUNTER)
     assert shown(cluster, COUNTER)[0] == 101
+
+
+async def test_a_trial_refuses_only_the_conditional_writes_that_would_destroy_a_value(monkeypatch):
+    async with crdtkv.embedded() as kv:
+        await kv.put("claim", 1, ttl=HOUR_S)
+        monkeypatch.setattr(time, "time", lambda wall=time.time: wall() + NIGHT_S)
+        others = [kv.put_if_absent(f"other {number}", 2) for number in range(30)]
+        refused, *written = await asyncio.gather(
+            kv.put_if_absent("claim", 2, timeout=1), *others, return_exceptions=True
+        )
+        monkeypatch.undo()
+        assert (type(refused), await kv.get("claim")) == (crdtkv.Overloaded, 1)
+        assert all(one.revision for one in written)
 
 
 def test_a_suspension_needs_no_trial(cluster):
