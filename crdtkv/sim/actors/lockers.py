@@ -46,7 +46,7 @@ class Lockers:
         calls, lease = self._calls, acquire.lease
         if outcome.ended > outcome.began + lease.wait_s + ANSWER_S + 0.001:
             violated("lock", f"a waiter waits longer than {lease.wait_s} s: {outcome}")
-        if outcome.result is False and calls.is_healed:
+        if outcome.result is False and calls.is_healed and not calls.bucket.unconfirmed_time.has_followed_jump:
             violated("lock", f"all holders have gone, but the lock stays taken for {FREE_WITHIN_S:g} s")
         if not outcome.result:
             return

@@ -88,6 +88,8 @@ class Users:
     def try_everything(self) -> None:
         """Read every key and write some in each data center, when everything has healed."""
         calls, plan = self._calls, self._world.plan
+        while any(node.core and node.core.parts.kernel.step.time.on_trial_ms for node in self._world.nodes.values()):
+            self._world.scheduler.run_until(self._world.now + 1.0)
         calls.is_healed = True
         if plan.loses_data:  # a session cannot see again what is lost
             calls.observations = [Observations() for _ in self.hosts]
