@@ -29,7 +29,8 @@ from crdtkv.ids import Actor, actor_name, renewals_of
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store, scan_all
 
-SOLE_ACTORS_MAX: Final = 8
+#: High, because two copies can reuse a dot beyond it; but a context with so many still fits into a request.
+SOLE_ACTORS_MAX: Final = 64
 
 
 class WriteActor:
