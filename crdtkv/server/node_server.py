@@ -135,7 +135,8 @@ class NodeServer:
         on_stop.callback(links.stop_listening)
         is_checked = await start.outlive_copies()
         disk.check_continuity(self._home.topology.recorded_position)
-        disk.fence_an_old_copy(clock().wall_ms, self._config.collection.gc_grace_s)
+        if not is_checked or start.has_others(topology):  # otherwise no replica could fill the empty store
+            disk.fence_an_old_copy(clock().wall_ms, self._config.collection.gc_grace_s)
         settings = NodeSettings(
             self._config,
             self._datacenter,

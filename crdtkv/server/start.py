@@ -12,6 +12,7 @@ from crdtkv.config.model import ClusterConfig
 from crdtkv.errors import ConfigError
 from crdtkv.links.probe import who_answers
 from crdtkv.ring.agreement import differences
+from crdtkv.ring.peers import peers_of
 from crdtkv.ring.topology import Topology
 from crdtkv.security.certificates import Certificates
 from crdtkv.server.node_disk import NodeDisk
@@ -110,6 +111,12 @@ class Start:
         self._disk.outlive(remembered)
         await self._home.topology.note_start(self._disk.who.starts)
         return True
+
+    def has_others(self, topology: Topology) -> bool:
+        """Return whether the cluster has another node, in any data center."""
+        config, here = self._config, self._datacenter
+        configured = [config.description_of(peer, here) for peer in config.peers_of(here)]
+        return len(topology.nodes) > 1 or bool(peers_of(topology, configured))
 
     async def _agree(self) -> Topology:
         await self._home.connect()
