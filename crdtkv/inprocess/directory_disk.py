@@ -6,6 +6,7 @@ It has no other replica. So where a server's node would start empty and learn fr
 import asyncio
 import contextlib
 import logging
+import os
 import time
 from collections.abc import Callable, Coroutine
 from dataclasses import replace
@@ -16,6 +17,8 @@ from typing import Any
 from crdtkv.config.model import StorageConfig
 from crdtkv.errors import DamagedStore, StorageError
 from crdtkv.inprocess.driver import Driver
+from crdtkv.inprocess.reloaders import wait_for_parent
+from crdtkv.inprocess.seal import is_sealed, seal
 from crdtkv.node.core import NodeCore
 from crdtkv.node.kernel.events import Event
 from crdtkv.ring.topology import Topology
@@ -30,6 +33,11 @@ HOLDER = "an embedded store"
 #: A store that is open for moments at a time would otherwise never finish an erasure.
 LINGER_S = 3.0
 LINGER_TICK_S = 0.02
+#: The pause after a failed attempt to open the store again.
+REOPEN_PAUSE_S = 1.0
+
+#: Stores whose path now leads to another one. Closing them would change its files, so not even a destructor may run.
+_displaced: dict[Path, NodeDisk] = {}
 
 log = logging.getLogger("crdtkv.node")
 
@@ -50,13 +58,17 @@ class DirectoryDisk:
         self._tasks: set[asyncio.Task[None]] = set()
         self._core: Callable[[], NodeCore | None] = lambda: None
         _check_is_own(path)
+        if not _release_displaced(path):
+            raise StorageError(f"{path}: was replaced while this process had it open: restart the process")
+        wait_for_parent(path)
         with contextlib.ExitStack() as held:
             held.enter_context(directory_lock.holding(path, HOLDER))
             self._open()
             self._held = held.pop_all()
 
     def _open(self) -> None:
-        self._is_open = False
+        self._is_open = self._has_failed = False
+        was_sealed = is_sealed(self._path)
         try:
             disk = NodeDisk(self._path, self._config, self._owner, is_only_copy=True)
         except DamagedStore as damage:
@@ -69,9 +81,11 @@ class DirectoryDisk:
                     "open what is left"
                 )
             disk.establish()
-            disk.check_continuity(b"")
+            if not was_sealed or any(disk.marker.found.committed):
+                disk.check_continuity(b"")
             held.pop_all()
         self._disk, self.store, self._is_open = disk, disk.store, True
+        self._inodes = _inodes_in(self._path)
         self._backups = Backups(self._path, disk.store, self._owner)
 
     def topology(self, first: Topology) -> Topology:
@@ -100,12 +114,24 @@ class DirectoryDisk:
         """See `Disk`."""
         return {"erasure": self._erasure.snapshot(core), "backlogs": self._erasure.compacting.backlogs(core)}
 
+    def check_place(self) -> None:
+        """See `Disk`."""
+        if not self._inodes or _inodes_in(self._path) != self._inodes:
+            raise DamagedStore(f"{self._path}: was deleted, moved or replaced while the store was open")
+
+    def note_failure(self) -> None:
+        """See `Disk`."""
+        self._has_failed = True
+
     async def recover(self) -> None:
         """See `Disk`."""
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
+        if not self._is_open:
+            await asyncio.sleep(REOPEN_PAUSE_S)
         self._close(is_sound=True)
+        self.check_place()
         self._open()
 
     def keep_topology(self, topology: Topology) -> None:
@@ -154,12 +180,25 @@ class DirectoryDisk:
             self._close(is_sound)
 
     def _close(self, is_sound: bool) -> None:
-        if self._is_open:
-            self._is_open = False
-            try:
-                (self._disk.end_in_order if is_sound else self._disk.mark_failed)()
-            finally:
-                self._disk.release()
+        if not self._is_open:
+            return
+        self._is_open = False
+        if _inodes_in(self._path) != self._inodes:
+            self.store.cancel_compactions()
+            _displaced[self._path] = self._disk
+            if not _release_displaced(self._path):
+                import ctypes  # noqa: PLC0415 - rarely needed
+
+                ctypes.pythonapi.Py_IncRef(ctypes.py_object(_displaced))
+            return
+        try:
+            if is_sound and not self._has_failed:
+                self._disk.end_in_order()
+                seal(self._path)
+            else:
+                self._disk.mark_failed()
+        finally:
+            self._disk.release()
 
     def _spawn(self, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
         async def logged() -> None:
@@ -173,6 +212,21 @@ class DirectoryDisk:
             task.add_done_callback(self._tasks.discard)
 
         self._driver.in_background(begin)
+
+
+def _inodes_in(path: Path) -> list[int]:
+    """Return the inodes of the two lock files; no other file can get them while they are open."""
+    try:
+        return [(path / name).stat().st_ino for name in (directory_lock.FILE_NAME, "db/LOCK")]
+    except OSError:
+        return []
+
+
+def _release_displaced(path: Path) -> bool:
+    """Close the store that has lost this path, unless another one is there; return whether none is left open."""
+    if path in _displaced and not os.path.exists(path / "db"):
+        _displaced.pop(path).release(logging.DEBUG)
+    return path not in _displaced
 
 
 def _check_is_own(path: Path) -> None:

@@ -37,8 +37,16 @@ class Disk(Protocol):
         """Return the fields that the disk adds to the node's status."""
         ...
 
+    def check_place(self) -> None:
+        """Raise `DamagedStore` if the next start would not find this store."""
+        ...
+
+    def note_failure(self) -> None:
+        """Trust no fsync until `recover`."""
+        ...
+
     async def recover(self) -> None:
-        """Drop the half-made writes of a step that was cut short, in the background thread. Raises `StorageError`."""
+        """Drop the half-made writes of a step that has failed, in the background thread. Raises `StorageError`."""
         ...
 
     def topology(self, first: Topology) -> Topology:
@@ -103,6 +111,12 @@ class MemoryDisk:
     def status(self, core: NodeCore) -> dict[str, Any]:
         """See `Disk`."""
         return {}
+
+    def check_place(self) -> None:
+        """Do nothing: there are no files."""
+
+    def note_failure(self) -> None:
+        """Do nothing: this disk does not fail."""
 
     async def recover(self) -> None:
         """See `Disk`."""

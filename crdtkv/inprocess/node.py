@@ -5,10 +5,10 @@ import math
 from collections.abc import Callable
 from functools import partial
 from random import Random
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from crdtkv.config.model import ClusterConfig
-from crdtkv.errors import ConfigError, CrdtkvError, InvalidRequest, StorageError
+from crdtkv.errors import ConfigError, CrdtkvError, DamagedStore, InvalidRequest, StorageError
 from crdtkv.inprocess.disks import Disk
 from crdtkv.inprocess.driver import Driver
 from crdtkv.logs.log_text import one_line
@@ -30,6 +30,7 @@ from crdtkv.wire.codec import Frame, decode_frame
 from crdtkv.wire.frames import LENGTH_BYTES
 from crdtkv.wire.messages import Message
 from crdtkv.wire.outgoing import packed
+from crdtkv.wire.table import FROM_CLIENT, REQUEST, kinds_with
 
 if TYPE_CHECKING:
     from crdtkv.inprocess.bus import MemoryBus
@@ -37,6 +38,7 @@ if TYPE_CHECKING:
 #: These hold only numbers, text and bytes that have been checked, so encoding them would change nothing.
 _PLAIN = (GetRequest, EntriesReply)
 _OF_MEMBERSHIP = (DatacenterRequest, RingRequest)
+_REQUESTS = kinds_with(REQUEST | FROM_CLIENT)
 
 log = logging.getLogger("crdtkv.node")
 
@@ -47,6 +49,13 @@ def carried(epoch: int, messages: list[Message]) -> tuple[list[Frame], list[Mess
         return [Frame(epoch, messages, 0)], []
     outgoing = packed(epoch, messages)
     return [decode_frame(frame[LENGTH_BYTES:]) for frame in outgoing.frames], outgoing.returned
+
+
+def _ids(message: Any) -> range:
+    """Return the ids under which a client expects answers to a message."""
+    if type(message) not in _REQUESTS:
+        return range(0)
+    return range(message.id, message.id + (len(message.identities) if type(message) is GetRequest else 1))
 
 
 class Node:
@@ -62,6 +71,8 @@ class Node:
         self.disk = disk
         self.core: NodeCore | None = None
         self.failure: CrdtkvError | None = None
+        #: Why all requests fail while it is stopped; if None, clients wait for it.
+        self.refusal: str | None = None
         self.links: dict[Peer, Callable[[Frame], None]] = {}
         self._config = config
         self._driver = driver
@@ -88,7 +99,7 @@ class Node:
         )
         self.core = NodeCore(settings, self.disk.store, random, self._driver.now())
         self.core.host_status = partial(self.disk.status, self.core)
-        self.failure, self._group = None, GroupCommit()
+        self.failure, self.refusal, self._group = None, None, GroupCommit()
         self._driver.has_events(self)
 
     def stop(self) -> None:
@@ -105,6 +116,10 @@ class Node:
     def received(self, peer: Peer, frame: Frame) -> None:
         """Add a frame for the next step."""
         messages = frame.messages
+        if self.refusal is not None:
+            error = StorageError(self.refusal)
+            self.links[peer](Frame(0, [ErrorReply.of(number, error) for one in messages for number in _ids(one)], 0))
+            return
         if messages and any(type(message) in _OF_MEMBERSHIP for message in messages):
             refusal = InvalidRequest("the nodes and data centers of a store in this process cannot be changed")
             self.send(peer, [ErrorReply.of(one.id, refusal) for one in messages if isinstance(one, _OF_MEMBERSHIP)])
@@ -147,6 +162,7 @@ class Node:
     def _fsync(self) -> StorageError | None:
         try:
             self.disk.store.sync()
+            self.disk.check_place()
         except StorageError as error:
             return error
         return None
@@ -157,17 +173,24 @@ class Node:
                 release(ready, self)
         except StorageError as later:
             error = later
-        if error is not None:
-            self.fail(error)
-        else:
+        if error is None:
             self.put(Durable(self._group.durable))
             self._sync()
+        elif self.core is None:  # it is being restarted or closed already
+            self.disk.note_failure()
+        else:
+            self.fail(error)
 
     def fail(self, error: CrdtkvError) -> None:
-        """Stop for good."""
-        log.critical("%s has stopped: %s", self.name, error)
+        """Stop; for good, unless it is an error of the disk that may pass."""
+        if self.refusal is None:
+            log.critical("%s has stopped: %s", self.name, error)
+        if self.core is None:  # the restart has failed too
+            self.refusal = str(error)
+        if isinstance(error, DamagedStore) or not isinstance(error, StorageError):
+            self.failure = error
         self.stop()
-        self.failure = error
+        self.disk.note_failure()
         self._failed(self)
 
     # The effects of the core (`World`):

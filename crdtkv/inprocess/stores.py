@@ -2,10 +2,13 @@
 
 Clients with the same path, or the same name, share a cluster. One with a path is closed with its last client, and so is
 one without a name. One in memory that has a name lasts as long as the process. A forked child starts with none.
+
+A directory that can serve no more is closed early. Its clients get the reason, and a new client opens the path anew.
 """
 
 import asyncio
 import contextlib
+import importlib.util
 import os
 import sys
 from dataclasses import dataclass, field
@@ -15,12 +18,14 @@ from crdtkv.client.core.effects import Dial
 from crdtkv.client.host import ClientHost
 from crdtkv.client.targets import Embedded
 from crdtkv.config.model import ClusterConfig, DatacenterConfig, NatsConfig, NodeConfig
-from crdtkv.errors import InvalidRequest, StorageError
+from crdtkv.errors import ConfigError, CrdtkvError, InvalidRequest, StorageError
 from crdtkv.inprocess.cluster import InProcessCluster, fields_of
 from crdtkv.inprocess.connection import Connection
+from crdtkv.inprocess.reloaders import is_reloader
 from crdtkv.runtime import at_exit, native
 
 DATACENTER = "local"
+WATCH_EVERY_S = 0.25
 
 
 @dataclass
@@ -55,9 +60,17 @@ class Share:
             # The clients of a closed event loop can never be closed.
             for abandoned in [one for used in _open.values() for one in used.shares if one._loop.is_closed()]:
                 abandoned._leave()
+            if target.path is not None:
+                _close_if_over(target.path)
             if self._key not in _open:
-                _open[self._key] = _Open(_started(target), is_kept=target.name is not None)
+                started = _started(target)
+                _open[self._key] = _Open(started, is_kept=target.name is not None)
+                if target.path is not None:
+                    started.driver.spawn(_watch(target.path, started))
             self._used = _open[self._key]
+            for node in self._used.cluster.nodes.values():
+                if (refusal := node.refusal) is not None:
+                    raise StorageError(refusal)
             self._used.shares.add(self)
         cluster = self._used.cluster
         self.addresses = cluster.addresses
@@ -134,9 +147,44 @@ def withdraw(name: str) -> None:
             used.cluster.close()
 
 
+def _end_of(path: Path, cluster: InProcessCluster) -> CrdtkvError | None:
+    """Return why the store in a directory can serve no more; None if it can."""
+    [node] = cluster.nodes.values()
+    try:
+        node.disk.check_place()
+    except StorageError as error:
+        return error
+    if is_reloader():
+        return StorageError(f"{path}: this process is a reloader, and has left the store to the process that serves")
+    return node.failure
+
+
+def _close_if_over(path: Path) -> None:
+    if path in _open and (reason := _end_of(path, _open[path].cluster)) is not None:
+        cluster = _open.pop(path).cluster
+        [node] = cluster.nodes.values()
+        cluster.stop_node(node.name)  # first, because requests in flight may have been applied
+        node.refusal = str(reason)
+        with contextlib.suppress(StorageError):  # every acknowledged write was synced before
+            cluster.close()
+
+
+async def _watch(path: Path, cluster: InProcessCluster) -> None:
+    def close() -> None:
+        with _lock:
+            _close_if_over(path)
+
+    while True:
+        await asyncio.sleep(WATCH_EVERY_S)
+        if _end_of(path, cluster) is not None:
+            native.start_thread(close, "crdtkv-closing")  # closing waits for this thread
+
+
 def _started(target: Embedded) -> InProcessCluster:
     if target.name in _offered:
         raise InvalidRequest(f"the test cluster {target.name} is closed, or belongs to the parent process")
+    if target.path is not None and importlib.util.find_spec("fcntl") is None:
+        raise ConfigError("a store in a directory needs a Unix system: pass no path, or connect to a cluster")
     if target.path is not None and _has_lost_threads:
         raise InvalidRequest(
             "the parent process had opened a durable embedded store, so this forked one cannot: start it with `spawn`"
@@ -177,5 +225,6 @@ def _close_directories() -> None:
             _open.pop(key).cluster.close()
 
 
-os.register_at_fork(after_in_child=_after_fork)
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_after_fork)
 at_exit.last.append(_close_directories)

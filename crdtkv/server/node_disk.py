@@ -51,6 +51,7 @@ class NodeDisk:
         self._is_established = False
         self._boot = _present_boot()
         self.marker = RunMarker(data, owner.node, self._boot)
+        self._is_only_copy = is_only_copy
         self._starts_remembered = 0
         #: The space left for writes once the blob garbage is collected, as `watch_space` has last measured it.
         self.headroom_bytes = 0
@@ -62,10 +63,12 @@ class NodeDisk:
             StorageError: the disk belongs to another node, or failed.
         """
         self._record = identity.IdentityFile(self.directory)
-        self._check = StartCheck(self._record, self._owner, self.marker.found)
+        # An older copy of the only copy is what its user wants. A new incarnation would lose its bcounter rights.
+        marked = self.marker.found._replace(durable=b"") if self._is_only_copy else self.marker.found
+        self._check = StartCheck(self._record, self._owner, marked)
         self.who = self._check.establish(self.store, secrets.randbits(64), self._boot)
         self._is_established = True
-        if self.store.get(rows.POWER_LOSS) is not None:
+        if self.store.get(rows.POWER_LOSS) is not None and not self._is_only_copy:
             log.warning("possible power loss during the last run: comparing all entries with the other nodes")
         if self.who.renewed_because:
             log.info("new incarnation %016x: %s", self.who.incarnation, self.who.renewed_because)

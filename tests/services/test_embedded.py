@@ -57,7 +57,7 @@ print(os.wait()[1], kv.counter("n").increment())
 
 @pytest.mark.parametrize(("query", "anew"), [("", "None"), ("?path=data", "the parent process had ope")])
 def test_a_forked_child_leaves_the_store_to_its_parent(tmp_path, query, anew):
-    lines = python("-c", FORKING, f"crdtkv://embedded{query}", cwd=tmp_path).splitlines()
+    lines = python("-W", "ignore", "-c", FORKING, f"crdtkv://embedded{query}", cwd=tmp_path).splitlines()
     assert lines == ["the embedded store belongs", anew, "0 1"]
 
 
