@@ -1,9 +1,8 @@
 """`connect` and `embedded`, the entry points: they check their arguments, and connect when awaited or entered."""
 
-import contextlib
 import gc
 import os
-from collections.abc import Generator, Iterable
+from collections.abc import Generator, Iterable, Mapping
 from pathlib import Path
 from types import TracebackType
 from typing import Any, NoReturn
@@ -129,16 +128,14 @@ class Connecting:
 
         share = await share_of(store, self._datacenter)
         failover = self._failover if share.has_datacenters else Failover(None, None)
-        return await self._connected(ClientHost(self._hello(""), None, share), share.addresses, failover, store.buckets)
+        return await self._connected(ClientHost(self._hello(""), None, share), share.addresses, failover)
 
     def _hello(self, cluster: str) -> Hello:
         preferred = self._datacenter if is_name(self._datacenter) else ""
         return Hello(cluster, preferred or "", "client", f"python-{os.getpid()}")
 
-    async def _connected(
-        self, host: ClientHost, addresses: list[tuple[str, int]], failover: Failover, buckets: Iterable[str] = ()
-    ) -> Client:
-        """Connect a host, and create those of `buckets` that do not exist."""
+    async def _connected(self, host: ClientHost, addresses: list[tuple[str, int]], failover: Failover) -> Client:
+        """Connect a host, and set up the buckets of an embedded store."""
         if self._tracer is not None:
             from crdtkv.client.tracing import Tracing  # noqa: PLC0415 - an extra
 
@@ -146,14 +143,24 @@ class Connecting:
         try:
             await host.run(Connect(addresses, failover, self.timeout_s))
             client = Client(host, self._level, self.timeout_s)
-            for bucket in buckets:
-                if bucket not in client.buckets:
-                    with contextlib.suppress(InvalidRequest):  # another client has just created it
-                        await client.create_bucket(bucket)
+            for bucket, options in self._embedded.buckets.items() if self._embedded else ():
+                await _set_up(client, bucket, options)
         except BaseException:
             await host.close()
             raise
         return client
+
+
+async def _set_up(client: Client, bucket: str, options: Mapping[str, Any]) -> None:
+    """Create a bucket with these options, or give them to the one that exists."""
+    if bucket not in client.buckets:
+        try:
+            await client.create_bucket(bucket, **options)
+        except InvalidRequest:
+            if bucket not in [one.name for one in await client.describe_buckets()]:  # else another client was faster
+                raise
+    if options:
+        await client.alter_bucket(bucket, **options)
 
 
 def connect(
@@ -197,7 +204,7 @@ def connect(
 def embedded(
     path: str | Path | None = None,
     *,
-    buckets: Iterable[str] = (),
+    buckets: Iterable[str] | Mapping[str, Mapping[str, Any]] = (),
     consistency: Level = None,
     timeout: float | None = None,
     tracer: Any = None,
@@ -205,8 +212,8 @@ def embedded(
     """Open a store of one node in this process: `async with crdtkv.embedded() as kv: …`.
 
     Without a `path`, the store is in memory and ends with the client. With one it is durable in that directory, which
-    the clients of one process share. `buckets` are created if they do not exist. The other arguments are those of
-    `connect`.
+    the clients of one process share. `buckets` are created if they do not exist; a mapping also sets their options, as
+    `alter_bucket` does. The other arguments are those of `connect`.
 
     Raises:
         InvalidRequest, InvalidKey: an argument is wrong.

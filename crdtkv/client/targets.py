@@ -11,8 +11,8 @@ message that explains common mistakes, such as the URL of a NATS server.
 
 import os
 import re
-from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple, TypeAlias
 from urllib.parse import parse_qsl, urlsplit
@@ -33,6 +33,7 @@ PARAMETERS = ("datacenter", "consistency", "timeout", "failover", "certificates"
 EMBEDDED = "embedded"
 EMBEDDED_PARAMETERS = ("path", "name", "buckets")
 _EMBEDDED_URL = re.compile(rf"{SCHEME}://{EMBEDDED}(?:[/?#]|$)")
+_OF_PLACEMENT = ("datacenters", "replication_factor", "elsewhere", "conditional_datacenter")
 _OTHERS = {
     "nats": "it belongs to a NATS server, which carries changes between data centers",
     "tls": "it belongs to a NATS server, which carries changes between data centers",
@@ -46,7 +47,7 @@ _OTHERS = {
 class Embedded:
     """A store in this process: in a directory, or else in memory, where clients share it if it has a name.
 
-    `buckets` are created if they do not exist.
+    `buckets` are created if they do not exist, and are given their options.
     """
 
     FORKED: ClassVar[str] = (
@@ -56,14 +57,14 @@ class Embedded:
 
     path: Path | None = None
     name: str | None = None
-    buckets: tuple[str, ...] = ()
+    buckets: Mapping[str, Mapping[str, Any]] = field(default_factory=dict, hash=False)
 
     @classmethod
     def checked(cls, path: object, name: str | None, buckets: Iterable[str]) -> "Embedded":
         """Return a store with an absolute path.
 
         Raises:
-            InvalidRequest, InvalidKey: the path or the name of a bucket is wrong.
+            InvalidRequest, InvalidKey: the path or the name or an option of a bucket is wrong.
         """
         if path is not None and (not isinstance(path, str | os.PathLike) or not os.fspath(path) or "\0" in str(path)):
             raise InvalidRequest(f"the path of an embedded store must name a directory, not {path!r:.80}")
@@ -74,7 +75,19 @@ class Embedded:
         if isinstance(buckets, str) or not isinstance(buckets, Iterable):
             raise InvalidRequest(f"buckets must be a list of names, not {buckets!r:.80}")
         directory = None if path is None else Path(os.path.realpath(os.path.expanduser(path)))
-        return cls(directory, name, tuple(check_name("bucket", bucket) for bucket in buckets))
+        given = buckets if isinstance(buckets, Mapping) else {}
+        return cls(directory, name, {check_name("bucket", one): _options_of(given.get(one)) for one in buckets})
+
+
+def _options_of(given: object) -> dict[str, Any]:
+    """Check the options of an embedded store's bucket, and leave out those that place it in a cluster."""
+    if given is None:
+        return {}
+    from crdtkv.config.checks import checked_options  # noqa: PLC0415 - pydantic is slow to import
+    from crdtkv.config.model import BucketConfig  # noqa: PLC0415
+
+    options = checked_options(given.model_dump(exclude_unset=True) if isinstance(given, BucketConfig) else given)
+    return {name: value for name, value in options.items() if name not in _OF_PLACEMENT}
 
 
 class Targets(NamedTuple):

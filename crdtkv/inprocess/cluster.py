@@ -233,7 +233,7 @@ class InProcessCluster:
 
     def _relink_client(self, connection: Connection) -> None:
         node = connection.node
-        if node is None or node.core is None or (connection.datacenter, node.datacenter) in self.bus.cuts:
+        if node is None or not (node.core or node.refusal) or (connection.datacenter, node.datacenter) in self.bus.cuts:
             connection.cut()
         else:
             connection.open(next(self._numbers), self.config.cluster)

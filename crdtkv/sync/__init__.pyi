@@ -437,7 +437,7 @@ def connect(
 def embedded(
     path: str | Path | None = None,
     *,
-    buckets: Iterable[str] = (),
+    buckets: Iterable[str] | Mapping[str, Mapping[str, Any]] = (),
     consistency: Level = None,
     timeout: float | None = None,
     tracer: Any = None,

@@ -7,8 +7,6 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from crdtkv.client.targets import SCHEME
-from crdtkv.local.cluster import LocalCluster
-from crdtkv.local.ports import on_free_ports
 from crdtkv.sync.loop_thread import LoopThread
 from crdtkv.testing.base import BaseCluster, Buckets, config_of
 
@@ -26,6 +24,9 @@ class ProcessCluster(BaseCluster):
             InvalidRequest, ConfigError: an argument is wrong, or the extra is not installed.
             CrdtkvError: a process does not start.
         """
+        from crdtkv.local.cluster import LocalCluster  # noqa: PLC0415 - needs Unix
+        from crdtkv.local.ports import on_free_ports  # noqa: PLC0415
+
         config = on_free_ports(config_of(datacenters, nodes, buckets)).model_copy(update={"cluster": "test"})
         super().__init__(config)
         with contextlib.ExitStack() as held:

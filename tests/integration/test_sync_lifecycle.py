@@ -55,10 +55,14 @@ del cycle
 """
 
 WITHOUT_UNIX = """
-import asyncio, concurrent.futures.thread, logging, os, random, sys
-del os.fork, os.register_at_fork
-sys.modules.update(fcntl=None, resource=None, uvloop=None)
-import crdtkv.sync
+import asyncio, concurrent.futures.thread, logging, os, random, signal, sys
+del os.fork, os.register_at_fork, os.getuid, os.sysconf, os.pread, os.pwrite, os.killpg, signal.SIGHUP
+sys.modules.update(fcntl=None, resource=None, uvloop=None, termios=None)
+import crdtkv.pytest_plugin, crdtkv.sync, crdtkv.testing, pytest
+with crdtkv.sync.embedded() as kv, crdtkv.testing.Cluster(["eu"], 1) as cluster:
+    assert kv.counter("n").increment() == cluster.connect().counter("n").increment() == 1
+with pytest.raises(crdtkv.ConfigError, match="needs a Unix system"):
+    crdtkv.sync.embedded(os.devnull)
 print(crdtkv.sync.connect(sys.argv[1]).get("lifecycle:none", "absent"))
 """
 
@@ -69,7 +73,7 @@ async def test_a_client_works_after_any_fork_and_until_the_interpreter_finalizes
     assert outcome == (0, "us 1\nus 2\nat exit 3\nrefused during finalization")
 
 
-async def test_a_client_needs_nothing_that_windows_lacks(cluster):
+async def test_clients_and_stores_in_memory_need_nothing_that_windows_lacks(cluster):
     assert await output_of(sys.executable, "-c", WITHOUT_UNIX, addresses(cluster.config, "eu")[0]) == (0, "absent\n")
 
 
