@@ -53,12 +53,14 @@ async def test_the_command_line(cluster: LocalCluster, eu: Client) -> None:
     run = partial(program.run, cwd=cluster.directory)
     await eu.board("query:cli").set_many({"ada": 3, "bob": 5})
     changes = ("--put", "a=b=c", "--increment", "n=2", "--add", "tags=x", "--add", "tags=1", "--delete", "old")
-    warning = "crdtkv: the map query:cli has no field old\n"
+    others = "crdtkv: query:cli exists as {}, but only the type {} was read\n".format
+    warning = others("board", "map") + "crdtkv: the map query:cli has no field old\n"
     assert await run("update", "query:cli", *changes) == Outcome(0, "updated query:cli\n", warning)
     assert await eu.map("query:cli").value() == {"a": "b=c", "n": 2, "tags": {"x", 1}}
     assert await run("size", "query:cli", "--type", "map") == Outcome(0, "3\n", "")
     assert await run("contains", "query:cli", "n", "--type", "map") == Outcome(0, "yes\n", "")
-    assert await run("contains", "query:cli", "n") == Outcome(1, "no\n", "")
+    assert await run("contains", "query:cli", "n") == Outcome(1, "no\n", others("board and as map", "set"))
     assert await run("rank", "query:cli", "ada") == Outcome(0, "1\n", "")
     assert await run("score", "query:cli", "bob") == Outcome(0, "5\n", "")
-    assert await run("score", "query:cli", "eve") == Outcome(1, "", "crdtkv: query:cli has no member eve\n")
+    warning = others("map", "board") + "crdtkv: query:cli has no member eve\n"
+    assert await run("score", "query:cli", "eve") == Outcome(1, "", warning)

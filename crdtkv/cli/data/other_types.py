@@ -12,6 +12,9 @@ from crdtkv.client.bucket import Bucket
 from crdtkv.crdt.registry import TYPES
 from crdtkv.errors import CrdtkvError
 
+#: While a key index is incomplete, even a range of one key reads all keys of its type.
+_LONGEST_S = 10.0
+
 
 async def note_other_types(bucket: Bucket[Any], key: str, type_tag: str) -> None:
     """Name the types that a key has besides the one in which a verb found nothing."""
@@ -37,8 +40,8 @@ async def others_with(holds: Callable[[str], Awaitable[bool]], type_tag: str) ->
     """Return the other types for which something holds; none, with a note, if they cannot be read."""
     others = [other for other in TYPES if other != type_tag]
     try:
-        answers = await asyncio.gather(*map(holds, others))
-    except CrdtkvError as error:
-        complain(f"types other than {type_tag} could not be checked: {error}")
+        answers = await asyncio.wait_for(asyncio.gather(*map(holds, others)), _LONGEST_S)
+    except (CrdtkvError, TimeoutError) as error:
+        complain(f"types other than {type_tag} could not be checked: {str(error) or 'that takes too long'}")
         return []
     return [other for other, answer in zip(others, answers, strict=True) if answer]
