@@ -23,7 +23,7 @@ from crdtkv.wire.compat.topology import details_in
 _ANSWER_S = 2.0
 #: Verbs, and whole groups of them.
 _NEED_THE_FILE = {
-    *("up", "node", "cut", "heal", "redis", "doctor", "events", "stream", "torture", "bench", "demo"),
+    *("up", "node", "cut", "heal", "doctor", "events", "stream", "torture", "bench", "demo"),
     *("join", "replace", "rebalance", "autoscale", "datacenter", "erase", "cert", "provision"),
     *("backup create", "backup follow", "backup restore", "backup abandon"),
 }

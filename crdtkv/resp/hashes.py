@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Any
 
 from crdtkv.causality.context import EMPTY, CausalContext
+from crdtkv.causality.hybrid_clock import wall_ms_of
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.map import ANY_TYPE, Map
 from crdtkv.errors import InvalidRequest
@@ -160,18 +161,18 @@ class Hashes:
         found: Fields = {}
         contexts = []
         for some in chunks(names):
-            fields, context, _ = await self._fields(key, some)
+            fields, entry, _ = await self._fields(key, some)
             found |= fields
-            contexts.append(context)
+            contexts.append(entry.context)
         return found, contexts[0] if contexts else EMPTY
 
-    async def _fields(self, key: bytes, names: Arguments) -> tuple[Fields, CausalContext, Guard]:
+    async def _fields(self, key: bytes, names: Arguments) -> tuple[Fields, Entry, Guard]:
         encoded, guard = await self._keyspace.query("map", key, "fields", ANY_TYPE, *names)
         entry = Entry.from_bytes(encoded)
         assert isinstance(entry.state, Map)
         if entry.state.is_empty:
             await self._keyspace.size("map", key)
-        return fields_by_name(entry.state), entry.context, guard
+        return fields_by_name(entry.state), entry, guard
 
     async def _set(self, key: bytes, new: dict[bytes, bytes], held: dict[bytes, list[str]], guard: Guard) -> None:
         """Write fields that have the types `held`. Only the note of a number depends on what was there."""
@@ -183,15 +184,31 @@ class Hashes:
         """Increment a field to a function of it, as a register."""
         keyspace = self._keyspace
         async with keyspace.turn(key):
-            found, read, guard = await self._fields(key, [name])
+            found, entry, guard = await self._fields(key, [name])
+            read, end_ms = entry.context, await self._own_end_ms(key, name, entry)
             states = found.get(name, {})
             old = _shown(states) if states else b"0"
             before = _string_of(states)
             if not states.keys() <= {*STRINGS}:
                 before = overwritten(None, None, stored(old), read)
             after = incremented(before, function(old), read, keyspace.datacenter, keyspace.now_ms)
-            await self._change(key, _put(name, after, [*states]), guard)
+            steps = field_steps(keyspace, _put(name, after, [*states]))
+            if end_ms is None or len(steps) > 1:
+                await keyspace.write_all("map", key, steps, guard)
+            else:
+                await keyspace.write("map", key, steps[0], guard, max(1, end_ms - keyspace.now_ms) / 1000)
         return after.text
+
+    async def _own_end_ms(self, key: bytes, name: bytes, field: Entry) -> int | None:
+        """Return when a field expires, if that is before its key does. A draft has no such fields."""
+        while end := field.expires_at:
+            *_, cutoff_ms = await self._keyspace.ask("map", key, "expiry")
+            if cutoff_ms is not None and cutoff_ms <= wall_ms_of(end):
+                break
+            _, field, _ = await self._fields(key, [name])
+            if field.expires_at == end:  # otherwise it was the key's expiry, which has just been changed
+                return wall_ms_of(end)
+        return None
 
     async def _change(self, key: bytes, changes: list[Step], guard: Guard = None) -> None:
         await self._keyspace.write_all("map", key, field_steps(self._keyspace, changes), guard)

@@ -6,11 +6,12 @@ from typing import Annotated
 
 import typer
 
+from crdtkv.cli.client_url import url_in
 from crdtkv.cli.options import CONFIG, BucketName, ConfigFile, Datacenter, LevelText
 from crdtkv.cli.output import say
 from crdtkv.cli.processes import run_loop, stop_signal
+from crdtkv.cli.session import cluster_of
 from crdtkv.client.connecting import connect
-from crdtkv.config.loader import load
 from crdtkv.config.model import ClusterConfig
 from crdtkv.config.selection import only
 from crdtkv.errors import ConfigError
@@ -50,7 +51,7 @@ def redis(
     from crdtkv.resp.gateway import Gateway, tls_context
     from crdtkv.resp.users import Users
 
-    cluster = load(config)
+    cluster = cluster_of(config)
     home = next(iter(only(cluster, dc).datacenters))
     # With passwords, nothing connects before the first login.
     check_name("bucket", bucket)
@@ -66,7 +67,10 @@ def redis(
     async def serve() -> None:
         stopped = stop_signal()
         users = Users(
-            lambda user: connect(cluster, datacenter=home, consistency=level, user=user), bucket, passwords, databases
+            lambda user: connect(url_in(config) or cluster, datacenter=home, consistency=level, user=user),
+            bucket,
+            passwords,
+            databases,
         )
         gateway = Gateway(users)
         try:
