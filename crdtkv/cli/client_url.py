@@ -25,7 +25,7 @@ _ANSWER_S = 2.0
 _NEED_THE_FILE = {
     *("up", "node", "cut", "heal", "doctor", "events", "stream", "torture", "bench", "demo"),
     *("join", "replace", "rebalance", "autoscale", "datacenter", "erase", "cert", "provision"),
-    *("backup create", "backup follow", "backup restore", "backup abandon"),
+    *("backup create", "backup follow", "backup restore"),
 }
 
 

@@ -60,7 +60,8 @@ async def test_the_wait_for_a_restore_can_be_abandoned(tmp_path: Path) -> None:
         await kv.bucket("carts").put("k", 1)
         with pytest.raises(crdtkv.Unavailable, match="backup abandon"):
             await kv.put("k", 1)
-        assert "default" in (await run("backup", "abandon", cwd=cluster.directory)).out
+        url = f"crdtkv://127.0.0.1:{kv.topology.nodes[0].port}"
+        assert "default" in (await run("backup", "abandon", "--config", url, cwd=cluster.directory)).out
         await kv.put("k", 1)
         assert "no bucket was waiting" in (await run("backup", "abandon", cwd=cluster.directory)).out
         assert (await run("backup", "abandon", "--bucket", "typo", cwd=cluster.directory)).code == 1

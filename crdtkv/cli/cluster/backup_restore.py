@@ -22,6 +22,7 @@ from crdtkv.cli.cluster.backup_times import At
 from crdtkv.cli.data.progress import exit_on_failures, progress_bar, report
 from crdtkv.cli.options import CONFIG, ConfigFile, Json
 from crdtkv.cli.output import EXIT_NO, as_json, complain, say
+from crdtkv.cli.session import cluster_of
 from crdtkv.client.client import Client
 from crdtkv.config.loader import load
 from crdtkv.config.model import ClusterConfig
@@ -136,7 +137,7 @@ def abandon(
     datacenter: Annotated[str | None, typer.Option("--dc", help="Only this data center. Default: all.")] = None,
 ) -> None:
     """Stop waiting for a restore, and serve the keys that are there."""
-    cluster, names = load(config), {check_name("bucket", name) for name in bucket or ()}
+    cluster, names = cluster_of(config), {check_name("bucket", name) for name in bucket or ()}
 
     async def end(clients: dict[str, Client]) -> set[str]:
         await change_restores(clients, lambda known: known)  # a data center may have yet to learn what it has missed
