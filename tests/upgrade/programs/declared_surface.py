@@ -51,7 +51,7 @@ RECORDED = "".join(Path(record).read_text() for record in sys.argv[1:])
 
 
 def is_ours(thing):
-    return getattr(thing, "__module__", "").startswith("crdtkv")
+    return getattr(thing, "__module__", "").startswith(("crdtkv", "pytest_crdtkv"))
 
 
 def parameters(function):
