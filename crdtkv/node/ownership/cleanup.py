@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from crdtkv.crdt.bounded_counter import BoundedCounter
-from crdtkv.errors import ProtocolError
+from crdtkv.errors import InsufficientStorage, ProtocolError
 from crdtkv.merkle.forest import LEAVES
 from crdtkv.node.handoff.hints import Hints
 from crdtkv.node.kernel.effects import Proposal
@@ -187,8 +187,12 @@ class Cleanup(Scheduled):
             self._of, self._after, self._has_kept = (ring_version, shard), b"", False
         after = self._after
         digests, end, _ = self._comparison.digests(shard, range(LEAVES), after)
-        if self._give_rights(digests):
-            digests, end, _ = self._comparison.digests(shard, range(LEAVES), after)
+        try:
+            if self._give_rights(digests):
+                digests, end, _ = self._comparison.digests(shard, range(LEAVES), after)
+        except InsufficientStorage:
+            self._next_at = self._step.now.monotonic_s + RETRY_S
+            return
         if not digests:
             self._read_up_to(shard, end)
             return

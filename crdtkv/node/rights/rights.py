@@ -316,7 +316,11 @@ class Rights(Scheduled):
         self._give(self._keys.from_peer(request.identity), request.amount, request.to)
 
     def give_up(self, key: PlacedKey) -> None:
-        """Give all rights of this node to a home replica, because it is none any more."""
+        """Give all rights of this node to a home replica, because it is none any more.
+
+        Raises:
+            InsufficientStorage: the disk is full, and its reserve is low too.
+        """
         if key.type_tag != BoundedCounter.type_tag or self._replica.unconfirmed_by:
             return
         nodes = map(self._cluster.ring.topology.node, self._cluster.replicas(key.shard))
@@ -328,7 +332,8 @@ class Rights(Scheduled):
             counter = counter_of(self._replica, key.storage_key)
             amount = min(counter.rights_of(me), counter.givable(me, to))
             if amount > 0:
-                self._replica.mutate(key, "transfer", [amount, to], None, 0, 0)
+                with self._replica.entries.reserve.needed():  # the shard can be dropped only afterwards
+                    self._replica.mutate(key, "transfer", [amount, to], None, 0, 0)
 
     def _start_over(self) -> None:
         """End all searches, and try their decrements again: drops and moves wait for the calls from before them."""

@@ -5,7 +5,7 @@ from collections.abc import Callable
 import pytest
 
 from crdtkv.ids import identity_of
-from crdtkv.node.kernel.events import Received
+from crdtkv.node.kernel.events import AMPLE, SPENT, DiskSpace, Received
 from crdtkv.ring.topology import FILLING, JOINT
 from crdtkv.wire.client_messages import ErrorReply, MutateReply, MutateRequest, StatusReply
 from crdtkv.wire.messages import Message
@@ -48,6 +48,18 @@ def test_the_rights_of_a_bounded_counter_move_with_it(ring: Ring) -> None:
     assert isinstance(ring.mutate("increment", 10, key=STOCK, at=leaving), MutateReply)
     ring.change("leave", leaving)
     ring.run(20)
+    ring.stop(leaving)
+    assert isinstance(ring.mutate("decrement", 10, key=STOCK, at=ring.homes[0]), MutateReply)
+
+
+def test_a_full_node_gives_up_its_rights_from_its_reserve(ring: Ring) -> None:
+    leaving = ring.homes[0]
+    ring.mutate("increment", 10, key=STOCK, at=leaving)
+    ring.change("leave", leaving)
+    for reserve in (SPENT, AMPLE):
+        assert ring.topology.node(leaving)
+        ring.handle(leaving, DiskSpace(False, 99, reserve))
+        ring.run(20)
     ring.stop(leaving)
     assert isinstance(ring.mutate("decrement", 10, key=STOCK, at=ring.homes[0]), MutateReply)
 
