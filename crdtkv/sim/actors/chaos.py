@@ -204,6 +204,8 @@ class Chaos:
         self._world.note_loss(incident.target)
         if incident.other == FOR_GOOD:
             self._world.retire_datacenter(incident.target)
+            lost = [name for name, node in self._world.nodes.items() if node.place.datacenter == incident.target]
+            self._world.departing.update(lost)  # or an earlier procedure would wait for them
             self._procedures.begin(self._procedures.remove_at_once(incident.target))
 
     def _stop_to_restore(self, node: SimNode, incident: Incident) -> None:

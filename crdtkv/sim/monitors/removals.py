@@ -85,6 +85,12 @@ class Removals(Monitor):
         if operation.ttl_ms:
             expires_at = operation.now + from_wall_ms(operation.ttl_ms)
             self._ends_s[name, key, expires_at] = self._world.now + operation.ttl_ms / 1000
+            if operation.operation == "set" or "set" in operation.arguments:  # an extreme inherits a later expiry
+                for at in operation.stored.own_expiries.values():
+                    if at > expires_at:
+                        self._ends_s.setdefault(
+                            (name, key, at), self._world.now + wall_ms_of(at - operation.now) / 1000
+                        )
         if not self._has_counted(node, "expired_values_dropped"):
             return
         stored = parse(operation.stored.to_bytes())
