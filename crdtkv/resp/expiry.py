@@ -77,7 +77,7 @@ class Expiry:
         if left_s is not None:
             return round(_in_units(unit, left_s))
         # A value that has just expired, or has been replaced by one of another type, has no time to live either.
-        if type_tag is not None and await keyspace.type_of(key) != type_tag:
+        if type_tag is not None and not await keyspace.lasts(type_tag, key):
             raise GuardFailed("the value has ended since it was read")
         return -2 if type_tag is None else -1
 

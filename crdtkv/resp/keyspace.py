@@ -194,6 +194,10 @@ class Keyspace(ABC):
         # Below cluster version 3 the answer has no time.
         return None if end_ms is None else max(0, end_ms - (now_ms or self.now_ms)) / 1000
 
+    async def lasts(self, type_tag: str, key: bytes) -> bool:
+        """Return whether a value for which `ttl_s` has found no expiry exists without one."""
+        return await self.type_of(key) == type_tag
+
     async def delete(self, key: bytes, types: Iterable[str]) -> None:
         """Delete the values of some types, the first type last, because it may hide another."""
         for type_tag in reversed([*types]):

@@ -127,8 +127,8 @@ class StoredKeys(Keyspace):
             entries |= more
         siblings = await self._siblings(key, entries["register"]) if "register" in found else []
         if found and time.monotonic() - self._compared_s >= CLOCK_S:
-            self._compared_s = time.monotonic()
             await self.ask(next(iter(found)), key, "expiry")
+            self._compared_s = time.monotonic()
         return Snapshot(key, entries, siblings, *self.no_snapshot()[3:])
 
     def no_snapshot(self) -> Snapshot:
@@ -143,6 +143,13 @@ class StoredKeys(Keyspace):
         )
         present = {*found, *(tag for tag, size in zip(COLLECTIONS, sizes, strict=True) if size)}
         return [tag for tag in TYPES if tag in present]
+
+    async def lasts(self, type_tag: str, key: bytes) -> bool:
+        """See `Keyspace`. A string may have been deleted and set again, so one read must show both."""
+        if type_tag != "register":
+            return await super().lasts(type_tag, key)
+        encoded = await self.reading(type_tag, key)
+        return encoded is not None and Entry.from_bytes(encoded).expires_at is None
 
     async def ask(self, type_tag: str, key: bytes, kind: str, *arguments: object) -> Any:
         """See `Keyspace`."""

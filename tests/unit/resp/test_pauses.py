@@ -93,6 +93,20 @@ async def test_the_increments_of_a_counter_that_is_created_beneath_a_string_coun
     assert (await commands[0], await left(redis, "k")) == ([":1"], ("102", ":-1", False))
 
 
+async def test_a_string_that_is_deleted_and_set_again_never_shows_as_lasting():
+    redis = Gateway(Cluster(config(1)))
+    slow = Gateway(redis.cluster)
+    await redis("SET k old EX 500")
+    slow.gate.close_after(1)
+    running = asyncio.ensure_future(slow("TTL k"))
+    for line, more in (("DEL k", 0), ("SET k new EX 500", None)):
+        assert await slow.gate.reached(running)
+        await redis(line)
+        slow.gate.open()
+        slow.gate.close_after(more)
+    assert await running == [":500"]
+
+
 def busy(redis, lines):
     """Run one of some commands before each write of a gateway; return the list of their answers."""
     other, mutate, answers = Gateway(redis.cluster), redis.mutate, []
