@@ -22,7 +22,7 @@ from crdtkv.client.arguments import ttl_ms
 from crdtkv.client.core.conditional import Condition, Decided
 from crdtkv.crdt.cutoffs import SET_EXPIRY
 from crdtkv.crdt.entry import Entry
-from crdtkv.crdt.guards import HISTORY, guard_of
+from crdtkv.crdt.guards import EXPIRY, HISTORY, guard_of
 from crdtkv.crdt.intents import DELETED
 from crdtkv.errors import CrdtkvError, Forbidden, GuardFailed, InvalidRequest, ValueTooLarge
 from crdtkv.resp.draft import KEPT, Draft, Lifetime
@@ -194,7 +194,11 @@ class _Commit:
                 raise GuardFailed("the counter has changed")
             return
         if counter is not None and abs(end_ms - wall_ms_of(counter.expires_at or 0)) > APART_MS:
-            await keys.write("counter", key, [SET_EXPIRY], None, ttl_s)
+            # A command that has changed the expiry of the counter since has also changed that of the string.
+            _, *times = await keys.ask("counter", key, "expiry")
+            if (times[0] or 0) == wall_ms_of(counter.expires_at or 0):
+                with contextlib.suppress(GuardFailed):
+                    await keys.write("counter", key, [SET_EXPIRY], guard_of(EXPIRY, None, times), ttl_s)
 
     async def _delete_string(self) -> None:
         """Delete a string. A counter beneath it would then show, so the string first takes over its increments."""

@@ -93,6 +93,11 @@ async def test_the_increments_of_a_counter_that_is_created_beneath_a_string_coun
     assert (await commands[0], await left(redis, "k")) == ([":1"], ("102", ":-1", False))
 
 
+async def test_aligning_the_expiry_of_a_counter_undoes_no_persist(monkeypatch):
+    monkeypatch.setattr("crdtkv.resp.atomic.APART_MS", -1)
+    await test_two_commands_have_the_outcomes_of_their_two_orders((EXPIRING, "INCRBYFLOAT {} 100", "PERSIST {}"))
+
+
 async def test_a_string_that_is_deleted_and_set_again_never_shows_as_lasting():
     redis = Gateway(Cluster(config(1)))
     slow = Gateway(redis.cluster)
