@@ -83,14 +83,7 @@ class Removals(Monitor):
             for dot in operation.seen.dots():
                 self._check_voiding(name, key, operation, dot)
         if operation.ttl_ms:
-            expires_at = operation.now + from_wall_ms(operation.ttl_ms)
-            self._ends_s[name, key, expires_at] = self._world.now + operation.ttl_ms / 1000
-            if operation.operation == "set" or "set" in operation.arguments:  # an extreme inherits a later expiry
-                for at in operation.stored.own_expiries.values():
-                    if at > expires_at:
-                        self._ends_s.setdefault(
-                            (name, key, at), self._world.now + wall_ms_of(at - operation.now) / 1000
-                        )
+            self._note_ends(name, key, operation)
         if not self._has_counted(node, "expired_values_dropped"):
             return
         stored = parse(operation.stored.to_bytes())
@@ -103,6 +96,14 @@ class Removals(Monitor):
             violated("expiry", f"{name} removes {key} {end_s - self._world.now:.3f} s before its time")
         if not self._loses_data:
             self._has_seen_all(name, key, stored, end_s - 0.25)
+
+    def _note_ends(self, name: str, key: Key, operation: MadeOperation) -> None:
+        expires_at = operation.now + from_wall_ms(operation.ttl_ms)
+        self._ends_s[name, key, expires_at] = self._world.now + operation.ttl_ms / 1000
+        if operation.operation == "set" or "set" in operation.arguments:  # an extreme takes over a later expiry
+            for at in operation.stored.own_expiries.values():
+                if at > expires_at:
+                    self._ends_s.setdefault((name, key, at), self._world.now + wall_ms_of(at - operation.now) / 1000)
 
     def _has_counted(self, node: NodeView, counter: str) -> bool:
         """Return whether a counter has risen for the operation that a node makes now; ask once for each."""

@@ -188,8 +188,17 @@ class StepInvariants(Monitor):
         if own is None:
             return
         for peer in self._receivers(node, key):
-            if not _is_marked(node, batch, peer) and self._collecting.lacks(peer, key, own):
+            if _is_marked(node, batch, peer) or not self._collecting.lacks(peer, key, own):
+                continue
+            if not self._successor_is_marked(node, key, peer):
                 violated("outbox", f"{node.place.node} drops the outbox row of {key} {own.vector}, which {peer} lacks")
+
+    def _successor_is_marked(self, node: NodeView, key: Key, peer: str) -> bool:
+        """Tell whether a node is no replica any more, and one that is has still to compare with a data center."""
+        assert node.core is not None
+        cluster = node.core.parts.kernel.cluster
+        homes = cluster.replicas(cluster.shards.shard_of(key.storage_key))
+        return cluster.node not in homes and any(_is_marked(self._world.nodes[name], {}, peer) for name in homes)
 
     def _mark_changed(self, node: NodeView, batch: Batch, mark: bytes, value: bytes | None) -> None:
         """Check that a mark is cleared only when the data center has all writes of this node without an outbox row."""

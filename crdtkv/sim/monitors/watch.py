@@ -24,6 +24,7 @@ from crdtkv.sim.world.states import as_read
 from crdtkv.sim.world.stored import InvariantViolated, descends, parse, violated
 from crdtkv.sim.world.view import NodeView, WatcherView, WorldView
 from crdtkv.storage import rows
+from crdtkv.storage.memory import Batch
 from crdtkv.wire.client_messages import WatchReply
 from crdtkv.wire.messages import Message
 
@@ -39,6 +40,14 @@ class WatchMonitor(Monitor):
         self._homes = homes
         self._collecting = collecting
         self._has_watchers = world.plan.shape.watchers > 0
+        #: By node and row: the last entry of each generation. One fsync may cover an entry and the drop of its bucket.
+        self._committed: dict[tuple[str, bytes], dict[Key, bytes]] = {}
+
+    def committing(self, node: NodeView, batch: Batch) -> None:
+        """Note the entries of a batch."""
+        for row, value in batch.items() if self._has_watchers else ():
+            if rows.is_data(row) and value is not None:
+                self._committed.setdefault((node.place.node, row), {})[Key.stored(node, row)] = value
 
     def stepped(self, node: NodeView, events: list[Event], effects: Effects) -> None:
         """Check that a node that answers is a home replica, and counts."""
@@ -70,6 +79,9 @@ class WatchMonitor(Monitor):
 
     def _is_durable(self, node: NodeView, identity: bytes, entry: bytes) -> None:
         key, sent = Key.synced(node, rows.data_row(storage_key_of(identity))), parse(entry)
+        for earlier, held in self._committed.get((node.place.node, key.row), {}).items():
+            if earlier.generation < key.generation and descends(parse(held), sent):
+                return
         if not self._homes.holds(node, key, lambda held: descends(held, sent)) and not self._collecting.is_gone(
             key, sent
         ):
