@@ -27,6 +27,8 @@ from crdtkv.wire.messages import Message
 
 LOOKS_EVERY_S = 0.5
 PAUSES_S = (0.2, 0.5, 0.5, 2.0)
+#: How often the operator looks for a data center that still waits for a restore.
+REPEATS_EVERY_S = 1.0
 #: How often the removal of a node is requested again while it is refused.
 TRIES = 20
 #: A write to a data center that was not added. All other requests have the id 0.
@@ -89,11 +91,20 @@ class Procedures:
                 can_change or missed or core.topology.restores.is_active
             )
 
+        def repeat() -> None:
+            """End it in a data center that has joined meanwhile, as the next run of the command does."""
+            others = [node for node in self._world.nodes.values() if node not in nodes]
+            waiting = [node for node in others if _shows(node, lambda core: core.topology.restores.is_active)]
+            request(waiting, Restores(ended=(bucket,)))
+            self._world.scheduler.after(REPEATS_EVERY_S, repeat)
+
         request(self._nodes(datacenter), Restores(begun=(bucket,), missed=missed))
         yield for_s
         while behind := [one for one in nodes if not (_shows(one, is_over) or one.place.node in self._world.departing)]:
             request(behind, Restores(ended=(bucket,), missed=missed))
             yield LOOKS_EVERY_S
+        if not is_stable:
+            repeat()
 
     def add_newcomer(self) -> Procedure:
         """Add the newcomer of the plan, and let its clients connect if they have had to wait."""
