@@ -140,7 +140,8 @@ class Run:
 
     def _wait_for_archive(self) -> None:
         archiver, began_ms = self.cluster.archiver, self.cluster.archiver.now_ms
-        while archiver.recoverable_ms < began_ms + 1000:
+        ahead_ms = 1000 * self._world.clock_error_s(0.0)  # writes are dated by the nodes' clocks
+        while archiver.recoverable_ms < began_ms + ahead_ms + 1000:
             if archiver.now_ms > began_ms + 1000 * QUIET_WITHIN_S:
                 raise InvariantViolated([Violation("archive", f"all is quiet, but it lags: {archiver.ledger}")])
             self._scheduler.run_until(self._scheduler.now + CHECK_EVERY_S)
