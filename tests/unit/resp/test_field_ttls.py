@@ -5,6 +5,7 @@ import pytest
 from tests.unit.resp.in_memory import Gateway
 
 
+@pytest.mark.interpreted
 async def test_an_increment_keeps_the_ttl_of_its_field_but_does_not_adopt_that_of_its_key():
     redis = Gateway()
     own, plain = (redis.kv.map("h").register(name) for name in ("own", "plain"))
