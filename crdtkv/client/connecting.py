@@ -154,11 +154,7 @@ class Connecting:
 async def _set_up(client: Client, bucket: str, options: Mapping[str, Any]) -> None:
     """Create a bucket with these options, or give them to the one that exists."""
     if bucket not in client.buckets:
-        try:
-            await client.create_bucket(bucket, **options)
-        except InvalidRequest:
-            if bucket not in [one.name for one in await client.describe_buckets()]:  # else another client was faster
-                raise
+        await client.create_bucket(bucket, exist_ok=True, **options)
     if options:
         await client.alter_bucket(bucket, **options)
 
