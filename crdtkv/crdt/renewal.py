@@ -21,8 +21,7 @@ def renewal_of(stored: Entry, now: HybridTimestamp, latest: HybridTimestamp) -> 
         return "touch", 0
     expires_at = stored.own_expiries.get(state.winner.dot)
     if expires_at is None or expires_at != stored.expiries.get(state.winner.dot):
-        # A touch would replace the cutoff; `cover` leaves it as it is.
-        return COVER if stored.cutoffs else "touch", 0
+        return COVER, 0  # a touch would replace the cutoff, also one that has not arrived yet
     now_ms, expires_ms = wall_ms_of(now), wall_ms_of(expires_at)
     lifetime_ms = expires_ms - wall_ms_of(state.newest())
     # Timestamps run ahead of `now` if another clock does. Counted from `now`, the lifetime would shrink at each touch.

@@ -101,8 +101,11 @@ class Contenders:
 
     def _renews(self, use: Call) -> bool:
         """Return whether a swap sets only the expiry, as about every second one of a value does."""
-        if self._values % 2 or value_of(self._known.get((use.client, use.type))) is None:
+        known = self._known.get((use.client, use.type))
+        if self._values % 2 or known is None or value_of(known) is None:
             return False
+        if known.own_expiries and use.type == "lww" and "touch" in self._world.plan.switches:
+            return False  # a touch that renews the value is a plain write, and would merge with this one
         return any(view.features.conditional_expiry for view in self._calls.hosts[use.client].core.routing.views)
 
     def _was_read(self, read: Outcome) -> None:

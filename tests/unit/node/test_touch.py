@@ -83,6 +83,14 @@ def test_a_concurrent_persist_is_not_undone(cluster):
     assert Entry.from_bytes(cluster.stored("eu-1", SESSION)).merge(persisted).expires_at is None
 
 
+def test_a_concurrent_expire_of_a_permanent_value_is_not_undone(cluster):
+    reply = cluster.mutate("put", b"v", key=SESSION)
+    before, end = Entry.from_bytes(cluster.stored("eu-1", SESSION)), reply.timestamp + from_wall_ms(30_000)
+    expiring = before.merge(before.delta(SET_EXPIRY, [], Event(Dot("us-1/0", 1), reply.timestamp + 1), None, end))
+    touch(cluster)
+    assert Entry.from_bytes(cluster.stored("eu-1", SESSION)).merge(expiring).expires_at == end
+
+
 def test_a_fallback_replica_renews_the_value_of_its_hint():
     cluster = Cluster(config(4))
     for name in cluster.homes:
