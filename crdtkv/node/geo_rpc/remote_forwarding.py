@@ -237,7 +237,7 @@ class RemoteForwarding(Call):
         now_s = self._step.now.monotonic_s
         for datacenter in forward.candidates:
             known = self._contacts.get(datacenter)
-            if known is None or now_s - known.heard_s > ALIVE_S:
+            if known is None or now_s - known.heard_s > ALIVE_S or not self._bus.is_elsewhere(known.node):
                 continue
             is_serving = now_s - self._cluster.remote_liveness.heard_s(known.node) <= SERVING_S
             if is_serving and self._bus.has_room(known.node):

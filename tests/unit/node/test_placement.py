@@ -12,6 +12,7 @@ from crdtkv.node.kernel.events import BusDown
 from crdtkv.node.replica.comparison_marks import GIVE
 from crdtkv.ring.token import storage_key_of
 from crdtkv.wire.client_messages import (
+    DatacenterRequest,
     EntriesReply,
     ErrorReply,
     GetRequest,
@@ -141,6 +142,17 @@ def test_a_late_answer_to_a_probe_does_not_keep_writes_expired(world):
         world.wait(0.3)
     assert answers[0].code == "overloaded"
     assert all(isinstance(answer, MutateReply) for answer in answers[3:]), answers
+
+
+def test_a_read_is_not_sent_again_to_a_data_center_that_was_removed_meanwhile(world):
+    answered(world, "eu-1", get())
+    lost = ask(world, "eu-1", get())
+    world.bus.clear()
+    world.wait(0.3)
+    answered(world, "eu-1", get())
+    answered(world, "eu-1", DatacenterRequest(0, "remove", "us"))
+    world.settle(5)
+    assert (lost.answer.code, world.counted("refusals_unanswered")) == ("read_timeout", 0)
 
 
 def test_a_node_that_has_stopped_serving_is_left_although_it_answers(world):
