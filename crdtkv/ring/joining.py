@@ -12,7 +12,7 @@ Data centers do not agree on any of this. Where their views differ, one is fille
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 
-from crdtkv.ring.catalog import DRAINING, SETTLING, Catalog, Definition, Option, definition_in
+from crdtkv.ring.catalog import DRAINING, SERVING, SETTLING, Catalog, Definition, Option, definition_in
 from crdtkv.ring.lives import ASKING, MEMBER, ORIGINAL, PROVISIONAL, Kept, Life, Met
 from crdtkv.ring.moves import merged
 from crdtkv.ring.purges import purge_mark
@@ -121,15 +121,12 @@ def has_removed(other: Topology, own: Topology) -> bool:
 
 
 def _unfilled(own: Topology, senior: Topology, stored: Mapping[str, Placement]) -> tuple[str, ...]:
-    """Return the buckets that belong here and wait for a restore."""
-    placements = dict(stored)
-    for definition in senior.buckets:
-        if definition.is_dropped:
-            placements.pop(definition.name, None)
-        else:
-            placements[definition.name] = definition.placement
-    held = [name for name in sorted(placements) if placements[name].includes(own.datacenter)]
-    return tuple([name for name in held if own.restores.refuses(name)])
+    """Return the buckets that wait for a restore: those that belong here, or had not moved away yet."""
+    here = own.datacenter
+    is_held = {name: placement.includes(here) for name, placement in stored.items()}
+    for one in senior.buckets:
+        is_held[one.name] = not one.is_dropped and (one.placement.includes(here) or one.holding(here).role == SERVING)
+    return tuple([name for name in sorted(is_held) if is_held[name] and own.restores.refuses(name)])
 
 
 def _is_senior(other: Topology, own: Topology) -> bool:

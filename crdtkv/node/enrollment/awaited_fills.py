@@ -9,6 +9,7 @@ from dataclasses import replace
 from crdtkv.node.geo_rpc.bus_link import BusLink
 from crdtkv.node.kernel.cluster_view import ClusterView
 from crdtkv.node.replica.comparison_marks import ComparisonMarks
+from crdtkv.ring.catalog import SERVING, definition_in
 from crdtkv.ring.topology import Topology
 from crdtkv.safety_windows import DOCUMENT_READ_S
 
@@ -43,4 +44,11 @@ class AwaitedFills:
     def _has(self, datacenter: str, name: str) -> bool:
         """Return whether another data center has all that is left of a bucket."""
         bucket, other = self._cluster.buckets.get(name), self._cluster.peer_topologies[datacenter]
-        return bucket is None or (bucket.placement.includes(datacenter) and not other.restores.refuses(name))
+        if bucket is None:
+            return True
+        definition = definition_in(self._cluster.ring.topology.buckets, name)
+        if definition is not None and definition.is_moved:
+            serves = definition.holding(datacenter).role == SERVING
+        else:
+            serves = bucket.placement.includes(datacenter)
+        return serves and not other.restores.refuses(name)

@@ -170,7 +170,7 @@ class BucketChanges(Scheduled):
         altered = buckets.altered(catalog, name, cluster.buckets[name], changes, cluster.datacenters)
         if altered.placement != cluster.buckets[name].placement:
             for one in [cluster.ring.topology, *cluster.peer_topologies.values()]:
-                if name in one.restores.unfilled:  # its new holders would serve it empty
+                if name in one.restores.unfilled:
                     raise InvalidRequest(
                         f"bucket {name!r} cannot move while {one.datacenter} waits for its data: run `crdtkv backup "
                         "restore` or `crdtkv backup abandon` first"
@@ -224,6 +224,8 @@ class BucketChanges(Scheduled):
             return False
         if not cluster.standing.writes and cluster.datacenter in definition.placement.datacenters:
             return False  # others would delete their copies in favor of a data center that is being removed
+        if name in cluster.ring.topology.restores.unfilled:
+            return False  # the new holders would serve it empty
         targets = targets_of(definition, cluster.datacenter, cluster.datacenters)
         state = f"{definition.generation} {own.serial} {own.ring_version} {targets}"
         if own.round == SETTLING:

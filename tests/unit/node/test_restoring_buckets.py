@@ -115,6 +115,24 @@ def test_a_rebuilt_data_center_keeps_refusing_what_only_it_has_stored(is_configu
     assert world.put("k", at="eu-1")
 
 
+@pytest.mark.parametrize("moved_to", [["eu"], ["eu", "us"]])
+def test_a_move_that_began_before_the_rebuild_waits_for_the_restore(moved_to):
+    world = LivesWorld(buckets={BUCKET: {"datacenters": ["us"]}}, await_restore=True)
+    for name in ("eu-1", "us-1"):
+        announce(world, Restores().fields, name)
+    world.is_cut = True
+    world.change("alter", datacenters=moved_to)
+    world.settle(1)
+    world.is_cut = False
+    world.begin_anew("us")
+    world.settle(25)
+    assert (world.put("k", at="eu-1"), world.put("k", at="us-1")) == (False, False)
+    assert world.put("k", at="us-1", level="RESTORE")
+    announce(world, Restores().fields, "us-1")
+    world.complete()
+    assert world.stored("eu-1", KEY) is not None
+
+
 @pytest.mark.parametrize("is_lost", [True, False])
 def test_a_holder_counts_only_by_a_document_from_after_the_fill(is_lost):
     world = LivesWorld(buckets=CONFIGURED, await_restore=True)
