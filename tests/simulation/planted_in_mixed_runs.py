@@ -8,8 +8,10 @@ from crdtkv.client.core.leasing import Acquire, Lease
 from crdtkv.client.core.subscription import Group, Subscription
 from crdtkv.node import dispatch
 from crdtkv.node.conditional.proposer import Proposer
+from crdtkv.node.enrollment.awaited_fills import AwaitedFills
 from crdtkv.node.kernel.agreed_time import AgreedTime
 from crdtkv.node.replica.replica import Replica
+from crdtkv.ring import joining
 
 from .planting import Bug, replaced, together
 
@@ -58,6 +60,16 @@ def archive_that_ignores_delays() -> Any:
 def restore_that_refuses_nobody() -> Any:
     """A bucket that is being restored serves applications."""
     return replaced(dispatch, "without_restoring", lambda cluster, effects, client, messages: messages)
+
+
+def lost_bucket_served_empty() -> Any:
+    """A rebuilt data center waits for no bucket."""
+    return replaced(joining, "_unfilled", lambda own, senior, stored: ())
+
+
+def wait_that_outlasts_the_fill() -> Any:
+    """A rebuilt data center keeps refusing the buckets that another one has filled."""
+    return replaced(AwaitedFills, "_has", lambda self, datacenter, name: False)
 
 
 #: Bug: within how many seeds it must be found, all in runs of the class `mixed`.

@@ -18,6 +18,7 @@ from crdtkv.sim.plan.incidents import (
     REPLACED,
     RESTORING,
     UPGRADED,
+    WITH_IDENTITIES,
     Incident,
 )
 from crdtkv.sim.plan.plan import Plan
@@ -131,7 +132,19 @@ REMOVED_IN_A_CUT = mixed(
 )
 ADDS = [grow(0.3 * number, 3 * number) for number in range(12)]
 ARCHIVED_THROUGH_AN_OUTAGE = mixed(("archive",), *ADDS, incidents=[Incident(2.0, "bus_down", "eu", "", 20.0)], nodes=1)
+LOST_WITH_ITS_BUCKET = mixed(
+    ("archive", "move"),
+    *[grow(2.0 * number, number) for number in range(12)],
+    incidents=[
+        Incident(0.0, BUCKET_CHANGED, "eu-1", 'alter {"datacenters": ["us"]}'),
+        Incident(15.0, DATACENTER_LOST, "us", WITH_IDENTITIES, 0.5),
+    ],
+    datacenters=2,
+    nodes=1,
+)
 DETECTED = [
+    (planted.lost_bucket_served_empty, LOST_WITH_ITS_BUCKET, "restore"),
+    (planted.wait_that_outlasts_the_fill, LOST_WITH_ITS_BUCKET, "convergence"),
     (planted.archive_that_ignores_delays, ARCHIVED_THROUGH_AN_OUTAGE, "archive"),
     (
         planted.restore_that_refuses_nobody,

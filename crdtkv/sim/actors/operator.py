@@ -3,7 +3,12 @@
 `no-lost-write`: a data center refuses writes before it is added, whether it is new or was removed.
 """
 
+import json
+
+from crdtkv.node.core import NodeCore
+from crdtkv.node.kernel.cluster_view import ClusterView
 from crdtkv.node.kernel.events import Received
+from crdtkv.ring.catalog import SERVING, definition_in
 from crdtkv.sim.actors.procedures import LOOKS_EVERY_S, STRAY_WRITE, Procedures
 from crdtkv.sim.plan.bucket_changes import CHANGING_BUCKET
 from crdtkv.sim.world.host import SimNode
@@ -87,14 +92,26 @@ class Operator:
             self._world.scheduler.after(LOOKS_EVERY_S, self._reweigh_next)
 
     def accept_losses(self) -> None:
-        """From now on, accept the loss of shards that no other data center has supplied in time."""
+        """From now on, accept the loss of shards and buckets that no other data center has supplied in time."""
         self._world.scheduler.after(ACCEPTS_EVERY_S, self._accept_losses)
 
     def _accept_losses(self) -> None:
         for node in self._world.nodes.values():
             if node.core is not None and node.core.parts.enrollment.lost.shards:
                 node.put(Received(node.number_of(self.name), 0, [RingRequest(0, "accept-loss")]))
+            if node.core is not None and node.core.topology.restores.is_active:
+                self._abandon(node, node.core)
         self.accept_losses()
+
+    def _abandon(self, node: SimNode, core: NodeCore) -> None:
+        """End the wait for the buckets that no other data center serves; any other wait must end by itself."""
+        cluster, restores = core.parts.kernel.cluster, core.topology.restores
+        members = {*self._world.plan.datacenters} - {self._world.plan.newcomer}
+        lost = [name for name in restores.unfilled if not _is_served_elsewhere(cluster, name)]
+        if (wanted := restores.changed(end=lost, ends_wait=len(members) == 1)) != restores:
+            options = json.dumps(wanted.fields).encode()
+            request = BucketRequest(0, "restores", "", options, node.place.node, core.topology.epoch)
+            node.put(Received(node.number_of(self.name), 0, [request]))
 
     def change_bucket(self, name: str, change: str) -> None:
         """Ask a node once for a change of `plan.bucket_changes`."""
@@ -113,3 +130,10 @@ class Operator:
             if node.place.datacenter == datacenter and node.is_up and not node.is_paused:
                 node.put(Received(node.number_of(self.name), 0, [request]))
                 return
+
+
+def _is_served_elsewhere(cluster: ClusterView, bucket: str) -> bool:
+    definition = definition_in(cluster.ring.topology.buckets, bucket)
+    if definition is None or definition.is_dropped:
+        return True
+    return any(definition.holding(name).role == SERVING for name in cluster.peers)

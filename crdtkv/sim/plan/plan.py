@@ -93,6 +93,11 @@ class Plan:
         return sum((one.kind in single) + 2 * (one.kind == DATACENTER_LOST) for one in self.incidents)
 
     @property
+    def awaits_restore(self) -> bool:
+        """Whether the configuration has `await_restore` once the cluster runs."""
+        return "archive" in self.switches and len(self.datacenters) > 1
+
+    @property
     def holders(self) -> tuple[str, ...]:
         """The data centers that hold the keys."""
         return self.datacenters[: self.shape.holders or None]

@@ -40,6 +40,7 @@ FIRST_START_WITHIN_S = 20.0
 READ_WITHIN_S = 6.0
 READ_STEP_S = 0.1
 CLIENTS_WAIT = "clients wait for answers"
+CALLS_IN_FLIGHT = "calls in flight"
 #: A run waits for the collection of entries that expire so soon; it has fewer keys than `NOTES_MAX`.
 EXPIRES_WITHIN_MS = 60_000
 NOTES_MAX = 1000
@@ -205,7 +206,7 @@ class Run:
                 return
             if scheduler.now >= until_s:
                 raise InvariantViolated([Violation("convergence", f"{within_s:g} s after healing: {why}")])
-            if why != CLIENTS_WAIT:
+            if not why.endswith((CLIENTS_WAIT, CALLS_IN_FLIGHT)):  # which may be these very reads
                 self.cluster.users.read_meanwhile()
             scheduler.run_until(scheduler.now + CHECK_EVERY_S)
 
@@ -321,6 +322,7 @@ def _why_busy(node: SimNode, collects: bool) -> str:
         (len(hints) or hints.needs_repair, f"keeps {len(hints)} hints, {hints.needing_repair} need repair"),
         (node.disk.committed(*rows.PROPOSAL_RANGE), "keeps open proposals"),
         (state != "member", f"is {state}"),
+        (core.topology.restores.is_active, f"waits for a restore: {core.topology.restores}"),
         (core.parts.datacenter_life.next_timer() is not None, "has yet to join the cluster"),
         (core.topology.phase, f"has a ring that is changing ({core.topology.phase})"),
         (core.parts.kernel.cluster.is_taken_over, "has no share of the ring, although it is up again"),
@@ -332,7 +334,7 @@ def _why_busy(node: SimNode, collects: bool) -> str:
         (tombstones, f"keeps {tombstones} tombstones"),
         # Collection rounds continue while there are tombstones; some of those wait for a clock that is years behind.
         # Exchanges with other data centers never end for long; whether these are equal is compared below.
-        (calls, f"has {calls} calls in flight"),
+        (calls, f"has {calls} {CALLS_IN_FLIGHT}"),
         (holdings.request_bytes or holdings.unsynced_bytes, "has not released the memory of its requests"),
     )
     return next((why for is_so, why in busy if is_so), "")

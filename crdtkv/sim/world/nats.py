@@ -26,6 +26,7 @@ from crdtkv.node.kernel.events import (
 from crdtkv.ring.agreement import document_to_write
 from crdtkv.ring.lives import new_life
 from crdtkv.ring.peers import without_peer
+from crdtkv.ring.restores import Restores
 from crdtkv.ring.topology import Topology
 from crdtkv.sim.world.bucket import TopologyBucket
 from crdtkv.sim.world.environment import Environment
@@ -67,6 +68,7 @@ class SimNats:
                 self.buckets[dc].write(earlier, 0)
         self._peer_topologies = PeerTopologies(environment, self.buckets, self._reaches)
         self._cuts: dict[tuple[str, str], int] = {}
+        self._awaits_restore = plan.awaits_restore
         self._lives = itertools.count(1)
         self._numbers = itertools.count(1)
         #: By the handle that a node gets: the data center, sequence number and payload of a message.
@@ -222,7 +224,8 @@ class SimNats:
         """See `Bus.first_topology`: the agreed one, or the last known one if NATS is unreachable."""
         datacenter = host.place.datacenter
         life = new_life(int(1000 * self._scheduler.now), next(self._lives), host.config.peers_of(datacenter))
-        first = replace(self._config.first_topology(datacenter), life=life)
+        restores = Restores(awaits_all=self._awaits_restore and host.process > 1)
+        first = replace(self._config.first_topology(datacenter), life=life, restores=restores)
         if not self.streams[datacenter].is_up:
             return stored or first
         bucket = self.buckets[datacenter]
