@@ -220,12 +220,11 @@ class BucketChanges(Scheduled):
 
     def _has_finished_round(self, definition: Definition, own: Holding) -> bool:
         cluster, name = self._cluster, definition.name
-        if not cluster.may.hand_over or self._held.leftover or name.encode() in cluster.closed:
+        is_lost = name in cluster.ring.topology.restores.unfilled  # the new holders would serve it empty
+        if is_lost or not cluster.may.hand_over or self._held.leftover or name.encode() in cluster.closed:
             return False
         if not cluster.standing.writes and cluster.datacenter in definition.placement.datacenters:
             return False  # others would delete their copies in favor of a data center that is being removed
-        if name in cluster.ring.topology.restores.unfilled:
-            return False  # the new holders would serve it empty
         targets = targets_of(definition, cluster.datacenter, cluster.datacenters)
         state = f"{definition.generation} {own.serial} {own.ring_version} {targets}"
         if own.round == SETTLING:
