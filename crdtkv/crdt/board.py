@@ -139,7 +139,7 @@ class Board(Parts[bytes, Score]):
             score = Score(survivors(one.sets, mine, another.sets, theirs), slots)
             return None if score == _NO_SCORE else score
 
-        return self._joined(mine, other, theirs, Score.dots, join)
+        return self._joined(mine, other, theirs, join)
 
     def carried_dots(self, operation: str, arguments: list[object], actor: Actor) -> Iterable[Dot]:
         """Return the dot of the actor's earlier increments of the member, which the new increment carries on."""
@@ -174,10 +174,12 @@ class Board(Parts[bytes, Score]):
             f"not {operation!r} with {len(arguments)} arguments"
         )
 
-    def without(self, dots: frozenset[Dot]) -> Self:
-        """Return the board without the writes of these dots."""
-        scores = {member: score.less(dots) for member, score in self.scores.items()}
-        return type(self)({member: score for member, score in scores.items() if score != _NO_SCORE})
+    def _dots_in(self, part: Score) -> Iterable[Dot]:
+        return part.dots()
+
+    def _less(self, part: Score, dots: frozenset[Dot]) -> Score | None:
+        left = part.less(dots)
+        return None if left == _NO_SCORE else left
 
     def _part_to_wire(self, key: bytes, part: Score) -> tuple[object, ...]:
         """Return `member, [sets, slots]`."""

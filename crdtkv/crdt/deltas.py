@@ -71,7 +71,7 @@ class Timed:
     def merge(self, other: "Timed") -> "Timed":
         """Return the join."""
         state = self.state.merge(self.context, other.state, other.context)
-        expiries = joined_expiries(state, self.state, self.expiries, other.state, other.expiries)
+        expiries = joined_expiries(state, self.state, self.expiries, other.state, other.expiries, other.context)
         cutoffs = joined_cutoffs(self.cutoffs, self.context, other.cutoffs, other.context)
         return Timed(state, self.context.merge(other.context), expiries, in_use(state, cutoffs))
 
@@ -268,17 +268,18 @@ def _write(stored: Timed, operation: Operation) -> Timed:
     delta = before.apply(stored.context, name, arguments, event, operation.seen)
     # An operation without effect must not publish the expired form of a dot that other replicas hold whole.
     state, context = stored.state if delta.state is before else delta.state, delta.context
-    known = {**stored.expiries}
+    known = {**expiries_of(state, stored.expiries)}
     # Expired counter slots travel with their reset. Other expired dots travel only as context. That omits the dots
     # they had superseded, so only types whose deltas require a basis may do that (`Delta`).
     if expired and before.has_partial_deltas:
-        context = context.merge(CausalContext(cloud=expired.difference(before.dots())))
+        held = before.held_of(expired) if isinstance(before, Parts) else before.dots()
+        context = context.merge(CausalContext(cloud=expired.difference(held)))
     if operation.expires_at is not None:
         for part, carried in _carried(before, state, operation):
             latest = _latest(stored.expiries, operation.expires_at, carried)
             if latest is not None:
                 known.update({dot: latest for dot in part.dots() if dot not in stored.context})
-    return Timed(state, context, expiries_of(state, known), NO_CUTOFFS)
+    return Timed(state, context, known, NO_CUTOFFS)
 
 
 def _carried(

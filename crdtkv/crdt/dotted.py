@@ -169,19 +169,17 @@ class DottedGroups(Parts[bytes, Dotted[P]]):
         def join(_: bytes, one: Dotted[P] | None, another: Dotted[P] | None) -> Dotted[P] | None:
             return survivors(one or {}, mine, another or {}, theirs) or None
 
-        return self._joined(mine, other, theirs, lambda group: group, join)
+        return self._joined(mine, other, theirs, join)
 
     def carried_dots(self, operation: str, arguments: list[object], actor: Actor) -> Iterable[Dot]:
         """Return no dots: no operation carries on earlier effects."""
         return ()
 
-    def without(self, dots: frozenset[Dot]) -> Self:
-        """Return the state without these dots."""
-        kept = {
-            element: {dot: value for dot, value in group.items() if dot not in dots}
-            for element, group in self.groups.items()
-        }
-        return type(self)({element: group for element, group in kept.items() if group})
+    def _dots_in(self, part: Dotted[P]) -> Iterable[Dot]:
+        return part
+
+    def _less(self, part: Dotted[P], dots: frozenset[Dot]) -> Dotted[P] | None:
+        return {dot: value for dot, value in part.items() if dot not in dots} or None
 
     def _dots_of(self, elements: Iterable[bytes]) -> list[Dot]:
         return [dot for element in elements for dot in self.groups.get(element, ())]

@@ -322,9 +322,8 @@ class Entry:
         # The parts one by one: cbor2 takes twice as long for lists in a list.
         vector, cloud = self.context.to_wire()
         tail = cbor.encode_flat(vector) + (cbor.encode(cloud) if cloud else _NO_DOTS)
-        tail += encoded_expiries(self.own_expiries, self.cutoffs)
         parts = state.encode() if isinstance(state, Parts) else [cbor.encode_flat(state.to_wire())]
-        return [HEADS[self.type_tag], *parts, tail]
+        return [HEADS[self.type_tag], *parts, *encoded_expiries(tail, self.own_expiries, self.cutoffs)]
 
     @classmethod
     def from_bytes(cls, data: bytes) -> "Entry":

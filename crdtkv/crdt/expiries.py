@@ -2,11 +2,14 @@
 
 Encoded as `[actor, counter, timestamp, actor, …]`, sorted by dot, or null if nothing expires. If the key has
 `cutoffs`, the encoding is a pair of that and the cutoffs; such entries need cluster version 3.
+
+Once a delta is merged into a large collection, its expiries are `PartChunks`, so that a small change costs little.
 """
 
-from collections.abc import Iterable, Mapping
-from typing import Final
+from collections.abc import Iterator, Mapping
+from typing import Any, Final
 
+from crdtkv.causality.context import CausalContext
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import HybridTimestamp
 from crdtkv.crdt.causal import CausalState
@@ -20,7 +23,8 @@ from crdtkv.crdt.cutoffs import (
     is_overruled,
 )
 from crdtkv.crdt.dotted import Payload
-from crdtkv.crdt.parts import Parts
+from crdtkv.crdt.part_chunks import PartChunks
+from crdtkv.crdt.parts import Lasting, Parts
 from crdtkv.encoding import cbor
 from crdtkv.errors import InvalidRequest
 
@@ -34,13 +38,46 @@ def expiries_of(state: CausalState, expiries: Expiries) -> Expiries:
     """Return the expiries of the dots in the state."""
     if not expiries:
         return NEVER
-    dots: Iterable[Dot] = state.dots()
+    dots = [*state.dots()]
+    if 16 * len(dots) > len(expiries):  # a lookup in chunks takes many times as long
+        expiries = _plain(expiries)
     return {dot: expiries[dot] for dot in dots if dot in expiries}
 
 
 def expired_by(expiries: Expiries, now: HybridTimestamp) -> frozenset[Dot]:
     """Return the dots that have expired at a hybrid time."""
-    return frozenset([dot for dot, expires_at in expiries.items() if expires_at <= now])
+    if not isinstance(expiries, PartChunks):
+        return frozenset([dot for dot, expires_at in expiries.items() if expires_at <= now])
+    due = [chunk for chunk in expiries.chunks if chunk.least() <= now]
+    return frozenset([dot for chunk in due for dot, at in zip(chunk.keys, chunk.states, strict=True) if at <= now])
+
+
+def next_expiry(expiries: Expiries, now: HybridTimestamp) -> HybridTimestamp | None:
+    """Return the first expiry after a hybrid time, None if there is none."""
+    times: list[HybridTimestamp] = []
+    if isinstance(expiries, PartChunks):
+        for chunk in expiries.chunks:
+            times += [chunk.least()] if chunk.least() > now else chunk.states
+    else:
+        times += expiries.values()
+    return min([at for at in times if at > now], default=None)
+
+
+def last_expiry(expiries: Expiries) -> HybridTimestamp:
+    """Return the latest expiry, 0 if there is none."""
+    if isinstance(expiries, PartChunks):
+        return max([chunk.newest(int) for chunk in expiries.chunks], default=0)
+    return max(expiries.values(), default=0)
+
+
+def written_by(expiries: Expiries, prefix: str, seen: CausalContext) -> Iterator[Dot]:
+    """Yield the expiring dots that are not `seen`, of the actors whose names have a prefix."""
+    for dots in [chunk.keys for chunk in expiries.chunks] if isinstance(expiries, PartChunks) else [sorted(expiries)]:
+        if dots and dots[0].actor == (actor := dots[-1].actor):
+            is_seen = dots[-1].counter <= seen.vector[actor]
+            if is_seen or not actor.startswith(prefix):
+                continue
+        yield from [dot for dot in dots if dot.actor.startswith(prefix) and dot not in seen]
 
 
 def with_cutoff(state: CausalState, expiries: Expiries, cutoffs: Cutoffs) -> Expiries:
@@ -48,7 +85,7 @@ def with_cutoff(state: CausalState, expiries: Expiries, cutoffs: Cutoffs) -> Exp
     cutoff = cutoff_of(cutoffs)
     if cutoff is None:
         return expiries
-    covered = covered_by(cutoffs)
+    covered, expiries = covered_by(cutoffs), _plain(expiries)
     return {**expiries, **{dot: min(cutoff, expiries.get(dot, cutoff)) for dot in state.dots() if dot in covered}}
 
 
@@ -62,15 +99,24 @@ def once_covered(state: CausalState, expiries: Expiries, cutoffs: Cutoffs) -> Ex
 
 
 def joined_expiries(
-    joined: CausalState, one: CausalState, of_one: Expiries, other: CausalState, of_other: Expiries
+    joined: CausalState,
+    one: CausalState,
+    of_one: Expiries,
+    other: CausalState,
+    of_other: Expiries,
+    theirs: CausalContext,
 ) -> Expiries:
-    """Return the expiries of the join of two states.
+    """Return the expiries of the join of two states; `theirs` is the context of the other one.
 
     A dot of a single value that one side holds without an expiry has none: `set_expiry` has removed it there.
     """
     if not of_one and not of_other:
         return NEVER
-    expiries = {**of_one, **of_other}
+    if isinstance(one, Parts) and isinstance(other, Parts) and one.chunked is not None:
+        told = one.dots_of_delta(other, theirs)
+        if told is not None:
+            return _after_delta(one, of_one, joined, of_other, [*other.parts, *one.containing(told)])
+    expiries = {**_plain(of_one), **_plain(of_other)}
     if not isinstance(joined, Parts):
         for state, known in ((one, of_one), (other, of_other)):
             for dot in state.dots():
@@ -79,13 +125,39 @@ def joined_expiries(
     return expiries_of(joined, expiries)
 
 
+def _after_delta(before: Any, known: Expiries, after: Any, added: Expiries, keys: list[Any]) -> Expiries:
+    """Return the expiries of a large state after a delta that has changed at most the parts of these keys."""
+    old, new = before.only(keys), after.only(keys)
+    dots = {*old.dots(), *added}
+    changes: dict[Dot, HybridTimestamp | None] = {**added, **dict.fromkeys(dots - after.held_of(dots))}
+    expiries = (known if isinstance(known, PartChunks) else PartChunks.of(known, {})).changed(changes)
+    if before.lasting is not None and before.lasting.expiries is known:
+        whole, less, more = before.lasting, lasting_of(old, known), lasting_of(new, expiries)
+        after.lasting = Lasting(expiries, whole.shown - less.shown + more.shown, whole.kept - less.kept + more.kept)
+    return expiries or NEVER
+
+
+def lasting_of(state: Any, expiries: Expiries) -> Lasting:
+    """Count the parts of a collection that outlast all expiries."""
+    known: Lasting | None = state.lasting
+    if known is None or known.expiries is not expiries:
+        left = state.without(frozenset(expiries_of(state, expiries)))
+        known = state.lasting = Lasting(expiries, left.count, len(left.parts))
+    return known
+
+
 def end_of(state: CausalState, expiries: Expiries) -> HybridTimestamp | None:
     """Return the time from which a reader sees nothing of a state: 0 if always, None if never.
 
     A value that expires may also hide others, such as a remove that wins. So this tries the expiries from the last one
     back, and stops after `_MAX_STEPS_BACK`; the result is then later than necessary.
     """
-    if not state.without(frozenset(expiries)).is_empty:
+    if isinstance(state, Parts) and isinstance(expiries, PartChunks):
+        if lasting_of(state, expiries).shown:
+            return None
+        if _shows_last_value(state, expiries):
+            return last_expiry(expiries)
+    elif not state.without(frozenset(expiries)).is_empty:
         return None
     for steps, expires_at in enumerate(sorted(set(expiries.values()), reverse=True), 1):
         if steps > _MAX_STEPS_BACK or not state.without(expired_by(expiries, expires_at - 1)).is_empty:
@@ -93,10 +165,32 @@ def end_of(state: CausalState, expiries: Expiries) -> HybridTimestamp | None:
     return 0
 
 
-def encoded_expiries(expiries: Expiries, cutoffs: Cutoffs = NO_CUTOFFS) -> bytes:
-    """Return the CBOR bytes."""
-    encoded = cbor.encode(_EXPIRIES.group_to_wire(expiries)) if expiries else _NONE
-    return cbor.array_head(2) + encoded + cbor.encode(CUTOFFS.group_to_wire(cutoffs)) if cutoffs else encoded
+def _shows_last_value(state: Any, expiries: PartChunks[Dot, HybridTimestamp]) -> bool:
+    """Return whether a value that expires last is visible until then; only one of them is tried."""
+    last = last_expiry(expiries)
+    chunk = next(one for one in expiries.chunks if one.newest(int) == last)
+    part = state.only(state.containing({chunk.keys[chunk.states.index(last)]}))
+    return not part.without(expired_by(expiries_of(part, expiries), last - 1)).is_empty
+
+
+def _plain(expiries: Expiries) -> Expiries:
+    return dict(expiries.items()) if isinstance(expiries, PartChunks) else expiries
+
+
+def encoded_expiries(before: bytes, expiries: Expiries, cutoffs: Cutoffs) -> list[bytes]:
+    """Return some bytes and then the CBOR form, in pieces; those of unchanged chunks are the same objects."""
+    if cutoffs:
+        pieces = encoded_expiries(before + cbor.array_head(2), expiries, NO_CUTOFFS)
+        return [*pieces, cbor.encode(CUTOFFS.group_to_wire(cutoffs))]
+    if not expiries:
+        return [before + _NONE]
+    if isinstance(expiries, PartChunks):
+        return [before + cbor.array_head(3 * len(expiries)), *[chunk.encoded(_encoded) for chunk in expiries.chunks]]
+    return [before + cbor.encode(_EXPIRIES.group_to_wire(expiries))]
+
+
+def _encoded(dot: Dot, expires_at: HybridTimestamp) -> bytes:
+    return cbor.encode_flat([dot.actor, dot.counter, expires_at])[1:]
 
 
 def cutoffs_from_wire(wire: object) -> Cutoffs:

@@ -117,7 +117,7 @@ class Map(Parts[Field, CausalState]):
             state = (blank if one is None else one).merge(mine, blank if another is None else another, theirs)
             return None if state.is_blank else state
 
-        return self._joined(mine, other, theirs, _dots_of, join)
+        return self._joined(mine, other, theirs, join)
 
     def carried_dots(self, operation: str, arguments: list[object], actor: Actor) -> Iterable[Dot]:
         """Return the dots that the field's operation carries on; for a batch, see `carried_by_field`."""
@@ -155,11 +155,6 @@ class Map(Parts[Field, CausalState]):
             case "delete", []:
                 return self._deleted(context, event, seen, [event.dot])
         raise InvalidRequest(f"a map operation must be update(path, operation, …) or delete(), not {operation!r}")
-
-    def without(self, dots: frozenset[Dot]) -> Self:
-        """Return the map without the values of these dots."""
-        fields = {field: state.without(dots) for field, state in self.fields.items()}
-        return type(self)({field: state for field, state in fields.items() if not state.is_blank})
 
     def for_readers(self) -> "Map":
         """Return the map with each `lww` field as its winner alone, in the plain form; itself if all are so."""
@@ -324,15 +319,18 @@ class Map(Parts[Field, CausalState]):
     def _count_among(self, names: set[bytes]) -> int:
         return sum([any(self.shows(field) for field in self.named(ANY_TYPE, name)) for name in names])
 
+    def _dots_in(self, part: CausalState) -> Iterable[Dot]:
+        return part.dots()
+
+    def _less(self, part: CausalState, dots: frozenset[Dot]) -> CausalState | None:
+        left = part.without(dots)
+        return None if left.is_blank else left
+
     def _is_shown(self, part: CausalState) -> bool:
         return not part.is_empty
 
     def _newest_in(self, part: CausalState) -> HybridTimestamp:
         return part.newest()
-
-
-def _dots_of(state: CausalState) -> Iterable[Dot]:
-    return state.dots()
 
 
 def path_of(wire: list[object]) -> list[Field]:

@@ -11,7 +11,7 @@ Chunk boundaries depend on the history of a state; nothing that leaves this node
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, ItemsView, Iterable, Iterator, Mapping, ValuesView
 from itertools import accumulate
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic, TypeVar, cast
 
 from crdtkv.crdt.part_views import PartItems, PartValues
 
@@ -24,13 +24,14 @@ CHUNK_PARTS = 256
 class Chunk(Generic[K, S]):
     """Some parts, sorted by key; immutable except for results that are computed on first use."""
 
-    __slots__ = ("_encodings", "_newest", "_whole", "keys", "states")
+    __slots__ = ("_encodings", "_least", "_newest", "_whole", "keys", "states")
 
     def __init__(self, keys: list[Any], states: list[S], encodings: list[bytes | None]) -> None:
         self.keys = keys
         self.states = states
         self._encodings = encodings
         self._whole: bytes | None = None
+        self._least: int | None = None
         self._newest: int | None = None
 
     def encoded(self, encode: Callable[[K, S], bytes]) -> bytes:
@@ -48,6 +49,12 @@ class Chunk(Generic[K, S]):
         if self._newest is None:
             self._newest = max(map(newest_of, self.states), default=0)
         return self._newest
+
+    def least(self) -> int:
+        """Return the lowest of parts that are numbers."""
+        if self._least is None:
+            self._least = min(cast("list[int]", self.states))
+        return self._least
 
     def changed(self, changes: Iterable[tuple[Any, S | None]]) -> "list[Chunk[K, S]]":
         """Return the chunks that replace this one: none, one or more."""

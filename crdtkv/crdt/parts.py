@@ -8,7 +8,7 @@ A dot never moves to another part. So the states that are made from one another 
 What queries need of the whole, such as the number of visible parts, is computed once and then updated by merges.
 """
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Set
 from typing import Any, ClassVar, Generic, Self, TypeVar
 
 from crdtkv.causality.context import CausalContext
@@ -39,12 +39,23 @@ class Unexpired:
         self.state = state
 
 
+class Lasting:
+    """How many parts of a state a reader sees, and how many are `kept`, once all of `expiries` have passed."""
+
+    __slots__ = ("expiries", "kept", "shown")
+
+    def __init__(self, expiries: object, shown: int, kept: int) -> None:
+        self.expiries = expiries
+        self.shown = shown
+        self.kept = kept
+
+
 class Parts(Generic[K, S]):
     """States by key; immutable except for results that are computed on first use."""
 
     #: The number of items of a part in the wire form.
     part_width: ClassVar[int] = 2
-    __slots__ = ("_count", "_encoded", "_index", "_latest", "parts", "unexpired")
+    __slots__ = ("_count", "_encoded", "_index", "_latest", "lasting", "parts", "unexpired")
 
     def __init__(self, parts: Mapping[K, S] | None = None) -> None:
         self.parts: Mapping[K, S] = parts or {}
@@ -52,7 +63,8 @@ class Parts(Generic[K, S]):
         self._index: PartIndex[K] | None = None
         self._count: int | None = None
         self._latest: HybridTimestamp | None = None
-        #: Kept here for `queries`, so that it lives as long as the state.
+        #: Kept here for `expiries` and `queries`, so that they live as long as the state.
+        self.lasting: Lasting | None = None
         self.unexpired: Unexpired | None = None
 
     @property
@@ -82,6 +94,37 @@ class Parts(Generic[K, S]):
         """Return whether a reader sees a part."""
         part = self.parts.get(key)
         return part is not None and self._is_shown(part)
+
+    def only(self, keys: Iterable[K]) -> Self:
+        """Return the state with only these parts."""
+        return type(self)({key: part for key in keys if (part := self.parts.get(key)) is not None})
+
+    def held_of(self, dots: Set[Dot]) -> set[Dot]:
+        """Return those of some dots that the state holds."""
+        return {dot for key in self.containing(dots) for dot in self._dots_in(self.parts[key]) if dot in dots}
+
+    def containing(self, dots: Set[Dot]) -> list[K]:
+        """Return the keys of the parts that contain one of these dots."""
+        if not dots:
+            return []
+        if self.chunked is None:
+            return [key for key, part in self.parts.items() if not dots.isdisjoint(self._dots_in(part))]
+        if self._index is None or self._index.is_stale:
+            self._index = PartIndex((dot, key) for key, part in self.parts.items() for dot in self._dots_in(part))
+        found = [(key, self.parts.get(key)) for key in self._index.parts_of(dots)]
+        return [key for key, part in found if part is not None and not dots.isdisjoint(self._dots_in(part))]
+
+    def dots_of_delta(self, other: "Parts[K, S]", theirs: CausalContext) -> frozenset[Dot] | None:
+        """Return the dots that another state has seen, None if it is too large to count as a delta of this one."""
+        few = max(FEW_DOTS, len(self.parts) // 2)
+        return theirs.few(few) if len(other.parts) <= few else None
+
+    def without(self, dots: frozenset[Dot]) -> Self:
+        """Return the state without the values of these dots."""
+        if self._index is not None and len(dots) <= len(self.parts) // 2:
+            return self._with({key: self._less(self.parts[key], dots) for key in self.containing(dots)})
+        left = [(key, self._less(part, dots)) for key, part in self.parts.items()]
+        return type(self)({key: part for key, part in left if part is not None})
 
     def without_older(self, timestamp: HybridTimestamp) -> Self | None:
         """Return None: no type with parts drops older versions."""
@@ -120,43 +163,28 @@ class Parts(Generic[K, S]):
         mine: CausalContext,
         other: "Parts[K, S]",
         theirs: CausalContext,
-        dots_of: Callable[[S], Iterable[Dot]],
         join: Callable[[K, S | None, S | None], S | None],
     ) -> Self:
         """Join part by part; return the state, without the parts for which `join` returns None."""
-        few = max(FEW_DOTS, len(self.parts) // 2)
-        told = theirs.few(few) if len(other.parts) <= few else None
+        told = self.dots_of_delta(other, theirs)
         if told is None:
             # A part that is equal on both sides stays as it is, with its encoding.
             unmatched = dict(self.parts.items())  # a lookup in chunks takes several times as long
             changed = [key for key, part in other.parts.items() if unmatched.pop(key, None) != part]
             changed += unmatched
-            return self._with({key: join(key, self.parts.get(key), other.parts.get(key)) for key in changed}, dots_of)
+            return self._with({key: join(key, self.parts.get(key), other.parts.get(key)) for key in changed})
         changes: dict[K, S | None] = {}
         elsewhere = {dot for dot in told if dot in mine}
         for key, part in other.parts.items():
             own = self.parts.get(key)
             if own is not None:
-                elsewhere.difference_update(dots_of(own))
+                elsewhere.difference_update(self._dots_in(own))
             changes[key] = join(key, own, part)
-        for key in self._containing(elsewhere, dots_of):
+        for key in self.containing(elsewhere):
             changes[key] = join(key, self.parts[key], other.parts.get(key))
-        return self._with(changes, dots_of)
+        return self._with(changes)
 
-    def _containing(self, known: set[Dot], dots_of: Callable[[S], Iterable[Dot]]) -> Iterable[K]:
-        """Return the keys of the parts that contain one of these dots."""
-        if not known:
-            return ()
-        if self.chunked is None:
-            return [key for key, part in self.parts.items() if not known.isdisjoint(dots_of(part))]
-        if self._index is None or self._index.is_stale:
-            self._index = PartIndex((dot, key) for key, part in self.parts.items() for dot in dots_of(part))
-        found = self._index.parts_of(known)
-        return [
-            key for key in found if (part := self.parts.get(key)) is not None and not known.isdisjoint(dots_of(part))
-        ]
-
-    def _with(self, changes: Mapping[K, S | None], dots_of: Callable[[S], Iterable[Dot]]) -> Self:
+    def _with(self, changes: Mapping[K, S | None]) -> Self:
         """Return the state with these changes; a part that changes to None is removed."""
         chunked = self.chunked
         if chunked is None:
@@ -169,7 +197,7 @@ class Parts(Generic[K, S]):
         self._hand_down(result, changes)
         index = result._index = self._index
         if index is not None:
-            index.add((dot, key) for key, part in changes.items() if part is not None for dot in dots_of(part))
+            index.add((dot, key) for key, part in changes.items() if part is not None for dot in self._dots_in(part))
         return result
 
     def _hand_down(self, result: Any, changes: Mapping[K, S | None]) -> None:
@@ -185,6 +213,13 @@ class Parts(Generic[K, S]):
             newest = max(map(self._newest_in, added), default=0)
             if newest >= latest or max(map(self._newest_in, replaced), default=0) < latest:
                 result._latest = max(latest, newest)
+
+    def _dots_in(self, part: S) -> Iterable[Dot]:
+        raise NotImplementedError
+
+    def _less(self, part: S, dots: frozenset[Dot]) -> S | None:
+        """Return a part without the values of these dots, None if nothing is left."""
+        raise NotImplementedError
 
     def _is_shown(self, part: S) -> bool:
         return True

@@ -30,7 +30,7 @@ from crdtkv.crdt.causal import CausalState
 from crdtkv.crdt.cutoffs import cutoff_of
 from crdtkv.crdt.dotted import MAX_ELEMENTS
 from crdtkv.crdt.entry import Entry
-from crdtkv.crdt.expiries import expiries_of
+from crdtkv.crdt.expiries import expiries_of, next_expiry
 from crdtkv.crdt.map import ANY_TYPE, FIELD_TYPES, Field, Map, path_of
 from crdtkv.crdt.parts import Parts, Unexpired
 from crdtkv.crdt.ranking import is_bound
@@ -165,7 +165,7 @@ def _state_at(state: CausalState, path: tuple[Any, ...]) -> CausalState:
 
 def _excerpt(entry: Entry, state: Any, keys: list[Any], now: HybridTimestamp) -> Entry:
     """Return an entry with only these parts of a state. It has the context of the whole, so it must not be merged."""
-    some = type(state)({key: part for key in keys if (part := state.parts.get(key)) is not None})
+    some = state.only(keys)
     return Entry(some, entry.context, expiries_of(some, entry.own_expiries), cutoffs=entry.cutoffs).at(now)
 
 
@@ -176,10 +176,8 @@ def _unexpired(entry: Entry, state: Any, now: HybridTimestamp) -> Any:
         return state
     known: Unexpired | None = state.unexpired
     if known is None or known.expiries is not expiries or not known.since <= now < known.until:
-        until, visible = min(expiries.values()), None
-        if until <= now:
-            until = min([at for at in expiries.values() if at > now], default=_NO_END)
-            visible = state.without(entry.expired(now))
+        until, expired = next_expiry(expiries, now) or _NO_END, entry.expired(now)
+        visible = state.without(expired) if expired else None
         known = state.unexpired = Unexpired(expiries, now, until, visible)
     return state if known.state is None else known.state
 

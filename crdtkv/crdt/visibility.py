@@ -10,7 +10,9 @@ from typing import Final
 from crdtkv.causality.hybrid_clock import HybridTimestamp
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.entry_format import HEADS
+from crdtkv.crdt.expiries import last_expiry, lasting_of
 from crdtkv.crdt.intents import writers_in
+from crdtkv.crdt.parts import Parts
 from crdtkv.crdt.plain_values import VALUE_HEADS, after_bytes, after_dot
 from crdtkv.crdt.registry import CLEARED
 from crdtkv.encoding import cbor
@@ -61,8 +63,10 @@ def certain_end(entry: Entry) -> HybridTimestamp | None:
     if entry.cutoffs:
         return None
     if entry.type_tag in CLEARED:
-        expiries = entry.expiries
-        return max(expiries.values(), default=0) if entry.state.without(frozenset(expiries)).is_blank else None
+        state, expiries = entry.state, entry.expiries
+        if isinstance(state, Parts):
+            return None if lasting_of(state, expiries).kept else last_expiry(expiries)
+        return last_expiry(expiries) if state.without(frozenset(expiries)).is_blank else None
     return entry.expires_at
 
 

@@ -14,13 +14,16 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from crdtkv.causality.context import EMPTY
 from crdtkv.causality.dot import Dot
 from crdtkv.crdt import part_chunks, parts
 from crdtkv.crdt.causal import Event
 from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.expiries import next_expiry, written_by
 from crdtkv.crdt.part_chunks import PartChunks
-from crdtkv.crdt.part_views import PartItems
+from crdtkv.crdt.part_views import PartItems, PartValues
 from crdtkv.crdt.registry import TYPES
+from crdtkv.crdt.visibility import certain_end
 from crdtkv.encoding import cbor
 from crdtkv.node.replica.recent_deltas import RecentDeltas
 from tests.laws.histories import History, histories, reachable
@@ -103,7 +106,47 @@ def test_who_has_seen_an_earlier_state_needs_only_what_changed_since(type_tag: s
                 assert state.merge(everything.delta).to_bytes() == held.to_bytes()
 
 
+def what_expires(entry):
+    times = sorted({0, *entry.own_expiries.values()})
+    shown = [(entry.at(now).to_bytes(), next_expiry(entry.expiries, now)) for now in times]
+    writers = {actor: [*written_by(entry.own_expiries, actor, EMPTY)] for actor in entry.context.actors()}
+    return entry.to_bytes(), entry.expires_at, certain_end(entry), shown, writers
+
+
+@pytest.mark.long
+@types_of_parts
+@examples(60)
+@given(data=st.data(), everything_expires=st.booleans())
+def test_expiries_that_follow_deltas_equal_those_that_are_computed_anew(type_tag, data, everything_expires):
+    chunked = plain = Entry.empty(type_tag)
+    for sent in data.draw(histories(type_tag, True, everything_expires)).deltas:
+        delta = sent.for_one_at(plain.context)
+        plain = again(plain).merge(again(delta))
+        with small_chunks():
+            chunked = chunked.merge(again(delta))
+            found = what_expires(chunked)
+        assert found == what_expires(plain)
+
+
 # What a change costs.
+
+
+@pytest.mark.parametrize("type_tag", ["set", "rwset"])
+def test_a_renewal_takes_no_pass_over_the_other_members(monkeypatch, type_tag):
+    def renewed(entry, members, now):
+        event = Event(Dot("a", entry.context.highest("a") + 1), now)
+        after = entry.merge(entry.delta("add", [*map(cbor.encode_value, members)], event, None, now + 100))
+        assert after.expires_at == certain_end(after) == now + 100
+        return after, [*after.pieces]
+
+    entry = Entry.empty(type_tag)
+    for members, now in (([-1], 1), (range(2000), 50), ([1], 60), ([2], 70)):
+        entry, before = renewed(entry, members, now)
+    for view in (PartItems, PartValues):
+        monkeypatch.setattr(view, "__iter__", None)
+    entry, after = renewed(entry, [1000], 120)
+    assert len(entry.own_expiries) == 2000, "one member has expired"
+    assert 3 * sum(len(piece) for piece in after if piece not in before) < entry.size
 
 
 def large_set(size: int) -> Entry:

@@ -5,13 +5,16 @@ The row says when each has really passed. It begins with the first such write to
 get a sibling, so they get a row only if they survive a change; until then their tombstone note tells their age.
 """
 
+from collections.abc import Iterator
 from struct import Struct
 from typing import Final, NamedTuple
 
+from crdtkv.causality.context import EMPTY, CausalContext
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import HybridTimestamp, wall_ms_of
 from crdtkv.crdt.cutoffs import FOREVER
 from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.expiries import written_by
 from crdtkv.crdt.parts import Parts
 from crdtkv.crdt.traces import VOIDED
 from crdtkv.node.kernel.kernel import Kernel
@@ -53,23 +56,33 @@ class ExpiringMembers:
 
     def own_expiries(self, entry: Entry) -> dict[Dot, HybridTimestamp]:
         """Return the own expiries of an entry, by the operation that has set each."""
-        own = {dot: at for dot, at in entry.own_expiries.items() if dot.actor.startswith(self.writer)}
+        return dict(self._own(entry, EMPTY))
+
+    def _own(self, entry: Entry, seen: CausalContext) -> Iterator[tuple[Dot, HybridTimestamp]]:
+        """Yield the own expiries of the operations that are not `seen`."""
+        for dot in written_by(entry.own_expiries, self.writer, seen):
+            yield dot, entry.own_expiries[dot]
         for dot, cutoff in entry.cutoffs.items():
-            if not cutoff.is_inherited and cutoff.at != FOREVER and dot.actor.startswith(self.writer):
-                own[dot] = cutoff.at
-        return own
+            if (
+                not cutoff.is_inherited
+                and cutoff.at != FOREVER
+                and dot.actor.startswith(self.writer)
+                and dot not in seen
+            ):
+                yield dot, cutoff.at
 
     def storing(self, storage_key: bytes, before: Entry | None, entry: Entry, end: HybridTimestamp | None) -> None:
         """Note that an entry that expires at `end` replaces another. This precedes the change of its tombstone note."""
-        own = self.own_expiries(entry)
-        if not own or entry.type_tag not in VOIDED or not self._cluster.features.barriers:
+        if entry.type_tag not in VOIDED or not self._cluster.features.barriers or not any(self._own(entry, EMPTY)):
             return
         item = None if before is None else self.queue.of(storage_key)
-        new = [at for dot, at in own.items() if before is None or dot not in before.context]
+        new = [at for _, at in self._own(entry, EMPTY if before is None else before.context)]
         if item is not None:
             if new:
                 self._cover(storage_key, item, new, 0)
-        elif isinstance(entry.state, Parts):
+            return
+        own = self.own_expiries(entry)
+        if isinstance(entry.state, Parts):
             self._cover(storage_key, None, [*own.values()], 0)
         elif len(new) < len(own) or min(new) != end:
             noted = self._tombstones.get(storage_key) if len(new) < len(own) else None

@@ -80,7 +80,8 @@ class ExpiryWindows:
 
 def _replaced(expiries: Expiries, delta: Entry) -> list[Dot]:
     """Return the expiring dots that a delta replaces."""
-    return [dot for dot in expiries if dot in delta.context and dot not in delta.own_expiries]
+    dots = delta.context.few(len(expiries)) or expiries
+    return [dot for dot in dots if dot in expiries and dot in delta.context and dot not in delta.own_expiries]
 
 
 def window_in(item: Item) -> Window:

@@ -9,8 +9,9 @@ watches read their keys again, and the next ones are remembered.
 
 from heapq import heappop, heappush
 
-from crdtkv.causality.hybrid_clock import wall_ms_of
+from crdtkv.causality.hybrid_clock import from_wall_ms, wall_ms_of
 from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.expiries import next_expiry
 
 KEYS_MAX = 100_000
 #: So many pairs that were replaced may stay in the heap, beside as many as there are keys.
@@ -42,11 +43,10 @@ class ExpirySchedule:
 
     def note(self, storage_key: bytes, entry: Entry, now_ms: int) -> None:
         """Remember when the next part of an entry expires, if any does after `now_ms`."""
-        times = (wall_ms_of(expires_at) for expires_at in entry.expiries.values())
-        at_ms = min((time_ms for time_ms in times if time_ms > now_ms), default=None)
-        if at_ms is None:
+        expires_at = next_expiry(entry.expiries, from_wall_ms(now_ms + 1) - 1)
+        if expires_at is None:
             self.forget(storage_key)
-        elif self._next.get(storage_key) != at_ms:
+        elif self._next.get(storage_key) != (at_ms := wall_ms_of(expires_at)):
             self._next[storage_key] = at_ms
             heappush(self._heap, (at_ms, storage_key))
             if len(self._next) > self._keys_max:
