@@ -78,6 +78,8 @@ class Features:
         self.restores = version >= 5
         #: Nodes number their stream messages for an archive (`node.geo_replication.archive_feed`).
         self.archives = version >= 5
+        #: Stream messages may hold deltas (`node.geo_replication.deltas`).
+        self.stream_deltas = version >= 5
         #: Contexts tell a restore whether a key was deleted (`crdt.intents`).
         self.intents = version >= 5
         #: A put waits for its coordinator's round of conditional writes of the key, and may have the guard `plain`.

@@ -103,6 +103,8 @@ COUNTERS = {
     "returns_proposed": "Proposals of this node to get its share back",
     "actors_renewed": "Times this node took a new actor for new keys, so that tombstones can be collected",
     "adds_combined": "Adds to a large set that shared one write with others",
+    "geo_published_deltas": "Outbox rows published as deltas",
+    "geo_deltas_refused": "Deltas for which another data center asked for the whole entry",
     "deltas_refused": "Changes of large entries refused because this replica lacked their basis",
     "clock_overruled": "Times this node began to ignore its wall clock, which had jumped or differed from the others",
     "clock_ahead": "Timestamps refused because they were too far in the future",

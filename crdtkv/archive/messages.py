@@ -15,7 +15,8 @@ def entries_in(payload: bytes, generations: Mapping[bytes, int]) -> Iterator[tup
         if isinstance(message, Generations):
             stamped = {bucket: generation for bucket, generation, *_ in cast(list[Any], message.buckets)}
         elif isinstance(message, GeoBatch):
-            for _, identity, entry in cast(list[Any], message.rows):
+            for _, identity, entry, *basis in cast(list[Any], message.rows):
                 bucket = identity.partition(b"\0")[0]
-                if stamped.get(bucket, 0) == generations.get(bucket):
+                # A delta is from a time that the archive does not cover, so its basis may be missing.
+                if not basis and stamped.get(bucket, 0) == generations.get(bucket):
                     yield identity, entry

@@ -7,7 +7,8 @@ class GeoBatch(NamedTuple):
     """Entries in the outbox of a node of another data center, as `[[outbox_seq, identity, entry]…]`.
 
     `actor` names the incarnation to which these outbox numbers belong. `fence` is that of the node when it sent them:
-    after a collection of tombstones, receivers refuse batches from before it.
+    after a collection of tombstones, receivers refuse batches from before it. A row with a fourth item, an encoded
+    causal context, holds a delta with that basis.
     """
 
     node: str
@@ -19,13 +20,15 @@ class GeoBatch(NamedTuple):
 class Confirm(NamedTuple):
     """A majority of the replicas in `datacenter` has made these outbox rows of `actor` durable.
 
-    `fence` is that of the sender. It confirms no rows of a batch that it refused.
+    `fence` is that of the sender. It confirms no rows of a batch that it refused. In place of some deltas, the whole
+    entries are `wanted`, as `[outbox_seq, storage key, …]`.
     """
 
     datacenter: str
     actor: str
     outbox_seqs: list[object]
     fence: int = 0
+    wanted: list[object] | None = None
 
 
 class RightsWanted(NamedTuple):

@@ -298,7 +298,7 @@ TABLE: Final[dict[str, list[Row]]] = {
     ],
     "Between data centers": [
         Row(30, GeoBatch, REMOTE, NOTICE | WRITES, keys=keys.of_batch),
-        Row(31, Confirm, REMOTE, NOTICE),
+        Row(31, Confirm, REMOTE, NOTICE, newer=1),
         Row(57, GeoWrite, FROM_CLIENT | REMOTE, REQUEST | WRITES, keys=keys.of_one),
         Row(59, GeoRead, REMOTE, REQUEST, keys=keys.of_one),
         Row(65, Probe, REMOTE, REQUEST),

@@ -132,7 +132,7 @@ def _batch(batch: GeoBatch) -> dict[str, Any]:
 
 
 def _row(row: Any) -> dict[str, Any]:
-    outbox_seq, identity, encoded = row
+    outbox_seq, identity, encoded, *basis = row
     sequence = {"outbox_seq": outbox_seq, "oseq": outbox_seq}  # `oseq` is a deprecated alias
     try:
         key = parse_identity(identity)
@@ -145,7 +145,8 @@ def _row(row: Any) -> dict[str, Any]:
         "type": key.type_tag,
         **named(key.key),
         "values": values_of(entry.state),
-        "tombstone": entry.is_tombstone,
+        **({"delta": True} if basis else {}),
+        "tombstone": entry.is_tombstone and not basis,
         "context": repr(entry.context),
     }
 

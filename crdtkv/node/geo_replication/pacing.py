@@ -29,9 +29,9 @@ class _Transfer:
 class Pacing:
     """Limits how often a large entry is sent to other data centers while it is written continuously.
 
-    Entries travel whole between data centers. A small one may be sent as often as the stream takes it. A large one
-    would fill the stream, and the nodes that apply it, with copies of itself. So after an entry of more than
-    `FREE_BYTES` was sent, its key rests; writes in that time go with the next message.
+    A small entry or delta may be sent as often as the stream takes it. A large one would fill the stream, and the nodes
+    that apply it, with copies of itself. So after more than `FREE_BYTES` of a key were sent, it rests; writes in that
+    time go with the next message.
 
     The rest lasts `ROUND_TRIPS` times as long as the receivers take to confirm, so that they have time for their
     clients. The resulting rate is kept between `LEAST_BYTES_PER_S` and `BYTES_PER_S`. The outbox cannot time these
@@ -46,6 +46,10 @@ class Pacing:
         #: By data center that has confirmed nothing since a transfer: from when it counts as silent.
         self._silent_from: dict[str, float] = {}
 
+    def is_large(self, size: int) -> bool:
+        """Return whether a key rests after so many bytes."""
+        return size * self._scale > FREE_BYTES
+
     def sent(
         self,
         outbox_seq: int,
@@ -56,8 +60,8 @@ class Pacing:
         is_archived: bool = False,
     ) -> None:
         """Note that an entry of this size was sent to some data centers."""
-        size *= self._scale
-        if size > FREE_BYTES:
+        if self.is_large(size):
+            size *= self._scale
             longest_s = min(size / LEAST_BYTES_PER_S, max(ARCHIVED_REST_S, size / BYTES_PER_S) if is_archived else inf)
             transfer = self._transfers[outbox_seq] = _Transfer(storage_key, size, now, set(receivers), inf, longest_s)
             for datacenter in transfer.waiting_for:

@@ -9,15 +9,18 @@ A message that cannot be decoded is counted, kept as a dead letter, and acknowle
 behind it. This is safe: the sender keeps its rows until a confirmation, which never comes. A message that is older than
 a collection of tombstones is refused in the same way (`replica.fence`). A message for which full disks have no space is
 *declined*: it leaves the consumer too, so that the deletes behind it arrive, and only its applied rows are confirmed.
+The same holds for a delta whose basis is missing (`deltas`).
 """
 
 from collections.abc import Sequence
 from typing import Any, cast
 
+from crdtkv.encoding import cbor
 from crdtkv.errors import CrdtkvError, ProtocolError
 from crdtkv.ids import Actor, actor_name, node_of, parse_identity
 from crdtkv.logs.log_text import LineRate
 from crdtkv.node.geo_replication.archive_feed import ArchiveFeed
+from crdtkv.node.geo_replication.deltas import StreamDeltas
 from crdtkv.node.geo_replication.pacing import Gathering, Pacing
 from crdtkv.node.geo_rpc.applying import Applier, ArrivedEntry
 from crdtkv.node.kernel.cluster_view import ClusterView, Replicas
@@ -28,6 +31,7 @@ from crdtkv.node.replica.disk_gate import Preread
 from crdtkv.node.replica.fence import CollectionFence
 from crdtkv.node.replica.generations import outdated_in, stamps_for
 from crdtkv.node.replica.outbox import Outbox
+from crdtkv.node.replica.recent_deltas import Change
 from crdtkv.node.replica.replica import Replica
 from crdtkv.ring.shards import is_undeclared
 from crdtkv.ring.token import bucket_in, identity_in
@@ -36,6 +40,7 @@ from crdtkv.storage.store import Store
 from crdtkv.wire.bucket_messages import Generations
 from crdtkv.wire.codec import decode_frame, encode_for_bus
 from crdtkv.wire.datacenter_messages import Confirm, GeoBatch
+from crdtkv.wire.flat_rows import rows_of
 from crdtkv.wire.messages import Message
 
 # One message from another data center, while it is being applied.
@@ -49,7 +54,7 @@ from crdtkv.wire.messages import Message
 class Delivery:
     """One stream message that is not applied yet, in several writes. `handle` is the host's number of the message."""
 
-    __slots__ = ("_failed", "_open", "actor", "datacenter", "declined_seqs", "handle", "node", "outbox_seqs")
+    __slots__ = ("_failed", "_open", "actor", "datacenter", "declined_seqs", "handle", "node", "outbox_seqs", "wanted")
 
     def __init__(
         self, handle: int, datacenter: str, node: str, actor: str, outbox_seqs: list[int], writes: int
@@ -60,6 +65,8 @@ class Delivery:
         self.actor = actor
         self.outbox_seqs = outbox_seqs
         self.declined_seqs: set[int] = set()
+        #: The declined deltas, as in `Confirm`.
+        self.wanted: list[object] = []
         self._open = writes
         self._failed = False
 
@@ -135,6 +142,7 @@ class GeoReplication(Scheduled):
         self._withheld_lines = LineRate()
         self.pacing = Pacing()
         self._gathering = Gathering()
+        self._deltas = StreamDeltas(replica.entries.recent)
 
     @property
     def _sender(self) -> Actor:
@@ -258,13 +266,28 @@ class GeoReplication(Scheduled):
             elif len(entry) > self._entry_bytes_max:
                 self._set_aside(outbox_seq, storage_key, len(entry))
             else:
-                content.append([outbox_seq, identity_in(storage_key), entry])
+                change = self._change_of(storage_key) if self.pacing.is_large(len(entry)) else None
+                if change is None:
+                    content.append([outbox_seq, identity_in(storage_key), entry])
+                else:
+                    entry, basis = change.delta.to_bytes(), cbor.encode(change.basis.to_wire())
+                    content.append([outbox_seq, identity_in(storage_key), entry, basis])
+                    size += len(basis)
+                    self._step.stats.count("geo_published_deltas")
                 size += len(entry)
                 self.pacing.sent(outbox_seq, storage_key, len(entry), holders, now_s, self._outbox.is_archived)
         if content:
             self._gathering.sent(now_s, is_awaited=bool(self._cluster.peers))
             self._publish(content, batch[0], self._receivers(batch[:taken], holders))
         return batch[taken:]
+
+    def _change_of(self, storage_key: bytes) -> Change | None:
+        """Return what to send in place of a large entry. An archive needs it whole, because it cannot ask for that."""
+        entries = self._replica.entries
+        if self._outbox.is_archived or not self._cluster.features.stream_deltas or not entries.recent.has(storage_key):
+            return None
+        entry = entries.get(storage_key)
+        return None if entry is None else self._deltas.take(storage_key, entry)
 
     def _publish(self, content: list[Any], first: tuple[int, bytes], receivers: Sequence[str]) -> None:
         message = GeoBatch(self._cluster.node, self._sender, content, self._fence.number)
@@ -314,6 +337,10 @@ class GeoReplication(Scheduled):
             sent_at = self._outbox.confirm(datacenter, outbox_seqs)
             if sent_at is not None:
                 self._gathering.confirmed(datacenter, now_s - sent_at, now_s)
+            for outbox_seq, storage_key in rows_of(message.wanted or [], (int, bytes)):
+                self._step.stats.count("geo_deltas_refused")
+                self._deltas.refused(storage_key)
+                self._outbox.give_back([outbox_seq])
 
     def consumer_idle(self, datacenter: str, as_of: float, grace_s: float) -> None:
         """Send rows again that a data center has not confirmed although its consumer has delivered all messages."""
@@ -348,17 +375,24 @@ class GeoReplication(Scheduled):
             parsed = held
         # Tombstones go separately, so that full disks can confirm them.
         writes: dict[tuple[Replicas, bool], list[tuple[int, ArrivedEntry]]] = {}
-        for outbox_seq, arrived in parsed:
-            is_tombstone = not arrived.plain_at and arrived.entry.is_tombstone
-            writes.setdefault((self._cluster.homes(arrived.key.shard), is_tombstone), []).append((outbox_seq, arrived))
+        alone: list[list[tuple[int, ArrivedEntry]]] = []
+        for row in parsed:
+            arrived = row[1]
+            if arrived.basis is None:
+                is_tombstone = not arrived.plain_at and arrived.entry.is_tombstone
+                writes.setdefault((self._cluster.homes(arrived.key.shard), is_tombstone), []).append(row)
+            else:
+                alone.append([row])
         outbox_seqs = [outbox_seq for outbox_seq, _ in parsed]
-        delivery = Delivery(handle, datacenter, batch.node, batch.actor, outbox_seqs, len(writes))
+        delivery = Delivery(handle, datacenter, batch.node, batch.actor, outbox_seqs, len(writes) + len(alone))
         self._finish(delivery)
-        for (homes, _), some in writes.items():
-            self._apply(delivery, homes, some)
+        for some in [*writes.values(), *alone]:
+            self._apply(delivery, some)
 
-    def _apply(self, delivery: Delivery, homes: Replicas, some: list[tuple[int, ArrivedEntry]]) -> None:
-        """Apply the entries of a message that have the same home replicas."""
+    def _apply(self, delivery: Delivery, some: list[tuple[int, ArrivedEntry]]) -> None:
+        """Apply one delta of a message, or its entries that have the same home replicas."""
+        first_seq, first = some[0]
+        homes = self._cluster.homes(first.key.shard)
 
         def applied() -> None:
             delivery.applied()
@@ -369,24 +403,31 @@ class GeoReplication(Scheduled):
             self._finish(delivery)
 
         def declined() -> None:
+            if first.basis is not None:
+                delivery.wanted += [first_seq, first.key.storage_key]
             delivery.declined([outbox_seq for outbox_seq, _ in some])
             self._finish(delivery)
 
-        self._applier.deliver(homes, [arrived for _, arrived in some], applied, failed, declined)
+        if first.basis is None:
+            self._applier.deliver(homes, [arrived for _, arrived in some], applied, failed, declined)
+        else:
+            self._applier.deliver_delta(homes, first, applied, failed, declined)
 
     def _finish(self, delivery: Delivery) -> None:
         if not delivery.is_finished:
             return
         is_declined = delivery.is_applied and bool(delivery.declined_seqs)
         applied = [outbox_seq for outbox_seq in delivery.outbox_seqs if outbox_seq not in delivery.declined_seqs]
-        if delivery.is_applied and (applied or not is_declined):
-            self._confirm(delivery.datacenter, delivery.node, delivery.actor, applied)
+        if delivery.is_applied and (applied or delivery.wanted or not is_declined):
+            self._confirm(delivery.datacenter, delivery.node, delivery.actor, applied, delivery.wanted or None)
             self._step.stats.count("geo_applied_rows", len(applied))
         ack = AckStream(delivery.handle, delivery.is_applied and not is_declined, is_declined)
         self._step.effects.held_acks.append(ack)
 
-    def _confirm(self, datacenter: str, node: str, actor: Actor, outbox_seqs: Sequence[int]) -> None:
-        confirm = Confirm(self._cluster.datacenter, actor, list(outbox_seqs), self._fence.number)
+    def _confirm(
+        self, datacenter: str, node: str, actor: Actor, outbox_seqs: Sequence[int], wanted: list[object] | None = None
+    ) -> None:
+        confirm = Confirm(self._cluster.datacenter, actor, list(outbox_seqs), self._fence.number, wanted)
         self._step.effects.held_bus.append(SendBus(datacenter, node, encode_for_bus(confirm)))
 
     def _keep_dead_letter(self, payload: bytes, reason: str) -> None:
@@ -419,7 +460,9 @@ def _parse(
         match row:
             case [int() as outbox_seq, bytes() as identity, bytes() as entry]:
                 parsed.append((outbox_seq, applier.checked(keys.from_peer(identity), entry)))
+            case [int() as outbox_seq, bytes() as identity, bytes() as entry, bytes() as basis]:
+                parsed.append((outbox_seq, applier.checked_delta(keys.from_peer(identity), entry, basis)))
             case _:
-                raise ProtocolError("a row is [outbox_seq, identity, entry]")
+                raise ProtocolError("a row is [outbox_seq, identity, entry], or [outbox_seq, identity, delta, basis]")
     outdated = outdated_in(cluster, stamp, batch)
     return batch, [row for row in parsed if bucket_in(row[1].key.storage_key) not in outdated] if outdated else parsed

@@ -9,11 +9,13 @@ sent on as it is if its key is new here or it has seen the stored entry, so most
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
+from crdtkv.causality.context import CausalContext
 from crdtkv.causality.hybrid_clock import HybridTimestamp
 from crdtkv.crdt.cutoffs import SET_EXPIRY
 from crdtkv.crdt.deltas import REPLACED_WHOLE
-from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.entry import Entry, parsed
 from crdtkv.crdt.plain_values import PlainValues
+from crdtkv.encoding import cbor
 from crdtkv.errors import CrdtkvError, InsufficientStorage, InvalidRequest
 from crdtkv.features import NEEDS_CLUSTER_VERSION, version_with
 from crdtkv.node.kernel.cluster_view import Replicas
@@ -30,13 +32,15 @@ APPLY_TIMEOUT_S = 5.0
 class ArrivedEntry(NamedTuple):
     """An entry of another data center; `is_part` if it is a part whose basis this node, a home replica, has seen.
 
-    `plain_at` is its timestamp if it is known to be a plain value, else 0.
+    `plain_at` is its timestamp if it is known to be a plain value, else 0. A delta from a stream has its `basis`,
+    which nobody has checked yet.
     """
 
     key: PlacedKey
     entry: Entry
     is_part: bool = False
     plain_at: HybridTimestamp = 0
+    basis: CausalContext | None = None
 
     @property
     def newest(self) -> HybridTimestamp:
@@ -63,6 +67,11 @@ class Applier:
         plain_at, context = self._plain.timestamp_and_context(encoded, key.type_tag)
         entry = Entry.lasting(encoded, key.type_tag, context) if plain_at else Entry.from_peer(encoded, key.type_tag)
         return ArrivedEntry(key, entry, is_part, plain_at)
+
+    def checked_delta(self, key: PlacedKey, encoded: bytes, basis: bytes) -> ArrivedEntry:
+        """As `checked`, for a delta and its encoded basis."""
+        context = parsed(CausalContext.from_wire, cbor.decode(basis))
+        return ArrivedEntry(key, Entry.from_peer(encoded, key.type_tag), basis=context)
 
     def note_restored(self, entries: int) -> None:
         """Count entries of a backup, which pass no outbox."""
@@ -127,6 +136,29 @@ class Applier:
         until_s = self._step.now.monotonic_s + APPLY_TIMEOUT_S
         self._quorum_calls.apply(merged, homes, until_s, then, failed, None, declined, refusal is not None)
 
+    def deliver_delta(
+        self,
+        homes: Replicas,
+        delta: ArrivedEntry,
+        then: Callable[[], None],
+        failed: Callable[[CrdtkvError], None],
+        declined: Callable[[], None],
+    ) -> None:
+        """Store a delta at the replicas that have seen its basis; call `declined` if too few have, or have space."""
+        key, basis = delta.key, delta.basis
+        assert basis is not None
+        is_held = self._cluster.node in homes.nodes and self._replica.has_seen(key.storage_key, basis)
+        try:
+            self._replica.entries.check_open(key)
+            if is_held:
+                self._replica.merge(key, delta.entry, reports=True)
+        except InsufficientStorage:
+            declined()
+            return
+        call = self._quorum_calls.delta_call(homes, then, failed)
+        call.declined = declined
+        call.start_delta(key, delta.entry.to_bytes(), basis, is_held, self._step.now.monotonic_s + APPLY_TIMEOUT_S)
+
     def _merged_all(
         self, homes: Replicas, entries: Sequence[ArrivedEntry]
     ) -> tuple[list[AppliedEntry], InsufficientStorage | None]:
@@ -144,7 +176,7 @@ class Applier:
 
     def _merged(self, arrived: ArrivedEntry, is_home: bool) -> AppliedEntry:
         """Merge an entry here, if this node is a home replica; return what the others must store."""
-        key, entry, is_part, plain_at = arrived
+        key, entry, is_part, plain_at, _ = arrived
         merged = self._replica.receive_from_elsewhere(key, entry, plain_at) if is_home else None
         if merged is None:
             return AppliedEntry(key, entry.to_bytes(), b"", 0)

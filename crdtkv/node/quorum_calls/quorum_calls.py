@@ -12,7 +12,7 @@ from crdtkv.node.kernel.responsible import Responsible
 from crdtkv.node.quorum_calls.asking import Hedging
 from crdtkv.node.quorum_calls.reading import Failed, GetCall, Then, ThenEntry
 from crdtkv.node.quorum_calls.replica_selector import ReplicaSelector
-from crdtkv.node.quorum_calls.replicating import AppliedEntry, ApplyCall
+from crdtkv.node.quorum_calls.replicating import AppliedEntry, ApplyCall, DeltaCall
 from crdtkv.quorum.level import majority
 
 
@@ -74,5 +74,9 @@ class QuorumCalls:
         call = ApplyCall(self._kernel, self._local, homes, required, then, failed)
         call.declined = declined
         if is_full_here:
-            call.full.add(self._kernel.cluster.node)
+            call.unable.add(self._kernel.cluster.node)
         call.start(entries, deadline_s)
+
+    def delta_call(self, homes: Replicas, then: Callable[[], None], failed: Callable[[CrdtkvError], None]) -> DeltaCall:
+        """Return a call that stores a delta of another data center on a majority."""
+        return DeltaCall(self._kernel, self._local, homes, majority(len(homes.before)), then, failed)

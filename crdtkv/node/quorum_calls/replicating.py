@@ -8,17 +8,18 @@ from abc import abstractmethod
 from collections.abc import Callable, Collection, Sequence
 from typing import ClassVar, NamedTuple
 
+from crdtkv.causality.context import CausalContext
 from crdtkv.causality.hybrid_clock import HybridTimestamp
 from crdtkv.errors import CrdtkvError, InsufficientStorage, WriteTimeout
 from crdtkv.node.handoff.local_copy import LocalCopy
-from crdtkv.node.kernel.calls import AGAIN_S, TRANSIENT_REFUSALS, Call
+from crdtkv.node.kernel.calls import AGAIN_S, BEHIND, TRANSIENT_REFUSALS, Call
 from crdtkv.node.kernel.cluster_view import Replicas
 from crdtkv.node.kernel.effects import Wait
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.quorum.tally import Outcome, Tally, tally_of
 from crdtkv.wire.messages import Message
-from crdtkv.wire.node_messages import ApplyEntries, ReplicaWritten
+from crdtkv.wire.node_messages import ApplyEntries, ReplicaWritten, WriteReplica
 
 Then = Callable[[], None]
 Failed = Callable[[CrdtkvError], None]
@@ -166,8 +167,8 @@ class ApplyCall(ReplicateCall):
         self._failed = failed
         self._keys: list[PlacedKey] = []
         self._rows: list[object] = []
-        #: The replicas that have no space for some of the entries; this node may be among them from the start.
-        self.full: set[str] = set()
+        #: The replicas that lack space, or the basis of a delta; this node may be among them from the start.
+        self.unable: set[str] = set()
         #: Called in place of `failed` if there are any.
         self.declined: Then | None = None
 
@@ -176,7 +177,7 @@ class ApplyCall(ReplicateCall):
         return self._keys
 
     def start(self, entries: Sequence[AppliedEntry], deadline_s: float) -> None:
-        """Send the entries to all home replicas that are alive; if this node is one, it has them or is `full`."""
+        """Send the entries to all home replicas that are alive; if this node is one, it has them or is `unable`."""
         cluster = self._cluster
         self._keys = [entry.key for entry in entries]
         self._rows = [
@@ -184,7 +185,7 @@ class ApplyCall(ReplicateCall):
         ]
         self.enter(deadline_s)
         for name in self._homes.nodes:
-            if name in self.full:
+            if name in self.unable:
                 self._tally.fail(name)
             elif name == cluster.node:
                 self._tally.ok(name)
@@ -201,9 +202,9 @@ class ApplyCall(ReplicateCall):
             self.stored(replica)
 
     def refused(self, replica: str, code: str) -> None:
-        """Note a full disk."""
-        if code == InsufficientStorage.code:
-            self.full.add(replica)
+        """Note a replica that is `unable`."""
+        if code in (InsufficientStorage.code, BEHIND):
+            self.unable.add(replica)
         super().refused(replica, code)
 
     def send_to(self, replica: str) -> None:
@@ -216,7 +217,25 @@ class ApplyCall(ReplicateCall):
 
     def failed(self, error: CrdtkvError) -> None:
         """Give the caller the error."""
-        if self.full and self.declined is not None:
+        if self.unable and self.declined is not None:
             self.declined()
         else:
             self._failed(error)
+
+
+class DeltaCall(ApplyCall):
+    """Writes one delta from another data center. It waits for all replicas, so that one that is behind gets a hint."""
+
+    _request: WriteReplica
+
+    def start_delta(self, key: PlacedKey, delta: bytes, basis: CausalContext, is_held: bool, deadline_s: float) -> None:
+        """Send the delta; it `is_held` if this node has merged it."""
+        if self._is_held_here and not is_held:
+            self.unable.add(self._cluster.node)
+        self._is_held_here, self._may_be_answered = is_held, True
+        self._request = WriteReplica(0, key.identity, delta, 0, [*basis.to_wire()])
+        self.start([AppliedEntry(key, delta, b"", 0)], deadline_s)
+
+    def send_to(self, replica: str) -> None:
+        """Send the delta with its basis."""
+        self._step.effects.send_when_durable(replica, self._request._replace(id=self.number))

@@ -89,6 +89,17 @@ class RecentDeltas:
                 return _joined(wanted[::-1])
         return None
 
+    def since(self, storage_key: bytes, seen: CausalContext) -> Change | None:
+        """Return the kept changes that a replica lacks that has seen `seen`; it may lack earlier ones too."""
+        for count, change in enumerate(reversed(self._changes.get(storage_key, ())), 1):
+            if seen.descends(change.basis):
+                return self.all_of(storage_key, count)
+        return self.all_of(storage_key)
+
+    def has(self, storage_key: bytes) -> bool:
+        """Return whether changes of a key are kept."""
+        return storage_key in self._changes
+
     def all_of(self, storage_key: bytes, last: int = CHANGES_MAX) -> Change | None:
         """Return the kept changes of a key as one, at most the `last` ones; None if there are none."""
         changes = [*self._changes.get(storage_key, ())][-last:]

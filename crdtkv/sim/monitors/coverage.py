@@ -51,6 +51,8 @@ REQUIRED: Mapping[str, str] = {
     "explored_reads": "a read asked a replica that had been slow, to measure it again",
     "background_reads": "a read that one replica answered was followed by one of all in the background",
     "adds_combined": "several adds to a set became one write",
+    "geo_published_deltas": "a stream message held a delta in place of a large entry",
+    "geo_deltas_refused": "a data center lacked the basis of a delta, and was sent the whole entry",
     "deltas_refused": "a replica had not seen the basis of a partial delta, and was sent the whole entry",
     "superseded_by_replicas": "a replica dropped an older version that the coordinator did not hold",
     "forwarded": "a request went to a node that holds no replica",

@@ -93,7 +93,7 @@ def _entries_in(payload: bytes) -> tuple[int, list[_Sent]]:
         _, _, [*stamps, [_, _, _, batch, fence]] = cbor2.loads(payload)
         named = {bucket: (generation, sum(move)) for _, buckets in stamps for bucket, generation, *move in buckets}
         entries: list[_Sent] = []
-        for _, identity, entry in batch:
+        for _, identity, entry, *_ in batch:
             generation, moved_in = named.get(identity.partition(b"\0")[0], (0, 0))
             entries.append(_Sent(Key(rows.data_row(storage_key_of(identity)), generation), moved_in, entry))
     except (ValueError, TypeError, cbor2.CBORError):

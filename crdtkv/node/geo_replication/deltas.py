@@ -1,0 +1,44 @@
+"""`StreamDeltas`: which changes of a large entry go to other data centers in place of the entry.
+
+The choice is a guess, and cannot lose data: a replica there merges a delta only if it has seen the basis. If no
+majority has, the receiver asks for the whole entry. Each delta repeats the changes of the message before it, because
+different nodes apply the two, and the later one may overtake.
+"""
+
+from typing import Final
+
+from crdtkv.causality.context import EMPTY, CausalContext
+from crdtkv.crdt.entry import Entry
+from crdtkv.node.replica.recent_deltas import KEYS_MAX, Change, RecentDeltas
+
+_REMEMBERED_MAX: Final = 4 * KEYS_MAX
+
+
+class StreamDeltas:
+    """What one node has sent lately."""
+
+    def __init__(self, recent: RecentDeltas) -> None:
+        self._recent = recent
+        #: By storage key: the contexts of its last two messages; None if a receiver has asked for the whole entry.
+        self._sent: dict[bytes, tuple[CausalContext, CausalContext] | None] = {}
+
+    def take(self, storage_key: bytes, entry: Entry) -> Change | None:
+        """Return the change to send now, None for the whole entry. A row that is sent again travels whole."""
+        sent, context = self._sent.get(storage_key, (EMPTY, EMPTY)), entry.context
+        if sent is not None and sent[1] != context:
+            change = self._recent.since(storage_key, sent[0])
+            if change is not None and change.makes_up(context) and change.delta.size < entry.size:
+                self._remember(storage_key, (sent[1], context))
+                return change
+        self._remember(storage_key, (context, context))
+        return None
+
+    def refused(self, storage_key: bytes) -> None:
+        """Send an entry whole the next time."""
+        self._remember(storage_key, None)
+
+    def _remember(self, storage_key: bytes, sent: tuple[CausalContext, CausalContext] | None) -> None:
+        self._sent.pop(storage_key, None)
+        self._sent[storage_key] = sent
+        if len(self._sent) > _REMEMBERED_MAX:
+            del self._sent[next(iter(self._sent))]
