@@ -33,6 +33,8 @@ def partitions_missing_writes(copies: Sequence[Witness], placement: Placement) -
 
 def unrestored(copies: Sequence[Witness], placements: Mapping[str, Placement]) -> list[str]:
     """Return the buckets that waited for a restore in each copy that should have them."""
+    moving = {name: now for one in copies for name, now in moving_placements(one.ring.topology.buckets).items()}
+    placements = {name: moving.get(name, placement) for name, placement in placements.items()}
     return [
         name
         for name, placement in sorted(placements.items())

@@ -137,8 +137,9 @@ class Upload:
         is_complete = is_complete_in(self._datacenters)
         if not is_complete and not (working and may_be_incomplete):
             causes = "; ".join(f"{node}: {why}" for node, why in sorted(self._failures.items()))
-            if not causes and (waiting := unrestored(witnesses, placed)):
-                causes = f"`crdtkv backup restore` or `abandon` is due for {', '.join(waiting)}"
+            if waiting := unrestored(witnesses, placed):
+                due = f"`crdtkv backup restore` or `abandon` is due for {', '.join(waiting)}"
+                causes = f"{causes}; {due}" if causes else due
             raise NoNodeReachable(
                 f"the backup would lack acknowledged writes ({causes or 'the ring is changing, or nodes are learners'})"
                 f": run the command again later{', or pass --allow-incomplete' if working else ''}"

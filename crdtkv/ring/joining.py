@@ -12,7 +12,7 @@ Data centers do not agree on any of this. Where their views differ, one is fille
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 
-from crdtkv.ring.catalog import DRAINING, SERVING, SETTLING, Catalog, Definition, Option, definition_in
+from crdtkv.ring.catalog import DRAINING, SERVING, SETTLING, Catalog, Definition, Option, definition_in, joined_catalogs
 from crdtkv.ring.lives import ASKING, MEMBER, ORIGINAL, PROVISIONAL, Kept, Life, Met
 from crdtkv.ring.moves import merged
 from crdtkv.ring.purges import purge_mark
@@ -40,7 +40,7 @@ def advanced(
     seniors = [one for one in others if _is_senior(one, own)]
     if seniors:
         senior = min(seniors, key=_seniority)
-        restores = replace(senior.restores, unfilled=_unfilled(own, senior, stored))
+        restores = own.restores.following(senior.restores)
         if own.restores != restores:  # it is filled with whatever the cluster has
             own = replace(own, restores=replace(restores, serial=own.restores.serial + 1))
         nodes = tuple([node.name for node in own.nodes])
@@ -68,6 +68,31 @@ def with_missed_restores(own: Topology, heard: Heard) -> Topology:
     notes = [note for one in heard.values() if one.life.cluster == own.life.cluster for note in one.restores.missed]
     restores = own.restores.noting(notes if own.features.restores else [], own.datacenter)
     return own if restores is own.restores else replace(own, epoch=own.epoch + 1, restores=restores)
+
+
+def with_lost_buckets(own: Topology, heard: Heard, stored: Mapping[str, Placement]) -> Topology:
+    """Return the document of a rebuilt data center in which only its own buckets wait, `own` unless that is due.
+
+    It knows them once it has the catalog of a data center that does not wait for all buckets itself.
+    """
+    known = own.restores
+    if not known.awaits_all or all(one.is_cofounder for one in own.life.met):
+        return own
+    for _, other in sorted(heard.items()):
+        is_informed = other.life.cluster == own.life.cluster and not (other.restores.awaits_all or _is_newcomer(other))
+        if is_informed and {one.name for one in other.buckets} <= {one.name for one in own.buckets}:
+            unfilled, ended = _unfilled(own, other, stored), tuple(sorted({*known.ended, *other.restores.ended}))
+            restores = replace(known, serial=known.serial + 1, awaits_all=False, ended=ended, unfilled=unfilled)
+            return replace(own, epoch=own.epoch + 1, restores=restores)
+    return own
+
+
+def may_hand_over(own: Topology, heard: Heard, peers: Collection[str], bucket: str) -> bool:
+    """Return whether a move may go on. The new holders of a bucket that was lost here would serve it empty."""
+    is_all_lost = all(name in heard and heard[name].restores.awaits_all for name in peers)
+    restores = own.restores
+    may_be_lost = restores.awaits_all and not is_all_lost and bucket not in restores.begun + restores.ended
+    return bucket not in restores.unfilled and not may_be_lost
 
 
 def admitters(own: Topology, heard: Heard, peers: Collection[str]) -> list[str]:
@@ -124,7 +149,7 @@ def _unfilled(own: Topology, senior: Topology, stored: Mapping[str, Placement]) 
     """Return the buckets that wait for a restore: those that belong here, or had not moved away yet."""
     here = own.datacenter
     is_held = {name: placement.includes(here) for name, placement in stored.items()}
-    for one in senior.buckets:
+    for one in joined_catalogs(own.buckets, senior.buckets):
         is_held[one.name] = not one.is_dropped and (one.placement.includes(here) or one.holding(here).role == SERVING)
     return tuple([name for name in sorted(is_held) if is_held[name] and own.restores.refuses(name)])
 
@@ -133,7 +158,8 @@ def _is_senior(other: Topology, own: Topology) -> bool:
     """Return whether another data center may have data, or a catalog, that replication alone will not bring here."""
     theirs, met = other.life, own.life.meeting(other.datacenter)
     if met is not None and met.life == theirs.id:
-        return bool(theirs.kept) and not _has_joined(other, own)  # it has found a senior since
+        has_senior = bool(theirs.kept) or (theirs.state == MEMBER and not all(one.is_cofounder for one in theirs.met))
+        return has_senior and not _has_joined(other, own)  # it has found that one since
     if _has_dropped_more(other, own):
         return True
     if _is_cofounder(own, other) or _has_joined(other, own):

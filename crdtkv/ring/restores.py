@@ -30,7 +30,7 @@ class Restores:
     """The restores that have `begun`, and those that have `ended`. If it `awaits_all`, any other bucket waits for one.
 
     `serial` counts the changes. The `unfilled` buckets of a rebuilt data center wait for a restore too, unless another
-    data center turns out to have them (`node.enrollment.awaited_fills`).
+    data center turns out to have them (`node.enrollment.awaited_fills`); that is ruled out if they have also `begun`.
     """
 
     serial: int = 0
@@ -66,6 +66,11 @@ class Restores:
             return self
         begun = self.changed([one.bucket for one in new if one.datacenter == here])
         return replace(begun, serial=self.serial + 1, missed=tuple(latest.values()))
+
+    def following(self, senior: "Restores") -> "Restores":
+        """Return the state of a data center that joins another one; whatever it waits for, it still does."""
+        wanted = replace(senior, unfilled=tuple(sorted({*self.unfilled, *self.begun})))
+        return replace(wanted, awaits_all=True, ended=self.ended) if self.awaits_all else wanted
 
     def joined(self, other: "Restores") -> "Restores":
         """Return the later state. The document of a first start does not make a running data center wait."""

@@ -57,7 +57,9 @@ async def restore_buckets(
             f"restored before: {', '.join(again)}. A restore deletes no key: to change from the data of one time to "
             "that of another, use `crdtkv backup undelete --at TIME --overwrite`"
         )
-    if refuses:
+    # A data center that is left out of a waiting cluster must not mistake itself for one that the others have filled.
+    is_awaited = any(node.get("restores", {}).get("awaits_all") for node in nodes)
+    if refuses or (is_awaited and len(clients) < len(cluster.datacenters)):
         created = plan.create.keys() - backup.omitted_buckets
         rebuilt = set() if is_same else saved.keys() - dropped - {*backup.omitted_buckets}
         holders = {name: plan.create[name]["datacenters"] for name in created}
@@ -90,7 +92,7 @@ async def serve_again(
     finished = {*(selected or backup.buckets)} - unfinished
 
     def change(known: Restores) -> Restores:
-        waiting = [*filter(known.refuses, unfinished)]
+        waiting = [*filter(known.refuses, unfinished.difference(known.unfilled))]
         ended = [name for name in finished if known.refuses(name) or name in since.anew]
         return known if is_partial else known.changed(waiting, ended, ends_wait=not selected)
 

@@ -22,7 +22,15 @@ from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.kernel.standing import ASKING, JOINING, PROVISIONAL, REMOVED, SERVING
 from crdtkv.node.replica.bucket_layout import placements_in
 from crdtkv.node.replica.comparison_marks import EXCHANGE, GIVE, ComparisonMarks
-from crdtkv.ring.joining import admitted, admitters, advanced, has_removed, members_among, with_missed_restores
+from crdtkv.ring.joining import (
+    admitted,
+    admitters,
+    advanced,
+    has_removed,
+    members_among,
+    with_lost_buckets,
+    with_missed_restores,
+)
 from crdtkv.ring.lives import MEMBER
 from crdtkv.ring.topology import Topology
 from crdtkv.storage import rows
@@ -121,11 +129,13 @@ class DatacenterLife(Scheduled):
         if self._asks_until is None:
             self._asks_until = now_s + ASK_S
         has_waited = now_s >= self._asks_until and cluster.counts
-        wanted = advanced(known, cluster.peer_topologies, cluster.peers, placements_in(self._store), has_waited)
+        stored = placements_in(self._store)
+        wanted = advanced(known, cluster.peer_topologies, cluster.peers, stored, has_waited)
         if wanted is not known:
             return wanted
         if cluster.node not in known.life.joining:
             wanted = with_missed_restores(known, cluster.peer_topologies)
+            wanted = with_lost_buckets(known, cluster.peer_topologies, stored) if wanted is known else wanted
             return self._fills.advanced(known, now_s) if wanted is known else wanted
         asked = admitters(known, cluster.peer_topologies, cluster.peers)
         if cluster.peers and not [name for name in asked if self._has_catalog_of(name)]:

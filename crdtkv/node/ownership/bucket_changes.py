@@ -32,6 +32,7 @@ from crdtkv.ring.catalog import (
     joined_catalogs,
     unknown_bucket,
 )
+from crdtkv.ring.joining import may_hand_over
 from crdtkv.ring.moves import have_settled, is_paused, merged, targets_of, with_factors_changing
 from crdtkv.ring.purges import with_purges_owed
 from crdtkv.ring.restores import restores_from
@@ -220,7 +221,7 @@ class BucketChanges(Scheduled):
 
     def _has_finished_round(self, definition: Definition, own: Holding) -> bool:
         cluster, name = self._cluster, definition.name
-        is_lost = name in cluster.ring.topology.restores.unfilled  # the new holders would serve it empty
+        is_lost = not may_hand_over(cluster.ring.topology, cluster.peer_topologies, cluster.peers, name)
         if is_lost or not cluster.may.hand_over or self._held.leftover or name.encode() in cluster.closed:
             return False
         if not cluster.standing.writes and cluster.datacenter in definition.placement.datacenters:

@@ -107,7 +107,7 @@ class Operator:
         """End the wait for the buckets that no other data center serves; any other wait must end by itself."""
         cluster, restores = core.parts.kernel.cluster, core.topology.restores
         members = {*self._world.plan.datacenters} - {self._world.plan.newcomer}
-        lost = [name for name in restores.unfilled if not _is_served_elsewhere(cluster, name)]
+        lost = [name for name in restores.unfilled if name in restores.begun or not _is_served_elsewhere(cluster, name)]
         if (wanted := restores.changed(end=lost, ends_wait=len(members) == 1)) != restores:
             options = json.dumps(wanted.fields).encode()
             request = BucketRequest(0, "restores", "", options, node.place.node, core.topology.epoch)

@@ -3,11 +3,15 @@
 import json
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
 from crdtkv import LOCAL_QUORUM, Unavailable
 from crdtkv.admin.findings import findings
+from crdtkv.backup.completeness import unrestored
+from crdtkv.cli.cluster import backup_buckets
 from crdtkv.client.core.reading import Read
 from crdtkv.errors import error_from_wire
 from crdtkv.ids import identity_of
@@ -127,6 +131,8 @@ def test_a_move_that_began_before_the_rebuild_waits_for_the_restore(moved_to):
     world.begin_anew("us")
     world.settle(25)
     assert (world.put("k", at="eu-1"), world.put("k", at="us-1")) == (False, False)
+    copies = [core.parts.kernel.cluster for core in world.cores.values()]
+    assert unrestored(copies, {BUCKET: copies[0].buckets[BUCKET].placement}) == [BUCKET]
     assert world.put("k", at="us-1", level="RESTORE")
     announce(world, Restores().fields, "us-1")
     world.complete()
@@ -145,6 +151,17 @@ def test_a_holder_counts_only_by_a_document_from_after_the_fill(is_lost):
         announce(world, Restores(unfilled=(BUCKET,)).fields)
     world.settle(15)
     assert world.cores["us-1"].status()["restoring_buckets"] == [BUCKET] * is_lost
+
+
+def test_a_fill_by_a_waiting_holder_does_not_count_after_that_one_was_restored():
+    world = LivesWorld(buckets=CONFIGURED, await_restore=True)
+    announce(world, Restores(unfilled=(BUCKET,)).fields)
+    world.begin_anew("us")
+    world.settle(15)
+    announce(world, Restores(ended=(BUCKET,)).fields)
+    world.settle(15)
+    assert world.cores["us-1"].status()["restoring_buckets"] == [BUCKET]
+    assert "cannot move" in world.change("alter", datacenters=["eu"])
 
 
 def test_a_data_center_refuses_a_bucket_once_for_each_restore_that_it_has_missed():
@@ -171,6 +188,14 @@ def test_the_document_of_a_first_start_changes_nothing(kept):
     known = replace(LivesWorld().topology_of("eu"), restores=kept)
     found = replace(known, epoch=known.epoch + 1, restores=Restores(awaits_all=True))
     assert document_to_write(found, known, found).restores == kept
+
+
+async def test_a_restore_of_other_buckets_leaves_a_lost_one_as_it_is(monkeypatch):
+    monkeypatch.setattr(backup_buckets, "change_restores", changed := AsyncMock(return_value=[]))
+    backup = SimpleNamespace(omitted_buckets=[BUCKET], unrestored=list)
+    await backup_buckets.serve_again(backup, ["default"], False, SimpleNamespace(emptied=(), anew=()), set(), {})
+    _, change = changed.call_args.args
+    assert change(Restores(unfilled=(BUCKET,))) == Restores(unfilled=(BUCKET,))
 
 
 def test_the_manual_has_the_row():

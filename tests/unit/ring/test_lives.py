@@ -10,9 +10,10 @@ from crdtkv.config.buckets import created, dropped
 from crdtkv.config.model import BucketConfig
 from crdtkv.errors import ProtocolError
 from crdtkv.ring.agreement import document_to_write
-from crdtkv.ring.joining import admitted, admitters, advanced, has_removed, may_merge
+from crdtkv.ring.joining import admitted, admitters, advanced, has_removed, may_hand_over, may_merge, with_lost_buckets
 from crdtkv.ring.lives import ORIGINAL, PROVISIONAL, Kept, new_life
 from crdtkv.ring.peers import with_peer, without_peer
+from crdtkv.ring.restores import Restores
 from crdtkv.ring.shards import EVERYWHERE
 from crdtkv.ring.topology import Topology
 from tests.unit.node.several_nodes import config
@@ -94,3 +95,21 @@ def test_a_malformed_life_is_refused(wrong):
     fields["life"] |= wrong
     with pytest.raises(ProtocolError):
         Topology.from_json(json.dumps(fields).encode())
+
+
+def test_a_data_center_is_filled_when_its_cofounder_finds_the_cluster():
+    us, ap = (having_read(begun(one), begun(other), has_waited=True) for one, other in (("us", "ap"), ("ap", "us")))
+    ap = admitted(having_read(ap, us, OLD), "ap-1")
+    assert having_read(us, ap).life.joining == ("us-1",)
+
+
+def test_all_buckets_wait_until_a_rebuilt_data_center_has_the_catalog():
+    eu = replace(OLD, buckets=(created((), {}, "orders", BucketConfig(datacenters=["us"]), ["eu", "us"]),))
+    us, ap = (replace(begun(name), restores=Restores(awaits_all=True)) for name in ("us", "ap"))
+    ap = admitted(having_read(ap, eu), "ap-1")
+    us = admitted(having_read(us, ap), "us-1")
+    for heard in ({"ap": ap}, {"ap": ap, "eu": eu}):
+        assert with_lost_buckets(us, heard, {}).restores.awaits_all
+        assert not may_hand_over(us, heard, ["eu", "ap"], "orders")
+    informed = with_lost_buckets(replace(us, buckets=eu.buckets), heard, {}).restores
+    assert (informed.refuses("orders"), informed.refuses("other")) == (True, False)
