@@ -8,10 +8,12 @@ import _thread
 import asyncio
 import contextlib
 import importlib
+import os
 import socket
 import sys
 import threading
 import time
+import weakref
 from collections.abc import Callable
 from functools import partial
 from typing import Any
@@ -101,6 +103,27 @@ class Wakeup:
     def wait(self, timeout_s: float = -1) -> bool:
         """Block until `set` is called; return False on timeout."""
         return bool(self._lock.acquire(True, timeout_s))
+
+
+class PipeWakeup:
+    """Wakes a thread that waits while uWSGI forks.
+
+    Recent Pythons keep the waiters of all locks in one table, which points into their stacks. uWSGI does not let Python
+    clear it after a fork, so a worker can crash once a new thread has reused the stack of an inherited waiter.
+    """
+
+    def __init__(self) -> None:
+        self._reader, self._writer = os.pipe()
+        for end in (self._reader, self._writer):
+            weakref.finalize(self, os.close, end).atexit = False
+
+    def set(self) -> None:
+        """End the current or the next wait."""
+        os.write(self._writer, b"\0")
+
+    def wait(self) -> None:
+        """Block until `set` is called."""
+        os.read(self._reader, 4096)
 
 
 class _GreenletWakeup(Wakeup):

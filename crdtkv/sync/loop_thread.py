@@ -55,8 +55,9 @@ class LoopThread:
         self._thread_id: int | None = None
         self._ticked_at = clock.monotonic_s()
         self._stop = asyncio.Event()
-        self._unpark, self._ended = native.Wakeup(), native.Wakeup()
+        self._ended = native.Wakeup()
         self._is_stopping = self._is_parked = self._is_exiting = False
+        self._unpark = native.PipeWakeup() if self._parks else native.Wakeup()
         self._failure: Exception | None = None
 
     @property

@@ -3,6 +3,7 @@
 import asyncio
 import gc
 import itertools
+import subprocess
 import sys
 import threading
 import types
@@ -103,6 +104,33 @@ def test_in_a_uwsgi_master_nothing_runs_between_calls(thread, monkeypatch):
     assert not fired.wait(0.05)
     thread.run(echo())
     assert fired.is_set()
+
+
+def test_a_uwsgi_worker_inherits_no_waiter_of_a_lock():
+    program = """
+import asyncio, ctypes, functools, os, signal, sys, threading, time, types
+from crdtkv.sync.loop_thread import LoopThread
+
+sys.modules["uwsgi"] = types.SimpleNamespace(worker_id=lambda: 0)
+sys.setswitchinterval(100)  # the thread keeps the GIL until it blocks
+nothing = functools.partial(asyncio.sleep, 0)
+thread = LoopThread(nothing, nothing)
+thread.start()
+thread.run(nothing())
+time.sleep(0.2)
+if ctypes.PyDLL(None).fork():  # as uWSGI does, without telling Python
+    os._exit(os.wait()[1] != 0)
+signal.alarm(60)
+threading.stack_size(64 << 20)  # overflows glibc's cache of stacks, which then unmaps the inherited one
+for _ in range(3):
+    threading.Thread().start()
+    time.sleep(0.05)
+for lock in [threading.Lock() for _ in range(2000)]:
+    lock.acquire()
+    lock.acquire(timeout=0.0001)
+os._exit(0)
+"""
+    subprocess.run([sys.executable, "-c", program], check=True)
 
 
 def test_after_a_pause_a_call_waits_until_connections_are_restored(thread):
