@@ -174,10 +174,14 @@ def _plain(value: Any) -> Any:
     if type(value) in _SCALARS or type(value).__module__ == "freezegun.api":
         return value
     if isinstance(value, dict):
-        return {_plain(key): _plain(item) for key, item in value.items()}
+        return {_plain_key(key): _plain(item) for key, item in value.items()}
     if isinstance(value, (list, tuple, set, frozenset)):
         return [_plain(item) for item in value]
     return to_jsonable_python(value)
+
+
+def _plain_key(key: Any) -> Any:
+    return tuple(map(_plain_key, key)) if isinstance(key, tuple) else _plain(key)
 
 
 def _first_line(error: ValidationError) -> str:

@@ -71,10 +71,65 @@ def test_the_order_of_a_set_does_not_matter(changed, stored):
     assert changed(set[Line], stored, lambda lines: lines - {Line(sku="a")}) == [B]
 
 
-def test_an_item_that_is_edited_and_moved_is_refused(changed, kv):
-    with pytest.raises(crdtkv.InvalidRequest, match=r"lines\.1 has the field 'gift'"):
-        changed(Cart, {"lines": [A, B]}, lambda _: Cart(lines=[Line(sku="b", count=3)]))
-    assert kv.get("key") == {"lines": [A, B]}
+class Tag(BaseModel):
+    name: str
+
+
+class Event(BaseModel):
+    kind: str = "login"
+    seen: bool = False
+    id: int | None = None
+
+
+@pytest.mark.parametrize(
+    ("stored", "items"),
+    [
+        ([A, B], [Line(sku="c"), Line(**B)]),
+        ([A, B], [Line(sku="b", count=3)]),
+        ([A, B], [Line(sku="a", count=2), Line(sku="b", count=1)]),
+        ([A, A | {"gift": False}], [Line(**A)]),
+        ([A, B | {"sku": "a"}], [Line(sku="a", count=3)]),
+        ([A], [Line(sku="a", count=2), Line(sku="a", count=3)]),
+        ([{"name": "a", "gift": True}], [Tag(name="b")]),
+    ],
+    ids=[
+        "renamed or replaced",
+        "edited and moved",
+        "swapped",
+        "twins",
+        "same key before",
+        "same key after",
+        "only a key",
+    ],
+)
+def test_a_change_is_refused_if_a_field_could_end_up_on_another_item(changed, kv, stored, items):
+    with pytest.raises(crdtkv.InvalidRequest, match=r"lines\.\d has the field 'gift'"):
+        changed(dict[str, list[type(items[0])]], {"lines": stored}, lambda _: {"lines": items})
+    assert kv.get("key") == {"lines": stored}
+
+
+def test_an_item_with_another_id_is_another_item(changed):
+    items = [Event(id=2, seen=True), Event(id=3)]
+    after = changed(list[Event], [{"id": 1, "ip": "a"}, {"id": 2, "ip": "b"}], lambda _: items)
+    assert [item.get("ip") for item in after] == ["b", None]
+
+
+def test_defaults_do_not_make_an_item_pass_for_its_neighbor(changed):
+    stored = [{"id": 1, "ip": "a"}, {"id": 2, "kind": "login", "seen": False, "ip": "b"}]
+    assert [item["ip"] for item in changed(list[Event], stored, lambda items: items)] == ["a", "b"]
+
+
+def test_the_order_of_an_inner_set_does_not_make_an_item_pass_for_its_neighbor(changed):
+    class Post(Tag):
+        likes: set[int]
+
+    likes = {"a": [2, 1], "b": [1, 2], "c": [2, 3], "d": [0, 1]}
+    stored = [{"name": name, "likes": likes[name], "ip": name} for name in likes]
+    assert [item["ip"] for item in changed(list[Post], stored, lambda items: items)] == [*likes]
+
+
+def test_a_dictionary_may_have_tuples_as_keys(changed):
+    assert changed(dict[tuple[int, int], Line], {(1, 2): A}, lambda grid: grid) == {(1, 2): A}
 
 
 def test_resolving_siblings_keeps_the_unknown_fields_of_each(kv):
