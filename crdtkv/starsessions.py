@@ -17,13 +17,13 @@ once, such as a cart, is better in a set or map of its own.
 
 import hashlib
 import logging
-import pickle
 from collections import OrderedDict
 
 from starsessions import JsonSerializer, Serializer, SessionStore
 
 import crdtkv
 from crdtkv.adapters.keys import fitted
+from crdtkv.adapters.pickled_cache import snapshot
 
 #: How long a session without an end is kept after its last use, in seconds.
 KEPT_S = 30 * 86_400
@@ -88,7 +88,7 @@ class Store(SessionStore):
         try:
             session = self._serializer.deserialize(data)
             session.get("__metadata__", {}).pop("last_access", None)
-            data = pickle.dumps(session)
+            data = snapshot(session)
         except Exception:  # a serializer may raise any exception
             if not self._has_warned:
                 self._has_warned = True

@@ -160,8 +160,8 @@ def _ttl(timeout_s: float | None) -> float:
 
 
 def snapshot(session: dict[Any, Any]) -> bytes:
-    """Return bytes that stay the same until a session changes, however deep inside."""
-    return _dumps(dict(session))
+    """Return bytes that stay the same until a session changes, however deep inside. The order of keys is no change."""
+    return b"".join(sorted(map(_dumps, session.items())))
 
 
 def _dumps(value: Any) -> bytes:

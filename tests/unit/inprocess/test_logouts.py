@@ -119,3 +119,15 @@ def test_nested_changes_are_saved_and_page_views_renew_the_session(sites, crdtkv
     for share, user in ((0.7, ["ada", "admin"]), (0.7, ["ada", "admin"]), (1.1, None)):
         crdtkv_cluster.advance(share * LIFETIME_S)
         assert user_at(eu, cookie) == user
+
+
+def test_a_page_view_that_puts_a_value_back_does_not_undo_a_logout(sites):
+    eu, _, cookie = sites
+
+    def view(session):
+        session["user"] = session.pop("user")
+        with ThreadPoolExecutor() as other:
+            other.submit(eu, cookie, lambda one: one.clear()).result()
+
+    eu(cookie, view)
+    assert user_at(eu, cookie) is None
