@@ -33,8 +33,6 @@ class RedisServer:
             found = re.match(r"db(\d+):keys=(\d+)", f"{name}:{counts}")
             if found and int(found[1]) != self._database:
                 yield f"database {found[1]} has {int(found[2]):,} keys too: import it separately"
-        if self._info.get("cluster_enabled") == "1" or self._hello.get(b"mode") == b"cluster":
-            yield "this is one node of a Redis Cluster: import from each of its primaries"
         if not self._info:
             yield "INFO is refused: check for keys in other databases"
             if not self._hello:
@@ -44,6 +42,8 @@ class RedisServer:
 
     def gaps_since(self, before: "RedisServer") -> Iterator[str]:
         """Yield the reasons why a scan from `before` until now may have missed data."""
+        if self._info.get("cluster_enabled") == "1" or self._hello.get(b"mode") == b"cluster":
+            yield "this is one node of a Redis Cluster: import from each of its primaries"
         if "down" in (before._info.get("master_link_status"), self._info.get("master_link_status")):
             yield "this replica was cut off from its primary: import from the primary, or promote the replica"
         if self._identity != before._identity:  # a cursor means nothing to another process

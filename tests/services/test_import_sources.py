@@ -11,11 +11,14 @@ import pytest
 import pytest_asyncio
 from redis.asyncio import Redis
 
+import crdtkv
+from crdtkv.backup.record_writer import write_record
 from crdtkv.backup.redis_source import RedisSource
 from crdtkv.local.ports import free_ports
 from tests.integration import program
 from tests.integration.redis_gateways import gateway
 from tests.integration.waiting import PATIENCE_S
+from tests.unit.documentation.test_recipes import recipes
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 
@@ -130,6 +133,7 @@ async def test_a_source_that_cannot_be_read_gets_advice_without_its_password(run
         ([url.replace("redis:", "postgres:")], "valkey://"),
         ([url.removeprefix("redis://")], "valkey://"),
         ([f"redis://127.0.0.1:{unused}?password=a@{PASSWORD}"], "cannot be read"),
+        ([url, url], "one source"),
         ([url, "--key", "id"], "only --match"),
         ([url, "--failures", tmp_path / "dump.rdb"], "already exists"),
     ]:
@@ -167,6 +171,24 @@ async def test_a_scan_that_may_have_changed_servers_says_so(source):
         await redis.client_kill_filter(user="reader")
         list(scanned.pages())
         assert "replaced during the scan" in scanned.gaps[0]
+
+
+@pytest.mark.crdtkv(nodes=1)
+async def test_the_recipe_reads_imported_data_in_a_partition(source, crdtkv_cluster):
+    redis, url = source
+    await redis.incrby("views", 41)
+    await redis.set("settings", '{"beta": true}')
+    await redis.hset("user:1", "age", 36)
+    await redis.sadd("admins", 1)
+    await redis.zadd("scores", {"ada": 5})
+    async with crdtkv.connect(crdtkv_cluster.url("eu")) as eu, crdtkv.connect(crdtkv_cluster.url("us")) as us:
+        with contextlib.closing(RedisSource(url, None, 1000, PATIENCE_S)) as scanned:
+            for line in next(scanned.pages()):
+                await write_record(eu.bucket("default"), line.record)
+        crdtkv_cluster.settle()
+        crdtkv_cluster.cut("eu", "us")
+        assert [*(await recipes.read_imported(us)).values()] == [41, {"beta": True}, 36, True, [("ada", 5)]]
+        assert await us.counter("views").value() == 0
 
 
 async def test_a_server_without_auth_does_not_get_the_password_printed(run, tmp_path):

@@ -56,11 +56,12 @@ class Dialect(Enum):
 
 def register(app: typer.Typer) -> None:
     """Add the verbs."""
-    app.command("import")(import_)
+    app.command("import", context_settings={"allow_extra_args": True})(import_)
     app.command()(export)
 
 
 def import_(
+    context: typer.Context,
     file: Annotated[
         str | None,
         typer.Argument(
@@ -102,6 +103,8 @@ def import_(
 
     Run it again to resume: records that are already stored are skipped.
     """
+    if context.args:  # the parser's own error would quote them, with any password
+        raise ConfigError("an import takes one source: run it once for each, and name the bucket with --bucket")
     began = time.monotonic()
     ttl_ms(lease_ttl)
     table = _table(key, value, row_type, key_prefix, columns, delimiter, dialect)

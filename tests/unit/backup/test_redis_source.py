@@ -34,10 +34,23 @@ def test_a_password_that_breaks_its_url_is_not_taken_for_an_address(password):
 
 @pytest.mark.parametrize(
     ("hello", "note"),
-    [([b"mode", b"cluster"], "each of its primaries"), ([b"role", b"replica"], "up to date"), (None, "neither")],
+    [([b"role", b"replica"], "up to date"), (None, "neither")],
 )
 def test_a_server_without_info_is_judged_by_hello(hello, note):
     assert note in " ".join(RedisServer(None, hello, 0).notes())
+
+
+@pytest.mark.parametrize(
+    ("info", "hello", "is_complete"),
+    [
+        (None, [b"mode", b"cluster"], False),
+        (b"cluster_enabled:1", None, False),
+        (b"cluster_enabled:0", [b"mode", b"standalone"], True),
+    ],
+)
+def test_a_node_of_a_redis_cluster_is_no_complete_source(info, hello, is_complete):
+    server = RedisServer(info, hello, 0)
+    assert any(server.gaps_since(server)) != is_complete
 
 
 async def test_a_field_keeps_its_ttl_when_its_key_is_extended():
