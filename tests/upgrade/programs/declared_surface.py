@@ -72,7 +72,8 @@ def parameters(function):
 
 
 def describe(path, thing):
-    print(f"python {path}" + (f"\t{parameters(thing)}" if inspect.isroutine(thing) and is_ours(thing) else ""))
+    is_function = inspect.isroutine(thing) and callable(thing)  # a `cached_property` passes for a routine
+    print(f"python {path}" + (f"\t{parameters(thing)}" if is_function and is_ours(thing) else ""))
 
 
 def attributes_of(cls):
