@@ -98,7 +98,7 @@ class NodeSource:
                 answer = None
             except (InvalidRequest, StorageError) as error:
                 is_old = _UNKNOWN_ACTION in str(error)
-                raise NodeFailed("--to requires crdtkv 0.3.0 on the node" if is_old else str(error)) from None
+                raise NodeFailed("a destination requires crdtkv 0.3.0 on the node" if is_old else str(error)) from None
             if answer is not None:
                 return answer
             if time.monotonic() >= deadline_s:

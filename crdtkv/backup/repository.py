@@ -86,7 +86,7 @@ class Repository:
             if name is None
             else f"has no finished backup {name!r}"
         )
-        raise ConfigError(f"{place} {problem}; see `crdtkv backup list --from {place}`")
+        raise ConfigError(f"{place} {problem}; see `crdtkv backup list {place}`")
 
     def manifest(self, name: str | None, skip: Skip | None = None) -> Manifest:
         """Return a finished backup; without a name, the only one. `LATEST` prefers a complete backup.
@@ -243,7 +243,7 @@ def _lapsed(listed: dict[str, dict[str, Stored]], now_s: float) -> Iterator[str]
 
 
 def is_repository(place: str) -> bool:
-    """Return whether a place is a destination of `backup create --to`, and not a directory of copied checkpoints."""
+    """Return whether a place is a destination of `backup create`, and not a directory of copied checkpoints."""
     if _is_url(place):
         return True
     has = {folder: (Path(place) / folder).is_dir() for folder in (FILES, MANIFESTS, UNFINISHED)}
@@ -259,7 +259,7 @@ def repository_at(place: str, may_be_new: bool = False) -> Repository:
     """
     if not _is_url(place):
         if not place or not (may_be_new or is_repository(place)):
-            raise ConfigError(f"{place!r} is not a directory that `backup create --to` has written")
+            raise ConfigError(f"{place!r} is not a directory that `backup create` has written")
         return Repository(Directory(Path(place)))
     url = _S3_URL.fullmatch(place)
     parts = [part for part in url[2].split("/") if part] if url else []

@@ -164,7 +164,7 @@ class Archiver:
         """Return whether a stream has more to read."""
         ledger, reports = self._ledger, await self._reports()
         rebuilt = self._rebuilt(reports.values())
-        self._tell("rebuilt", rebuilt, "{} has new disks: once its data is back, run `crdtkv backup create --to`")
+        self._tell("rebuilt", rebuilt, "{} has new disks: once its data is back, run `backup create DESTINATION`")
         if rebuilt:
             self._list_at_s = 0.0
             await asyncio.to_thread(self._store, [], _now_ms())

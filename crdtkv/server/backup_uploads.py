@@ -1,4 +1,4 @@
-"""`Uploads`: checkpoints that a node lends to `backup create --to`, in `uploads/ID` of its data directory.
+"""`Uploads`: checkpoints that a node lends to `backup create`, in `uploads/ID` of its data directory.
 
 The command reads the files over its client link and stores them itself. So a node holds no credentials, never learns
 the destination, and writes nowhere but in its data directory. The actions of a `BackupRequest` are:

@@ -1,4 +1,4 @@
-"""The `backup` verbs at a destination: the reports of `create --to` and `list --from`, and `prune`."""
+"""The `backup` verbs at a destination: the reports of `create` and `list`, and `prune`."""
 
 import datetime as dt
 import time
@@ -124,7 +124,7 @@ def show_all(repository: Repository, json_output: bool) -> None:
 
 
 def refuse_without_destination(**options: object) -> None:
-    """Raise `InvalidRequest` if one of these options of `create --to` was given."""
+    """Raise `InvalidRequest` if one of these options of `create` was given."""
     for name, value in options.items():
         if value is not None and value is not False:
             raise InvalidRequest(f"--{name.replace('_', '-')} requires a destination: s3://BUCKET/PREFIX or DIRECTORY/")

@@ -1,4 +1,4 @@
-"""Takes a backup to a destination, for `backup create --to` and `backup follow`."""
+"""Takes a backup to a destination, for `backup create` and `backup follow`."""
 
 import time
 
