@@ -113,6 +113,8 @@ from crdtkv.sync.loop_thread import LoopThread
 
 sys.modules["uwsgi"] = types.SimpleNamespace(worker_id=lambda: 0)
 sys.setswitchinterval(100)  # the thread keeps the GIL until it blocks
+threading.stack_size(64 << 20)  # too large for glibc's cache: a child unmaps it when any thread ends
+locks = [threading.Lock() for _ in range(2000)]
 nothing = functools.partial(asyncio.sleep, 0)
 thread = LoopThread(nothing, nothing)
 thread.start()
@@ -121,11 +123,10 @@ time.sleep(0.2)
 if ctypes.PyDLL(None).fork():  # as uWSGI does, without telling Python
     os._exit(os.wait()[1] != 0)
 signal.alarm(60)
-threading.stack_size(64 << 20)  # overflows glibc's cache of stacks, which then unmaps the inherited one
-for _ in range(3):
-    threading.Thread().start()
-    time.sleep(0.05)
-for lock in [threading.Lock() for _ in range(2000)]:
+threading.stack_size(1 << 20)
+threading.Thread().start()
+time.sleep(0.2)
+for lock in locks:
     lock.acquire()
     lock.acquire(timeout=0.0001)
 os._exit(0)
