@@ -7,6 +7,9 @@ await kv.get("user:1", consistency=crdtkv.ONE)
 PYTEST_DONT_REWRITE: without this word, pytest warns if a package that has a plugin is imported before it starts.
 """
 
+from crdtkv.client.big.boards import BigBoard
+from crdtkv.client.big.maps import BigMap
+from crdtkv.client.big.sets import BigSet
 from crdtkv.client.bucket import Bucket
 from crdtkv.client.bucket_description import BucketDescription
 from crdtkv.client.change import CAUGHT_UP, Change
@@ -75,6 +78,9 @@ __all__ = [
     "REMOTE_QUORUM",
     "SLOPPY_QUORUM",
     "TEXT",
+    "BigBoard",
+    "BigMap",
+    "BigSet",
     "Bucket",
     "BucketDescription",
     "Change",

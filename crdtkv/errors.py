@@ -170,7 +170,8 @@ class ValueTooLarge(CrdtkvError, ValueError):
 
     def __str__(self) -> str:
         return (
-            f"the value must be at most {self.limit_bytes} bytes, not {self.size_bytes}: split it across several keys"
+            f"the value must be at most {self.limit_bytes} bytes, not {self.size_bytes}: split it across several keys "
+            "(big_set, big_map and big_board do that for a collection; if one of those is full, raise limits.entry_kib)"
         )
 
 

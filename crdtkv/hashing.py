@@ -25,7 +25,7 @@ def token_hash(identity: bytes) -> int:
 
 
 def element_hash(element: bytes) -> int:
-    """Return the 64-bit hash of an element in a sketch."""
+    """Return the 64-bit hash of an element in a sketch or a big collection."""
     return int.from_bytes(_as_bytes(element, 0)[:8], "little")
 
 

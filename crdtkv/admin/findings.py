@@ -9,6 +9,7 @@ from typing import Any, NamedTuple, TypeVar
 
 from crdtkv.admin.backlog_findings import behind, filling_disks, lagging_archives, uncollected
 from crdtkv.admin.bucket_findings import disagreements
+from crdtkv.admin.collection_findings import nearly_full
 from crdtkv.node.kernel.standing import JOINING, PROVISIONAL, RESTORING
 
 K = TypeVar("K")
@@ -326,6 +327,7 @@ OTHERS: dict[str, Examine] = {
     "background work keeps up": lambda statuses: behind(answering(statuses)),
     "no archive lags": lambda statuses: lagging_archives(answering(statuses)),
     "no disk is about to fill": lambda statuses: filling_disks(answering(statuses)),
+    "no collection is nearly full": lambda statuses: nearly_full(answering(statuses)),
     "no node is away for long": _taken_over,
     "key indexes are complete": _indexing,
     "all nodes count": _learning,

@@ -78,7 +78,7 @@ class HttpAccess:
 def with_keys_redacted(status: dict[str, Any]) -> dict[str, Any]:
     """Return a node's status with the same fields, but a placeholder for every key name."""
     shown = dict(status)
-    for part, field in (("hot_keys", "keys"), ("conflicts", "latest")):
+    for part, field in (("hot_keys", "keys"), ("conflicts", "latest"), ("full_collections", "keys")):
         if part in status:
             shown[part] = {**status[part], field: [{**row, "key": REDACTED} for row in status[part][field]]}
     if "outbox_too_large" in status:

@@ -34,6 +34,16 @@ async def read_section(
     return [(rank, member, score) for rank, (member, score) in rows if low <= score <= high]
 
 
+async def count_above(
+    board: ValueRef, score: Number, consistency: Level, timeout: float | None, *, or_equal: bool
+) -> int:
+    """Return the number of members with a higher score, or with at least this one."""
+    if or_equal:
+        return int(await board.query("count", (HIGHEST_FIRST, _bound(score), math.inf), consistency, timeout))
+    [first] = await board.query("range", (HIGHEST_FIRST, -math.inf, _bound(score), 0, 0), consistency, timeout)
+    return int(first)
+
+
 def _bound(number: Number) -> Number:
     """Return a bound as messages can carry it: an integer beyond 64 bits is rounded."""
     return int(number) if isinstance(number, int) and abs(number) <= MAX_WHOLE else float(number)

@@ -13,12 +13,16 @@ import warnings
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, TypeVar, overload
 
-from crdtkv.client.arguments import check_callable, checked_timeout, ttl_ms
+from crdtkv.client.arguments import check_callable, checked_codec, checked_timeout, ttl_ms
+from crdtkv.client.big.boards import BigBoard
+from crdtkv.client.big.layout import Layout
+from crdtkv.client.big.maps import BigMap
+from crdtkv.client.big.sets import BigSet
 from crdtkv.client.codecs import CBOR, Codec, Default, V, encoded
 from crdtkv.client.conditional import ConditionalResult, ConditionalValue
 from crdtkv.client.container import Container
 from crdtkv.client.entry import ReadContext, ValueEntry, encoded_over
-from crdtkv.client.handles import BoundedCounterHandle, RegisterHandle
+from crdtkv.client.handles import BoundedCounterHandle, M, RegisterHandle
 from crdtkv.client.keys import Keys, each_key
 from crdtkv.client.lock import Lock
 from crdtkv.client.value_ref import BucketScope, Level, Ttl, ValueRef
@@ -378,6 +382,22 @@ class Bucket(Keys[V], Container):
     def bcounter(self, name: str | bytes) -> BoundedCounterHandle:
         """Return a handle to a bounded counter: it never goes below 0."""
         return BoundedCounterHandle(self._at("bcounter", name))
+
+    def big_set(self, name: str | bytes, of: Codec[M] = CBOR) -> BigSet[M]:
+        """Return a handle to an add-wins set that spans 256 keys. It shares nothing with `set(name)`."""
+        return BigSet(Layout(self._scope, "set", name), checked_codec(of))
+
+    def big_rwset(self, name: str | bytes, of: Codec[M] = CBOR) -> BigSet[M]:
+        """Return a handle to a remove-wins set that spans 256 keys. It shares nothing with `rwset(name)`."""
+        return BigSet(Layout(self._scope, "rwset", name), checked_codec(of))
+
+    def big_map(self, name: str | bytes) -> BigMap:
+        """Return a handle to a map that spans 256 keys. It shares nothing with `map(name)`."""
+        return BigMap(Layout(self._scope, "map", name))
+
+    def big_board(self, name: str | bytes, of: Codec[M] = CBOR) -> BigBoard[M]:
+        """Return a handle to a sorted set that spans 256 keys. It shares nothing with `board(name)`."""
+        return BigBoard(Layout(self._scope, "board", name), checked_codec(of))
 
     def lww(self) -> "Bucket[V]":
         """Return the last-writer-wins values of this bucket: no siblings, and `context` raises `InvalidRequest`."""

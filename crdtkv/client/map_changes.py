@@ -15,7 +15,12 @@ from crdtkv.ids import key_bytes
 def change_of(
     put: Any, increment: Any, add: Any, remove: Any, delete: Any, codec: Codec[Any]
 ) -> tuple[str, list[object]]:
-    """Return the operation and its arguments.
+    """Return the operation and its arguments. Raises the errors of `steps_of`."""
+    return operation_of(steps_of(put, increment, add, remove, delete, codec))
+
+
+def steps_of(put: Any, increment: Any, add: Any, remove: Any, delete: Any, codec: Codec[Any]) -> list[list[Any]]:
+    """Return the steps, each `[type, name, operation, argument…]`.
 
     Raises:
         InvalidRequest: there is no change or too many, or an argument has the wrong type.
@@ -32,6 +37,12 @@ def change_of(
     count = sum(max(1, len(step) - 3) for step in steps)
     if not 1 <= count <= MAX_ELEMENTS:
         raise InvalidRequest(f"an update must change 1 to {MAX_ELEMENTS:,} fields and members, not {count:,}")
+    return steps
+
+
+def operation_of(steps: list[list[Any]]) -> tuple[str, list[object]]:
+    """Return the operation that takes these steps, and its arguments."""
+    deleted = [step[1] for step in steps if step[2] == "delete"]
     # Nodes accept a removal even if the map is over its size limit.
     return ("remove", [*deleted]) if len(steps) == len(deleted) else ("batch", [*steps])
 

@@ -110,9 +110,10 @@ def read_of_version(stored: bytes, codec: Codec[V]) -> Read[V]:
         return Read([], [Undecodable(stored, error)], error, True)
 
 
-def fields_of(state: Map) -> dict[str | bytes, Any]:
-    """Return the values of a map's fields by their unique names (`shown_names`)."""
-    shown = sorted(state.shown(), key=lambda field: (field[0].name, field[0].type_tag))
+def fields_of(*states: Map) -> dict[str | bytes, Any]:
+    """Return the values of a map's fields by their unique names (`shown_names`). A big map has several states."""
+    shown = [field for state in states for field in state.shown()]
+    shown.sort(key=lambda field: (field[0].name, field[0].type_tag))
     names = shown_names([field for field, _ in shown])
     return {names[field]: value_of(inner, None) for field, inner in shown}
 

@@ -24,9 +24,14 @@ from crdtkv.client import (
     session,
     watching,
 )
+from crdtkv.client.big import boards, collection, maps, sets
 from crdtkv.sync import deprecated
 from crdtkv.sync.mirror import lazy_client, mirrored
 
+BigBoard = mirrored(boards.BigBoard)
+BigCollection = mirrored(collection.BigCollection)
+BigMap = mirrored(maps.BigMap)
+BigSet = mirrored(sets.BigSet)
 BoardHandle = mirrored(handles.BoardHandle)
 BoundedCounterHandle = mirrored(handles.BoundedCounterHandle)
 Bucket = mirrored(bucket.Bucket)

@@ -16,6 +16,7 @@ from contextlib import suppress
 from typing import Any, TypeVar
 
 from crdtkv.client.arguments import checked_timeout
+from crdtkv.client.big.collection import BigCollection
 from crdtkv.client.block_exit import block_exit, holder_of
 from crdtkv.client.bucket import Bucket
 from crdtkv.client.client import Client
@@ -34,7 +35,7 @@ from crdtkv.sync.client_thread import ClientThread
 #: The most items that a scan gets at a time from the thread of the event loop.
 ITEMS_AT_A_TIME = 200
 #: Classes with a mirror; so have all that are derived from them.
-_BASES = (Keys, Container, Expiring, Lock, Watch)
+_BASES = (Keys, Container, Expiring, Lock, Watch, BigCollection)
 
 T = TypeVar("T")
 

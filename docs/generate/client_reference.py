@@ -14,7 +14,7 @@ import crdtkv
 REPOSITORY = Path(__file__).parents[2]
 WIDTH = 100
 #: A class lists the methods of its bases too, unless these are exported, or in one of these modules.
-DESCRIBED_MODULES = ("crdtkv.client.handles", "crdtkv.client.expiring")
+DESCRIBED_MODULES = ("crdtkv.client.handles", "crdtkv.client.expiring", "crdtkv.client.big.collection")
 Function = ast.FunctionDef | ast.AsyncFunctionDef
 
 

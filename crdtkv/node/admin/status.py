@@ -15,7 +15,7 @@ from crdtkv.ring.token import identity_in
 from crdtkv.version import BUILD, CLUSTER_VERSION, VERSION
 
 #: The parts of a status in which keys are named.
-_NAMING_KEYS = frozenset(("hot_keys", "conflicts", "outbox_too_large"))
+_NAMING_KEYS = frozenset(("hot_keys", "conflicts", "outbox_too_large", "full_collections"))
 
 
 class Health(NamedTuple):
@@ -119,6 +119,7 @@ def status_of(parts: Parts, config: ClusterConfig, requests_waiting: int, starte
         # Deprecated in favor of `is_complete` in `lag`.
         "outbox_dropped": any(parts.marks.kind(peer) is not None for peer in lags),
         "outbox_too_large": [repr(parse_identity(identity_in(key))) for key in parts.outbox.set_aside_keys(10)],
+        "full_collections": parts.replica.entries.full.snapshot,
         "comparing": parts.anti_entropy.full_comparisons,
         "copying": parts.anti_entropy.shards_to_copy,
         "comparing_elsewhere": parts.geo_anti_entropy.snapshot,

@@ -39,7 +39,7 @@ class EntryLimits:
 
     def __init__(self, limits: LimitsConfig) -> None:
         self.whole_entry_bytes = limits.whole_entry_bytes
-        self._entry_bytes_max = limits.entry_kib * 1024
+        self.entry_bytes_max = limits.entry_kib * 1024
 
     def small_bytes(self, type_tag: str) -> int:
         """Return the size up to which entries of a type are sent, stored and hashed whole."""
@@ -75,7 +75,7 @@ class EntryLimits:
         self._check(entry.size, before.size, operation, arguments)
 
     def _check(self, size: int, size_before: int, operation: str, arguments: list[object]) -> None:
-        if size > self._entry_bytes_max + CONTEXT_BYTES and size > size_before:
+        if size > self.entry_bytes_max + CONTEXT_BYTES and size > size_before:
             kind = arguments[1] if operation == "update" and len(arguments) > 1 else operation
             if type(kind) is not str or kind not in REMOVALS:
-                raise ValueTooLarge(size, self._entry_bytes_max)
+                raise ValueTooLarge(size, self.entry_bytes_max)

@@ -26,6 +26,7 @@ from crdtkv.node.replica.entry_limits import EntryLimits
 from crdtkv.node.replica.expiring_members import ExpiringMembers
 from crdtkv.node.replica.expiry_queue import ExpiryQueue
 from crdtkv.node.replica.expiry_windows import ExpiryWindows
+from crdtkv.node.replica.full_collections import FullCollections
 from crdtkv.node.replica.key_index import KeyIndex
 from crdtkv.node.replica.recent_deltas import Change, RecentDeltas
 from crdtkv.node.replica.reserve import Reserve
@@ -68,6 +69,7 @@ class StoredEntries:
         self.windows = ExpiryWindows(store, kernel.step, self.expiring)
         self.members = ExpiringMembers(kernel, store, self.expiring, tombstones)
         self.traced = TracedKeys(kernel, store, self.expiring)
+        self.full = FullCollections(limits.entry_bytes_max)
         self._shrunk_bytes = 0
         self.recent = RecentDeltas(kernel.step.budget.recent_bytes)
         self._cache = EntryCache(cache_mib * 1024 * 1024)
@@ -226,6 +228,7 @@ class StoredEntries:
     def bypassed(self, storage_key: bytes) -> None:
         """Note that the entry of a key was stored or dropped past the cache."""
         self._cache.discard(storage_key)
+        self.full.forget(storage_key)
         self.commits.touch(storage_key)
 
     def forget_cached(self) -> None:
@@ -260,6 +263,7 @@ class StoredEntries:
         shard = self._shards.shard_of(key.storage_key)
         self._forest.changed_largely(shard, key.storage_key, before.to_bytes if before is not None else _nothing)
         self._store.put_entry(key.storage_key, entry.pieces, entry.size, may_be_patched)
+        self.full.note(key.storage_key, entry)
         if key.type_tag in TRACED and self._may_need_pruning(before, entry, change):
             self.traced.note(key.storage_key)
 
@@ -289,6 +293,8 @@ class StoredEntries:
         if encoded is not None:
             held = Held(len(encoded), 0, encoded, False, Entry.from_bytes(encoded), is_examined=False)
             held.may_be_patched = len(encoded) > self.limits.whole_entry_bytes
+            if held.may_be_patched and held.entry is not None:
+                self.full.note(storage_key, held.entry)
         self._cache.put(storage_key, held)
         return held
 

@@ -41,7 +41,7 @@ def test_keys_are_named_in_their_own_data_center_only() -> None:
     found = survey(World())
     assert all("hot_keys" in status for status in found["eu"].values())
     for status in found["us"].values():
-        assert not {"hot_keys", "conflicts", "outbox_too_large"}.intersection(status)
+        assert not {"hot_keys", "conflicts", "outbox_too_large", "full_collections"}.intersection(status)
 
 
 def test_a_node_without_an_answer_has_no_status_and_holds_up_nobody() -> None:

@@ -17,6 +17,10 @@ MODULES = (
     "expiring",
     "handles",
     "container",
+    "big.collection",
+    "big.sets",
+    "big.maps",
+    "big.boards",
     "watching",
     "keys",
     "lock",
@@ -95,7 +99,7 @@ def stubs() -> str:
     sources: dict[str, tuple[str, str]] = {"Iterator": ("collections.abc", "Iterator")}
     for name in MODULES:
         module = f"crdtkv.client.{name}"
-        for node in ast.parse((PACKAGE / "client" / f"{name}.py").read_text()).body:
+        for node in ast.parse((PACKAGE / "client" / f"{name.replace('.', '/')}.py").read_text()).body:
             match node:
                 case ast.ImportFrom(module=str(origin), names=names):
                     sources |= {one.name: (origin, one.name) for one in names if one.name not in sources}
