@@ -101,7 +101,7 @@ def test_a_wrong_add_fails_alone(cluster, arguments):
 
 
 def test_only_the_adds_beyond_the_size_limit_are_refused(cluster):
-    cluster.cores[K].parts.replica.limits._entry_bytes_max = cluster.entry().size - 16 * 1024 + 250
+    cluster.cores[K].parts.replica.limits.entry_bytes_max = cluster.entry().size - 16 * 1024 + 250
     answers = cluster.send(K, cluster.add("a"), cluster.add("b", "b" * 300), cluster.add("c"))
     assert outcomes(answers) == [201, "value_too_large", 202]
 
