@@ -67,17 +67,6 @@ def key_bytes(key: str | bytes) -> bytes:
     return encoded
 
 
-def big_key(name: bytes, index: int) -> bytes:
-    """Return one of the keys of a big collection (`client.big.layout`)."""
-    return b"%b#big:%02x" % (name, index)
-
-
-def big_name_in(key: str) -> str | None:
-    """Return the name of the big collection that a key belongs to, None for any other key."""
-    found = re.fullmatch(r"(.+)#big:[0-9a-f]{2}", key)
-    return found[1] if found else None
-
-
 def is_name(name: object) -> TypeGuard[str]:
     """Return whether a name is valid for a bucket, cluster, data center or node."""
     return isinstance(name, str) and NAME_PATTERN.fullmatch(name) is not None

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from crdtkv.ids import big_name_in
+from crdtkv.wire.big_keys import big_name_in
 
 
 def nearly_full(nodes: Iterable[tuple[str, str, dict[str, Any]]]) -> Iterator[str]:

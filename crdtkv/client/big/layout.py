@@ -18,7 +18,8 @@ from typing import TypeVar
 from crdtkv.client.value_ref import BucketScope, ValueRef
 from crdtkv.errors import InvalidKey
 from crdtkv.hashing import element_hash
-from crdtkv.ids import MAX_KEY_BYTES, big_key, key_bytes
+from crdtkv.ids import MAX_KEY_BYTES, key_bytes
+from crdtkv.wire.big_keys import big_key
 
 T = TypeVar("T")
 

@@ -45,7 +45,7 @@ MODULES = [
     "crdtkv.testing",
 ]
 #: Applications receive instances of these classes and never construct them.
-RETURNED = re.compile(r".*Handle|Buckets?|Client|Connecting|Container|Expiring|Keys|Lock|Session|Watch")
+RETURNED = re.compile(r".*Handle|Big.*|Buckets?|Client|Connecting|Container|Expiring|Keys|Lock|Session|Watch")
 PROTOCOLS = re.compile(r"__(a?enter|a?exit|a?iter|a?next|await|len|contains|getitem)__")
 RECORDED = "".join(Path(record).read_text() for record in sys.argv[1:])
 
