@@ -82,6 +82,8 @@ class Features:
         self.stream_deltas = version >= 5
         #: Contexts tell a restore whether a key was deleted (`crdt.intents`).
         self.intents = version >= 5
+        #: A sole node bounds the actors of a key with a shared one (`node.replica.write_actor`).
+        self.shared_actors = version >= 5
         #: A put waits for its coordinator's round of conditional writes of the key, and may have the guard `plain`.
         self.ordered_puts = version >= 5
         #: A conditional write may expect an expiry, and may set the expiry alone.

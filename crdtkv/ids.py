@@ -20,7 +20,7 @@ MAX_EPOCH: Final = MAX_STARTS
 
 NAME_PATTERN: Final = re.compile(r"[A-Za-z0-9_-]{1,64}")
 _TYPE_PATTERN: Final = re.compile(r"[a-z]{1,16}")
-_ACTOR_PATTERN: Final = re.compile(NAME_PATTERN.pattern + r"\.[0-9a-f]{16}(-[1-9][0-9]{0,18})?")
+_ACTOR_PATTERN: Final = re.compile(NAME_PATTERN.pattern + r"\.[0-9a-f]{16}(-0?[1-9][0-9]{0,18})?")
 
 #: The name under which a node mints dots: the node's name and incarnation, as in `eu-1.9f3c01d2a4b5c6e7`; `…-2` after
 #: two renewals.
@@ -133,6 +133,16 @@ def is_identity(identity: bytes) -> bool:
 def actor_name(node: str, incarnation: int, renewals: int = 0) -> Actor:
     """Return the actor of an incarnation (64 bits) of a node after `renewals` renewals."""
     return f"{node}.{incarnation:016x}" + (f"-{renewals}" if renewals else "")
+
+
+def shared_actor_name(node: str, incarnation: int, renewals: int) -> Actor:
+    """Return an actor that several copies of a disk may continue. Earlier releases read past its leading zero."""
+    return f"{actor_name(node, incarnation)}-0{renewals}"
+
+
+def is_shared(actor: Actor) -> bool:
+    """Return whether an actor has the form of `shared_actor_name`."""
+    return "-0" in actor.rpartition(".")[2]
 
 
 def is_actor(name: str) -> bool:

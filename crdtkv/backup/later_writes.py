@@ -9,22 +9,30 @@ shows nothing counts as deleted.
 A node never continues an actor in a key that it has forgotten. So such a write has an actor that the backup's entry
 lacks, which tells it without a clock. The first write of a node to a key that was truly concurrent looks the same.
 The exception is the actor of a data center's conditional writes, which is continued at a higher rank.
+
+Two copies of a sole node's directory may give different writes the same dot of a shared actor (`write_actor`). A merge
+would drop either or both, so entries that have such an actor in common are never merged.
 """
 
+import time
 from bisect import bisect_right
 from collections.abc import Mapping
 from typing import NamedTuple
 
 from crdtkv.backup.refusing import level_for
 from crdtkv.causality.context import CausalContext
+from crdtkv.causality.hybrid_clock import from_wall_ms
 from crdtkv.client.client import Client
 from crdtkv.client.core.scanning import Page, PartitionScan
 from crdtkv.client.scanning import PAGE_ROWS
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.intents import DELETED, SINGLE_VALUES, is_idle, writers_in
-from crdtkv.ids import node_of
+from crdtkv.ids import is_shared, node_of
 from crdtkv.node.conditional.acceptor import actor_of
 from crdtkv.ring.token import TOKEN_BYTES, bucket_in, partition_in, storage_key_of
+
+#: In these types, equal entries may hide a loss: the same increment in each of two copies should count twice.
+_ADDING = ("counter", "board", "map")
 
 
 class BucketsSince(NamedTuple):
@@ -60,6 +68,16 @@ def _is_written_whole(present: Entry, saved: Entry, has_intents: bool) -> bool:
     return present.is_tombstone or DELETED not in saved.context or are_unrelated(present.context, saved.context)
 
 
+def may_share_dots(present: CausalContext, saved: CausalContext) -> bool:
+    """Return whether a dot may stand for one write in a key, and for another in its backup."""
+    return any(is_shared(actor) and present.highest(actor) for actor in writers_in(saved))
+
+
+def has_shared_actor(saved: Entry) -> bool:
+    """Return whether an entry `may_share_dots` with any other."""
+    return any(map(is_shared, saved.context.actors()))
+
+
 def are_unrelated(present: CausalContext, saved: CausalContext) -> bool:
     """Return whether a key has seen no write of its backup."""
     return set(writers_in(present)).isdisjoint(writers_in(saved))
@@ -74,10 +92,10 @@ def has_begun_again(present: CausalContext, saved: CausalContext) -> bool:
     )
 
 
-async def replaced_in(
-    client: Client, saved: Mapping[bytes, Entry], since: BucketsSince, timeout_s: float
-) -> set[bytes]:
-    """Return which entries of one bucket and partition were replaced in a client's data center.
+async def set_aside_in(
+    client: Client, saved: Mapping[bytes, Entry], since: BucketsSince, merges_all: bool, timeout_s: float
+) -> tuple[set[bytes], set[bytes]]:
+    """Return which entries of one bucket and partition a data center must not merge, and which only seem to be there.
 
     A scan shows tombstones, and covers a page of a backup in about one request. Raises the errors of a read.
     """
@@ -86,7 +104,7 @@ async def replaced_in(
     prefixes = tuple({identity[: identity.index(b"\0", identity.index(b"\0") + 1) + 1] for identity in saved})
     is_anew = bucket_in(keys[0]).decode() in since.anew
     pages: list[Page] = []
-    found, after = set(), b""
+    kept, doubted, after = set(), set(), b""
     while keys:
         after, limit = max(after, keys[0][:TOKEN_BYTES]), min(2 * len(keys), PAGE_ROWS)
         scan = PartitionScan(partition, prefixes, limit, level_for(client), timeout_s, executor.observations, after, 0)
@@ -94,11 +112,18 @@ async def replaced_in(
         page = pages.pop()
         for identity, encoded in page.rows:
             entry = saved.get(identity)
-            if entry is None or entry.to_bytes() == encoded:
+            if entry is None:
                 continue
-            if is_replaced(Entry.from_bytes(encoded), entry, is_anew, since.has_intents):
-                found.add(identity)
+            if entry.to_bytes() == encoded:
+                if entry.type_tag in _ADDING and has_shared_actor(entry):
+                    doubted.add(identity)
+                continue
+            present = Entry.from_bytes(encoded)
+            if may_share_dots(present.context, entry.context):
+                (doubted if present == entry.at(from_wall_ms(int(time.time() * 1000))) else kept).add(identity)
+            elif not merges_all and is_replaced(present, entry, is_anew, since.has_intents):
+                kept.add(identity)
         if page.end is None:
             break
         after, keys = page.end, keys[bisect_right(keys, page.end) :]
-    return found
+    return kept, doubted

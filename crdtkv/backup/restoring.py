@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 
 from crdtkv.admin.findings import Statuses, answering
-from crdtkv.backup.later_writes import BucketsSince, are_unrelated, has_begun_again, replaced_in
+from crdtkv.backup.later_writes import BucketsSince, are_unrelated, has_begun_again, has_shared_actor, may_share_dots, set_aside_in
 from crdtkv.backup.pages import Page, pages_of
 from crdtkv.backup.refusing import level_for
 from crdtkv.backup.restore_progress import RestoreProgress
@@ -74,8 +74,8 @@ def check_same_disks(before: Mapping[str, str], statuses: Statuses) -> None:
 class Restore:
     """One restore at up to `mib_per_s`; `clients` are by data center, `placements` by bucket.
 
-    If it `merges_all`, it also merges keys that were replaced since the backup; otherwise `sets_aside` gets each of
-    them.
+    If it `merges_all`, it also merges keys that were replaced since the backup. `sets_aside` gets each key that may
+    lack writes of the backup afterwards.
     """
 
     def __init__(
@@ -140,9 +140,10 @@ class Restore:
         await asyncio.sleep(begins_at - now_s)
         alone = [found for found in page.entries if found[1].type_tag == BoundedCounter.type_tag]
         together = [found for found in page.entries if found[1].type_tag != BoundedCounter.type_tag]
-        if newer := await self._replaced(together):
-            for identity in sorted(newer):
-                self._put_aside(identity)
+        newer, doubted = await self._set_aside_of(together)
+        for identity in sorted(newer | doubted):
+            self._put_aside(identity)
+        if newer:
             self._tally.count(SUPERSEDED, len(newer))
             together = [found for found in together if found[0] not in newer]
         outcomes = await self._outcomes(together) if together else []
@@ -155,20 +156,24 @@ class Restore:
         self.set_aside += 1
         self._sets_aside(parse_identity(identity))
 
-    async def _replaced(self, entries: list[tuple[bytes, Entry]]) -> set[bytes]:
-        """Return the keys of one partition that must be left as they are, because of any data center."""
+    async def _set_aside_of(self, entries: list[tuple[bytes, Entry]]) -> tuple[set[bytes], set[bytes]]:
+        """Return the keys of one partition that `set_aside_in` finds in any data center."""
         by_bucket: dict[bytes, dict[bytes, Entry]] = {}
-        for identity, entry in [] if self._merges_all else entries:
-            by_bucket.setdefault(identity[: identity.find(b"\0")], {})[identity] = entry
+        for identity, entry in entries:
+            if not self._merges_all or has_shared_actor(entry):
+                by_bucket.setdefault(identity[: identity.find(b"\0")], {})[identity] = entry
         newer: set[bytes] = set()
+        doubted: set[bytes] = set()
         for saved in by_bucket.values():
             try:
                 clients = self._holders(next(iter(saved)))
             except UnknownBucket:  # each key reports it
                 continue
-            reading = [replaced_in(client, saved, self._since, RESTORE_S) for client in clients]
-            newer = newer.union(*await asyncio.gather(*reading))
-        return newer
+            reading = [set_aside_in(client, saved, self._since, self._merges_all, RESTORE_S) for client in clients]
+            for newer_there, doubted_there in await asyncio.gather(*reading):
+                newer |= newer_there
+                doubted |= doubted_there
+        return newer, doubted
 
     async def _outcomes(self, entries: list[tuple[bytes, Entry]]) -> list[str]:
         """Merge entries of one shard everywhere; return the outcome of each, "" if it must be sent alone."""
@@ -220,6 +225,9 @@ class Restore:
             first, level = counters[0]
             await first.increment(value, consistency=level, timeout=RESTORE_S)
             return WRITTEN
+        if any(may_share_dots(one.context.seen, entry.context) for one in written):
+            self._put_aside(identity)
+            return SUPERSEDED
         if all((one.value or 0) == value for one in written):
             return UNCHANGED
         if value and any(has_begun_again(one.context.seen, entry.context) for one in written):

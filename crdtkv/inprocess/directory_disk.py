@@ -18,7 +18,6 @@ from crdtkv.config.model import StorageConfig
 from crdtkv.errors import DamagedStore, StorageError
 from crdtkv.inprocess.driver import Driver
 from crdtkv.inprocess.reloaders import wait_for_parent
-from crdtkv.inprocess.seal import is_sealed, seal
 from crdtkv.node.core import NodeCore
 from crdtkv.node.kernel.events import Event
 from crdtkv.ring.topology import Topology
@@ -68,7 +67,6 @@ class DirectoryDisk:
 
     def _open(self) -> None:
         self._is_open = self._has_failed = False
-        was_sealed = is_sealed(self._path)
         try:
             disk = NodeDisk(self._path, self._config, self._owner, is_only_copy=True)
         except DamagedStore as damage:
@@ -81,8 +79,7 @@ class DirectoryDisk:
                     "open what is left"
                 )
             disk.establish()
-            if not was_sealed or any(disk.marker.found.committed):
-                disk.check_continuity(b"")
+            disk.check_continuity(b"")
             held.pop_all()
         self._disk, self.store, self._is_open = disk, disk.store, True
         self._inodes = _inodes_in(self._path)
@@ -194,7 +191,6 @@ class DirectoryDisk:
         try:
             if is_sound and not self._has_failed:
                 self._disk.end_in_order()
-                seal(self._path)
             else:
                 self._disk.mark_failed()
         finally:

@@ -225,7 +225,7 @@ def assemble(  # noqa: PLR0915
     held = HeldShards(cluster, store, summaries.regrouped)
     replica = Replica(kernel, store, entries, held, outbox, settings.incarnation, random, config.limits)
     if settings.is_checked:  # otherwise the disk may be a copy from before other nodes joined
-        replica.write_actor.is_sole = lambda: cluster.is_sole
+        replica.write_actor.is_sole = lambda: cluster.is_sole and cluster.features.shared_actors
     gate = DiskGate(kernel, store, entries)
     operations = Operations(kernel, store)
     comparison = TreeComparison(kernel, replica, store, keys, forest, held)

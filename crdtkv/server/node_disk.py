@@ -80,10 +80,10 @@ class NodeDisk:
             identity.outlive(self._record, self.store, self._owner, self.who, remembered, secrets.randbits(64))
         )
 
-    def check_continuity(self, recorded: bytes) -> None:
+    def check_continuity(self, recorded: bytes, is_sole: bool = False) -> None:
         """Compare the store with the run marker, and with the position `recorded` in the topology bucket."""
         self._become(
-            self._check.conclude(self.store, self.who, self._starts_remembered, recorded, secrets.randbits(64))
+            self._check.conclude(self.store, self.who, self._starts_remembered, recorded, secrets.randbits(64), is_sole)
         )
 
     def _become(self, who: identity.Identity) -> None:

@@ -134,7 +134,7 @@ class NodeServer:
         await links.bind(self._listen_on, self._node_config.port)
         on_stop.callback(links.stop_listening)
         is_checked = await start.outlive_copies()
-        disk.check_continuity(self._home.topology.recorded_position)
+        disk.check_continuity(self._home.topology.recorded_position, is_sole=not start.has_others(topology))
         if not is_checked or start.has_others(topology):  # otherwise no replica could fill the empty store
             disk.fence_an_old_copy(clock().wall_ms, self._config.collection.gc_grace_s)
         settings = NodeSettings(

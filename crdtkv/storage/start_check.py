@@ -1,7 +1,7 @@
 """`StartCheck`: decides whether a store continues the node's last run. Both hosts run it before they build the core.
 
 - *Proven*: the run marker shows that no commit is missing, or the node shut down cleanly and the topology bucket knows
-  of no later start. The node keeps its actors.
+  of no later start. The node keeps its actors. A sole node needs the marker: its NATS may have been copied with it.
 - *Outdated*: the marker or the bucket holds a durable position that the store lacks. The node takes a new incarnation.
 - *Unproven* otherwise. The start counts as a power loss: the node takes a new actor, and asks its peers
   (`node.enrollment.continuity`).
@@ -39,7 +39,9 @@ class StartCheck:
             self._require_marker(store, who)
         return who
 
-    def conclude(self, store: Store, who: Identity, starts: int, recorded: bytes, fresh_incarnation: int) -> Identity:
+    def conclude(
+        self, store: Store, who: Identity, starts: int, recorded: bytes, fresh_incarnation: int, is_sole: bool = False
+    ) -> Identity:
         """Return the identity to serve under.
 
         `starts` and `recorded` are the start count and the position in the topology bucket; 0 and b"" if unknown.
@@ -49,7 +51,7 @@ class StartCheck:
                 reason = f"{witness} has seen commits that the store lacks: it is an older copy"
                 who = replace(who, incarnation=fresh_incarnation, renewed_because=reason, is_replacement=True)
                 identity.persist(self._record, store, self._owner, who)
-        if not starts and store.get(rows.POSITION) is not None:
+        if (is_sole or not starts) and store.get(rows.POSITION) is not None:
             self._require_marker(store, who)
         return who
 

@@ -54,6 +54,19 @@ def test_a_start_keeps_its_actor_only_with_proof(tmp_path, monkeypatch, end, has
     assert (found if disk.who.incarnation == incarnation else "outdated") == verdict
 
 
+@pytest.mark.parametrize("is_sole", [False, True])
+def test_the_bucket_proves_no_start_of_a_sole_node(tmp_path, monkeypatch, is_sole):
+    for boot in range(2):
+        monkeypatch.setenv(RUNTIME_DIR, str(tmp_path / f"run-{boot}"))
+        disk = started(tmp_path / "data")
+        disk.outlive(boot)
+        disk.check_continuity(b"", is_sole)
+        commit(disk, 1)
+        is_unproven = disk.store.get(rows.POWER_LOSS) is not None
+        asyncio.run(disk.close(is_sound=True))
+    assert is_unproven == is_sole
+
+
 @pytest.mark.parametrize("flaw", ["", "another boot", "writable by others", "inside the data directory"])
 def test_a_marker_that_may_be_wrong_is_ignored(tmp_path, monkeypatch, flaw):
     data, position = tmp_path / "data", position_of(1, 2, 3)

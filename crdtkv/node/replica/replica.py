@@ -318,6 +318,9 @@ class Replica:
         if before is None and self._was_dropped(key.storage_key, incoming):
             return None
         known = before.context if before is not None else NOTHING
+        if self._write_actor.is_sole() and (lead := self._write_actor.lead_of(incoming.context)):
+            # The backup of another copy is being restored. As a learner, this node would have nobody to learn from.
+            self._write_actor.power_lost(lead + 1 + self._random.getrandbits(32), self._step.now.wall_ms)
         if self._write_actor.has_lost(key.storage_key, known, incoming.context, key.type_tag in EXCLUSIVE):
             self.renew_incarnation(
                 f"{parse_identity(key.identity)!r} holds a write of {self.actor} that this node does not know"

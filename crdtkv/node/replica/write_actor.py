@@ -15,7 +15,9 @@ A power loss may take writes that other replicas have received. Their dots must 
 which keys they are. So the node writes all keys under a new actor from then on.
 
 A sole node may never be able to prove a start, and no replica has what it has lost. A new actor only keeps its writes
-apart from those in backups of other copies of its directory. So it adds no more than `SOLE_ACTORS_MAX` to a key.
+apart from those in backups of other copies of its directory. So a key that has `SOLE_ACTORS_MAX` gets a *shared* actor,
+which every later start continues. Only its dots can stand for different writes in two copies, and its name tells a
+restore so (`backup.later_writes`).
 
 The dots of a tentative write reach other replicas before this store. While its key is `reserved`, they are no sign of
 lost data, and any other operation of this node on the key takes a new actor.
@@ -25,12 +27,12 @@ from collections.abc import Callable
 from typing import Final
 
 from crdtkv.causality.context import CausalContext
-from crdtkv.ids import Actor, actor_name, renewals_of
+from crdtkv.ids import Actor, actor_name, is_shared, renewals_of, shared_actor_name
 from crdtkv.storage import rows
 from crdtkv.storage.store import Store, scan_all
 
-#: High, because two copies can reuse a dot beyond it; but a context with so many still fits into a request.
-SOLE_ACTORS_MAX: Final = 64
+#: With so many actors and a shared one, a counter is still a small entry.
+SOLE_ACTORS_MAX: Final = 8
 
 
 class WriteActor:
@@ -48,7 +50,7 @@ class WriteActor:
         self._from: dict[bytes, int] = {}
         #: By storage key: the actor of tentative writes (`open_offers`).
         self.reserved: dict[bytes, Actor] = {}
-        #: Whether the cluster is known to have no other node.
+        #: Whether the cluster is known to have no other node, and its version has shared actors.
         self.is_sole: Callable[[], bool] = lambda: False
         value = store.get(rows.ACTOR)
         is_mine = value is not None and int.from_bytes(value[:8], "big") == incarnation
@@ -72,12 +74,16 @@ class WriteActor:
         """Return the actor of the next dot of a key whose entry has this context: the last own one in it, or `name`."""
         if not self._renewals:
             return self.name
-        own = [renewals_of(actor) for actor in context.actors() if actor.startswith(self._first)]
-        last = max(own, default=-1)
-        is_full = len(own) >= SOLE_ACTORS_MAX and self.is_sole()
-        if last < self._from.get(storage_key, 0 if is_full else self._continued_from):
+        own = [(renewals_of(actor), actor) for actor in context.actors() if actor.startswith(self._first)]
+        renewals, last = max(own, default=(-1, ""))
+        if renewals >= self._from.get(storage_key, self._continued_from):
+            return last
+        if len(own) < SOLE_ACTORS_MAX or storage_key in self._from or not self.is_sole():
             return self.name
-        return actor_name(self._node, self.incarnation, last)
+        if is_shared(last):
+            return last
+        skipped = self._continued_from - 1  # by `power_lost`; a node with peers does not continue it
+        return shared_actor_name(self._node, self.incarnation, skipped) if skipped > renewals else self.name
 
     def unreserved_name_for(self, storage_key: bytes, context: CausalContext, wall_ms: int) -> Actor:
         """Return the actor of a dot that is stored at once; see `name_for`."""
@@ -119,6 +125,11 @@ class WriteActor:
                 return True
             self._give_up(storage_key)
         return False
+
+    def lead_of(self, incoming: CausalContext) -> int:
+        """Return by how many renewals a context is ahead of this disk: another copy of it has made them."""
+        own = [renewals_of(actor) for actor in incoming.actors() if actor.startswith(self._first)]
+        return max([self._renewals, *own]) - self._renewals
 
     def brings_back(self, known: CausalContext, incoming: CausalContext) -> bool:
         """Return whether an entry from elsewhere has seen own dots that this store lacks, and so its outbox too."""

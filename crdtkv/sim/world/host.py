@@ -119,7 +119,8 @@ class SimNode:
         remembered = self._bus.starts_remembered(self)
         who = identity.outlive(disk.record, disk, owner, who, remembered, self._random.getrandbits(64))
         recorded = self._bus.position_recorded(self)
-        self._who = check.conclude(disk, who, remembered or 0, recorded, self._random.getrandbits(64))
+        is_sole = len(self.config.nodes) == 1
+        self._who = check.conclude(disk, who, remembered or 0, recorded, self._random.getrandbits(64), is_sole)
         self.durable_position = b""
         self._starts_to_note = self._who.starts if remembered is not None else 0
         self._bus.note_start(self, self._starts_to_note)

@@ -37,8 +37,9 @@ async def test_a_window_has_ended_when_the_host_wakes(monkeypatch):
         assert await kv.counter("requests").increment(ttl=60) == 1
 
 
-@pytest.mark.parametrize(("is_copied", "actors"), [(False, 1), (True, SOLE_ACTORS_MAX)])
-async def test_starts_in_fresh_containers_do_not_wear_a_key_out(path, monkeypatch, is_copied, actors):
+@pytest.mark.parametrize("is_copied", [False, True])
+async def test_starts_in_fresh_containers_do_not_wear_a_key_out(path, monkeypatch, is_copied):
+    actors = SOLE_ACTORS_MAX + 1
     for start in range(1, actors + 3):
         monkeypatch.setenv(RUNTIME_DIR, str(path.with_name(f"run-{start}")))
         async with crdtkv.embedded(path) as kv:

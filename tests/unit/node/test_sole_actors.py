@@ -30,7 +30,7 @@ def actors_in(cluster):
 
 
 @pytest.mark.parametrize(
-    ("nodes", "is_checked", "actors"), [(1, True, SOLE_ACTORS_MAX), (1, False, STARTS), (2, True, STARTS)]
+    ("nodes", "is_checked", "actors"), [(1, True, SOLE_ACTORS_MAX + 1), (1, False, STARTS), (2, True, STARTS)]
 )
 def test_only_a_node_that_is_surely_sole_stops_adding_actors(monkeypatch, nodes, is_checked, actors):
     monkeypatch.setattr(several_nodes, "NodeSettings", partial(NodeSettings, is_checked=is_checked))
@@ -43,4 +43,4 @@ def test_a_node_that_has_gained_a_peer_uses_its_new_actor():
     added = with_peer(cluster.topology, PeerDatacenter("us", "nats://us", (PeerNode("us-1", "us-1", 1),)))
     cluster.handle("eu-1", TopologyChanged(added))
     cluster.mutate("increment", 1, key=COUNTER)
-    assert (shown(cluster, COUNTER)[0], actors_in(cluster)) == (STARTS + 1, SOLE_ACTORS_MAX + 1)
+    assert (shown(cluster, COUNTER)[0], actors_in(cluster)) == (STARTS + 1, SOLE_ACTORS_MAX + 2)

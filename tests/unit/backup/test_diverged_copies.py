@@ -1,0 +1,70 @@
+"""Two copies of a sole node's directory are written separately; a restore merges each key whole, or lists it."""
+
+import itertools
+import shutil
+
+import pytest
+
+import crdtkv
+from crdtkv.backup.restoring import Restore
+from crdtkv.backup.tally import Tally
+from crdtkv.crdt.entry import Entry
+from crdtkv.ids import identity_of
+from crdtkv.node.replica.write_actor import SOLE_ACTORS_MAX
+from crdtkv.ring.shards import Placement
+from crdtkv.server.run_marker import RUNTIME_DIR
+
+KINDS = ["bcounter", "counter", "register", "set"]
+
+
+@pytest.fixture
+def start(tmp_path, monkeypatch):
+    boots = itertools.count()
+
+    def in_a_new_container(name):
+        monkeypatch.setenv(RUNTIME_DIR, str(tmp_path / f"run-{next(boots)}"))
+        return crdtkv.embedded(tmp_path / name)
+
+    return in_a_new_container
+
+
+async def written(store, value):
+    async with store as kv:
+        await kv.put("k", value)
+        await kv.set("k").add(value)
+        await kv.counter("k").increment()
+        await kv.bcounter("k").increment(len(value))
+        keys = [identity_of("default", kind, "k") for kind in KINDS]
+        return [(key, Entry.from_bytes(held.encoded)) for key in keys for held in (await kv.inspect(key)).values()]
+
+
+async def set_aside(kv, saved, merges_all=False):
+    listed = []
+    await Restore({"local": kv}, {"default": Placement()}, Tally(), 1024, merges_all, listed.append).run(saved)
+    return sorted(key.type_tag for key in listed)
+
+
+async def test_keys_in_which_both_copies_have_used_one_actor_are_listed(tmp_path, start):
+    for number in range(SOLE_ACTORS_MAX + 1):
+        await written(start(str(number)), "common")
+        shutil.copytree(tmp_path / str(number), tmp_path / str(number + 1))
+    shutil.copytree(tmp_path / str(number), tmp_path / "old")
+    latest, other = await written(start(str(number + 1)), "latest"), await written(start("old"), "other")
+    async with start("old") as rolled_back, crdtkv.embedded() as cluster:
+        assert await set_aside(cluster, other) == []
+        for kv, merges_all in itertools.product((rolled_back, cluster), (False, True)):
+            assert await set_aside(kv, latest, merges_all) == KINDS
+            assert (await kv.get("k"), set(await kv.set("k").members())) == ("other", {"common", "other"})
+
+
+async def test_a_snapshot_that_was_written_merges_with_a_later_backup(tmp_path, start):
+    await written(start("data"), "common")
+    shutil.copytree(tmp_path / "data", tmp_path / "snapshot")
+    for _ in range(2 * SOLE_ACTORS_MAX):  # so that its actors are higher than those of the snapshot
+        latest = await written(start("data"), "latest")
+    await written(start("snapshot"), "other")
+    async with crdtkv.embedded(tmp_path / "snapshot") as kv:
+        assert await set_aside(kv, latest) == ["bcounter", "register"]
+        assert set(await kv.set("k").members()) == {"common", "latest", "other"}
+        assert await kv.counter("k").increment() == 2 * SOLE_ACTORS_MAX + 3
+        assert await kv.bcounter("k").decrement(len("common") + len("other")) == 0
