@@ -23,6 +23,8 @@ MAX_COUNTER = 2**62 - 1
 #: The highest counter from a client, low enough that nodes that count on from it never reach `MAX_COUNTER`.
 MAX_CLIENT_COUNTER = 2**61 - 1
 MAX_CLIENT_BYTES = 16 * 1024
+#: A vector gains an actor with each unproven start. This admits that of any entry within the default size limit.
+MAX_CLIENT_VECTOR_BYTES = 1024 * 1024
 MAX_ACTOR_LENGTH = 128
 _NO_DOTS: Final[frozenset[Dot]] = frozenset()
 #: `[vector, cloud]`, each a flat list `[actor, counter, actor, counter…]`.
@@ -144,13 +146,14 @@ def from_client(wire: object) -> CausalContext:
         InvalidRequest: it is malformed, or larger than any context that a node returns.
     """
     context = CausalContext.from_wire(wire)
-    pairs = [*context.vector.items(), *[(dot.actor, dot.counter) for dot in context.cloud]]
-    if max([counter for _, counter in pairs], default=0) > MAX_CLIENT_COUNTER:
+    vector, cloud = [*context.vector.items()], [(dot.actor, dot.counter) for dot in context.cloud]
+    if max([counter for _, counter in vector + cloud], default=0) > MAX_CLIENT_COUNTER:
         raise InvalidRequest("the context refers to writes that never happened: read the key again")
-    # An actor's length and a counter take at most 12 bytes.
-    size = sum(len(actor) + 12 for actor, _ in pairs)
-    if size > MAX_CLIENT_BYTES:
-        raise InvalidRequest(f"a context must be at most {MAX_CLIENT_BYTES} bytes, not {size}: read the key again")
+    for pairs, limit in [(vector, MAX_CLIENT_VECTOR_BYTES), (cloud, MAX_CLIENT_BYTES)]:
+        # An actor's length and a counter take at most 12 bytes.
+        size = sum(len(actor) + 12 for actor, _ in pairs)
+        if size > limit:
+            raise InvalidRequest(f"a context must be at most {limit} bytes, not {size}: read the key again")
     return context
 
 

@@ -7,6 +7,11 @@ import time
 import pytest
 
 import crdtkv
+from crdtkv.causality.context import CausalContext
+from crdtkv.causality.dot import Dot
+from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.register import Register
+from crdtkv.ids import actor_name, identity_of
 from crdtkv.inprocess import stores
 from crdtkv.node.replica.write_actor import SOLE_ACTORS_MAX
 from crdtkv.server.run_marker import RUNTIME_DIR
@@ -49,6 +54,15 @@ async def test_starts_in_fresh_containers_do_not_wear_a_key_out(path, monkeypatc
         if is_copied:
             copy_in_place(path)
     assert len([*context.seen.actors()]) == actors
+
+
+async def test_a_key_that_an_earlier_release_has_worn_out_can_be_updated():
+    context = CausalContext(cloud=[Dot(actor_name("local-1", 7, start << 32), 1) for start in range(2000)])
+    async with crdtkv.embedded() as kv:
+        await kv.put("runs", 1)
+        await kv.restore(identity_of("default", "register", "runs"), Entry(Register(), context).to_bytes())
+        await kv.update("runs", lambda runs: runs + 1)
+        assert (await kv.entry("runs")).siblings == [2]
 
 
 async def test_an_older_copy_keeps_the_rights_of_a_bounded_counter(path):

@@ -75,9 +75,9 @@ def test_a_write_that_is_stamped_ahead_does_not_clear_what_has_not_expired() -> 
 
 def test_a_context_that_no_node_hands_out_is_refused() -> None:
     cluster = Cluster(config(3))
-    actors = [part for number in range(1000) for part in (f"n{number:04d}.{number:016x}", 1)]
+    actors = [part for number in range(30_000) for part in (f"n{number:05d}.{number:016x}", 2)]
     far = ["eu-9.00000000000000aa", 2**61]
-    contexts: list[list[object]] = [[actors, []], [far, []], [[], far]]
+    contexts: list[list[object]] = [[actors, []], [[], actors[:2000]], [far, []], [[], far]]
     for context in contexts:
         reply = put(cluster, KEY, context=context)
         assert isinstance(reply, ErrorReply)
