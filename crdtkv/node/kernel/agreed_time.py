@@ -8,8 +8,8 @@ A jump of the wall clock is ignored until the witnesses show it too. The time th
 so two nodes suffice unless one starts with a wrong clock or drifts. Then a time that was once *confirmed*, by two
 clocks that agreed, wins against one that was not; and otherwise the earlier one wins, which expires nothing too soon.
 
-A sole node has no witness to wait for, so it follows a jump ahead at once. Unless its host was suspended for that long,
-the jump is *on trial* until it has lasted: what has expired by it is hidden, but must not be destroyed.
+A sole node has no witness to wait for, so it follows every jump at once. Unless its host was suspended for that long,
+a jump ahead is *on trial* until it has lasted: what has expired by it is hidden, but must not be destroyed.
 
 All clocks are held as offsets from this node's monotonic clock, in milliseconds.
 """
@@ -103,7 +103,7 @@ class AgreedTime:
             self._pending_until_s = now.monotonic_s + STARTING_S
         if abs(self._wall_ms - before_ms) > TOLERANCE_MS:
             if self.is_sole:
-                self._agreed_ms += round(1000 * (now.slept_s - self._slept_s))
+                self._agreed_ms = min(self._agreed_ms + round(1000 * (now.slept_s - self._slept_s)), self._wall_ms)
             self._readings, self._pending_until_s = {}, now.monotonic_s + STARTING_S
             self.jumps, self._jumped_s = self.jumps + 1, now.monotonic_s
             self._decide()
@@ -112,7 +112,7 @@ class AgreedTime:
         self._slept_s = now.slept_s
         if self._agreed_ms == self._wall_ms:
             return now
-        return Now(now.monotonic_s, now.wall_ms + self.correction_ms, now.last_step_s)
+        return Now(now.monotonic_s, now.wall_ms + self.correction_ms, now.last_step_s, now.slept_s)
 
     def read(self, witness: str, reading: Reading) -> None:
         """Take the clocks of a witness, unless they were requested before the last jump."""

@@ -87,15 +87,6 @@ def test_a_jump_of_all_clocks_is_followed_at_once(nodes, off_s):
     assert {error_ms(cluster, name) for name in cluster.names} == {off_s * 1000}
 
 
-def test_a_single_node_follows_a_jump_back_only_if_it_lasts():
-    cluster = cluster_of(1)
-    cluster.jump(-HOUR_S)
-    cluster.run(JUMP_LASTS_S - 1)
-    assert error_ms(cluster, "eu-1") == 0
-    cluster.run(4)
-    assert error_ms(cluster, "eu-1") == -HOUR_S * 1000
-
-
 @pytest.mark.long
 @pytest.mark.parametrize(("nodes", "drift"), [(3, 0.05), (3, -0.05), (2, 0.05)])
 def test_a_drifting_clock_is_overruled(nodes, drift):

@@ -1,4 +1,4 @@
-"""A sole node follows a jump ahead at once, and destroys nothing by it before the jump has lasted."""
+"""A sole node follows a jump at once, and destroys nothing by it before the jump has lasted."""
 
 import asyncio
 import time
@@ -60,6 +60,14 @@ async def test_a_trial_refuses_only_the_conditional_writes_that_would_destroy_a_
         monkeypatch.undo()
         assert (type(refused), await kv.get("claim")) == (crdtkv.Overloaded, 1)
         assert all(one.revision for one in written)
+
+
+def test_the_correction_of_a_clock_that_was_ahead_is_followed_at_once(cluster):
+    cluster.jump(NIGHT_S)
+    cluster.run(JUMP_LASTS_S + 3)
+    cluster.jump(-NIGHT_S)
+    cluster.mutate("increment", 1, key=COUNTER)
+    assert (shown(cluster, COUNTER)[0], error_ms(cluster, "eu-1")) == (101, 0)
 
 
 def test_a_suspension_needs_no_trial(cluster):
