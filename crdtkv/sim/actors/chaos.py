@@ -11,7 +11,7 @@ from functools import partial
 from crdtkv.ids import identity_of
 from crdtkv.node.kernel.events import AMPLE, SCARCE, DiskSpace
 from crdtkv.sim.actors.operator import Operator
-from crdtkv.sim.plan.incidents import ABORTED, FOR_GOOD, REPLACED, WITH_IDENTITIES, Incident
+from crdtkv.sim.plan.incidents import ABORTED, ASLEEP, FOR_GOOD, REPLACED, WITH_IDENTITIES, Incident
 from crdtkv.sim.world.host import SimNode
 from crdtkv.sim.world.sim_world import SimWorld
 from crdtkv.sim.world.stream import Stream
@@ -129,7 +129,7 @@ class Chaos:
         if not node.is_up or node.is_paused:
             return
         process = node.process
-        node.pause()
+        node.pause(is_asleep=incident.other == ASLEEP)
         for other in self._world.neighbors(node):
             self._world.give_up_silent_link(node, other)
 

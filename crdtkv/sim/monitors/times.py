@@ -31,6 +31,6 @@ class Times(Monitor):
         for node in self._world.nodes.values():
             if node.core is not None and node.place.datacenter == datacenter:
                 last = node.core.parts.kernel.step.now
-                walls_ms.append(last.wall_ms + int((self._world.now - last.monotonic_s) * 1000))
+                walls_ms.append(last.wall_ms + int((self._world.now - last.monotonic_s - last.slept_s) * 1000))
         earliest = 0 if self._clocks_jump else from_wall_ms(min(walls_ms))
         return earliest, max(self._latest.get(datacenter, 0), from_wall_ms(max(walls_ms)))

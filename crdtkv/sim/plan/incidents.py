@@ -69,6 +69,8 @@ HOT_KEYS = "hot_keys"
 BUCKET_CHANGED = "bucket_changed"
 #: A clock is `strength` seconds ahead, until it is corrected.
 CLOCK_WRONG = "clock_wrong"
+#: As the `other` of a pause: the host is suspended, so its monotonic clock stands still.
+ASLEEP = "asleep"
 #: A data center loses the disks of all its nodes and of NATS, and is rebuilt.
 DATACENTER_LOST = "datacenter_lost"
 #: As the `other` of that loss: the identity files are lost too.

@@ -8,6 +8,7 @@ from random import Random
 from crdtkv.sim.plan import bucket_changes, settings, storylines
 from crdtkv.sim.plan.incidents import (
     ABORTED,
+    ASLEEP,
     CLOCK_WRONG,
     DATA_LOSSES,
     DATACENTER_LOST,
@@ -26,7 +27,7 @@ from crdtkv.sim.plan.incidents import (
     draw_focused,
 )
 from crdtkv.sim.plan.shape import COMPARES_S, Shape, Weather
-from crdtkv.sim.plan.switches import CHANGES, GEO
+from crdtkv.sim.plan.switches import CHANGES, GEO, SOLE
 
 _KINDS = {
     "processes": ("kill", "power_loss", "restart", "pause", "rolling_restart"),
@@ -47,6 +48,8 @@ _ERRORS_S = (2.0, 4.0, 10.0, 7200.0, 7200.0, 1e9)
 def shaped(on: Collection[str], random: Random, shape: Shape) -> Shape:
     """Return a small cluster with users of the shared bucket."""
     datacenters, nodes = random.choice(_SEVERAL if GEO.intersection(on) or random.random() < 0.3 else _ONE)
+    if SOLE in on:
+        datacenters = nodes = 1
     shares_host = not {"wrong clock", "processes"}.isdisjoint(on) and (datacenters, nodes) == (1, 4)
     is_tight = "memory" in on
     return replace(
@@ -97,6 +100,8 @@ def incidents(
     drawn += [replace(one, target=node) for one in of_host for node in host if node != one.target]
     if "wrong clock" in on:
         drawn += _wrong_clock(random, host if sick in host else [sick], seconds)
+    if SOLE in on:
+        drawn += _interruptions(random, sick, seconds)
     if "links" in on and neighbors and {"weather", "collection"}.isdisjoint(on):
         # On a network that is otherwise fast, a message may take two seconds, in which many later calls end.
         drawn.append(Incident(0.0, "slow_link", sick, neighbors[0], seconds, 30.0))
@@ -153,6 +158,15 @@ def _shortages(
     if "streams" in on:
         for _ in range(random.randint(1, 3)):
             yield Incident(round(random.uniform(0, seconds), 4), STREAM_AGED, random.choice(datacenters))
+
+
+def _interruptions(random: Random, node: str, seconds: float) -> Iterable[Incident]:
+    """Let a sole node sleep and restart; in some runs so often that its keys get a shared actor."""
+    for _ in range(random.randint(1, 2)):
+        yield Incident(round(random.uniform(0, seconds), 4), "pause", node, ASLEEP, round(random.uniform(0.3, 3), 4))
+    for _ in range(random.choice((1, 3, 40))):
+        kind = random.choice(("restart", "power_loss", "power_loss", "power_loss"))
+        yield Incident(round(random.uniform(0, seconds), 4), kind, node, "", 0.01, round(random.random(), 4))
 
 
 def _wrong_clock(random: Random, nodes: list[str], seconds: float) -> Iterable[Incident]:

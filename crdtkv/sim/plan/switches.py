@@ -6,6 +6,7 @@ Source: Groce et al., "Swarm Testing" (2012).
 """
 
 from collections.abc import Iterable, Mapping
+from copy import copy
 from itertools import combinations
 from random import Random
 
@@ -61,6 +62,8 @@ OPTIONS = {"move": "datacenters", "factor": "replication_factor", "decider": "co
 ALWAYS_IN_EFFECT = frozenset(("sessions", "watch", "restore", "archive", "cancels", "races", *FAULTS))
 #: These need several data centers.
 GEO = frozenset(("move", "decider", "streams", "datacenter loss", "datacenter added", "datacenter removed"))
+#: Makes the cluster one node, which sleeps and restarts; on in this share of the `MIXED` runs without a `GEO` switch.
+SOLE, SOLE_SHARE = "sole node", 0.15
 
 _COMMON: Odds = {"weather": 0.8, "processes": 0.9, "links": 0.8, "disk loss": 0.3}
 CONDITIONS: Odds = {**_COMMON, "conditional": 1, "modify": 1, "plain": 0.2, "guards": 0.2, "races": 1, "ring": 0.7}
@@ -74,4 +77,6 @@ def pairs_of(names: Iterable[str]) -> list[str]:
 
 def draw_switches(random: Random, odds: Odds) -> tuple[str, ...]:
     """Return the switches that are on."""
-    return tuple(name for name, chance in odds.items() if random.random() < chance)
+    on = tuple(name for name, chance in odds.items() if random.random() < chance)
+    is_sole = odds is MIXED and GEO.isdisjoint(on) and copy(random).random() > 1 - SOLE_SHARE  # later draws stay
+    return (*on, SOLE) if is_sole else on

@@ -60,6 +60,8 @@ class SimNode:
         self.gauge = SimGauge(self.disk, environment, place.node)
         self.clock_offset_s = 0.0
         self.clock_drift = 0.0
+        self._slept_s = 0.0
+        self._asleep_since: float | None = None
         self.core: NodeCore | None = None
         self.process = 0
         self._boots = 1
@@ -178,13 +180,17 @@ class SimNode:
         self._boots += 1
         self.marked = Marked()
 
-    def pause(self) -> None:
-        """Stop all activity of the process, until `resume`."""
+    def pause(self, is_asleep: bool = False) -> None:
+        """Stop all activity of the process, until `resume`; also its monotonic clock if the host `is_asleep`."""
         self.is_paused = True
+        self._asleep_since = self._scheduler.now if is_asleep else None
 
     def resume(self) -> None:
         """Continue, with all events that have arrived meanwhile."""
         self.is_paused = False
+        if self._asleep_since is not None:
+            self._slept_s += self._scheduler.now - self._asleep_since
+            self._asleep_since = None
         postponed, self._postponed = self._postponed, []
         for act in postponed:
             if self.core is not None:
@@ -375,7 +381,8 @@ class SimNode:
                 self._step_is_due = True
                 self._step()
 
-        self.later(at_s - self._scheduler.now, wake)
+        late_s = self._slept_s and self._slept_s + 1e-9  # or rounding could wake it too early, for ever
+        self.later(at_s + late_s - self._scheduler.now, wake)
 
     def later(self, delay_s: float, act: Callable[[], None]) -> None:
         """Call `act` later: never if this process has ended by then, and after its pause if it is paused."""
@@ -394,4 +401,4 @@ class SimNode:
     def _now(self) -> Now:
         now_s = self._scheduler.now
         wall_ms = EPOCH_MS + int((now_s * (1 + self.clock_drift) + self.clock_offset_s) * 1000)
-        return Now(now_s, max(1, wall_ms))
+        return Now(now_s - self._slept_s, max(1, wall_ms), slept_s=self._slept_s)
