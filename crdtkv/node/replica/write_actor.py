@@ -85,6 +85,12 @@ class WriteActor:
         skipped = self._continued_from - 1  # by `power_lost`; a node with peers does not continue it
         return shared_actor_name(self._node, self.incarnation, skipped) if skipped > renewals else self.name
 
+    def with_all_writes(self, storage_key: bytes, context: CausalContext) -> list[Actor]:
+        """Return the own actors of a key of which no other node can have a later write."""
+        if self.is_sole():
+            return [actor for actor in context.actors() if actor.startswith(self._first)]
+        return [self.name_for(storage_key, context)]
+
     def unreserved_name_for(self, storage_key: bytes, context: CausalContext, wall_ms: int) -> Actor:
         """Return the actor of a dot that is stored at once; see `name_for`."""
         self.abandon(storage_key, wall_ms)

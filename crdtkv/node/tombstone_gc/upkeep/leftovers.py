@@ -128,7 +128,8 @@ class Leftovers(Rule):
         self._upkeep.prune(item.storage_key, self._own_slots(item.storage_key, entry))
 
     def _own_slots(self, storage_key: bytes, entry: Entry) -> list[Dot]:
-        return spent_slots(entry, self._replica.write_actor.name_for(storage_key, entry.context))
+        actors = self._replica.write_actor.with_all_writes(storage_key, entry.context)
+        return [dot for actor in actors for dot in spent_slots(entry, actor)]
 
 
 def _expired(entry: Entry, until: HybridTimestamp) -> list[Dot]:

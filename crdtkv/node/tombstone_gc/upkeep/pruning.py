@@ -138,7 +138,8 @@ class Pruning(Rule):
             self.queue.remove(item)
         if self._upkeep.is_first_replica(storage_key) and _is_worth_it(len(lasting_removals(entry)), entry):
             self._removals.begin_wait(storage_key, entry, items[0].at_ms)
-        slots = spent_slots(entry, self._replica.write_actor.name_for(storage_key, entry.context))
+        actors = self._replica.write_actor.with_all_writes(storage_key, entry.context)
+        slots = [dot for actor in actors for dot in spent_slots(entry, actor)]
         if _is_worth_it(len(slots), entry):
             self._upkeep.prune(storage_key, slots)
 
