@@ -5,6 +5,7 @@ replicas merge them, with those that nodes kept as hints for others. So what a q
 began is there if enough replicas are (`missing_writes`).
 """
 
+import contextlib
 import json
 import time
 from bisect import bisect_right
@@ -36,7 +37,9 @@ from crdtkv.ring.token import bucket_in, identity_in
 from crdtkv.ring.topology import Topology
 from crdtkv.server.backups import ABOUT, STORE
 from crdtkv.server.open_files import files_for_each
-from crdtkv.storage import rows
+from crdtkv.storage import directory_lock, rows
+from crdtkv.storage.identity import FILE_NAME as IDENTITY_FILE
+from crdtkv.storage.identity import IdentityFile, loss_in
 from crdtkv.storage.patching import PatchingStore
 from crdtkv.storage.rocks import RocksStore
 from crdtkv.storage.store import Row, scan_all
@@ -55,7 +58,7 @@ class NodeBackup:
             StorageError: it cannot be read.
         """
         try:
-            self.about: dict[str, Any] = json.loads((directory / ABOUT).read_text(encoding="utf-8"))
+            self.about = self._described(directory)
             self.node, self.datacenter = str(self.about["node"]), str(self.about["datacenter"])
             self.name, self.cluster = str(self.about["name"]), str(self.about["cluster"])
             self.made_at_s = float(self.about["made_at_s"])
@@ -64,6 +67,10 @@ class NodeBackup:
         self.directory = directory
         #: How many entries were read.
         self.entries = 0
+
+    def _described(self, directory: Path) -> dict[str, Any]:
+        about: dict[str, Any] = json.loads((directory / ABOUT).read_text(encoding="utf-8"))
+        return about
 
     def open(self, open_files: int) -> None:
         """Open the copy of the store, with a limit on the files that it keeps open.
@@ -140,6 +147,30 @@ class NodeBackup:
         self.entries += len(found)
         if found:
             yield sorted(found)
+
+
+class EmbeddedStore(NodeBackup):
+    """The directory of a closed embedded store, read as its own backup. It is locked while it is open."""
+
+    def _described(self, directory: Path) -> dict[str, Any]:
+        made_at_s = (directory / IDENTITY_FILE).stat().st_mtime  # every start and every close writes it
+        return {**(IdentityFile(directory).read() or {}), "name": directory.name, "made_at_s": made_at_s}
+
+    def open(self, open_files: int) -> None:
+        """See `NodeBackup`."""
+        if holder := directory_lock.holder_of(self.directory):
+            raise StorageError(f"{self.directory}: in use by {holder}: stop that first")
+        with contextlib.ExitStack() as held:
+            held.enter_context(directory_lock.holding(self.directory, "a backup command"))
+            super().open(open_files)
+            held.callback(super().close)
+            if loss := loss_in(IdentityFile(self.directory), self._store):
+                raise StorageError(f"{self.directory}: files are missing ({loss})")
+            self._held = held.pop_all()
+
+    def close(self) -> None:
+        """See `NodeBackup`."""
+        self._held.close()
 
 
 class Backup(NamedTuple):
@@ -307,7 +338,7 @@ def backup_in(places: Iterable[Path], name: str | None = None) -> Backup:
     nodes = []
     for directory in chain.from_iterable(map(_copies_in, places)):
         try:
-            node = NodeBackup(directory)
+            node = EmbeddedStore(directory) if _is_embedded(directory) else NodeBackup(directory)
         except StorageError:
             if name in (None, directory.parent.name):
                 raise
@@ -335,10 +366,19 @@ def backup_in(places: Iterable[Path], name: str | None = None) -> Backup:
 def _copies_in(place: Path) -> list[Path]:
     if not place.is_dir():
         raise ConfigError(f"{place}: {'not a directory' if place.exists() else 'no such directory'}")
+    # The directory itself stands for the checkpoints in it, which may be old.
+    if place.name == STORE and _is_embedded(place.parent):
+        return [place.parent]
     found = sorted(file.parent for file in place.rglob(ABOUT))
+    if not found and _is_embedded(place):
+        raise ConfigError(f"{place}: contains no backup: to read the embedded store itself, pass {place / STORE}")
     if not found:
         raise ConfigError(f"{place}: contains no backup (no readable {ABOUT} below it)")
     return found
+
+
+def _is_embedded(directory: Path) -> bool:
+    return (IdentityFile(directory).read() or {}).get("cluster") == "embedded"
 
 
 def _without(buckets: set[bytes], pages: Iterator[list[Row]]) -> Iterator[list[Row]]:

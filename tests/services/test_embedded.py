@@ -8,6 +8,7 @@ import pytest
 
 import crdtkv
 import crdtkv.sync
+from crdtkv.backup.backup_files import backup_in
 from crdtkv.testing import ProcessCluster
 
 ROOT = Path(__file__).parents[2]
@@ -128,6 +129,11 @@ def test_its_data_moves_to_a_cluster_of_processes(tmp_path):
     with crdtkv.sync.embedded(tmp_path / "data", buckets=["carts"]) as kv:
         kv.bucket("carts").put("user", {"name": "Ada"}, ttl=3600)
         kv.bucket("carts").set("cart").add("book", "lamp")
+        kv.backups("create", "earlier")
+        kv.create_bucket("sessions", ttl_s=900)
+        kv.bucket("sessions").put("token", 1)
+        with pytest.raises(crdtkv.StorageError, match="in use by an embedded store"):
+            backup_in([tmp_path / "data" / "db"])
     with ProcessCluster(nodes=1, buckets=["carts"]) as cluster:
         cli = ("-m", "crdtkv.cli")
         python(*cli, "export", "carts.jsonl", "--bucket", "carts", "--config", "data", cwd=tmp_path)
@@ -141,6 +147,9 @@ def test_its_data_moves_to_a_cluster_of_processes(tmp_path):
         eu = cluster.connect("eu").bucket("carts")
         assert (eu.get("user"), eu.set("cart").size()) == ({"name": "Ada"}, 2)
         assert 3000 < eu.ttl("user") <= 3600
+        python(*cli, "backup", "restore", "data/db", "--config", cluster.config_path, cwd=tmp_path)
+        restored = cluster.connect("us")
+        assert (restored.bucket("sessions").get("token"), restored.describe_bucket("sessions").ttl_s) == (1, 900)
     assert not cluster.config_path.parent.exists()
 
 
