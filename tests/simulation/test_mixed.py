@@ -7,6 +7,7 @@ import pytest
 from crdtkv.client.core.early_retries import FIRST_LIMIT
 from crdtkv.sim.plan.incidents import (
     AGAIN,
+    ASLEEP,
     BUCKET_CHANGED,
     CLOCK_WRONG,
     DATACENTER_ADDED,
@@ -22,7 +23,7 @@ from crdtkv.sim.plan.incidents import (
     Incident,
 )
 from crdtkv.sim.plan.plan import Plan
-from crdtkv.sim.plan.switches import MIXED, OPERATIONS, pairs_of
+from crdtkv.sim.plan.switches import MIXED, OPERATIONS, SOLE, pairs_of
 from crdtkv.sim.plan.uses import GROWING, LOCK, LONG_MS, VALUE
 from crdtkv.sim.runs.run import Run
 from crdtkv.sim.runs.runner import run_plan
@@ -38,7 +39,7 @@ def lock(at_s, user):
 
 def test_every_switch_is_on_in_some_plans_and_off_in_others():
     switches = [set(Plan.draw(seed, "mixed").switches) for seed in range(60)]
-    assert set.union(*switches) == set(MIXED)
+    assert set.union(*switches) == {*MIXED, SOLE}
     assert not set.intersection(*switches)
 
 
@@ -181,3 +182,12 @@ def test_a_script_fails_only_with_its_bug(bug, plan, invariant):
     assert run_plan(plan).failure is None
     with bug():
         assert run_plan(plan).invariant == invariant
+
+
+def test_a_sole_node_sleeps_and_then_restarts_while_its_clock_is_ahead():
+    incidents = [
+        Incident(0.2, "pause", "eu-1", ASLEEP, 1.0),
+        Incident(1.5, "clock_wrong", "eu-1", "", 1.0, 7200.0),
+        Incident(1.6, "restart", "eu-1", "", 0.1),
+    ]
+    assert run_plan(mixed((), *ADDS, incidents=incidents, nodes=1)).failure is None
