@@ -44,6 +44,8 @@ class BucketsSince(NamedTuple):
     emptied: frozenset[str] = frozenset()
     #: Whether all writes and restores since then were made at a cluster version with intents.
     has_intents: bool = True
+    #: Whether the backup and the cluster may stem from different copies of a sole node.
+    may_have_forked: bool = True
 
 
 def is_replaced(present: Entry, saved: Entry, is_anew: bool, has_intents: bool = True) -> bool:
@@ -115,11 +117,11 @@ async def set_aside_in(
             if entry is None:
                 continue
             if entry.to_bytes() == encoded:
-                if entry.type_tag in _ADDING and has_shared_actor(entry):
+                if since.may_have_forked and entry.type_tag in _ADDING and has_shared_actor(entry):
                     doubted.add(identity)
                 continue
             present = Entry.from_bytes(encoded)
-            if may_share_dots(present.context, entry.context):
+            if since.may_have_forked and may_share_dots(present.context, entry.context):
                 (doubted if present == entry.at(from_wall_ms(int(time.time() * 1000))) else kept).add(identity)
             elif not merges_all and is_replaced(present, entry, is_anew, since.has_intents):
                 kept.add(identity)

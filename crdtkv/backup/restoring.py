@@ -12,7 +12,14 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 
 from crdtkv.admin.findings import Statuses, answering
-from crdtkv.backup.later_writes import BucketsSince, are_unrelated, has_begun_again, has_shared_actor, may_share_dots, set_aside_in
+from crdtkv.backup.later_writes import (
+    BucketsSince,
+    are_unrelated,
+    has_begun_again,
+    has_shared_actor,
+    may_share_dots,
+    set_aside_in,
+)
 from crdtkv.backup.pages import Page, pages_of
 from crdtkv.backup.refusing import level_for
 from crdtkv.backup.restore_progress import RestoreProgress
@@ -220,12 +227,21 @@ class Restore:
             clients = self._holders(identity)
             granted = granting(*(grant or (value, _heir_in(clients[0], identity)))).to_bytes()
             await asyncio.gather(*(client.restore(identity, granted, timeout=RESTORE_S) for client in clients))
+            if grant and has_shared_actor(entry):  # that of another copy may have had the same value
+                self._put_aside(identity)
             return UNCHANGED if grant else WRITTEN
         if value and not written:
             first, level = counters[0]
             await first.increment(value, consistency=level, timeout=RESTORE_S)
             return WRITTEN
-        if any(may_share_dots(one.context.seen, entry.context) for one in written):
+        if (
+            self._since.may_have_forked
+            and not is_anew
+            and any(
+                may_share_dots(one.context.seen, entry.context) or has_begun_again(one.context.seen, entry.context)
+                for one in written
+            )
+        ):
             self._put_aside(identity)
             return SUPERSEDED
         if all((one.value or 0) == value for one in written):

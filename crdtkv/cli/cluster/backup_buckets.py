@@ -76,7 +76,8 @@ async def restore_buckets(
         complain(f"restored bucket {name}: {saved[name]._replace(options=BucketConfig(**options))}")
     emptied = dropped.intersection(live).difference(selected)
     has_intents = all(features_of(node.cluster_version).intents for node in backup.nodes)
-    return BucketsSince(frozenset(dropped if is_same else saved), frozenset(emptied), has_intents)
+    may_have_forked = len(_same_disks(backup, clients)) < 2
+    return BucketsSince(frozenset(dropped if is_same else saved), frozenset(emptied), has_intents, may_have_forked)
 
 
 async def serve_again(
@@ -105,7 +106,11 @@ async def serve_again(
 
 def has_new_disks(backup: "Backup", clients: dict[str, Client]) -> bool:
     """Return whether no node still has the disk that it had at the time of a backup."""
-    return backup.disks.isdisjoint(node.incarnation for client in clients.values() for node in client.topology.nodes)
+    return not _same_disks(backup, clients)
+
+
+def _same_disks(backup: "Backup", clients: dict[str, Client]) -> set[str]:
+    return backup.disks & {node.incarnation for client in clients.values() for node in client.topology.nodes}
 
 
 async def statuses_of(clients: dict[str, Client]) -> Statuses:

@@ -123,7 +123,7 @@ def restore(
     )
     if set_aside:
         complain(
-            f"newer puts and deletes were kept ({set_aside:,} set aside). To get a backed-up value, "
+            f"keys that may have newer writes were kept ({set_aside:,} set aside). To get a backed-up value, "
             "run `crdtkv backup export`, or `crdtkv backup undelete --overwrite`, with its --bucket and --prefix"
         )
     elif tally.counts["superseded"]:

@@ -6,6 +6,7 @@ import shutil
 import pytest
 
 import crdtkv
+from crdtkv.backup.later_writes import BucketsSince
 from crdtkv.backup.restoring import Restore
 from crdtkv.backup.tally import Tally
 from crdtkv.crdt.entry import Entry
@@ -33,14 +34,14 @@ async def written(store, value):
         await kv.put("k", value)
         await kv.set("k").add(value)
         await kv.counter("k").increment()
-        await kv.bcounter("k").increment(len(value))
+        await kv.bcounter("k").increment()
         keys = [identity_of("default", kind, "k") for kind in KINDS]
         return [(key, Entry.from_bytes(held.encoded)) for key in keys for held in (await kv.inspect(key)).values()]
 
 
-async def set_aside(kv, saved, merges_all=False):
+async def set_aside(kv, saved, merges_all=False, since=None):
     listed = []
-    await Restore({"local": kv}, {"default": Placement()}, Tally(), 1024, merges_all, listed.append).run(saved)
+    await Restore({"local": kv}, {"default": Placement()}, Tally(), 1024, merges_all, listed.append, since).run(saved)
     return sorted(key.type_tag for key in listed)
 
 
@@ -52,9 +53,18 @@ async def test_keys_in_which_both_copies_have_used_one_actor_are_listed(tmp_path
     latest, other = await written(start(str(number + 1)), "latest"), await written(start("old"), "other")
     async with start("old") as rolled_back, crdtkv.embedded() as cluster:
         assert await set_aside(cluster, other) == []
+        assert await set_aside(rolled_back, other, since=BucketsSince(may_have_forked=False)) == []
         for kv, merges_all in itertools.product((rolled_back, cluster), (False, True)):
             assert await set_aside(kv, latest, merges_all) == KINDS
             assert (await kv.get("k"), set(await kv.set("k").members())) == ("other", {"common", "other"})
+
+
+async def test_a_bounded_counter_is_listed_even_if_both_copies_have_the_same_value(tmp_path, start):
+    await written(start("data"), "common")
+    shutil.copytree(tmp_path / "data", tmp_path / "copy")
+    latest, _ = await written(start("data"), "latest"), await written(start("copy"), "other")
+    async with start("copy") as kv:
+        assert "bcounter" in await set_aside(kv, latest)
 
 
 async def test_a_snapshot_that_was_written_merges_with_a_later_backup(tmp_path, start):
@@ -67,4 +77,4 @@ async def test_a_snapshot_that_was_written_merges_with_a_later_backup(tmp_path, 
         assert await set_aside(kv, latest) == ["bcounter", "register"]
         assert set(await kv.set("k").members()) == {"common", "latest", "other"}
         assert await kv.counter("k").increment() == 2 * SOLE_ACTORS_MAX + 3
-        assert await kv.bcounter("k").decrement(len("common") + len("other")) == 0
+        assert await kv.bcounter("k").decrement(2) == 0
