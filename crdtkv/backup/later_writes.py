@@ -106,7 +106,8 @@ async def set_aside_in(
     prefixes = tuple({identity[: identity.index(b"\0", identity.index(b"\0") + 1) + 1] for identity in saved})
     is_anew = bucket_in(keys[0]).decode() in since.anew
     pages: list[Page] = []
-    kept, doubted, after = set(), set(), b""
+    kept: set[bytes] = set()
+    doubted, after = set(), b""
     while keys:
         after, limit = max(after, keys[0][:TOKEN_BYTES]), min(2 * len(keys), PAGE_ROWS)
         scan = PartitionScan(partition, prefixes, limit, level_for(client), timeout_s, executor.observations, after, 0)
