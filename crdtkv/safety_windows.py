@@ -24,8 +24,9 @@ DOCUMENT_EVERY_S: Final = 5.0
 #: Assumed: a node that stays connected to another data center has read its document within this time.
 DOCUMENT_READ_S: Final = 2 * DOCUMENT_EVERY_S
 
-#: A node may begin an attempt at a plain write this long after the client sent it.
+#: A node may begin an attempt at a plain write this long after the client sent it; a slow one gets more time.
 BEGIN_WITHIN_S: Final = 1.0
+BEGIN_WITHIN_MAX_S: Final = 10.0
 #: No retry of a plain or conditional write begins later than this after the first attempt.
 RETRY_WITHIN_S: Final = 60.0
 #: A coordinator sends an offer again for this long.
@@ -46,10 +47,10 @@ MOVED_LATELY_S: Final = 2 * RETRY_WITHIN_S
 #: How long the consent of all nodes must stand before a tombstone is dropped. No grace period may be shorter.
 SETTLE_MAX_S: Final = MAX_TIMEOUT_MS / 1000 + MESSAGE_DELAY_S
 
-assert BEGIN_WITHIN_S * 2 <= RETRY_WITHIN_S, "no retry could begin after waiting out the attempt before it"
+assert BEGIN_WITHIN_MAX_S * 2 <= RETRY_WITHIN_S, "no retry could begin after waiting out the attempt before it"
 assert KEPT_MINUTES * MINUTE_S >= RETRY_WITHIN_S * DRIFT, "a retry would miss its record, and be applied twice"
 assert FENCED_MINUTES * MINUTE_S >= RETRY_WITHIN_S * DRIFT, "a fenced attempt could begin after its fence is dropped"
-assert FENCED_MINUTES * MINUTE_S >= (BEGIN_WITHIN_S + OFFERED_FOR_S + OFFER_DELAY_S) * DRIFT, (
+assert FENCED_MINUTES * MINUTE_S >= (BEGIN_WITHIN_MAX_S + OFFERED_FOR_S + OFFER_DELAY_S) * DRIFT, (
     "an offer would outlive its fence, and be accepted beside the retry that replaced it"
 )
 assert VOUCHES_AFTER_S >= RETRY_WITHIN_S, "a node would deny an operation whose record it lost, while retries go on"

@@ -13,7 +13,7 @@ from crdtkv.config.model import CollectionConfig
 @pytest.mark.parametrize(
     ("name", "value", "reason"),
     [
-        ("BEGIN_WITHIN_S", 31, "no retry could begin"),
+        ("BEGIN_WITHIN_MAX_S", 31, "no retry could begin"),
         ("KEPT_MINUTES", 1, "miss its record"),
         ("FENCED_MINUTES", 1, "a fenced attempt could begin"),
         ("OFFERED_FOR_S", 60, "outlive its fence"),

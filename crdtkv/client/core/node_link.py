@@ -68,6 +68,7 @@ class NodeLink:
         step: Step,
         timers: Timers,
         changed: Callable[[], None],
+        has_responsive_neighbor: Callable[["NodeLink"], bool],
         hot_reads: HotReads,
         traces: Mapping[object, str],
     ) -> None:
@@ -78,6 +79,7 @@ class NodeLink:
         self._timers = timers
         #: Called when the best node for a request may have changed.
         self._changed = changed
+        self._has_responsive_neighbor = has_responsive_neighbor
         self._hot_reads = hot_reads
         #: The `traceparent` of each call that belongs to a trace.
         self._traces = traces
@@ -108,8 +110,8 @@ class NodeLink:
         self._reads: dict[tuple[str, int, int | None], tuple[list[object], list[Reader]]] = {}
         self._silence = Silence()
         self.window = Window(timers)
-        #: The id of the request whose round trip is measured (0: none), and the time at which it was sent.
-        self._probe = 0
+        #: The id of the request whose round trip is measured (0: none), the requests in flight with it, and its time.
+        self._probe = self._probe_in_flight = 0
         self._probe_sent_at = 0.0
         self._sweeper: Timer | None = None
 
@@ -300,7 +302,11 @@ class NodeLink:
             self._probe = 0
             # If a retry was faster, the node is slower than the others, and must not be given more time for that.
             if not self._early_retries.has_ended(number):
-                self.window.measured(self._silence.quiet_since - self._probe_sent_at)
+                now = self._silence.quiet_since
+                if type(message) is MutateReply:
+                    self.window.measured_write(now - self._probe_sent_at, self._probe_in_flight, now)
+                else:
+                    self.window.measured(now - self._probe_sent_at)
         late = self._owed.pop(number, None)
         asker = self._waiting.pop(number, None) or self._polls.pop(number, None)
         if late is not None:
@@ -361,7 +367,7 @@ class NodeLink:
         now = self._step.now
         heappush(self._silence.deadlines, (now + timeout_s, first, last, now + patience_s, is_limited))
         if not self._probe:
-            self._probe, self._probe_sent_at = first, now
+            self._probe, self._probe_in_flight, self._probe_sent_at = first, self.window.used, now
         if self._sweeper is None:
             self._silence.quiet_since = now
             self._sweep_soon()
@@ -394,6 +400,8 @@ class NodeLink:
         The queue of the window follows the last of them. Moving it at each short silence would starve its oldest items.
         """
         in_flight, room = len(self._waiting), self._early_retries.room()
+        if requests and not self._has_responsive_neighbor(self):
+            room = 0  # all are slow, and a retry would only fence an attempt that is further along
         limited = []
         for first, last, is_limited in requests:
             if not is_limited:

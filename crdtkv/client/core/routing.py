@@ -168,12 +168,17 @@ class Routing:
             self._step,
             self._timers,
             self._links_changed,
+            self._has_responsive_neighbor,
             self.hot_reads,
             self.traces,
         )
         self.links[link.number] = link
         self._step.effects.changes += (Dial(link.number, node, host, port),)
         return link
+
+    def _has_responsive_neighbor(self, link: NodeLink) -> bool:
+        view = self._view_of.get(link.number)
+        return view is not None and any(other.is_responsive for other in view.linked.values())
 
     def hang_up_unused(self, link: NodeLink) -> None:
         """Remove a link that belongs to no data center."""

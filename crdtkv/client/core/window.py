@@ -5,12 +5,16 @@ that waits in the client goes elsewhere if this node fails or is silent. The win
 sampled once per round trip: it shrinks while that is longer than `TARGET_S` and when the node refuses a request, and
 grows while the round trip is short and requests wait.
 
+A smaller window does not shorten a slow fsync or a long distance; it only makes the queue overflow. So a write's round
+trip also counts as short if it is near the *base*: the shortest since one that had few requests before it.
+
 Waiting requests are sent in the order of arrival. At most `QUEUE_MAX` wait; further ones are refused. So is one that
 has too little time left for its answer: under lasting overload, the node would otherwise work only on such requests.
 
 Source: Brakmo and Peterson, "TCP Vegas" (1995): a window that follows delay, before anything is lost.
 """
 
+import math
 from collections import OrderedDict
 from collections.abc import Callable
 from typing import Any, Protocol
@@ -25,6 +29,11 @@ SMALLEST_BY_DELAY = 64.0
 LARGEST = 4096.0
 #: The greatest intended round trip of a request under load, in seconds.
 TARGET_S = 0.2
+#: A round trip is near the base up to this factor, and this long. A write waits for one fsync or two, by chance.
+BASE_FACTOR = 2.5
+NEAR_BASE_MAX_S = 2.5
+#: For this long after a refusal, the base counts as a queue that other clients have caused.
+CONGESTED_S = 5.0
 QUEUE_MAX = 200_000
 #: A request leaves the queue two round trips before its deadline, but no earlier than this.
 MARGIN_MAX_S = 1.0
@@ -52,7 +61,7 @@ class Waiter(Protocol):
 class Window:
     """The window of one link. The link sets `used`, the number of requests in flight."""
 
-    __slots__ = ("_cut_at", "_timers", "limit", "round_trip_s", "used", "waiting")
+    __slots__ = ("_base_s", "_cut_at", "_timers", "limit", "round_trip_s", "used", "waiting")
 
     def __init__(self, timers: Timers) -> None:
         self._timers = timers
@@ -60,7 +69,8 @@ class Window:
         self.used = 0
         #: Waiting requests in the order of arrival, with the timers of their deadlines.
         self.waiting: OrderedDict[Waiter, Timer] = OrderedDict()
-        self._cut_at = 0.0
+        self._cut_at = -math.inf
+        self._base_s = 0.0
         self.limit = FIRST
         #: The moving average of the round trip in seconds, 0 before the first sample.
         self.round_trip_s = 0.0
@@ -101,12 +111,19 @@ class Window:
             self._timers.cancel(timer)
             waiter.failed(error())
 
-    def measured(self, seconds: float) -> None:
+    def measured_write(self, seconds: float, in_flight: int, now_s: float) -> None:
+        """Add the sample of a write that was sent with so many requests `in_flight`."""
+        if in_flight <= SMALLEST_BY_DELAY or seconds < self._base_s:
+            self._base_s = seconds
+        is_near_base = seconds <= min(BASE_FACTOR * self._base_s, NEAR_BASE_MAX_S)
+        self.measured(seconds, is_near_base and now_s >= self._cut_at + CONGESTED_S)
+
+    def measured(self, seconds: float, is_near_base: bool = False) -> None:
         """Add a sample of the round trip; call once per round trip."""
         self.round_trip_s += (_WEIGHT if self.round_trip_s else 1.0) * (seconds - self.round_trip_s)
-        if seconds > TARGET_S:
+        if seconds > TARGET_S and not is_near_base:
             self.limit = max(min(self.limit, SMALLEST_BY_DELAY), self.limit * 0.8)
-        elif seconds < TARGET_S / 2 and self.waiting:
+        elif self.waiting and (seconds < TARGET_S / 2 or seconds > TARGET_S):
             self.limit = min(LARGEST, self.limit * 1.25)
 
     def refused(self, now_s: float) -> None:

@@ -44,7 +44,7 @@ from crdtkv.errors import (
 )
 from crdtkv.ids import parse_identity
 from crdtkv.quorum.level import ConsistencyLevel
-from crdtkv.safety_windows import BEGIN_WITHIN_S, RETRY_WITHIN_S
+from crdtkv.safety_windows import BEGIN_WITHIN_MAX_S, BEGIN_WITHIN_S, RETRY_WITHIN_S
 from crdtkv.wire.client_messages import MutateReply, MutateRequest
 from crdtkv.wire.compat.attempts import FIRST_LABEL, attempt_id
 
@@ -52,6 +52,8 @@ from crdtkv.wire.compat.attempts import FIRST_LABEL, attempt_id
 _ONLY_SEARCHED = 1
 #: How often the topology is requested while a ring label is missing or out of date.
 RELABEL_S = 1.0
+#: Before it begins, an attempt may wait this many round trips: two for its search, and one for its key.
+_ROUNDS = 3
 
 
 class Mutation(NamedTuple):
@@ -67,11 +69,11 @@ class Write(OperationCall):
     """One write with its retries; the result is the `MutateReply`, with the dot and the timestamp of the write."""
 
     __slots__ = ("_attempts", "_began_at", "_forgetting", "_may_be_tentative", "_may_begin", "_mutation", "_observed",
-                 "_ring_version", "_sent_at", "_settled_at", "_tried", "_tried_in", "_unknown_attempts")  # fmt: skip
+                 "_ring_version", "_start_by", "_settled_at", "_tried", "_tried_in", "_unknown_attempts")  # fmt: skip
 
     _began_at: float
-    #: The time of the last attempt, and whether it may begin the operation.
-    _sent_at: float
+    #: Until when the last attempt may begin the operation, and whether it may at all.
+    _start_by: float
     _may_begin: bool
     _observed: int
 
@@ -143,6 +145,9 @@ class Write(OperationCall):
         ring_version = self._ring_version = self._tentative_under(level)
         self._attempts += 1
         self._may_begin = ring_version is not None or now >= self._settled_at
+        self._start_by = now + BEGIN_WITHIN_S
+        if self._timeout is not None or link.window.round_trip_s > BEGIN_WITHIN_S / _ROUNDS:
+            self._allow_more_time(now)
         # The constructor of a named tuple takes three times as long.
         fields = (
             link.next_id(),
@@ -156,10 +161,9 @@ class Write(OperationCall):
             mutation.ttl_ms,
             self.operation_id if ring_version is None else attempt_id(self.operation_id, self._attempts, ring_version),
             [*self._tried] or None if self.view is self._tried_in else None,
-            max(1, link.clock_ms(now + BEGIN_WITHIN_S)) if self._may_begin else _ONLY_SEARCHED,
+            max(1, link.clock_ms(self._start_by)) if self._may_begin else _ONLY_SEARCHED,
             self.name_generation(self._timeout, self._observations.generation_of(self.identity)),
         )
-        self._sent_at = now
         # Each retry fences the one before, so on slow disks none would end unless they get more and more time.
         patience_s = BEGIN_WITHIN_S if ring_version is None else BEGIN_WITHIN_S * len(self._unknown_attempts)
         is_limited = ring_version is not None and self.timeout_s >= LIMITED_FROM_S
@@ -168,6 +172,16 @@ class Write(OperationCall):
         link.ask(tuple.__new__(MutateRequest, fields), self, left_s + GRACE_S, patience_s, is_limited)
         if ring_version is None and self.view is not None and self.identity.partition(b"\0")[0] in self.view.unlabeled:
             self._request_labels()
+
+    def _allow_more_time(self, now: float) -> None:
+        """Let the next attempt begin later: on slow disks it would expire while it waits, and so would each retry."""
+        round_s = self._link.window.round_trip_s
+        last_s = min(self.deadline_s, now + BEGIN_WITHIN_MAX_S)
+        if self._timeout is not None:
+            last_s = min(last_s, self._began_at + RETRY_WITHIN_S)
+            if self._ring_version is not None:  # the disks may have become slow since the last sample
+                round_s = max(round_s, BEGIN_WITHIN_S)
+        self._start_by = max(self._start_by, min(now + _ROUNDS * round_s, last_s))
 
     @property
     def _is_labeled(self) -> bool:
@@ -235,7 +249,7 @@ class Write(OperationCall):
         self._mutation = self._mutation._replace(context=left.to_wire())
 
     def _note_unknown(self, error: CrdtkvError) -> None:
-        """Note that the last attempt may have been applied, or may begin until `BEGIN_WITHIN_S` after it was sent."""
+        """Note that the last attempt may have been applied, or may still begin."""
         server = self._link.server
         assert server is not None
         assert self.view is not None
@@ -244,7 +258,7 @@ class Write(OperationCall):
         if server.name not in self._tried:
             self._tried += (server.name,)
         self._tried_in = self.view
-        self._settled_at = self._sent_at + BEGIN_WITHIN_S
+        self._settled_at = max(self._settled_at, self._start_by)
         required = self.level.writes_wanted(self.view.factor_of(self.identity))
         self._timeout = error if isinstance(error, WriteTimeout) else WriteTimeout(0, required)
         self._unknown_attempts += ((self._attempts, self.view),)

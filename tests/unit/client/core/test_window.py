@@ -175,3 +175,24 @@ def test_canceled_timers_do_not_pile_up() -> None:
     assert len(timers._heap) < 200
     timers.fire(0.0)
     assert timers.next_at == math.inf
+
+
+def test_a_delay_that_few_writes_have_too_does_not_shrink_the_window():
+    load = Load(limit=100)
+    for number in range(101):
+        load.send(number)
+    load.window.measured_write(0.5, 1, 0.0)
+    load.window.measured_write(1.0, 100, 1.0)
+    assert load.window.limit == 156.25
+    load.window.measured_write(1.5, 150, 2.0)
+    assert load.window.limit == 125
+
+
+def test_the_base_excuses_no_delay_once_the_node_is_fast_again_or_refuses():
+    recovered, congested = Window(Timers()), Window(Timers())
+    for seconds, in_flight in [(0.5, 1), (0.01, 500), (0.5, 500)]:
+        recovered.measured_write(seconds, in_flight, 0.0)
+    assert recovered.limit == FIRST * 0.8
+    congested.refused(0.0)
+    congested.measured_write(0.5, 1, 1.0)
+    assert congested.limit == FIRST * 0.7 * 0.8
