@@ -18,6 +18,7 @@ from crdtkv.client.core.client_core import ClientCore
 from crdtkv.client.core.effects import Break, Dial, Effects, HangUp, Move, SeveralWinners, WatchStalled
 from crdtkv.client.core.events import Canceled, Closed, Event
 from crdtkv.errors import ClosedError, InvalidRequest
+from crdtkv.logs.log_text import LineRate
 from crdtkv.runtime import clock
 from crdtkv.security.certificates import Certificates
 from crdtkv.wire.messages import Hello, Message
@@ -90,6 +91,7 @@ class ClientHost:
         self._timer: clock.Timer | None = None
         self._wake_at = math.inf
         self._warned_of: set[str] = set()
+        self._stall_lines = LineRate()
 
     def check_loop(self) -> None:
         """Check that the running event loop is the one in which the client was connected.
@@ -221,7 +223,8 @@ class ClientHost:
                     self._warned_of.add(bucket)
                     log.warning(SEVERAL_WINNERS, bucket)
             case WatchStalled(problem):
-                log.warning("%s; it waits for them", problem)
+                if (line := self._stall_lines.admit(problem, clock.monotonic_s())) is not None:
+                    log.warning("%s", line)
 
     def _set_timer(self, wake_at: float) -> None:
         """Wake the core at `wake_at`. A timer that is set too early is not moved: it is set again when it has run."""

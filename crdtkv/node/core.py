@@ -274,6 +274,7 @@ class NodeCore:
             parts.offers.withdraw(withdrawals)
             parts.conditional.proposer.withdraw_postponed(withdrawals)
             parts.rights.withdraw(withdrawals)
+            parts.watching.withdraw(withdrawals)
             withdrawals.clear()
 
     def _happened(self, event: Event) -> None:

@@ -43,9 +43,10 @@ class ClientCore:
         self.timers = Timers()
         self.routing = Routing(self._step, self.timers, random.randbytes(8))
         self._discovery = Discovery(self._step, self.timers, self.routing)
-        self._parts = ClientParts(self._step, self.timers, random, self.routing, RetryBudget(), self._discovery)
-        #: Calls that wait for links; those that have ended are removed when the next one begins.
+        self._parts = ClientParts(self._step, self.timers, random, self.routing, RetryBudget(), self._discovery, set())
+        #: Calls that wait for links; those that have ended are removed when the list has doubled.
         self._waiting_for_links: list[Call] = []
+        self._sweep_from = 0
 
     def begin(self, calls: Sequence[Call], now: float) -> Effects:
         """Begin calls at `now` (monotonic seconds); reads that begin together are batched."""
@@ -56,7 +57,9 @@ class ClientCore:
             if call.is_over:
                 continue  # another thread has canceled it
             if call.waits_for_links:
-                self._waiting_for_links = [other for other in self._waiting_for_links if not other.is_over]
+                if len(self._waiting_for_links) >= self._sweep_from:
+                    self._waiting_for_links = [other for other in self._waiting_for_links if not other.is_over]
+                    self._sweep_from = 2 * len(self._waiting_for_links)
                 self._waiting_for_links.append(call)
             try:
                 call.begin(self._parts)

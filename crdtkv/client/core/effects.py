@@ -40,7 +40,7 @@ class SeveralWinners(NamedTuple):
 
 
 class WatchStalled(NamedTuple):
-    """A watch has been waiting for replicas for a long time, and goes on waiting."""
+    """A watch has been waiting for replicas, or for room at one, for a long time, and goes on waiting."""
 
     problem: str
 

@@ -37,6 +37,8 @@ READS_A_MESSAGE = 4096
 GRACE_S = 0.5
 #: A request that was given up counts as in flight for this much longer.
 LOST_S = 5.0
+#: The most polls in flight of watches that are catching up.
+CATCHING_UP_MAX = 128
 
 
 class Asker(Protocol):
@@ -110,6 +112,9 @@ class NodeLink:
         self._reads: dict[tuple[str, int, int | None], tuple[list[object], list[Reader]]] = {}
         self._silence = Silence()
         self.window = Window(timers)
+        #: The window of those polls; their senders set `used`.
+        self.catching_up = Window(timers)
+        self.catching_up.limit = float(CATCHING_UP_MAX)
         #: The id of the request whose round trip is measured (0: none), the requests in flight with it, and its time.
         self._probe = self._probe_in_flight = 0
         self._probe_sent_at = 0.0
@@ -246,6 +251,7 @@ class NodeLink:
         self._polls = {}
         reads, self._reads = self._reads, {}
         self.window.fail(lambda: LinkLost(was_sent=False))
+        self.catching_up.fail(lambda: LinkLost(was_sent=False))
         for number, asker in waiting.items():
             asker.failed(LinkLost(was_sent=number not in unsent))
         for reader in (reader for _, readers in reads.values() for reader in readers):
@@ -308,7 +314,8 @@ class NodeLink:
                 else:
                     self.window.measured(now - self._probe_sent_at)
         late = self._owed.pop(number, None)
-        asker = self._waiting.pop(number, None) or self._polls.pop(number, None)
+        windowed = self._waiting.pop(number, None)
+        asker = windowed or self._polls.pop(number, None)
         if late is not None:
             self._take_late_answer(number, late, message, error)
         if asker is None:
@@ -316,7 +323,7 @@ class NodeLink:
         if error is None:
             asker.answered(message)
             return
-        if type(error) is Overloaded:
+        if type(error) is Overloaded and windowed is not None:
             self.window.refused(self._silence.quiet_since)
         asker.failed(error)
 

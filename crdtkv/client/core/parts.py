@@ -19,3 +19,5 @@ class ClientParts(NamedTuple):
     routing: Routing
     budget: RetryBudget
     discovery: Discovery
+    #: The watches that are open.
+    watches: set[object]

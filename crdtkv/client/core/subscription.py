@@ -18,6 +18,9 @@ centers have an earlier generation, as in a cluster that was rebuilt.
 
 Pages that were fetched but not read are bounded: a group polls again after its page was taken (`PageTaken`). The token
 has the cursors behind the pages that were read completely (`PageDelivered`).
+
+A client may have thousands of watches. They take turns to catch up (`NodeLink.catching_up`), and the more there are,
+the longer their polls wait. A poll that a node has no room for backs off until it is sent no more often than those.
 """
 
 import math
@@ -31,16 +34,24 @@ from crdtkv.client.core.failures import LinkLost
 from crdtkv.client.core.node_link import NodeLink
 from crdtkv.client.core.parts import ClientParts
 from crdtkv.client.core.timers import Timer
+from crdtkv.client.core.window import Window
 from crdtkv.errors import CrdtkvError, InvalidRequest, Overloaded, Unavailable, UnknownBucket, WatchExpired
 from crdtkv.ring.catalog import watched_bucket_dropped
 from crdtkv.ring.partition_set import each_in, mask_of, to_bits
 from crdtkv.wire.client_messages import WatchReply, WatchRequest
+from crdtkv.wire.messages import Withdraw
 from crdtkv.wire.watch_cursor import NEW, UNSTATED, scan_from, time_of
 
 PAGE_ROWS = 500
 #: How long a poll waits for a change, and how long its answer may take beyond that. Links detect dead nodes earlier.
 WAIT_S = 10.0
 ANSWER_S = 10.0
+#: With many watches, waits grow up to `WAIT_MAX_S`, so that a node gets about `POLLS_PER_S` from an idle client.
+WAIT_MAX_S = 60.0
+POLLS_PER_S = 80
+BATCH_S = 0.125
+#: The most times a second that the watches of a client look for missing replicas.
+SEARCHES_PER_S = 1_000
 #: How long a lost node or one that has refused is avoided, and the pause before partitions are assigned again.
 AVOID_S = 1.0
 RETRY_S = 0.25
@@ -90,17 +101,33 @@ class Group:
         self._poll = 0
         self._generation: int | None = None
         self._timer: Timer | None = None
+        #: How long the poll in flight may wait, and the window in which it has a place.
+        self._wait_s = 0.0
+        self._window: Window | None = None
+        self._pause_s = RETRY_S
+
+    @property
+    def is_over(self) -> bool:
+        """Whether the watch has ended."""
+        return self.subscription.is_over
 
     def poll(self) -> None:
         """Request the rows behind the cursor."""
-        subscription = self.subscription
-        link = subscription.view.linked.get(self.node)
+        link = self._link = self.subscription.view.linked.get(self.node)
         if link is None:
-            subscription.lost(self)
-            return
+            self.subscription.lost(self)
+        elif link.catching_up.is_full and not self._will_be_current:
+            link.catching_up.wait(self, math.inf)
+        else:
+            self.placed()
+
+    def placed(self) -> None:
+        """Send the poll."""
+        subscription, link = self.subscription, self._link
+        assert link is not None
         paging, parts = subscription.paging, subscription.parts
-        wait_s = paging.wait_s if self._will_be_current else 0.0
-        self._link, self._poll = link, link.next_id()
+        wait_s = self._wait_s = subscription.draw_wait_s() if self._will_be_current else 0.0
+        self._poll = link.next_id()
         bits = to_bits(self.mask, subscription.partitions)
         self._generation = subscription.named_generation
         # A node of an earlier release would refuse a time. One that has issued the cursor itself is none.
@@ -114,12 +141,16 @@ class Group:
         except CrdtkvError as error:
             self.failed(error)
             return
+        if not self._will_be_current:
+            self._window = link.catching_up
+            self._window.used += 1
         self._timer = parts.timers.at(parts.step.now + wait_s + paging.answer_s, lambda: subscription.lost(self))
 
     def answered(self, reply: Any) -> None:
         """Handle a page."""
         assert isinstance(reply, WatchReply)
         self._end_poll()
+        self._pause_s = RETRY_S
         if not self.subscription.enter_cluster():
             return
         if not self.subscription.enter(self._generation):
@@ -138,8 +169,7 @@ class Group:
         """Handle an error: poll again if the node is overloaded, move the group if the node is lost, else end."""
         self._end_poll()
         if isinstance(error, Overloaded):
-            parts = self.subscription.parts
-            self._timer = parts.timers.at(parts.step.now + RETRY_S, self.poll)
+            self._back_off(error)
         elif isinstance(error, (LinkLost, Unavailable)):
             self.subscription.lost(self)
         else:
@@ -148,12 +178,28 @@ class Group:
     def stop(self) -> None:
         """Cancel the poll and the timer."""
         if self._link is not None:
+            self._link.catching_up.leave(self)
             self._link.forget_poll(self._poll)
+            if self._wait_s > WAIT_S and self.subscription.view.features.withdrawals:
+                self._link.tell(Withdraw(self._poll))  # it would keep its place at the node for long
         self._end_poll()
+
+    def _back_off(self, error: Overloaded) -> None:
+        parts, pause_s = self.subscription.parts, self._pause_s
+        self._pause_s = min(2 * pause_s, max(RETRY_S, self.subscription.draw_wait_s()))
+        if pause_s < WAIT_S / 2 <= self._pause_s:
+            problem = f"a watch gets changes late, because {self.node} keeps refusing it: {error}"
+            parts.step.effects.changes += (WatchStalled(problem),)
+        if pause_s > RETRY_S:
+            pause_s *= parts.random.uniform(0.75, 1.0)
+        self._timer = parts.timers.at(parts.step.now + pause_s, self.poll)
 
     def _end_poll(self) -> None:
         self.subscription.parts.timers.cancel(self._timer)
-        self._link = self._timer = None
+        if self._window is not None:
+            self._window.used -= 1
+            self.subscription.parts.step.at_end.append(self._window.give)
+        self._link = self._timer = self._window = None
 
 
 class WatchPage(NamedTuple):
@@ -242,6 +288,14 @@ class Subscription(Call):
         current = self.view.generation_of(self.prefixes[0])
         return current if current is None or self.generation is None else self.generation
 
+    def draw_wait_s(self) -> float:
+        """Return how long a poll waits for a change. Long waits differ, and end in small batches."""
+        longest_s = min(len(self.parts.watches) / POLLS_PER_S, WAIT_MAX_S)
+        if longest_s <= WAIT_S:
+            return self.paging.wait_s
+        wait_s = longest_s * self.parts.random.uniform(0.6, 1.0)
+        return wait_s - (self.parts.step.now + wait_s) % BATCH_S
+
     def enter_cluster(self) -> bool:
         """Note the cluster of a page; end the watch and return False if earlier pages came from another."""
         self.cluster_id = self.cluster_id or self.view.cluster_id
@@ -261,6 +315,7 @@ class Subscription(Call):
     def begin(self, parts: ClientParts) -> None:
         """Begin to poll; first wait, up to `LINKS_S`, for links to the nodes of a token: others resend all keys."""
         self.parts = parts
+        parts.watches.add(self)
         if self._has_all_links():
             self._begin_parts()
         else:
@@ -299,6 +354,7 @@ class Subscription(Call):
         self._stop()
 
     def _stop(self) -> None:
+        self.parts.watches.discard(self)
         self.parts.timers.cancel(self._retry)
         for group in self._groups:
             group.stop()
@@ -322,7 +378,7 @@ class Subscription(Call):
             self.parts.step.at_end.append(self._place)
 
     def _place(self) -> None:
-        """Assign partitions without a replica; if some remain, request the topology and retry after `RETRY_S`."""
+        """Assign partitions without a replica; if some remain, request the topology and retry after a pause."""
         self._is_placing = False
         self.parts.timers.cancel(self._retry)
         if self.is_over or self._to_begin:
@@ -347,7 +403,7 @@ class Subscription(Call):
         if self._leaves(is_stuck=now - self._stuck_since >= ELSEWHERE_S) or self._gives_up(now):
             return
         self._refresh_rings()
-        self._retry = self.parts.timers.at(now + RETRY_S, self._place)
+        self._retry = self.parts.timers.at(now + max(RETRY_S, len(self.parts.watches) / SEARCHES_PER_S), self._place)
 
     def _leaves(self, is_stuck: bool) -> bool:
         """Leave this data center if it must be; return whether the watch has moved to another one, or has ended."""
@@ -374,7 +430,7 @@ class Subscription(Call):
             return True
         if now >= self._warn_at:
             self._warn_at = math.inf
-            self.parts.step.effects.changes += (WatchStalled(problem),)
+            self.parts.step.effects.changes += (WatchStalled(f"{problem}; it waits for them"),)
         return False
 
     def _never_reached(self) -> list[str]:

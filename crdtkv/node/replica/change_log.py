@@ -12,18 +12,26 @@ Numbers count from 0 in every process, so `identity`, drawn when the first watch
 then the log records nothing.
 """
 
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right, insort
 from collections.abc import Callable, Iterator
 from operator import itemgetter
 
+from crdtkv.ring.token import identity_in
+
 #: The log is compacted when replaced numbers outnumber the others by this many.
 SLACK = 1_000
+#: The index is built anew if it lacks more changes than this.
+INSERTS_MAX = 2_000
 
 _NUMBER = itemgetter(0)
 
 
 def _never(_: bytes) -> bool:
     return False
+
+
+def _identity_of(pair: tuple[int, bytes]) -> bytes:
+    return identity_in(pair[1])
 
 
 class ChangeLog:
@@ -38,6 +46,9 @@ class ChangeLog:
         #: Ascending; a pair that is in neither of these was replaced. Pairs before `_first` are dropped.
         self._order: list[tuple[int, bytes]] = []
         self._first = 0
+        #: The pairs after `_indexed_from` up to `_indexed_to`, by identity. Readers update it, so writes pay nothing.
+        self._index: list[tuple[int, bytes]] = []
+        self._indexed_from = self._indexed_to = self._inserted = 0
         self.identity: int | None = None
         self.head = 0
         self.floor = 0
@@ -87,6 +98,39 @@ class ChangeLog:
             if self._counts(pair) and pair[1] not in told:
                 told.add(pair[1])
                 yield pair
+
+    def matching(self, number: int, prefixes: tuple[bytes, ...], limit: int) -> list[tuple[int, bytes]] | None:
+        """Return the part of `behind(number)` that has the prefixes; None if that takes more than `limit` steps."""
+        self._index_behind(number)
+        index = self._index
+        found: list[tuple[int, bytes]] = []
+        for prefix in prefixes:
+            at = bisect_left(index, prefix, key=_identity_of)
+            while at < len(index) and _identity_of(index[at]).startswith(prefix):
+                if len(found) == limit:
+                    return None
+                found.append(index[at])
+                at += 1
+        first: dict[bytes, tuple[int, bytes]] = {}
+        for pair in sorted(found):
+            if pair[0] > number and self._counts(pair):
+                first.setdefault(pair[1], pair)
+        return [*first.values()]
+
+    def _index_behind(self, number: int) -> None:
+        missing = self.head - self._indexed_to
+        self._inserted += missing
+        if number < self._indexed_from or missing > INSERTS_MAX or self._inserted > self.keys_max // 2:
+            self._index = sorted(self._pairs_behind(number), key=_identity_of)
+            self._indexed_from, self._inserted = number, 0
+        else:
+            for pair in self._pairs_behind(self._indexed_to):
+                insort(self._index, pair, key=_identity_of)
+        self._indexed_to = self.head
+
+    def _pairs_behind(self, number: int) -> list[tuple[int, bytes]]:
+        start = bisect_right(self._order, number, lo=self._first, key=_NUMBER)
+        return [pair for pair in self._order[start:] if self._counts(pair)]
 
     def _counts(self, pair: tuple[int, bytes]) -> bool:
         return self._is_latest(pair) or pair[0] in self._kept.get(pair[1], ())

@@ -33,6 +33,7 @@ from crdtkv.node.kernel.events import Peer
 from crdtkv.node.kernel.holdings import FULL_TEXT
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.node.kernel.keys import KeyCheck
+from crdtkv.node.kernel.requester import Withdrawals
 from crdtkv.node.read.pages import read_page
 from crdtkv.node.replica.disk_gate import WAIT_S, DiskGate, Need, Work, keys_in_partition
 from crdtkv.node.replica.horizons import Horizons
@@ -52,8 +53,10 @@ from crdtkv.wire.sizes import SMALL, weight_of_item
 from crdtkv.wire.table import weight_of
 from crdtkv.wire.watch_cursor import NEW, UNSTATED, Cursor
 
-MAX_WAITING = 10_000
-MAX_WAITING_OF_ONE = 512
+MAX_WAITING = 20_000
+MAX_WAITING_OF_ONE = 10_000
+#: A poll counts as at least this large, however short its prefixes are.
+POLL_BYTES_MIN = 64
 #: Deadlines of answered polls are removed when they outnumber the waiting polls by this many.
 _SWEEP_FROM = 1_024
 
@@ -90,6 +93,7 @@ class WaitingPolls:
         self._by_prefix: dict[bytes, dict[int, Poll]] = {}
         self._lengths: dict[int, int] = {}
         self._of_peer: dict[Peer, dict[int, None]] = {}
+        self._by_id: dict[tuple[Peer, int], int] = {}
         self._prefix_bytes = 0
         self._deadlines: list[tuple[float, int]] = []
         self._last = 0
@@ -114,6 +118,7 @@ class WaitingPolls:
         self._last += 1
         self._polls[self._last] = poll
         self._of_peer.setdefault(poll.peer, {})[self._last] = None
+        self._by_id[poll.peer, poll.id] = self._last
         self._prefix_bytes += _prefix_bytes(poll)
         if len(self._deadlines) > 2 * len(self._polls) + _SWEEP_FROM:
             self._deadlines = [item for item in self._deadlines if item[1] in self._polls]
@@ -133,6 +138,7 @@ class WaitingPolls:
     def take(self, number: int) -> Poll:
         """Remove a poll and return it."""
         poll = self._polls.pop(number)
+        self._by_id.pop((poll.peer, poll.id), None)
         self._prefix_bytes -= _prefix_bytes(poll)
         of_peer = self._of_peer[poll.peer]
         del of_peer[number]
@@ -147,6 +153,11 @@ class WaitingPolls:
                 if not self._lengths[len(prefix)]:
                     del self._lengths[len(prefix)]
         return poll
+
+    def drop(self, peer: Peer, request_id: int) -> None:
+        """Remove a poll, if it waits."""
+        if (peer, request_id) in self._by_id:
+            self.take(self._by_id[peer, request_id])
 
     def drop_all_of(self, peer: Peer) -> None:
         """Remove the polls of a client that has disconnected."""
@@ -179,13 +190,17 @@ class WaitingPolls:
 
 
 def _prefix_bytes(poll: Poll) -> int:
-    return sum(map(len, poll.prefixes))
+    return max(POLL_BYTES_MIN, sum(map(len, poll.prefixes)))
 
 
 MAX_WAIT_MS = 60_000
 #: The most pages of the store, or changes, that one poll reads, so that a watcher of few keys does not block the node.
 MAX_PAGES = 8
 MAX_CHANGES = 10_000
+#: The most polls that one step reads for; the others are deferred.
+POLLS_A_STEP = 64
+#: With more polls than this, one that is more changes behind than this searches the log by its prefixes.
+SEARCH_FROM = 32
 
 
 class Watching(Scheduled):
@@ -214,8 +229,8 @@ class Watching(Scheduled):
         self._keys = keys
         self._random = random
         self._waiting = WaitingPolls(kernel.step.budget.watch_prefix_bytes)
-        #: The size of this step's pages; and the requests that came too late for it, with their sizes.
-        self._told_bytes = 0
+        #: This step's polls, and the size of its pages; and the requests that came too late for it, with their sizes.
+        self._polled = self._told_bytes = 0
         self._deferred: deque[tuple[Peer, WatchRequest, int]] = deque()
         self._deferred_bytes = 0
         self._expiries = ExpirySchedule()
@@ -238,7 +253,7 @@ class Watching(Scheduled):
 
     def poll(self, peer: Peer, request: WatchRequest) -> None:
         """Answer with the next page after the client's cursor; if there is none, let the poll wait."""
-        if not self._deferred and self._has_room:
+        if not self._deferred and self._has_time:
             self._poll(peer, request, may_wait_for_disk=True)
         elif self._deferred_bytes < self._step.budget.watch_prefix_bytes:
             self._defer(peer, request)
@@ -265,7 +280,12 @@ class Watching(Scheduled):
         """Whether this step may read another page. Polls are handled before requests, and leave half to those."""
         return self._told_bytes < self._step.budget.answer_bytes // 2
 
+    @property
+    def _has_time(self) -> bool:
+        return self._polled < POLLS_A_STEP and self._has_room
+
     def _poll(self, peer: Peer, request: WatchRequest, may_wait_for_disk: bool) -> None:
+        self._polled += 1
         self._note_expired()  # the polls of a watcher that lags never wait
         try:
             poll = self._checked(peer, request)
@@ -294,6 +314,12 @@ class Watching(Scheduled):
             self._refuse(
                 peer, request.id, Overloaded("this client or the node has too many watches: close some, or retry later")
             )
+
+    def withdraw(self, withdrawals: Withdrawals) -> None:
+        """Drop the waiting polls of watches that were closed; their clients expect no answer."""
+        for peer, request_ids in withdrawals.requests.items():
+            for request_id in request_ids:
+                self._waiting.drop(peer, request_id)
 
     def client_gone(self, client: int) -> None:
         """Drop the polls of a client whose link is closed."""
@@ -324,18 +350,19 @@ class Watching(Scheduled):
             for number in self._concerned_behind(told):
                 poll = self._waiting.take(number)
                 cursor = self._live(poll, told)
-                if self._has_room:
+                if self._has_time:
+                    self._polled += 1
                     self._tell(poll, cursor)
                 else:
                     self._defer(poll.peer, poll.request._replace(cursor=cursor.to_bytes(), wait_ms=0))
         for number in self._waiting.overdue(self._step.now.monotonic_s):
             poll = self._waiting.take(number)
             self._answer(poll, [], self._live(poll, head))
-        while self._deferred and self._has_room:
+        while self._deferred and self._has_time:
             peer, request, size = self._deferred.popleft()
             self._deferred_bytes -= size
             self._poll(peer, request, may_wait_for_disk=True)
-        self._told_bytes = 0
+        self._polled = self._told_bytes = 0
 
     def _note_expired(self) -> None:
         """Enter the keys of which something has expired into the log of changes, which is then complete up to now."""
@@ -418,7 +445,7 @@ class Watching(Scheduled):
         """Return the cold rows of the next page, None if there are none."""
         partitions, limit = self._cluster.ring.partitions, min(poll.limit, self._gate.page_rows)
         if cursor.partition is None:
-            changed = islice(self._changes.behind(cursor.since), MAX_CHANGES)
+            changed = self._changed(poll, cursor.since)
             return self._gate.need_of_keys([key for _, key in changed if self._concerns(poll, key)][:limit], False)
         found: list[bytes] = []
         mask = poll.mask & partitions_with(self._store, poll.prefixes, partitions)
@@ -429,6 +456,15 @@ class Watching(Scheduled):
             found += keys_in_partition(self._store, partition, poll.prefixes, after)
             partition, after = first_in(mask, partition + 1), b""
         return self._gate.need_of_rows([data_row(key) for key in found[:limit]])
+
+    def _changed(self, poll: Poll, since: int) -> list[tuple[int, bytes]]:
+        """Return up to `MAX_CHANGES` changes after `since`; some that do not concern the poll may be left out."""
+        lag = self._changes.head - since
+        if lag > SEARCH_FROM and len(self._waiting) + len(self._deferred) > SEARCH_FROM:
+            found = self._changes.matching(since, poll.prefixes, min(lag, MAX_CHANGES))
+            if found is not None:
+                return found
+        return list(islice(self._changes.behind(since), MAX_CHANGES))
 
     def _concerns(self, poll: Poll, storage_key: bytes) -> bool:
         if not identity_in(storage_key).startswith(poll.prefixes):
@@ -496,7 +532,7 @@ class Watching(Scheduled):
 
     def _tell_changed(self, poll: Poll, since: int) -> bool:
         """Answer with a page of the changes after `since`; return False if there are none."""
-        changed = list(islice(self._changes.behind(since), MAX_CHANGES))
+        changed = self._changed(poll, since)
         position = self._changes.head if len(changed) < MAX_CHANGES else changed[-1][0]
         rows: list[object] = []
         size = 0

@@ -1,9 +1,12 @@
 """The log of changed keys: each key once, by its newest change; dropping keys raises the floor."""
 
+from random import Random
+
 from hypothesis import given
 from hypothesis import strategies as st
 
 from crdtkv.node.replica.change_log import SLACK, ChangeLog
+from crdtkv.ring.token import identity_in, storage_key_of
 
 
 def log_of(*keys: bytes, keys_max: int = 3) -> ChangeLog:
@@ -57,3 +60,18 @@ def test_behind_every_number_from_the_floor_on_no_changed_key_is_missing(keys: l
         changed = {bytes([key]) for key in keys[number:]}
         assert {key for _, key in log.behind(number)} == changed
         assert [at for at, _ in log.behind(number)] == sorted({at for at, _ in log.behind(number)})
+
+
+def test_a_search_by_prefix_finds_what_reading_the_whole_log_finds():
+    random, log = Random(1), ChangeLog(60)
+    log.begin(7, has_ended=lambda _: random.random() < 0.5)
+    for _ in range(2000):
+        if random.random() < 0.005:
+            log.drop_all()
+        for _ in range(random.randrange(5)):
+            log.note(storage_key_of(b"%d" % random.randrange(120)))
+        since, prefixes = random.randint(log.floor, log.head), (b"11", b"%d" % random.randrange(12))
+        expected = [pair for pair in log.behind(since) if identity_in(pair[1]).startswith(prefixes)]
+        assert log.matching(since, prefixes, 1000) == expected
+        assert not expected or log.matching(since, prefixes, len(expected) - 1) is None
+        assert len(log._index) <= 4 * log.keys_max

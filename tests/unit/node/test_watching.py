@@ -247,7 +247,7 @@ def test_one_client_holds_its_share_of_polls_and_no_more(node: OneNode, monkeypa
 
 
 def test_polls_that_name_much_are_bounded_by_what_they_name(node: OneNode) -> None:
-    node.core.parts.watching._waiting = watching.WaitingPolls(2 * len(REGISTERS))
+    node.core.parts.watching._waiting = watching.WaitingPolls(2 * watching.POLL_BYTES_MIN)
     watcher = Watcher(node)
     watcher.catch_up()
     assert watcher.ask(wait_ms=1000) == []
