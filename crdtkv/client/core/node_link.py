@@ -243,6 +243,8 @@ class NodeLink:
         self._silence.clear()
         self._changed()
         unsent = {message[0] for message in self._step.effects.sends.pop(self.number, ())}
+        if type(self.refused) is Overloaded:  # the node had no place for this client, and has read only its handshake
+            unsent.update(self._waiting)
         self._owed.clear()
         self._on_late_refusal.clear()
         self._early_retries = EarlyRetries()

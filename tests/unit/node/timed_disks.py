@@ -38,9 +38,12 @@ class TimedDisks(Cluster):
             self.client.handle([LinkUp(link.number, Hello("c", "eu", "node", name))], self.now_s)
 
     def increment(self, keys, per_s, level=LOCAL_QUORUM):
-        """Increment counters at a fixed rate, with the default timeout; count the types of the outcomes."""
         identities = [identity_of("default", "counter", str(key)) for key in keys]
         calls = [Write(one, Mutation("increment", [1]), level, 5.0, Observations()) for one in identities]
+        return self.call(calls, per_s)
+
+    def call(self, calls, per_s):
+        """Begin calls at a fixed rate; count the types of their outcomes."""
         for number, call in enumerate(calls):
             self._agenda.at(self.now_s + number / per_s, partial(self._begin, call))
         self.took_s = {}

@@ -10,7 +10,7 @@ from crdtkv.client.core.observations import Observations
 from crdtkv.client.core.reading import Read
 from crdtkv.client.core.writing import BEGIN_WITHIN_S, Mutation, Write
 from crdtkv.errors import CrdtkvError, InsufficientRights
-from crdtkv.wire.client_messages import GetRequest, MutateReply, MutateRequest
+from crdtkv.wire.client_messages import ErrorReply, GetRequest, MutateReply, MutateRequest
 from crdtkv.wire.messages import Withdraw
 from tests.unit.client.core.stage import KEY, Stage, topology
 
@@ -245,3 +245,25 @@ def test_a_closed_client_says_whether_a_write_may_have_been_applied(is_sent: boo
     stage.step(Closed())
     stage.advance(2.0)
     assert stage.ended[write].maybe_applied == is_sent
+
+
+def test_a_write_to_a_node_that_has_no_place_for_the_client_is_known_not_to_be_applied():
+    stage, write = Stage(topology(nodes=1)), put()
+    stage.begin(write)
+    stage.answer("eu-1", ErrorReply.of(0, Overloaded("too many connections")))
+    stage.down("eu-1")
+    stage.advance(5)
+    assert isinstance(stage.ended[write], Overloaded)
+
+
+def test_an_attempt_at_a_slow_node_may_begin_later_and_its_retry_waits_that_long():
+    stage = Stage()
+    for link in stage.core.routing.links.values():
+        link.window.measured(20.0)
+    stage.begin(put(60))
+    node, first = stage.take_any(MutateRequest)
+    assert first.begin_by_ms == 1000 * (stage.now + 10)
+    stage.advance(1.5)
+    stage.down(node)
+    stage.advance(0.03)
+    assert stage.take_any(MutateRequest)[1].begin_by_ms == 1
