@@ -110,12 +110,12 @@ class ScriptedHost:
         self._release(name, process.group.stepped(effects))
         return effects
 
-    def end_sync(self, name: str) -> None:
+    def end_sync(self, name: str, took_s: float = 0.0) -> None:
         """End the sync in progress. Commits made since it began wait for the next one."""
         process = self.processes[name]
         process.finish_sync()
         self._release(name, process.group.sync_ended(is_durable=True))
-        process.pending.append(Durable(process.group.durable))
+        process.pending.append(Durable(process.group.durable, took_s))
         if self.cores[name].awaits_commit:
             self.arrive(name)
 

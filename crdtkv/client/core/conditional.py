@@ -11,6 +11,7 @@ from typing import Any, ClassVar, NamedTuple
 from crdtkv.client.core.calls import Owner
 from crdtkv.client.core.datacenter import DatacenterView
 from crdtkv.client.core.effects import SeveralWinners
+from crdtkv.client.core.early_retries import LIMITED_FROM_S
 from crdtkv.client.core.failures import RETRIED, LinkLost, NoAnswer, Unsettled
 from crdtkv.client.core.node_link import GRACE_S, NodeLink
 from crdtkv.client.core.observations import Observations
@@ -27,8 +28,10 @@ from crdtkv.wire.conditional_messages import (
     withdrawal_of,
 )
 
-#: How much longer than the one before each attempt waits for a silent node.
+#: How long the first attempt waits for a silent node, and how much longer each retry: it fences the attempt before it,
+#: and a second silence suggests that all disks are slow.
 PATIENCE_S = 0.5
+RETRY_PATIENCE_S = 2.5
 
 
 class Condition(NamedTuple):
@@ -165,7 +168,8 @@ class ConditionalWrite(OperationCall):
             condition.turn_ms,
             self.name_generation(unknown, self._observations.generation_of(self.identity)),
         )
-        link.ask(request, self, left_s + GRACE_S, PATIENCE_S * self._attempt)
+        patience_s = max(PATIENCE_S + RETRY_PATIENCE_S * (self._attempt - 1), 2 * link.window.slowest_s)
+        link.ask(request, self, left_s + GRACE_S, patience_s, self.timeout_s >= LIMITED_FROM_S)
         assert self.view is not None
         self._place = _Place(link, request, self.view)
 

@@ -29,6 +29,7 @@ from crdtkv.client.core.window import Waiter, Window
 from crdtkv.errors import CrdtkvError, Overloaded, error_from_wire
 from crdtkv.wire.client_messages import EntriesReply, ErrorReply, GetRequest, MutateReply
 from crdtkv.wire.codec import MAX_INT, check_outgoing
+from crdtkv.wire.conditional_messages import ConditionalReply
 from crdtkv.wire.messages import GoAway, Hello, Message, SpreadReads, Traced, Withdraw
 
 #: The most reads in one message; a frame has room for that many keys of the greatest length.
@@ -311,7 +312,7 @@ class NodeLink:
             # If a retry was faster, the node is slower than the others, and must not be given more time for that.
             if not self._early_retries.has_ended(number):
                 now = self._silence.quiet_since
-                if type(message) is MutateReply:
+                if type(message) is MutateReply or type(message) is ConditionalReply:
                     self.window.measured_write(now - self._probe_sent_at, self._probe_in_flight, now)
                 else:
                     self.window.measured(now - self._probe_sent_at)
@@ -333,7 +334,7 @@ class NodeLink:
         """Handle the answer to a request that was given up: it counts only if it says whether a write was applied."""
         self._early_retries.discard(number)
         refused = self._on_late_refusal.pop(number, None)
-        if type(message) is MutateReply:
+        if type(message) is MutateReply or (type(message) is ConditionalReply and message.revision):
             asker.answered(message)
         elif refused is not None and error is not None and not error.maybe_applied:
             refused()

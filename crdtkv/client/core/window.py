@@ -32,8 +32,8 @@ TARGET_S = 0.2
 #: A round trip is near the base up to this factor, and this long. A write waits for one fsync or two, by chance.
 BASE_FACTOR = 2.5
 NEAR_BASE_MAX_S = 2.5
-#: For this long after a refusal, the base counts as a queue that other clients have caused.
-CONGESTED_S = 5.0
+#: How long a slow write is remembered; and a refusal, after which the base may be a queue of other clients.
+RECENT_S = 5.0
 QUEUE_MAX = 200_000
 #: A request leaves the queue two round trips before its deadline, but no earlier than this.
 MARGIN_MAX_S = 1.0
@@ -61,7 +61,17 @@ class Waiter(Protocol):
 class Window:
     """The window of one link. The link sets `used`, the number of requests in flight."""
 
-    __slots__ = ("_base_s", "_cut_at", "_timers", "limit", "round_trip_s", "used", "waiting")
+    __slots__ = (
+        "_base_s",
+        "_cut_at",
+        "_slowest_at",
+        "_timers",
+        "limit",
+        "round_trip_s",
+        "slowest_s",
+        "used",
+        "waiting",
+    )
 
     def __init__(self, timers: Timers) -> None:
         self._timers = timers
@@ -74,6 +84,8 @@ class Window:
         self.limit = FIRST
         #: The moving average of the round trip in seconds, 0 before the first sample.
         self.round_trip_s = 0.0
+        #: The longest recent round trip of a write, which fast reads would hide in the average.
+        self.slowest_s = self._slowest_at = 0.0
 
     @property
     def is_full(self) -> bool:
@@ -113,10 +125,12 @@ class Window:
 
     def measured_write(self, seconds: float, in_flight: int, now_s: float) -> None:
         """Add the sample of a write that was sent with so many requests `in_flight`."""
+        if seconds >= self.slowest_s or now_s >= self._slowest_at + RECENT_S:
+            self.slowest_s, self._slowest_at = seconds, now_s
         if in_flight <= SMALLEST_BY_DELAY or seconds < self._base_s:
             self._base_s = seconds
         is_near_base = seconds <= min(BASE_FACTOR * self._base_s, NEAR_BASE_MAX_S)
-        self.measured(seconds, is_near_base and now_s >= self._cut_at + CONGESTED_S)
+        self.measured(seconds, is_near_base and now_s >= self._cut_at + RECENT_S)
 
     def measured(self, seconds: float, is_near_base: bool = False) -> None:
         """Add a sample of the round trip; call once per round trip."""

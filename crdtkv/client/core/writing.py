@@ -146,7 +146,7 @@ class Write(OperationCall):
         self._attempts += 1
         self._may_begin = ring_version is not None or now >= self._settled_at
         self._start_by = now + BEGIN_WITHIN_S
-        if self._timeout is not None or link.window.round_trip_s > BEGIN_WITHIN_S / _ROUNDS:
+        if self._timeout is not None or link.window.slowest_s > BEGIN_WITHIN_S / _ROUNDS:
             self._allow_more_time(now)
         # The constructor of a named tuple takes three times as long.
         fields = (
@@ -175,7 +175,7 @@ class Write(OperationCall):
 
     def _allow_more_time(self, now: float) -> None:
         """Let the next attempt begin later: on slow disks it would expire while it waits, and so would each retry."""
-        round_s = self._link.window.round_trip_s
+        round_s = self._link.window.slowest_s
         last_s = min(self.deadline_s, now + BEGIN_WITHIN_MAX_S)
         if self._timeout is not None:
             last_s = min(last_s, self._began_at + RETRY_WITHIN_S)

@@ -128,6 +128,9 @@ class Fetching:
 
 #: A forwarded request is given up when its proposer has answered none for this long.
 SILENT_S: Final = 1.25
+#: It also gets the time of this many of this node's fsyncs, two for each phase: all disks may be slow.
+SILENT_SYNCS: Final = 6
+SLOW_SYNC_S: Final = 0.1
 _CANNOT_PROPOSE: Final = (Unavailable.code, InsufficientStorage.code)
 _KINDS: Final = {GET: "get", PUT: "put_if", SET_EXPIRY: "put_if", DELETE: "delete_if", WITHDRAW: "withdraw"}
 #: Of a client that disconnects, at most so many requests are withdrawn: the last ones. So many withdrawals may also
@@ -238,11 +241,16 @@ class ConditionalRequests:
         voters = voters_of(cluster, cluster.replica_set(key.shard))
         if isinstance(peer, str) and peer not in cluster.peer_of:
             voters = [name for name in voters if name == cluster.node]  # it is not forwarded again
-        elif request.attempt > 1 and voters:
+        elif request.attempt > 1 and voters and not self._is_disk_slow:
             first = voters.index(cluster.node) if cluster.node in voters else (request.attempt - 1) % len(voters)
             voters = voters[first:] + voters[:first]
         ttl_ms = int(bucket.ttl_s * 1000) if request.ttl_ms is None else request.ttl_ms
         self._hand_to(voters, key, QueuedRequest(requester, request, ttl_ms, deadline_s))
+
+    @property
+    def _is_disk_slow(self) -> bool:
+        """Whether this node would be no faster than a silent proposer; its ballot would only end that one's rounds."""
+        return self._step.times.longest_sync_s(self._step.now.monotonic_s - SILENT_S) >= SLOW_SYNC_S
 
     def _hand_to(self, proposers: list[str], key: PlacedKey, queued: QueuedRequest) -> None:
         """Give a request to the first of these nodes, and to the next if that one cannot propose."""
@@ -307,7 +315,8 @@ class _Forward(ForwardCall):
 
     def timer(self, purpose: str) -> None:
         """Fail at the deadline, or if the proposer is silent."""
-        silent_at_s = self._heard_s.get(self._target, 0.0) + SILENT_S
+        silent_s = SILENT_S + SILENT_SYNCS * self._step.times.longest_sync_s(self._sent_s)
+        silent_at_s = max(self._sent_s, self._heard_s.get(self._target, 0.0)) + silent_s
         if purpose == "silence" and silent_at_s > self._step.now.monotonic_s:
             self.set_timer(silent_at_s, purpose)
         else:

@@ -2,6 +2,9 @@
 
 import pytest
 
+from crdtkv.client.core.conditional import Condition, ConditionalWrite
+from crdtkv.client.core.observations import Observations
+from tests.unit.node.one_node import identity
 from tests.unit.node.timed_disks import TimedDisks
 
 
@@ -23,3 +26,8 @@ def test_a_client_keeps_its_rate_and_each_write_waits_for_two_fsyncs_at_most(slo
 def test_writes_that_wait_for_their_key_neither_expire_nor_fence_each_other(slow, keys, per_s):
     assert slow.increment([number % keys for number in range(5 * per_s)], per_s) == {"MutateReply": 5 * per_s}
     assert slow.counted("offers_abandoned") == 0
+
+
+def test_conditional_writes_are_not_starved_by_their_retries(slow):
+    calls = [ConditionalWrite(identity(f"c{n}"), Condition("put", b"\1", []), 5.0, Observations()) for n in range(50)]
+    assert slow.call(calls, per_s=5) == {"Decided": 50}

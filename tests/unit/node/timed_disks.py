@@ -65,11 +65,11 @@ class TimedDisks(Cluster):
             if self.is_syncing(name) and name not in self._syncing:
                 self._syncing.add(name)
                 took_s = self.fsync_s[name] * self.random.uniform(0.95, 1.05)
-                self._agenda.at(self.now_s + took_s, partial(self._synced, name))
+                self._agenda.at(self.now_s + took_s, partial(self._synced, name, took_s))
 
-    def _synced(self, name):
+    def _synced(self, name, took_s):
         self._syncing.remove(name)
-        self.end_sync(name)
+        self.end_sync(name, took_s)
 
     def _begin(self, call):
         self._carry_out(self.client.begin([call], self.now_s))

@@ -259,7 +259,7 @@ def test_a_write_to_a_node_that_has_no_place_for_the_client_is_known_not_to_be_a
 def test_an_attempt_at_a_slow_node_may_begin_later_and_its_retry_waits_that_long():
     stage = Stage()
     for link in stage.core.routing.links.values():
-        link.window.measured(20.0)
+        link.window.measured_write(20.0, 1, stage.now)
     stage.begin(put(60))
     node, first = stage.take_any(MutateRequest)
     assert first.begin_by_ms == 1000 * (stage.now + 10)
