@@ -10,8 +10,8 @@ from typing import Any, ClassVar, NamedTuple
 
 from crdtkv.client.core.calls import Owner
 from crdtkv.client.core.datacenter import DatacenterView
-from crdtkv.client.core.effects import SeveralWinners
 from crdtkv.client.core.early_retries import LIMITED_FROM_S
+from crdtkv.client.core.effects import SeveralWinners
 from crdtkv.client.core.failures import RETRIED, LinkLost, NoAnswer, Unsettled
 from crdtkv.client.core.node_link import GRACE_S, NodeLink
 from crdtkv.client.core.observations import Observations

@@ -69,7 +69,7 @@ class Write(OperationCall):
     """One write with its retries; the result is the `MutateReply`, with the dot and the timestamp of the write."""
 
     __slots__ = ("_attempts", "_began_at", "_forgetting", "_may_be_tentative", "_may_begin", "_mutation", "_observed",
-                 "_ring_version", "_start_by", "_settled_at", "_tried", "_tried_in", "_unknown_attempts")  # fmt: skip
+                 "_ring_version", "_settled_at", "_start_by", "_tried", "_tried_in", "_unknown_attempts")  # fmt: skip
 
     _began_at: float
     #: Until when the last attempt may begin the operation, and whether it may at all.
