@@ -68,7 +68,7 @@ class Watch(Generic[V]):
         Raises:
             ClosedError: the client was closed.
             UnknownBucket: the bucket does not exist, or was dropped since the watch or its token began.
-            Unavailable: for ten seconds, some keys have been only on nodes that this client has never reached.
+            Unavailable: for ten seconds, some keys have been only on live nodes that this client has never reached.
             WatchExpired: deletes since the watch's position may be forgotten, or the cluster was rebuilt; begin anew
                 without a token.
             InvalidRequest: this is not the client's event loop, or the nodes refuse the watch.

@@ -33,6 +33,7 @@ from crdtkv.client.core.effects import WatchStalled
 from crdtkv.client.core.failures import LinkLost
 from crdtkv.client.core.node_link import NodeLink
 from crdtkv.client.core.parts import ClientParts
+from crdtkv.client.core.replica_probe import ReplicaProbe
 from crdtkv.client.core.timers import Timer
 from crdtkv.client.core.window import Window
 from crdtkv.errors import CrdtkvError, InvalidRequest, Overloaded, Unavailable, UnknownBucket, WatchExpired
@@ -257,7 +258,8 @@ class Subscription(Call):
         #: Since when a partition has no replica; None if each has one.
         self._stuck_since: float | None = None
         self._patience_s = patience_s
-        self._warn_at = self._give_up_at = math.inf
+        self._warn_at = math.inf
+        self._probe = ReplicaProbe()
 
     @property
     def groups(self) -> list[Group]:
@@ -399,7 +401,7 @@ class Subscription(Call):
             return
         if self._stuck_since is None:
             self._stuck_since = now
-            self._warn_at = self._give_up_at = now + self._patience_s
+            self._warn_at, self._probe = now + self._patience_s, ReplicaProbe()
         if self._leaves(is_stuck=now - self._stuck_since >= ELSEWHERE_S) or self._gives_up(now):
             return
         self._refresh_rings()
@@ -421,10 +423,12 @@ class Subscription(Call):
         """Report partitions that have long had no replica; return whether that has ended the watch."""
         missing = f"{self._unplaced.bit_count()} of {self.partitions} partitions"
         problem = f"a watch of bucket {self._bucket!r} reaches no replica of {missing}"
-        addresses = self._never_reached()
+        partition, addresses = self._never_reached()
         if not addresses:
-            self._give_up_at = now + self._patience_s
-        elif now >= self._give_up_at:
+            self._probe.since_s = math.inf
+        elif now < self._probe.since_s + self._patience_s:
+            self._probe.ask(next(iter(self.view.linked.values())), partition, self.prefixes, now)
+        else:
             advice = f"it must connect to replicas directly, and this client has never reached {', '.join(addresses)}"
             self.end(error=Unavailable.because(f"{problem}: {advice}"))
             return True
@@ -433,16 +437,17 @@ class Subscription(Call):
             self.parts.step.effects.changes += (WatchStalled(f"{problem}; it waits for them"),)
         return False
 
-    def _never_reached(self) -> list[str]:
-        """Return the addresses of a partition's replicas if the client has never reached one, but does reach a node."""
+    def _never_reached(self) -> tuple[int, list[str]]:
+        """Return a partition and its replicas' addresses if the client has reached a node, but never one of those."""
         view, factor = self.view, self._factor_in(self.view)
         if factor and view.linked:
             reached = {link.server.name for link in [*view.links.values(), *view.contacts] if link.server is not None}
             for partition in each_in(self._unplaced):
                 replicas = view.ring.replicas_of(partition, factor)
                 if reached.isdisjoint(replicas):
-                    return [f"{node.host}:{node.port}" for node in view.ring.topology.nodes if node.name in replicas]
-        return []
+                    nodes = view.ring.topology.nodes
+                    return partition, [f"{node.host}:{node.port}" for node in nodes if node.name in replicas]
+        return 0, []
 
     def _refusal(self) -> CrdtkvError:
         """Return the error of a watch that no data center can serve."""

@@ -5,6 +5,8 @@ from dataclasses import replace
 from random import Random
 from typing import Any
 
+import pytest
+
 from crdtkv import ClosedError, InvalidRequest, Overloaded, Unavailable
 from crdtkv.client.core.client_core import ClientCore
 from crdtkv.client.core.effects import WatchStalled
@@ -20,7 +22,7 @@ from crdtkv.client.core.subscription import (
     Subscription,
 )
 from crdtkv.ring.partition_set import from_bits
-from crdtkv.wire.client_messages import TopologyRequest, WatchReply, WatchRequest
+from crdtkv.wire.client_messages import ScanReply, ScanRequest, TopologyRequest, WatchReply, WatchRequest
 from crdtkv.wire.watch_cursor import NEW, Cursor, scan_from
 from tests.unit.client.core.stage import KEY, Stage, topology, topology_reply
 
@@ -111,12 +113,18 @@ def test_a_node_that_refuses_because_it_does_not_count_is_left() -> None:
     assert begun
 
 
-def test_a_watch_through_one_of_four_nodes_ends_and_names_the_others() -> None:
+@pytest.mark.parametrize("outage_s", [0, 30])
+def test_a_watch_through_one_of_four_nodes_ends_and_names_the_others_unless_they_are_down(outage_s) -> None:
     stage = Stage(topology(nodes=4), only="eu-1")
     watcher = Watcher(stage)
-    stage.advance(PATIENCE_S - 1)
-    assert not stage.ended
-    stage.advance(2)
+    for second in range(outage_s + int(PATIENCE_S) + 3):
+        assert not stage.ended or second >= outage_s + PATIENCE_S - 1
+        for probe in [one for one in stage.sent.pop("eu-1", []) if isinstance(one, ScanRequest)]:
+            if second < outage_s:
+                stage.refuse("eu-1", probe, Unavailable(1, 0))
+            else:
+                stage.answer("eu-1", ScanReply(probe.id, [], None))
+        stage.advance(1)
     error = stage.ended[watcher.subscription]
     assert isinstance(error, Unavailable)
     assert "has never reached eu-2:1, eu-3:1, eu-4:1" in str(error)
