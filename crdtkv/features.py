@@ -88,6 +88,8 @@ class Features:
         self.ordered_puts = version >= 5
         #: A conditional write may expect an expiry, and may set the expiry alone.
         self.conditional_expiry = version >= 5
+        #: A step of a sequence may keep the expiry of a field.
+        self.kept_field_expiry = version >= 5
 
 
 @lru_cache(maxsize=16)

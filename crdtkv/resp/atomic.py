@@ -7,15 +7,17 @@
 | no value               | a conditional or guarded delete                                  |
 | no effects were made   | a conditional read, unless the key is a collection or a counter  |
 
+A transaction whose commands need no conditional write commits a string by a guarded one, and confirms no read.
+
 Values of other types are deleted afterward. A counter beneath a string may stay: its increments count by the note of
 the string (`string_values`), so the value is right after each write, however long the gateway pauses in between.
 """
 
 import contextlib
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
-from crdtkv.causality.context import EMPTY, CausalContext
+from crdtkv.causality.context import CausalContext
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import wall_ms_of
 from crdtkv.client.arguments import ttl_ms
@@ -27,6 +29,8 @@ from crdtkv.crdt.intents import DELETED
 from crdtkv.errors import CrdtkvError, Forbidden, GuardFailed, InvalidRequest, ValueTooLarge
 from crdtkv.resp.draft import KEPT, Draft, Lifetime
 from crdtkv.resp.keyspace import STRINGS, Guard, T, left_over
+from crdtkv.resp.precedence import with_basis
+from crdtkv.resp.steps import is_removal
 from crdtkv.resp.string_values import ACTOR, String, stored_form
 from crdtkv.resp.turns import attempts
 from crdtkv.wire.conditional_messages import DELETE, GET, PUT, timed_writes_in, writes_in
@@ -48,9 +52,10 @@ async def atomically(keys: "StoredKeys", key: bytes, change: Callable[[Draft], A
         async with keys.turn(key):
             for _ in range(_IN_ONE_TURN):
                 snapshot = await keys.snapshot(key, overwrites)
-                if decided is not None and _is_ahead(decided, snapshot.entries.get("register")):
+                if decided is not None and _is_ahead(decided, snapshot.register):
                     # It has yet to arrive from the deciding data center.
                     snapshot.entries["register"] = decided.to_bytes()
+                    snapshot = snapshot._replace(siblings=[], register=decided.to_bytes())
                 draft = Draft(snapshot)
                 result = await change(draft)
                 commit = _Commit(keys, draft, overwrites)
@@ -64,8 +69,13 @@ async def atomically(keys: "StoredKeys", key: bytes, change: Callable[[Draft], A
 
 
 def _is_ahead(decided: Entry, read: bytes | None) -> bool:
-    here = EMPTY if read is None else Entry.from_bytes(read).context
-    return decided.context != here and decided.context.descends(here)
+    here = _register_in(read)
+    is_later = decided.context != here.context and decided.context.descends(here.context)
+    return is_later and timed_writes_in(decided) != timed_writes_in(here)
+
+
+def _register_in(read: bytes | None) -> Entry:
+    return Entry.empty("register") if read is None else Entry.from_bytes(read)
 
 
 class _Commit:
@@ -76,7 +86,9 @@ class _Commit:
         self._draft = draft
         self._key = draft.key
         self._overwrites = overwrites
-        self._expected = self._writes_of(draft.read.get("register"))
+        self._register = _register_in(draft.snapshot.register)
+        self._has_overtaken = draft.snapshot.register != draft.snapshot.entries.get("register")
+        self._expected = self._writes_of(self._register)
         self.refused_at: Entry | None = None
 
     async def run(self) -> None:
@@ -84,8 +96,15 @@ class _Commit:
         draft = self._draft
         changed = [tag for tag in draft.types if any(effect.type_tag == tag for effect in draft.effects)]
         gone = [tag for tag in draft.had if tag not in draft.types]
-        if draft.is_exclusive and {*(changed or gone)} - {*STRINGS}:
+        grants = any(
+            one.type_tag in changed and one.type_tag not in STRINGS and not is_removal(one.step)
+            for one in draft.effects
+        )
+        if draft.is_exclusive and grants:
             await self._check_decider()
+        if not draft.is_conditional and (changed or gone)[:1] in ([], ["register"]):
+            await self._write_string_plainly(gone)
+            return
         if changed[:1] == ["register"]:
             await self._put_string()
             changed, gone = ([tag for tag in types if tag not in STRINGS] for types in (changed, gone))
@@ -113,14 +132,15 @@ class _Commit:
         decider = self._keys.decider
         if decider not in (None, self._keys.datacenter):
             raise InvalidRequest(
-                f"scripts, watched transactions and HSETNX can change a collection only in the bucket's "
+                f"HSETNX, watched transactions and scripts that read can write to a collection only in the bucket's "
                 f"conditional_datacenter ({decider}): use a gateway there, or keep the lock in a string"
             )
         if decider is not None:
             await self._decide(Condition(GET, None, []))  # unlike a guarded write, it never fails over
 
     def _guard(self, type_tag: str, is_needed: bool = True) -> Guard:
-        context = self._draft.read[type_tag].context if type_tag in self._draft.had else None
+        entry = self._register if type_tag == "register" else self._draft.read.get(type_tag)
+        context = None if entry is None or entry.is_tombstone else entry.context
         return guard_of(HISTORY, None, context) if is_needed else None
 
     async def _delete(self, type_tag: str) -> None:
@@ -145,6 +165,19 @@ class _Commit:
             later, type_tag, before.context.merge(CausalContext(cloud=[Dot(reply.actor, one) for one in dots]))
         )
 
+    async def _write_string_plainly(self, gone: list[str]) -> None:
+        """Write as `SET`, `EXPIRE` or `DEL` does, but only if the register is unchanged."""
+        draft, keys, guard = self._draft, self._keys, self._guard("register")
+        if draft.value is None:
+            for type_tag in reversed(gone):
+                await self._delete(type_tag)
+        elif draft.steps_of("register"):
+            await keys.put(self._key, draft.value.encoded, draft.life.ttl_s, guard)
+        elif draft.effects:
+            for type_tag in draft.types:
+                await keys.write(type_tag, self._key, [SET_EXPIRY], guard, draft.life.ttl_s)
+                guard = None
+
     async def _put_string(self) -> None:
         draft, value = self._draft, self._draft.value
         assert value is not None
@@ -167,9 +200,15 @@ class _Commit:
     async def _put(self, value: String, life: Lifetime | None = None) -> Entry:
         draft = self._draft
         ttl_s, keeps = life or draft.life
-        if keeps and draft.had and "register" not in draft.had:
-            ttl_s = 0 if draft.ends_ms is None else max(1, draft.ends_ms - self._keys.now_ms) / 1000
-        written = (await self._decide(Condition(PUT, stored_form(value), [], ttl_ms(ttl_s), keeps))).entry
+        read: Any = (draft.read.get("register") or self._register).state
+        if keeps and ("register" not in draft.had or self._has_overtaken):
+            keeps = False  # the register does not have the expiry of the key
+            if draft.had:
+                ttl_s = 0 if draft.ends_ms is None else max(1, draft.ends_ms - self._keys.now_ms) / 1000
+        encoded = stored_form(value)
+        if draft.features.ordered_puts:
+            encoded = with_basis(encoded, read.versions, draft.now_ms)
+        written = (await self._decide(Condition(PUT, encoded, [], ttl_ms(ttl_s), keeps))).entry
         assert written is not None
         return written
 
@@ -223,7 +262,8 @@ class _Commit:
         return decided
 
     def _writes_of(self, register: Entry | None) -> list[object]:
-        if self._draft.reads_expiry and self._draft.features.conditional_expiry:
+        is_timed = self._draft.reads_expiry or self._has_overtaken
+        if is_timed and self._draft.features.conditional_expiry:
             return timed_writes_in(register)
         return writes_in(None if register is None else register.state)
 

@@ -4,6 +4,7 @@ None of its coroutines ever waits, so a script can run them to their end in one 
 plain data, from which another process can build the same draft.
 """
 
+from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Any, Final, NamedTuple
 
@@ -12,6 +13,7 @@ from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import wall_ms_of
 from crdtkv.crdt.causal import Event
 from crdtkv.crdt.cutoffs import SET_EXPIRY
+from crdtkv.crdt.deltas import KEEP
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.outcome import counts, outcome_of
 from crdtkv.crdt.queries import Query, answer
@@ -19,8 +21,9 @@ from crdtkv.crdt.register import Register, Version
 from crdtkv.crdt.sequences import STEPS_MAX
 from crdtkv.errors import InvalidRequest
 from crdtkv.features import Features, features_of
-from crdtkv.resp.keyspace import TYPES, Guard, Keyspace, Step, T
+from crdtkv.resp.keyspace import COLLECTIONS, TYPES, Guard, Keyspace, Step, T
 from crdtkv.resp.numbers import sum_of
+from crdtkv.resp.steps import Steps
 from crdtkv.resp.string_values import ACTOR, String, incremented, overwritten, string_of
 from crdtkv.resp.values import quoted, stored
 
@@ -32,7 +35,10 @@ STEPS_AT_ONCE: Final = 200
 
 
 class Snapshot(NamedTuple):
-    """A key as it was read: its entries by type, and the wire form of a register that has expired siblings."""
+    """A key as it was read: its entries by type, and the wire form of a register that has expired siblings.
+
+    `register` is that entry as the nodes show it, where an overtaken version keeps its own expiry (`precedence`).
+    """
 
     key: bytes
     entries: dict[str, bytes]
@@ -40,6 +46,7 @@ class Snapshot(NamedTuple):
     now_ms: int
     datacenter: str
     cluster_version: int
+    register: bytes | None = None
 
 
 class Lifetime(NamedTuple):
@@ -83,6 +90,7 @@ class Draft(Keyspace):
             self.entries["register"] = Entry(Register.from_wire(snapshot.siblings), self.read["register"].context)
         self.had = self.types
         self.effects: list[Effect] = []
+        self._steps: defaultdict[str, Steps] = defaultdict(Steps)
         self.life = KEPT
         end = self.read[self.had[0]].expires_at if self.had else None
         self.ends_ms = None if end is None else wall_ms_of(end)
@@ -94,6 +102,8 @@ class Draft(Keyspace):
         self.reads_expiry = False
         #: Whether the effects may grant a lock (`Keyspace.exclusively`).
         self.is_exclusive = False
+        #: Whether a string is committed by a conditional write. A guarded one needs no deciding data center.
+        self.is_conditional = True
         #: Whether increments go to the counter of a key without a string. No command may then write a string.
         self.keeps_counter = False
         self.other_key: bytes | None = None
@@ -126,20 +136,24 @@ class Draft(Keyspace):
         """Change the key.
 
         Raises:
-            InvalidRequest: the operation is wrong, or one too many; nothing has changed.
+            InvalidRequest: the operation is wrong, and nothing has changed; or it is one too many.
         """
         type_tag, (operation, *arguments), life = effect
         if type_tag == "register" and operation != SET_EXPIRY:
             self._change_string(operation, arguments)
         elif operation != SET_EXPIRY:
             entry = self.entries.get(type_tag) or Entry.empty(type_tag)
-            if len(self.effects) >= STEPS_MAX - 1 and len(self.steps_of(type_tag)) >= STEPS_MAX - 1:
-                self.is_overfull = True
-                raise InvalidRequest(TOO_MANY_WRITES)
+            if operation == KEEP:  # nothing expires in a draft
+                _, operation, *arguments = arguments
             event = Event(Dot(ACTOR, entry.context.highest(ACTOR) + 1), 1)
             self.entries[type_tag] = entry.merge(entry.delta(operation, arguments, event))
             if type_tag == "counter" and self._state("register") is None:
                 self.value = string_of(None, self._state("counter"))
+        if operation != SET_EXPIRY:
+            self._steps[type_tag].add(effect.step, type_tag in COLLECTIONS and self.features.several_at_once)
+            if type_tag != "register" and len(self._steps[type_tag].joined) >= STEPS_MAX:
+                self.is_overfull = True
+                raise InvalidRequest(TOO_MANY_WRITES)
         self.effects.append(effect)
         life = life if self.types else Lifetime()
         if not life.keeps:
@@ -147,7 +161,7 @@ class Draft(Keyspace):
 
     def steps_of(self, type_tag: str) -> list[Step]:
         """Return the operations on the value of a type, without those on its expiry."""
-        return [one.step for one in self.effects if one.type_tag == type_tag and one.step[0] != SET_EXPIRY]
+        return [*self._steps[type_tag].joined]
 
     def set_string(self, encoded: bytes, life: Lifetime) -> None:
         """Make the key a string, whatever it was."""
@@ -175,6 +189,10 @@ class Draft(Keyspace):
             self.reads_expiry = True
             return [self.now_ms, self.ends_ms, self.ends_ms]
         return answer(self.entries.get(type_tag) or Entry.empty(type_tag), Query((), kind, arguments), 0)
+
+    def may_expire(self, fields: Entry) -> bool:
+        """See `Keyspace`."""
+        return "map" in self.read and bool(self.read["map"].expiries) and not fields.is_tombstone
 
     async def write(
         self,
@@ -216,6 +234,7 @@ class Draft(Keyspace):
     ) -> T:
         """Run `change`; its effects are committed with all others."""
         self._check(key)
+        self.is_conditional = True
         return await change(self)
 
     async def exclusively(self, key: bytes, claim: Callable[[Keyspace], Awaitable[T]]) -> T:

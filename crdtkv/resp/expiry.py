@@ -5,10 +5,9 @@ from functools import partial
 
 from crdtkv.client.arguments import MAX_TTL_S
 from crdtkv.crdt.cutoffs import SET_EXPIRY
-from crdtkv.crdt.guards import EXPIRY, guard_of
 from crdtkv.errors import GuardFailed, InvalidRequest
 from crdtkv.resp.arguments import InCommand
-from crdtkv.resp.keyspace import COLLECTIONS, IS_THERE, Guard, Keyspace, Seen
+from crdtkv.resp.keyspace import COLLECTIONS, IS_THERE, Guard, Keyspace
 from crdtkv.resp.numbers import integer
 from crdtkv.resp.replies import Reply
 from crdtkv.resp.table import Arguments, Table, reads, writes
@@ -52,7 +51,7 @@ class Expiry:
             return 0
         guard: Guard = IS_THERE
         if flags:
-            (now_ms, end_ms, _), guard = await _expiry_of(self._keyspace, key, types[0])
+            (now_ms, end_ms, _), guard = await self._keyspace.expiry(types[0], key)
             # Below cluster version 3 the answer has no time.
             left_s = None if end_ms is None else (end_ms - (now_ms or time.time() * 1000)) / 1000
             if not _allows(flags, None if left_s is None else _in_units(unit, left_s), number, UNITS[unit][1]):
@@ -101,18 +100,12 @@ async def persist(keyspace: Keyspace, key: bytes, types: list[str], guard: Guard
     """Remove the expiry of a key with these types; return whether it had one. The guard is about the first type."""
     had_one = False
     for type_tag in types:
-        (_, end_ms, cutoff_ms), unchanged = await _expiry_of(keyspace, key, type_tag)
+        (_, end_ms, cutoff_ms), unchanged = await keyspace.expiry(type_tag, key)
         # Members and fields keep their own times to live.
         if (cutoff_ms if type_tag in COLLECTIONS else end_ms) is not None:
             first_guard = guard or unchanged if type_tag == types[0] else None
             had_one |= bool(await keyspace.write(type_tag, key, [SET_EXPIRY], first_guard, 0))
     return had_one
-
-
-async def _expiry_of(keyspace: Keyspace, key: bytes, type_tag: str) -> Seen:
-    """Read a node's time, and the end and the cutoff of a value, in Unix milliseconds."""
-    found = await keyspace.ask(type_tag, key, "expiry")
-    return Seen(found, guard_of(EXPIRY, None, found[1:]))
 
 
 def positive_ttl_s(unit: bytes, argument: bytes) -> float:

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Any
 
 from crdtkv.causality.context import EMPTY, CausalContext
-from crdtkv.causality.hybrid_clock import wall_ms_of
+from crdtkv.crdt.deltas import KEEP
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.map import ANY_TYPE, Map
 from crdtkv.errors import InvalidRequest
@@ -185,30 +185,17 @@ class Hashes:
         keyspace = self._keyspace
         async with keyspace.turn(key):
             found, entry, guard = await self._fields(key, [name])
-            read, end_ms = entry.context, await self._own_end_ms(key, name, entry)
-            states = found.get(name, {})
+            states, read = found.get(name, {}), entry.context
             old = _shown(states) if states else b"0"
             before = _string_of(states)
             if not states.keys() <= {*STRINGS}:
                 before = overwritten(None, None, stored(old), read)
             after = incremented(before, function(old), read, keyspace.datacenter, keyspace.now_ms)
             steps = field_steps(keyspace, _put(name, after, [*states]))
-            if end_ms is None or len(steps) > 1:
-                await keyspace.write_all("map", key, steps, guard)
-            else:
-                await keyspace.write("map", key, steps[0], guard, max(1, end_ms - keyspace.now_ms) / 1000)
+            if keyspace.features.kept_field_expiry and keyspace.may_expire(entry):
+                steps = [[KEEP, name, *step] for step in steps]
+            await keyspace.write_all("map", key, steps, guard)
         return after.text
-
-    async def _own_end_ms(self, key: bytes, name: bytes, field: Entry) -> int | None:
-        """Return when a field expires, if that is before its key does. A draft has no such fields."""
-        while end := field.expires_at:
-            *_, cutoff_ms = await self._keyspace.ask("map", key, "expiry")
-            if cutoff_ms is not None and cutoff_ms <= wall_ms_of(end):
-                break
-            _, field, _ = await self._fields(key, [name])
-            if field.expires_at == end:  # otherwise it was the key's expiry, which has just been changed
-                return wall_ms_of(end)
-        return None
 
     async def _change(self, key: bytes, changes: list[Step], guard: Guard = None) -> None:
         await self._keyspace.write_all("map", key, field_steps(self._keyspace, changes), guard)

@@ -17,7 +17,8 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 from crdtkv.crdt.dotted import MAX_ELEMENTS
-from crdtkv.crdt.guards import ANSWER, EXISTS, guard_of
+from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.guards import ANSWER, EXISTS, EXPIRY, guard_of
 from crdtkv.crdt.queries import Query
 from crdtkv.errors import CrdtkvError
 from crdtkv.features import Features
@@ -188,9 +189,22 @@ class Keyspace(ABC):
             await self.size(type_tag, key)
         return Seen(found, guard_of(probe, Query((), kind, (*names,)), found) if len(names) <= MAX_ELEMENTS else None)
 
+    def may_expire(self, fields: Entry) -> bool:
+        """Return whether the result of a query for fields may have an expiry."""
+        return bool(fields.expiries)
+
+    async def is_taken(self, key: bytes) -> bool:
+        """Return whether a key is certainly a string, if finding out is quicker than a draft."""
+        return False
+
+    async def expiry(self, type_tag: str, key: bytes) -> Seen:
+        """Read a node's time, and the end and the cutoff of a value, in Unix milliseconds."""
+        found = await self.ask(type_tag, key, "expiry")
+        return Seen(found, guard_of(EXPIRY, None, found[1:]))
+
     async def ttl_s(self, type_tag: str, key: bytes) -> float | None:
         """Return the seconds until a value expires, None if it never does or does not exist."""
-        now_ms, end_ms, _ = await self.ask(type_tag, key, "expiry")
+        now_ms, end_ms, _ = (await self.expiry(type_tag, key)).found
         # Below cluster version 3 the answer has no time.
         return None if end_ms is None else max(0, end_ms - (now_ms or self.now_ms)) / 1000
 

@@ -13,7 +13,7 @@ from crdtkv.resp.key_commands import atomic_commands_on
 from crdtkv.resp.lua import Lua, ScriptError
 from crdtkv.resp.replies import Failure, Reply
 from crdtkv.resp.script_workers import LENGTH_BYTES, MEMORY_MAX, RESULT_BYTES_MAX, TIME_MAX_S, Done, Job, framed
-from crdtkv.resp.table import Arguments
+from crdtkv.resp.table import BLIND_WRITES, Arguments
 
 #: The most memory of the process. It bounds what a script makes Python allocate, by its reply or by `cjson`.
 PROCESS_BYTES_MAX: Final = 512 * 1024 * 1024
@@ -45,7 +45,12 @@ class Runner:
             done = Done(Failure(f"{error} script: {job.digest.decode()}"))
         if draft.is_overfull:
             done = Done(Failure(f"ERR {TOO_MANY_WRITES}: nothing was applied"))
-        return done._replace(other_key=draft.other_key, has_used_key=draft.is_used, reads_expiry=draft.reads_expiry)
+        return done._replace(
+            other_key=draft.other_key,
+            has_used_key=draft.is_used,
+            reads_expiry=draft.reads_expiry,
+            is_exclusive=draft.is_exclusive,
+        )
 
     def _call(self, words: Arguments) -> Reply:
         name = words[0][:64].decode(errors="replace").lower()
@@ -56,6 +61,7 @@ class Runner:
             return Failure("ERR Wrong number of args calling Redis command from script")
         if self._is_read_only and command.flag == "write":
             return Failure("ERR Write commands are not allowed from read-only scripts.")
+        self._draft.is_exclusive |= name not in BLIND_WRITES and bool(command.keys_in(words[1:]))
         try:
             Call(name, command, words[1:]).run().send(None)
         except StopIteration as end:

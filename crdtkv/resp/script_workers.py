@@ -52,6 +52,7 @@ class Done(NamedTuple):
     other_key: bytes | None = None
     has_used_key: bool = False
     reads_expiry: bool = False
+    is_exclusive: bool = False
 
 
 _Waiting = tuple[Job, "asyncio.Future[Done | InvalidRequest]"]

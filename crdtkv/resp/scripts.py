@@ -95,7 +95,8 @@ class Scripts:
                 raise _OtherKey(done.other_key)
             draft.other_key = done.other_key
             raise second_key(draft.key, done.other_key)
-        draft.is_exclusive = True
+        draft.is_conditional = True
+        draft.is_exclusive |= done.is_exclusive
         draft.reads_expiry |= done.reads_expiry
         for count, effect in enumerate(done.effects, 1):
             draft.apply(effect)

@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from crdtkv.causality.context import EMPTY, CausalContext
 from crdtkv.causality.dot import Dot
+from crdtkv.causality.hybrid_clock import wall_ms_of
 from crdtkv.client.arguments import MAX_ELEMENTS_BYTES, ttl_ms
 from crdtkv.client.bucket import Bucket
 from crdtkv.client.core.conditional import Condition, ConditionalWrite, Decided
@@ -16,7 +17,7 @@ from crdtkv.client.core.reading import Read
 from crdtkv.client.core.writing import Mutation
 from crdtkv.client.keys import each_key
 from crdtkv.crdt.cutoffs import SET_EXPIRY
-from crdtkv.crdt.deltas import SEQUENCE
+from crdtkv.crdt.deltas import KEEP, SEQUENCE
 from crdtkv.crdt.entry import Entry, may_expire
 from crdtkv.crdt.guards import PLAIN, RUN, STATE, guard_of, run_of
 from crdtkv.crdt.register import Register
@@ -35,6 +36,7 @@ from crdtkv.resp.keyspace import (
     Guard,
     Incomplete,
     Keyspace,
+    Seen,
     Step,
     T,
     WrongType,
@@ -42,11 +44,13 @@ from crdtkv.resp.keyspace import (
     others,
 )
 from crdtkv.resp.numbers import sum_of
+from crdtkv.resp.precedence import with_leading_expiry
 from crdtkv.resp.string_values import has_note, is_number, overwritten, stored_form, string_of
 from crdtkv.resp.turns import Turns
 from crdtkv.resp.values import shown_encoded
 from crdtkv.wire.client_messages import MutateReply, TopologyReply
 from crdtkv.wire.compat.topology import details_in
+from crdtkv.wire.conditional_messages import GET
 
 #: The most items in the steps of one sequence; a frame has room for 131,072.
 SEQUENCE_ITEMS_MAX: Final = 100_000
@@ -122,14 +126,15 @@ class StoredKeys(Keyspace):
     async def snapshot(self, key: bytes, has_all_types: bool) -> Snapshot:
         """Read a key for a draft. Unless it `has_all_types`, a string is taken to be the only value."""
         entries, found = await self._read(key, [*TYPES] if has_all_types else STRINGS)
+        register = entries.get("register")
+        siblings = await self._resolve(key, entries, found)
         if not has_all_types and not found:
             more, found = await self._read(key, others(*STRINGS))
             entries |= more
-        siblings = await self._siblings(key, entries["register"]) if "register" in found else []
-        if found and time.monotonic() - self._compared_s >= CLOCK_S:
-            await self.ask(next(iter(found)), key, "expiry")
+        if time.monotonic() - self._compared_s >= CLOCK_S:
+            await self.ask(next(iter(found), "register"), key, "expiry")
             self._compared_s = time.monotonic()
-        return Snapshot(key, entries, siblings, *self.no_snapshot()[3:])
+        return self.no_snapshot()._replace(key=key, entries=entries, siblings=siblings, register=register)
 
     def no_snapshot(self) -> Snapshot:
         """Return the snapshot of a draft without a key."""
@@ -138,7 +143,7 @@ class StoredKeys(Keyspace):
     async def types_of(self, key: bytes) -> list[str]:
         """See `Keyspace`."""
         (_, found), *sizes = await asyncio.gather(
-            self._read(key, others(*COLLECTIONS)),
+            self._with_siblings(key, others(*COLLECTIONS)),
             *[self.scope.ref(tag, key).query("size", (), self.level(tag), None) for tag in COLLECTIONS],
         )
         present = {*found, *(tag for tag, size in zip(COLLECTIONS, sizes, strict=True) if size)}
@@ -148,8 +153,23 @@ class StoredKeys(Keyspace):
         """See `Keyspace`. A string may have been deleted and set again, so one read must show both."""
         if type_tag != "register":
             return await super().lasts(type_tag, key)
-        encoded = await self.reading(type_tag, key)
-        return encoded is not None and Entry.from_bytes(encoded).expires_at is None
+        return await self._string_end(key) is None
+
+    async def expiry(self, type_tag: str, key: bytes) -> Seen:
+        """See `Keyspace`. The nodes do not know which versions of a string are overtaken."""
+        if type_tag != "register":
+            return await super().expiry(type_tag, key)
+        end, ((now_ms, _, cutoff_ms), guard) = await asyncio.gather(
+            self._string_end(key), super().expiry(type_tag, key)
+        )
+        return Seen([now_ms, wall_ms_of(end) if end else None, cutoff_ms], guard)
+
+    async def is_taken(self, key: bytes) -> bool:
+        """See `Keyspace`. If all who poll a lock took turns, its holder would wait behind them to release it."""
+        if key not in self._turns or not await self.states(key, STRINGS[:1]):
+            return False
+        decided = (await self.decide(key, Condition(GET, None, []))).entry
+        return decided is not None and not decided.is_tombstone
 
     async def ask(self, type_tag: str, key: bytes, kind: str, *arguments: object) -> Any:
         """See `Keyspace`."""
@@ -175,10 +195,11 @@ class StoredKeys(Keyspace):
         self, type_tag: str, key: bytes, steps: list[Step], guard: Guard, ttl_s: float | None
     ) -> MutateReply:
         """Carry out steps as `crdt.sequences` does, or one by one if the cluster cannot; return the first reply."""
-        if len(steps) == 1:
+        if len(steps) == 1 and steps[0][0] != KEEP:
             return await self.change(type_tag, key, steps[0], guard, ttl_s)
         if self.features.sequences and len(steps) <= STEPS_MAX and _items_in(steps) <= SEQUENCE_ITEMS_MAX:
             return await self.change(type_tag, key, [SEQUENCE, *steps], guard, ttl_s)
+        steps = [[SEQUENCE, step] if step[0] == KEEP else step for step in steps]
         first = await self.change(type_tag, key, steps[0], guard)
         try:
             for step in steps[1:]:
@@ -237,7 +258,7 @@ class StoredKeys(Keyspace):
         decided: Decided = await executor.host.run(write)
         return decided
 
-    async def put(self, key: bytes, encoded: bytes, ttl_s: float | None) -> None:
+    async def put(self, key: bytes, encoded: bytes, ttl_s: float | None, guard: Guard = None) -> None:
         """See `Keyspace`. A user who may only write cannot look for other types, and writes no note."""
         if len(encoded) < 64 and is_number(shown_encoded(encoded)):
             try:
@@ -246,10 +267,13 @@ class StoredKeys(Keyspace):
                 pass
             else:
                 read = Entry.from_bytes(entries["register"]).context if "register" in entries else EMPTY
-                await self._put_number(key, encoded, ttl_s, found, read)
+                await self._put_number(key, encoded, ttl_s, found, read, guard)
                 return
         # A key that was a plain string has no other type. Knowing that is much cheaper than reading all other types.
-        was_plain = await (self._put_text if self.features.ordered_puts else self._put_beside_read)(key, encoded, ttl_s)
+        if guard is not None:
+            await self.change("register", key, ["put", encoded], guard, ttl_s)
+        write = self._put_text if self.features.ordered_puts else self._put_beside_read
+        was_plain = guard is None and await write(key, encoded, ttl_s)
         try:
             if not was_plain or ttl_s is not None:
                 await self._clear(key, ["counter"] if was_plain else others("register"), ttl_s)
@@ -316,21 +340,37 @@ class StoredKeys(Keyspace):
         return entries | again, found
 
     async def _with_siblings(self, key: bytes, types: Sequence[str]) -> tuple[dict[str, bytes], dict[str, Any]]:
-        """Return the result of `_read`, in which the state of a register has its expired siblings."""
+        """Return the result of `_read` after `_resolve`."""
         entries, found = await self._read(key, types)
-        if "register" in found and (siblings := await self._siblings(key, entries["register"])):
-            found["register"] = Register.from_wire(siblings)
+        await self._resolve(key, entries, found)
         return entries, found
 
-    async def _siblings(self, key: bytes, encoded: bytes) -> list[object]:
-        """Return all versions of a register if some have expired. The one that has won lasts as long as any."""
-        if not may_expire(encoded):
+    async def _resolve(self, key: bytes, entries: dict[str, bytes], found: dict[str, Any]) -> list[object]:
+        """Let the winner of a register in the result of `_read` last as long as any sibling that is not overtaken.
+
+        If some have expired, its state gets them back, and its wire form is returned.
+        """
+        if "register" not in found or not may_expire(entries["register"]):
             return []
-        entry = Entry.from_bytes(encoded)
-        if entry.own_expiries.keys() <= {*entry.state.dots()} or not self.features.sequences:
+        entry = Entry.from_bytes(entries["register"])
+        siblings: list[object] = []
+        if not entry.own_expiries.keys() <= {*entry.state.dots()} and self.features.sequences:
+            siblings = await self.ask("register", key, "versions")
+            if siblings:
+                found["register"] = Register.from_wire(siblings)
+        if not all(dot in entry.context for dot in found["register"].dots()):
+            return siblings  # it was written between the two reads
+        entry = with_leading_expiry(entry, found["register"].versions)
+        entries["register"] = entry.to_bytes()
+        if entry.is_tombstone:
+            del found["register"]
             return []
-        versions: list[object] = await self.ask("register", key, "versions")
-        return versions
+        return siblings
+
+    async def _string_end(self, key: bytes) -> int | None:
+        """Return `Entry.expires_at` of a string."""
+        entries, found = await self._with_siblings(key, STRINGS[:1])
+        return Entry.from_bytes(entries["register"]).expires_at if found else 0
 
     async def _clear(self, key: bytes, types: Sequence[str], ttl_s: float | None) -> None:
         found = await self.states(key, types)
@@ -361,12 +401,12 @@ class StoredKeys(Keyspace):
         return state is not None and state.newest() < written.timestamp and not has_note(state)
 
     async def _put_number(
-        self, key: bytes, encoded: bytes, ttl_s: float | None, found: dict[str, Any], read: CausalContext
+        self, key: bytes, encoded: bytes, ttl_s: float | None, found: dict[str, Any], read: CausalContext, guard: Guard
     ) -> None:
         """Write a number with its note. Increments that it has not seen count after it, and expire with it."""
         counter = found.get("counter")
         string = overwritten(string_of(found.get("register"), counter), counter, encoded, read)
-        await self.change("register", key, ["put", stored_form(string)], None, ttl_s)
+        await self.change("register", key, ["put", stored_form(string)], guard, ttl_s)
         try:
             if counter is not None:
                 with contextlib.suppress(GuardFailed):

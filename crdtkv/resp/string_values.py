@@ -19,6 +19,7 @@ from crdtkv.crdt.register import Register, Version
 from crdtkv.encoding import cbor
 from crdtkv.errors import CrdtkvError
 from crdtkv.resp.numbers import fraction, fractional_sum
+from crdtkv.resp.precedence import BLANK_NOTE, divided, leading
 from crdtkv.resp.trails import (
     Mark,
     Trail,
@@ -35,6 +36,8 @@ from crdtkv.resp.values import shown_encoded, stored
 
 _NUMBER: Final = re.compile(rb"(?:0|-?[1-9]\d{0,19})(?:\.\d{1,17})?|-0\.\d{1,17}")
 _ZERO: Final = Fraction(0)
+#: A note is a list, and so sorts from here on; the basis of a text (`precedence`) is a number.
+_LIST: Final = b"\x80"
 
 #: The actor of the versions that a draft has written, and that have no dot yet. It is about as long as that of a node.
 ACTOR: Final = "draft.0000000000000000"
@@ -87,13 +90,13 @@ def is_number(text: bytes) -> bool:
 
 def has_note(register: Register) -> bool:
     """Return whether the value of a register may depend on the counter."""
-    return any(version.value.startswith(cbor.NOTED) for version in register.versions)
+    return any(divided(version.value)[1] >= _LIST for version in register.versions)
 
 
 def text_of(register: Register | None, counter: Counter | None) -> bytes | None:
     """Return the text of `string_of`; this is faster for a value without a note."""
     if register is not None and len(register.versions) == 1 and not has_note(register):
-        return shown_encoded(register.versions[0].value)
+        return shown_encoded(divided(register.versions[0].value)[0])
     string = string_of(register, counter)
     return None if string is None else string.text
 
@@ -108,6 +111,8 @@ def string_of(register: Register | None, counter: Counter | None) -> String | No
         return String(text, stored(text), note, needs_counter=True, is_behind=True, is_noted=False)
     siblings = [(version, *_parsed(version)) for version in register.siblings()]
     note = _join([note for _, _, note in siblings if note is not None])
+    candidates = leading(register.versions)
+    siblings = [one for one in siblings if one[0] in candidates]
     winner, encoded, own = max(siblings, key=lambda one: one[0].timestamp if one[2] is None else one[2].set_at)
     text = shown_encoded(encoded)
     if own is None:
@@ -178,12 +183,11 @@ def _to_wire(note: Note) -> list[object]:
 
 def _parsed(version: Version) -> tuple[bytes, Note | None]:
     """Return the encoded value of a version and its note. What another program has stored has none."""
-    value, start = version.value, len(cbor.NOTED)
-    if not value.startswith(cbor.NOTED) or len(value) < start + 3:
+    value, note = divided(version.value)
+    if note < _LIST:
         return value, None
-    end = start + 2 + value[start + 1] if value[start] == 0x78 else start + 1 + value[start] - 0x60
     try:
-        set_at, included, *lists, runs, vector = cbor.decode(value[end:]) or [0, "0", [], [], [], [], []]
+        set_at, included, *lists, runs, vector = cbor.decode(note) or BLANK_NOTE
         totals, reset, seen = (
             {one[at]: (int(one[at + 1]), Fraction(one[at + 2])) for at in range(0, len(one), 3)} for one in lists
         )
@@ -192,7 +196,7 @@ def _parsed(version: Version) -> tuple[bytes, Note | None]:
             trails = {name: written_at(trail, version.dot) for name, trail in trails.items()}
         ended = {int(actor): int(counter) for actor, counter in zip(vector[::2], vector[1::2], strict=True)}
         set_at = int(set_at) or version.timestamp
-        return value[start:end], Note(set_at, Fraction(included), totals, reset, seen, trails, ended)
+        return value, Note(set_at, Fraction(included), totals, reset, seen, trails, ended)
     except (CrdtkvError, ArithmeticError, LookupError, TypeError, ValueError):
         return value, None
 

@@ -73,6 +73,8 @@ class Strings:
         if not flags and not has_ended:
             await self._keyspace.put(key, encoded, ttl_s)
             return OK
+        if flags == {b"NX"} and await self._keyspace.is_taken(key):
+            return None
 
         async def change(draft: Draft) -> Reply:
             old = await _string_of(draft) if b"GET" in flags else None

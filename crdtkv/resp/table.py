@@ -16,6 +16,14 @@ TWO_KEYS: Positions = (1, 2, 1)
 ALL_KEYS: Positions = (1, -1, 1)
 
 
+#: The writes that clients send for their effect, and not to learn what a key holds.
+BLIND_WRITES = frozenset((
+    "set", "setex", "psetex", "mset", "del", "unlink", "expire", "pexpire", "expireat", "pexpireat", "persist", "incr",
+    "incrby", "decr", "decrby", "hset", "hmset", "hdel", "hincrby", "hincrbyfloat", "sadd", "srem", "zadd", "zincrby",
+    "zrem", "zremrangebyrank", "zremrangebyscore", "zremrangebylex", "pfadd",
+))  # fmt: skip
+
+
 class Command(NamedTuple):
     """One command. `arity` counts the name, as in Redis; a negative one is a minimum."""
 

@@ -7,18 +7,18 @@ that fails when it runs affects no other.
 """
 
 import asyncio
-import contextlib
 from collections.abc import Callable
+from itertools import count
 from typing import NamedTuple
 
 from crdtkv.errors import Forbidden, InvalidRequest, ValueTooLarge
 from crdtkv.resp.calls import Call
 from crdtkv.resp.commands import Database
-from crdtkv.resp.draft import STEPS_AT_ONCE, TOO_MANY_WRITES, Draft, second_key
+from crdtkv.resp.draft import STEPS_AT_ONCE, TOO_MANY_WRITES, Draft, SecondKey, second_key
 from crdtkv.resp.key_commands import atomic_commands_on
 from crdtkv.resp.replies import OK, Failure, NoArray, Reply, Status
 from crdtkv.resp.scripts import Scripts, check_cluster
-from crdtkv.resp.table import Arguments, Command, Table
+from crdtkv.resp.table import BLIND_WRITES, Arguments, Command, Table
 
 #: The most memory of one queue; each argument counts as `_ARGUMENT_BYTES` more than it has.
 QUEUE_BYTES_MAX = 64 * 1024 * 1024
@@ -26,6 +26,9 @@ _ARGUMENT_BYTES = 100
 _AT_ONCE = ("multi", "exec", "discard", "watch", "quit", "reset")
 _NOT_QUEUED = ("auth", "hello", "subscribe", "psubscribe", "unsubscribe", "punsubscribe")
 _WITHOUT_KEYS = {"acl", "client", "command", "config", "echo", "info", "ping", "publish", "pubsub", "select", "time"}
+_OF_DATABASE = {"dbsize", "flushdb", "keys", "scan", "script"}
+#: Blind writes that keep losing against other clients become a batch once they have run so many commands in vain.
+_WASTED_MAX = 600
 #: The writes that leave a counter a counter, as Python programs expect to find it.
 _OF_COUNTERS = {
     "incr", "incrby", "decr", "decrby", "del", "unlink", "expire", "pexpire", "expireat", "pexpireat", "persist",
@@ -130,20 +133,34 @@ class Transactions:
         on_keys = [call for call in queue if call.name not in _WITHOUT_KEYS]
         named = {key for call in on_keys for key in _keys_of(call)}
         done: dict[Call, Reply] = {}
-        if len(on_keys) > 1 and len(named) == 1 and self._database().keys.features.sequences:
-            # After these errors nothing was applied. In a batch, each command succeeds or has an error of its own.
-            with contextlib.suppress(InvalidRequest, ValueTooLarge, Forbidden):
-                done = dict(zip(on_keys, await self._run_atomically(named.pop(), on_keys), strict=True))
+        has_one_key = len(named) == 1 and not any(call.name in _OF_DATABASE for call in queue)
+        if len(on_keys) > 1 and has_one_key and self._database().keys.features.sequences:
+            done = await self._run_atomically(named.pop(), on_keys)
         return [done[call] if call in done else await call.run() for call in queue]
 
-    async def _run_atomically(self, key: bytes, queue: list[Call]) -> list[Reply]:
+    async def _run_atomically(self, key: bytes, queue: list[Call]) -> dict[Call, Reply]:
+        """Return the replies; none if nothing was applied, and the commands may run as a batch."""
         keys, writes = self._database().keys, {call.name for call in queue if call.command.flag == "write"}
+        is_blind = all(call.name in BLIND_WRITES for call in queue)
+        sees_old_value, runs = not is_blind and queue[0].name not in ("set", "setex", "psetex"), count()
 
         async def run(draft: Draft) -> list[Reply]:
-            draft.keeps_counter = writes <= _OF_COUNTERS
-            return await self._run_on(draft, queue)
+            if is_blind and (next(runs) - 1) * len(queue) > _WASTED_MAX:
+                raise InvalidRequest("other clients keep changing the key")
+            draft.keeps_counter, draft.is_conditional = writes <= _OF_COUNTERS, False
+            replies = await self._run_on(draft, queue)
+            draft.is_conditional |= sees_old_value and bool(draft.steps_of("register"))
+            return replies
 
-        return await (keys.atomically(key, run) if writes else run(Draft(await keys.snapshot(key, False))))
+        try:
+            replies = await (keys.atomically(key, run) if writes else run(Draft(await keys.snapshot(key, False))))
+        except (SecondKey, Forbidden):
+            return {}
+        except (InvalidRequest, ValueTooLarge):
+            if is_blind:
+                return {}
+            raise
+        return dict(zip(queue, replies, strict=True))
 
     async def _run_on(self, draft: Draft, queue: list[Call]) -> list[Reply]:
         """Run commands on a draft. Raises `InvalidRequest` if it cannot be committed."""
@@ -153,10 +170,10 @@ class Transactions:
         replies: list[Reply] = []
         for call in queue:
             replies.append(await Call(call.name, table[call.name], call.arguments).run())
+            if draft.is_overfull:
+                raise InvalidRequest(f"{TOO_MANY_WRITES}: nothing was applied")
             if len(replies) % STEPS_AT_ONCE == 0:
                 await asyncio.sleep(0)
-        if draft.is_overfull:
-            raise InvalidRequest(f"{TOO_MANY_WRITES}: nothing was applied")
         if draft.other_key is not None:
             raise second_key(draft.key, draft.other_key)
         return replies

@@ -9,7 +9,7 @@ from typing import Final
 
 from crdtkv.config.model import LimitsConfig
 from crdtkv.crdt.cutoffs import SET_EXPIRY
-from crdtkv.crdt.deltas import OF_NODES, SEQUENCE
+from crdtkv.crdt.deltas import KEEP, OF_NODES, SEQUENCE
 from crdtkv.crdt.entry import Entry
 from crdtkv.errors import ValueTooLarge
 from crdtkv.ids import MAX_VALUE_BYTES
@@ -24,6 +24,8 @@ REPLACED_WHOLE_FACTOR: Final = 16
 
 def only_removes(operation: object, arguments: list[object]) -> bool:
     """Return whether an operation writes no value: it removes something, or says when a key expires."""
+    if operation == KEEP and len(arguments) > 1:  # a step of a sequence
+        return False
     if operation == "update" and len(arguments) > 1:
         operation, arguments = arguments[1], arguments[2:]
     if operation not in (SEQUENCE, "batch"):

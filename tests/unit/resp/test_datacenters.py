@@ -119,6 +119,35 @@ async def test_the_value_that_has_lost_does_not_come_back_when_the_winner_expire
     assert (await eu("APPEND k 0"), await us("GET k")) == ([f":{len(won) + 1}"], [f"{won}0"])
 
 
+@pytest.mark.parametrize(
+    ("before", "computed", "value"),
+    [
+        ("SET k old", "APPEND k x; APPEND k y", "7"),
+        ("SET k 1", "GETSET k 2", "7"),
+        ("SET k 1", "INCR k", "8"),
+        ("", "SET k lock NX EX 900", "7"),
+    ],
+)
+@pytest.mark.parametrize("then", ["GET k", "SET k 0 KEEPTTL GET"])
+async def test_a_computed_write_undoes_neither_a_concurrent_set_nor_its_expiry(before, computed, value, then):
+    eu, us = await apart(before, "SET k 7 EX 6", computed)
+    assert await us("GET k") == await eu(then) == [value]
+    assert 0 < int((await us("TTL k"))[0][1:]) <= 6
+    eu.cluster.settle(6)
+    assert [(await us(line))[0] for line in ("GET k", "EXISTS k", "APPEND k z", "TTL k")] == ["$-1", ":0", ":1", ":-1"]
+
+
+async def test_a_computed_write_has_the_rank_of_the_set_that_it_has_read():
+    eu, _ = await apart("", "SET k early", "SET k late; APPEND k r")
+    assert (await eu("GET k"), await eu.kv.get("k")) == (["later"], "later")
+
+
+async def test_a_set_that_was_cut_off_for_long_loses_against_a_later_computed_write(monkeypatch):
+    monkeypatch.setattr("crdtkv.resp.precedence.IN_FLIGHT_MS", 0)
+    eu, _ = await apart("SET k old", "SET k early", "GETSET k late")
+    assert await eu("GET k") == ["late"]
+
+
 async def test_the_count_of_an_expired_number_does_not_come_back_in_the_next_one():
     eu, us = await apart("SET k 0 EX 9; INCRBY k 50")
     eu.cluster.is_cut = True

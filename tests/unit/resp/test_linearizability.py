@@ -95,6 +95,7 @@ ON_STRINGS = {
     "MULTI; GET {0}; TTL {0}; EXEC": lambda _, old, ttl: read(old, ttl),
     "MULTI; GET {0}; DEL {0}; EXEC": lambda _, old, __: (old, None),
     "MULTI; TTL {0}; GETSET {0} {1}; EXEC": lambda new, ttl, old: (old, new, NEVER, has_expiry(ttl)),
+    "MULTI; SET {0} {1}; EXPIRE {0} 900; EXEC": lambda new, *_: (ANY, new, LATE),
     "WATCH {0}; MULTI; GETSET {0} {1}; EXEC": lambda new, *old: (*old, new, NEVER) if old else (ANY, ANY, KEPT),
 }
 ON_HASHES = {
@@ -139,3 +140,22 @@ async def test_a_key_is_linearizable_through_two_gateways(commands, prefix):
             assert why_swaps_not_linearizable(history) is None, history
     finally:
         await scripts.close()
+
+
+@pytest.mark.parametrize("prefix", ["v", ""], ids=["text", "numbers"])
+@pytest.mark.parametrize("fault", ["unreachable", "crashed"])
+async def test_sets_and_conditional_writes_are_linearizable_without_the_first_replica(prefix, fault):
+    """The gateway that sets has gone on to another node than the one that decides."""
+    sets = {line: ON_STRINGS[line] for line in ("SET {0} {1}", "SET {0} {1} EX 900", "GET {0}", "TTL {0}")}
+    computed = {line: meaning for line, meaning in ON_STRINGS.items() if "GET" in line and "GETEX" not in line}
+    for seed in range(scaled(4)):
+        world, random = World(seed), Random(seed)
+        deciding, setting = (Racing(world, number, None) for number in (1, 2))
+        setting._first = setting._own
+        if fault == "crashed":
+            world.crash(deciding._first)
+            deciding._first = deciding._own
+        one, other = await asyncio.gather(
+            history_of([deciding], "k", prefix, computed, random), history_of([setting], "k", prefix, sets, random)
+        )
+        assert why_swaps_not_linearizable(one + other) is None, (one, other)

@@ -53,3 +53,14 @@ async def test_setnx_overwrites_no_increment():
 
 async def test_an_overwritten_count_does_not_come_back():
     assert {value async for _, value in races(10, "SET {} 100 XX")} <= {"100", "101", "102", "103"}
+
+
+async def test_those_who_poll_a_lock_do_not_queue_with_its_holder():
+    redis = Gateway()
+    await redis("SET k holder NX")
+    async with redis._connection._commands.databases[0].keys.turn(b"k"):
+        poll = asyncio.ensure_future(redis("SET k other NX"))
+        for _ in range(100):
+            await asyncio.sleep(0)
+        has_ended = poll.done()
+    assert (has_ended, await poll) == (True, ["$-1"])

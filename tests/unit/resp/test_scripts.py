@@ -84,7 +84,7 @@ async def test_the_key_is_the_first_one_that_a_script_uses(redis):
         ("redis.call('FLUSHDB')", "one that scripts cannot use: 'flushdb'"),
         ("error('no')", "-ERR user_script:1: no"),
         ("redis.call('SADD', 'k', ('x'):rep(5e5), ('y'):rep(5e5), ('z'):rep(5e5))", "-VALUE_TOO_LARGE"),
-        (f"for n = 1, {STEPS_MAX} do redis.pcall('SADD', 'k', n) end", "at most 255 times"),
+        (f"for n = 1, {STEPS_MAX} do redis.pcall(n % 2 > 0 and 'SREM' or 'SADD', 'k', 'm') end", "255 times"),
         ("local kept = {} while true do kept[#kept + 1] = ('x'):rep(1e6) .. #kept end", "bytes of memory"),
         ("local t = {} t[1] = t return t", "stack limit"),
     ],
@@ -171,7 +171,7 @@ async def test_a_watched_transaction_is_applied_whole_or_not_at_all(redis, betwe
 
 
 async def test_a_watched_transaction_of_too_many_writes_applies_none(redis):
-    for line in ("WATCH k", "MULTI", *[f"SADD k {number}" for number in range(STEPS_MAX)]):
+    for line in ("WATCH k", "MULTI", *[f"ZINCRBY k {number} m" for number in range(STEPS_MAX)]):
         await redis(line)
     assert ((await redis("EXEC"))[0].endswith("nothing was applied"), await redis("EXISTS k")) == (True, [":0"])
 

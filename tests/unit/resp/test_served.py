@@ -51,6 +51,25 @@ async def test_only_the_deciding_datacenter_grants_a_lock_in_a_hash(cluster):
         assert await last_reply(us, b"MULTI SET,f,1 EXEC") == ("*", [("+", b"OK")])
 
 
+@pytest.mark.parametrize(
+    ("before", "lines", "ttl"),
+    [
+        (b"PING", b"MULTI SET,k,v EXPIRE,k,9000 EXEC", 9000),
+        (b"INCR,k", b"MULTI DEL,k SET,k,1,EX,9000 EXEC", 9000),
+        (b"SET,k,v", b"MULTI GET,k EXPIRE,k,9000 EXEC", 9000),
+        (b"SET,k,v", b"MULTI PERSIST,k DEL,k EXEC", -2),
+        (b"PING", b"MULTI SREM,k,m EXPIRE,k,9000 EXEC", -2),
+        (b"PING", b"EVAL,redis.call(unpack(ARGV)),0,HSET,k,f,v", -1),
+        (b"SADD,k,m", b"EVAL,redis.call(unpack(ARGV)),0,SPOP,k", -2),
+    ],
+)
+async def test_what_grants_no_lock_works_without_the_deciding_datacenter(cluster, before, lines, ttl):
+    async with served(cluster, "us") as (us, _):
+        cluster.cut("eu", "us")
+        assert (await last_reply(us, before + b" " + lines))[0] != "-"
+        assert int((await us.ask(b"TTL", b"k"))[1]) == pytest.approx(ttl, rel=0.1)
+
+
 async def test_two_gateways_draw_different_numbers(cluster):
     draw = b"EVAL", b"return {math.random(1e9), math.random(1e9)}", b"0"
     async with served(cluster, "eu") as (one, _), served(cluster, "eu") as (other, _):

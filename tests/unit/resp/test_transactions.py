@@ -34,10 +34,33 @@ async def test_a_count_stays_a_counter():
     assert (await redis.kv.counter("k").value(), await redis("TTL k")) == (1, [":-1"])
 
 
+@pytest.mark.parametrize(
+    ("write", "size"), [("SADD k {}", "SCARD k"), ("ZADD k 1 {}", "ZCARD k"), ("HSET k {} v", "HLEN k")]
+)
+async def test_a_long_transaction_is_one_write(write, size):
+    redis = Gateway()
+    redis.before_write = write.format("other")
+    replies = await redis.transaction(size, *map(write.format, [*range(300), 7]))
+    assert (replies, await redis(size)) == (301 * [":1"] + [":0"], [":301"])
+
+
+async def test_a_transaction_that_reads_is_refused_if_it_cannot_be_one_write():
+    redis = Gateway()
+    [reply] = await redis.transaction("ZCARD k", *256 * ["ZINCRBY k 1 m"])
+    assert (reply.endswith("nothing was applied"), await redis("EXISTS k")) == (True, [":0"])
+
+
+async def test_blind_writes_get_through_although_the_key_keeps_changing(monkeypatch):
+    monkeypatch.setattr("crdtkv.resp.transactions._WASTED_MAX", 4)
+    redis = Gateway()
+    redis._interfere = lambda _: Gateway(redis.cluster)("HINCRBY k views 1")
+    assert await redis.transaction("HSET k a v", "HSET k b v") == [":1", ":1"]
+
+
 async def test_what_cannot_be_one_write_is_a_batch(monkeypatch):
     monkeypatch.setattr("crdtkv.resp.draft.STEPS_MAX", 4)
     redis = Gateway()
-    assert await redis.transaction(*[f"SADD k {number}" for number in range(4)]) == 4 * [":1"]
+    assert await redis.transaction(*4 * ["ZINCRBY k 1 m"]) == [*"1234"]
     assert await redis.transaction("ZADD a 1 m", "ZUNIONSTORE b 1 a") == [":1", ":1"]
     redis.view.features = features_of(3)
     assert await redis.transaction("SET s 1", "GET s") == ["+OK", "1"]
