@@ -14,7 +14,7 @@ from crdtkv.checking.verdict import AllMade
 from crdtkv.checking.violation import Violation
 from crdtkv.client.core.guarded import GuardedWrite
 from crdtkv.crdt.entry import Entry
-from crdtkv.crdt.guards import ANSWER, EXISTS, EXPIRY, STATE, guard_of
+from crdtkv.crdt.guards import ANSWER, EXISTS, EXPIRY, PLAIN, STATE, guard_of
 from crdtkv.crdt.queries import Query
 from crdtkv.crdt.registry import REPEATABLE
 from crdtkv.errors import GuardFailed
@@ -64,7 +64,7 @@ class Guarding:
                 one = operations[operation.dot]
                 if not _holds(probe, values, operation.type, operations, one):
                     yield Violation("guard", f"made although its guard ({probe} of {values}) is false: {operation}")
-                for earlier in history:
+                for earlier in () if probe == PLAIN else history:  # that guard reads no quorum
                     if _must_see(operation, earlier) and earlier.dot not in one.held:
                         yield Violation("guard", f"the guard of {operation} misses {earlier}")
 
@@ -74,7 +74,7 @@ def guard_for(probe: str, read: Entry | None) -> list[Any]:
     state = None if read is None or read.state.is_empty else read.state
     if probe == ANSWER:
         return guard_of(probe, Query((), "size", ()), 0 if state is None else len(values_of(state)))
-    found = {EXISTS: state is not None, STATE: state, EXPIRY: [None, None]}
+    found = {EXISTS: state is not None, PLAIN: state is not None, STATE: state, EXPIRY: [None, None]}
     return guard_of(probe, None, found[probe])
 
 
@@ -84,7 +84,7 @@ def _holds(probe: str, read: list[Any], type_tag: str, operations: Mapping[Dot, 
         return bool(held and SPECIFICATIONS[type_tag].shown(operations, made.held, _MUCH_LATER))
     if probe == ANSWER:
         return len(held) == len(read)
-    return bool(held) == bool(read) if probe == EXISTS else held == read
+    return bool(held) == bool(read) if probe in (EXISTS, PLAIN) else held == read
 
 
 def _must_see(guarded: Operation, earlier: Operation) -> bool:

@@ -191,7 +191,7 @@ class _Draws:
 
     def _write_guarded(self) -> Iterator[Call]:
         use = self._on_value(self._random.choice(self._at_home), self._random.choice(("put", "delete")))
-        yield replace(use, guard="exists")
+        yield replace(use, guard="plain" if (use.type, use.kind) == ("register", "put") else "exists")
 
     def _contend(self) -> Iterator[Call]:
         random, type_tag = self._random, self._random.choice(self._values)
