@@ -1,7 +1,7 @@
-"""CBOR, hardened: the only module that imports cbor2.
+"""CBOR, hardened: the codec of messages, entries and values.
 
 cbor2 trusts its input: it follows cyclic references, builds any known tag, ignores trailing bytes, and its encoder
-overruns the C stack on deep nesting. So all input from outside is decoded here, with bounds. There are three entry
+overruns the C stack on deep nesting. So input from the network is decoded here, with bounds. There are three entry
 points:
 
 - `decode`: protocol data from the network, without tags and without trailing bytes. An item takes up to a hundred times
