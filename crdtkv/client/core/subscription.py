@@ -50,7 +50,6 @@ ANSWER_S = 10.0
 #: With many watches, waits grow up to `WAIT_MAX_S`, so that a node gets about `POLLS_PER_S` from an idle client.
 WAIT_MAX_S = 60.0
 POLLS_PER_S = 80
-BATCH_S = 0.125
 #: The most times a second that the watches of a client look for missing replicas.
 SEARCHES_PER_S = 1_000
 #: How long a lost node or one that has refused is avoided, and the pause before partitions are assigned again.
@@ -291,12 +290,9 @@ class Subscription(Call):
         return current if current is None or self.generation is None else self.generation
 
     def draw_wait_s(self) -> float:
-        """Return how long a poll waits for a change. Long waits differ, and end in small batches."""
+        """Return how long a poll waits for a change. Long waits differ, so that they do not end together."""
         longest_s = min(len(self.parts.watches) / POLLS_PER_S, WAIT_MAX_S)
-        if longest_s <= WAIT_S:
-            return self.paging.wait_s
-        wait_s = longest_s * self.parts.random.uniform(0.6, 1.0)
-        return wait_s - (self.parts.step.now + wait_s) % BATCH_S
+        return self.paging.wait_s if longest_s <= WAIT_S else longest_s * self.parts.random.uniform(0.6, 1.0)
 
     def enter_cluster(self) -> bool:
         """Note the cluster of a page; end the watch and return False if earlier pages came from another."""
