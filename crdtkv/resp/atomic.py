@@ -14,6 +14,7 @@ the string (`string_values`), so the value is right after each write, however lo
 """
 
 import contextlib
+import os
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any, Final
 
@@ -42,12 +43,15 @@ if TYPE_CHECKING:
 APART_MS: Final = 100
 #: The first attempt of a turn can lose against writes of this gateway that were in flight before it.
 _IN_ONE_TURN: Final = 2
+#: After a failed condition, other gateways wait so long for the next attempt. Otherwise a busy one would always win.
+_TURN_MS: Final = 500
 _WITH_SLOTS: Final = ("counter", "board", "map")
 
 
 async def atomically(keys: "StoredKeys", key: bytes, change: Callable[[Draft], Awaitable[T]], overwrites: bool) -> T:
     """See `Keyspace.atomically`."""
     decided: Entry | None = None
+    turn = os.urandom(8)
     async for _ in attempts():
         async with keys.turn(key):
             for _ in range(_IN_ONE_TURN):
@@ -58,7 +62,7 @@ async def atomically(keys: "StoredKeys", key: bytes, change: Callable[[Draft], A
                     snapshot = snapshot._replace(siblings=[], register=decided.to_bytes())
                 draft = Draft(snapshot)
                 result = await change(draft)
-                commit = _Commit(keys, draft, overwrites)
+                commit = _Commit(keys, draft, overwrites, turn)
                 try:
                     await commit.run()
                 except GuardFailed:
@@ -81,7 +85,8 @@ def _register_in(read: bytes | None) -> Entry:
 class _Commit:
     """The writes of one draft. `refused_at` is the register on which a condition has failed."""
 
-    def __init__(self, keys: "StoredKeys", draft: Draft, overwrites: bool) -> None:
+    def __init__(self, keys: "StoredKeys", draft: Draft, overwrites: bool, turn: bytes) -> None:
+        self._turn = turn
         self._keys = keys
         self._draft = draft
         self._key = draft.key
@@ -253,8 +258,10 @@ class _Commit:
 
     async def _decide(self, condition: Condition) -> Decided:
         """Carry out a conditional operation if the register is as it was read. Raises `GuardFailed`."""
-        expected = self._expected
-        decided = await self._keys.decide(self._key, condition._replace(expected=expected))
+        expected, turn_ms = self._expected, 0 if condition.operation == GET else _TURN_MS
+        decided = await self._keys.decide(
+            self._key, condition._replace(expected=expected, turn=self._turn, turn_ms=turn_ms)
+        )
         is_same = condition.operation == GET and self._writes_of(decided.entry) == expected
         if not decided.revision and not is_same:
             self.refused_at = decided.entry

@@ -78,6 +78,8 @@ class ConditionalWrite(OperationCall):
     __slots__ = ("_attempt", "_began_at", "_condition", "_place", "_refusal")
 
     prefers_first_replica: ClassVar[bool] = True
+    #: Whether a write follows a request that has got the turn.
+    has_turn: ClassVar[bool] = False
 
     def __init__(
         self,
@@ -137,7 +139,7 @@ class ConditionalWrite(OperationCall):
             self.parts.step.effects.changes += (SeveralWinners(bucket),)
         self._link = link
         # Requests that wait for their turn may fill the window, so the write that ends a turn passes them.
-        if link.window.is_full and not (self._condition.turn and self._condition.operation != GET):
+        if link.window.is_full and not (self.has_turn and self._condition.operation != GET):
             link.window.wait(self, self.deadline_s)
         else:
             self._send_now()

@@ -5,7 +5,7 @@ share one deadline and one turn (`node.conditional.key_queue`). A caller that gi
 that has ended, and so passes the turn on.
 """
 
-from typing import Final
+from typing import ClassVar, Final
 
 from crdtkv.client.core.conditional import Condition, ConditionalWrite, Decided
 from crdtkv.client.core.observations import Observations
@@ -21,6 +21,8 @@ class Modify(ConditionalWrite):
     """One request of a `modify`, at first its read. The result is `Decided`; with a revision, the `modify` is done."""
 
     __slots__ = ("_until_s",)
+
+    has_turn: ClassVar[bool] = True
 
     def __init__(
         self, identity: bytes, ttl_ms: int | None, keeps_ttl: bool, timeout_s: float, observations: Observations

@@ -33,6 +33,8 @@ class Gateway:
     """
 
     is_full, timeout_s, hang_up = False, 1.0, None
+    #: Only a subclass that can wait for an answer lets its requests wait for their turn.
+    takes_turns = False
 
     def __init__(self, cluster=None, random=None, scripts=None):
         self.cluster, self._random = cluster or Cluster(config(limits={"entry_kib": 1024})), random
@@ -81,9 +83,8 @@ class Gateway:
         await self._interfere(write._condition.operation != "get")
         condition, operation_id = write._condition, next(_operations).to_bytes(16, "big")
         begin_by_ms = int(self.cluster.now_s * 1000) + RETRY_WITHIN_MS
-        reply = await self._ask(
-            ConditionalRequest(1, write.identity, *condition[:3], 0, 900, *condition[3:5], operation_id, 1, begin_by_ms)
-        )
+        fields = (*condition[:3], 0, 900, *condition[3:5], operation_id, 1, begin_by_ms)
+        reply = await self._ask(ConditionalRequest(1, write.identity, *fields, *condition[5:] * self.takes_turns))
         return Decided(reply.revision, reply.entry and Entry.from_bytes(reply.entry))
 
     def level(self, explicit, bucket):

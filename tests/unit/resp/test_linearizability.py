@@ -30,6 +30,8 @@ _ticks = count(1)
 class Racing(Gateway):
     """Like the real client, it has a coordinator of its own, but sends some calls to the first replica."""
 
+    takes_turns = True
+
     def __init__(self, world, number, scripts):
         super().__init__(world, scripts=scripts)
         homes = world.cores["eu-1"].parts.kernel.cluster.ring.preference_list(storage_key_of(KEY))
@@ -159,3 +161,19 @@ async def test_sets_and_conditional_writes_are_linearizable_without_the_first_re
             history_of([deciding], "k", prefix, computed, random), history_of([setting], "k", prefix, sets, random)
         )
         assert why_swaps_not_linearizable(one + other) is None, (one, other)
+
+
+async def test_a_busy_gateway_does_not_starve_a_slower_one():
+    class Slow(Racing):
+        async def run(self, write):
+            for _ in range(200):
+                await asyncio.sleep(0)
+            return await super().run(write)
+
+    async def append(redis, times):
+        return [int((await redis("APPEND k x"))[0][1:]) for _ in range(times)]
+
+    world = World()
+    busy, slow = Racing(world, 1, None), Slow(world, 2, None)
+    _, [length] = await asyncio.gather(append(busy, 40), append(slow, 1))
+    assert length < 15

@@ -128,8 +128,10 @@ async def test_a_rename_that_never_finds_its_source_unchanged_erases_nothing(bes
 
 @pytest.mark.parametrize("held", ["PING", "SET new x EX 100", "SADD new x"])
 @pytest.mark.parametrize("kind", COUNTS)
-async def test_a_rename_that_cannot_take_its_source_restores_the_destination(kind, held):
+async def test_a_rename_that_cannot_take_its_source_restores_the_destination(kind, held, monkeypatch):
+    monkeypatch.setattr("crdtkv.resp.stored_keys.StoredKeys.now_ms", property(lambda _: now_ms))
     (write, read), redis = COUNTS[kind], Gateway(Cluster(config(1)))
+    now_ms, *_ = await redis.kv._scope.ref("register", "old").query("expiry", (), None, None)  # it stands still
     await run(redis, f"{write.format('old')}; {held}")
     reads = read.format("old"), "TYPE new", "TTL new", "GET new", "SMEMBERS new"
     before = [await redis(line) for line in reads]
