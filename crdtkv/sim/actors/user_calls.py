@@ -18,7 +18,7 @@ from crdtkv.client.core.observations import Observations
 from crdtkv.client.core.reading import Read
 from crdtkv.client.core.sessions import SessionRead
 from crdtkv.client.core.writing import Mutation, Write
-from crdtkv.crdt.guards import guard_of
+from crdtkv.crdt.guards import EXISTS, PLAIN, guard_of
 from crdtkv.errors import CrdtkvError, ReadTimeout
 from crdtkv.ids import identity_of
 from crdtkv.quorum.level import level_named
@@ -162,7 +162,8 @@ class UserCalls:
 
     def write(self, use: Call, operation: str, arguments: list[object], ttl_ms: int | None, then: Then) -> None:
         """Write a key; with a guard, only if it exists."""
-        mutation = Mutation(operation, arguments, guard_of(use.guard, None, True) if use.guard else None, ttl_ms)
+        guard = guard_of(PLAIN if use.guard == PLAIN else EXISTS, None, True) if use.guard else None
+        mutation = Mutation(operation, arguments, guard, ttl_ms)
         kind, observations = GuardedWrite if use.guard else Write, self.observations[use.client]
         if use.level == "LINEARIZABLE" and observations.seen is None:
             observations = Observations()  # its order must not rest on the timestamps that its client has seen
