@@ -9,6 +9,7 @@ from crdtkv.node.core import NodeCore
 from crdtkv.node.kernel.cluster_view import ClusterView
 from crdtkv.node.kernel.events import Received
 from crdtkv.ring.catalog import SERVING, definition_in
+from crdtkv.ring.lives import new_life
 from crdtkv.sim.actors.procedures import LOOKS_EVERY_S, STRAY_WRITE, Procedures
 from crdtkv.sim.plan.bucket_changes import CHANGING_BUCKET
 from crdtkv.sim.world.host import SimNode
@@ -23,6 +24,8 @@ ACCEPTS_EVERY_S = 10.0
 TRIES = 60
 #: The weights that a node may get.
 WEIGHTS = (0.0, 0.0, 0.0, 0.5, 1.0, 1.0, 3.0)
+#: The lowest identity of a cluster that was founded after the run had begun.
+_LATER_LIFE = new_life(1, 0, ()).id
 
 
 class Operator:
@@ -107,8 +110,9 @@ class Operator:
         """End the wait for the buckets that no other data center serves; any other wait must end by itself."""
         cluster, restores = core.parts.kernel.cluster, core.topology.restores
         members = {*self._world.plan.datacenters} - {self._world.plan.newcomer}
+        is_all_lost = len(members) == 1 or core.topology.life.cluster >= _LATER_LIFE
         lost = [name for name in restores.unfilled if name in restores.begun or not _is_served_elsewhere(cluster, name)]
-        if (wanted := restores.changed(end=lost, ends_wait=len(members) == 1)) != restores:
+        if (wanted := restores.changed(end=lost, ends_wait=is_all_lost)) != restores:
             options = json.dumps(wanted.fields).encode()
             request = BucketRequest(0, "restores", "", options, node.place.node, core.topology.epoch)
             node.put(Received(node.number_of(self.name), 0, [request]))

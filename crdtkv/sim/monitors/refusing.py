@@ -11,7 +11,7 @@ from crdtkv.sim.monitors.monitor import Monitor
 from crdtkv.sim.world.stored import violated
 from crdtkv.sim.world.view import NodeView, WorldView
 from crdtkv.wire.bucket_messages import BucketRequest
-from crdtkv.wire.client_messages import MutateReply, MutateRequest
+from crdtkv.wire.client_messages import DatacenterRequest, MutateReply, MutateRequest
 from crdtkv.wire.messages import Message
 
 
@@ -51,7 +51,7 @@ class Refusing(Monitor):
                         if self._lost_with and write not in self._arrived:
                             self._late.add(write)
                         self._arrived.setdefault(write, node.core.topology.restores)
-                    elif isinstance(one, BucketRequest) and one.action == "restores":
+                    elif _gives_up(one):
                         self._lost_with = ""
 
     def sent(self, node: NodeView, peer: Peer, messages: list[Message]) -> None:
@@ -64,3 +64,11 @@ class Refusing(Monitor):
             for one in messages:
                 if isinstance(one, MutateReply) and self._arrived.get((node.place.node, peer, one.id)) == restores:
                     violated("restore", f"{node.place.node} acknowledges a write to a bucket that is being restored")
+
+
+def _gives_up(request: Message) -> bool:
+    """Return whether the operator changes what waits, or removes a data center with whatever it has held."""
+    match request:
+        case BucketRequest(_, "restores") | DatacenterRequest(_, "remove"):
+            return True
+    return False
