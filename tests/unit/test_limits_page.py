@@ -49,10 +49,12 @@ def test_an_entry_stops_growing():
     assert [[error.code for error in errors] for errors in refused] == [[]] * 4 + [["value_too_large"]] * 4
 
 
-def test_a_large_context_is_refused():
-    context = [[item for number in range(1024) for item in (f"eu-1.{number:016x}", 1)], []]
+@pytest.mark.parametrize("limit", [16384, MIB])
+def test_a_large_context_is_refused(limit):
+    dots = [item for number in range(limit // 32) for item in (f"{'n' * 35}.{number:016x}", 2)]
+    context = [dots, []] if limit == MIB else [[], dots]
     [error] = refusals(OneNode().ask(MutateRequest(1, identity("k"), "put", [b"v"], context, 0, "ONE", 1000)))
-    assert "at most 16384 bytes" in error.fields[0]
+    assert f"at most {limit} bytes" in error.fields[0]
 
 
 def test_the_admission_queue_refuses_with_a_short_delay():

@@ -225,5 +225,5 @@ def test_a_large_entry_that_is_written_without_end_goes_to_other_data_centers_no
     assert len(cluster.published) == 1
     cluster.run(size / BYTES_PER_S)
     assert len(cluster.published) == 2
-    assert size < len(cluster.published[1].payload)
-    assert all_equal(cluster, SET) in cluster.published[1].payload
+    [[_, _, delta, _]] = decode_frame(cluster.published[1].payload).messages[-1].rows
+    assert Entry.from_bytes(batch.rows[0][2]).merge(Entry.from_bytes(delta)).to_bytes() == all_equal(cluster, SET)
