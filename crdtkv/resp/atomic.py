@@ -54,7 +54,7 @@ async def atomically(keys: "StoredKeys", key: bytes, change: Callable[[Draft], A
     turn = os.urandom(8)
     async for _ in attempts():
         async with keys.turn(key):
-            for _ in range(_IN_ONE_TURN):
+            for left in reversed(range(_IN_ONE_TURN)):
                 snapshot = await keys.snapshot(key, overwrites)
                 if decided is not None and _is_ahead(decided, snapshot.register):
                     # It has yet to arrive from the deciding data center.
@@ -62,7 +62,8 @@ async def atomically(keys: "StoredKeys", key: bytes, change: Callable[[Draft], A
                     snapshot = snapshot._replace(siblings=[], register=decided.to_bytes())
                 draft = Draft(snapshot)
                 result = await change(draft)
-                commit = _Commit(keys, draft, overwrites, turn)
+                # The next command of this gateway would wait for the node's turn, while this one waits for it to end.
+                commit = _Commit(keys, draft, overwrites, turn, _TURN_MS if left else 0)
                 try:
                     await commit.run()
                 except GuardFailed:
@@ -85,7 +86,8 @@ def _register_in(read: bytes | None) -> Entry:
 class _Commit:
     """The writes of one draft. `refused_at` is the register on which a condition has failed."""
 
-    def __init__(self, keys: "StoredKeys", draft: Draft, overwrites: bool, turn: bytes) -> None:
+    def __init__(self, keys: "StoredKeys", draft: Draft, overwrites: bool, turn: bytes, turn_ms: int) -> None:
+        self._turn_ms = turn_ms
         self._turn = turn
         self._keys = keys
         self._draft = draft
@@ -258,7 +260,7 @@ class _Commit:
 
     async def _decide(self, condition: Condition) -> Decided:
         """Carry out a conditional operation if the register is as it was read. Raises `GuardFailed`."""
-        expected, turn_ms = self._expected, 0 if condition.operation == GET else _TURN_MS
+        expected, turn_ms = self._expected, 0 if condition.operation == GET else self._turn_ms
         decided = await self._keys.decide(
             self._key, condition._replace(expected=expected, turn=self._turn, turn_ms=turn_ms)
         )

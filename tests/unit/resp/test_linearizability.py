@@ -177,3 +177,16 @@ async def test_a_busy_gateway_does_not_starve_a_slower_one():
     busy, slow = Racing(world, 1, None), Slow(world, 2, None)
     _, [length] = await asyncio.gather(append(busy, 40), append(slow, 1))
     assert length < 15
+
+
+async def test_a_command_keeps_no_turn_at_the_node_while_it_waits_for_one_in_its_gateway():
+    class Losing(Gateway):
+        async def run(self, write):
+            if hasattr(write, "_condition") and len(turns) < 4:
+                turns.append(bool(write._condition.turn_ms))
+                await other("SET k other")
+            return await super().run(write)
+
+    turns, other = [], Gateway()
+    await Losing(other.cluster)("APPEND k x")
+    assert turns == [True, False, True, False]
