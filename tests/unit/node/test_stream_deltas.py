@@ -10,6 +10,7 @@ from crdtkv.archive.messages import entries_in
 from crdtkv.cli.app import app
 from crdtkv.encoding import cbor
 from crdtkv.ids import identity_of
+from crdtkv.node.geo_rpc.applying import APPLY_TIMEOUT_S
 from crdtkv.node.kernel.events import ConsumerIdle
 from crdtkv.ring.token import storage_key_of
 from crdtkv.wire.client_messages import MutateReply, MutateRequest
@@ -94,7 +95,8 @@ def test_a_delta_without_its_basis_is_replaced_by_the_entry(is_refusal_lost):
     assert world.counted("geo_deltas_refused") == (not is_refusal_lost)
 
 
-def test_one_replica_that_is_behind_is_repaired_within_its_data_center():
+@pytest.mark.parametrize("is_written_again", [True, False])
+def test_one_replica_that_is_behind_is_repaired_within_its_data_center(is_written_again):
     world = Recorded()
     world._pullers = lambda datacenter: ["us-1"]
     world.loses = lambda sender, receiver, message: receiver == "us-3"
@@ -102,7 +104,10 @@ def test_one_replica_that_is_behind_is_repaired_within_its_data_center():
         world.write("remove", number)
         world.settle(0.1)
     world.loses = lambda sender, receiver, message: False
-    world.write("add", -1)
+    if is_written_again:
+        world.write("add", -1)
+    else:
+        world.settle(APPLY_TIMEOUT_S)
     assert world.is_converged()
     assert world.counted("geo_deltas_refused") == 0
 
