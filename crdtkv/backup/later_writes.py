@@ -11,7 +11,8 @@ lacks, which tells it without a clock. The first write of a node to a key that w
 The exception is the actor of a data center's conditional writes, which is continued at a higher rank.
 
 Two copies of a sole node's directory may give different writes the same dot of a shared actor (`write_actor`). A merge
-would drop either or both, so entries that have such an actor in common are never merged.
+would drop either or both, so entries that have such an actor in common are never merged. Their conditional writes
+share an actor too, and are merged only on request.
 """
 
 import time
@@ -46,6 +47,8 @@ class BucketsSince(NamedTuple):
     has_intents: bool = True
     #: Whether the backup and the cluster may stem from different copies of a sole node.
     may_have_forked: bool = True
+    #: Whether the backup has only one node.
+    is_sole: bool = False
 
 
 def is_replaced(present: Entry, saved: Entry, is_anew: bool, has_intents: bool = True) -> bool:
@@ -73,6 +76,12 @@ def _is_written_whole(present: Entry, saved: Entry, has_intents: bool) -> bool:
 def may_share_dots(present: CausalContext, saved: CausalContext) -> bool:
     """Return whether a dot may stand for one write in a key, and for another in its backup."""
     return any(is_shared(actor) and present.highest(actor) for actor in writers_in(saved))
+
+
+def differ_in_rank(present: CausalContext, saved: CausalContext) -> bool:
+    """Return whether a conditional write on one side covers one on the other, which it may not have seen."""
+    deciders = [actor for actor in writers_in(saved) if actor == actor_of(node_of(actor))]
+    return any(0 < present.highest(actor) != saved.highest(actor) for actor in deciders)
 
 
 def has_shared_actor(saved: Entry) -> bool:
@@ -124,7 +133,10 @@ async def set_aside_in(
             present = Entry.from_bytes(encoded)
             if since.may_have_forked and may_share_dots(present.context, entry.context):
                 (doubted if present == entry.at(from_wall_ms(int(time.time() * 1000))) else kept).add(identity)
-            elif not merges_all and is_replaced(present, entry, is_anew, since.has_intents):
+            elif not merges_all and (
+                is_replaced(present, entry, is_anew, since.has_intents)
+                or (since.is_sole and differ_in_rank(present.context, entry.context))
+            ):
                 kept.add(identity)
         if page.end is None:
             break

@@ -77,7 +77,8 @@ async def restore_buckets(
     emptied = dropped.intersection(live).difference(selected)
     has_intents = all(features_of(node.cluster_version).intents for node in backup.nodes)
     may_have_forked = len(_same_disks(backup, clients)) < 2
-    return BucketsSince(frozenset(dropped if is_same else saved), frozenset(emptied), has_intents, may_have_forked)
+    anew = frozenset(dropped if is_same else saved)
+    return BucketsSince(anew, frozenset(emptied), has_intents, may_have_forked, is_sole=len(backup.nodes) == 1)
 
 
 async def serve_again(

@@ -78,3 +78,18 @@ async def test_a_snapshot_that_was_written_merges_with_a_later_backup(tmp_path, 
         assert set(await kv.set("k").members()) == {"common", "latest", "other"}
         assert await kv.counter("k").increment() == 2 * SOLE_ACTORS_MAX + 3
         assert await kv.bcounter("k").decrement(2) == 0
+
+
+@pytest.mark.parametrize(("present", "restored"), ["ab", "ba"])
+async def test_no_conditional_write_replaces_that_of_another_copy(tmp_path, start, present, restored):
+    key, saved = identity_of("default", "register", "k"), {}
+    async with start("a") as kv:
+        await kv.put_if_absent("k", "old ")
+    shutil.copytree(tmp_path / "a", tmp_path / "b")
+    for name in "abb":
+        async with start(name) as kv:
+            await kv.modify("k", lambda value, name=name: value[:4] + name)
+            saved[name] = [(key, Entry.from_bytes(held.encoded)) for held in (await kv.inspect(key)).values()]
+    async with start(present) as kv:
+        assert await set_aside(kv, saved[restored], since=BucketsSince(is_sole=True)) == ["register"]
+        assert await kv.get("k") == f"old {present}"
