@@ -227,7 +227,7 @@ class Restore:
             clients = self._holders(identity)
             granted = granting(*(grant or (value, _heir_in(clients[0], identity)))).to_bytes()
             await asyncio.gather(*(client.restore(identity, granted, timeout=RESTORE_S) for client in clients))
-            if grant and has_shared_actor(entry):  # that of another copy may have had the same value
+            if grant and (self._since.is_sole or has_shared_actor(entry)):  # another copy may have had the same value
                 self._put_aside(identity)
             return UNCHANGED if grant else WRITTEN
         if value and not written:

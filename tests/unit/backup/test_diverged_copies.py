@@ -62,7 +62,11 @@ async def test_keys_in_which_both_copies_have_used_one_actor_are_listed(tmp_path
 async def test_a_bounded_counter_is_listed_even_if_both_copies_have_the_same_value(tmp_path, start):
     await written(start("data"), "common")
     shutil.copytree(tmp_path / "data", tmp_path / "copy")
-    latest, _ = await written(start("data"), "latest"), await written(start("copy"), "other")
+    latest, other = await written(start("data"), "latest"), await written(start("copy"), "other")
+    async with crdtkv.embedded() as cluster:
+        since = BucketsSince(frozenset(["default"]), is_sole=True)
+        assert await set_aside(cluster, other, since=since) == []
+        assert "bcounter" in await set_aside(cluster, latest, since=since)
     async with start("copy") as kv:
         assert "bcounter" in await set_aside(kv, latest)
 
