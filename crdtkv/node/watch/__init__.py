@@ -1,6 +1,7 @@
 """Watches: clients poll for changes.
 
 - `watching`: answers polls, with the initial state and then with changes.
+- `waiting_polls`: the polls that wait for a change.
 - `expiry_schedule`: when keys change because something of them expires.
 - `log_times`: how old the position of a watch is.
 

@@ -10,7 +10,7 @@ from crdtkv.client.core.events import Canceled, PageDelivered, PageTaken
 from crdtkv.client.core.subscription import Subscription
 from crdtkv.client.core.window import FIRST
 from crdtkv.node.kernel.events import Received
-from crdtkv.node.watch import watching
+from crdtkv.node.watch import waiting_polls, watching
 from crdtkv.wire.client_messages import ErrorReply, WatchReply
 from tests.unit.client.core.stage import Stage
 from tests.unit.node.one_node import CLIENT, ME, OneNode, identity
@@ -84,7 +84,7 @@ def test_watches_that_wait_for_their_turn_survive_a_lost_link():
 
 
 def test_watches_beyond_the_limit_back_off_warn_and_still_get_their_changes(monkeypatch):
-    monkeypatch.setattr(watching, "MAX_WAITING_OF_ONE", 20)
+    monkeypatch.setattr(waiting_polls, "MAX_WAITING_OF_ONE", 20)
     web = WebServer(40)
     web.run(30)
     assert 0 < web.replies[ErrorReply] <= 20 * 12

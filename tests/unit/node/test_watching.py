@@ -12,7 +12,7 @@ from crdtkv.crdt.entry import Entry
 from crdtkv.encoding import cbor
 from crdtkv.ids import identity_of
 from crdtkv.node.kernel.events import ClientGone, Durable, Received, TopologyChanged
-from crdtkv.node.watch import watching
+from crdtkv.node.watch import waiting_polls
 from crdtkv.ring.partition_set import mask_of, to_bits
 from crdtkv.ring.token import storage_key_of
 from crdtkv.wire.client_messages import ErrorReply, MutateRequest, WatchReply, WatchRequest
@@ -235,7 +235,7 @@ def test_a_change_in_other_partitions_leaves_a_poll_waiting(node: OneNode) -> No
 
 
 def test_one_client_holds_its_share_of_polls_and_no_more(node: OneNode, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(watching, "MAX_WAITING_OF_ONE", 2)
+    monkeypatch.setattr(waiting_polls, "MAX_WAITING_OF_ONE", 2)
     greedy, other = Watcher(node), Watcher(node, client=2)
     greedy.catch_up()
     other.catch_up()
@@ -247,7 +247,7 @@ def test_one_client_holds_its_share_of_polls_and_no_more(node: OneNode, monkeypa
 
 
 def test_polls_that_name_much_are_bounded_by_what_they_name(node: OneNode) -> None:
-    node.core.parts.watching._waiting = watching.WaitingPolls(2 * watching.POLL_BYTES_MIN)
+    node.core.parts.watching._waiting = waiting_polls.WaitingPolls(2 * waiting_polls.POLL_BYTES_MIN)
     watcher = Watcher(node)
     watcher.catch_up()
     assert watcher.ask(wait_ms=1000) == []
@@ -258,7 +258,7 @@ def test_polls_that_name_much_are_bounded_by_what_they_name(node: OneNode) -> No
 
 
 def test_the_polls_of_a_client_end_with_its_link(node: OneNode, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(watching, "MAX_WAITING", 2)
+    monkeypatch.setattr(waiting_polls, "MAX_WAITING", 2)
     gone, stays = Watcher(node), Watcher(node, client=2)
     gone.catch_up()
     stays.catch_up()
@@ -289,7 +289,7 @@ def test_what_is_remembered_of_answered_polls_does_not_grow(node: OneNode) -> No
 
 
 def test_too_many_waiting_polls_are_refused(node: OneNode, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(watching, "MAX_WAITING", 2)
+    monkeypatch.setattr(waiting_polls, "MAX_WAITING", 2)
     watcher = Watcher(node)
     watcher.catch_up()
     watcher.ask(wait_ms=10_000)
