@@ -28,7 +28,7 @@ from crdtkv.client.core.scanning import Page, PartitionScan
 from crdtkv.client.scanning import PAGE_ROWS
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.intents import DELETED, SINGLE_VALUES, is_idle, writers_in
-from crdtkv.ids import is_shared, node_of
+from crdtkv.ids import Actor, is_shared, node_of
 from crdtkv.node.conditional.acceptor import actor_of
 from crdtkv.ring.token import TOKEN_BYTES, bucket_in, partition_in, storage_key_of
 
@@ -58,10 +58,15 @@ def is_replaced(present: Entry, saved: Entry, is_anew: bool, has_intents: bool =
     """
     if not _is_written_whole(present, saved, has_intents):
         return False
-    is_decided = all(actor == actor_of(node_of(actor)) for actor in writers_in(saved.context))
+    is_decided = all(_is_conditional(actor) for actor in writers_in(saved.context))
     if is_anew and is_decided and not saved.context.descends(present.context):
         return True
     return has_begun_again(present.context, saved.context)
+
+
+def _is_conditional(actor: Actor) -> bool:
+    """Return whether an actor is that of a data center's conditional writes."""
+    return actor == actor_of(node_of(actor))
 
 
 def _is_written_whole(present: Entry, saved: Entry, has_intents: bool) -> bool:
@@ -80,7 +85,7 @@ def may_share_dots(present: CausalContext, saved: CausalContext) -> bool:
 
 def differ_in_rank(present: CausalContext, saved: CausalContext) -> bool:
     """Return whether a conditional write on one side covers one on the other, which it may not have seen."""
-    deciders = [actor for actor in writers_in(saved) if actor == actor_of(node_of(actor))]
+    deciders = [actor for actor in writers_in(saved) if _is_conditional(actor)]
     return any(0 < present.highest(actor) != saved.highest(actor) for actor in deciders)
 
 
@@ -98,7 +103,7 @@ def has_begun_again(present: CausalContext, saved: CausalContext) -> bool:
     """Return whether a key lacks writes of its backup, and has a new actor or a later conditional write."""
     known = set(saved.actors())
     return not present.descends(saved) and any(
-        actor not in known or (actor == actor_of(node_of(actor)) and present.highest(actor) > saved.highest(actor))
+        actor not in known or (_is_conditional(actor) and present.highest(actor) > saved.highest(actor))
         for actor in writers_in(present)
     )
 

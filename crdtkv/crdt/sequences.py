@@ -40,7 +40,7 @@ def delta_of_sequence(stored: Timed, operation: Operation) -> Timed:
 def _end_of_field(stored: Timed, name: bytes) -> int | None:
     state = stored.state
     assert isinstance(state, Map)
-    fields = Map({field: state.fields[field] for field in state.named(ANY_TYPE, name) if field in state.fields})
+    fields = state.only(state.named(ANY_TYPE, name))
     return end_of(fields, expiries_of(fields, stored.expiries)) or None
 
 

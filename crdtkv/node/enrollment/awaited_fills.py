@@ -35,8 +35,7 @@ class AwaitedFills:
             if not self._marks.awaits_fill_by(name) and name not in self._bus.unreached
         }
         sources = [name for name, at_s in self._filled_at.items() if now_s >= at_s + DOCUMENT_READ_S]
-        over = [name for name in restores.unfilled if any(self._has(one, name) for one in sources)]
-        unfilled = tuple([name for name in restores.unfilled if name not in over])
+        unfilled = tuple([name for name in restores.unfilled if not any(self._has(one, name) for one in sources)])
         begun = tuple(sorted({*restores.begun, *filter(self._is_lost_everywhere, unfilled)}))
         if (unfilled, begun) == (restores.unfilled, restores.begun):
             return own

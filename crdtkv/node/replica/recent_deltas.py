@@ -82,19 +82,20 @@ class RecentDeltas:
 
     def behind(self, storage_key: bytes, seen: CausalContext) -> Entry | None:
         """Return the join of the changes that a replica lacks that has seen `seen`; None if that is not known."""
-        wanted: list[Entry] = []
-        for basis, delta in reversed(self._changes.get(storage_key, ())):
-            wanted.append(delta)
-            if seen.descends(basis):
-                return _joined(wanted[::-1])
-        return None
+        count = self._count_lacking(storage_key, seen)
+        change = self.all_of(storage_key, count) if count else None
+        return None if change is None else change.delta
 
     def since(self, storage_key: bytes, seen: CausalContext) -> Change | None:
         """Return the kept changes that a replica lacks that has seen `seen`; it may lack earlier ones too."""
+        return self.all_of(storage_key, self._count_lacking(storage_key, seen) or CHANGES_MAX)
+
+    def _count_lacking(self, storage_key: bytes, seen: CausalContext) -> int:
+        """Return how many changes follow the latest basis that a replica has seen, 0 if it has seen none."""
         for count, change in enumerate(reversed(self._changes.get(storage_key, ())), 1):
             if seen.descends(change.basis):
-                return self.all_of(storage_key, count)
-        return self.all_of(storage_key)
+                return count
+        return 0
 
     def has(self, storage_key: bytes) -> bool:
         """Return whether changes of a key are kept."""
