@@ -71,12 +71,9 @@ lock: $(VENV)/.for-dev             ## renew requirements/: the versions that are
 LOCK = printf 'hatchling\neditables\n' | $(BIN)/uv pip compile --quiet --upgrade --universal --generate-hashes \
   --no-emit-index-url --custom-compile-command 'make lock' pyproject.toml -
 
-night: $(VENV)/.for-test           ## run deeper, random property tests and the scaling demo, then simulate for NIGHT_MINUTES
-	failed=; \
-	  CRDTKV_NIGHT=1 $(PYTEST) $(CORE_TESTS) || failed="$$failed tests"; \
-	  $(BIN)/crdtkv demo --scale || failed="$$failed demo"; \
-	  $(BIN)/python -m tests.simulation.night --minutes $(NIGHT_MINUTES) || failed="$$failed simulation"; \
-	  echo "failed steps:$${failed:- none}"; test -z "$$failed"
+night: $(VENV)/.for-test           ## begin or continue the nightly pass, for NIGHT_MINUTES: deep tests, planted bugs, fresh seeds
+	CRDTKV_NIGHT=1 $(BIN)/python -m tests.simulation.night --minutes $(NIGHT_MINUTES) \
+	  $(foreach tests,$(CORE_TESTS),'$(PYTEST) $(tests)') '$(BIN)/crdtkv demo --scale'
 
 # Each set of requirements includes the smaller ones.
 INCLUDED_IN_dev := test node

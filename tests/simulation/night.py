@@ -1,123 +1,172 @@
-"""Search for planted bugs, then simulate fresh seeds, within a time budget.
+"""The nightly pass: search for every planted bug, simulate fresh seeds, and run the given commands.
 
-The search gets at most half of the budget. Runs in progress at the deadline are finished. The exit status is 1 if a run
-fails without a planted bug, a planted bug is missed or no longer fits the product, or a required code path is never
-reached. Pairs of features that never met in a mixed run are listed.
+An invocation continues the pass of the one before, and starts nothing after its time budget. The exit status is 0 if
+the pass is complete, and 3 if work remains. It is 1 if a command or a run without a planted bug fails, a planted bug is
+missed or no longer fits the product, or a required code path is never reached.
 """
 
 import argparse
 import math
 import multiprocessing
 import os
+import shlex
+import subprocess
 import sys
 import time
+from collections import Counter
 from concurrent.futures import ProcessPoolExecutor
 from functools import partial
-from itertools import count
-from random import Random
+from pathlib import Path
 from typing import NamedTuple
 
+from crdtkv.sim.monitors.coverage import Coverage
 from crdtkv.sim.plan.fault_classes import EACH
-from crdtkv.sim.runs.runner import Total, run_seed
+from crdtkv.sim.runs.runner import run_seed
 
+from .night_progress import ROOT, Progress, fingerprint
 from .planted_bugs import BUGS, CLASSES_OF, MISFITS
 
+BY_NAME = {bug.__name__: bug for bug in BUGS}
 #: Fewer runs than this may miss a required code path by chance.
 RUNS_FOR_COVERAGE = 120
-#: A worker stops after this many failures.
-FAILURES_MAX = 10
 #: A bug is missed after this many times the runs that usually find it, so that chance rarely fails a night.
 PATIENCE = 3
-OUTCOMES = FOUND, MISSED, OUT_OF_TIME, FAILED = "found", "missed", "out of time", "failed"
+#: The bugs take turns of this many runs, so the easy ones are done first, and an interruption loses little.
+TURN_RUNS = 8
+OUTCOMES = FOUND, MISSED, FAILED = "found", "missed", "failed"
+UNFINISHED = 3
 
 
-class Search(NamedTuple):
-    bug: str
-    outcome: str
+class Turn(NamedTuple):
+    """The seeds that were run, and the outcome of the last one if it ended the search."""
+
+    seeds: list[int]
+    outcome: str = ""
     detail: str = ""
 
 
-def search(bug, first, deadline):
-    """Run consecutive seeds with a bug planted until one detects it."""
-    result, fault_class = partial(Search, bug.__name__), CLASSES_OF.get(bug, "")
-    for runs, seed in enumerate(range(first, first + PATIENCE * BUGS[bug]), 1):
+def search(name, seeds, deadline):
+    """Run seeds with a bug planted until one detects it."""
+    bug, done = BY_NAME[name], []
+    fault_class = CLASSES_OF.get(bug, "")
+    for seed in seeds:
         if time.monotonic() >= deadline:
-            return result(OUT_OF_TIME)
+            break
+        done.append(seed)
         try:
             with bug():
                 verdict = run_seed(seed, fault_class)
         except Exception as error:
-            return result(FAILED, f"to be planted: {error!r}")
+            return Turn(done, FAILED, f"to be planted: {error!r}")
         if verdict.invariant in MISFITS:
-            return result(FAILED, f"to fit the product:\n{verdict.failure}")
+            return Turn(done, FAILED, f"to fit the product:\n{verdict.failure}")
         if verdict.failure is not None:
             control = run_seed(seed, fault_class)
             if control.failure is not None:
-                return result(FAILED, f"even without the bug:\n{control}")
-            return result(FOUND, f"in run {runs} by {verdict.invariant}")
-    return result(MISSED, f"in {PATIENCE * BUGS[bug]} runs")
+                return Turn(done, FAILED, f"even without the bug:\n{control}")
+            return Turn(done, FOUND, f"by {verdict.invariant}")
+    return Turn(done)
 
 
-def simulate(first, stride, deadline):
-    """Run every `stride`th seed until the deadline, printing failures as they occur."""
-    total, seeds = Total(), count(first, stride)
-    while time.monotonic() < deadline and len(total.failures) < FAILURES_MAX:
-        verdict = run_seed(next(seeds), EACH)
-        total.add(verdict)
-        if verdict.failure is not None:
-            print(verdict, flush=True)
-    return total
+def seeds_left(progress, name):
+    known = [progress.exposed_by[name]] if name in progress.exposed_by else []
+    fresh = range(progress.first_seed, progress.first_seed + PATIENCE * BUGS[BY_NAME[name]])
+    return [*known, *fresh][progress.searched.get(name, 0) :]
 
 
-def summarize(searches, totals):
+def search_all(progress, names, deadline, spread=map):
+    """Search for the bugs that have no outcome yet; yield whenever there is progress to save."""
+    while time.monotonic() < deadline and (left := [name for name in names if name not in progress.outcomes]):
+        seeds = [seeds_left(progress, name)[:TURN_RUNS] for name in left]
+        for name, turn in zip(left, spread(partial(search, deadline=deadline), left, seeds), strict=True):
+            progress.searched[name] = progress.searched.get(name, 0) + len(turn.seeds)
+            if turn.outcome or not seeds_left(progress, name):
+                progress.outcomes[name] = turn.outcome or MISSED
+                print(f"{name}, run {progress.searched[name]}: {progress.outcomes[name]} {turn.detail}", flush=True)
+            if turn.outcome == FOUND:
+                progress.exposed_by[name] = turn.seeds[-1]
+            yield
+
+
+def simulate(progress, runs, jobs, deadline, spread=map):
+    """Run the fresh seeds that are left, as `search_all` does the bugs."""
+    while time.monotonic() < deadline and progress.runs < runs:
+        seeds = range(progress.first_seed + progress.runs, progress.first_seed + runs)[: TURN_RUNS * jobs]
+        for verdict in spread(partial(run_seed, fault_class=EACH), seeds):
+            progress.runs += 1
+            progress.operations += sum(verdict.outcomes.values())
+            progress.counts = dict(Counter(progress.counts) + verdict.coverage.counts)
+            if verdict.failure is not None:
+                print(verdict, flush=True)
+                replay = f"python -m crdtkv.sim {verdict.plan.seed} --class {EACH} --shrink"
+                progress.failures.append(f"{verdict.invariant}: {replay}")
+            yield
+
+
+def run_commands(progress, commands, deadline):
+    for command in commands:
+        if command not in progress.commands and time.monotonic() < deadline:
+            progress.commands[command] = subprocess.call(shlex.split(command))
+            yield
+
+
+def is_finished(progress, names, runs, commands):
+    return progress.outcomes.keys() >= {*names} and progress.runs >= runs and progress.commands.keys() >= {*commands}
+
+
+def summarize(progress):
     """Print the summary and return the exit status."""
-    names = {outcome: sorted(one.bug for one in searches if one.outcome == outcome) for outcome in OUTCOMES}
-    print("\nPlanted bugs:", ", ".join(f"{len(bugs)} {outcome}" for outcome, bugs in names.items()))
-    for outcome in (MISSED, FAILED):
-        for name in names[outcome]:
-            print(f"  {outcome}: {name}")
-    runs, operations = sum(total.runs for total in totals), sum(total.operations for total in totals)
-    failures = [verdict for total in totals for verdict in total.failures]
-    print(f"Fresh seeds: {runs:,} runs, {operations:,} operations, {len(failures)} failures")
-    for verdict in failures:
-        print(f"  {verdict.invariant}: python -m crdtkv.sim {verdict.plan.seed} --class {EACH} --shrink")
-    unreached = set()
-    if runs >= RUNS_FOR_COVERAGE:
-        unreached = set.intersection(*(set(total.coverage.missing()) for total in totals))
-        print("Code paths never reached:", ", ".join(sorted(unreached)) or "none")
-    else:
-        print(f"Code paths: not checked with fewer than {RUNS_FOR_COVERAGE} runs")
-    if runs:
-        apart = set.intersection(*(set(total.coverage.pairs_apart()) for total in totals))
-        print("Pairs of features that never met:", ", ".join(sorted(apart)) or "none")
-    return int(bool(names[MISSED] or names[FAILED] or failures or unreached))
+    outcomes = Counter(progress.outcomes.values())
+    print(f"\nPlanted bugs, of {len(BUGS)}:", ", ".join(f"{outcomes[outcome]} {outcome}" for outcome in OUTCOMES))
+    print(f"Fresh seeds: {progress.runs:,} runs, {progress.operations:,} operations")
+    problems = [f"{outcome}: {name}" for name, outcome in progress.outcomes.items() if outcome != FOUND]
+    problems += [f"exit status {status}: {command}" for command, status in progress.commands.items() if status]
+    problems += progress.failures
+    if progress.is_finished and progress.runs >= RUNS_FOR_COVERAGE:
+        coverage = Coverage()
+        coverage.counts.update(progress.counts)
+        print("Pairs of features that never met:", ", ".join(sorted(coverage.pairs_apart())) or "none")
+        problems += [f"code path never reached: {name}" for name in coverage.missing()]
+    print(f"Problems: {len(problems)}", *problems, sep="\n  ")
+    if not progress.is_finished:
+        print("The pass is not complete: run the command again to continue it.")
+    if problems:
+        return 1
+    return 0 if progress.is_finished else UNFINISHED
 
 
 def main():
-    by_name = {bug.__name__: bug for bug in BUGS}
     parser = argparse.ArgumentParser(prog="python -m tests.simulation.night", description=__doc__)
+    parser.add_argument("commands", nargs="*", metavar="COMMAND", help="a further check, quoted as one argument")
     parser.add_argument("--minutes", type=float, default=120, help="time budget (default: 120)")
+    parser.add_argument("--runs", type=int, default=1000, help="fresh seeds of a pass (default: 1000)")
     parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1, help="processes (default: one per core)")
-    parser.add_argument("--seed", type=int, default=int(time.time()) * 1000, help="first seed (default: a fresh one)")
-    parser.add_argument("--bugs", nargs="+", choices=by_name, metavar="NAME", help="only search for these bugs")
+    parser.add_argument("--seed", type=int, default=int(time.time()) * 1000, help="first seed of a new pass")
+    parser.add_argument("--progress", type=Path, default=ROOT / "build/night.json", help="default: build/night.json")
+    parser.add_argument("--bugs", nargs="+", choices=BY_NAME, metavar="NAME", help="only these, apart from the pass")
     arguments = parser.parse_args()
-    first, jobs, minutes = arguments.seed, arguments.jobs, arguments.minutes
+    jobs, minutes, commands = arguments.jobs, arguments.minutes, arguments.commands
     if not 0 < minutes < math.inf or jobs < 1:
         parser.error(f"--minutes and --jobs must be positive and finite, got {minutes:g} and {jobs}")
-    bugs = [by_name[name] for name in arguments.bugs or by_name]
-    Random(first).shuffle(bugs)  # so that a short budget covers different bugs each time
-    print(f"First seed: {first}; budget: {minutes:g} min; processes: {jobs}", flush=True)
+    if arguments.bugs:
+        progress, names, runs = Progress("", arguments.seed), arguments.bugs, 0
+    else:
+        progress = Progress.resume(arguments.progress, fingerprint(), arguments.seed)
+        names, runs = [*BY_NAME], arguments.runs
+    print(f"First seed: {progress.first_seed}; budget: {minutes:g} min; processes: {jobs}", flush=True)
     deadline = time.monotonic() + minutes * 60
-    search_deadline = deadline if arguments.bugs else deadline - minutes * 30
-    searches = []
     with ProcessPoolExecutor(jobs, multiprocessing.get_context("spawn")) as pool:
-        for one in pool.map(partial(search, first=first, deadline=search_deadline), bugs):
-            searches.append(one)
-            if one.outcome != OUT_OF_TIME:
-                print(f"{one.bug}: {one.outcome} {one.detail}", flush=True)
-        firsts = () if arguments.bugs else range(first, first + jobs)
-        totals = list(pool.map(partial(simulate, stride=jobs, deadline=deadline), firsts))
-    return summarize(searches, totals)
+        for stage in (
+            run_commands(progress, commands, deadline),
+            search_all(progress, names, deadline, pool.map),
+            simulate(progress, runs, jobs, deadline, pool.map),
+        ):
+            for _ in stage:
+                progress.is_finished = is_finished(progress, names, runs, commands)
+                if not arguments.bugs:
+                    progress.save(arguments.progress)
+    progress.is_finished = is_finished(progress, names, runs, commands)
+    return summarize(progress)
 
 
 if __name__ == "__main__":

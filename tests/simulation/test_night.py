@@ -1,15 +1,25 @@
-"""The nightly search: outcomes, deadline and exit status."""
+"""The nightly pass: outcomes, deadline, resumption and exit status."""
 
 import math
 
 import pytest
 
 from crdtkv.sim.plan.switches import MIXED, pairs_of
-from crdtkv.sim.runs.runner import Total, Verdict
+from crdtkv.sim.runs.runner import Verdict
 
 from . import night
-from .planted_in_nodes import ack_before_flush
+from .night_progress import Progress, fingerprint
 from .scripts import script
+
+BUG = "ack_before_flush"
+
+
+@pytest.fixture
+def seeds(monkeypatch):
+    """The seeds that are run; all pass."""
+    run = []
+    monkeypatch.setattr(night, "run_seed", lambda seed, fault_class: run.append(seed) or Verdict(script()))
+    return run
 
 
 @pytest.mark.interpreted
@@ -17,32 +27,69 @@ from .scripts import script
     ("invariants", "summary", "status"),
     [
         (["", "level", ""], "1 found", 0),
-        ([], "missed: ack_before_flush", 1),
-        (["level", "level"], "failed: ack_before_flush", 1),
-        (["TypeError"], "failed: ack_before_flush", 1),
+        ([], f"missed: {BUG}", 1),
+        (["level", "level"], f"failed: {BUG}", 1),
+        (["TypeError"], f"failed: {BUG}", 1),
     ],
 )
 def test_a_bug_counts_as_found_only_if_it_causes_a_violation(invariants, summary, status, monkeypatch, capsys):
     verdicts = (Verdict(script(), name or None, name) for name in invariants)
     monkeypatch.setattr(night, "run_seed", lambda *_: next(verdicts, Verdict(script())))
-    assert night.summarize([night.search(ack_before_flush, 0, math.inf)], []) == status
+    progress = Progress("code", 0, is_finished=True)
+    list(night.search_all(progress, [BUG], math.inf))
+    assert night.summarize(progress) == status
     assert summary in capsys.readouterr().out
 
 
-def test_no_run_starts_after_the_deadline():
-    assert night.search(ack_before_flush, 0, -math.inf).outcome == night.OUT_OF_TIME
-    assert night.simulate(0, 1, -math.inf).runs == 0
+def test_nothing_starts_after_the_deadline_and_the_pass_is_not_complete(seeds):
+    progress = Progress("code", 0)
+    assert night.search(BUG, [1], -math.inf).seeds == []
+    assert [*night.simulate(progress, 5, 1, -math.inf), *night.run_commands(progress, ["true"], -math.inf)] == []
+    for work in (([BUG], 0, []), ([], 1, []), ([], 0, ["true"])):
+        assert not night.is_finished(progress, *work)
+    assert (night.summarize(progress), seeds) == (night.UNFINISHED, [])
 
 
-def test_pairs_of_features_that_met_in_no_process_are_listed(capsys):
-    totals = [Total(runs=1), Total(runs=1)]
-    totals[0].coverage.counts.update(pairs_of(MIXED.keys() - {"drop"}))
-    totals[1].coverage.counts.update(pairs_of(MIXED.keys() - {"watch"}))
-    assert night.summarize([], totals) == 0
+@pytest.mark.interpreted
+def test_an_interrupted_pass_continues_with_the_next_seed(seeds, tmp_path):
+    path = tmp_path / "night.json"
+    for first_seed in (100, 900):
+        progress = Progress.resume(path, "code", first_seed)
+        next(night.search_all(progress, [BUG], math.inf))
+        next(night.simulate(progress, 5, 1, math.inf))
+        progress.save(path)
+    assert seeds == [*range(100, 108), 100, *range(108, 116), 101]
+
+
+def test_a_failed_command_is_not_repeated_until_it_passes():
+    progress = Progress("code", 0, is_finished=True)
+    assert len([*night.run_commands(progress, ["true", "false"], math.inf)]) == 2
+    assert [*night.run_commands(progress, ["true", "false"], math.inf)] == []
+    assert night.summarize(progress) == 1
+
+
+def test_a_change_of_the_code_discards_all_results_but_the_seeds_to_try_first(tmp_path):
+    path, source = tmp_path / "night.json", tmp_path / "crdtkv/ids.py"
+    source.parent.mkdir()
+    source.write_text("A = 1")
+    Progress(fingerprint(tmp_path), 0, {BUG: 7}, {BUG: 8}, {BUG: night.FOUND}, runs=9).save(path)
+    source.write_text("A = 2")
+    progress = Progress.resume(path, fingerprint(tmp_path), 50)
+    assert (progress.outcomes, progress.runs, night.seeds_left(progress, BUG)[:3]) == ({}, 0, [7, 50, 51])
+
+
+def test_a_complete_pass_is_followed_by_one_with_fresh_seeds(tmp_path):
+    Progress("code", 0, {BUG: 7}, is_finished=True).save(tmp_path / "night.json")
+    assert Progress.resume(tmp_path / "night.json", "code", 50) == Progress("code", 50)
+
+
+def test_pairs_of_features_that_never_met_are_listed(capsys):
+    met = dict.fromkeys([*pairs_of(MIXED.keys() - {"drop"}), *pairs_of(MIXED.keys() - {"watch"})], 1)
+    night.summarize(Progress("code", 0, runs=night.RUNS_FOR_COVERAGE, counts=met, is_finished=True))
     assert "never met: drop + watch\n" in capsys.readouterr().out
 
 
 def test_a_violation_or_an_unreached_code_path_fails_the_night():
-    assert night.summarize([], [Total(runs=1)]) == 0
-    assert night.summarize([], [Total(runs=1, failures=[Verdict(script(), "lost", "level")])]) == 1
-    assert night.summarize([], [Total(runs=night.RUNS_FOR_COVERAGE)]) == 1
+    assert night.summarize(Progress("code", 0, runs=1, is_finished=True)) == 0
+    assert night.summarize(Progress("code", 0, runs=1, failures=["level"])) == 1
+    assert night.summarize(Progress("code", 0, runs=night.RUNS_FOR_COVERAGE, is_finished=True)) == 1

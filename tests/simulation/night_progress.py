@@ -1,0 +1,55 @@
+"""What a pass of `night` has done so far, kept in a file so that the next invocation continues it.
+
+Results hold only for the code that produced them. After a change, a new pass begins, which inherits just the seed that
+last exposed each planted bug.
+"""
+
+import hashlib
+import json
+from dataclasses import asdict, dataclass, field
+from pathlib import Path
+
+ROOT = Path(__file__).parents[2]
+
+
+@dataclass
+class Progress:
+    code: str
+    first_seed: int
+    #: By planted bug: the seed that last exposed it, the runs of this pass, and the outcome once there is one.
+    exposed_by: dict[str, int] = field(default_factory=dict)
+    searched: dict[str, int] = field(default_factory=dict)
+    outcomes: dict[str, str] = field(default_factory=dict)
+    #: By command: its exit status.
+    commands: dict[str, int] = field(default_factory=dict)
+    #: The runs without a planted bug.
+    runs: int = 0
+    operations: int = 0
+    failures: list[str] = field(default_factory=list)
+    counts: dict[str, int] = field(default_factory=dict)
+    is_finished: bool = False
+
+    @classmethod
+    def resume(cls, path, code, first_seed):
+        """Return the unfinished pass of this code, or a new one."""
+        if not path.exists():
+            return cls(code, first_seed)
+        saved = cls(**json.loads(path.read_text()))
+        if saved.code != code:
+            return cls(code, first_seed, saved.exposed_by)
+        return cls(code, first_seed) if saved.is_finished else saved
+
+    def save(self, path):
+        path.parent.mkdir(parents=True, exist_ok=True)
+        draft = path.with_name(path.name + ".new")
+        draft.write_text(json.dumps(asdict(self), indent=1))
+        draft.replace(path)
+
+
+def fingerprint(root=ROOT):
+    """Return a digest of the product, its tests and the versions of its dependencies."""
+    digest = hashlib.sha256()
+    for pattern in ("crdtkv/**/*.py", "tests/**/*.py", "requirements/*.txt"):
+        for path in sorted(root.glob(pattern)):
+            digest.update(bytes(path.relative_to(root)) + hashlib.sha256(path.read_bytes()).digest())
+    return digest.hexdigest()
