@@ -59,6 +59,8 @@ class Features:
         #: Backup manifests have format 2.
         self.backup_format_2 = version >= 4
 
+        #: Nodes answer pings, and name their light clients (`client.core.slow_nodes`, `node.requests.backlog_pace`).
+        self.fair_turns = version >= 5
         #: A read repair may ask a full disk to use its reserve (`WriteReplica.is_needed`).
         self.needed_repairs = version >= 5
         #: Nodes queue their tombstones, and collect them behind barriers (`node.tombstone_gc`).

@@ -132,7 +132,7 @@ class Connecting:
 
     def _hello(self, cluster: str) -> Hello:
         preferred = self._datacenter if is_name(self._datacenter) else ""
-        return Hello(cluster, preferred or "", "client", f"python-{os.getpid()}")
+        return Hello(cluster, preferred or "", "client", f"python-{os.getpid()}-{os.urandom(4).hex()}")
 
     async def _connected(self, host: ClientHost, addresses: list[tuple[str, int]], failover: Failover) -> Client:
         """Connect a host, and set up the buckets of an embedded store."""

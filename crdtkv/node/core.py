@@ -23,6 +23,7 @@ from crdtkv.node.kernel.effects import Effects
 from crdtkv.node.kernel.events import (
     BusMessage,
     ClientGone,
+    ClientNamed,
     DiskSpace,
     Durable,
     Event,
@@ -61,6 +62,7 @@ from crdtkv.wire.client_messages import (
 from crdtkv.wire.collection_messages import ForgottenRequest
 from crdtkv.wire.conditional_messages import ConditionalRequest
 from crdtkv.wire.datacenter_messages import GeoWrite
+from crdtkv.wire.messages import Ping, Pong
 from crdtkv.wire.node_messages import (
     ApplyEntries,
     ClockReply,
@@ -71,6 +73,8 @@ from crdtkv.wire.node_messages import (
     HandOff,
     KeepHint,
     LeafRequest,
+    LightClients,
+    LightClientsWanted,
     PositionNotice,
     PositionRemembered,
     ReadPartition,
@@ -107,6 +111,7 @@ class NodeCore:
             ScanRequest: parts.coordinator.scan,
             RangeRequest: parts.coordinator.read_range,
             WatchRequest: parts.watching.poll,
+            Ping: self._answer_ping,
             **operator.handlers,
             InspectRequest: parts.replica_reads.inspect,
             ForgottenRequest: parts.forgotten.search,
@@ -114,6 +119,7 @@ class NodeCore:
             GeoWrite: parts.remote_service.restore,
             RestoreEntries: parts.restoring.restore,
         }
+        self.admission = Admission(parts.kernel, from_client, parts.gate)
         from_node: dict[type, Callable[[str, Any], None]] = {
             ReadReplica: parts.replica_reads.read_replica,
             DigestRead: parts.replica_reads.compare,
@@ -143,8 +149,9 @@ class NodeCore:
             PositionRemembered: parts.enrollment.position_received,
             ClockRequest: parts.clocks.received,
             ClockReply: parts.clocks.received,
+            LightClientsWanted: self.admission.pace.asked,
+            LightClients: self.admission.pace.told,
         }
-        self.admission = Admission(parts.kernel, from_client, parts.gate)
         self._timed = (self.admission, parts.gate, parts.continuity, *parts.scheduled)
         self._withdrawals = Withdrawals(parts.kernel.step)
         self._dispatch = Dispatch(
@@ -265,11 +272,14 @@ class NodeCore:
         backlogs = self._backlogs.snapshot(own["tombstones"]) | of_host.get("backlogs", {})
         return own | self.parts.enrollment.snapshot | of_host | {"backlogs": backlogs}
 
+    def _answer_ping(self, peer: Peer, ping: Ping) -> None:
+        self.parts.kernel.step.effects.send(peer, Pong(ping.id))
+
     def _withdraw(self) -> None:
         """Take the requests whose callers have gone out of every queue."""
         parts, withdrawals = self.parts, self._withdrawals
         if withdrawals.clients or withdrawals.requests:
-            self.admission.withdraw(withdrawals)
+            self.admission.lanes.withdraw(withdrawals)
             parts.gate.withdraw(withdrawals)
             parts.offers.withdraw(withdrawals)
             parts.conditional.proposer.withdraw_postponed(withdrawals)
@@ -283,6 +293,8 @@ class NodeCore:
                 self.parts.replica.entries.commits.durable(commit)
                 self.parts.kernel.step.holdings.durable(commit)
                 self.parts.kernel.step.times.synced(self.parts.kernel.step.now.monotonic_s, took_s)
+            case ClientNamed(client, name):
+                self.admission.lanes.of(client).name = name
             case Fetched():
                 self.parts.gate.fetched(event)
             case PeerUp(node):

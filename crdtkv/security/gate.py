@@ -34,7 +34,7 @@ from crdtkv.wire.client_messages import (
 from crdtkv.wire.collection_messages import ForgottenRequest
 from crdtkv.wire.compat.requests import guard_in
 from crdtkv.wire.conditional_messages import ConditionalRequest
-from crdtkv.wire.messages import Message, Traced, Withdraw
+from crdtkv.wire.messages import Message, Ping, Traced, Withdraw
 
 READ, WRITE, ADMIN = "read", "write", "admin"
 #: A frame of which more requests are refused is no mistake: its link is closed.
@@ -109,6 +109,9 @@ class Gate:
                 continue
             if isinstance(message, Withdraw):
                 passed.requests.extend((message, Withdraw(message.id | _WRITE_ONLY)))
+                continue
+            if kind is Ping:  # the client's own doing, which must not use up the user's rate
+                passed.requests.append(message)
                 continue
             count = len(message.identities) if kind is GetRequest else 1  # type: ignore[union-attr]
             if wait_ms := self._wait_ms(principal.name, count, now_s):

@@ -11,12 +11,13 @@ from collections.abc import Callable
 
 from crdtkv.config.model import ClusterConfig
 from crdtkv.errors import ConfigError, ProtocolError
+from crdtkv.hashing import token_hash
 from crdtkv.links.dialer import Dialer
 from crdtkv.links.link import Link
 from crdtkv.links.room import MAX_UNSENT_TO_CLIENT_BYTES, Room
 from crdtkv.logs.log_text import one_line
 from crdtkv.node.core import NodeCore
-from crdtkv.node.kernel.events import ClientGone, Event, Peer, PeerClock, PeerDown, PeerUp, Received
+from crdtkv.node.kernel.events import ClientGone, ClientNamed, Event, Peer, PeerClock, PeerDown, PeerUp, Received
 from crdtkv.ring.topology import Topology
 from crdtkv.security.certificates import Certificates
 from crdtkv.server.client_access import ClientAccess
@@ -183,6 +184,7 @@ class NodeLinks:
             self._clients.admit(link)
             if self.access is not None:
                 self.access.check(link)
+            self._put(ClientNamed(link.number, token_hash(hello.name.encode()) >> 32))
             if self.is_draining:
                 link.send([LEAVING])
         elif hello.role == "node":

@@ -82,6 +82,8 @@ from crdtkv.wire.node_messages import (
     KeepHint,
     LeafReply,
     LeafRequest,
+    LightClients,
+    LightClientsWanted,
     MembersPush,
     MembersReply,
     OffersSettled,
@@ -171,12 +173,24 @@ class Withdraw(NamedTuple):
     id: int
 
 
+class Ping(NamedTuple):
+    """Ask a node for a `Pong`, which it sends in its next step (`client.core.slow_nodes`)."""
+
+    id: int
+
+
+class Pong(NamedTuple):
+    """The answer to `Ping`."""
+
+    id: int
+
+
 Message = (
     Hello | ReadsVersion | Beat | GoAway | SpreadReads | Traced | Withdraw | GetRequest | MutateRequest | ScanRequest
     | TopologyRequest | StatusRequest | SurveyRequest | QueryRequest | QueryReply
     | RepairRequest | DatacenterRequest | RingRequest | UpgradeRequest | InspectRequest | WaitRequest | BackupRequest
     | EntriesReply | MutateReply | ScanReply | TopologyReply | StatusReply | ErrorReply | WatchRequest | WatchReply
-    | BucketRequest | CatalogNews | Generations
+    | BucketRequest | CatalogNews | Generations | Ping | Pong | LightClientsWanted | LightClients
     | ReadReplica | ReplicaEntry | DigestRead | DigestReply
     | WriteReplica | WriteReplicas | ApplyEntries | ReplicaWritten | ReplicaSuperseded
     | FindOperation | OperationFound | SettleOffers | OffersSettled

@@ -360,6 +360,18 @@ class MembersReply(NamedTuple):
     rows: list[object]
 
 
+class LightClientsWanted(NamedTuple):
+    """A client has a backlog at the sender, which asks for at most `limit` light ones (`requests.backlog_pace`)."""
+
+    limit: int
+
+
+class LightClients(NamedTuple):
+    """The hashed names of some clients that use the sender, and have no backlog there."""
+
+    names: list[object]
+
+
 class ClockRequest(NamedTuple):
     """Ask a node of any data center for its clocks; `sent_ms` is the sender's monotonic clock."""
 

@@ -70,7 +70,7 @@ from crdtkv.wire.datacenter_messages import (
     RightsWanted,
 )
 from crdtkv.wire.flat_rows import write_identities
-from crdtkv.wire.messages import Beat, GoAway, Hello, Message, ReadsVersion, SpreadReads, Traced, Withdraw
+from crdtkv.wire.messages import Beat, GoAway, Hello, Message, Ping, Pong, ReadsVersion, SpreadReads, Traced, Withdraw
 from crdtkv.wire.node_messages import (
     APPLY_WIDTH,
     ApplyEntries,
@@ -86,6 +86,8 @@ from crdtkv.wire.node_messages import (
     KeepHint,
     LeafReply,
     LeafRequest,
+    LightClients,
+    LightClientsWanted,
     MembersPush,
     MembersReply,
     OffersSettled,
@@ -167,6 +169,8 @@ TABLE: Final[dict[str, list[Row]]] = {
         Row(68, SpreadReads, TO_CLIENT, NOTICE),
         Row(73, Traced, FROM_CLIENT, NOTICE),
         Row(147, Withdraw, FROM_CLIENT, NOTICE),
+        Row(170, Ping, FROM_CLIENT, REQUEST),
+        Row(171, Pong, TO_CLIENT, ANSWER),
         Row(56, BusSender, REMOTE, NOTICE),
         Row(118, Generations, REMOTE, NOTICE),
     ],
@@ -288,6 +292,8 @@ TABLE: Final[dict[str, list[Row]]] = {
         Row(46, TopologyNews, LOCAL, NOTICE),
         Row(76, PositionNotice, LOCAL, NOTICE | ANY_EPOCH),
         Row(77, PositionRemembered, LOCAL, NOTICE | ANY_EPOCH),
+        Row(172, LightClientsWanted, LOCAL, NOTICE | ANY_EPOCH),
+        Row(173, LightClients, LOCAL, NOTICE | ANY_EPOCH, sizes.of_fields),
         Row(145, ClockRequest, NODES, NOTICE | ANY_EPOCH),
         Row(146, ClockReply, NODES, NOTICE | ANY_EPOCH),
         Row(117, CatalogNews, REMOTE, NOTICE),

@@ -33,13 +33,14 @@ class Coordinators:
     def order(self, partition: int, homes: list[NodeLink], number: int) -> list[NodeLink]:
         """Return the home replicas of a partition in the order in which this client prefers them.
 
-        The first one is one of the first `number` of its order, so that partitions are spread over these.
+        The first one is one of the first `number` that are not slow, so that partitions are spread over these.
         """
         if not homes:
             return homes
         ordered = sorted(homes, key=lambda link: token_hash(self._seed + link.node.encode()))
-        first = ordered.pop(partition % min(number, len(ordered)))
-        return [first, *ordered]
+        fast = [link for link in ordered if not link.is_slow] or ordered
+        first = fast[partition % min(number, len(fast))]
+        return [first, *[link for link in ordered if link is not first]]
 
     def counted(self, in_flight: int, now_s: float) -> bool:
         """Note the number of requests in flight; return whether this changes the first choices."""

@@ -22,7 +22,7 @@ from crdtkv.client.core.early_retries import EarlyRetries
 from crdtkv.client.core.effects import Break
 from crdtkv.client.core.failures import LinkLost, NoAnswer
 from crdtkv.client.core.hot_reads import HotReads
-from crdtkv.client.core.silence import Silence
+from crdtkv.client.core.silence import SUSPECT_S, Silence
 from crdtkv.client.core.step import Step
 from crdtkv.client.core.timers import Timer, Timers
 from crdtkv.client.core.window import Waiter, Window
@@ -38,6 +38,8 @@ READS_A_MESSAGE = 4096
 GRACE_S = 0.5
 #: A request that was given up counts as in flight for this much longer.
 LOST_S = 5.0
+#: A request that takes longer is reported (`slow_nodes`).
+SLOW_S = 0.015
 #: The most polls in flight of watches that are catching up.
 CATCHING_UP_MAX = 128
 
@@ -72,6 +74,7 @@ class NodeLink:
         timers: Timers,
         changed: Callable[[], None],
         has_responsive_neighbor: Callable[["NodeLink"], bool],
+        waited: Callable[["NodeLink", float], None],
         hot_reads: HotReads,
         traces: Mapping[object, str],
     ) -> None:
@@ -83,6 +86,8 @@ class NodeLink:
         #: Called when the best node for a request may have changed.
         self._changed = changed
         self._has_responsive_neighbor = has_responsive_neighbor
+        self._waited = waited
+        self.is_slow = False
         self._hot_reads = hot_reads
         #: The `traceparent` of each call that belongs to a trace.
         self._traces = traces
@@ -268,13 +273,13 @@ class NodeLink:
         if silence.is_suspected:
             silence.is_suspected = False
             self._changed()
+            self._waited(self, SUSPECT_S)  # the sampled request may have been given up
         for message in messages:
             if type(message) is EntriesReply:
                 for number in range(message.id, message.id + len(message.entries)) if self._owed else ():
                     self._owed.pop(number, None)
                 if message.id <= self._probe < message.id + len(message.entries):
-                    self._probe = 0
-                    self.window.measured(silence.quiet_since - self._probe_sent_at)
+                    self.window.measured(self._end_probe())
                 for number, entry in enumerate(message.entries, message.id):
                     reader = take(number, None)
                     if reader is not None:
@@ -308,14 +313,13 @@ class NodeLink:
             self.refused = error  # the node refuses the link itself
             return
         if number == self._probe:
-            self._probe = 0
+            seconds = self._end_probe()
             # If a retry was faster, the node is slower than the others, and must not be given more time for that.
             if not self._early_retries.has_ended(number):
-                now = self._silence.quiet_since
                 if type(message) is MutateReply or type(message) is ConditionalReply:
-                    self.window.measured_write(now - self._probe_sent_at, self._probe_in_flight, now)
+                    self.window.measured_write(seconds, self._probe_in_flight, self._silence.quiet_since)
                 else:
-                    self.window.measured(now - self._probe_sent_at)
+                    self.window.measured(seconds)
         late = self._owed.pop(number, None)
         windowed = self._waiting.pop(number, None)
         asker = windowed or self._polls.pop(number, None)
@@ -329,6 +333,14 @@ class NodeLink:
         if type(error) is Overloaded and windowed is not None:
             self.window.refused(self._silence.quiet_since)
         asker.failed(error)
+
+    def _end_probe(self) -> float:
+        """Return the round trip of the sampled request, whose answer has arrived."""
+        self._probe = 0
+        seconds = self._silence.quiet_since - self._probe_sent_at
+        if seconds > SLOW_S:
+            self._waited(self, seconds)
+        return seconds
 
     def _take_late_answer(self, number: int, asker: Asker, message: Message, error: CrdtkvError | None) -> None:
         """Handle the answer to a request that was given up: it counts only if it says whether a write was applied."""

@@ -23,6 +23,8 @@ class Read(RoutedCall):
         """Add the read to the batch of this step, or wait until the window of the link has room."""
         if self.generation is not None:
             self.name_generation()
+        if link.is_slow and self._retries is None:
+            link = self.parts.routing.instead_of_slow(self.identity, self.level, link)
         hot_reads = self.parts.routing.hot_reads
         if hot_reads.until_s and self._retries is None and hot_reads.includes(self.identity, self.parts.step.now):
             self._share(link)

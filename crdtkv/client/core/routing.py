@@ -22,6 +22,7 @@ from crdtkv.client.core.datacenter import DatacenterView
 from crdtkv.client.core.effects import Dial, HangUp, Move
 from crdtkv.client.core.hot_reads import HotReads
 from crdtkv.client.core.node_link import NodeLink
+from crdtkv.client.core.slow_nodes import SlowNodes
 from crdtkv.client.core.step import Step
 from crdtkv.client.core.timers import Timers
 from crdtkv.crdt.registry import ORDERED
@@ -63,6 +64,7 @@ class Routing:
         self._resuming_until = -math.inf
         self.breakers = Breakers()
         self.hot_reads = HotReads()
+        self._slow_nodes = SlowNodes(step, timers, self._comparable_with, self._first_choices.clear)
         #: The `traceparent` of each call that belongs to a trace (`client.tracing`).
         self.traces: dict[object, str] = {}
         self._spread_reads = 0
@@ -146,7 +148,14 @@ class Routing:
             return first
         self._spread_reads += 1
         turn = self._spread_reads % len(homes)
-        return min(homes[turn:] + homes[:turn], key=lambda link: link.window.used)
+        return min(homes[turn:] + homes[:turn], key=lambda link: (link.is_slow, link.window.used))
+
+    def instead_of_slow(self, identity: bytes, level: ConsistencyLevel, first: NodeLink) -> NodeLink:
+        """Return the link for a read of a key whose writes stay with a slow node: another one, if it reads a quorum."""
+        factor = self._view_of[first.number].factor_of(identity)
+        if 2 * level.reads_wanted(factor) <= factor or identity.partition(b"\0")[0] in self._narrow:
+            return first
+        return self.spread(identity, first)
 
     def may_go_elsewhere(self, level: ConsistencyLevel, refused_by: Collection[DatacenterView]) -> bool:
         """Return whether another data center than those that have refused a request may carry it out."""
@@ -169,6 +178,7 @@ class Routing:
             self._timers,
             self._links_changed,
             self._has_responsive_neighbor,
+            self._slow_nodes.waited,
             self.hot_reads,
             self.traces,
         )
@@ -180,6 +190,12 @@ class Routing:
         view = self._view_of.get(link.number)
         return view is not None and any(other.is_responsive for other in view.linked.values())
 
+    def _comparable_with(self, link: NodeLink) -> list[NodeLink]:
+        view = self._view_of.get(link.number)
+        if view is None or not view.features.fair_turns:
+            return []
+        return [other for other in view.linked.values() if other is not link and not other.is_slow]
+
     def hang_up_unused(self, link: NodeLink) -> None:
         """Remove a link that belongs to no data center."""
         if link.number not in self._view_of:
@@ -189,6 +205,7 @@ class Routing:
         """Remove a link; requests in flight on it fail with `LinkLost`."""
         if self.links.pop(link.number, None) is not None:
             self._view_of.pop(link.number, None)
+            self._slow_nodes.forget(link)
             self._step.effects.changes += (HangUp(link.number),)
             link.down()
 

@@ -51,6 +51,13 @@ class PeerDown(NamedTuple):
     node: str
 
 
+class ClientNamed(NamedTuple):
+    """A client has connected; `name` is a hash of what it calls itself at all nodes."""
+
+    client: int
+    name: int
+
+
 class ClientGone(NamedTuple):
     """The link to this client is closed: the node may drop all state it keeps for it."""
 
@@ -165,7 +172,7 @@ class Stopping(NamedTuple):
 
 
 Event = (
-    Received | PeerUp | PeerClock | PeerDown | ClientGone | Durable | BusUp | BusDown | Published
+    Received | PeerUp | PeerClock | PeerDown | ClientNamed | ClientGone | Durable | BusUp | BusDown | Published
     | StreamMessage | BusMessage | ConsumerIdle | TopologyChanged | DiskSpace | DatacenterReached | PeerTopology
     | PositionRecorded | Fetched | Stopping
 )  # fmt: skip

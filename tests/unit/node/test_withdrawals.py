@@ -156,7 +156,9 @@ def test_a_withdrawal_passes_the_limits_that_refuse_other_requests(bucket, limit
     elif limit == "bytes":
         core.parts.conditional_requests._remote.bytes_in_flight = core.parts.kernel.step.budget.remote_bytes
     else:
-        core.admission._units, core.admission._rate = ALWAYS_UNITS, 1.0
+        admission = core.admission
+        admission.lanes.units = admission.lanes.of(CLIENT).units = ALWAYS_UNITS
+        admission._rate = 1.0
     assert world.request("us-1", read).code == "overloaded"
     assert isinstance(world.request("us-1", withdrawal_of(read, 0)), ConditionalReply)
 

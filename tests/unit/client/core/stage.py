@@ -14,7 +14,7 @@ from crdtkv.ids import identity_of
 from crdtkv.ring.topology import RingNode, Topology
 from crdtkv.wire.client_messages import ErrorReply, TopologyReply, TopologyRequest
 from crdtkv.wire.compat.topology import Details
-from crdtkv.wire.messages import Hello, Message
+from crdtkv.wire.messages import Hello, Message, Ping
 
 KEY = identity_of("default", "register", "k")
 M = TypeVar("M")
@@ -35,6 +35,9 @@ def topology_reply(ring: Topology, number: int = 0) -> TopologyReply:
 
 class Stage:
     """The core, its clock, and the links by node name; at first all links are open, or `only` that to one node."""
+
+    #: The messages that are left out of `sent`.
+    ignored: tuple[type, ...] = (Ping,)
 
     def __init__(self, *rings: Topology, seed: int = 7, only: str = "") -> None:
         self.now = 100.0
@@ -60,7 +63,8 @@ class Stage:
     def carry_out(self, effects: Effects) -> Effects:
         for number, messages in effects.sends.items():
             link = self.core.routing.links[number]
-            self.sent.setdefault(link.node or link.address[0], []).extend(messages)
+            if kept := [message for message in messages if not isinstance(message, self.ignored)]:
+                self.sent.setdefault(link.node or link.address[0], []).extend(kept)
         for call in effects.ended:
             assert call not in self.ended, "a call ends once"
             self.ended[call] = call.result if call.error is None else call.error

@@ -1,0 +1,105 @@
+"""`SlowNodes`: finds nodes that answer, but late: under a CPU quota, on a busy host, or behind a bad link.
+
+Slow requests prove nothing, because they may be large, or wait for disks or other data centers. They only start a
+*comparison*: the client pings the node and another one together, several times. If the node is late repeatedly, it is
+marked as slow, and requests that may choose their coordinator avoid it (`Routing`). Further comparisons, and no request
+of a caller, find out when it has recovered.
+"""
+
+import math
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final
+
+from crdtkv.client.core.node_link import SLOW_S, NodeLink
+from crdtkv.client.core.step import Step
+from crdtkv.client.core.timers import Timers
+from crdtkv.errors import CrdtkvError
+from crdtkv.wire.messages import Ping
+
+#: A comparison starts when the slow requests to a node add up to this much without a gap of `GAP_S`.
+WAITED_S: Final = 0.2
+GAP_S: Final = 5.0
+PINGS: Final = 12
+#: An odd interval, so that pings do not keep step with the period of a quota.
+PING_EVERY_S: Final = 0.061
+#: So many late pings mark a node as slow; one keeps the mark.
+LATE_PINGS: Final = 4
+#: The pause between two comparisons of a node.
+PAUSE_S: Final = 5.0
+
+
+class _Answer:
+    """The round trip of one ping. If it is still in flight when the next is due, that interval counts."""
+
+    def __init__(self, link: NodeLink, step: Step) -> None:
+        self._link = link
+        self._step = step
+        self._number = link.next_id()
+        self._sent_at = step.now
+        self._answered_at = math.inf
+        link.poll(Ping(self._number), self)
+
+    def answered(self, reply: Any) -> None:
+        self._answered_at = self._step.now
+
+    def failed(self, error: CrdtkvError) -> None:
+        return
+
+    def end(self) -> float:
+        self._link.forget_poll(self._number)
+        return min(self._answered_at, self._step.now) - self._sent_at
+
+
+class SlowNodes:
+    """The comparisons of one client. `others` returns the links that a link can be compared with."""
+
+    def __init__(
+        self, step: Step, timers: Timers, others: Callable[[NodeLink], list[NodeLink]], changed: Callable[[], None]
+    ) -> None:
+        self._step = step
+        self._timers = timers
+        self._others = others
+        self._changed = changed
+        #: By link: the time spent in slow requests, and when the last one ended.
+        self._waited: dict[int, tuple[float, float]] = {}
+        #: The links in a comparison, or in the pause after it.
+        self._compared: set[int] = set()
+
+    def waited(self, link: NodeLink, seconds: float) -> None:
+        """Note a sampled request that took longer than `SLOW_S`."""
+        if link.number in self._compared:
+            return
+        before_s, last_at = self._waited.pop(link.number, (0.0, 0.0))
+        total_s = seconds + (before_s if self._step.now - last_at < GAP_S else 0.0)
+        if total_s < WAITED_S:
+            self._waited[link.number] = total_s, self._step.now
+        else:
+            self._compared.add(link.number)
+            self._ping(link, 0, 0)
+
+    def forget(self, link: NodeLink) -> None:
+        """Drop what is known of a link that is removed."""
+        self._waited.pop(link.number, None)
+
+    def _ping(self, link: NodeLink, pings: int, late: int) -> None:
+        others = self._others(link)
+        if late >= (1 if link.is_slow else LATE_PINGS):
+            self._conclude(link, True)
+        elif pings == PINGS or not others or not link.is_open:
+            self._conclude(link, False)
+        else:
+            own, other = _Answer(link, self._step), _Answer(others[pings % len(others)], self._step)
+            self._timers.at(self._step.now + PING_EVERY_S, partial(self._judge, link, pings, late, own, other))
+
+    def _judge(self, link: NodeLink, pings: int, late: int, own: _Answer, other: _Answer) -> None:
+        self._ping(link, pings + 1, late + int(own.end() > 2 * other.end() + SLOW_S))
+
+    def _conclude(self, link: NodeLink, is_slow: bool) -> None:
+        if is_slow != link.is_slow:
+            link.is_slow = is_slow
+            self._changed()
+        if is_slow:
+            self._timers.at(self._step.now + PAUSE_S, partial(self._ping, link, 0, 0))
+        else:
+            self._timers.at(self._step.now + PAUSE_S, partial(self._compared.discard, link.number))

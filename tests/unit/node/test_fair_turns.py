@@ -1,0 +1,136 @@
+"""A light client does not wait for the backlog of another one, at its coordinator or at a replica."""
+
+import math
+from itertools import count
+
+import pytest
+
+from crdtkv.features import features_of
+from crdtkv.ids import identity_of
+from crdtkv.node.kernel.events import ClientGone, ClientNamed, Received
+from crdtkv.node.requests.backlog_pace import LATELY_S, ROUND_MAX_S, ROUND_UNITS, SHARE
+from crdtkv.node.requests.costs import WRITE_UNITS
+from crdtkv.wire.client_messages import EntriesReply, ErrorReply, GetRequest, MutateReply, MutateRequest
+from crdtkv.wire.node_messages import LightClientsWanted
+from tests.unit.node.several_nodes import Cluster, config, is_write
+
+HEAVY, LIGHT = 7, 8
+ROUND = ROUND_UNITS // WRITE_UNITS
+NUMBERS = count(1)
+
+
+def key(number):
+    return identity_of("default", "register", str(number))
+
+
+def puts(client, many):
+    numbers = [next(NUMBERS) for _ in range(many)]
+    return Received(
+        client, 0, [MutateRequest(n, key(n), "put", [b"v"], None, 0, "LOCAL_QUORUM", 5000) for n in numbers]
+    )
+
+
+def read(client):
+    return Received(client, 0, [GetRequest(0, [key(0)], "ONE", 1000)])
+
+
+def step(cluster, *events):
+    """Make one step of the first node, whose messages reach nobody."""
+    return cluster.cores["eu-1"].handle(events, cluster._now("eu-1"))
+
+
+def waiting(cluster):
+    return len(cluster.cores["eu-1"].admission)
+
+
+def drain(cluster):
+    while waiting(cluster):
+        cluster.now_s = max(cluster.now_s, cluster.cores["eu-1"].admission.next_timer())
+        cluster.handle("eu-1")
+
+
+@pytest.fixture
+def cluster():
+    return Cluster(config(3))
+
+
+def test_a_light_client_is_answered_in_the_step_in_which_a_backlog_is_refused(cluster):
+    step(cluster, puts(HEAVY, 3000))
+    cluster.now_s += 0.1
+    step(cluster)
+    answers = step(cluster, puts(HEAVY, 1), read(LIGHT)).at_once
+    assert [answer.code for answer in answers[HEAVY]] == ["overloaded"]
+    assert answers[LIGHT] == [EntriesReply(0, [None])]
+
+
+def test_a_queue_of_many_light_clients_is_bounded_by_its_delay_too(cluster):
+    step(cluster, *[puts(client, 1) for client in range(100, 3100)])
+    cluster.now_s += 0.1
+    step(cluster)
+    assert isinstance(step(cluster, read(LIGHT)).at_once[LIGHT][0], ErrorReply)
+
+
+def test_two_backlogs_share_a_step(cluster):
+    step(cluster, puts(HEAVY, 300), puts(LIGHT, 300))
+    assert sorted(len(lane.waiting) for lane in cluster.cores["eu-1"].admission.lanes.turns) == [196, 204]
+
+
+@pytest.mark.parametrize(
+    ("at", "name", "ago_s", "begun"),
+    [
+        ("eu-1", 2, 0, ROUND),
+        ("eu-2", 2, 0, ROUND),
+        ("eu-2", 1, 0, 100),  # the owner of the backlog
+        ("eu-1", 2, 2 * LATELY_S, 100),
+    ],
+)
+def test_a_backlog_is_paced_only_beside_another_client(cluster, at, name, ago_s, begun):
+    cluster.handle(at, ClientNamed(LIGHT, name), read(LIGHT))
+    cluster.run(ago_s)
+    cluster.handle("eu-1", ClientNamed(HEAVY, 1), puts(HEAVY, 100))
+    drain(cluster)
+    assert sum(isinstance(answer, MutateReply) for answer in cluster.answers) == 100
+    cluster.now_s += ROUND_MAX_S
+    step(cluster, puts(HEAVY, 100))
+    assert waiting(cluster) == 100 - begun
+
+
+def test_a_round_waits_for_the_replicas_without_holding_up_light_clients(cluster):
+    step(cluster, read(LIGHT), puts(HEAVY, 100))
+    assert step(cluster, read(LIGHT)).at_once[LIGHT] == [EntriesReply(0, [None])]
+    assert waiting(cluster) == 100 - ROUND
+    assert cluster.cores["eu-1"].admission.next_timer() == cluster.now_s + ROUND_MAX_S
+
+
+def test_pacing_does_not_cap_the_rate_of_a_client_even_beside_a_silent_replica(cluster):
+    cluster.loses = lambda sender, receiver, message: receiver == "eu-3" and is_write(message)
+    for _ in range(5 * SHARE):
+        cluster.now_s += ROUND_MAX_S
+        cluster.handle("eu-1", read(LIGHT), puts(HEAVY, 40))
+    assert 40 < waiting(cluster) <= 40 * (SHARE + 1)
+    assert not any(isinstance(answer, ErrorReply) for answer in cluster.answers)
+
+
+def test_a_message_of_many_reads_is_sliced_and_each_is_answered_under_its_id(cluster):
+    cluster.mutate("put", b"v", key=key(777))
+    many = Received(HEAVY, 0, [GetRequest(1, [key(number) for number in range(1, 1001)], "LOCAL_QUORUM", 5000)])
+    cluster.handle("eu-1", read(LIGHT), many)
+    drain(cluster)
+    found = [pair for answer in cluster.answers for pair in enumerate(answer.entries, answer.id)]
+    assert sorted(number for number, _ in found) == [*range(1001)]
+    assert [number for number, entry in found if entry] == [777]
+    assert max(len(answer.entries) for answer in cluster.answers) == math.ceil(1000 / SHARE)
+
+
+def test_nothing_remains_of_a_client_that_has_gone(cluster):
+    step(cluster, puts(HEAVY, 300))
+    step(cluster, ClientGone(HEAVY))
+    lanes = cluster.cores["eu-1"].admission.lanes
+    assert (lanes.by_peer, len(lanes.turns), lanes.units, lanes.backlogs) == ({}, 0, 0, 0)
+
+
+@pytest.mark.parametrize("version", [4, 5])
+def test_nodes_of_earlier_releases_are_not_asked(cluster, version):
+    cluster.cores["eu-1"].parts.kernel.cluster.features = features_of(version)
+    cluster.handle("eu-1", puts(HEAVY, 100))
+    assert any(isinstance(message, LightClientsWanted) for *_, message in cluster.sent) is (version == 5)
