@@ -8,6 +8,9 @@
  * There are no channels. Once a round has sent a request, a replica may handle it at any later time, or never. The
  * proposer notes the answer in the same step, and acts on it at any later time, or never.
  *
+ * Left out: plain writes, tombstone collection, other data centers, and two proposers with the same ballot. A condition
+ * holds or fails arbitrarily, and `Inherit` arrives in the step that sends it.
+ *
  * -DFIXED_RING selects the second scenario, and -DNO_X removes the rule X. Paths are relative to crdtkv/node.
  * See docs/internals/models.md.
  */

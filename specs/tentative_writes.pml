@@ -10,6 +10,9 @@
  * The coordinator notes the answer in the same step, and acts on it at any later time, or never. Replicas take part
  * under every ring, in any order: safety does not depend on their epochs.
  *
+ * Left out: batches, forwarding, retries that only search, the reuse of dots, and the copying of entries during a ring
+ * change.
+ *
  * -DFIXED_RING selects the second scenario, and -DNO_X removes the rule X. Paths are relative to crdtkv/node.
  * See docs/internals/models.md.
  */

@@ -9,6 +9,8 @@
  * about time is that work ends within the settle time. A message between data centers is never used up: it can be
  * delivered at any later time, again and again.
  *
+ * Left out: ring changes, grace periods, actors, overlapping barriers, and a fence that rises more than three times.
+ *
  * -DLOST_DISK lets one node lose its disk, and -DOLD_DISK lets one return to a snapshot. -DNO_X removes the rule X.
  * Paths are relative to crdtkv/node. See docs/internals/models.md.
  */

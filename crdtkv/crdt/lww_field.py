@@ -6,6 +6,9 @@ older concurrent put would keep that, while one that had merged the put first ha
 seen, and concurrent ones stay. Readers get only the highest, in the plain form.
 
 Older nodes have forgotten the losers of a plain version, so a field that has one stays plain.
+
+A node therefore encodes such a map again for every whole read. Deleting the map takes one dot for each of these fields,
+so that they can be pruned separately.
 """
 
 from collections.abc import Iterable

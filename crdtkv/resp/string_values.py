@@ -6,6 +6,9 @@ computes what that writer had not seen: increments in the siblings of other data
 
 The stored form is the CBOR tag 55799, the value, and the note as a second CBOR item. Clients of all releases ignore the
 tag and the second item. A value without a note, such as text or the put of a Python program, hides all increments.
+
+An increment leaves the counter in place: two data centers that each moved it into the register would overwrite each
+other's share.
 """
 
 import re

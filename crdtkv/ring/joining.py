@@ -7,6 +7,10 @@ is as provisional as that one. If all others are new too, they are cofounders, a
 serves *provisionally*, until it has met them all or has found a senior after all.
 
 Data centers do not agree on any of this. Where their views differ, one is filled that need not have been.
+
+A provisional data center accepts no entries or catalog from one that it has not met. So all its entries are newer than
+its life, and it can carry them into the bucket generations of a senior. A data center that is itself being filled is a
+source only when no other remains.
 """
 
 from collections.abc import Collection, Mapping

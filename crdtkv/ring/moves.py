@@ -15,6 +15,9 @@ center gives only to targets with the same one. A target can delete those entrie
 them to its own targets; and definitions only grow, so entries never go round in a circle.
 
 The replication factor changes within each data center, as a change of its ring (`ring.changes`).
+
+Adding a data center restarts the rounds, because it may be a target that was lost. Only a serving data center gives
+rights of bounded counters. One takes part in tombstone collection until it reaches `none`, and then returns only empty.
 """
 
 from collections.abc import Collection, Mapping

@@ -8,6 +8,9 @@ A read may also take long because it computes, or loses the CPU. So a long read 
 next ones the store asks the kernel whether the thread has slept.
 
 An iterator holds the GIL, so scans cannot move to a thread. They are timed too, and slow ones get shorter pages.
+
+At 1 ms a read, such pages limit the scrub to about 200 large values a second. The first message after a return to fast
+reads can block the event loop for all of its keys.
 """
 
 from collections import deque

@@ -11,6 +11,9 @@ process does that, without any help from the store, which goes on writing and co
 3. It opens the checkpoint, to delete and to read some rows.
 
 It imports nothing of crdtkv, which would take ten times as long as copying a small store.
+
+A store of 1 TB has about 32,000 files. The flush before the copy, like any other, rebuilds the list of them under the
+lock of RocksDB, which can delay requests on a host that is short of CPU.
 """
 
 import contextlib

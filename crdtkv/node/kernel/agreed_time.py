@@ -2,7 +2,7 @@
 
 It is the node's wall clock as long as that agrees with the median of its *witnesses* (`geo_rpc.clock_exchange`).
 Otherwise it is that median, carried forward by the monotonic clock. A node with a wrong clock thus keeps serving, and
-every part of it gets the agreed time as `Step.now`, so none has a rule of its own for wrong clocks.
+every part of it gets the agreed time as `Step.now`, so few need a rule of their own for wrong clocks.
 
 A jump of the wall clock is ignored until the witnesses show it too. The time that was kept so far also breaks ties,
 so two nodes suffice unless one starts with a wrong clock or drifts. Then a time that was once *confirmed*, by two

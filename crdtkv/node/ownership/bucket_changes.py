@@ -2,6 +2,8 @@
 
 They are the requests of operators, news from other data centers, and its own part in drops and moves (`ring.moves`).
 No node drives a change: each proposes whatever is due under the document that it has, and one proposal wins.
+
+An operator's request names one node and its epoch, and is repeated until it takes effect; a delayed one does nothing.
 """
 
 import json

@@ -6,6 +6,9 @@ and in which order rows are merged.
 
 A page gives the guarantees of a get. A replica that refuses for a moment is asked again. A key on which the replicas of
 a quorum differ is read again as a get, which repairs them: otherwise a later read could miss what the page has shown.
+
+A page starts over when the coordinator's epoch changes. If it fails before its deadline, after such a change or while
+another node purges a dropped bucket, the client gets `StaleReplica` and retries.
 """
 
 from abc import abstractmethod

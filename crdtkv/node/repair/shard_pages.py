@@ -2,6 +2,8 @@
 
 A new replica or data center reads such pages (`copying`); a former replica asks whether they are here
 (`ownership.cleanup`), which the Merkle tree can usually answer.
+
+Another data center gets pages only of shards that both store. They end at a token, never at a key of another bucket.
 """
 
 from functools import reduce

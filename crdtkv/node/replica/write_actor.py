@@ -21,6 +21,8 @@ restore so (`backup.later_writes`).
 
 The dots of a tentative write reach other replicas before this store. While its key is `reserved`, they are no sign of
 lost data, and any other operation of this node on the key takes a new actor.
+
+A floor for the counters cannot replace renewals: it would leave gaps in contexts, and hide lost writes.
 """
 
 from collections.abc import Callable

@@ -6,6 +6,9 @@ its shard, the tombstone goes although the watcher has never heard of it. So the
 - the time up to which this node was compared with all other replicas;
 - a time that the horizon must pass before anything is collected without this node. That takes a new barrier, during
   which the horizon advances by a third of the settle time. So a watcher that switches replicas at once is not refused.
+
+The second time applies only once this node has learned its horizons. Until then, it also answers `Unavailable` to a
+scan from a time more than the shortest grace period ago.
 """
 
 from typing import Final

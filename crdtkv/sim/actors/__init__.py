@@ -7,4 +7,18 @@
 
 Invariant: an actor changes the world only by frames and by the methods of `SimWorld` and its parts. The cluster and the
 runs import it; it does not import the monitors.
+
+The actors avoid some situations:
+
+- A removed data center returns only after healing. If data is lost, the clients of a new one wait until it is added,
+  sessions start anew after healing, and the operator accepts the loss of shards without a copy.
+- A lost data center restarts with a configuration that lists an added one. It keeps its identity files if NATS fails or
+  a data center is added: it might otherwise serve provisionally, which only unit tests cover.
+
+These go unchecked:
+
+- Redundant watch events, and the timestamp of a session token.
+- A row that a session has scanned, against reads of others: its client may have added to it from another data center.
+- In mixed runs: a late expiry; a read while nodes disagree about the generation; and visibility after a move, or of a
+  write that a filling data center has forwarded.
 """

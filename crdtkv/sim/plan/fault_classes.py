@@ -3,7 +3,7 @@
 A plan that is drawn at large has a few faults of every kind, so it rarely combines several rare events: a learner among
 replicas that differ, a hint that is older than a tombstone's grace. A class draws the shape, the weather and the
 incidents that show its kind of mistakes; the calls of the clients are drawn as in any run. The weight of a class is its
-number of runs in a round of all classes (`EACH`), by what it finds: docs/simulation.md has the figures.
+number of runs in a round of all classes (`EACH`), by what it finds.
 
 A class with `odds` is mixed: each seed draws switches, and those decide the rest (`swarm`, `uses`).
 
