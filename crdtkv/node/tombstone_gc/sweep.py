@@ -17,6 +17,8 @@ from crdtkv.node.tombstone_gc.batch import Batch, Clearance, CollectorParts
 from crdtkv.node.tombstone_gc.pace import pause_after
 
 BATCHES_IN_FLIGHT: Final = 8
+#: The size of a batch beside clients; it doubles with each one in flight, as over a long distance.
+SMALL_BATCH: Final = 16
 #: One step surveys at most so many lanes, and counts so many rows in each.
 SURVEY_LANES: Final = 16
 SURVEY_ROWS: Final = 128
@@ -113,10 +115,16 @@ class Sweep:
             self._survey_at = now_s + PAUSE_S
             self._survey(self._unsurveyed or self._uncounted)
         if self._turns and self._clearance is not None and now_s >= self._batch_at:
-            taken = self._begin_batches(self._clearance)
             yields = self._cluster.has_clients or bool(self._cluster.busy)
-            pause_s = pause_after(taken, self._backlog, self._parts.horizons.settle_s) if yields else 0.0
-            self._batch_at = now_s + max(PAUSE_S, pause_s)
+            key_s = pause_after(1, self._backlog, self._parts.horizons.settle_s) if yields else 0.0
+            taken = self._begin_batches(self._clearance, self._batch_size(key_s))
+            self._batch_at = now_s + max(PAUSE_S, taken * key_s)
+
+    def _batch_size(self, key_s: float) -> int:
+        """Return the smallest batch that sustains a pace of `key_s` per key: requests wait while a node handles one."""
+        if not key_s:
+            return self._batch_max
+        return min(self._batch_max, max(SMALL_BATCH << self._in_flight, int(2 * PAUSE_S / key_s)))
 
     def _survey(self, lanes: deque[Lane]) -> None:
         for _ in range(min(len(lanes), 1 if self._parts.gate.page_rows else SURVEY_LANES)):
@@ -124,16 +132,16 @@ class Sweep:
             if not lane.survey(self._parts.horizons.due_before_ms(lane.bucket), SURVEY_ROWS):
                 self._uncounted.append(lane)
 
-    def _begin_batches(self, clearance: Clearance) -> int:
+    def _begin_batches(self, clearance: Clearance, size: int) -> int:
         """Begin batches until they have as many keys as a full one; return the number of keys."""
         taken = 0
         for _ in range(BATCHES_IN_FLIGHT - self._in_flight):
-            if not self._turns or taken >= self._batch_max:
+            if not self._turns or taken >= size:
                 break
             lane = next(iter(self._turns))
             del self._turns[lane]
-            storage_keys = lane.take(clearance.horizons.get(lane.bucket, 0), self._batch_max)
-            if len(storage_keys) == self._batch_max:
+            storage_keys = lane.take(clearance.horizons.get(lane.bucket, 0), size)
+            if len(storage_keys) == size:
                 self._turns[lane] = None
             if storage_keys:
                 taken += len(storage_keys)

@@ -10,8 +10,11 @@ import pytest
 
 from crdtkv.config.model import CollectionConfig
 from crdtkv.ids import identity_of
+from crdtkv.node.membership import load_meter
 from crdtkv.node.replica import tombstones
-from crdtkv.node.tombstone_gc.sweep import BATCHES_IN_FLIGHT
+from crdtkv.node.tombstone_gc.batch import Batch
+from crdtkv.node.tombstone_gc.sweep import BATCHES_IN_FLIGHT, SMALL_BATCH
+from crdtkv.safety_windows import SETTLE_MAX_S
 from crdtkv.storage import rows
 from tests.unit.node.default_world import DefaultWorld
 from tests.unit.node.two_datacenters import NAMES
@@ -109,6 +112,24 @@ def test_a_backlog_goes_at_ten_thousand_a_second_over_a_slow_link_with_few_keys_
     assert min(shares.values()) > backlog / 12, "every node collects"
     assert sum(rates.values()) > 10_000
     assert world.counted("tombstones_collected") == 6 * backlog, "repair has brought none back"
+
+
+@pytest.mark.interpreted
+def test_beside_clients_a_backlog_goes_in_small_batches_within_the_settle_time(monkeypatch):
+    monkeypatch.setattr(load_meter, "NOTICED_PER_S", -1)
+    world = DistantWorld()
+    store_tombstones(world, 6000)
+    sizes, start = [], Batch.start
+    monkeypatch.setattr(Batch, "start", lambda batch, keys: sizes.append(len(keys)) or start(batch, keys))
+    world.wait(GRACE_S + 1)
+    world.tick_s = 10
+    while not sizes:
+        world.settle(world.tick_s)
+    began_s, world.tick_s = world.now_s, 0.5
+    while world.left():
+        assert world.now_s < began_s + SETTLE_MAX_S
+        world.settle(1)
+    assert max(sizes) == SMALL_BATCH
 
 
 def heap_bytes(world, name):
