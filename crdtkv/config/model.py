@@ -248,6 +248,9 @@ class LimitsConfig(Section):
     least 4 MiB."""
     whole_entry_bytes: int = Field(default=1024, ge=0)
     """Entries up to this size (registers: 16 times it) are replicated whole. Of larger ones, only changes are sent."""
+    pace_backlogs: bool = True
+    """Slow down a client that sends many requests at once, while other clients send few. Turn it off if throughput
+    matters more than the latency of those."""
     slow_request_ms: int = Field(default=500, ge=1)
     """Requests that take longer are logged."""
     watch_log_keys: int = Field(default=50_000, ge=1)

@@ -119,7 +119,7 @@ class NodeCore:
             GeoWrite: parts.remote_service.restore,
             RestoreEntries: parts.restoring.restore,
         }
-        self.admission = Admission(parts.kernel, from_client, parts.gate)
+        self.admission = Admission(parts.kernel, from_client, parts.gate, settings.config.limits.pace_backlogs)
         from_node: dict[type, Callable[[str, Any], None]] = {
             ReadReplica: parts.replica_reads.read_replica,
             DigestRead: parts.replica_reads.compare,

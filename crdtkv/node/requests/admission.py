@@ -69,7 +69,10 @@ ADMITTED: Final = kinds_with(QUEUED)
 class Admission(Scheduled):
     """The requests that wait to begin; `begin` maps a message type to its handler."""
 
-    def __init__(self, kernel: Kernel, begin: Mapping[type, Callable[[Peer, Any], None]], gate: DiskGate) -> None:
+    def __init__(
+        self, kernel: Kernel, begin: Mapping[type, Callable[[Peer, Any], None]], gate: DiskGate, may_pace: bool
+    ) -> None:
+        self._may_pace = may_pace
         self._gate = gate
         self._step = kernel.step
         self._begin = begin
@@ -118,7 +121,7 @@ class Admission(Scheduled):
         self._begun_units = 0
         was_short, self._was_short = self._was_short, False
         turns = self.lanes.turns
-        self._is_paced = self.lanes.backlogs > 0 and self.pace.is_needed()
+        self._is_paced = self.lanes.backlogs > 0 and self._may_pace and self.pace.is_needed()
         has_round = self._is_paced and (was_short or self.pace.begin_round())  # a round may need several steps
         done: list[Lane] = []
         while turns and not self._was_short:

@@ -36,6 +36,8 @@ from crdtkv.wire.key_range import KeyRange
 CORRECTED_WITHIN_S, LEAD_S = 5.0, 1.0
 #: So many callers give up at once; their turns would last longer than a call may take afterwards.
 CROWD, MODIFIES_WITHIN_S = 40, 3.0
+#: This share of the uses comes behind so many reads of the same client.
+BACKLOG_SHARE, BACKLOG_READS = 0.08, 120
 
 
 class Users:
@@ -122,12 +124,20 @@ class Users:
     def _use_all(self, uses: list[Call]) -> None:
         """Begin the simultaneous uses of one user; its adds reach their coordinator in one step."""
         with self._calls.together(uses[0].client):
+            if "backlogs" in self._world.plan.switches and self._calls.random.random() < BACKLOG_SHARE:
+                self._read_many(uses[0])
             for use in uses:
                 if use.kind == "grow":
                     self._use(use)
         for use in uses:
             if use.kind != "grow":
                 self._use(use)
+
+    def _read_many(self, use: Call) -> None:
+        """Put a backlog before a use, so that its coordinator paces it."""
+        read = replace(use, kind="get", level="LOCAL_QUORUM")
+        for _ in range(BACKLOG_READS if use.key and use.datacenter != self._world.hidden else 0):
+            self._calls.read(read, lambda _: None)
 
     def _use(self, use: Call) -> None:
         if use.datacenter == self._world.hidden:

@@ -47,6 +47,7 @@ REQUIRED: Mapping[str, str] = {
     "fences_raised": "the fence of all data centers was raised, for a collection of tombstones",
     "old_batches_refused": "a stream message from before a collection was refused",
     "actors_renewed": "a node took a new actor, so that it could collect its own dots",
+    "paced_rounds": "a node began only a part of a backlog, because it had light clients",
     "hedged_reads": "a read asked one more replica because answers were late",
     "explored_reads": "a read asked a replica that had been slow, to measure it again",
     "background_reads": "a read that one replica answered was followed by one of all in the background",

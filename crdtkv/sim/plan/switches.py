@@ -55,11 +55,11 @@ FAULTS: Odds = {
     "node removed": 0.25,
     "upgrade": 0.12,
 }
-MIXED: Odds = {**OPERATIONS, **CHANGES, **FAULTS, "archive": 0.4}
+MIXED: Odds = {**OPERATIONS, **CHANGES, **FAULTS, "archive": 0.4, "backlogs": 0.2}
 #: The option of the bucket that each change alters.
 OPTIONS = {"move": "datacenters", "factor": "replication_factor", "decider": "conditional_datacenter"}
 #: These count as tested whenever they are on; the others only if they have succeeded.
-ALWAYS_IN_EFFECT = frozenset(("sessions", "watch", "restore", "archive", "cancels", "races", *FAULTS))
+ALWAYS_IN_EFFECT = frozenset(("sessions", "watch", "restore", "archive", "backlogs", "cancels", "races", *FAULTS))
 #: These need several data centers.
 GEO = frozenset(("move", "decider", "streams", "datacenter loss", "datacenter added", "datacenter removed"))
 #: Makes the cluster one node, which sleeps and restarts; on in this share of the `MIXED` runs without a `GEO` switch.

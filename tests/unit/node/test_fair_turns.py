@@ -95,6 +95,12 @@ def test_a_backlog_is_paced_only_beside_another_client(cluster, at, name, ago_s,
     assert waiting(cluster) == 100 - begun
 
 
+def test_pacing_can_be_turned_off():
+    cluster = Cluster(config(3, limits={"pace_backlogs": False}))
+    step(cluster, read(LIGHT), puts(HEAVY, 100))
+    assert waiting(cluster) == 0
+
+
 def test_a_round_waits_for_the_replicas_without_holding_up_light_clients(cluster):
     step(cluster, read(LIGHT), puts(HEAVY, 100))
     assert step(cluster, read(LIGHT)).at_once[LIGHT] == [EntriesReply(0, [None])]
