@@ -1,1 +1,1 @@
-"""Reads backups and export files, and restores their records to a cluster."""
+"""Backups: copies of the stores of nodes, their repositories and archives, and restoring them to a cluster."""

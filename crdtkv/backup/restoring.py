@@ -24,7 +24,6 @@ from crdtkv.backup.pages import Page, pages_of
 from crdtkv.backup.refusing import level_for
 from crdtkv.backup.restore_progress import RestoreProgress
 from crdtkv.backup.restored_rights import granted_in, granting
-from crdtkv.backup.tally import Tally
 from crdtkv.causality.hybrid_clock import from_wall_ms
 from crdtkv.client.client import Client
 from crdtkv.client.core.waiting import RestorePage
@@ -37,6 +36,7 @@ from crdtkv.errors import CrdtkvError, InvalidKey, InvalidRequest, ProtocolError
 from crdtkv.ids import Actor, Key, actor_name, incarnation_of, parse_identity
 from crdtkv.ring.shards import Placement, Shards
 from crdtkv.ring.token import partition_at
+from crdtkv.transfer.tally import Tally
 
 #: The most pages in flight, and the most keys of each that are in flight alone.
 PAGES_AT_ONCE = 4

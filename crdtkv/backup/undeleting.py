@@ -23,10 +23,20 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from functools import partial
 
-from crdtkv.backup.importing import WORKERS, Retries
-from crdtkv.backup.lifetimes import Expiry, earliest, is_same
-from crdtkv.backup.record_writer import write_record
-from crdtkv.backup.records import (
+from crdtkv.causality.hybrid_clock import from_wall_ms
+from crdtkv.client.client import Client
+from crdtkv.client.expiring import cutoff_s_of, has_key_expiry
+from crdtkv.client.for_each import for_each
+from crdtkv.client.values import shown_key
+from crdtkv.crdt.causal import CausalState
+from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.number import MAX_WHOLE
+from crdtkv.errors import CrdtkvError, StorageError
+from crdtkv.ids import Key, identity_of, parse_identity
+from crdtkv.transfer.importing import WORKERS, Retries
+from crdtkv.transfer.lifetimes import Expiry, earliest, is_same
+from crdtkv.transfer.record_writer import write_record
+from crdtkv.transfer.records import (
     CUTOFF,
     Record,
     expiry_in,
@@ -38,17 +48,7 @@ from crdtkv.backup.records import (
     type_in,
     with_cutoff,
 )
-from crdtkv.backup.tally import Tally
-from crdtkv.causality.hybrid_clock import from_wall_ms
-from crdtkv.client.client import Client
-from crdtkv.client.expiring import cutoff_s_of, has_key_expiry
-from crdtkv.client.for_each import for_each
-from crdtkv.client.values import shown_key
-from crdtkv.crdt.causal import CausalState
-from crdtkv.crdt.entry import Entry
-from crdtkv.crdt.number import MAX_WHOLE
-from crdtkv.errors import CrdtkvError, StorageError
-from crdtkv.ids import Key, identity_of, parse_identity
+from crdtkv.transfer.tally import Tally
 
 NAMED_KEYS = 10
 _Parts = dict[tuple[object, ...], tuple[object, Expiry]]

@@ -10,8 +10,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from crdtkv.backup.record_file import FileFormat, RecordFile
-from crdtkv.backup.table_input import Table
 from crdtkv.causality.context import from_client
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.seen import Seen
@@ -29,6 +27,8 @@ from crdtkv.resp.requests import Requests
 from crdtkv.ring.topology import Topology
 from crdtkv.security.gate import Gate
 from crdtkv.security.principal import Principal
+from crdtkv.transfer.record_file import FileFormat, RecordFile
+from crdtkv.transfer.table_input import Table
 from crdtkv.wire.client_messages import GetRequest, MutateRequest, QueryRequest, ScanRequest, WatchRequest
 from crdtkv.wire.codec import decode_frame, encode_frame
 from crdtkv.wire.datacenter_messages import BusSender, Confirm, GeoBatch

@@ -15,9 +15,9 @@ import pytest
 import pytest_asyncio
 
 from crdtkv import Bucket, Client
-from crdtkv.backup.records import record_of
 from crdtkv.crdt.registry import TYPES
 from crdtkv.local.cluster import LocalCluster
+from crdtkv.transfer.records import record_of
 
 from . import program
 from .load import Load

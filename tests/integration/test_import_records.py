@@ -4,14 +4,14 @@ import time
 
 import pytest
 
-from crdtkv.backup import importing, lifetimes
-from crdtkv.backup.record_file import Line
-from crdtkv.backup.record_writer import write_record
-from crdtkv.backup.records import record_of, type_in
-from crdtkv.backup.tally import Tally
 from crdtkv.client.value_ref import ValueRef
 from crdtkv.crdt.dotted import elements_of
 from crdtkv.errors import Unavailable
+from crdtkv.transfer import importing, lifetimes
+from crdtkv.transfer.record_file import Line
+from crdtkv.transfer.record_writer import write_record
+from crdtkv.transfer.records import record_of, type_in
+from crdtkv.transfer.tally import Tally
 
 pytestmark = pytest.mark.asyncio(loop_scope="session")
 

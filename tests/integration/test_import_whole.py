@@ -4,11 +4,11 @@ import time
 
 import pytest
 
-from crdtkv.backup import lifetimes
-from crdtkv.backup.record_writer import write_record
 from crdtkv.client.core.writing import Write
 from crdtkv.client.host import ClientHost
 from crdtkv.errors import InvalidRequest, ValueTooLarge
+from crdtkv.transfer import lifetimes
+from crdtkv.transfer.record_writer import write_record
 
 pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.long]
 

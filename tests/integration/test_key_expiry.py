@@ -5,9 +5,9 @@ import json
 import pytest
 
 from crdtkv import CAUGHT_UP, InvalidRequest
-from crdtkv.backup import lifetimes
-from crdtkv.backup.exporting import export_bucket
-from crdtkv.backup.record_writer import write_record
+from crdtkv.transfer import lifetimes
+from crdtkv.transfer.exporting import export_bucket
+from crdtkv.transfer.record_writer import write_record
 
 from .waiting import eventually
 

@@ -17,8 +17,6 @@ from crdtkv import Client
 from crdtkv.backup import restoring
 from crdtkv.backup.backup_files import backup_in
 from crdtkv.backup.catalog import Catalog
-from crdtkv.backup.record_writer import write_record
-from crdtkv.backup.tally import Tally
 from crdtkv.config.loader import load
 from crdtkv.config.model import ClusterConfig
 from crdtkv.crdt.entry import Entry
@@ -30,6 +28,8 @@ from crdtkv.local.ports import on_free_ports
 from crdtkv.server.backups import ABOUT, STORE
 from crdtkv.storage import identity
 from crdtkv.storage.rocks import RocksStore
+from crdtkv.transfer.record_writer import write_record
+from crdtkv.transfer.tally import Tally
 from crdtkv.version import CLUSTER_VERSION
 from tests.integration import program
 from tests.integration.conftest import DATACENTERS

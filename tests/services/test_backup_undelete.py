@@ -9,7 +9,6 @@ from pathlib import Path
 import pytest
 
 import crdtkv
-from crdtkv.backup.tally import Tally
 from crdtkv.backup.undeleting import Undelete
 from crdtkv.client.expiring import cutoff_s_of
 from crdtkv.client.value_ref import ValueRef
@@ -17,6 +16,7 @@ from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.number import MAX_WHOLE
 from crdtkv.ids import identity_of, parse_identity
 from crdtkv.local.cluster import LocalCluster
+from crdtkv.transfer.tally import Tally
 from tests.integration import program
 from tests.integration.test_cli_moving import content, fill
 

@@ -12,9 +12,9 @@ import pytest_asyncio
 from redis.asyncio import Redis
 
 import crdtkv
-from crdtkv.backup.record_writer import write_record
-from crdtkv.backup.redis_source import RedisSource
 from crdtkv.local.ports import free_ports
+from crdtkv.transfer.record_writer import write_record
+from crdtkv.transfer.redis_source import RedisSource
 from tests.integration import program
 from tests.integration.redis_gateways import gateway
 from tests.integration.waiting import PATIENCE_S

@@ -15,7 +15,6 @@ from crdtkv.backup.outdated import Outdated, outdated_in, with_live_keys
 from crdtkv.backup.refusing import change_restores
 from crdtkv.backup.restore_progress import RestoreProgress, state_directory
 from crdtkv.backup.restoring import Restore, check_same_disks, disks_in
-from crdtkv.backup.tally import Tally
 from crdtkv.cli.cluster.backup_buckets import has_new_disks, restore_buckets, serve_again, statuses_of
 from crdtkv.cli.cluster.backup_places import AllowRelocation, Cache, OfName, Places, opened
 from crdtkv.cli.cluster.backup_times import At
@@ -32,6 +31,7 @@ from crdtkv.features import features_of
 from crdtkv.ids import Key, check_name
 from crdtkv.operations.buckets import live_buckets, with_live_buckets
 from crdtkv.operations.survey import connected
+from crdtkv.transfer.tally import Tally
 
 if TYPE_CHECKING:
     from crdtkv.backup.backup_files import Backup

@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from crdtkv.backup.bucket_plan import check_confined
-from crdtkv.backup.tally import Tally
 from crdtkv.backup.undeleting import Undelete
 from crdtkv.cli.cluster.backup_places import AllowIncomplete, AllowRelocation, Cache, OfName, Places, opened
 from crdtkv.cli.cluster.backup_repository import utc
@@ -21,6 +20,7 @@ from crdtkv.client.bucket_description import BucketDescription
 from crdtkv.client.client import Client
 from crdtkv.errors import InvalidRequest, UnknownBucket
 from crdtkv.operations.buckets import live_buckets
+from crdtkv.transfer.tally import Tally
 
 if TYPE_CHECKING:
     from crdtkv.backup.backup_files import Backup

@@ -16,7 +16,6 @@ from typing import Annotated, TypeVar
 import typer
 
 from crdtkv.backup.catalog import Catalog, Listing
-from crdtkv.backup.exporting import export_entries
 from crdtkv.backup.repository import repository_at
 from crdtkv.cli.cluster import backup_repository as stored
 from crdtkv.cli.cluster.backup_follow import follow
@@ -35,6 +34,7 @@ from crdtkv.config.model import ClusterConfig
 from crdtkv.config.selection import only
 from crdtkv.errors import InvalidRequest
 from crdtkv.ids import DEFAULT_BUCKET, check_name
+from crdtkv.transfer.exporting import export_entries
 
 T = TypeVar("T")
 _COLUMNS = ("backup", "made (UTC)", "datacenter", "node", "bytes", "directory")

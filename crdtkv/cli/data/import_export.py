@@ -16,11 +16,6 @@ from typing import TYPE_CHECKING, Annotated, TextIO, cast
 
 import typer
 
-from crdtkv.backup.exporting import export_bucket
-from crdtkv.backup.importing import Import, longest_record
-from crdtkv.backup.record_file import FileFormat, RecordFile, opened
-from crdtkv.backup.table_input import Table
-from crdtkv.backup.tally import Tally
 from crdtkv.cli.data.progress import exit_on_failures, progress_bar, report
 from crdtkv.cli.options import CONFIG, BucketName, ConfigFile, Datacenter, Json, LevelText, Timeout
 from crdtkv.cli.output import EXIT_INTERRUPTED, EXIT_NO, complain, escaped
@@ -30,9 +25,14 @@ from crdtkv.client.client import Client
 from crdtkv.config.model import LimitsConfig
 from crdtkv.errors import ConfigError, InvalidRequest, UnknownBucket
 from crdtkv.ids import DEFAULT_BUCKET
+from crdtkv.transfer.exporting import export_bucket
+from crdtkv.transfer.importing import Import, longest_record
+from crdtkv.transfer.record_file import FileFormat, RecordFile, opened
+from crdtkv.transfer.table_input import Table
+from crdtkv.transfer.tally import Tally
 
 if TYPE_CHECKING:
-    from crdtkv.backup.redis_source import RedisSource
+    from crdtkv.transfer.redis_source import RedisSource
 
 #: A source that may contain a password, and so must not be quoted as a missing file.
 _ADDRESS = re.compile(r"://|:.*@|password=")
@@ -245,7 +245,7 @@ def _source(
 def _redis(url: str, match: str | None, record_max: int, timeout_s: float) -> "RedisSource":
     if find_spec("redis") is None:
         raise ConfigError("the package 'redis' is missing: run pip install '.[redis]' in the crdtkv source directory")
-    from crdtkv.backup.redis_source import RedisSource
+    from crdtkv.transfer.redis_source import RedisSource
 
     return RedisSource(url, None if match is None else os.fsencode(match), record_max, timeout_s)
 

@@ -7,8 +7,8 @@ import typer
 from rich.console import Console
 from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn
 
-from crdtkv.backup.tally import Tally
 from crdtkv.cli.output import EXIT_NO, as_json, complain
+from crdtkv.transfer.tally import Tally
 
 _ALWAYS_SHOWN = ("written", "unchanged", "exported")
 

@@ -1,12 +1,12 @@
 """`undelete --at --overwrite` returns keys of every type to their earlier content."""
 
 import crdtkv
-from crdtkv.backup.records import record_of
-from crdtkv.backup.tally import Tally
 from crdtkv.backup.undeleting import Undelete
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.registry import TYPES
 from crdtkv.ids import identity_of
+from crdtkv.transfer.records import record_of
+from crdtkv.transfer.tally import Tally
 
 
 async def write_all_types(kv, key, number):

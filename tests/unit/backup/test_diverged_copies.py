@@ -8,12 +8,12 @@ import pytest
 import crdtkv
 from crdtkv.backup.later_writes import BucketsSince
 from crdtkv.backup.restoring import Restore
-from crdtkv.backup.tally import Tally
 from crdtkv.crdt.entry import Entry
 from crdtkv.ids import identity_of
 from crdtkv.node.replica.write_actor import SOLE_ACTORS_MAX
 from crdtkv.ring.shards import Placement
 from crdtkv.server.run_marker import RUNTIME_DIR
+from crdtkv.transfer.tally import Tally
 
 KINDS = ["bcounter", "counter", "register", "set"]
 

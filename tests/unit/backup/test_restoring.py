@@ -5,11 +5,11 @@ import pytest
 import crdtkv
 from crdtkv.backup.later_writes import BucketsSince
 from crdtkv.backup.restoring import Restore
-from crdtkv.backup.tally import Tally
 from crdtkv.crdt.entry import Entry
 from crdtkv.ids import identity_of
 from crdtkv.ring.shards import Placement
 from crdtkv.testing import Cluster
+from crdtkv.transfer.tally import Tally
 
 
 async def backup_of(*keys):

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from crdtkv.backup.exporting import exporting_to
 from crdtkv.errors import StorageError, Unavailable
+from crdtkv.transfer.exporting import exporting_to
 
 
 def fail_to_export(file: Path) -> None:

@@ -7,12 +7,12 @@ from datetime import date
 import pytest
 
 import crdtkv
-from crdtkv.backup.exporting import export_bucket
-from crdtkv.backup.record_writer import write_record
 from crdtkv.client.big.fan_out import IN_FLIGHT, fan_out
 from crdtkv.client.big.layout import INDEXES, index_of
 from crdtkv.encoding.cbor import encode_value
 from crdtkv.testing import Cluster
+from crdtkv.transfer.exporting import export_bucket
+from crdtkv.transfer.record_writer import write_record
 
 #: A stored format: data is lost to its readers if one of these changes.
 PLACES = [

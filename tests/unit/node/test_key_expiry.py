@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from crdtkv.backup.records import with_cutoff
 from crdtkv.causality.hybrid_clock import wall_ms_of
 from crdtkv.crdt.entry import Entry
+from crdtkv.transfer.records import with_cutoff
 from crdtkv.wire.client_messages import ErrorReply
 from tests.unit.node.expiring_keys import Key
 

@@ -2,10 +2,10 @@
 
 import pytest
 
-from crdtkv.backup.records import record_of
 from crdtkv.encoding import cbor
 from crdtkv.node.kernel.events import Received
 from crdtkv.resp.values import stored
+from crdtkv.transfer.records import record_of
 from tests.unit.node.several_nodes import CLIENT
 from tests.unit.node.two_datacenters import World
 

@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from crdtkv.backup import json_input
-from crdtkv.backup.record_file import RecordFile, opened
 from crdtkv.errors import ConfigError
+from crdtkv.transfer import json_input
+from crdtkv.transfer.record_file import RecordFile, opened
 
 Records = list[dict[str, Any] | None]
 

@@ -10,10 +10,10 @@ import re
 import time
 from collections.abc import Callable, Iterator
 
-from crdtkv.backup.records import Line, name_form, value_form
-from crdtkv.backup.text_input import TextInput
 from crdtkv.errors import ConfigError, CrdtkvError, InvalidRequest
 from crdtkv.ids import printable
+from crdtkv.transfer.records import Line, name_form, value_form
+from crdtkv.transfer.text_input import TextInput
 
 _START = r'[\s\ufeff]*+\{\s*+"header"\s*+:'
 _HEAD = re.compile(_START + r'\s*+\{[^{}]*+\}\s*+(?:(,\s*+"kvs"\s*+:\s*+\[)|(?=\}|,\s*+"(?:more|count)"))')

@@ -11,7 +11,6 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
-from crdtkv.backup.records import CUTOFF, Record, record_of, with_cutoff
 from crdtkv.causality.hybrid_clock import from_wall_ms
 from crdtkv.client.bucket import Bucket
 from crdtkv.client.expiring import cutoff_s_of
@@ -21,6 +20,7 @@ from crdtkv.encoding import strict_json
 from crdtkv.errors import StorageError
 from crdtkv.ids import parse_identity
 from crdtkv.storage.files import replacing
+from crdtkv.transfer.records import CUTOFF, Record, record_of, with_cutoff
 
 
 async def export_bucket(

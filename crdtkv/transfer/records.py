@@ -24,7 +24,6 @@ import time
 from collections.abc import Callable, Collection
 from typing import Any, NamedTuple
 
-from crdtkv.backup.lifetimes import Expiry, earliest, expiry_of, part_expiries
 from crdtkv.causality.hybrid_clock import wall_ms_of
 from crdtkv.client.arguments import MAX_TTL_S
 from crdtkv.client.values import values_of
@@ -43,6 +42,7 @@ from crdtkv.crdt.sets import AddWinsSet
 from crdtkv.encoding import cbor, strict_json
 from crdtkv.errors import CrdtkvError, InvalidKey, InvalidRequest
 from crdtkv.ids import key_bytes
+from crdtkv.transfer.lifetimes import Expiry, earliest, expiry_of, part_expiries
 
 Record = dict[str, Any]
 #: Types that only grow: every record of a key counts.

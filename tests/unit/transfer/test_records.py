@@ -5,7 +5,13 @@ from typing import Any
 
 import pytest
 
-from crdtkv.backup.records import (
+from crdtkv.causality.dot import Dot
+from crdtkv.causality.hybrid_clock import from_wall_ms
+from crdtkv.crdt.causal import Event
+from crdtkv.crdt.entry import Entry
+from crdtkv.encoding import cbor
+from crdtkv.errors import InvalidRequest
+from crdtkv.transfer.records import (
     Record,
     check_record,
     fields_in,
@@ -20,12 +26,6 @@ from crdtkv.backup.records import (
     values_in,
     whole_in,
 )
-from crdtkv.causality.dot import Dot
-from crdtkv.causality.hybrid_clock import from_wall_ms
-from crdtkv.crdt.causal import Event
-from crdtkv.crdt.entry import Entry
-from crdtkv.encoding import cbor
-from crdtkv.errors import InvalidRequest
 
 
 def entry_of(type_tag: str, *operations: tuple[Any, ...]) -> Entry:

@@ -15,9 +15,9 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import chain, islice
 from typing import Any, Literal, NamedTuple
 
-from crdtkv.backup.records import Line, Record
-from crdtkv.backup.text_input import TextInput
 from crdtkv.errors import ConfigError, InvalidRequest
+from crdtkv.transfer.records import Line, Record
+from crdtkv.transfer.text_input import TextInput
 
 _DELIMITERS = ",\t;|"
 _LINES_BEFORE_HEADER = 20

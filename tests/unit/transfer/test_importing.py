@@ -4,8 +4,8 @@ import asyncio
 import threading
 from types import SimpleNamespace
 
-from crdtkv.backup.importing import Import
-from crdtkv.backup.tally import Tally
+from crdtkv.transfer.importing import Import
+from crdtkv.transfer.tally import Tally
 
 
 def test_a_canceled_import_does_not_wait_for_a_stalled_source():

@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from crdtkv.backup import etcd_input
-from crdtkv.backup.record_file import FileFormat, RecordFile
 from crdtkv.errors import ConfigError
+from crdtkv.transfer import etcd_input
+from crdtkv.transfer.record_file import FileFormat, RecordFile
 
 HEADER = {"header": {"cluster_id": 14841639068965178418, "revision": 4}}
 PAIRS = [{"key": "YQ==", "version": 1, "value": "MDA3"}, {"key": "/w==", "value": "/w=="}, {"key": "Yg=="}]

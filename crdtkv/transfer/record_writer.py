@@ -10,23 +10,6 @@ import time
 from collections.abc import Callable
 from typing import Any, Literal
 
-from crdtkv.backup.lifetimes import Expiry, earliest, expiry_of, is_past, is_same, part_expiries
-from crdtkv.backup.record_commit import FOREVER, Commit, FieldPath, Life, Write
-from crdtkv.backup.records import (
-    CUTOFF,
-    Record,
-    check_record,
-    expiry_in,
-    fields_in,
-    flag_in,
-    name_in,
-    number_in,
-    parts_in,
-    scores_in,
-    sketch_in,
-    type_in,
-    whole_in,
-)
 from crdtkv.causality.hybrid_clock import wall_ms_of
 from crdtkv.client.arguments import checked_whole
 from crdtkv.client.bucket import Bucket
@@ -41,6 +24,23 @@ from crdtkv.crdt.hll import REGISTERS, registers_of
 from crdtkv.crdt.map import Field
 from crdtkv.crdt.number import MAX_WHOLE, rank
 from crdtkv.ids import key_bytes
+from crdtkv.transfer.lifetimes import Expiry, earliest, expiry_of, is_past, is_same, part_expiries
+from crdtkv.transfer.record_commit import FOREVER, Commit, FieldPath, Life, Write
+from crdtkv.transfer.records import (
+    CUTOFF,
+    Record,
+    check_record,
+    expiry_in,
+    fields_in,
+    flag_in,
+    name_in,
+    number_in,
+    parts_in,
+    scores_in,
+    sketch_in,
+    type_in,
+    whole_in,
+)
 
 #: How far the timestamp of a write may be from the time that its expiry was counted from.
 _STAMPED_WITHIN_S = 1.0

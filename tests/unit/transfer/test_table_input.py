@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from crdtkv.backup.record_file import FileFormat, RecordFile
-from crdtkv.backup.table_input import Table
 from crdtkv.errors import ConfigError
+from crdtkv.transfer.record_file import FileFormat, RecordFile
+from crdtkv.transfer.table_input import Table
 
 ROWS = [
     {"id": "007", "name": 'Zoë "Z"; a,b|c\td', "note": "two\r\nlines\n"},

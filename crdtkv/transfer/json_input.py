@@ -5,10 +5,10 @@ import re
 from collections.abc import Iterator
 from itertools import chain
 
-from crdtkv.backup.records import Line, Record
-from crdtkv.backup.text_input import LINE_MAX, TextInput
 from crdtkv.encoding import strict_json
 from crdtkv.errors import ConfigError
+from crdtkv.transfer.records import Line, Record
+from crdtkv.transfer.text_input import LINE_MAX, TextInput
 
 FORMATS = 'the input must be JSON Lines, one {"key": ..., "value": ...} per line, or a JSON array of such records'
 _TOKENS = re.compile(r'"(?:[^"\\]++|\\.)*+"?|[\[\]{},]')

@@ -13,12 +13,12 @@ from typing import Any, NamedTuple
 
 import redis
 
-from crdtkv.backup.records import CUTOFF, Line, Record, name_form, value_form
-from crdtkv.backup.redis_server import RedisServer
-from crdtkv.backup.redis_url import connection_options, name_of
 from crdtkv.client.arguments import MAX_TTL_S
 from crdtkv.errors import ConfigError, CrdtkvError, InvalidRequest
 from crdtkv.ids import printable
+from crdtkv.transfer.records import CUTOFF, Line, Record, name_form, value_form
+from crdtkv.transfer.redis_server import RedisServer
+from crdtkv.transfer.redis_url import connection_options, name_of
 
 _PAGE_KEYS = 1000
 _PAGE_BYTES = 4 << 20

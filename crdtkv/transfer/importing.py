@@ -10,9 +10,6 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator
 from concurrent.futures import Future
 from contextlib import nullcontext
 
-from crdtkv.backup.record_writer import write_record
-from crdtkv.backup.records import Line, Record
-from crdtkv.backup.tally import Tally
 from crdtkv.client.client import Client
 from crdtkv.client.for_each import for_each
 from crdtkv.errors import (
@@ -25,6 +22,9 @@ from crdtkv.errors import (
     Unavailable,
     WriteTimeout,
 )
+from crdtkv.transfer.record_writer import write_record
+from crdtkv.transfer.records import Line, Record
+from crdtkv.transfer.tally import Tally
 
 WORKERS = 128
 #: A record with more parts is large. A node writes it in one step, so too many at once would outlast their timeouts.

@@ -18,14 +18,14 @@ from hashlib import blake2b
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from crdtkv.backup.etcd_input import etcd_lines, is_etcd
-from crdtkv.backup.json_input import json_lines
-from crdtkv.backup.lifetimes import is_past
-from crdtkv.backup.records import GROWING, Line, Record, check_record, expiry_in, name_in, succeeded, type_in
-from crdtkv.backup.table_input import Table, table_lines
-from crdtkv.backup.text_input import LINE_MAX, TextInput, decoded
 from crdtkv.errors import ConfigError, CrdtkvError, InvalidRequest
 from crdtkv.ids import key_bytes, printable
+from crdtkv.transfer.etcd_input import etcd_lines, is_etcd
+from crdtkv.transfer.json_input import json_lines
+from crdtkv.transfer.lifetimes import is_past
+from crdtkv.transfer.records import GROWING, Line, Record, check_record, expiry_in, name_in, succeeded, type_in
+from crdtkv.transfer.table_input import Table, table_lines
+from crdtkv.transfer.text_input import LINE_MAX, TextInput, decoded
 
 __all__ = ["FileFormat", "Line", "RecordFile", "opened"]
 

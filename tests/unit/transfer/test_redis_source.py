@@ -5,11 +5,11 @@ import time
 import pytest
 
 import crdtkv
-from crdtkv.backup.record_writer import write_record
-from crdtkv.backup.records import CUTOFF
-from crdtkv.backup.redis_server import RedisServer
-from crdtkv.backup.redis_url import connection_options, name_of
 from crdtkv.errors import ConfigError
+from crdtkv.transfer.record_writer import write_record
+from crdtkv.transfer.records import CUTOFF
+from crdtkv.transfer.redis_server import RedisServer
+from crdtkv.transfer.redis_url import connection_options, name_of
 
 
 @pytest.mark.parametrize(

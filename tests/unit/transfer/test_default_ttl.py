@@ -5,8 +5,8 @@ import time
 import pytest
 
 import crdtkv
-from crdtkv.backup.record_writer import write_record
-from crdtkv.backup.records import CUTOFF
+from crdtkv.transfer.record_writer import write_record
+from crdtkv.transfer.records import CUTOFF
 
 RECORDS = {
     "register": {"value": "v"},
