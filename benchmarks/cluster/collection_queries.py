@@ -64,8 +64,8 @@ async def gateway(kv: crdtkv.Client, stack: AsyncExitStack) -> Any:
         return None
     from redis.asyncio import Redis
 
+    from crdtkv.resp.connections.users import Users
     from crdtkv.resp.gateway import Gateway
-    from crdtkv.resp.users import Users
 
     users = Users(lambda _: asyncio.sleep(0, kv), "default", None)
     await users.start()

@@ -9,12 +9,12 @@ from pathlib import Path
 from typing import cast
 
 from crdtkv.errors import ConfigError, ProtocolError
-from crdtkv.resp.connection import Connection
-from crdtkv.resp.introspection import CLIENTS_MAX
-from crdtkv.resp.replies import Failure, encoded
-from crdtkv.resp.requests import Requests
-from crdtkv.resp.table import Arguments
-from crdtkv.resp.users import Users
+from crdtkv.resp.connections.connection import Connection
+from crdtkv.resp.connections.users import Users
+from crdtkv.resp.families.introspection import CLIENTS_MAX
+from crdtkv.resp.protocol.replies import Failure, encoded
+from crdtkv.resp.protocol.requests import Requests
+from crdtkv.resp.protocol.table import Arguments
 from crdtkv.security.revocations import Revocations
 
 #: A connection is not read while this much of it waits to be run.

@@ -23,7 +23,7 @@ from crdtkv.encoding import cbor
 from crdtkv.errors import CrdtkvError, StorageError
 from crdtkv.ids import identity_of, parse_identity
 from crdtkv.node.kernel.events import BusMessage, Received, StreamMessage
-from crdtkv.resp.requests import Requests
+from crdtkv.resp.protocol.requests import Requests
 from crdtkv.ring.topology import Topology
 from crdtkv.security.gate import Gate
 from crdtkv.security.principal import Principal

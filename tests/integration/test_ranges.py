@@ -11,7 +11,7 @@ from crdtkv.client import ranges, scanning
 from crdtkv.errors import InvalidKey, InvalidRequest
 from crdtkv.features import features_of
 from crdtkv.ids import identity_of
-from crdtkv.resp.listing import literal_prefix
+from crdtkv.resp.families.listing import literal_prefix
 from crdtkv.ring.token import partition_at, storage_key_of
 from crdtkv.version import CLUSTER_VERSION
 

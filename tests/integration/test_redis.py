@@ -13,8 +13,8 @@ from redis.backoff import NoBackoff
 
 from crdtkv import Client, InvalidRequest
 from crdtkv.local.cluster import LocalCluster
-from crdtkv.resp import introspection
-from crdtkv.resp.stored_keys import StoredKeys
+from crdtkv.resp.families import introspection
+from crdtkv.resp.stored.stored_keys import StoredKeys
 
 from .redis_gateways import Wire, gateway
 from .waiting import PATIENCE_S, eventually

@@ -9,10 +9,10 @@ from crdtkv import Client
 from crdtkv.client.bucket import Bucket
 from crdtkv.client.request_executor import RequestExecutor
 from crdtkv.client.value_ref import BucketScope
-from crdtkv.resp.calls import Call, call_of
-from crdtkv.resp.key_commands import commands_on
-from crdtkv.resp.replies import encoded
-from crdtkv.resp.stored_keys import StoredKeys
+from crdtkv.resp.families.calls import Call, call_of
+from crdtkv.resp.families.key_commands import commands_on
+from crdtkv.resp.protocol.replies import encoded
+from crdtkv.resp.stored.stored_keys import StoredKeys
 from tests.redis_pauses import Gate, paused_outcomes
 
 pytestmark = [pytest.mark.asyncio(loop_scope="session"), pytest.mark.interpreted]

@@ -17,7 +17,7 @@ from crdtkv.crdt.map import ANY_TYPE, FIELD_TYPES, Map
 from crdtkv.crdt.parts import Parts
 from crdtkv.crdt.queries import BY_TEXT, BY_TEXT_REVERSED, HIGHEST_FIRST, Query, answer, query_from_wire
 from crdtkv.encoding import cbor
-from crdtkv.resp.values import shown_member
+from crdtkv.resp.stored.values import shown_member
 from tests.laws.histories import histories
 from tests.laws.test_large_states import again, small_chunks, types_of_parts
 from tests.randomness import examples

@@ -48,8 +48,8 @@ def redis(
     ] = None,
 ) -> None:
     """Serve a bucket over the Redis protocol until interrupted."""
+    from crdtkv.resp.connections.users import Users
     from crdtkv.resp.gateway import Gateway, tls_context
-    from crdtkv.resp.users import Users
 
     cluster = cluster_of(config)
     home = next(iter(only(cluster, dc).datacenters))
@@ -106,7 +106,7 @@ def _databases(options: list[str], bucket: str) -> dict[int, str]:
 
 def _check_users(cluster: ClusterConfig, passwords: Path) -> None:
     """Check that the gateway can connect as each user of a password file."""
-    from crdtkv.resp.users import DEFAULT_USER, read_passwords
+    from crdtkv.resp.connections.users import DEFAULT_USER, read_passwords
 
     directory = cluster.security.certificates
     users = dict(read_passwords(passwords))

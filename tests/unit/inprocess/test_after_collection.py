@@ -7,10 +7,10 @@ from itertools import takewhile
 import pytest
 
 import crdtkv
-from crdtkv.resp.channels import Channels
-from crdtkv.resp.relay import Relay
-from crdtkv.resp.replies import Pushes
-from crdtkv.resp.stored_keys import StoredKeys
+from crdtkv.resp.protocol.replies import Pushes
+from crdtkv.resp.pubsub.channels import Channels
+from crdtkv.resp.pubsub.relay import Relay
+from crdtkv.resp.stored.stored_keys import StoredKeys
 from tests.unit.inprocess.collecting import HOUR_S, collect, hourly_cluster
 
 Subscriber = namedtuple("Subscriber", "source push hang_up")

@@ -15,9 +15,9 @@ from crdtkv.errors import error_from_wire
 from crdtkv.features import features_of
 from crdtkv.node.kernel.events import Received
 from crdtkv.quorum.level import level_named
-from crdtkv.resp.commands import Commands
-from crdtkv.resp.connection import Connection
-from crdtkv.resp.users import Users
+from crdtkv.resp.connections.commands import Commands
+from crdtkv.resp.connections.connection import Connection
+from crdtkv.resp.connections.users import Users
 from crdtkv.wire.client_messages import ErrorReply, GetRequest, MutateRequest, QueryRequest
 from crdtkv.wire.conditional_messages import RETRY_WITHIN_MS, ConditionalRequest
 from tests.redis_pauses import Gate

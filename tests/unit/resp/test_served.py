@@ -6,8 +6,8 @@ import socket
 import pytest
 
 import crdtkv
+from crdtkv.resp.connections.users import Users
 from crdtkv.resp.gateway import Gateway
-from crdtkv.resp.users import Users
 from crdtkv.testing import Cluster
 from tests.integration.redis_gateways import Wire
 

@@ -1,0 +1,8 @@
+"""The keys of Redis as stored values.
+
+values, string_values    stored values as Redis shows them; one string from sets and increments,
+precedence, trails       and which of those count
+keyspace                 one name for the values of all types, in two forms:
+stored_keys, draft       on the cluster, and one key in memory
+atomic, steps, turns     read, compute, write: the commit of a draft, its operations, and its retries
+"""
