@@ -108,9 +108,9 @@ async def until_equal(config: ClusterConfig) -> float:
         told = await ask_everybody(config)
         nodes = [node for nodes in told.values() for node in nodes.values()]
         known = [node for node in nodes if node is not None]
-        lags = [lag for node in known for lag in node["lag"].values()]
-        is_whole = len(known) == len(nodes) and not any(node["unfilled"] for node in known)
-        if is_whole and all(lag["is_complete"] and not lag["rows"] for lag in lags):
+        lags = [lag for node in known for lag in node.lag.values()]
+        is_whole = len(known) == len(nodes) and not any(node.unfilled for node in known)
+        if is_whole and all(lag.is_complete and not lag.rows for lag in lags):
             return time.monotonic() - began
         await asyncio.sleep(0.5)
     raise SystemExit(f"not equal after {EQUAL_WITHIN_S:g} s")

@@ -5,13 +5,10 @@ agree. Nodes of earlier releases report neither.
 """
 
 from collections import Counter
-from collections.abc import Iterable, Iterator
-from typing import Any
+from collections.abc import Iterator
 
+from crdtkv.admin.node_status import Answers, Backlog
 from crdtkv.features import version_with
-
-#: The data center, name and status of each node that answers.
-Nodes = Iterable[tuple[str, str, dict[str, Any]]]
 
 WEEK_S = 7 * 86_400
 ARCHIVE_LAG_S = 300
@@ -41,31 +38,31 @@ REMEDIES = {
 }
 
 
-def behind(nodes: Nodes) -> Iterator[str]:
+def behind(nodes: Answers) -> Iterator[str]:
     """Yield a line for each process that is behind on any node."""
-    found: dict[str, dict[str, dict[str, Any]]] = {}
+    found: dict[str, dict[str, Backlog]] = {}
     for _, name, node in nodes:
-        for process, backlog in node.get("backlogs", {}).items():
-            if backlog["is_behind"]:
+        for process, backlog in node.backlogs.items():
+            if backlog.is_behind:
                 found.setdefault(process, {})[name] = backlog
     for process, by_node in found.items():
-        items = sum(backlog["items"] for backlog in by_node.values())
-        oldest = max(by_node.values(), key=lambda backlog: backlog["age_s"])
+        items = sum(backlog.items for backlog in by_node.values())
+        oldest = max(by_node.values(), key=lambda backlog: backlog.age_s)
         yield (
-            f"the background process `{process}` is behind on {', '.join(by_node)} ({oldest['unit']} waiting: "
-            f"{items:,}, the oldest for {_roughly(oldest['age_s'])}): {REMEDIES.get(process, 'check the logs')}"
+            f"the background process `{process}` is behind on {', '.join(by_node)} ({oldest.unit} waiting: "
+            f"{items:,}, the oldest for {_roughly(oldest.age_s)}): {REMEDIES.get(process, 'check the logs')}"
         )
 
 
-def uncollected(nodes: Nodes) -> Iterator[str]:
+def uncollected(nodes: Answers) -> Iterator[str]:
     """Yield why tombstones are not collected. Refusals are normal while their collector keeps up."""
     waiting: Counter[str] = Counter()
     needed, idle = version_with("barriers"), []
     for _, name, node in nodes:
-        if node.get("cluster_version", 1) < needed <= node.get("cluster_version_supported", 1):
+        if node.cluster_version < needed <= node.cluster_version_supported:
             idle.append(name)
-        if node.get("backlogs", {}).get("tombstones", {}).get("is_behind", True):
-            waiting.update(node.get("tombstones", {}).get("waiting_for", {}))
+        if "tombstones" not in node.backlogs or node.backlogs["tombstones"].is_behind:
+            waiting.update(node.tombstones.waiting_for)
     if idle:
         yield (
             f"below cluster version {needed}, no tombstones are collected or counted as due on {', '.join(idle)}: "
@@ -75,22 +72,22 @@ def uncollected(nodes: Nodes) -> Iterator[str]:
         yield f"{count:,} tombstones are waiting for {who}: they cannot be collected without its confirmation"
 
 
-def filling_disks(nodes: Nodes) -> Iterator[str]:
+def filling_disks(nodes: Answers) -> Iterator[str]:
     """Yield a line for each disk that is not full yet, but will be within a week."""
     for _, name, node in nodes:
-        full_in_s = node.get("disk_full_in_s")
-        if full_in_s is not None and full_in_s < WEEK_S and node.get("disk_space", True):
+        full_in_s = node.disk_full_in_s
+        if full_in_s is not None and full_in_s < WEEK_S and node.disk_space:
             yield (
                 f"the disk of {name} will be full in about {_roughly(full_in_s)} at its present rate: delete data, "
                 "enlarge the disk, or add nodes"
             )
 
 
-def lagging_archives(nodes: Nodes) -> Iterator[str]:
+def lagging_archives(nodes: Answers) -> Iterator[str]:
     """Yield a line for each archive that cannot recover a recent time; the node that has heard of it last counts."""
     lags_s: dict[str, float] = {}
     for _, _, node in nodes:
-        for archive, lag_s in node.get("archive_lag_s", {}).items():
+        for archive, lag_s in node.archive_lag_s.items():
             lags_s[archive] = min(lag_s, lags_s.get(archive, lag_s))
     for archive, lag_s in sorted(lags_s.items()):
         if lag_s > ARCHIVE_LAG_S:

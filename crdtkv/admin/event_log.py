@@ -12,6 +12,7 @@ from dataclasses import asdict, dataclass, replace
 from typing import Any
 
 from crdtkv.admin.findings import Finding, answering, findings
+from crdtkv.admin.node_status import Bucket, Conflict, NodeStatus
 from crdtkv.admin.rates import has_restarted
 from crdtkv.admin.snapshot import Snapshot
 from crdtkv.ids import NAME_PATTERN
@@ -91,7 +92,7 @@ class EventLog:
         self._events: deque[Logged] = deque(maxlen=EVENTS_MAX)
         self._conflicts: deque[Logged] = deque(maxlen=CONFLICTS_MAX)
         #: The last status of each node, kept while it does not answer.
-        self._known: dict[str, dict[str, Any]] = {}
+        self._known: dict[str, NodeStatus] = {}
         self._problems: list[Problem] = []
         #: The warnings that have cleared lately, each with the event that says so.
         self._cleared: list[tuple[Problem, Logged]] = []
@@ -103,13 +104,13 @@ class EventLog:
             for event in _news(datacenter, name, before, status, snapshot.ended_ms):
                 self._log(event)
             if before is not None and name == snapshot.asked:
-                changes = _bucket_changes(before.get("buckets", {}), status.get("buckets", {}))
+                changes = _bucket_changes(before.buckets, status.buckets)
                 self._events.extend(
                     Logged(snapshot.ended_ms, INFO, f"bucket_{change}", f"Bucket {bucket} was {change}", [name])
                     for bucket, change in changes
                 )
-            seen = before["conflicts"]["latest"] if before else []
-            for conflict in reversed(status["conflicts"]["latest"]):
+            seen = before.conflicts.latest if before else []
+            for conflict in reversed(status.conflicts.latest):
                 if conflict not in seen:
                     self._conflicts.append(_conflict(name, conflict))
             self._known[name] = status
@@ -180,29 +181,27 @@ def _subjects_in(problems: list[Problem], area: str) -> set[str]:
     return {subject for finding, subjects in problems if finding.area == area for subject in subjects}
 
 
-def _news(
-    datacenter: str, name: str, before: dict[str, Any] | None, now: dict[str, Any], now_ms: int
-) -> Iterator[Logged]:
+def _news(datacenter: str, name: str, before: NodeStatus | None, now: NodeStatus, now_ms: int) -> Iterator[Logged]:
     """Yield what happened at a node since its previous status."""
     if before is None or has_restarted(before, now):
-        started_ms = max(0, now_ms - int(1000 * now["uptime_s"]))
-        yield Logged(started_ms, INFO, "node_started", f"{name} started, version {now['version'][:40]}", [name])
-    backup_s = now["backup"]["last_success_s"]
-    if backup_s and (before is None or backup_s != before["backup"]["last_success_s"]):
+        started_ms = max(0, now_ms - int(1000 * now.uptime_s))
+        yield Logged(started_ms, INFO, "node_started", f"{name} started, version {now.version[:40]}", [name])
+    backup_s = now.backup.last_success_s
+    if backup_s and (before is None or backup_s != before.backup.last_success_s):
         yield Logged(int(1000 * backup_s), INFO, "backup_succeeded", "A backup succeeded", [name])
-    for event in now["events"]:
-        if before is None or event not in before["events"]:
-            severity, text = _described(event["kind"], {**event["fields"], "reporter": name, "here": datacenter})
-            yield Logged(event["at_ms"], severity, event["kind"], text[:TEXT_MAX], [name])
+    for event in now.events:
+        if before is None or event not in before.events:
+            severity, text = _described(event.kind, {**event.fields, "reporter": name, "here": datacenter})
+            yield Logged(event.at_ms, severity, event.kind, text[:TEXT_MAX], [name])
 
 
-def _bucket_changes(before: dict[str, Any], now: dict[str, Any]) -> Iterator[tuple[str, str]]:
+def _bucket_changes(before: dict[str, Bucket], now: dict[str, Bucket]) -> Iterator[tuple[str, str]]:
     """Yield the buckets that were `dropped`, `created` or `altered` between two statuses."""
-    old, new = ({name: one for name, one in buckets.items() if "options" in one} for buckets in (before, now))
-    kept = [name for name in old if name in new and old[name]["generation"] == new[name]["generation"]]
+    old, new = ({name: one for name, one in buckets.items() if one.options} for buckets in (before, now))
+    kept = [name for name in old if name in new and old[name].generation == new[name].generation]
     yield from ((name, "dropped") for name in sorted(old.keys() - kept))
     yield from ((name, "created") for name in sorted(new.keys() - kept))
-    yield from ((name, "altered") for name in kept if old[name]["version"] != new[name]["version"])
+    yield from ((name, "altered") for name in kept if old[name].version != new[name].version)
 
 
 def _described(kind: str, fields: dict[str, str]) -> tuple[str, str]:
@@ -215,7 +214,7 @@ def _described(kind: str, fields: dict[str, str]) -> tuple[str, str]:
         return INFO, f"{kind.replace('_', ' ').capitalize()} in {fields['here']}" + (f": {own}" if own else "")
 
 
-def _conflict(node: str, conflict: dict[str, Any]) -> Logged:
-    outcome = "kept as siblings" if conflict["outcome"] == "siblings" else "resolved by dropping the older one"
-    text = f"Concurrent writes to a {conflict['type']} in {conflict['bucket']} were {outcome}"
-    return Logged(conflict["found_ms"], INFO, "conflict", text[:TEXT_MAX], [node], conflict["key"])
+def _conflict(node: str, conflict: Conflict) -> Logged:
+    outcome = "kept as siblings" if conflict.outcome == "siblings" else "resolved by dropping the older one"
+    text = f"Concurrent writes to a {conflict.type} in {conflict.bucket} were {outcome}"
+    return Logged(conflict.found_ms, INFO, "conflict", text[:TEXT_MAX], [node], conflict.key)

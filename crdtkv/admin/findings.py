@@ -1,20 +1,20 @@
 """Findings: what an operator should know or act on, read from the status of all nodes of all data centers.
 
-`crdtkv status`, `doctor` and the page of a node show the same findings. A status of an older version may lack some
-fields.
+`crdtkv status`, `doctor` and the page of a node show the same findings; the page omits those that name keys.
 """
 
 from collections.abc import Callable, Iterable, Iterator
-from typing import Any, NamedTuple, TypeVar
+from typing import NamedTuple, TypeVar
 
 from crdtkv.admin.backlog_findings import behind, filling_disks, lagging_archives, uncollected
 from crdtkv.admin.bucket_findings import disagreements
 from crdtkv.admin.collection_findings import nearly_full
+from crdtkv.admin.node_status import Nodes, NodeStatus
 from crdtkv.node.kernel.standing import JOINING, PROVISIONAL, RESTORING
 
 K = TypeVar("K")
 #: The status of each node by data center, None for a node that does not answer.
-Statuses = dict[str, dict[str, dict[str, Any] | None]]
+Statuses = dict[str, Nodes]
 
 #: How long writes may wait for another data center, and how far a clock may be off, before that is a finding.
 LAG_S = 60.0
@@ -47,7 +47,7 @@ def findings(statuses: Statuses) -> list[Finding]:
     ]
 
 
-def answering(statuses: Statuses) -> Iterator[tuple[str, str, dict[str, Any]]]:
+def answering(statuses: Statuses) -> Iterator[tuple[str, str, NodeStatus]]:
     """Yield the data center, the name and the status of every node that answers."""
     for dc, nodes in statuses.items():
         for name, node in nodes.items():
@@ -55,9 +55,9 @@ def answering(statuses: Statuses) -> Iterator[tuple[str, str, dict[str, Any]]]:
                 yield dc, name, node
 
 
-def lowest_version(statuses: Statuses, field: str = "cluster_version") -> int:
-    """Return the lowest cluster version of all nodes that answer; a status without the field is of version 1."""
-    return min((node.get(field, 1) for _, _, node in answering(statuses)), default=1)
+def lowest_version(statuses: Statuses) -> int:
+    """Return the lowest cluster version of all nodes that answer."""
+    return min((node.cluster_version for _, _, node in answering(statuses)), default=1)
 
 
 def names_by(pairs: Iterable[tuple[K, str]]) -> dict[K, list[str]]:
@@ -70,14 +70,12 @@ def names_by(pairs: Iterable[tuple[K, str]]) -> dict[K, list[str]]:
 
 def bus_problems(statuses: Statuses) -> list[str]:
     """Return why replication between data centers is stalled, with the nodes that each cause affects."""
-    refused = names_by(
-        ((dc, node["bus_problem"]), name) for dc, name, node in answering(statuses) if node.get("bus_problem")
-    )
+    refused = names_by(((dc, node.bus_problem), name) for dc, name, node in answering(statuses) if node.bus_problem)
     remote = names_by(
         ((peer, problem), name)
         for _, name, node in answering(statuses)
         for peer, problem in (
-            dict.fromkeys(node.get("unreached_datacenters", ()), "no connection") | node.get("remote_bus_problems", {})
+            dict.fromkeys(node.unreached_datacenters, "no connection") | node.remote_bus_problems
         ).items()
     )
     return [
@@ -91,13 +89,13 @@ def bus_problems(statuses: Statuses) -> list[str]:
 
 def _bus_warnings(statuses: Statuses) -> Iterable[str]:
     return dict.fromkeys(
-        f"NATS in {dc}: {warning}" for dc, _, node in answering(statuses) for warning in node.get("bus_warnings", ())
+        f"NATS in {dc}: {warning}" for dc, _, node in answering(statuses) for warning in node.bus_warnings
     )
 
 
 def _too_large(statuses: Statuses) -> Iterator[str]:
     for _, name, node in answering(statuses):
-        if node.get("outbox_too_large"):
+        if node.outbox_too_large:
             yield (
                 f"{name} has entries that are too large to replicate: shrink them or raise limits.entry_kib "
                 "(`crdtkv status --json` lists them under outbox_too_large)"
@@ -106,7 +104,7 @@ def _too_large(statuses: Statuses) -> Iterator[str]:
 
 def _lost_shards(statuses: Statuses) -> Iterator[str]:
     for _, name, node in answering(statuses):
-        if count := node.get("lost_shards"):
+        if count := node.lost_shards:
             yield (
                 f"{name}: {count} shards have no intact replica and refuse requests: restore access to a data center "
                 "that stores them, or run `crdtkv accept-loss`"
@@ -115,21 +113,19 @@ def _lost_shards(statuses: Statuses) -> Iterator[str]:
 
 def _unconfirmed_disks(statuses: Statuses) -> Iterator[str]:
     for _, name, node in answering(statuses):
-        if others := node.get("unconfirmed_by"):
+        if others := node.unconfirmed_by:
             yield (
                 f"{name} refuses bounded-counter writes until its disk is confirmed as current by {', '.join(others)}: "
                 "start those nodes, or remove them with `crdtkv leave --lost`"
             )
 
 
-def _differences(node: dict[str, Any], statuses: Statuses) -> list[str]:
+def _differences(node: NodeStatus, statuses: Statuses) -> list[str]:
     """Return how the ring differs from a node's configuration, except for nodes that started after it read the file."""
     added = tuple(
-        f"{name}: agreed, not configured"
-        for _, name, other in answering(statuses)
-        if other.get("uptime_s", 0.0) < node.get("uptime_s", 0.0)
+        f"{name}: agreed, not configured" for _, name, other in answering(statuses) if other.uptime_s < node.uptime_s
     )
-    return [difference for difference in node.get("config_differs", ()) if not difference.startswith(added)]
+    return [difference for difference in node.config_differs if not difference.startswith(added)]
 
 
 def _drift(statuses: Statuses) -> Iterator[str]:
@@ -148,7 +144,7 @@ def _silent(statuses: Statuses) -> Iterator[str]:
             yield f"no node in {dc} responds: check its hosts and the network"
             continue
         for name in silent:
-            is_linked = any(name in node.get("peers_up", ()) for node in nodes.values() if node is not None)
+            is_linked = any(name in node.peers_up for node in nodes.values() if node is not None)
             problem = "hangs: it is connected but does not respond" if is_linked else "is down or unreachable"
             yield (
                 f"{name} of {dc} {problem}. Check its log and restart it; if another node in {dc} fails first, "
@@ -159,15 +155,16 @@ def _silent(statuses: Statuses) -> Iterator[str]:
 def _unlinked(statuses: Statuses) -> Iterator[str]:
     """Yield the running nodes of a ring that do not reach each other. Of two nodes, the lower name connects."""
     for dc in statuses:
-        up = {name: node for one, name, node in answering(statuses) if one == dc and node.get("uptime_s", 0) > LINKED_S}
+        up = {name: node for one, name, node in answering(statuses) if one == dc and node.uptime_s > LINKED_S}
         missed = names_by(
             (name, other)
             for name, node in sorted(up.items())
-            for other in sorted(node.get("ring", ()))
+            for other in sorted(node.ring)
             if other < name
-            and name in up.get(other, {}).get("ring", ())
-            and other not in node.get("peers_up", ())
-            and name not in up[other].get("peers_up", ())
+            and other in up
+            and name in up[other].ring
+            and other not in node.peers_up
+            and name not in up[other].peers_up
         )
         for name, others in missed.items():
             yield (
@@ -178,7 +175,7 @@ def _unlinked(statuses: Statuses) -> Iterator[str]:
 
 def _full_disks(statuses: Statuses) -> Iterator[str]:
     for _, name, node in answering(statuses):
-        if not node.get("disk_space", True):
+        if not node.disk_space:
             yield (
                 f"the disk of {name} is almost full (storage.free_space_floor_mib), so it refuses writes: delete data, "
                 "free space, or add nodes"
@@ -187,7 +184,7 @@ def _full_disks(statuses: Statuses) -> Iterator[str]:
 
 def _slow_disks(statuses: Statuses) -> Iterator[str]:
     for dc, nodes in statuses.items():
-        times = {name: node.get("commit_ms", 0.0) for name, node in nodes.items() if node is not None}
+        times = {name: node.commit_ms for name, node in nodes.items() if node is not None}
         for name, time_ms in times.items():
             if time_ms > COMMIT_MS:
                 others = ", ".join(f"{other} {ms:.0f} ms" for other, ms in times.items() if other != name)
@@ -198,8 +195,8 @@ def _slow_disks(statuses: Statuses) -> Iterator[str]:
 
 
 def _not_serving(statuses: Statuses) -> Iterator[str]:
-    standings = dict.fromkeys((dc, node.get("datacenter_standing")) for dc, _, node in answering(statuses))
-    for dc in dict.fromkeys(dc for dc, _, node in answering(statuses) if node.get("is_being_filled")):
+    standings = dict.fromkeys((dc, node.datacenter_standing) for dc, _, node in answering(statuses))
+    for dc in dict.fromkeys(dc for dc, _, node in answering(statuses) if node.is_being_filled):
         if (dc, JOINING.name) in standings:
             yield f"{dc} refuses clients: {JOINING.reason}"
         else:
@@ -209,20 +206,20 @@ def _not_serving(statuses: Statuses) -> Iterator[str]:
             f"{dc} serves provisionally: it has never reached some of the configured data centers, and its reads miss "
             "whatever they store"
         )
-    for dc in dict.fromkeys(dc for dc, _, node in answering(statuses) if node.get("is_removed")):
+    for dc in dict.fromkeys(dc for dc, _, node in answering(statuses) if node.is_removed):
         yield (
             f"{dc} was removed from the cluster and refuses clients: stop it, or run `crdtkv datacenter add {dc}`, "
             "which requires its nodes to be empty"
         )
-    for name in sorted({name for _, _, node in answering(statuses) for name in node.get("restoring_buckets", ())}):
+    for name in sorted({name for _, _, node in answering(statuses) for name in node.restoring_buckets}):
         yield f"bucket {name!r} refuses applications: {RESTORING.reason}"
     for _, name, node in answering(statuses):
-        for bucket in node.get("unfilled_buckets", ()):
+        for bucket in node.unfilled_buckets:
             yield f"{name} refuses bucket {bucket!r} until another data center has filled it: see `crdtkv lag`"
 
 
 def _taken_over(statuses: Statuses) -> list[str]:
-    names = {name for _, _, node in answering(statuses) for name in node.get("taken_over", ())}
+    names = {name for _, _, node in answering(statuses) for name in node.taken_over}
     return [
         f"{name} has been down for a long time: other nodes serve its partitions until it returns or is removed"
         for name in sorted(names)
@@ -231,7 +228,7 @@ def _taken_over(statuses: Statuses) -> list[str]:
 
 def _learning(statuses: Statuses) -> Iterator[str]:
     for _, name, node in answering(statuses):
-        standing = node.get("standing", "member")
+        standing = node.standing
         if standing != "member":
             yield f"{name} is {standing}: it counts toward quorums once it has enrolled and caught up"
 
@@ -239,8 +236,8 @@ def _learning(statuses: Statuses) -> Iterator[str]:
 def _lagging(statuses: Statuses) -> Iterator[str]:
     oldest: dict[tuple[str, str], float] = {}
     for dc, _, node in answering(statuses):
-        for peer, lag in node.get("lag", {}).items():
-            oldest[dc, peer] = max(oldest.get((dc, peer), 0.0), lag["age_s"])
+        for peer, lag in node.lag.items():
+            oldest[dc, peer] = max(oldest.get((dc, peer), 0.0), lag.age_s)
     for (dc, peer), age_s in oldest.items():
         if age_s > LAG_S:
             yield f"{peer} has not confirmed writes from {dc} for {age_s:.0f} s: see `crdtkv lag`"
@@ -248,9 +245,9 @@ def _lagging(statuses: Statuses) -> Iterator[str]:
 
 def _clocks(statuses: Statuses) -> Iterator[str]:
     """Compare the wall clocks; the nodes were asked at the same time, but answer a little later."""
-    clocks = {name: node["wall_ms"] / 1000 for _, name, node in answering(statuses) if node.get("wall_ms")}
+    clocks = {name: node.wall_ms / 1000 for _, name, node in answering(statuses) if node.wall_ms}
     median = sorted(clocks.values())[len(clocks) // 2] if clocks else 0.0
-    corrections = {name: node.get("clock_correction_ms", 0) / 1000 for _, name, node in answering(statuses)}
+    corrections = {name: node.clock_correction_ms / 1000 for _, name, node in answering(statuses)}
     for name, now_s in clocks.items():
         if corrections[name]:
             off_s = -corrections[name]
@@ -261,9 +258,10 @@ def _clocks(statuses: Statuses) -> Iterator[str]:
 
 def _disks(statuses: Statuses) -> Iterator[str]:
     for dc in statuses:
-        used = {name: node.get("disk_used_percent", 0) for one, name, node in answering(statuses) if one == dc}
+        up = {name: node for one, name, node in answering(statuses) if one == dc}
+        used = {name: node.disk_used_percent for name, node in up.items()}
         for name, percent in used.items():
-            if percent > DISK_PERCENT and statuses[dc][name].get("disk_space", True):  # type: ignore[union-attr]
+            if percent > DISK_PERCENT and up[name].disk_space:
                 yield f"the disk of {name} is {percent} % full: free space, or add nodes, before it refuses writes"
         if used and max(used.values()) - min(used.values()) > DISKS_DIFFER_PERCENT:
             most, least = max(used, key=used.__getitem__), min(used, key=used.__getitem__)
@@ -274,14 +272,14 @@ def _disks(statuses: Statuses) -> Iterator[str]:
 
 
 def _versions(statuses: Statuses) -> Iterator[str]:
-    by_version = names_by((node["version"], name) for _, name, node in answering(statuses) if node.get("version"))
+    by_version = names_by((node.version, name) for _, name, node in answering(statuses) if node.reports("version"))
     if len(by_version) > 1:
         runs = "; ".join(f"{version} on {', '.join(names)}" for version, names in sorted(by_version.items()))
         yield f"the nodes run different versions ({runs}): complete the upgrade"
 
 
 def _not_upgraded(statuses: Statuses) -> Iterator[str]:
-    supported = lowest_version(statuses, "cluster_version_supported")
+    supported = min((node.cluster_version_supported for _, _, node in answering(statuses)), default=1)
     version = lowest_version(statuses)
     if supported > version:
         yield (
@@ -291,21 +289,20 @@ def _not_upgraded(statuses: Statuses) -> Iterator[str]:
 
 
 def _hints(statuses: Statuses) -> Iterator[str]:
-    up = {name for _, name, node in answering(statuses) if node.get("uptime_s", 0.0) > HINTS_S}
+    up = {name for _, name, node in answering(statuses) if node.uptime_s > HINTS_S}
     for _, name, node in answering(statuses):
-        for target, kept in node.get("hints", {}).items():
-            if target in up and kept["rows"] and kept.get("age_s", 0.0) > HINTS_S:
+        for target, kept in node.hints.items():
+            if target in up and kept.rows and kept.age_s > HINTS_S:
                 yield (
-                    f"{name} has held hints for {target} for {kept['age_s']:.0f} s although that node is up: check "
-                    "its log"
+                    f"{name} has held hints for {target} for {kept.age_s:.0f} s although that node is up: check its log"
                 )
 
 
 def _indexing(statuses: Statuses) -> Iterator[str]:
     for _, name, node in answering(statuses):
-        index = node.get("key_index", {})
-        if index.get("state") == "building":
-            yield f"{name} is building its key index ({index.get('percent', 0)}%): scans and range reads may be slow"
+        index = node.key_index
+        if index.state == "building":
+            yield f"{name} is building its key index ({index.percent}%): scans and range reads may be slow"
 
 
 Examine = Callable[[Statuses], Iterable[str]]

@@ -12,6 +12,7 @@ from typing import Any
 
 from crdtkv.admin.bucket_usage import Usage, usage_between
 from crdtkv.admin.findings import answering
+from crdtkv.admin.node_status import NodeStatus
 from crdtkv.admin.rates import Requests, baseline, by_operation, load_of, requests_between
 from crdtkv.admin.snapshot import Snapshot
 
@@ -30,7 +31,7 @@ class History:
 
     def __init__(self) -> None:
         self._samples: deque[tuple[int, str]] = deque(maxlen=KEPT_S // STEP_S + 1)
-        self._before: dict[str, dict[str, Any]] = {}
+        self._before: dict[str, NodeStatus] = {}
         self._operations: list[dict[str, Any]] = []
         #: By bucket and generation.
         self.usage: dict[tuple[str, int], Usage] = {}
@@ -92,37 +93,36 @@ class History:
             self._samples.popleft()
 
 
-def _gauges(status: dict[str, Any]) -> dict[str, float | None]:
+def _gauges(status: NodeStatus) -> dict[str, float | None]:
+    figures = status.figures
     return {
-        "fsync_ms": status["commit_ms"],
-        "stored_bytes": sum(status["figures"][f"storage_{part}_bytes"] for part in ("sst", "blob", "memtable")),
-        "hints": sum(kept["rows"] for kept in status["hints"].values()),
-        "outbox": status["outbox_rows"],
-        "tombstones": status["tombstones"]["rows"],
+        "fsync_ms": status.commit_ms,
+        "stored_bytes": figures.storage_sst_bytes + figures.storage_blob_bytes + figures.storage_memtable_bytes,
+        "hints": sum(kept.rows for kept in status.hints.values()),
+        "outbox": status.outbox_rows,
+        "tombstones": status.tombstones.rows,
     }
 
 
-def _rates(before: dict[str, Any], now: dict[str, Any], requests: list[Requests]) -> dict[str, float | None]:
+def _rates(before: NodeStatus, now: NodeStatus, requests: list[Requests]) -> dict[str, float | None]:
     before, seconds = baseline(before, now)
-
-    def rate(part: str, *names: str) -> float:
-        return float(
-            max(0, sum(now[part].get(name, 0) - before.get(part, {}).get(name, 0) for name in names)) / seconds
-        )
-
-    counted = {series: rate("counters", *names) for series, names in _RATES.items()}
-    return {**load_of(requests)._asdict(), **counted, "cpu_percent": 100 * rate("figures", "cpu_seconds")}
+    counted = {
+        series: max(0, sum(now.counters.get(name, 0) - before.counters.get(name, 0) for name in names)) / seconds
+        for series, names in _RATES.items()
+    }
+    cpu_share = max(0, now.figures.cpu_seconds - before.figures.cpu_seconds) / seconds
+    return {**load_of(requests)._asdict(), **counted, "cpu_percent": 100 * cpu_share}
 
 
 def _links(snapshot: Snapshot) -> dict[str, dict[str, float]]:
     """Return the unconfirmed writes, and the age of the oldest, by `SOURCE>DESTINATION`."""
     links: dict[str, dict[str, float]] = {}
     for datacenter, _, status in answering(snapshot.statuses):
-        for peer, lag in status["lag"].items():
+        for peer, lag in status.lag.items():
             if peer in snapshot.statuses:
                 link = links.setdefault(f"{datacenter}>{peer}", {"rows": 0, "age_s": 0.0})
-                link["rows"] += lag["rows"]
-                link["age_s"] = max(link["age_s"], lag["age_s"])
+                link["rows"] += lag.rows
+                link["age_s"] = max(link["age_s"], lag.age_s)
     return links
 
 

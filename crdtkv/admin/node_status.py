@@ -1,15 +1,24 @@
-"""`NodeStatus`: what the page and its findings read of a node's status, checked.
+"""`NodeStatus`: a node's status, parsed once for findings, operations, commands and the page.
 
 A status may come from a node of another version, or of another data center, which may send anything. Fields that a node
-does not know have the values of a node that is well.
+does not know have the values of a node that is well; `NodeStatus.reports` tells the two apart.
 """
 
-from typing import Annotated, Any
+from collections.abc import Iterable, Mapping
+from typing import Annotated, Any, TypeVar
 
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
+from crdtkv.config.buckets import values_of
+from crdtkv.config.model import BucketConfig
+from crdtkv.errors import ProtocolError
+from crdtkv.ring.lives import ORIGINAL
+from crdtkv.ring.restores import Restores
 from crdtkv.ring.token import MAX_PARTITIONS
 
+T = TypeVar("T")
+#: A field that the page does not get (`NodeStatus.for_page`).
+OffPage = Annotated[T, Field(exclude=True)]
 Text = Annotated[str, Field(max_length=10_000)]
 #: Bounded, so that no sum or rate of them overflows.
 Number = Annotated[float, Field(ge=-(2**63), le=2**63)]
@@ -33,6 +42,7 @@ class HintsKept(_Checked):
     """The hints for one node, and the age of the oldest."""
 
     rows: Whole = 0
+    bytes: OffPage[Whole] = 0
     age_s: Number = 0.0
 
 
@@ -41,6 +51,7 @@ class Tombstones(_Checked):
 
     rows: Whole = 0
     waiting_for: dict[Text, Whole] = {}
+    horizons_ms: OffPage[dict[Text, Whole]] = {}
 
 
 class Backlog(_Checked):
@@ -74,6 +85,12 @@ class BucketOptions(_Checked):
     replication_factor: Whole | None = None
     elsewhere: Text = ""
     conditional_datacenter: Text | None = None
+    gc_grace_s: OffPage[Number | None] = None
+
+    @classmethod
+    def of(cls, bucket: BucketConfig) -> "BucketOptions":
+        """Return the options of a configured bucket."""
+        return cls.model_validate(values_of(bucket))
 
 
 class Bucket(_Checked):
@@ -85,6 +102,8 @@ class Bucket(_Checked):
     options: BucketOptions | None = None
     pending: Texts = []
     refused_drops: Texts = []
+    unaware: OffPage[Texts] = []
+    served_by: OffPage[Texts] = []
 
 
 class BucketFigures(_Checked):
@@ -138,6 +157,7 @@ class Conflict(_Checked):
     type: Text = ""
     key: Text = ""
     outcome: Text = ""
+    writes: OffPage[list[dict[str, Any]]] = []
     found_ms: Whole = 0
 
 
@@ -170,6 +190,36 @@ class HotKeys(_Checked):
     """The hot keys of a node."""
 
     keys: list[HotKey] = []
+    requests_per_s: OffPage[Number] = 0.0
+
+
+class FullCollection(_Checked):
+    """A collection that has reached `percent` of the size limit of an entry."""
+
+    bucket: Text
+    type: Text
+    key: Text
+    percent: Whole
+
+
+class FullCollections(_Checked):
+    """The collections of a node that are nearly full."""
+
+    keys: list[FullCollection] = []
+
+
+class ErasureResult(_Checked):
+    """What a node has done about a request to erase; `copies` are the paths of other copies of its store."""
+
+    problem: str
+    copies: list[str] = []
+    is_removing: bool = False
+
+
+class Erasure(_Checked):
+    """The requests to erase, by name; None for one that waits."""
+
+    requests: dict[Text, ErasureResult | None] = {}
 
 
 class KeyIndex(_Checked):
@@ -234,26 +284,81 @@ class NodeStatus(_Checked):
     copying: Whole = 0
     needing_repair: Texts = []
     certificate_expires_s: Number | None = None
-    buckets: dict[Text, Bucket] | None = None
+    buckets: dict[Text, Bucket] = {}
     bucket_figures: dict[Text, BucketFigures] = {}
     backup: Backup = Backup()
     figures: Figures = Figures()
     conflicts: Conflicts = Conflicts()
     events: Annotated[list[Event], Field(max_length=200)] = []
+    node: OffPage[Text] = ""
+    datacenter: OffPage[Text] = ""
+    cluster_id: OffPage[Text] = ORIGINAL.id
+    datacenter_id: OffPage[Text] = ORIGINAL.id
+    datacenters: OffPage[Texts] = []
+    removed_datacenters: OffPage[Texts] = []
+    unfilled: OffPage[Texts] = []
+    is_leaving: OffPage[bool] = False
+    has_entries: OffPage[bool] = True
+    former_shards: OffPage[Whole] = 0
+    bucket_generations: OffPage[dict[Text, Whole]] = {}
+    #: For `ring.restores.restores_from`.
+    restores: OffPage[dict[str, Any]] = Restores().fields
+    erasure: OffPage[Erasure] = Erasure()
+    outbox_too_large: OffPage[Texts] = []
+    full_collections: OffPage[FullCollections] = FullCollections()
+    expiring_users: OffPage[dict[Text, Number]] = {}
+    revoked_certificates: OffPage[Whole] = 0
+
+    def reports(self, field: str) -> bool:
+        """Return whether the node has sent a field, which one of an earlier release may lack."""
+        assert field in NodeStatus.model_fields
+        return field in self.model_fields_set
+
+    def for_page(self) -> dict[str, Any]:
+        """Return the status as `/cluster` serves it."""
+        status = self.model_dump(mode="json")
+        # These stay absent: an older node does not lack all buckets, and a dropped bucket has no default options.
+        for bucket in status["buckets"].values():
+            if bucket["options"] is None:
+                del bucket["options"]
+        if not self.reports("buckets"):
+            del status["buckets"]
+        return status
 
 
-def status_in(document: str | None) -> dict[str, Any] | None:
-    """Return the status in a JSON document; None if there is none, or it is none."""
+#: The status of each node of a data center, None for a node that does not answer.
+Nodes = dict[str, NodeStatus | None]
+#: The data center, name and status of each node that answers.
+Answers = Iterable[tuple[str, str, NodeStatus]]
+
+
+def parsed(documents: Mapping[str, dict[str, Any] | None]) -> Nodes:
+    """Parse the result of `Client.status`.
+
+    Raises:
+        ProtocolError: a document is not a status.
+    """
+    nodes: Nodes = {}
+    for name, document in documents.items():
+        try:
+            nodes[name] = None if document is None else NodeStatus.model_validate(document)
+        except ValidationError as error:
+            first = error.errors()[0]
+            raise ProtocolError(
+                f"cannot read the status of {name} ({'.'.join(map(str, first['loc']))}: {first['msg']}): use the "
+                "release of crdtkv that this node runs"
+            ) from None
+    return nodes
+
+
+def status_in(document: str | None) -> NodeStatus | None:
+    """Return the status in a JSON document, for the page; None if there is none, or it is none."""
     if document is None:
         return None
     try:
-        status = NodeStatus.model_validate_json(document).model_dump(mode="json")
+        status = NodeStatus.model_validate_json(document)
     except ValidationError:
         return None
-    # These stay absent: an older node does not lack all buckets, and a dropped bucket has no default options.
-    if status["buckets"] is None:
-        del status["buckets"]
-    for bucket in status.get("buckets", {}).values():
-        if bucket["options"] is None:
-            del bucket["options"]
+    # Their findings name keys, and the page shows findings to viewers who may see no key.
+    status.full_collections = FullCollections()
     return status

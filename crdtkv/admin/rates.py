@@ -6,8 +6,9 @@ bucket, as Prometheus does it.
 """
 
 from collections.abc import Iterable, Sequence
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
+from crdtkv.admin.node_status import NodeStatus
 from crdtkv.node.kernel.stats import BUCKETS_S
 
 READS = ("get", "scan")
@@ -36,32 +37,32 @@ class Load(NamedTuple):
     p99_ms: float | None
 
 
-def baseline(before: dict[str, Any], now: dict[str, Any]) -> tuple[dict[str, Any], float]:
+def baseline(before: NodeStatus, now: NodeStatus) -> tuple[NodeStatus, float]:
     """Return the status to subtract from `now`, and the seconds between them; an empty one after a restart."""
     if has_restarted(before, now):
-        return {}, max(now["uptime_s"], 1e-3)
-    return before, max(now["uptime_s"] - before["uptime_s"], 1e-3)
+        return NodeStatus(), max(now.uptime_s, 1e-3)
+    return before, max(now.uptime_s - before.uptime_s, 1e-3)
 
 
-def has_restarted(before: dict[str, Any], now: dict[str, Any]) -> bool:
+def has_restarted(before: NodeStatus, now: NodeStatus) -> bool:
     """Return whether two statuses are of different runs of a node."""
-    return bool(now["uptime_s"] < before["uptime_s"])
+    return now.uptime_s < before.uptime_s
 
 
-def requests_between(before: dict[str, Any] | None, now: dict[str, Any]) -> list[Requests]:
+def requests_between(before: NodeStatus | None, now: NodeStatus) -> list[Requests]:
     """Return what a node did between two statuses; nothing without an earlier one."""
     if before is None:
         return []
     before, seconds = baseline(before, now)
-    earlier = {(kind, level, outcome): counts for kind, level, outcome, counts in before.get("requests", ())}
+    earlier = {(kind, level, outcome): counts for kind, level, outcome, counts in before.requests}
     found = []
-    for kind, level, outcome, counts in now["requests"]:
+    for kind, level, outcome, counts in now.requests:
         known = earlier.get((kind, level, outcome), [0] * len(counts))
         if kind not in OTHERS and len(counts) == len(known) == len(BUCKETS_S) + 1 and counts != known:
             per_s = [max(count - old, 0) / seconds for count, old in zip(counts, known, strict=True)]
             found.append(Requests(kind, level, outcome, per_s))
     for name, counter in REFUSED.items():
-        count = now.get("counters", {}).get(counter, 0) - before.get("counters", {}).get(counter, 0)
+        count = now.counters.get(counter, 0) - before.counters.get(counter, 0)
         if count > 0:
             found.append(Requests(name, "", name, [count / seconds]))
     return found

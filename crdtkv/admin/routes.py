@@ -12,6 +12,7 @@ import re
 import time
 from collections.abc import Awaitable, Callable, Iterable
 from pathlib import Path
+from typing import Any
 
 from starlette.applications import Starlette
 from starlette.exceptions import HTTPException
@@ -25,6 +26,7 @@ from crdtkv.admin.entries import holdings_in
 from crdtkv.admin.findings import findings
 from crdtkv.admin.http_access import ANONYMOUS, MONITOR, REDACTED, Grants, HttpAccess, Viewer, with_keys_redacted
 from crdtkv.admin.key_browser import Ask, KeyBrowser, checked_identity
+from crdtkv.admin.node_status import NodeStatus
 from crdtkv.admin.recorder import Recorder
 from crdtkv.crdt.registry import TYPES
 from crdtkv.errors import CrdtkvError, Forbidden, InvalidRequest
@@ -146,19 +148,21 @@ class _Endpoints:
     async def cluster(self, request: Request, viewer: Viewer) -> Response:
         """Return the status of all nodes, and the findings."""
         snapshot = await self._recorder.look()
-        statuses = snapshot.statuses
-        if not viewer.may_see_all_keys:
-            statuses = {
-                name: {node: status and with_keys_redacted(status) for node, status in nodes.items()}
-                for name, nodes in statuses.items()
-            }
+
+        def shown(status: NodeStatus) -> dict[str, Any]:
+            return status.for_page() if viewer.may_see_all_keys else with_keys_redacted(status.for_page())
+
+        statuses = {
+            name: {node: status and shown(status) for node, status in nodes.items()}
+            for name, nodes in snapshot.statuses.items()
+        }
         return JSONResponse(
             {
                 "asked": snapshot.asked,
                 "at_ms": snapshot.ended_ms,
                 "took_ms": snapshot.ended_ms - snapshot.began_ms,
                 "datacenters": statuses,
-                "findings": [finding._asdict() for finding in findings(statuses)],
+                "findings": [finding._asdict() for finding in findings(snapshot.statuses)],
                 "clock_offsets_ms": snapshot.clock_offsets_ms,
                 "latency_bounds_s": BUCKETS_S,
             }

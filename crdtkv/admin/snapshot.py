@@ -23,7 +23,7 @@ class Snapshot(NamedTuple):
             datacenter: {node: status_in(text) for node, text in nodes.items()}
             for datacenter, nodes in found["datacenters"].items()
         }
-        own = [status["wall_ms"] for _, name, status in answering(statuses) if name == found["asked"]]
+        own = [status.wall_ms for _, name, status in answering(statuses) if name == found["asked"]]
         return cls(found["asked"], statuses, min(own[0] or now_ms, now_ms) if own else now_ms, now_ms)
 
     @property
@@ -33,7 +33,7 @@ class Snapshot(NamedTuple):
         A node read its clock at some time during the survey, so only a reading outside of it proves an offset.
         """
         return {
-            name: max(status["wall_ms"] - self.ended_ms, 0) + min(status["wall_ms"] - self.began_ms, 0)
+            name: max(status.wall_ms - self.ended_ms, 0) + min(status.wall_ms - self.began_ms, 0)
             for _, name, status in answering(self.statuses)
-            if status["wall_ms"] is not None
+            if status.wall_ms is not None
         }

@@ -17,6 +17,7 @@ from operator import itemgetter
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from crdtkv.admin.node_status import NodeStatus
 from crdtkv.backup.bucket_plan import SavedBucket
 from crdtkv.backup.completeness import Witness, moving_placements, partitions_missing_writes, unrestored
 from crdtkv.backup.repository import LATEST
@@ -31,7 +32,6 @@ from crdtkv.node.handoff.hints import entry_in
 from crdtkv.node.replica.bucket_layout import emptied_in, placements_in
 from crdtkv.ring.catalog import Catalog, joined_catalogs
 from crdtkv.ring.hash_ring import HashRing
-from crdtkv.ring.lives import ORIGINAL
 from crdtkv.ring.shards import EVERYWHERE, Placement
 from crdtkv.ring.token import bucket_in, identity_in
 from crdtkv.ring.topology import Topology
@@ -231,14 +231,14 @@ class Backup(NamedTuple):
         """The incarnations of all nodes in the data centers of the copies."""
         return {member.incarnation for node in self.nodes for member in node.ring.topology.nodes} - {""}
 
-    def is_of(self, nodes: Iterable[Mapping[str, Any]]) -> bool:
+    def is_of(self, nodes: Iterable[NodeStatus]) -> bool:
         """Return whether nodes with these statuses are of the backup's cluster, and so continue its generations.
 
         Clusters from before version 5 all have one identity.
         """
         lives = [node.ring.topology.life for node in self.nodes]
         known = {identity for life in lives for identity in (life.id, life.cluster)}
-        return any(node.get(field, ORIGINAL.id) in known for node in nodes for field in ("cluster_id", "datacenter_id"))
+        return any(node.cluster_id in known or node.datacenter_id in known for node in nodes)
 
     def read(
         self, buckets: Collection[str] = (), prefix: bytes = b"", start: bytes = b""

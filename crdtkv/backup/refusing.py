@@ -6,6 +6,7 @@ import time
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 
+from crdtkv.admin.node_status import parsed
 from crdtkv.client.client import Client
 from crdtkv.client.core.asking import AskEach
 from crdtkv.errors import BusError
@@ -36,7 +37,7 @@ async def change_restores(
     """
     able = {name: client for name, client in clients.items() if client._scope.executor.view.features.restores}
     statuses = await asyncio.gather(*(client.status(timeout=ANSWER_S) for client in able.values()))
-    states = [restores_from(node["restores"]) for nodes in statuses for node in nodes.values() if node is not None]
+    states = [restores_from(node.restores) for nodes in statuses for node in parsed(nodes).values() if node is not None]
     notes = {note for state in states for note in state.missed}
     times = {note[:2]: note.times for note in sorted(notes)}
     notes.update(Missed(*pair, times.get(pair, 0) + 1) for pair in left_out)
@@ -48,16 +49,16 @@ async def _change(
 ) -> Restores:
     until_s = time.monotonic() + FOLLOWED_WITHIN_S
     while time.monotonic() < until_s:
-        nodes = [node for node in (await client.status(timeout=ANSWER_S)).values() if node is not None]
-        if newest := max(nodes, key=lambda node: node["epoch"], default=None):
-            known = restores_from(newest["restores"])
+        nodes = [node for node in parsed(await client.status(timeout=ANSWER_S)).values() if node is not None]
+        if newest := max(nodes, key=lambda node: node.epoch, default=None):
+            known = restores_from(newest.restores)
             if (wanted := change(known.noting(notes, datacenter))) != known:
-                options, node = json.dumps(wanted.fields).encode(), newest["node"]
+                options, node = json.dumps(wanted.fields).encode(), newest.node
                 request = partial(
-                    BucketRequest, action="restores", name="", options=options, node=node, epoch=newest["epoch"]
+                    BucketRequest, action="restores", name="", options=options, node=node, epoch=newest.epoch
                 )
                 await client._scope.executor.host.run(AskEach(request, ANSWER_S, node))
-            elif all(node["restores"] == newest["restores"] for node in nodes):
+            elif all(node.restores == newest.restores for node in nodes):
                 return known
         await asyncio.sleep(PAUSE_S)
     raise BusError(

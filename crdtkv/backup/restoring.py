@@ -65,7 +65,7 @@ def check_version(clients: Mapping[str, Client], of_backup: int) -> None:
 
 def disks_in(statuses: Statuses) -> dict[str, str]:
     """Return the incarnation of each node that answers."""
-    return {name: incarnation_of(node["actor"]) for _, name, node in answering(statuses)}
+    return {name: incarnation_of(node.actor) for _, name, node in answering(statuses)}
 
 
 def check_same_disks(before: Mapping[str, str], statuses: Statuses) -> None:

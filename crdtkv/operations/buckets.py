@@ -5,6 +5,7 @@ import time
 from collections.abc import Callable
 
 from crdtkv.admin.findings import Statuses, answering
+from crdtkv.admin.node_status import Bucket
 from crdtkv.client.bucket_description import BucketDescription
 from crdtkv.client.client import Client
 from crdtkv.config.buckets import values_of
@@ -55,7 +56,7 @@ def check_brings_no_drop(statuses: Statuses, added: str) -> None:
     own: list[tuple[str, int]] = []
     others: list[tuple[str, int]] = []
     for _, _, node in answering(statuses):
-        (own if node["datacenter"] == added else others).extend(node.get("bucket_generations", {}).items())
+        (own if node.datacenter == added else others).extend(node.bucket_generations.items())
     known = dict(sorted(others))
     for name, generation in sorted(own):
         if generation > known.get(name, 0):
@@ -67,9 +68,9 @@ def check_brings_no_drop(statuses: Statuses, added: str) -> None:
 
 def pending_in(statuses: Statuses, name: str) -> list[str]:
     """Return what the last change of a bucket waits for, according to all nodes that answer."""
-    found = [node.get("buckets", {}).get(name, {}) for _, _, node in answering(statuses)]
-    lines = [f"{other} has not confirmed the change" for bucket in found for other in bucket.get("unaware", ())]
-    lines += [line for bucket in found for line in bucket.get("pending", ())]
+    found = [node.buckets.get(name, Bucket()) for _, _, node in answering(statuses)]
+    lines = [f"{other} has not confirmed the change" for bucket in found for other in bucket.unaware]
+    lines += [line for bucket in found for line in bucket.pending]
     return sorted(set(lines)) if found else ["no node responds"]
 
 

@@ -14,6 +14,7 @@ from crdtkv.admin.bucket_findings import without_decider
 from crdtkv.admin.departure import left_to_send, obstacles
 from crdtkv.admin.findings import Statuses, answering
 from crdtkv.admin.lag import comparisons_left
+from crdtkv.admin.node_status import NodeStatus
 from crdtkv.config.model import ClusterConfig
 from crdtkv.config.selection import only
 from crdtkv.errors import CrdtkvError, InvalidRequest, NoNodeReachable
@@ -46,11 +47,11 @@ def add(config: ClusterConfig, name: str, wait_s: float, progress: Progress) -> 
     """
     changing = _Changing(config, name)
     changing.check(needs_all_of=name)
-    versions = {node["datacenter"]: node.get("cluster_version", 1) for _, _, node in answering(changing.statuses)}
+    versions = {node.datacenter: node.cluster_version for _, _, node in answering(changing.statuses)}
     if len({*versions.values()}) > 1:
         named = ", ".join(f"{datacenter} {version}" for datacenter, version in versions.items())
         raise InvalidRequest(f"the cluster versions differ ({named}): run `crdtkv upgrade` first")
-    has_old_entries = any(node["has_entries"] and not _is_joining(node) for node in _answers(changing.statuses, [name]))
+    has_old_entries = any(node.has_entries and not _is_joining(node) for node in _answers(changing.statuses, [name]))
     if has_old_entries and changing.was_removed() and changing.is_unknown():
         raise InvalidRequest(
             f"{name} was removed and its nodes hold stale data, so deleted keys would come back. Stop its nodes and "
@@ -69,7 +70,7 @@ def add(config: ClusterConfig, name: str, wait_s: float, progress: Progress) -> 
         # What was written at EACH_QUORUM by nodes that did not know it yet is held by all others now.
         changing.fill()
     changing.send(name, "stay", name)  # aborts a removal that was not completed
-    changing.follow(lambda statuses: not any(node["is_leaving"] for node in _answers(statuses, [name])))
+    changing.follow(lambda statuses: not any(node.is_leaving for node in _answers(statuses, [name])))
     if not changing.wait(f"{name} is catching up", wait_s, changing.fill_left, progress):
         return False
     progress.step(f"{name} has caught up and serves reads")
@@ -113,9 +114,7 @@ def _remove(
             progress.warning(f"nodes of {name} are still running and may serve stale reads: stop them")
     for other in changing.others:
         changing.send(other, "remove", name)
-    changing.follow(
-        lambda statuses: all(name not in node["datacenters"] for node in _answers(statuses, changing.others))
-    )
+    changing.follow(lambda statuses: all(name not in node.datacenters for node in _answers(statuses, changing.others)))
     progress.step(
         f"{name} was removed: stop its nodes and its NATS server, and delete it from every configuration file"
     )
@@ -134,7 +133,7 @@ class _Changing:
         """Ask all nodes; those of the data centers `without` need not answer.
 
         Raises:
-            InvalidRequest: the configuration does not name it, or no other.
+            InvalidRequest: the configuration does not name it, or no other; or a node is too old for the change.
         """
         only(config, name)
         self._config = config
@@ -145,17 +144,19 @@ class _Changing:
                 f"{name} is the only remaining data center: check that the configuration lists all data centers"
             )
         self.statuses: Statuses = asyncio.run(ask_everybody(config))
+        if older := [node for _, node, status in answering(self.statuses) if not status.reports("datacenters")]:
+            raise InvalidRequest(f"the release on {', '.join(older)} cannot add or remove data centers: upgrade first")
         self.others = [other for other in self.others if not self._is_outside(other)] or self.others
 
     def _is_outside(self, datacenter: str) -> bool:
         """Return whether another data center of the configuration was removed, or has yet to be added."""
         nodes = _answers(self.statuses, [datacenter])
         members = [node for node in _answers(self.statuses, self.others) if not _is_joining(node)]
-        if any(datacenter in node["datacenters"] for node in members if not node.get("is_removed")):
+        if any(datacenter in node.datacenters for node in members if not node.is_removed):
             return False
-        if any(datacenter in node["removed_datacenters"] for node in members):
+        if any(datacenter in node.removed_datacenters for node in members):
             return True
-        return bool(nodes) and all(_is_joining(node) or node.get("is_removed") for node in nodes)
+        return bool(nodes) and all(_is_joining(node) or node.is_removed for node in nodes)
 
     def check(self, needs_all_of: str | None) -> None:
         """Check that all other data centers answer, all nodes of one if it is given, and that no other change is made.
@@ -170,12 +171,12 @@ class _Changing:
                     f"permanently lost, remove it first: crdtkv datacenter remove {dc} --lost"
                 )
             for node in _answers(self.statuses, [dc]):
-                if node["is_leaving"]:
+                if node.is_leaving:
                     raise InvalidRequest(
                         f"{dc} is being removed: finish the removal (crdtkv datacenter remove {dc}) or abort it "
                         f"(crdtkv datacenter add {dc})"
                     )
-                if node["is_being_filled"] and needs_all_of:  # it may be waiting for one that is lost
+                if node.is_being_filled and needs_all_of:  # it may be waiting for one that is lost
                     raise InvalidRequest(
                         f"{dc} is still catching up: wait for it to finish (crdtkv datacenter add {dc})"
                     )
@@ -210,15 +211,15 @@ class _Changing:
     def is_leaving(self) -> bool:
         """Return whether nodes of this data center answer, and all of them take no more writes."""
         answers = _answers(self.statuses, [self._name])
-        return bool(answers) and all(node["is_leaving"] for node in answers)
+        return bool(answers) and all(node.is_leaving for node in answers)
 
     def was_removed(self) -> bool:
         """Return whether another data center has removed this one."""
-        return any(self._name in node["removed_datacenters"] for node in _answers(self.statuses, self.others))
+        return any(self._name in node.removed_datacenters for node in _answers(self.statuses, self.others))
 
     def is_unknown(self) -> bool:
         """Return whether no node of another data center that answers knows this one."""
-        return all(self._name not in node["datacenters"] for node in _answers(self.statuses, self.others))
+        return all(self._name not in node.datacenters for node in _answers(self.statuses, self.others))
 
     def send(self, to: str, change: str, name: str, nats_url: str = "", nodes: Iterable[Any] = ()) -> list[str]:
         """Send a change to all nodes of a data center; return the names of those that have not answered."""
@@ -279,9 +280,7 @@ class _Changing:
     def fill_left(self) -> int:
         """Return the comparisons that are left; after them, how many nodes of this data center serve no reads yet."""
         nodes = self.statuses[self._name].values()
-        return self.comparisons_left() or sum(
-            not node or node["is_being_filled"] or node.get("is_removed", False) for node in nodes
-        )
+        return self.comparisons_left() or sum(not node or node.is_being_filled or node.is_removed for node in nodes)
 
     def rows_left(self) -> int:
         """Return how many rows, or comparisons, this data center has still to send to the others."""
@@ -293,22 +292,20 @@ class _Changing:
         return self.statuses
 
 
-def _answers(statuses: Statuses, datacenters: Iterable[str]) -> list[dict[str, Any]]:
+def _answers(statuses: Statuses, datacenters: Iterable[str]) -> list[NodeStatus]:
     return [node for dc in datacenters for node in statuses[dc].values() if node is not None]
 
 
-def _is_joining(node: dict[str, Any]) -> bool:
-    return node.get("datacenter_standing") == "joining"
+def _is_joining(node: NodeStatus) -> bool:
+    return node.datacenter_standing == "joining"
 
 
 def _lacking(statuses: Statuses, datacenters: Iterable[str], *names: str) -> bool:
     """Return whether a node of some data centers does not know all others of these names."""
-    return any(
-        not {*names} - {node["datacenter"]} <= {*node["datacenters"]} for node in _answers(statuses, datacenters)
-    )
+    return any(not {*names} - {node.datacenter} <= {*node.datacenters} for node in _answers(statuses, datacenters))
 
 
 def _tell_who_is_not_configured(statuses: Statuses, progress: Progress) -> None:
     """Name the data centers that nodes know only from their topology document."""
-    for difference in sorted({line for node in _answers(statuses, statuses) for line in node["config_differs"]}):
+    for difference in sorted({line for node in _answers(statuses, statuses) for line in node.config_differs}):
         progress.warning(f"{difference}: update the configuration on all nodes; no restart is needed")

@@ -13,15 +13,15 @@ import secrets
 import time
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
-from typing import Any
 
 from crdtkv.admin.lag import comparisons_left
+from crdtkv.admin.node_status import ErasureResult, NodeStatus, parsed
+from crdtkv.client.admin import Documents
 from crdtkv.client.client import Client
 from crdtkv.config.model import ClusterConfig
 from crdtkv.errors import BusError, InvalidRequest, Overloaded
 from crdtkv.operations.survey import LOOK_EVERY_S, check_configured, connected, in_each
 
-Status = dict[str, Any]
 STATUS_TIMEOUT_S = 10.0
 #: If the nodes are further ahead of the clock of this machine, what they call expired may not be.
 AHEAD_MAX_MS = 5_000
@@ -104,7 +104,7 @@ class Erasing:
             await self._wait_for(_unfinished_comparisons)
         self.left += [f"{name} has restarted, and may have missed deletes" for name in sorted(self._restarted)]
 
-    async def _wait_for(self, unfinished: Callable[[Status], Iterator[str]]) -> None:
+    async def _wait_for(self, unfinished: Callable[[NodeStatus], Iterator[str]]) -> None:
         while lines := [
             f"{name} {line}" for name, node in (await self._statuses()).items() for line in unfinished(node)
         ]:
@@ -124,8 +124,8 @@ class Erasing:
         statuses, request = await self._statuses(), f"{began_ms}-{secrets.token_hex(8)}"
         results = await self._request(statuses, "remove-leftovers", request, self._spread_by_s)
         for name, result in results.items():
-            if result is None or result["problem"]:
-                reason = "it has not finished in time" if result is None else result["problem"]
+            if result is None or result.problem:
+                reason = "it has not finished in time" if result is None else result.problem
                 self.left.append(f"{name} may keep expired values or removed members: {reason}")
         if self.left:
             return False
@@ -138,7 +138,7 @@ class Erasing:
         self._tell("rewriting the stores")
         statuses = await self._statuses()
         self.left += [
-            f"{name} runs a release that cannot erase" for name in statuses if "erasure" not in statuses[name]
+            f"{name} runs a release that cannot erase" for name in statuses if not statuses[name].reports("erasure")
         ]
         for name in sorted(self._absent):
             what = "was away for a while, and may have missed deletes" if name in statuses else "did not answer"
@@ -147,25 +147,27 @@ class Erasing:
             if result is None:
                 self.left.append(f"{name} has not finished in time")
                 continue
-            if result["problem"]:
-                self.left.append(f"{name}: {result['problem']}")
+            if result.problem:
+                self.left.append(f"{name}: {result.problem}")
             else:
                 self.nodes.append(name)
-            self.left += [f"{name} keeps a copy of its store in {place}" for place in result["copies"]]
+            self.left += [f"{name} keeps a copy of its store in {place}" for place in result.copies]
 
     async def _request(
-        self, statuses: dict[str, Status], action: str, request: str, until_s: float
-    ) -> dict[str, Status | None]:
+        self, statuses: dict[str, NodeStatus], action: str, request: str, until_s: float
+    ) -> dict[str, ErasureResult | None]:
         """Have the nodes that can erase carry out a request; return their results, None for unfinished ones."""
-        results: dict[str, Status | None] = {name: None for name in sorted(statuses) if "erasure" in statuses[name]}
+        results: dict[str, ErasureResult | None] = {
+            name: None for name in sorted(statuses) if statuses[name].reports("erasure")
+        }
         while True:
             waiting = [name for name in results if results[name] is None and name in statuses]
-            known = {name: statuses[name].get("erasure", {}).get("requests", {}) for name in waiting}
+            known = {name: statuses[name].erasure.requests for name in waiting}
             if any(request not in requests for requests in known.values()):  # at first, and after a restart
                 await in_each(self._clients, partial(self._ask, action, request))
             for name, requests in known.items():
-                if requests.get(request) is not None and not requests[request].get("is_removing"):
-                    results[name] = requests[request]
+                if (result := requests.get(request)) is not None and not result.is_removing:
+                    results[name] = result
             if None not in results.values() or time.monotonic() >= until_s:
                 return results
             await asyncio.sleep(LOOK_EVERY_S)
@@ -175,45 +177,45 @@ class Erasing:
         with contextlib.suppress(InvalidRequest, Overloaded):  # the status shows an earlier release, or a busy node
             await self._clients[datacenter].backups(action, request, STATUS_TIMEOUT_S)
 
-    async def _statuses(self) -> dict[str, Status]:
+    async def _statuses(self) -> dict[str, NodeStatus]:
         told = await in_each(self._clients, lambda datacenter: self._clients[datacenter].status(STATUS_TIMEOUT_S))
         return self._answering({name: node for nodes in told.values() for name, node in nodes.items()})
 
-    def _answering(self, told: Mapping[str, Status | None]) -> dict[str, Status]:
+    def _answering(self, told: Documents) -> dict[str, NodeStatus]:
         """Return the nodes that have answered; note those that have not, or have restarted."""
-        answers = {name: node for name, node in told.items() if node is not None}
+        answers = {name: node for name, node in parsed(told).items() if node is not None}
         self._absent |= told.keys() - answers.keys()
         for name, node in answers.items():
-            self._absent.update(node.get("taken_over", ()))
-            if not node["disk_space"]:
+            self._absent.update(node.taken_over)
+            if not node.disk_space:
                 self._full.add(name)
-            if node["uptime_s"] < self._uptimes_s.get(name, 0):
+            if node.uptime_s < self._uptimes_s.get(name, 0):
                 self._restarted.add(name)
-            self._uptimes_s[name] = node["uptime_s"]
+            self._uptimes_s[name] = node.uptime_s
         return answers
 
 
-def _time_of(statuses: dict[str, Status]) -> int:
+def _time_of(statuses: dict[str, NodeStatus]) -> int:
     """Return the latest agreed time of any node."""
-    return int(max([0, *(node.get("wall_ms", 0) + node.get("clock_correction_ms", 0) for node in statuses.values())]))
+    return max([0, *((node.wall_ms or 0) + node.clock_correction_ms for node in statuses.values())])
 
 
-def _epochs(statuses: dict[str, Status]) -> dict[str, int]:
-    return {name: node["epoch"] for name, node in statuses.items()}
+def _epochs(statuses: dict[str, NodeStatus]) -> dict[str, int]:
+    return {name: node.epoch for name, node in statuses.items()}
 
 
-def _unfinished_removals(node: Status) -> Iterator[str]:
-    for target, hints in node.get("hints", {}).items():
-        if hints["bytes"] > hints["rows"]:  # a hint without a value has one byte
+def _unfinished_removals(node: NodeStatus) -> Iterator[str]:
+    for target, hints in node.hints.items():
+        if hints.bytes > hints.rows:  # a hint without a value has one byte
             yield f"keeps values in hints for {target}"
-    for name, bucket in node.get("buckets", {}).items():
-        if bucket["pending"] or bucket["unaware"]:
+    for name, bucket in node.buckets.items():
+        if bucket.pending or bucket.unaware:
             yield f"has not finished the change of bucket {name}"
-    if node.get("ring_change") or node.get("former_shards"):
+    if node.ring_change or node.former_shards:
         yield "has not finished a ring change"
 
 
-def _unfinished_comparisons(node: Status) -> Iterator[str]:
-    others = [*node.get("comparing", {}), *(peer for peer in node["datacenters"] if comparisons_left(node, peer))]
+def _unfinished_comparisons(node: NodeStatus) -> Iterator[str]:
+    others = [*node.comparing, *(peer for peer in node.datacenters if comparisons_left(node, peer))]
     if others:
         yield f"has not finished comparing with {', '.join(others)}, so a replica may have missed deletes"

@@ -12,8 +12,8 @@ from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from crdtkv.admin.findings import Statuses, names_by
+from crdtkv.admin.node_status import BucketOptions
 from crdtkv.config.addresses import address, host_and_port, is_loopback
-from crdtkv.config.buckets import values_of
 from crdtkv.config.model import ClusterConfig, NodeConfig, SecurityConfig
 from crdtkv.errors import NoNodeReachable
 from crdtkv.operations.survey import connect_to
@@ -75,7 +75,7 @@ async def check_ports(config: ClusterConfig, statuses: Statuses) -> Report:
 
 async def _ports_in(config: ClusterConfig, dc: str, statuses: Statuses) -> Report:
     up = {name: status for name, status in statuses[dc].items() if status is not None}
-    linked = {name for status in up.values() for name in status.get("peers_up", ())}
+    linked = {name for status in up.values() for name in status.peers_up}
     nodes = config.datacenters[dc].nodes
     probed = [node for node in nodes if node.name in up]
     found = await asyncio.gather(*map(_http_problem, probed))
@@ -133,9 +133,9 @@ async def check_placement(config: ClusterConfig, statuses: Statuses) -> Report:
 
 def highest_bucket_factor(config: ClusterConfig, statuses: Statuses, dc: str) -> int:
     """Return the highest replication factor of a bucket in a data center; by the file only if no node reports any."""
-    described = [one for node in statuses[dc].values() if node for one in node.get("buckets", {}).values()]
-    buckets = [one["options"] for one in described if "options" in one] or map(values_of, config.all_buckets.values())
-    return max((one["replication_factor"] or 0 for one in buckets if dc in (one["datacenters"] or [dc])), default=0)
+    described = [one for node in statuses[dc].values() if node for one in node.buckets.values()]
+    buckets = [one.options for one in described if one.options] or map(BucketOptions.of, config.all_buckets.values())
+    return max((one.replication_factor or 0 for one in buckets if dc in (one.datacenters or [dc])), default=0)
 
 
 def shared_hosts(topology: Topology, bucket_factor: int = 0) -> Iterator[str]:

@@ -40,7 +40,7 @@ async def check_nats(config: ClusterConfig, statuses: Statuses) -> Report:
             dc,
             dict(zip(map(redacted, urls), greetings, strict=True)),
             dict(zip(map(redacted, monitors), figures, strict=True)),
-            any(node and node.get("bus_up") for node in statuses[dc].values()),
+            any(node and node.bus_up for node in statuses[dc].values()),
         )
 
     return Report.of_all(await asyncio.gather(*map(check, config.datacenters)))

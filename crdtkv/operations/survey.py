@@ -7,6 +7,8 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from typing import Any, TypeVar
 
 from crdtkv.admin.findings import Statuses
+from crdtkv.admin.node_status import NodeStatus, parsed
+from crdtkv.client.admin import Documents
 from crdtkv.client.client import Client
 from crdtkv.client.connecting import Connecting, connect
 from crdtkv.config.model import ClusterConfig
@@ -68,8 +70,13 @@ async def in_each(datacenters: Iterable[str], ask: Callable[[str], Awaitable[T]]
 
 async def ask_everybody(config: ClusterConfig) -> Statuses:
     """Return the status of every node of every data center, None for a node that does not answer."""
+    return {dc: parsed(nodes) for dc, nodes in (await status_documents(config)).items()}
 
-    async def ask(dc: str) -> dict[str, dict[str, Any] | None]:
+
+async def status_documents(config: ClusterConfig) -> dict[str, Documents]:
+    """Return the statuses of `ask_everybody` as the nodes have sent them."""
+
+    async def ask(dc: str) -> Documents:
         try:
             async with connect_to(config, dc, timeout=_CONNECT_S) as client:
                 return await client.status()
@@ -79,13 +86,13 @@ async def ask_everybody(config: ClusterConfig) -> Statuses:
     return await in_each(config.datacenters, ask)
 
 
-def check_configured(config: ClusterConfig, nodes: Iterable[dict[str, Any]]) -> None:
+def check_configured(config: ClusterConfig, nodes: Iterable[NodeStatus]) -> None:
     """Check that a configuration names all data centers that nodes know, by their status.
 
     Raises:
         InvalidRequest: it does not.
     """
-    missing = {datacenter for node in nodes for datacenter in node["datacenters"]}.difference(config.datacenters)
+    missing = {datacenter for node in nodes for datacenter in node.datacenters}.difference(config.datacenters)
     if missing:
         raise InvalidRequest(f"the configuration must list every data center; missing: {', '.join(sorted(missing))}")
 

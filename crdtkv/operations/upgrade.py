@@ -32,7 +32,7 @@ def raise_version(config: ClusterConfig) -> int:
 def _are_upgraded(statuses: Statuses) -> bool:
     """Return whether all nodes answer, and follow a document with the newest version."""
     nodes = [node for of_one in statuses.values() for node in of_one.values()]
-    return all(node is not None and node.get("cluster_version", 1) >= CLUSTER_VERSION for node in nodes)
+    return all(node is not None and node.cluster_version >= CLUSTER_VERSION for node in nodes)
 
 
 def _check(statuses: Statuses) -> None:
@@ -54,9 +54,9 @@ def _check(statuses: Statuses) -> None:
             "(`crdtkv leave NODE --lost`)"
         )
     older = [
-        f"{name} ({node.get('version', 'unknown')})"
+        f"{name} ({node.version})"
         for _, name, node in answering(statuses)
-        if node.get("cluster_version_supported", 1) < CLUSTER_VERSION
+        if node.cluster_version_supported < CLUSTER_VERSION
     ]
     if older:
         raise InvalidRequest(

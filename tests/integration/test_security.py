@@ -23,6 +23,7 @@ from crdtkv.local.ports import on_free_ports
 from crdtkv.security import authority
 from crdtkv.security.certificates import token_in
 from crdtkv.security.principal import NATS, NODE, Principal
+from tests.unit.admin.snapshots import all_parsed
 
 from .conftest import DATACENTERS, addresses
 from .load import Load
@@ -133,7 +134,7 @@ async def test_operators_see_a_users_ending_certificate(secure: Secure, operator
     secure.allow(users={"web": ["shop"]})
     async with secure.connect("web") as kv:
         await every_node_allows(kv)
-        (line,) = expiring_users({"eu": await operator.status()})
+        (line,) = expiring_users(all_parsed({"eu": await operator.status()}))
         assert "/client/web expires on" in line
 
 

@@ -5,6 +5,7 @@ import contextlib
 import http.client
 import json
 
+from crdtkv.admin.node_status import parsed
 from crdtkv.config.loader import load
 from crdtkv.local.nats_server import NatsServer
 from crdtkv.local.ports import free_ports
@@ -81,7 +82,9 @@ class MixedCluster:
         )
 
     async def statuses(self):
-        return {name: json.loads(await self._get(name, "/status") or "null") for name in self.nodes}
+        documents = {name: json.loads(await self._get(name, "/status") or "null") for name in self.nodes}
+        parsed(documents)  # the model must accept the status of every release
+        return documents
 
     async def cli(self, release, *arguments, exit_code=0):
         return await release.run("-m", "crdtkv.cli", *arguments, cwd=self.directory, exit_code=exit_code)

@@ -5,6 +5,7 @@ import time
 from typing import TYPE_CHECKING, Any
 
 from crdtkv.admin.findings import Statuses, answering
+from crdtkv.admin.node_status import parsed
 from crdtkv.backup.bucket_plan import BucketPlan, plan_buckets
 from crdtkv.backup.later_writes import BucketsSince
 from crdtkv.backup.refusing import change_restores
@@ -17,7 +18,7 @@ from crdtkv.features import features_of
 from crdtkv.operations.buckets import live_buckets
 from crdtkv.operations.survey import FOLLOWED_WITHIN_S, LOOK_EVERY_S, in_each
 from crdtkv.ring.catalog import GRACE, PAUSED
-from crdtkv.ring.restores import Restores
+from crdtkv.ring.restores import Restores, restores_from
 
 if TYPE_CHECKING:
     from crdtkv.backup.backup_files import Backup
@@ -41,7 +42,7 @@ async def restore_buckets(
     nodes = [node for _, _, node in answering(await statuses_of(clients))]
     is_same = backup.is_of(nodes)
     before = backup.generations if is_same else {}
-    generations = [one for node in nodes for one in node.get("bucket_generations", {}).items()]
+    generations = [one for node in nodes for one in node.bucket_generations.items()]
     dropped = {name for name, drops in generations if drops > before.get(name, 0) or name not in live}
     has_catalog = all(client._scope.executor.view.features.catalog for client in clients.values())
     if not has_catalog:  # the keys of the others fail
@@ -51,14 +52,14 @@ async def restore_buckets(
     plan = plan_buckets(saved, live, cluster, dropped - {*selected}, may_alter, may_relocate)
     for note in plan.notes:
         complain(note)
-    ended = {name for node in nodes for name in node.get("restores", {}).get("ended", ())}
+    ended = {name for node in nodes for name in restores_from(node.restores).ended}
     if not is_same and (again := sorted(ended.intersection(saved))):
         complain(
             f"restored before: {', '.join(again)}. A restore deletes no key: to change from the data of one time to "
             "that of another, use `crdtkv backup undelete --at TIME --overwrite`"
         )
     # A data center that is left out of a waiting cluster must not mistake itself for one that the others have filled.
-    is_awaited = any(node.get("restores", {}).get("awaits_all") for node in nodes)
+    is_awaited = any(restores_from(node.restores).awaits_all for node in nodes)
     if refuses or (is_awaited and len(clients) < len(cluster.datacenters)):
         created = plan.create.keys() - backup.omitted_buckets
         rebuilt = set() if is_same else saved.keys() - dropped - {*backup.omitted_buckets}
@@ -116,7 +117,8 @@ def _same_disks(backup: "Backup", clients: dict[str, Client]) -> set[str]:
 
 async def statuses_of(clients: dict[str, Client]) -> Statuses:
     """Return the status of all nodes in the data centers of these clients."""
-    return await in_each(clients, lambda name: clients[name].status())
+    documents = await in_each(clients, lambda name: clients[name].status())
+    return {name: parsed(nodes) for name, nodes in documents.items()}
 
 
 async def _refuse_applications(

@@ -142,7 +142,7 @@ def abandon(
     async def end(clients: dict[str, Client]) -> set[str]:
         await change_restores(clients, lambda known: known)  # a data center may have yet to learn what it has missed
         nodes = [node for _, _, node in answering(await statuses_of(clients))]
-        waiting = {name for node in nodes for name in node.get("restoring_buckets", ()) if name in names or not names}
+        waiting = {name for node in nodes for name in node.restoring_buckets if name in names or not names}
         await change_restores(clients, lambda known: known.changed(end=waiting, ends_wait=not names))
         return waiting
 
@@ -168,7 +168,7 @@ async def _available(cluster: ClusterConfig, may_be_incomplete: bool) -> list[st
         statuses = await statuses_of(clients)
     problems = {name: f"no node of {name} answers" for name in cluster.datacenters if name not in statuses}
     for name, nodes in statuses.items():
-        if any(node and node.get("lost_shards") for node in nodes.values()):
+        if any(node and node.lost_shards for node in nodes.values()):
             problems[name] = f"{name} has shards with no intact replica: first run `crdtkv accept-loss --dc {name}`"
     available = [name for name in cluster.datacenters if name not in problems]
     if problems and not (available and may_be_incomplete):

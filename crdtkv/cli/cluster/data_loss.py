@@ -6,6 +6,7 @@ from typing import Annotated
 
 import typer
 
+from crdtkv.admin.node_status import parsed
 from crdtkv.cli.options import CONFIG, ConfigFile, Datacenter, Wait
 from crdtkv.cli.output import EXIT_NO, complain, say
 from crdtkv.cli.session import with_client
@@ -31,8 +32,8 @@ def accept_loss(
     """
 
     async def act(client: Client) -> bool:
-        status = await client.status()
-        lost = {name: node["lost_shards"] for name, node in status.items() if node and node.get("lost_shards")}
+        status = parsed(await client.status())
+        lost = {name: node.lost_shards for name, node in status.items() if node and node.lost_shards}
         for name, count in lost.items():
             say(f"{name}: {count:,} shards have no intact replica")
         if not lost:
@@ -42,13 +43,13 @@ def accept_loss(
             complain("nothing was changed; pass --yes to serve these shards without the lost writes")
             return False
         deadline_s = time.monotonic() + wait
-        status = await client.change_ring("accept-loss")
-        while waiting := [name for name in lost if (status.get(name) or {}).get("standing") != "member"]:
+        status = parsed(await client.change_ring("accept-loss"))
+        while waiting := [name for name in lost if (one := status.get(name)) is None or one.standing != "member"]:
             if time.monotonic() >= deadline_s:
                 complain(f"{', '.join(waiting)}: not serving yet; see `crdtkv status`")
                 return False
             await asyncio.sleep(_POLL_S)
-            status = await client.status()
+            status = parsed(await client.status())
         say("loss accepted: the shards are served again")
         return True
 

@@ -7,6 +7,7 @@ from typing import Annotated, Any
 import typer
 
 from crdtkv.admin.lag import comparisons_left
+from crdtkv.admin.node_status import HintsKept, Nodes, NodeStatus, parsed
 from crdtkv.cli.options import CONFIG, ConfigFile, Datacenter, Json, Wait
 from crdtkv.cli.output import EXIT_NO, as_json, complain, say, table
 from crdtkv.cli.session import cluster_of, with_client
@@ -18,21 +19,19 @@ from crdtkv.operations.survey import ask_everybody
 _HINTS = ("datacenter", "node", "for", "rows", "bytes", "oldest_s", "dropped")
 _LOOK_EVERY_S = 0.2
 
-_Status = dict[str, dict[str, Any] | None]
-
 
 class Attendance:
     """The nodes that may not have done their part of a repair: one that is down or has restarted has nothing left."""
 
-    def __init__(self, begun: _Status) -> None:
-        self._uptimes_s = {name: node.get("uptime_s", 0) for name, node in begun.items() if node is not None}
+    def __init__(self, begun: Nodes) -> None:
+        self._uptimes_s = {name: node.uptime_s for name, node in begun.items() if node is not None}
         self._left_out = begun.keys() - self._uptimes_s.keys()
         #: The nodes that missed the start, have restarted since, or did not answer last time.
         self.absent = set(self._left_out)
 
-    def note(self, status: _Status) -> None:
+    def note(self, status: Nodes) -> None:
         """Take the next status of all nodes."""
-        uptimes_s = {name: node.get("uptime_s", 0) for name, node in status.items() if node is not None}
+        uptimes_s = {name: node.uptime_s for name, node in status.items() if node is not None}
         self._left_out |= {name for name, now_s in uptimes_s.items() if now_s < self._uptimes_s.get(name, 0)}
         self._uptimes_s |= uptimes_s
         self.absent = self._left_out | (status.keys() - uptimes_s.keys())
@@ -88,12 +87,12 @@ def repair(
     async def act(client: Client) -> dict[str, Any]:
         if partition is not None and not 0 <= partition < client.topology.partitions:
             raise InvalidRequest(f"--partition must be between 0 and {client.topology.partitions - 1}, not {partition}")
-        begun = await client.repair(partition, between=peer)
+        begun = parsed(await client.repair(partition, between=peer))
         before = {name: _repaired(node) for name, node in begun.items() if node is not None}
         began, shown = time.monotonic(), -1
         attendance = Attendance(begun)
         while True:
-            status = await client.status()
+            status = parsed(await client.status())
             attendance.note(status)
             left = sum(_left(node, peer) for node in status.values() if node is not None)
             if left != shown and not json_output:
@@ -147,28 +146,27 @@ def _other_datacenter(
     return between[1]
 
 
-def _knows(node: dict[str, Any], peer: str | None) -> bool:
+def _knows(node: NodeStatus, peer: str | None) -> bool:
     """Return whether a node's configuration has a data center."""
-    return peer is None or peer in node.get("lag", {})
+    return peer is None or peer in node.lag
 
 
-def _left(node: dict[str, Any], peer: str | None) -> int:
+def _left(node: NodeStatus, peer: str | None) -> int:
     """Return the comparisons of partitions that a node has still to make: with its replicas, or a data center."""
-    return comparisons_left(node, peer) if peer is not None else sum(node.get("comparing", {}).values())
+    return comparisons_left(node, peer) if peer is not None else sum(node.comparing.values())
 
 
-def _hint_rows(dc: str, nodes: _Status) -> list[tuple[object, ...]]:
+def _hint_rows(dc: str, nodes: Nodes) -> list[tuple[object, ...]]:
     rows: list[tuple[object, ...]] = []
     for name, node in nodes.items():
         if node is None:
             continue
-        dropped, hints = node.get("needing_repair", []), node.get("hints", {})
+        dropped, hints = node.needing_repair, node.hints
         for target in sorted({*hints, *dropped}):
-            kept = hints.get(target, {"rows": 0, "bytes": 0, "age_s": 0.0})
-            rows.append((dc, name, target, kept["rows"], kept["bytes"], kept["age_s"], target in dropped))
+            kept = hints.get(target, HintsKept())
+            rows.append((dc, name, target, kept.rows, kept.bytes, kept.age_s, target in dropped))
     return rows
 
 
-def _repaired(node: dict[str, Any]) -> int:
-    counters = node.get("counters", {})
-    return int(counters.get("merkle_repaired", 0)) + int(counters.get("geo_repaired", 0))
+def _repaired(node: NodeStatus) -> int:
+    return node.counters.get("merkle_repaired", 0) + node.counters.get("geo_repaired", 0)

@@ -7,6 +7,7 @@ import asyncio
 import time
 from pathlib import Path
 
+from crdtkv.admin.node_status import parsed
 from crdtkv.autoscale.autoscaler import Autoscaler
 from crdtkv.cli.demo.demonstration import WORKERS, Demonstration, Writers, until
 from crdtkv.cli.output import complain, say
@@ -69,6 +70,6 @@ async def _until_in_ring(client: Client, number: int) -> None:
 
 async def _nodes_in_ring(client: Client) -> int:
     """Return on how many nodes with data all nodes of the ring agree, 0 if they do not."""
-    rings = [node["ring"] for node in (await client.status()).values() if node is not None]
+    rings = [node.ring for node in parsed(await client.status()).values() if node is not None]
     counts = {sum(weight > 0 for weight in ring.values()) for ring in rings}
     return counts.pop() if len(counts) == 1 else 0

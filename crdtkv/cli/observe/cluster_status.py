@@ -1,12 +1,13 @@
 """`status`, `check`, `ring`, `lag`: the state of a running cluster."""
 
 import asyncio
-from typing import Annotated, Any
+from typing import Annotated
 
 import typer
 
 from crdtkv.admin.findings import Statuses, answering, bus_problems, findings, names_by
 from crdtkv.admin.lag import comparisons_left, is_behind, strangers
+from crdtkv.admin.node_status import Nodes, NodeStatus, parsed
 from crdtkv.cli.arguments import key_of
 from crdtkv.cli.options import CONFIG, BucketName, ConfigFile, Datacenter, Json, TypeName, Wait
 from crdtkv.cli.output import EXIT_NO, as_json, complain, named, say, shown, table
@@ -17,7 +18,7 @@ from crdtkv.errors import CrdtkvError, InvalidRequest
 from crdtkv.ids import DEFAULT_BUCKET, identity_of
 from crdtkv.operations.buckets import with_live_buckets
 from crdtkv.operations.lag import lag_after
-from crdtkv.operations.survey import ask_everybody
+from crdtkv.operations.survey import ask_everybody, status_documents
 from crdtkv.ring.agreement import differences
 from crdtkv.ring.hash_ring import HashRing
 from crdtkv.ring.shards import EVERYWHERE
@@ -37,10 +38,11 @@ def status(config: ConfigFile = CONFIG, json_output: Json = False) -> None:
 
     Exits with 1 if a node does not respond.
     """
-    statuses = asyncio.run(ask_everybody(cluster_of(config)))
+    documents = asyncio.run(status_documents(cluster_of(config)))
     if json_output:
-        as_json(statuses)
-    else:
+        as_json(documents)  # even those that cannot be parsed
+    statuses = {dc: parsed(nodes) for dc, nodes in documents.items()}
+    if not json_output:
         table(
             _versions(statuses),
             (
@@ -72,7 +74,7 @@ def status(config: ConfigFile = CONFIG, json_output: Json = False) -> None:
 def _versions(statuses: Statuses) -> str:
     """Return the version that all nodes run, or each version with its nodes."""
     by_version = names_by(
-        (f"{node['version']} ({node['build']})", name) for _, name, node in answering(statuses) if "version" in node
+        (f"{node.version} ({node.build})", name) for _, name, node in answering(statuses) if node.reports("version")
     )
     if len(by_version) == 1:
         return f"version {next(iter(by_version))}"
@@ -197,33 +199,33 @@ _RING = ("node", "address", "zone", "weight", "share")
 _LAG = ("from", "to", "rows", "oldest_s", "silent_nodes", "complete", "compared_s")
 
 
-def _seen_by_others(name: str, nodes: dict[str, dict[str, Any] | None]) -> str:
+def _seen_by_others(name: str, nodes: Nodes) -> str:
     """Return the state of a node in the tables of the others: `alive`, or how many report another one."""
-    members = [node.get("members", {}) for other, node in nodes.items() if node is not None and other != name]
-    said = [known[name]["state"] for known in members if name in known]
+    members = [node.members for other, node in nodes.items() if node is not None and other != name]
+    said = [known[name].state for known in members if name in known]
     counts = {state: said.count(state) for state in ("down", "suspected") if state in said}
     return ", ".join(f"{count} of {len(said)}: {state}" for state, count in counts.items()) or "alive" * bool(said)
 
 
-def _status_row(dc: str, name: str, node: dict[str, Any] | None, others_say: str) -> list[object]:
+def _status_row(dc: str, name: str, node: NodeStatus | None, others_say: str) -> list[object]:
     if node is None:
         return [dc, name, "no answer", others_say or None, *[None] * 8]
-    behind = ", ".join(f"{peer} {lag['rows']}" for peer, lag in node.get("lag", {}).items() if lag["rows"])
-    state = "up" if node.get("disk_space", True) else "up, disk full"
-    if node.get("standing", "member") != "member":
-        state += f", {node['standing']}"
+    behind = ", ".join(f"{peer} {lag.rows}" for peer, lag in node.lag.items() if lag.rows)
+    state = "up" if node.disk_space else "up, disk full"
+    if node.standing != "member":
+        state += f", {node.standing}"
     return [
         dc,
         name,
         state,
         others_say or None,
-        _duration(node["uptime_s"]) if "uptime_s" in node else None,
-        node.get("epoch"),
-        ", ".join(node.get("peers_up", [])) or "none",
-        "up" if node.get("bus_up") else "down",
-        node.get("calls_in_flight"),
-        sum(kept["rows"] for kept in node.get("hints", {}).values()),
-        node.get("outbox_rows"),
+        _duration(node.uptime_s),
+        node.epoch,
+        ", ".join(node.peers_up) or "none",
+        "up" if node.bus_up else "down",
+        node.calls_in_flight,
+        sum(kept.rows for kept in node.hints.values()),
+        node.outbox_rows,
         behind or "none",
     ]
 

@@ -83,7 +83,7 @@ async def _examine(cluster: ClusterConfig) -> tuple[Statuses, dict[str, Report]]
 
 def interpreted(statuses: Statuses) -> Iterator[str]:
     """Yield a line if any node does not run the compiled build."""
-    if names := [name for _, name, node in answering(statuses) if node.get("build") == "interpreted"]:
+    if names := [name for _, name, node in answering(statuses) if node.build == "interpreted"]:
         yield (
             f"the build on {', '.join(names)} is interpreted, and handles about 60% as many puts as the compiled one: "
             "install the wheel from `make wheel`"
@@ -92,7 +92,7 @@ def interpreted(statuses: Statuses) -> Iterator[str]:
 
 def without_backlogs(statuses: Statuses) -> Iterator[str]:
     """Yield a line if any node is too old for the checks of background work and disk growth."""
-    if names := [name for _, name, node in answering(statuses) if "backlogs" not in node]:
+    if names := [name for _, name, node in answering(statuses) if not node.reports("backlogs")]:
         yield f"background work and disk growth were not checked on {', '.join(names)}: that needs release 0.5.0"
 
 
@@ -114,20 +114,20 @@ def _unknown(cluster: ClusterConfig, statuses: Statuses) -> Iterator[str]:
 def expiring_on_nodes(statuses: Statuses) -> Iterator[str]:
     """Yield a line for each running node whose certificate expires soon, or has expired."""
     for _, name, node in answering(statuses):
-        if (expires_s := node.get("certificate_expires_s")) is not None:
+        if (expires_s := node.certificate_expires_s) is not None:
             yield from _expiring(f"the certificate in use on {name}", datetime.fromtimestamp(expires_s, UTC))
 
 
 def expiring_users(statuses: Statuses) -> Iterator[str]:
     """Yield a line for each certificate that expires soon, and with which a user is connected."""
-    found = {pair for _, _, node in answering(statuses) for pair in node.get("expiring_users", {}).items()}
+    found = {pair for _, _, node in answering(statuses) for pair in node.expiring_users.items()}
     for user, expires_s in sorted(found):
         yield from _expiring(f"the certificate in use by {escaped(user)}", datetime.fromtimestamp(expires_s, UTC))
 
 
 def missed_revocations(statuses: Statuses, known_here: int) -> Iterator[str]:
     """Yield a line if some nodes know fewer revoked certificates than others, or than this machine."""
-    counts = {name: node.get("revoked_certificates", 0) for _, name, node in answering(statuses)}
+    counts = {name: node.revoked_certificates for _, name, node in answering(statuses)}
     most = max([known_here, *counts.values()])
     if behind := [name for name, count in counts.items() if count < most]:
         yield f"revoked certificates are still accepted by {', '.join(behind)}: distribute the current {REVOKED}"

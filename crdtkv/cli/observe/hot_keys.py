@@ -38,13 +38,13 @@ def hottest(statuses: Statuses) -> list[dict[str, Any]]:
     """Return the hot keys of all data centers, from the status of their nodes, the hottest first."""
     found: list[dict[str, Any]] = []
     for datacenter, nodes in statuses.items():
-        counted = [node["hot_keys"] for node in nodes.values() if node is not None and "hot_keys" in node]
-        total = sum(one["requests_per_s"] for one in counted)
+        counted = [node.hot_keys for node in nodes.values() if node is not None]
+        total = sum(one.requests_per_s for one in counted)
         rates: dict[tuple[str, str, str], tuple[float, float]] = {}
-        for key in (key for one in counted for key in one["keys"]):
-            name = (key["bucket"], key["type"], key["key"])
+        for key in (key for one in counted for key in one.keys):
+            name = (key.bucket, key.type, key.key)
             reads, writes = rates.get(name, (0.0, 0.0))
-            rates[name] = (reads + key["reads_per_s"], writes + key["writes_per_s"])
+            rates[name] = (reads + key.reads_per_s, writes + key.writes_per_s)
         found += [
             {
                 "datacenter": datacenter,

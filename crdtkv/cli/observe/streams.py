@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from crdtkv.admin.findings import answering
 from crdtkv.cli.observe.tools import describe
 from crdtkv.cli.options import CONFIG, ConfigFile, Datacenter, Json
 from crdtkv.cli.output import EXIT_NO, as_json, complain, say, table
@@ -135,10 +136,9 @@ def conflicts(config: ConfigFile = CONFIG, json_output: Json = False) -> None:
     """
     told = asyncio.run(ask_everybody(cluster_of(config)))
     found = [
-        {"datacenter": dc, "node": name, **conflict}
-        for dc, nodes in told.items()
-        for name, node in nodes.items()
-        for conflict in (node or {}).get("conflicts", {}).get("latest", ())
+        {"datacenter": dc, "node": name, **dict(conflict)}
+        for dc, name, node in answering(told)
+        for conflict in node.conflicts.latest
     ]
     found.sort(key=lambda conflict: conflict["found_ms"])
     if json_output:

@@ -8,13 +8,14 @@ import contextlib
 import itertools
 import sys
 from collections.abc import Callable
-from typing import Annotated, Any
+from typing import Annotated
 
 import typer
 from rich.console import Console
 from rich.live import Live
 
 from crdtkv.admin.findings import Statuses
+from crdtkv.admin.node_status import Nodes, parsed
 from crdtkv.cli.arguments import seconds
 from crdtkv.cli.observe.keyboard import reading_keys
 from crdtkv.cli.observe.top_screen import Column, Screen
@@ -105,12 +106,12 @@ class _Asking:
         """Return the status of all nodes."""
         return await in_each(self._config.datacenters, self._in)
 
-    async def _in(self, datacenter: str) -> dict[str, dict[str, Any] | None]:
+    async def _in(self, datacenter: str) -> Nodes:
         try:
             if datacenter not in self._clients:
                 client = connect_to(self._config, datacenter, timeout=2.0)
                 self._clients[datacenter] = await self._stack.enter_async_context(client)
-            return await self._clients[datacenter].status(timeout=1.0)
+            return parsed(await self._clients[datacenter].status(timeout=1.0))
         except (ConfigError, Forbidden, ProtocolError):
             raise  # a refusal is not an outage
         except CrdtkvError:

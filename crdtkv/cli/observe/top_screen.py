@@ -3,13 +3,13 @@
 import time
 from datetime import timedelta
 from enum import StrEnum
-from typing import Any
 
 from rich.console import ConsoleDimensions, Group
 from rich.table import Table
 from rich.text import Text
 
 from crdtkv.admin.findings import Statuses, answering, findings
+from crdtkv.admin.node_status import NodeStatus
 from crdtkv.admin.rates import Load, Requests, by_operation, load_of, requests_between
 from crdtkv.cli.observe.hot_keys import hottest
 from crdtkv.cli.output import escaped
@@ -80,7 +80,7 @@ class Screen:
         hint = Text(f"q quit  up/down select  {keys}" if self.takes_keys else "", style="dim")
         return Group(Text(title, style="bold"), hint, *(self._one_node() if self._is_open else self._all_nodes(size)))
 
-    def _nodes(self) -> list[tuple[str, str, dict[str, Any] | None]]:
+    def _nodes(self) -> list[tuple[str, str, NodeStatus | None]]:
         """Return the nodes in order; those that do not answer come last if it is by a figure."""
         nodes = [(datacenter, name, node) for datacenter, found in self._now.items() for name, node in found.items()]
         if self._sort is not Column.NODE:
@@ -120,28 +120,28 @@ class Screen:
         return [heading, facts, Text(), operations, *_hot_keys({datacenter: {name: node}})]
 
 
-def _figures(load: Load, node: dict[str, Any]) -> list[str]:
-    backlog = (node.get("calls_in_flight", 0), sum(kept["rows"] for kept in node.get("hints", {}).values()))
+def _figures(load: Load, node: NodeStatus) -> list[str]:
+    backlog = (node.calls_in_flight, sum(kept.rows for kept in node.hints.values()))
     return [
         *(f"{rate:,.0f}" for rate in (load.reads, load.writes, load.errors)),
         _ms(load.p99_ms),
-        f"{node.get('commit_ms', 0.0):g}",
-        *(f"{figure:,}" for figure in (*backlog, node.get("outbox_rows", 0))),
-        f"{node.get('disk_used_percent', 0)} %",
+        f"{node.commit_ms:g}",
+        *(f"{figure:,}" for figure in (*backlog, node.outbox_rows)),
+        f"{node.disk_used_percent} %",
     ]
 
 
-def _facts(node: dict[str, Any]) -> dict[str, str]:
-    lags = [f"{peer}: {lag['rows']:,} rows, oldest {lag['age_s']:.1f} s" for peer, lag in node.get("lag", {}).items()]
+def _facts(node: NodeStatus) -> dict[str, str]:
+    lags = [f"{peer}: {lag.rows:,} rows, oldest {lag.age_s:.1f} s" for peer, lag in node.lag.items()]
     return {
-        "state": f"{node.get('standing', 'member')}, up {timedelta(seconds=int(node['uptime_s']))}",
-        "version": f"{node.get('version', '?')} {node.get('build', '')}",
-        "linked to": ", ".join(node.get("peers_up", ())) or "none",
-        "disk": f"{node.get('disk_used_percent', 0)} % used, fsync {node.get('commit_ms', 0.0):g} ms",
-        "requests": f"{node.get('calls_in_flight', 0):,} in flight, {node.get('requests_waiting', 0):,} queued",
-        "hints": ", ".join(f"{target}: {kept['rows']:,}" for target, kept in node.get("hints", {}).items()) or "none",
+        "state": f"{node.standing}, up {timedelta(seconds=int(node.uptime_s))}",
+        "version": f"{node.version} {node.build}",
+        "linked to": ", ".join(node.peers_up) or "none",
+        "disk": f"{node.disk_used_percent} % used, fsync {node.commit_ms:g} ms",
+        "requests": f"{node.calls_in_flight:,} in flight, {node.requests_waiting:,} queued",
+        "hints": ", ".join(f"{target}: {kept.rows:,}" for target, kept in node.hints.items()) or "none",
         "lag": "; ".join(lags) or "none",
-        "tombstones": f"{node.get('tombstones', {}).get('rows', 0):,}",
+        "tombstones": f"{node.tombstones.rows:,}",
     }
 
 

@@ -12,6 +12,7 @@ from random import Random
 
 from crdtkv.admin.departure import left_to_send, obstacles
 from crdtkv.admin.findings import Statuses
+from crdtkv.admin.node_status import parsed
 from crdtkv.ids import DEFAULT_BUCKET, identity_of
 from crdtkv.node.core import NodeCore
 from crdtkv.node.kernel.events import Received
@@ -244,7 +245,7 @@ class Procedures:
         statuses: Statuses = {name: {} for name in self._world.plan.datacenters}
         for name, node in self._world.nodes.items():
             is_readable = not node.is_paused and node.disk.failing is None
-            statuses[node.place.datacenter][name] = node.core.status() if node.core and is_readable else None
+            statuses[node.place.datacenter] |= parsed({name: node.core.status() if node.core and is_readable else None})
         return statuses
 
     def _nodes(self, datacenter: str) -> list[SimNode]:

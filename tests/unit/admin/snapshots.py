@@ -3,6 +3,7 @@
 import json
 from typing import Any
 
+from crdtkv.admin.node_status import parsed
 from crdtkv.admin.snapshot import Snapshot
 from crdtkv.node.kernel.stats import BUCKETS_S
 
@@ -16,6 +17,10 @@ def status(uptime_s: float, **requests: int) -> dict[str, Any]:
         counts[BUCKETS_S.index(0.1 if how == "slow" else 0.001)] = count
         rows.append([kind, how or "ONE", "unavailable" if how == "failed" else "ok", counts])
     return {"uptime_s": uptime_s, "requests": rows, "hints": {}, "outbox_rows": 7}
+
+
+def all_parsed(documents):
+    return {datacenter: parsed(nodes) for datacenter, nodes in documents.items()}
 
 
 def survey_document(**nodes: dict[str, Any] | None) -> bytes:

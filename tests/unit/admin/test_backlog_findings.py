@@ -3,13 +3,13 @@
 import pytest
 
 from crdtkv.admin.findings import findings
-from tests.unit.admin.snapshots import snapshot
+from tests.unit.admin.snapshots import all_parsed, snapshot
 
 DAY_S = 86_400
 
 
 def texts(**nodes):
-    found = findings({"eu": {name.replace("_", "-"): status for name, status in nodes.items()}})
+    found = findings(all_parsed({"eu": {name.replace("_", "-"): status for name, status in nodes.items()}}))
     assert found == findings(snapshot(0, **nodes).statuses)
     assert not any(finding.is_urgent for finding in found)
     return [finding.text for finding in found]

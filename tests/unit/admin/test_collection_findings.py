@@ -6,6 +6,7 @@ from crdtkv.admin.findings import findings
 from crdtkv.admin.http_access import with_keys_redacted
 from crdtkv.node.replica.full_collections import KEYS_MAX
 from crdtkv.testing import Cluster
+from tests.unit.admin.snapshots import all_parsed
 
 MOST = bytes(450_000)
 
@@ -17,7 +18,7 @@ def cluster():
 
 
 def warnings(kv):
-    return [one.text for one in findings({"eu": kv.status()}) if one.area == "no collection is nearly full"]
+    return [one.text for one in findings(all_parsed({"eu": kv.status()})) if one.area == "no collection is nearly full"]
 
 
 def test_a_collection_is_named_until_it_shrinks_or_its_bucket_is_dropped(cluster):

@@ -4,15 +4,16 @@ from typing import Any
 
 import pytest
 
-from crdtkv.admin.findings import Statuses, findings
+from crdtkv.admin.findings import findings
+from tests.unit.admin.snapshots import all_parsed
 
 WELL: dict[str, Any] = {
     "standing": "member", "disk_space": True, "version": "0.1.0", "uptime_s": 900.0, "wall_ms": 1_700_000_000_000,
 }  # fmt: skip
 
 
-def texts(statuses: Statuses) -> list[str]:
-    return [finding.text for finding in findings(statuses)]
+def texts(statuses) -> list[str]:
+    return [finding.text for finding in findings(all_parsed(statuses))]
 
 
 def test_nothing_is_told_of_nodes_that_are_well_or_older() -> None:
@@ -80,7 +81,7 @@ def test_a_node_that_is_linked_to_others_and_silent_hangs() -> None:
     ],
 )
 def test_every_trouble_of_a_node_has_its_line(status: dict[str, Any], told: str, is_urgent: bool) -> None:
-    found = findings({"eu": {"eu-1": WELL | status, "eu-2": WELL, "eu-3": WELL}})
+    found = findings(all_parsed({"eu": {"eu-1": WELL | status, "eu-2": WELL, "eu-3": WELL}}))
     if not told:
         assert found == []
         return
@@ -91,13 +92,13 @@ def test_every_trouble_of_a_node_has_its_line(status: dict[str, Any], told: str,
 
 def test_a_cluster_whose_nodes_have_all_been_upgraded_waits_for_its_operator() -> None:
     upgraded = WELL | {"cluster_version": 1, "cluster_version_supported": 2}
-    (finding,) = findings({"eu": {"eu-1": upgraded, "eu-2": upgraded}})
+    (finding,) = findings(all_parsed({"eu": {"eu-1": upgraded, "eu-2": upgraded}}))
     assert "run `crdtkv upgrade`" in finding.text
-    assert findings({"eu": {"eu-1": upgraded | {"cluster_version": 2}}}) == []
+    assert findings(all_parsed({"eu": {"eu-1": upgraded | {"cluster_version": 2}}})) == []
 
 
 def test_what_is_urgent_comes_first() -> None:
-    told = findings({"eu": {"eu-1": WELL | {"standing": "learner"}, "eu-2": WELL | {"disk_space": False}}})
+    told = findings(all_parsed({"eu": {"eu-1": WELL | {"standing": "learner"}, "eu-2": WELL | {"disk_space": False}}}))
     assert [finding.is_urgent for finding in told] == [True, False]
 
 

@@ -9,6 +9,7 @@ from crdtkv.admin import history as history_module
 from crdtkv.admin import recorder
 from crdtkv.admin.history import History
 from crdtkv.admin.history_file import FILE_NAME, HistoryFile
+from crdtkv.admin.node_status import NodeStatus
 from crdtkv.admin.rates import load_of, requests_between
 
 from .snapshots import snapshot, status, survey_document
@@ -18,29 +19,33 @@ def samples(history, after_s=0):
     return json.loads(history.document(1000 * after_s))["samples"]
 
 
+def between(before, now):
+    return requests_between(NodeStatus(**before), NodeStatus(**now))
+
+
 def test_rates_and_latencies_are_those_between_two_statuses():
     before = status(10, get=100, put=50)
     now = status(12, get=300, put=90, failed_put=4, slow_put=6, forward=1000)
-    assert load_of(requests_between(before, now)) == pytest.approx((100, 25, 2, 0.756, 79.167), abs=0.001)
+    assert load_of(between(before, now)) == pytest.approx((100, 25, 2, 0.756, 79.167), abs=0.001)
 
 
 @pytest.mark.parametrize("counter", ["requests_forbidden", "requests_throttled", "requests_refused"])
 def test_requests_refused_on_arrival_are_errors_without_a_latency(counter):
     before, now = status(10, get=100) | {"counters": {counter: 5}}, status(12, get=300) | {"counters": {counter: 45}}
-    assert load_of(requests_between(before, now)) == pytest.approx((100, 0, 20, 0.75, 0.995))
+    assert load_of(between(before, now)) == pytest.approx((100, 0, 20, 0.75, 0.995))
 
 
 def test_a_node_that_has_restarted_counts_from_its_start():
-    assert load_of(requests_between(status(100, get=1000), status(2, get=10))).reads == 5
+    assert load_of(between(status(100, get=1000), status(2, get=10))).reads == 5
 
 
 def test_without_requests_there_is_no_latency():
-    assert load_of(requests_between(status(1, get=5), status(2, get=5))) == (0, 0, 0, None, None)
+    assert load_of(between(status(1, get=5), status(2, get=5))) == (0, 0, 0, None, None)
 
 
 def test_latency_buckets_of_another_version_are_ignored():
     other = {**status(2), "requests": [["get", "ONE", "ok", [1, 2]]]}
-    assert requests_between(status(1, get=5), other) == []
+    assert between(status(1, get=5), other) == []
 
 
 def test_a_node_that_dies_keeps_its_past_and_returns_without_a_spike():

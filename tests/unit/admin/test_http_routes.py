@@ -16,6 +16,7 @@ from tests.unit.node.several_nodes import Cluster, config
 
 HOT = {"bucket": "default", "type": "register", "key": "private", "reads_per_s": 5, "writes_per_s": 0}
 STATUS = {"hot_keys": {"keys": [HOT]}, "conflicts": {"latest": [{"key": "private"}]}, "outbox_too_large": ["private"]}
+STATUS["full_collections"] = {"keys": [{"bucket": "default", "type": "set", "key": "private", "percent": 90}]}
 
 
 async def survey(identity):

@@ -23,6 +23,7 @@ from crdtkv.operations.host_checks import check_ports
 from crdtkv.security import authority, node_http
 from crdtkv.security.certificates import node_certificates, token_in
 from crdtkv.server.node_server import NodeServer
+from tests.unit.admin.snapshots import all_parsed
 
 HEALTHCHECK = Path(__file__).parents[3] / "deploy" / "healthcheck"
 
@@ -135,7 +136,7 @@ async def test_a_tool_sends_no_token_to_another_node_or_in_clear_text(port):
             with pytest.raises(ConnectionError, match=reason):
                 await port.get()
             assert not any(port.tokens)
-            (problem,), _ = await check_ports(port.config, {"eu": {"eu-1": {}}})
+            (problem,), _ = await check_ports(port.config, all_parsed({"eu": {"eu-1": {}}}))
             assert problem.startswith("HTTPS of eu-1")
             assert reason in problem
 

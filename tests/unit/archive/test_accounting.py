@@ -3,6 +3,7 @@
 import pytest
 
 from crdtkv.admin.backlog_findings import lagging_archives
+from crdtkv.admin.node_status import NodeStatus
 from crdtkv.archive import accounting
 from crdtkv.archive.ledger import GAPS_MAX, Gap, Ledger, with_gap
 from crdtkv.ids import identity_of
@@ -170,7 +171,7 @@ def test_doctor_names_an_archive_that_stands_still_also_after_a_restart():
     world.request("eu-1", BackupRequest(0, "follow", f"shop/{world.now_ms - 600_000}"))
     world.crash("eu-1")
     world.start("eu-1")
-    nodes = [("eu", name, world.cores[name].status()) for name in ("eu-1", "eu-2")]
+    nodes = [("eu", name, NodeStatus(**world.cores[name].status())) for name in ("eu-1", "eu-2")]
     assert "the last 10 min" in next(lagging_archives(nodes[:1]))
     assert not [*lagging_archives(nodes)]
 

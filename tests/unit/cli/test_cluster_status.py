@@ -2,8 +2,8 @@
 
 from typing import Any
 
-from crdtkv.admin.findings import Statuses
 from crdtkv.admin.lag import _compared_s, comparisons_left, lag_rows, strangers
+from crdtkv.admin.node_status import NodeStatus
 from crdtkv.cli.cluster.repair import _hint_rows
 from crdtkv.cli.observe.cluster_status import (
     _comparing,
@@ -12,6 +12,7 @@ from crdtkv.cli.observe.cluster_status import (
     _versions,
 )
 from crdtkv.config.loader import parse
+from tests.unit.admin.snapshots import all_parsed
 
 CONFIG = parse("""
 datacenters:
@@ -28,13 +29,13 @@ def node(rows: int = 0, peers: tuple[str, ...] = ("us",)) -> dict[str, Any]:
 
 
 def test_a_data_center_that_running_nodes_do_not_know_is_told_with_them_and_is_never_equal() -> None:
-    statuses: Statuses = {
+    statuses = {
         "eu": {"eu-1": node(2), "eu-2": node(peers=("us", "ap"))},
         "us": {"us-1": node(peers=("eu",))},
         "ap": {"ap-1": None},
     }
-    assert strangers(CONFIG, statuses) == {"ap": ["eu-1", "us-1"]}
-    rows = {(row[0], row[1]): row[2:] for row in lag_rows(CONFIG, statuses)}
+    assert strangers(CONFIG, all_parsed(statuses)) == {"ap": ["eu-1", "us-1"]}
+    rows = {(row[0], row[1]): row[2:] for row in lag_rows(CONFIG, all_parsed(statuses))}
     assert rows["eu", "us"] == (2, 1.5, 0, True, None)
     assert rows["eu", "ap"] == (0, 1.5, 1, True, None)
     assert rows["us", "ap"] == (0, 0.0, 1, True, None)
@@ -53,7 +54,7 @@ datacenters:
 def complete(eu: dict[str, Any], *us: dict[str, Any] | None) -> bool:
     """Tell whether us is taken for complete, as eu sees it."""
     there = {"us-1": us[0], "us-2": us[1]}
-    rows = {(row[0], row[1]): row[5] for row in lag_rows(PAIR, {"eu": {"eu-1": node() | eu}, "us": there})}
+    rows = {(row[0], row[1]): row[5] for row in lag_rows(PAIR, all_parsed({"eu": {"eu-1": node() | eu}, "us": there}))}
     return rows["eu", "us"]
 
 
@@ -64,24 +65,27 @@ def compared(**left: int) -> dict[str, Any]:
 
 
 def test_what_is_left_to_compare_counts_down_to_the_end_of_the_mark() -> None:
-    assert comparisons_left(compared(**{"us-1": 200, "us-2": 56}), "us") == 256
-    assert comparisons_left(compared(), "us") == 1  # the session has not begun, or has just ended
-    assert comparisons_left(node(), "us") == 0
-    assert comparisons_left({}, "us") == 0
+    assert comparisons_left(NodeStatus(**compared(**{"us-1": 200, "us-2": 56})), "us") == 256
+    assert comparisons_left(NodeStatus(**compared()), "us") == 1  # the session has not begun, or has just ended
+    assert comparisons_left(NodeStatus(**node()), "us") == 0
+    assert comparisons_left(NodeStatus(), "us") == 0
 
 
 def test_a_person_is_told_who_compares_what() -> None:
-    statuses: Statuses = {"eu": {"eu-1": compared(**{"us-1": 1200})}, "us": {"us-1": node(peers=("eu",))}}
-    assert _comparing(statuses, "eu", "us") == (
+    statuses = {"eu": {"eu-1": compared(**{"us-1": 1200})}, "us": {"us-1": node(peers=("eu",))}}
+    assert _comparing(all_parsed(statuses), "eu", "us") == (
         "a full comparison is in progress (partition comparisons remaining: eu-1 1,200)"
     )
-    assert _comparing({"eu": {"eu-1": node()}, "us": {"us-1": None}}, "eu", "us") == "no node in us has caught up yet"
+    assert (
+        _comparing(all_parsed({"eu": {"eu-1": node()}, "us": {"us-1": None}}), "eu", "us")
+        == "no node in us has caught up yet"
+    )
 
 
 def test_the_age_of_a_comparison_is_that_of_the_node_that_is_behind() -> None:
-    ages = ({"comparing_elsewhere": {"us": {"left": {}, "compared_s": age}}} for age in (3.0, 12.5))
+    ages = (NodeStatus(comparing_elsewhere={"us": {"compared_s": age}}) for age in (3.0, 12.5))
     assert _compared_s(list(ages), "us") == 12.5
-    assert _compared_s([{"comparing_elsewhere": {"us": {"left": {}, "compared_s": 1.0}}}, {}], "us") is None
+    assert _compared_s([NodeStatus(comparing_elsewhere={"us": {"compared_s": 1.0}}), NodeStatus()], "us") is None
     assert _compared_s([], "us") is None
 
 
@@ -102,23 +106,21 @@ def test_a_data_center_in_which_nobody_counts_is_not_complete() -> None:
 
 def test_the_version_is_told_once_if_all_nodes_run_it_and_with_its_nodes_if_not() -> None:
     one, other = {"version": "0.1.0", "build": "compiled"}, {"version": "0.1.0", "build": "interpreted"}
-    statuses: Statuses = {"eu": {"eu-1": one, "eu-2": one, "eu-3": None}}
-    assert _versions(statuses) == "version 0.1.0 (compiled)"
+    statuses = {"eu": {"eu-1": one, "eu-2": one, "eu-3": None}}
+    assert _versions(all_parsed(statuses)) == "version 0.1.0 (compiled)"
     statuses["us"] = {"us-1": other, "us-2": {}}
-    assert _versions(statuses) == "version 0.1.0 (compiled): eu-1 eu-2, version 0.1.0 (interpreted): us-1"
+    assert _versions(all_parsed(statuses)) == "version 0.1.0 (compiled): eu-1 eu-2, version 0.1.0 (interpreted): us-1"
 
 
 def test_a_node_that_tells_less_than_today_is_shown_as_far_as_it_goes() -> None:
-    older: dict[str, Any] = {"epoch": 3}
-    assert _status_row("eu", "eu-1", older, "") == [
-        *("eu", "eu-1", "up", None, None, 3, "none", "down", None, 0, None, "none")
-    ]
+    older = NodeStatus(epoch=3)
+    assert _status_row("eu", "eu-1", older, "") == [*("eu", "eu-1", "up", None, "0s", 3, "none", "up", 0, 0, 0, "none")]
     assert _seen_by_others("eu-1", {"eu-1": older, "eu-2": older}) == ""
     assert _hint_rows("eu", {"eu-1": older, "eu-2": None}) == []
     assert strangers(CONFIG, {"eu": {"eu-1": older}}) == {"us": ["eu-1"], "ap": ["eu-1"]}
 
 
 def test_a_node_the_others_do_not_know_yet_is_shown_without_their_word() -> None:
-    knows: dict[str, Any] = {"members": {"eu-1": {"state": "alive"}}}
+    knows = NodeStatus(members={"eu-1": {"state": "alive"}})
     assert _seen_by_others("eu-9", {"eu-9": knows, "eu-1": knows}) == ""
     assert _seen_by_others("eu-1", {"eu-9": knows, "eu-1": knows}) == "alive"

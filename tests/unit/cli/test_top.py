@@ -4,13 +4,13 @@ from rich.console import Console, ConsoleDimensions
 
 from crdtkv.cli.observe.keyboard import keys_in
 from crdtkv.cli.observe.top_screen import Column, Screen
-from tests.unit.admin.snapshots import status
+from tests.unit.admin.snapshots import all_parsed, status
 
 
 def watching(sort: Column = Column.NODE) -> Screen:
     screen = Screen(sort, takes_keys=True)
-    screen.see({"eu": {"eu-1": None, "eu-2": status(2), "eu-3": status(2)}})
-    screen.see({"eu": {"eu-1": None, "eu-2": status(3, get=10, slow_put=5), "eu-3": status(3, get=2000)}})
+    screen.see(all_parsed({"eu": {"eu-1": None, "eu-2": status(2), "eu-3": status(2)}}))
+    screen.see(all_parsed({"eu": {"eu-1": None, "eu-2": status(3, get=10, slow_put=5), "eu-3": status(3, get=2000)}}))
     return screen
 
 
@@ -55,7 +55,7 @@ def test_keys_before_the_first_answer_and_a_node_that_leaves_do_no_harm() -> Non
     assert lines_of(Screen(Column.NODE), "down", "enter", "r") == ["Asking the nodes..."]
     screen = watching()
     screen.press("enter")
-    screen.see({"eu": {"eu-2": status(4)}})
+    screen.see(all_parsed({"eu": {"eu-2": status(4)}}))
     assert order_in(lines_of(screen)) == ["eu-2"]
 
 

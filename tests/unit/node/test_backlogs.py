@@ -6,6 +6,7 @@ import pytest
 
 from crdtkv.admin.backlog_findings import REMEDIES, behind, uncollected
 from crdtkv.admin.metrics import exposition
+from crdtkv.admin.node_status import NodeStatus
 from crdtkv.ids import identity_of
 from crdtkv.node.attempts import operations
 from crdtkv.node.kernel.events import BusDown, ConsumerIdle, DiskSpace
@@ -42,7 +43,7 @@ def skip(host, seconds):
 
 
 def told(host):
-    nodes = [(name[:2], name, core.status()) for name, core in host.cores.items()]
+    nodes = [(name[:2], name, NodeStatus(**core.status())) for name, core in host.cores.items()]
     return [*behind(nodes), *uncollected(nodes)]
 
 

@@ -5,6 +5,7 @@ import json
 import pytest
 
 from crdtkv.admin.bucket_findings import disagreements
+from crdtkv.admin.node_status import NodeStatus, parsed
 from crdtkv.backup.backup_files import backup_in
 from crdtkv.errors import InvalidRequest
 from crdtkv.ids import parse_identity
@@ -44,7 +45,7 @@ def test_a_backup_has_no_entries_from_before_a_drop(tmp_path, has_heard):
 
 def test_a_data_center_is_not_added_with_a_drop_of_its_own():
     def check():
-        statuses = {names[0][:2]: {name: world.cores[name].status() for name in names} for names in (EU, US)}
+        statuses = {names[0][:2]: parsed({name: world.cores[name].status() for name in names}) for names in (EU, US)}
         buckets.check_brings_no_drop(statuses, "us")
 
     world = BucketWorld(buckets=CONFIGURED | {"drafts": {}}, is_us_added=False)
@@ -82,7 +83,7 @@ def test_a_data_center_that_is_only_configured_drops_nothing_until_the_others_do
         restart_eu_with_us_in_its_file(world)
         assert world.holders("k") == EU
     assert world.put("other", bucket="harmless")
-    [finding] = disagreements([(name[:2], name, core.status()) for name, core in world.cores.items()])
+    [finding] = disagreements([(name[:2], name, NodeStatus(**core.status())) for name, core in world.cores.items()])
     assert "us dropped it before joining the cluster" in finding
 
     world.change("drop")
@@ -108,6 +109,6 @@ def test_shared_hosts_are_looked_for_at_the_replication_factors_in_force():
     world.change("create", replication_factor=5, datacenters=["eu"])
     world.change("drop", name="drafts")
     world.complete()
-    statuses = {names[0][:2]: {name: world.cores[name].status() for name in names} for names in (EU, US)}
+    statuses = {names[0][:2]: parsed({name: world.cores[name].status() for name in names}) for names in (EU, US)}
     assert [highest_bucket_factor(world.config, statuses, dc) for dc in ("eu", "us")] == [5, 0]
-    assert highest_bucket_factor(world.config, {"eu": {"eu-1": {}, "eu-2": None}}, "eu") == 2
+    assert highest_bucket_factor(world.config, {"eu": {"eu-1": NodeStatus(), "eu-2": None}}, "eu") == 2

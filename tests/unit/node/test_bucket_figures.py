@@ -4,6 +4,7 @@ import pytest
 
 from crdtkv.admin.bucket_usage import Usage, usage_between
 from crdtkv.admin.metrics import exposition
+from crdtkv.admin.node_status import parsed
 from crdtkv.encoding import cbor
 from crdtkv.errors import StorageError
 from crdtkv.ids import identity_of, identity_prefix
@@ -55,7 +56,7 @@ async def test_replicas_and_forwarding_do_not_multiply_keys_or_requests():
     }
     before = {node: {"uptime_s": 0} for node in cluster.names}
     size = sum(len(cluster.stored(cluster.holders(cart(number))[0], cart(number))) for number in range(20))
-    assert usage_between(before, now)["carts", 0] == Usage(20, size, 0, 2)
+    assert usage_between(parsed(before), parsed(now))["carts", 0] == Usage(20, size, 0, 2)
 
 
 async def test_deleted_and_expired_keys_take_space_but_are_no_keys():

@@ -5,6 +5,7 @@ from copy import copy
 import pytest
 
 from crdtkv.admin.departure import left_to_send, obstacles
+from crdtkv.admin.node_status import parsed
 from crdtkv.encoding import cbor
 from crdtkv.errors import error_from_wire
 from crdtkv.ids import identity_of
@@ -18,7 +19,7 @@ from tests.unit.node.several_nodes import CLIENT
 
 
 def statuses(world):
-    return {names[0][:2]: {name: world.cores[name].status() for name in names} for names in (EU, US)}
+    return {names[0][:2]: parsed({name: world.cores[name].status() for name in names}) for names in (EU, US)}
 
 
 def left(world):

@@ -6,6 +6,7 @@ from crdtkv.admin.findings import _not_serving
 from crdtkv.node.enrollment.datacenter_life import ASK_S
 from crdtkv.node.kernel.standing import JOINING
 from crdtkv.wire.client_messages import RingRequest
+from tests.unit.admin.snapshots import all_parsed
 from tests.unit.node.bucket_world import BUCKET, CONFIGURED, EU, US, recreate
 from tests.unit.node.changing_datacenters import add_us, change
 from tests.unit.node.lives_world import LivesWorld
@@ -57,7 +58,7 @@ def test_a_new_data_center_refuses_clients_until_it_is_added_also_after_a_restar
     assert not world.put("early", at="us-1")
     assert world.change("create", at="us-1", name="other") is not None
     assert world.request("us-1", RingRequest(0, "weight", weights=[["us-1", 2000]])).code == "unavailable"
-    assert JOINING.reason in next(_not_serving({"us": {"us-1": world.cores["us-1"].status()}}))
+    assert JOINING.reason in next(_not_serving(all_parsed({"us": {"us-1": world.cores["us-1"].status()}})))
     world.is_cut = False
     add_us(world)
     until_serving(world, "new")

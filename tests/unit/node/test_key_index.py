@@ -8,6 +8,7 @@ from crdtkv.ring.token import identity_in, storage_key_of
 from crdtkv.wire.client_messages import RangeRequest, ScanReply, ScanRequest, WatchRequest
 from crdtkv.wire.key_range import KeyRange
 from crdtkv.wire.node_messages import ReadRange
+from tests.unit.admin.snapshots import all_parsed
 from tests.unit.node.counted_rows import HEAD, Counted, entry, numbered
 from tests.unit.node.several_nodes import CLIENT, GRACE_S
 
@@ -162,7 +163,7 @@ def test_the_backfill_resumes_after_a_crash_and_answers_are_right_meanwhile():
     cluster.upgrade()
     cluster.fill(new)
     first = cluster.cores["eu-1"].status()
-    assert any("building its key index" in one.text for one in findings({"eu": {"eu-1": first}}))
+    assert any("building its key index" in one.text for one in findings(all_parsed({"eu": {"eu-1": first}})))
     cluster.restart()
     assert 0 < first["key_index"]["percent"] < cluster.cores["eu-1"].status()["key_index"]["percent"] < 100
     assert cluster.ask(request()) == ScanReply(1, [], b"")

@@ -24,6 +24,7 @@ from crdtkv.ring.restores import Missed, Restores
 from crdtkv.safety_windows import DOCUMENT_EVERY_S
 from crdtkv.wire.bucket_messages import BucketRequest
 from crdtkv.wire.client_messages import EntriesReply, ErrorReply, GetRequest, MutateRequest, ScanRequest, WatchRequest
+from tests.unit.admin.snapshots import all_parsed
 from tests.unit.node.bucket_world import BUCKET, CONFIGURED, EU, KEY, US, swap_of
 from tests.unit.node.client_world import ClientWorld
 from tests.unit.node.lives_world import LivesWorld
@@ -52,7 +53,9 @@ def test_every_request_is_refused_with_the_reason_also_after_a_restart():
     ):
         answer = world.request("eu-2", request)
         assert str(error_from_wire(answer.code, answer.fields)) == RESTORING.reason
-    assert any(RESTORING.reason in one.text for one in findings({"eu": {"eu-1": world.cores["eu-1"].status()}}))
+    assert any(
+        RESTORING.reason in one.text for one in findings(all_parsed({"eu": {"eu-1": world.cores["eu-1"].status()}}))
+    )
     assert world.put("k", bucket="default")
     assert world.put("k", level="RESTORE")
     announce(world, BEGUN.changed(end=[BUCKET]).fields)

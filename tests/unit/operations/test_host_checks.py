@@ -10,6 +10,7 @@ from crdtkv.config.model import ClusterConfig
 from crdtkv.local.ports import free_ports
 from crdtkv.operations.host_checks import check_ports, shared_hosts
 from crdtkv.ring.topology import RingNode, Topology
+from tests.unit.admin.snapshots import all_parsed
 
 
 def ring_of(nodes, factor=3):
@@ -65,12 +66,12 @@ async def test_a_closed_port_is_a_problem_unless_it_is_closed_on_all_nodes():
     nodes = [{"name": f"eu-{n}", "port": ports[n], "http_port": ports[3 + n]} for n in range(3)]
     config = ClusterConfig.model_validate({"datacenters": {"eu": {"nats": {"url": "nats://unused"}, "nodes": nodes}}})
     statuses = {"eu": {"eu-0": {"peers_up": ["eu-1"]}, "eu-1": {"peers_up": ["eu-0"]}, "eu-2": None}}
-    problems, (note,) = await check_ports(config, statuses)
+    problems, (note,) = await check_ports(config, all_parsed(statuses))
     assert (problems, note.startswith("no HTTP port in eu")) == ([], True)
 
     statuses["eu"]["eu-0"]["peers_up"].append("eu-2")
     async with await asyncio.start_server(healthy, "127.0.0.1", ports[3]):
-        (hidden, closed), notes = await check_ports(config, statuses)
+        (hidden, closed), notes = await check_ports(config, all_parsed(statuses))
     assert hidden.startswith(f"port of eu-2, 127.0.0.1:{ports[2]}, is open to nodes but not from here")
     assert closed == f"http_port of eu-1, 127.0.0.1:{ports[4]}: connection refused: nothing listens on this address"
     assert notes == []
