@@ -39,6 +39,7 @@ from crdtkv.adapters.checkpoint_index import CheckpointIndex, Place, key_of
 from crdtkv.adapters.chunked_rows import ChunkedRows, Row
 from crdtkv.causality.hybrid_clock import wall_ms_of
 from crdtkv.client.arguments import MAX_TTL_S, ttl_ms
+from crdtkv.sync.mirror import asynchronous, run_in_loop
 
 T = TypeVar("T")
 
@@ -65,8 +66,7 @@ class Checkpointer(BaseCheckpointSaver[str]):
     @property
     def _keys(self) -> "crdtkv.Bucket[Any]":
         """The keys, as the event loop of the client uses them."""
-        kv = self._kv._plain() if isinstance(self._kv, crdtkv.sync.Client) else self._kv  # type: ignore[attr-defined]
-        return kv.bucket(self._name).lww()
+        return asynchronous(self._kv).bucket(self._name).lww()
 
     async def _run(self, work: Coroutine[Any, Any, T]) -> T:
         """Run work in the event loop of the client, from any other one."""
@@ -85,12 +85,7 @@ class Checkpointer(BaseCheckpointSaver[str]):
             raise crdtkv.InvalidRequest(
                 "this checkpointer has an asynchronous client: use `ainvoke`, or pass it `crdtkv.sync.connect(…)`"
             )
-        try:
-            self._kv._plain()  # type: ignore[attr-defined]  # reconnects after a fork, which the loop's thread cannot
-        except BaseException:
-            work.close()
-            raise
-        return self._kv._thread.run(work)  # type: ignore[attr-defined,no-any-return]
+        return run_in_loop(self._kv, work)
 
     def get_next_version(self, current: str | int | None, _: None) -> str:
         """Return a version above the present one, and unlike that of any other branch."""

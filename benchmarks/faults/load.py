@@ -16,6 +16,7 @@ from typing import Any
 from crdtkv import Client, CrdtkvError
 from crdtkv.checking.history import Operation
 from crdtkv.checking.levels import read_and_write_quorum
+from crdtkv.client.internal import executor_of
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.register import Register
 from crdtkv.encoding import cbor
@@ -124,7 +125,7 @@ class RecordedLoad:
 
     async def _carry_out(self, client: Client, operation: Operation, timeout_s: float | None) -> None:
         identity = identity_of("default", "register", operation.key)
-        executor, level = client._scope.executor, level_named(operation.level)
+        executor, level = executor_of(client), level_named(operation.level)
         if operation.kind == "put":
             seen = self._contexts.get(identity) if self._random.random() < WITH_CONTEXT_SHARE else None
             if seen is not None:

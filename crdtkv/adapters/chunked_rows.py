@@ -11,6 +11,7 @@ from typing import Any
 import cbor2
 
 import crdtkv
+from crdtkv.client.internal import scope_of
 from crdtkv.errors import without_errors
 from crdtkv.ids import MAX_VALUE_BYTES
 
@@ -61,7 +62,7 @@ class ChunkedRows:
             return stored is not None
 
     async def _put_chunks(self, key: str, encoded: bytes) -> None:
-        size = min(MAX_VALUE_BYTES, self.keys._at("lww", key).entry_bytes) // 2
+        size = min(MAX_VALUE_BYTES, scope_of(self.keys).ref("lww", key).entry_bytes) // 2
         manifest = {"hash": hashlib.sha256(encoded).hexdigest()[:16], "chunks": -(-len(encoded) // size)}
         names = list(enumerate(_chunk_keys(key, manifest)))
         for start in range(0, len(names), CHUNKS_IN_FLIGHT):

@@ -25,6 +25,7 @@ from crdtkv.causality.context import CausalContext
 from crdtkv.causality.hybrid_clock import from_wall_ms
 from crdtkv.client.client import Client
 from crdtkv.client.core.scanning import Page, PartitionScan
+from crdtkv.client.internal import executor_of
 from crdtkv.client.scanning import PAGE_ROWS
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.intents import DELETED, SINGLE_VALUES, is_idle, writers_in
@@ -115,7 +116,7 @@ async def set_aside_in(
 
     A scan shows tombstones, and covers a page of a backup in about one request. Raises the errors of a read.
     """
-    executor, keys = client._scope.executor, sorted(map(storage_key_of, saved))
+    executor, keys = executor_of(client), sorted(map(storage_key_of, saved))
     partition = partition_in(keys[0], client.topology.partitions)
     prefixes = tuple({identity[: identity.index(b"\0", identity.index(b"\0") + 1) + 1] for identity in saved})
     is_anew = bucket_in(keys[0]).decode() in since.anew

@@ -15,6 +15,7 @@ from crdtkv.backup.completeness import Witness
 from crdtkv.backup.manifest import File, NodeCopy
 from crdtkv.client.client import Client
 from crdtkv.client.core.asking import AskEach
+from crdtkv.client.internal import executor_of
 from crdtkv.errors import CrdtkvError, InvalidRequest, NoNodeReachable, Overloaded, StorageError
 from crdtkv.ring.hash_ring import HashRing
 from crdtkv.ring.shards import Placement
@@ -117,7 +118,7 @@ def silent_source(node: str) -> NodeSource:
 
 def sources_of(client: Client, wait_s: float, mib_per_s: float) -> list[NodeSource]:
     """Return the nodes of a client's data center."""
-    executor = client._scope.executor
+    executor = executor_of(client)
 
     def asking(node: str) -> Ask:
         async def ask(action: str, name: str) -> bytes | None:

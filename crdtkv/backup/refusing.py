@@ -9,6 +9,7 @@ from functools import partial
 from crdtkv.admin.node_status import parsed
 from crdtkv.client.client import Client
 from crdtkv.client.core.asking import AskEach
+from crdtkv.client.internal import executor_of
 from crdtkv.errors import BusError
 from crdtkv.quorum.level import LOCAL_QUORUM, OF_RESTORE, ConsistencyLevel
 from crdtkv.ring.restores import Missed, Restores, restores_from
@@ -21,7 +22,7 @@ PAUSE_S = 0.1
 
 def level_for(client: Client) -> ConsistencyLevel:
     """Return the level at which a restore reads and writes a local quorum."""
-    return OF_RESTORE if client._scope.executor.view.features.restores else LOCAL_QUORUM
+    return OF_RESTORE if executor_of(client).view.features.restores else LOCAL_QUORUM
 
 
 async def change_restores(
@@ -35,7 +36,7 @@ async def change_restores(
     Raises:
         BusError: the nodes that answer do not follow in time.
     """
-    able = {name: client for name, client in clients.items() if client._scope.executor.view.features.restores}
+    able = {name: client for name, client in clients.items() if executor_of(client).view.features.restores}
     statuses = await asyncio.gather(*(client.status(timeout=ANSWER_S) for client in able.values()))
     states = [restores_from(node.restores) for nodes in statuses for node in parsed(nodes).values() if node is not None]
     notes = {note for state in states for note in state.missed}
@@ -57,7 +58,7 @@ async def _change(
                 request = partial(
                     BucketRequest, action="restores", name="", options=options, node=node, epoch=newest.epoch
                 )
-                await client._scope.executor.host.run(AskEach(request, ANSWER_S, node))
+                await executor_of(client).host.run(AskEach(request, ANSWER_S, node))
             elif all(node.restores == newest.restores for node in nodes):
                 return known
         await asyncio.sleep(PAUSE_S)

@@ -28,6 +28,7 @@ from crdtkv.causality.hybrid_clock import from_wall_ms
 from crdtkv.client.client import Client
 from crdtkv.client.core.waiting import RestorePage
 from crdtkv.client.for_each import for_each
+from crdtkv.client.internal import executor_of
 from crdtkv.crdt.bounded_counter import BoundedCounter
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.merge_outcome import SUPERSEDED, UNCHANGED, WRITTEN, merge_outcome
@@ -56,7 +57,7 @@ def check_version(clients: Mapping[str, Client], of_backup: int) -> None:
         InvalidRequest: a data center is at an earlier version, so its nodes may run an older release.
     """
     for datacenter, client in clients.items():
-        if of_backup > max(client._scope.executor.view.cluster_version, _ALWAYS_RESTORED):
+        if of_backup > max(executor_of(client).view.cluster_version, _ALWAYS_RESTORED):
             raise InvalidRequest(
                 f"the backup needs cluster version {of_backup}, but {datacenter} is at an earlier one: "
                 "run `crdtkv upgrade` first"
@@ -187,7 +188,7 @@ class Restore:
         identity = entries[0][0]
         rows: list[object] = [item for key, entry in entries for item in (key, entry.to_bytes())]
         try:
-            executors = [client._scope.executor for client in self._holders(identity)]
+            executors = [executor_of(client) for client in self._holders(identity)]
             if not all(executor.view.features.bulk_pages for executor in executors):
                 return [""] * len(entries)
             calls = [executor.host.run(RestorePage(identity, rows, RESTORE_S)) for executor in executors]
@@ -264,7 +265,7 @@ class Restore:
 
 def _heir_in(client: Client, identity: bytes) -> Actor:
     """Return the incarnation of the first home replica of a key that answers, or else of the first one."""
-    view = client._scope.executor.view
+    view = executor_of(client).view
     homes = view.ring.replicas_of(partition_at(identity, view.ring.partitions), view.factor_of(identity))
     nodes = [node for name in homes if (node := view.ring.topology.node(name)) and node.incarnation]
     heir = min(nodes, key=lambda node: node.name not in view.linked)

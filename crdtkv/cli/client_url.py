@@ -12,6 +12,7 @@ import typer
 
 from crdtkv.client.connecting import connect
 from crdtkv.client.core.asking import AskEach
+from crdtkv.client.internal import executor_of
 from crdtkv.client.targets import embedded_in, resolved
 from crdtkv.config.model import ClusterConfig, DatacenterConfig, LimitsConfig, NodeConfig, SecurityConfig
 from crdtkv.errors import ConfigError, NoNodeReachable
@@ -58,7 +59,7 @@ async def discovered(url: str) -> ClusterConfig:
     if "user" in said:  # a configuration has no place for it
         os.environ["CRDTKV_USER"] = said["user"]
     async with connect(url) as client:
-        home, replies = client.topology, await client._host.run(AskEach(TopologyRequest, _ANSWER_S))
+        home, replies = client.topology, await executor_of(client).host.run(AskEach(TopologyRequest, _ANSWER_S))
     if not replies:
         raise NoNodeReachable(f"no node in {home.datacenter} responds")
     reply = replies[min(replies)]

@@ -11,6 +11,7 @@ from typing import Any
 from crdtkv.checking.history import Operation
 from crdtkv.checking.levels import read_and_write_quorum
 from crdtkv.client.client import Client
+from crdtkv.client.internal import executor_of
 from crdtkv.client.values import values_of
 from crdtkv.crdt.entry import Entry
 from crdtkv.encoding import cbor
@@ -48,7 +49,7 @@ class Recorder:
     ) -> None:
         self.client = client
         self._bucket = bucket
-        self._replicas = client._scope.executor.view.factor_of(bucket.encode() + b"\0")
+        self._replicas = executor_of(client).view.factor_of(bucket.encode() + b"\0")
         self._levels = levels or levels_of(self._replicas)
         self._types = types
         self._timeout_s = timeout_s
@@ -128,7 +129,7 @@ class Recorder:
             replicas=self._replicas,
         )
         self.history.append(operation)
-        executor = self.client._scope.executor
+        executor = executor_of(self.client)
         try:
             if kind in ("get", "final"):
                 encoded = await executor.entry(identity, level, self._timeout_s)

@@ -23,6 +23,7 @@ from crdtkv.bus.connection import canceled
 from crdtkv.bus.tailing import Tail
 from crdtkv.client.client import Client
 from crdtkv.client.core.asking import AskEach
+from crdtkv.client.internal import executor_of
 from crdtkv.config.model import ClusterConfig
 from crdtkv.errors import BusError, CrdtkvError, InvalidRequest, NoNodeReachable, Overloaded, StorageError
 from crdtkv.features import version_with
@@ -199,7 +200,7 @@ class Archiver:
         with contextlib.suppress(NoNodeReachable, Overloaded):
             if datacenter not in self._clients:
                 self._clients[datacenter] = await connect_to(self._config, datacenter, timeout=ANSWER_S)
-            executor = self._clients[datacenter]._scope.executor
+            executor = executor_of(self._clients[datacenter])
             if not executor.view.features.archives:
                 raise InvalidRequest(f"archives need cluster version {version_with('archives')}: run `crdtkv upgrade`")
             if answers := await executor.host.run(

@@ -69,6 +69,23 @@ def lazy_client(connecting: Connecting) -> Any:
     return mirrored(Client)(thread, None, lambda _: thread.connected())
 
 
+def asynchronous(client: Any) -> Client:
+    """Return the client behind a synchronous one, for use within `run_in_loop`; or an asynchronous one itself."""
+    plain: Client = _plain(client)
+    return plain
+
+
+def run_in_loop(client: Any, work: Coroutine[Any, Any, T]) -> T:
+    """Run work in the event loop of a synchronous client, and wait for it."""
+    mirror: Mirror = client
+    try:
+        mirror._plain()  # reconnects after a fork, which the loop's thread cannot
+    except BaseException:
+        work.close()
+        raise
+    return mirror._thread.run(work)
+
+
 def mirrored(kind: type) -> type[Mirror]:
     """Return the mirror of a class of the asynchronous client."""
     if kind in _mirrors:

@@ -16,6 +16,7 @@ from crdtkv.client.bucket import Bucket
 from crdtkv.client.codecs import CBOR
 from crdtkv.client.entry import ValueEntry
 from crdtkv.client.expiring import cutoff_s_of, has_key_expiry
+from crdtkv.client.internal import ref_of
 from crdtkv.client.values import element_value
 from crdtkv.crdt.cutoffs import SET_EXPIRY
 from crdtkv.crdt.deltas import REPLACED_WHOLE
@@ -80,12 +81,12 @@ async def write_record(
     outcome: Outcome = "unchanged"
     for is_first in (True, False):
         plan = _Plan(
-            present, default_s, cutoff, await cutoff_s_of(handle, present), handle._ref.changes_several, replaces
+            present, default_s, cutoff, await cutoff_s_of(handle, present), ref_of(handle).changes_several, replaces
         )
         writes = plan.writes_for(record, expiry)
         if not writes:
             break
-        commit = Commit(handle._ref, present, writes)
+        commit = Commit(ref_of(handle), present, writes)
         if is_dry:
             commit.check()
             return "written"

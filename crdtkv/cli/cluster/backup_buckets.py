@@ -12,6 +12,7 @@ from crdtkv.backup.refusing import change_restores
 from crdtkv.backup.restoring import check_version
 from crdtkv.cli.output import complain
 from crdtkv.client.client import Client
+from crdtkv.client.internal import executor_of
 from crdtkv.config.model import BucketConfig, ClusterConfig
 from crdtkv.errors import NoNodeReachable
 from crdtkv.features import features_of
@@ -44,7 +45,7 @@ async def restore_buckets(
     before = backup.generations if is_same else {}
     generations = [one for node in nodes for one in node.bucket_generations.items()]
     dropped = {name for name, drops in generations if drops > before.get(name, 0) or name not in live}
-    has_catalog = all(client._scope.executor.view.features.catalog for client in clients.values())
+    has_catalog = all(executor_of(client).view.features.catalog for client in clients.values())
     if not has_catalog:  # the keys of the others fail
         saved = {name: bucket for name, bucket in saved.items() if name in live}
     # A change waits for every data center, so without one it would leave a bucket paused.

@@ -16,6 +16,7 @@ from crdtkv.cli.showing import FLAGS, RANKING, SETS, Ranked, members_of, print_m
 from crdtkv.client.board_queries import Section, read_section
 from crdtkv.client.client import Client
 from crdtkv.client.codecs import CBOR
+from crdtkv.client.internal import ref_of
 from crdtkv.client.values import element_value
 from crdtkv.crdt.number import Number
 from crdtkv.encoding.json_text import in_order, member_text
@@ -92,7 +93,7 @@ def remove(
         target = await target_of(client.bucket(bucket), key, type_tag, _REMOVABLE)
         handle: Any = client.bucket(bucket).of_type(target.type_tag, key)
         absent = None if target.exists is None else await absent_among(handle, gone)
-        is_one_call = target.type_tag != "board" or handle._ref.changes_several
+        is_one_call = target.type_tag != "board" or ref_of(handle).changes_several
         for some in [gone] if is_one_call else [[member] for member in gone]:
             await handle.remove(*some)
         return target, absent
@@ -255,7 +256,7 @@ def ranking(
 
     async def act(client: Client) -> list[Ranked]:
         section = Section(-math.inf if low is None else low, math.inf if high is None else high, start, stop)
-        rows = await read_section(client.bucket(bucket).board(key)._ref, section)
+        rows = await read_section(ref_of(client.bucket(bucket).board(key)), section)
         if not rows:
             await note_other_types(client.bucket(bucket), key, "board")
         return [(rank, element_value(member, CBOR), value) for rank, member, value in rows]

@@ -31,6 +31,7 @@ from crdtkv.client.bucket import Bucket
 from crdtkv.client.client import Client
 from crdtkv.client.conditional import ConditionalResult
 from crdtkv.client.entry import ValueEntry
+from crdtkv.client.internal import conditional_of
 from crdtkv.client.written import Written
 from crdtkv.crdt.number import Number
 from crdtkv.crdt.registry import TYPES
@@ -114,7 +115,7 @@ def put(
     if expected is not None:
 
         async def put_if(client: Client) -> ConditionalResult[Any]:
-            target = values_in(client, bucket, type_tag)._conditional(key)
+            target = conditional_of(values_in(client, bucket, type_tag), key)
             result = await target.put(parsed_value(value, text), expected, ttl, keep_ttl, None)
             if not result.entry.exists:
                 await note_other_types(client.bucket(bucket), key, type_tag)
@@ -152,7 +153,7 @@ def delete(
     if expected is not None:
 
         async def delete_if(client: Client) -> ConditionalResult[Any]:
-            result = await values_in(client, bucket, guarded)._conditional(key).delete(expected, None)
+            result = await conditional_of(values_in(client, bucket, guarded), key).delete(expected, None)
             if not result.entry.exists:
                 await note_other_types(client.bucket(bucket), key, guarded)
             return result

@@ -9,6 +9,7 @@ from typing import Any
 
 from crdtkv.cli.output import complain, shown
 from crdtkv.client.bucket import Bucket
+from crdtkv.client.internal import scan_level_of
 from crdtkv.crdt.registry import TYPES
 from crdtkv.errors import CrdtkvError
 
@@ -20,7 +21,7 @@ async def note_other_types(bucket: Bucket[Any], key: str, type_tag: str) -> None
     """Name the types that a key has besides the one in which a verb found nothing."""
 
     async def exists(other: str) -> bool:
-        return (await bucket.of_type(other, key).entry(consistency=bucket._scan_level(None))).exists
+        return (await bucket.of_type(other, key).entry(consistency=scan_level_of(bucket))).exists
 
     if found := await others_with(exists, type_tag):
         complain(f"{shown(key)} exists as {' and as '.join(found)}, but only the type {type_tag} was read")

@@ -11,6 +11,7 @@ from crdtkv.cli.output import complain, shown
 from crdtkv.client.bucket import Bucket
 from crdtkv.client.codecs import CBOR
 from crdtkv.client.handles import Handle
+from crdtkv.client.internal import ref_of
 from crdtkv.client.values import element_bytes
 from crdtkv.encoding.json_text import member_text
 from crdtkv.errors import Forbidden, InvalidRequest, Overloaded, ReadTimeout, Unavailable
@@ -76,9 +77,9 @@ def distinct(members: Sequence[Any]) -> list[Any]:
 
 async def absent_among(handle: Handle[Any], members: Sequence[Any]) -> list[Any] | None:
     """Return the members that a set or board does not have; None if it cannot be read."""
-    is_board = handle._ref.type_tag == "board"
+    is_board = ref_of(handle).type_tag == "board"
     elements = [element_bytes(member, CBOR) for member in members]
-    answers = await if_readable(handle._ref.query("scores" if is_board else "has", elements, None, None))
+    answers = await if_readable(ref_of(handle).query("scores" if is_board else "has", elements, None, None))
     if answers is None:
         return None
     return [

@@ -15,6 +15,7 @@ from crdtkv.client.core.conditional import Condition, ConditionalWrite, Decided
 from crdtkv.client.core.guarded import GuardedWrite
 from crdtkv.client.core.reading import Read
 from crdtkv.client.core.writing import Mutation
+from crdtkv.client.internal import scope_of
 from crdtkv.client.keys import each_key
 from crdtkv.crdt.cutoffs import SET_EXPIRY
 from crdtkv.crdt.deltas import KEEP, SEQUENCE
@@ -65,7 +66,7 @@ class StoredKeys(Keyspace):
 
     def __init__(self, bucket: Bucket[Any]) -> None:
         self.bucket = bucket
-        self.scope = bucket._scope
+        self.scope = scope_of(bucket)
         self._executor = self.scope.executor
         self._turns = Turns()
         self._ahead_ms = 0
