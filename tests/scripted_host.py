@@ -25,6 +25,7 @@ from crdtkv.node.kernel.events import Durable, Event, Now, Peer, Received
 from crdtkv.node.kernel.world import GroupCommit, carry_out, release
 from crdtkv.quorum.level import level_named
 from crdtkv.ring.topology import Topology
+from crdtkv.storage import rows
 from crdtkv.storage.gauge import Gauge
 from crdtkv.storage.memory import MemoryStore
 from crdtkv.storage.store import Store
@@ -196,6 +197,14 @@ class ScriptedHost:
 
     def _note(self, name: str, text: str) -> None:
         self.notes.append(text)
+
+
+def begin_at_zero(store: Store) -> None:
+    """Give a new store the fence of a cluster in which nothing was ever collected, so that its node does not search."""
+    if store.get(rows.FENCE) is None:
+        store.put(rows.FENCE, bytes(8))
+        store.commit()
+        store.sync()
 
 
 def enrolled(topology: Topology, incarnation_of: Callable[[str], int]) -> Topology:

@@ -18,11 +18,11 @@ from crdtkv.checking.history import Operation
 from crdtkv.checking.levels import read_and_write_quorum
 from crdtkv.client.internal import executor_of
 from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.intents import plain_context
 from crdtkv.crdt.register import Register
 from crdtkv.encoding import cbor
 from crdtkv.ids import identity_of
 from crdtkv.quorum.level import level_named
-from crdtkv.sim.world.shown import plain_context
 
 HOT_KEYS = 16
 HOT_SHARE = 0.05

@@ -23,7 +23,6 @@ from crdtkv.ids import identity_of
 from crdtkv.node.assembly import NodeSettings
 from crdtkv.node.kernel.effects import Effects, Publish, SendBus
 from crdtkv.node.kernel.events import Event, Now, Peer, PeerUp, Received
-from crdtkv.node.replica.fence import begin_at_zero
 from crdtkv.ring.hash_ring import HashRing
 from crdtkv.ring.token import storage_key_of
 from crdtkv.storage.rocks import RocksStore
@@ -32,7 +31,7 @@ from crdtkv.wire.codec import decode_frame, encode_frame
 from crdtkv.wire.compat.attempts import attempt_id
 from crdtkv.wire.messages import Message
 from micro.function_calls import Calls
-from tests.scripted_host import ScriptedHost, enrolled
+from tests.scripted_host import ScriptedHost, begin_at_zero, enrolled
 
 CONFIG = Path(__file__).parents[2] / "datacenters.yaml"
 CLIENT = 1

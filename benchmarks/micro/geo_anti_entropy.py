@@ -19,12 +19,12 @@ from crdtkv.config.model import ClusterConfig
 from crdtkv.node.kernel.effects import SendBus
 from crdtkv.node.kernel.events import BusMessage, BusUp
 from crdtkv.node.replica.comparison_marks import GIVE
-from crdtkv.node.replica.fence import begin_at_zero
 from crdtkv.node.replica.key_index import is_indexed
 from crdtkv.storage.memory import MemoryStore
 from crdtkv.storage.store import Store
 from micro.repair.replicas import Replicas
 from micro.repair.rows import differing, fill, lose
+from tests.scripted_host import begin_at_zero
 
 COLUMNS = ("us lacks", "bytes", "messages", "exchanges", "CPU", "elapsed")
 

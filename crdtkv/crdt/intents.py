@@ -51,6 +51,14 @@ def writers_in(context: CausalContext) -> list[Actor]:
     return [actor for actor in context.actors() if not is_intent(actor)]
 
 
+def plain_context(context: CausalContext) -> dict[str, list[int]]:
+    """Return a context without its intents, in the form that the checkers read."""
+    plain = {actor: [counter] for actor, counter in context.vector.items() if not is_intent(actor)}
+    for actor, counter in sorted(context.cloud):
+        plain.setdefault(actor, [0]).append(counter)
+    return plain
+
+
 def is_idle(context: CausalContext) -> bool:
     """Return whether no operation on a single value has had any effect."""
     return all(context.vector[PREFIX + actor] == context.highest(actor) for actor in writers_in(context))

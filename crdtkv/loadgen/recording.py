@@ -14,11 +14,11 @@ from crdtkv.client.client import Client
 from crdtkv.client.internal import executor_of
 from crdtkv.client.values import values_of
 from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.intents import plain_context
 from crdtkv.encoding import cbor
 from crdtkv.errors import CrdtkvError, Unavailable
 from crdtkv.ids import DEFAULT_BUCKET, identity_of
 from crdtkv.quorum.level import level_named
-from crdtkv.sim.world.shown import plain_context
 
 TYPES = ("register", "lww", "counter")
 

@@ -32,7 +32,6 @@ from crdtkv.node.kernel.events import (
     StreamMessage,
     TopologyChanged,
 )
-from crdtkv.node.replica.fence import begin_at_zero
 from crdtkv.ring.token import identity_in, storage_key_of
 from crdtkv.ring.topology import Topology
 from crdtkv.sim.world.expanded import expanded
@@ -57,7 +56,7 @@ from crdtkv.wire.node_messages import (
     MembersReply,
     SegmentsRequest,
 )
-from tests.scripted_host import ScriptedHost, enrolled
+from tests.scripted_host import ScriptedHost, begin_at_zero, enrolled
 
 FILES = sorted(Path(__file__).parent.glob("*.txt"))
 # Replicas compare notes and gossip every hour, so that nothing but what a scenario tells about is going on.

@@ -7,7 +7,7 @@ import pytest
 from crdtkv.checking.history import Operation
 from crdtkv.checking.verdict import judge
 from crdtkv.client.values import values_of
-from crdtkv.sim.world.shown import plain_context
+from crdtkv.crdt.intents import plain_context
 from tests.simulation.planted_in_retries import fenced_offer_accepted, offer_kept_by_its_coordinator
 from tests.unit.node.several_nodes import KEY
 from tests.unit.node.test_offers import HITS, B, K, Offering

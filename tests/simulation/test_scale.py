@@ -68,14 +68,14 @@ def test_links_that_lose_every_twentieth_message_delay_that_little(nodes: int) -
 @pytest.mark.parametrize("nodes", [3, 5, 12])
 def test_no_node_is_taken_for_down_in_ten_minutes_of_bad_links(nodes: int) -> None:
     run = GossipRun(nodes, 0, dataclasses.replace(BAD_LINKS, seconds=600), GossipSettings())
-    run.execute_quietly()
+    run.execute()
     assert (run.opinions.false_suspicions, run.opinions.false_alarms) == (0, 0)
 
 
 @pytest.mark.long
 def test_no_node_is_taken_for_down_in_two_minutes_of_fifty_nodes_on_bad_links() -> None:
     run = GossipRun(50, 0, dataclasses.replace(BAD_LINKS, seconds=120), GossipSettings())
-    run.execute_quietly()
+    run.execute()
     assert (run.opinions.false_suspicions, run.opinions.false_alarms) == (0, 0)
 
 
@@ -83,7 +83,7 @@ def test_a_detector_that_waits_too_shortly_is_caught() -> None:
     """Otherwise the two tests above would prove little."""
     hasty = dataclasses.replace(GossipSettings().detector, suspect_base_s=0.4, suspect_per_doubling_s=0.0)
     run = GossipRun(12, 0, dataclasses.replace(BAD_LINKS, seconds=60), GossipSettings(detector=hasty))
-    run.execute_quietly()
+    run.execute()
     assert run.opinions.false_suspicions > 0
     assert run.opinions.false_alarms > 0
 

@@ -36,14 +36,6 @@ _FIRST_PEER = 3
 NUMBER_MAX = 1 << 62
 
 
-def begin_at_zero(store: Store) -> None:
-    """Give a new store the fence of a cluster in which nothing was ever collected, so that its node does not search."""
-    if store.get(rows.FENCE) is None:
-        store.put(rows.FENCE, bytes(_NUMBER_BYTES))
-        store.commit()
-        store.sync()
-
-
 class CollectionFence:
     """The fence of one node; `is_known` is False while it searches."""
 

@@ -20,6 +20,7 @@ from crdtkv.client.core.calls import Call as CoreCall
 from crdtkv.client.core.observations import Observations
 from crdtkv.client.core.querying import QueryRead
 from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.intents import plain_context
 from crdtkv.crdt.queries import HIGHEST_FIRST, Query
 from crdtkv.encoding import cbor
 from crdtkv.errors import CrdtkvError
@@ -28,7 +29,7 @@ from crdtkv.quorum.level import level_named
 from crdtkv.sim.actors.client_host import ClientHost
 from crdtkv.sim.actors.recorder import AnswerTimes, Recorder
 from crdtkv.sim.plan.workload import Call
-from crdtkv.sim.world.shown import plain, plain_context, values_of
+from crdtkv.sim.world.shown import plain, values_of
 from crdtkv.sim.world.sim_world import SimWorld
 from crdtkv.sim.world.stored import violated
 

@@ -16,8 +16,9 @@ from crdtkv.checking.history import Operation
 from crdtkv.checking.levels import read_and_write_quorum
 from crdtkv.client.core.observations import Observations
 from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.intents import plain_context
 from crdtkv.sim.plan.workload import Call
-from crdtkv.sim.world.shown import plain, plain_context, values_of
+from crdtkv.sim.world.shown import plain, values_of
 from crdtkv.sim.world.sim_world import SimWorld
 
 

@@ -128,10 +128,6 @@ class GossipRun:
         self._lose(silent, by_killing=False)
         self.scheduler.run_until(seconds)
 
-    def execute_quietly(self) -> None:
-        """Carry out a run without any fault of nodes."""
-        self._count_traffic(0.0, self._conditions.seconds)
-
     def _count_traffic(self, from_s: float, until_s: float) -> None:
         self.scheduler.run_until(from_s)
         self._is_counting = True

@@ -6,12 +6,9 @@
 from collections.abc import Callable
 from typing import Any
 
-from crdtkv.causality.context import CausalContext
-from crdtkv.checking.history import Context
 from crdtkv.crdt.causal import CausalState
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.hll import registers_of
-from crdtkv.crdt.intents import is_intent
 
 
 def values_of(state: CausalState) -> list[Any]:
@@ -39,14 +36,6 @@ def member_added_by(arguments: list[Any]) -> str:
     """Return the member that a write adds to such a key."""
     first = plain(arguments[0])
     return f"m{first.bit_length() - 1}" if isinstance(first, int) else first if isinstance(first, str) else first[1]
-
-
-def plain_context(context: CausalContext) -> Context:
-    """Return a context in the form that the checkers read."""
-    plain = {actor: [counter] for actor, counter in context.vector.items() if not is_intent(actor)}
-    for actor, counter in sorted(context.cloud):
-        plain.setdefault(actor, [0]).append(counter)
-    return plain
 
 
 def _members(state: Any) -> list[Any]:

@@ -8,7 +8,6 @@ from crdtkv.ids import identity_of
 from crdtkv.node.assembly import NodeSettings
 from crdtkv.node.kernel.events import Event, Now, Peer, PeerUp, Received
 from crdtkv.node.kernel.world import carry_out, release
-from crdtkv.node.replica.fence import begin_at_zero
 from crdtkv.ring.token import storage_key_of
 from crdtkv.sim.world.expanded import expanded
 from crdtkv.storage.memory import MemoryStore
@@ -16,7 +15,7 @@ from crdtkv.wire.client_messages import GetRequest, MutateRequest
 from crdtkv.wire.compat.attempts import offer_in
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import ClockReply, MembersReply, ReadReplica, ReplicaEntry, ReplicaWritten, WriteReplica
-from tests.scripted_host import WALL_MS, Process, ScriptedHost, enrolled
+from tests.scripted_host import WALL_MS, Process, ScriptedHost, begin_at_zero, enrolled
 
 ME = "eu-1"
 CLIENT = 1

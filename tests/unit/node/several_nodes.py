@@ -12,7 +12,6 @@ from crdtkv.ids import identity_of
 from crdtkv.node.assembly import NodeSettings
 from crdtkv.node.kernel.effects import AckStream, Proposal, Publish, SendBus
 from crdtkv.node.kernel.events import Event, Now, Peer, PeerDown, PeerUp, Received, TopologyChanged
-from crdtkv.node.replica.fence import begin_at_zero
 from crdtkv.ring.token import storage_key_of
 from crdtkv.sim.world.expanded import expanded
 from crdtkv.storage import rows
@@ -21,7 +20,7 @@ from crdtkv.storage.patching import PatchingStore
 from crdtkv.wire.client_messages import EntriesReply, GetRequest, MutateReply, MutateRequest, RingRequest
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import ClockReply, ClockRequest, WriteReplica, WriteReplicas
-from tests.scripted_host import WALL_MS, ScriptedHost
+from tests.scripted_host import WALL_MS, ScriptedHost, begin_at_zero
 
 GRACE_S = 10.0
 CLIENT = 1
