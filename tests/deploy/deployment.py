@@ -9,6 +9,8 @@ import shutil
 import subprocess
 import time
 from asyncio.subprocess import DEVNULL, PIPE, STDOUT
+from collections.abc import Iterator
+from contextlib import contextmanager
 from functools import cached_property
 from pathlib import Path
 from types import TracebackType
@@ -25,6 +27,7 @@ NODES = tuple(f"{datacenter}-{number}" for datacenter in DATACENTERS for number 
 #: The base images, as the compose file has them unless the environment names others.
 BASE_IMAGES = dict(re.findall(r"\$\{(CRDTKV_\w+_IMAGE):-([^}]+)\}", (ROOT / "deploy" / "compose.yaml").read_text()))
 PATIENCE_S = 120.0
+LOG_LINES = 40
 
 
 def why_not() -> str | None:
@@ -91,8 +94,21 @@ class Deployment:
         """Build the images, and start everything; returns when all is ready."""
         _run(*self._compose.compose_command_property, "build")
         began = time.monotonic()
-        _run(*self._compose.compose_command_property, "up", "--detach")
+        with self._showing_logs():
+            _run(*self._compose.compose_command_property, "up", "--detach")
         self.up_s = time.monotonic() - began
+
+    @contextmanager
+    def _showing_logs(self) -> Iterator[None]:
+        """Add the end of each container's log to a failure: Compose only names the container, and `stop` removes it."""
+        try:
+            yield
+        except (AssertionError, TimeoutError) as error:
+            label = f"label=com.docker.compose.project={self.project}"
+            names = _output("docker", "ps", "--all", "--filter", label, "--format", "{{.Names}}")
+            for name in sorted(names.splitlines()):
+                error.add_note(f"log of {name}:\n{_output('docker', 'logs', '--tail', str(LOG_LINES), name)}")
+            raise
 
     def stop(self) -> None:
         """Remove everything that was made, data and images too."""
@@ -102,7 +118,8 @@ class Deployment:
 
     async def compose(self, *arguments: str) -> str:
         """Run Compose on this project."""
-        return await run(*self._compose.compose_command_property, *arguments, cwd=ROOT / "deploy")
+        with self._showing_logs():
+            return await run(*self._compose.compose_command_property, *arguments, cwd=ROOT / "deploy")
 
     async def crdtkv(self, *arguments: str) -> str:
         """Run the `crdtkv` program in the client container, and return what it prints."""
@@ -127,7 +144,8 @@ class Deployment:
         """Wait until containers pass their health check, which Docker itself runs only every ten seconds."""
         for service in services:
             container = await self.container(service)
-            await run("docker", "exec", container, "sh", "-c", "until crdtkv-healthcheck; do sleep 0.5; done")
+            with self._showing_logs():
+                await run("docker", "exec", container, "sh", "-c", "until crdtkv-healthcheck; do sleep 0.5; done")
 
     async def unreached(self, datacenter: str, *others: str) -> None:
         """Wait until every node of a data center reports that it has no connection to the others."""
@@ -160,6 +178,10 @@ async def run(*command: str, cwd: Path = ROOT) -> str:
         out, err = await process.communicate()
     assert process.returncode == 0, f"{' '.join(command)}: {process.returncode}\n{out.decode()}{err.decode()}"
     return out.decode()
+
+
+def _output(*command: str) -> str:
+    return subprocess.run(command, stdout=PIPE, stderr=STDOUT, errors="replace", timeout=PATIENCE_S, check=False).stdout
 
 
 def _run(*command: str) -> None:
