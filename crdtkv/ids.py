@@ -19,6 +19,8 @@ MAX_STARTS: Final = 2**48
 MAX_EPOCH: Final = MAX_STARTS
 
 NAME_PATTERN: Final = re.compile(r"[A-Za-z0-9_-]{1,64}")
+#: Found in text that may contain a password, and so must not be quoted in an error.
+ADDRESS_PATTERN: Final = re.compile(r"://|:[^:@]*@|password=")
 _TYPE_PATTERN: Final = re.compile(r"[a-z]{1,16}")
 _ACTOR_PATTERN: Final = re.compile(NAME_PATTERN.pattern + r"\.[0-9a-f]{16}(-0?[1-9][0-9]{0,18})?")
 
@@ -79,7 +81,8 @@ def check_name(kind: str, name: str) -> str:
         InvalidKey: it is not.
     """
     if not is_name(name):
-        raise InvalidKey(f"a {kind} name must match [A-Za-z0-9_-]{{1,64}}, not {name!r}")
+        shown = "a URL" if ADDRESS_PATTERN.search(repr(name)) else repr(name)
+        raise InvalidKey(f"a {kind} name must match [A-Za-z0-9_-]{{1,64}}, not {shown}")
     return name
 
 

@@ -13,6 +13,7 @@ from crdtkv.crdt.number import Number, is_number
 from crdtkv.crdt.registry import type_named
 from crdtkv.encoding import strict_json
 from crdtkv.errors import InvalidRequest
+from crdtkv.ids import ADDRESS_PATTERN
 
 
 def typed_bytes(typed: str | bytes) -> bytes:
@@ -29,6 +30,13 @@ def key_of(typed: str | None) -> str | bytes | None:
         return encoded.decode()
     except UnicodeDecodeError:
         return encoded
+
+
+def no_url(option: typer.CallbackParam, names: Any) -> Any:
+    """Return the name or names of an option. A URL is refused here, because later errors would quote its password."""
+    if ADDRESS_PATTERN.search(str(names)):
+        raise InvalidRequest(f"{option.opts[0]} must be a name, not a URL")
+    return names
 
 
 def seconds(least: float, most: int, is_least_taken: bool = True) -> Callable[[typer.CallbackParam, Any], Any]:

@@ -5,7 +5,7 @@ from typing import Annotated
 
 import typer
 
-from crdtkv.cli.arguments import either, key_of, request_timeout, seconds
+from crdtkv.cli.arguments import either, key_of, no_url, request_timeout, seconds
 from crdtkv.cli.client_url import checked_config
 from crdtkv.crdt.registry import TYPES
 from crdtkv.quorum.level import LEVEL_NAMES
@@ -26,9 +26,10 @@ ConfigFile = Annotated[
     ),
 ]
 Datacenter = Annotated[
-    str | None, typer.Option("--dc", envvar="CRDTKV_DC", help="Data center to connect to. Default: the first.")
+    str | None,
+    typer.Option("--dc", envvar="CRDTKV_DC", help="Data center to connect to. Default: the first.", callback=no_url),
 ]
-BucketName = Annotated[str, typer.Option("--bucket", "-b", help="The bucket.")]
+BucketName = Annotated[str, typer.Option("--bucket", "-b", help="The bucket.", callback=no_url)]
 LevelText = Annotated[
     str | None,
     typer.Option("--level", "-l", help=f"{', '.join(LEVEL_NAMES)}, or R,W as numbers. Default: the bucket's level."),

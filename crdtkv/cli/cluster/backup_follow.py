@@ -10,6 +10,7 @@ import typer
 
 from crdtkv.backup.repository import repository_at
 from crdtkv.backup.times import shown_time
+from crdtkv.cli.arguments import no_url
 from crdtkv.cli.cluster.backup_upload import upload
 from crdtkv.cli.options import CONFIG, ConfigFile
 from crdtkv.cli.output import EXIT_NO, complain, say
@@ -26,7 +27,9 @@ _ONCE_S = 30.0
 def follow(
     destination: Annotated[str, typer.Argument(help="s3://BUCKET/PREFIX or a directory: that of `backup create`.")],
     config: ConfigFile = CONFIG,
-    dc: Annotated[str | None, typer.Option(help="Only the buckets that this data center stores. Default: all.")] = None,
+    dc: Annotated[
+        str | None, typer.Option(help="Only the buckets that this data center stores. Default: all.", callback=no_url)
+    ] = None,
     once: Annotated[bool, typer.Option("--once", help="Exit when the archive has caught up.")] = False,
     stop: Annotated[bool, typer.Option("--stop", help="End the archive for good; what it has stays.")] = False,
 ) -> None:

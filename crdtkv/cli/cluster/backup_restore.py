@@ -15,6 +15,7 @@ from crdtkv.backup.outdated import Outdated, outdated_in, with_live_keys
 from crdtkv.backup.refusing import change_restores
 from crdtkv.backup.restore_progress import RestoreProgress, state_directory
 from crdtkv.backup.restoring import Restore, check_same_disks, disks_in
+from crdtkv.cli.arguments import no_url
 from crdtkv.cli.cluster.backup_buckets import has_new_disks, restore_buckets, serve_again, statuses_of
 from crdtkv.cli.cluster.backup_places import AllowRelocation, Cache, OfName, Places, opened
 from crdtkv.cli.cluster.backup_times import At
@@ -42,7 +43,9 @@ T = TypeVar("T")
 def restore(
     places: Places,
     name: OfName = None,
-    bucket: Annotated[list[str] | None, typer.Option("--bucket", "-b", help="Only this bucket; repeatable.")] = None,
+    bucket: Annotated[
+        list[str] | None, typer.Option("--bucket", "-b", help="Only this bucket; repeatable.", callback=no_url)
+    ] = None,
     prefix: Annotated[str, typer.Option(help="Only keys with this prefix.")] = "",
     restart: Annotated[bool, typer.Option("--restart", help="Send all keys, even after an interruption.")] = False,
     config: ConfigFile = CONFIG,
@@ -132,9 +135,13 @@ def restore(
 
 
 def abandon(
-    bucket: Annotated[list[str] | None, typer.Option("--bucket", "-b", help="Only this bucket; repeatable.")] = None,
+    bucket: Annotated[
+        list[str] | None, typer.Option("--bucket", "-b", help="Only this bucket; repeatable.", callback=no_url)
+    ] = None,
     config: ConfigFile = CONFIG,
-    datacenter: Annotated[str | None, typer.Option("--dc", help="Only this data center. Default: all.")] = None,
+    datacenter: Annotated[
+        str | None, typer.Option("--dc", help="Only this data center. Default: all.", callback=no_url)
+    ] = None,
 ) -> None:
     """Stop waiting for a restore, and serve the keys that are there."""
     cluster, names = cluster_of(config), {check_name("bucket", name) for name in bucket or ()}

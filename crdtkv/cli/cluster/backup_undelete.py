@@ -9,6 +9,7 @@ import typer
 
 from crdtkv.backup.bucket_plan import check_confined
 from crdtkv.backup.undeleting import Undelete
+from crdtkv.cli.arguments import no_url
 from crdtkv.cli.cluster.backup_places import AllowIncomplete, AllowRelocation, Cache, OfName, Places, opened
 from crdtkv.cli.cluster.backup_repository import utc
 from crdtkv.cli.cluster.backup_times import At
@@ -38,7 +39,7 @@ _COLUMNS = {
 
 def undelete(
     places: Places,
-    bucket: Annotated[str, typer.Option("--bucket", "-b", help="Bucket whose keys were deleted.")],
+    bucket: Annotated[str, typer.Option("--bucket", "-b", help="Bucket whose keys were deleted.", callback=no_url)],
     prefix: Annotated[str, typer.Option(help="Only keys with this prefix.")] = "",
     name: OfName = None,
     overwrite: Annotated[

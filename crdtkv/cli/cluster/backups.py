@@ -17,6 +17,7 @@ import typer
 
 from crdtkv.backup.catalog import Catalog, Listing
 from crdtkv.backup.repository import repository_at
+from crdtkv.cli.arguments import no_url
 from crdtkv.cli.cluster import backup_repository as stored
 from crdtkv.cli.cluster.backup_follow import follow
 from crdtkv.cli.cluster.backup_places import AllowIncomplete, Cache, OfName, Places, opened
@@ -169,7 +170,10 @@ def export(
     to: Annotated[Path | None, typer.Option(help="Output file. Default: standard output.")] = None,
     name: OfName = None,
     prefix: Annotated[str, typer.Option(help="Only keys with this prefix.")] = "",
-    bucket: Annotated[list[str], typer.Option("--bucket", "-b", help="Bucket to export.")] = [DEFAULT_BUCKET],  # noqa: B006
+    bucket: Annotated[
+        list[str],
+        typer.Option("--bucket", "-b", help="Bucket to export.", callback=no_url),
+    ] = [DEFAULT_BUCKET],  # noqa: B006
     allow_incomplete: AllowIncomplete = False,
     cache: Cache = None,
     at: At = None,

@@ -7,6 +7,7 @@ from typing import Annotated, Any
 
 import typer
 
+from crdtkv.cli.arguments import no_url
 from crdtkv.cli.options import CONFIG, ConfigFile, Datacenter, Json, Timeout, Wait
 from crdtkv.cli.output import EXIT_NO, as_json, complain, say, table
 from crdtkv.cli.session import cluster_of, is_embedded, with_client
@@ -21,7 +22,7 @@ from crdtkv.ring.catalog import PAUSED
 _TIMEOUT_S = 10.0
 _WAIT_S = 3600.0
 
-Name = Annotated[str, typer.Argument(help="The bucket.")]
+Name = Annotated[str, typer.Argument(help="The bucket.", callback=no_url)]
 Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")]
 Level = Annotated[str | None, typer.Option("--consistency", "--level", "-l", help="Default consistency level.")]
 Ttl = Annotated[float | None, typer.Option("--ttl", help="Default time to live in seconds; 0 for no expiry.")]

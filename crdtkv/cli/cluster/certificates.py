@@ -6,6 +6,7 @@ from typing import Annotated
 
 import typer
 
+from crdtkv.cli.arguments import no_url
 from crdtkv.cli.options import CONFIG, ConfigFile
 from crdtkv.cli.output import complain, say, table
 from crdtkv.config.loader import load
@@ -138,7 +139,7 @@ def revoke(
 
 
 def provision(
-    dc: Annotated[list[str] | None, typer.Option(help="Only this data center; repeatable.")] = None,
+    dc: Annotated[list[str] | None, typer.Option(help="Only this data center; repeatable.", callback=no_url)] = None,
     operator: Annotated[
         list[str] | None, typer.Option(help="Also create a certificate for this operator if it is missing.")
     ] = None,

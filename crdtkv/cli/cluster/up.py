@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from crdtkv.autoscale.autoscaler import Autoscaler
+from crdtkv.cli.arguments import no_url
 from crdtkv.cli.options import CONFIG, ConfigFile
 from crdtkv.cli.output import EXIT_NO, complain, say
 from crdtkv.cli.processes import open_directory, run_loop, stop_signal
@@ -40,7 +41,9 @@ def up(
     config: ConfigFile = CONFIG,
     data: Annotated[Path, typer.Option(help="Data directory for the cluster.")] = Path("crdtkv-data"),
     cuttable: Annotated[bool, typer.Option("--cuttable", help="Allow `crdtkv cut` to cut links.")] = False,
-    dc: Annotated[list[str] | None, typer.Option(help="Run only this data center; repeatable. Default: all.")] = None,
+    dc: Annotated[
+        list[str] | None, typer.Option(help="Run only this data center; repeatable. Default: all.", callback=no_url)
+    ] = None,
     secure: Annotated[bool, typer.Option("--secure", help="Use TLS with certificates generated under --data.")] = False,
     autoscale: Annotated[
         str | None,

@@ -4,7 +4,6 @@ import asyncio
 import io
 import math
 import os
-import re
 import sys
 import time
 from collections.abc import Iterator
@@ -24,7 +23,7 @@ from crdtkv.client.arguments import ttl_ms
 from crdtkv.client.client import Client
 from crdtkv.config.model import LimitsConfig
 from crdtkv.errors import ConfigError, InvalidRequest, UnknownBucket
-from crdtkv.ids import DEFAULT_BUCKET
+from crdtkv.ids import ADDRESS_PATTERN, DEFAULT_BUCKET
 from crdtkv.transfer.exporting import export_bucket
 from crdtkv.transfer.importing import Import, longest_record
 from crdtkv.transfer.record_file import FileFormat, RecordFile, opened
@@ -33,9 +32,6 @@ from crdtkv.transfer.tally import Tally
 
 if TYPE_CHECKING:
     from crdtkv.transfer.redis_source import RedisSource
-
-#: A source that may contain a password, and so must not be quoted as a missing file.
-_ADDRESS = re.compile(r"://|:.*@|password=")
 
 
 class RowType(Enum):
@@ -225,7 +221,7 @@ def _source(
     """Open and survey a source, and print its notes."""
     with ExitStack() as stack:
         source: RecordFile | RedisSource
-        if name is not None and _ADDRESS.search(name) and not os.path.exists(name):
+        if name is not None and ADDRESS_PATTERN.search(name) and not os.path.exists(name):
             source = stack.enter_context(closing(_redis(name, match, record_max, timeout_s)))
             if form != FileFormat():
                 raise ConfigError("of the options for sources, only --match applies to Redis")

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from crdtkv.admin.findings import answering
+from crdtkv.cli.arguments import no_url
 from crdtkv.cli.observe.tools import describe
 from crdtkv.cli.options import CONFIG, ConfigFile, Datacenter, Json
 from crdtkv.cli.output import EXIT_NO, as_json, complain, say, table
@@ -98,7 +99,7 @@ def view(
 def events(
     kind: Annotated[str, typer.Option(help="Only events of this kind, for instance conflict.")] = "*",
     config: ConfigFile = CONFIG,
-    dc: Annotated[str | None, typer.Option("--dc", help="Show only this data center.")] = None,
+    dc: Annotated[str | None, typer.Option("--dc", help="Show only this data center.", callback=no_url)] = None,
     json_output: Json = False,
 ) -> None:
     """Print cluster events as they happen."""
