@@ -13,7 +13,8 @@ COUNTED = re.compile(r'\.count\(\s*"([a-z_]+)"(?: if .*? else "([a-z_]+)")?')
 def counted() -> set[str]:
     """Return the names that the product counts under."""
     package = REPOSITORY / "crdtkv"
-    product = [path for path in package.rglob("*.py") if not {"sim", "backup"} & set(path.relative_to(package).parts)]
+    tools = {"sim", "backup", "transfer"}
+    product = [path for path in package.rglob("*.py") if not tools & set(path.relative_to(package).parts)]
     return {name for path in product for names in COUNTED.findall(path.read_text()) for name in names if name}
 
 
