@@ -16,6 +16,7 @@ from crdtkv.client.core.failures import RETRIED, LinkLost, NoAnswer, Unsettled
 from crdtkv.client.core.node_link import GRACE_S, NodeLink
 from crdtkv.client.core.observations import Observations
 from crdtkv.client.core.operation import OperationCall, leaves_unknown
+from crdtkv.client.core.retries import Retries
 from crdtkv.crdt.entry import Entry
 from crdtkv.errors import CrdtkvError, InvalidRequest, NoNodeReachable, ReadTimeout, Unavailable, WriteTimeout
 from crdtkv.features import version_with
@@ -209,6 +210,11 @@ class ConditionalWrite(OperationCall):
         if leaves_unknown(error):
             self._attempt += 1
             self._timeout = self._unknown(error)
+            if isinstance(error, NoAnswer) and self.parts.step.now < self.deadline_s:
+                # No pause: a slow proposer keeps the withdrawn attempt for its retry only until the round ends.
+                self._retries = self._retries or Retries()
+                self.attempt()
+                return
             error = Unsettled(retry_at=0.0)
         elif self._timeout is not None and isinstance(error, Unavailable):
             error = Unsettled(retry_at=0.0)  # the nodes that know the outcome may be back before the deadline

@@ -185,8 +185,8 @@ class Acceptor:
         for row, value in scan_all(store, *rows.PROMISE_RANGE):
             self._promises[rows.promised_in(row)] = (int.from_bytes(value[:8], "big"), int.from_bytes(value[8:], "big"))
         self.highest = max([ballot for ballot, _ in self._promises.values()], default=0)
-        #: The commit with the last promise or fence.
-        self._promised_in = 0
+        #: By partition: the commit with its last promise or fence.
+        self._promised_in: dict[int, int] = {}
         self._epoch = -1
         self.open: dict[bytes, OpenProposal] = {}
         self.open_bytes = 0
@@ -195,8 +195,8 @@ class Acceptor:
             self.open[key.storage_key] = OpenProposal(key, proposal_from(value), kernel.step.now.monotonic_s)
             self.open_bytes += len(value)
 
-    def prepare(self, request: Prepare) -> tuple[Promise | Preempted, bool]:
-        """Promise a ballot and fence earlier attempts; return the answer, and whether all that it shows is durable.
+    def prepare(self, request: Prepare) -> tuple[Promise | Preempted, int]:
+        """Promise a ballot and fence earlier attempts; return the answer, and the commit that makes it durable.
 
         Raises:
             ProtocolError, Unavailable: nothing was promised.
@@ -206,20 +206,25 @@ class Acceptor:
         for key, _, _ in asked:
             promised = self._promise_for(key)
             if promised != wanted and promised[0] >= request.ballot:
-                return Preempted(request.id, promised[0]), True
+                return Preempted(request.id, promised[0]), 0
         found: list[object] = []
-        size, is_durable = 0, True
+        size = commit = 0
         for key, digest, attempts in asked:
             if size >= MESSAGE_BYTES:
                 break
-            self._promise(self._partition_of(key), wanted)
+            partition = self._partition_of(key)
+            self._promise(partition, wanted)
             held = self.open.get(key.storage_key)
             other = None if digest == self.digest_of(key) else self._replica.entries.read(key.storage_key)[0] or b""
             proposal = b"" if held is None else held.proposal.encoded
-            found += (other, proposal, self.tenure.of_ms(key.shard), self._traces(attempts))
+            found += (other, proposal, self.tenure.of_ms(key.shard), self._traces(partition, attempts))
             size += len(other or b"") + len(proposal)
-            is_durable = is_durable and self._commits.is_durable(key.storage_key)
-        return Promise(request.id, found), is_durable and self._promised_in <= self._commits.last_durable
+            commit = max(commit, self._promised_in.get(partition, 0), self._commits.dirty.get(key.storage_key, 0))
+        return Promise(request.id, found), commit
+
+    def is_durable(self, commit: int) -> bool:
+        """Return whether an answer of `prepare` holds already."""
+        return commit <= self._commits.last_durable
 
     def accept(self, request: Accept) -> Acknowledged | Preempted:
         """Accept proposals; the answer holds once the step's commit is durable.
@@ -336,9 +341,9 @@ class Acceptor:
             self._promises[partition] = promise
             self.highest = max(self.highest, promise[0])
             self._store.put(rows.promise_row(partition), promise[0].to_bytes(8, "big") + promise[1].to_bytes(8, "big"))
-            self._promised_in = self._commits.covering
+            self._promised_in[partition] = self._commits.covering
 
-    def _traces(self, attempts: bytes) -> list[object]:
+    def _traces(self, partition: int, attempts: bytes) -> list[object]:
         """Return what is known of some operations, and fence the earlier attempts of those that are retried."""
         traces: list[object] = []
         for at in range(0, len(attempts), ATTEMPT_BYTES):
@@ -346,7 +351,7 @@ class Acceptor:
             attempt = int.from_bytes(attempts[at + ID_BYTES : at + ATTEMPT_BYTES], "big")
             if attempt > 1:
                 self._fences.fence(operation_id, attempt)
-                self._promised_in = self._commits.covering
+                self._promised_in[partition] = self._commits.covering
             record = self._operations.find(operation_id)
             if isinstance(record, Record):
                 traces += (operation_id, record.to_bytes())

@@ -22,14 +22,16 @@ REQUESTS_A_ROUND: Final = 64
 class QueuedRequest:
     """A checked request; `deadline_s` is monotonic, and a `ttl_ms` of 0 means never. A withdrawn one has expired.
 
-    `was_proposed` says that a proposal with its write has left this node.
+    `was_proposed` says that a proposal with its write has left this node. `requester` is that of `last_attempt`,
+    which is later than the request's own attempt if retries have taken over its answer.
     """
 
-    __slots__ = ("deadline_s", "request", "requester", "ttl_ms", "was_proposed")
+    __slots__ = ("deadline_s", "last_attempt", "request", "requester", "ttl_ms", "was_proposed")
 
     def __init__(self, requester: Requester, request: ConditionalRequest, ttl_ms: int, deadline_s: float) -> None:
         self.requester = requester
         self.request = request
+        self.last_attempt = request.attempt
         self.ttl_ms = ttl_ms
         self.deadline_s = deadline_s
         self.was_proposed = False
@@ -44,7 +46,7 @@ class KeyQueue:
     """The waiting requests of a key. After `failures` failed rounds in a row, the next begins at `paused_until_s`.
 
     A queue that `must_settle` gets a round even without requests. `epoch` is that under which `key` was placed.
-    `postponed` are the plain writes that wait for the round in flight.
+    `postponed` are the plain writes that wait for the round in flight, `withdrawn` the requests that leave after it.
     """
 
     def __init__(self, key: PlacedKey, epoch: int) -> None:
@@ -53,6 +55,9 @@ class KeyQueue:
         self.is_busy = False
         self.must_settle = False
         self.postponed: list[tuple[Requester, Callable[[], None]]] = []
+        self.withdrawn: dict[QueuedRequest, None] = {}
+        #: When the last round began, and how long the last one took that decided a proposal.
+        self.began_s = self.round_s = 0.0
         self.failures = 0
         self.paused_until_s = 0.0
         self._ready: OrderedDict[QueuedRequest, None] = OrderedDict()
@@ -89,6 +94,17 @@ class KeyQueue:
         if self._waiting_for_turn and (now_s >= self.turn_ends_s or any(self._ends_turn(one) for one in taken)):
             taken.append(self._waiting_for_turn.popitem(last=False)[0])
         return taken
+
+    def shed(self, now_s: float) -> list[QueuedRequest]:
+        """Remove the oldest requests that would end too late, while more wait than a round takes.
+
+        Otherwise a lasting backlog would fill every round with such requests. A turn needs two rounds.
+        """
+        late: list[QueuedRequest] = []
+        for waiting, places, rounds in ((self._ready, REQUESTS_A_ROUND, 1), (self._waiting_for_turn, 1, 2)):
+            while len(waiting) > places and next(iter(waiting)).deadline_s < now_s + rounds * self.round_s:
+                late.append(waiting.popitem(last=False)[0])
+        return late
 
     def take_all(self) -> list[QueuedRequest]:
         """Remove all requests."""

@@ -80,6 +80,8 @@ class Proposer(RoundOwner):
 
     def add(self, key: PlacedKey, queued: QueuedRequest) -> None:
         """Queue a request, or refuse it if too many wait or are undecided."""
+        if self._takes_over(queued):
+            return
         if not self._room or self._waiting_bytes + self._acceptor.open_bytes >= self._step.budget.proposal_bytes:
             queued.requester.refuse(
                 self._step, Overloaded("too many conditional writes are waiting: back off and retry")
@@ -91,14 +93,15 @@ class Proposer(RoundOwner):
         self._queue_of(key).add(queued)
 
     def withdraw(self, key: PlacedKey, withdrawal: ConditionalRequest) -> None:
-        """Take a request out of its queue, and end its turn. One that is in a round gets no turn and no other round."""
+        """End a request's turn, and give it no other round. During a round of its key it stays, for a retry to find."""
         queue = self._queue_of(key)
         queue.end_turn(withdrawal.turn)
         queued = self._requests.get((withdrawal.operation_id, withdrawal.attempt))
         if queued is not None:
             queued.deadline_s = 0.0
-            if queue.remove(queued):
-                self.refuse(queued, ClosedError(WITHDRAWN_TEXT))
+            queue.withdrawn[queued] = None
+            if not queue.is_busy:
+                self._drop_withdrawn(queue)
 
     def postpone(self, key: PlacedKey, requester: Requester, resume: Callable[[], None]) -> bool:
         """Call `resume` when the round of a key has ended; return False if there is none.
@@ -154,6 +157,8 @@ class Proposer(RoundOwner):
     def answer(self, queue: KeyQueue, queued: QueuedRequest, answer: ConditionalReply | ErrorReply) -> None:
         """See `RoundOwner`."""
         self._ended(queued)
+        if answer.id != queued.requester.id:
+            answer = answer._replace(id=queued.requester.id)
         self._step.effects.send(queued.requester.peer, answer)
         if isinstance(answer, ErrorReply):
             queued.requester.ended(self._step, answer.code)
@@ -172,11 +177,14 @@ class Proposer(RoundOwner):
         queue = round_key.queue
         queue.is_busy = False
         queue.put_back(round_key.requests)
+        self._drop_withdrawn(queue)
         queue.failures = min(queue.failures + 1, 16) if has_failed else 0
         if has_failed:
             self._step.stats.count("conditional_rounds_failed")
             pause_s = self._random.random() * min(PAUSE_MAX_S, PAUSE_S * (1 << queue.failures) / 2)
             queue.paused_until_s = self._step.now.monotonic_s + pause_s
+        elif round_key.decision is not None and round_key.decision.proposal is not None:
+            queue.round_s = self._step.now.monotonic_s - queue.began_s
         self._due[queue.key.storage_key] = queue
         if queue.postponed:
             queue.paused_until_s = max(queue.paused_until_s, self._step.now.monotonic_s + YIELD_S)
@@ -190,9 +198,30 @@ class Proposer(RoundOwner):
         """See `RoundOwner`."""
         self._outbid_by = max(self._outbid_by, min(ballot, BALLOT_MAX + (BALLOT_MAX >> 3)))
 
-    def answer_when_durable(self, number: int, answer: Message) -> None:
+    def answer_when_durable(self, number: int, answer: Message, commit: int | None) -> None:
         """See `RoundOwner`."""
-        self._own_answers.add((number,), answer)
+        self._own_answers.add((number,), answer, commit)
+
+    def _takes_over(self, retry: QueuedRequest) -> bool:
+        """Give a retry the answer of the attempt just before it, if that is still here; return whether it is.
+
+        The retry is then never evaluated, so it needs no fence, which would cost the next round another fsync.
+        """
+        request = retry.request
+        held = self._requests.get((request.operation_id, request.attempt - 1))
+        if held is None or (held.request.identity, held.request.generation) != (request.identity, request.generation):
+            return False
+        held.requester.refuse(self._step, WriteTimeout(0, majority(self._cluster.ring.replication_factor)))
+        del self._requests[request.operation_id, held.last_attempt]
+        self._requests[request.operation_id, request.attempt] = held
+        held.requester, held.last_attempt, held.deadline_s = retry.requester, request.attempt, retry.deadline_s
+        return True
+
+    def _drop_withdrawn(self, queue: KeyQueue) -> None:
+        for queued in queue.withdrawn:
+            if not queued.deadline_s and queue.remove(queued):
+                self.refuse(queued, ClosedError(WITHDRAWN_TEXT))
+        queue.withdrawn.clear()
 
     def _queue_of(self, key: PlacedKey) -> KeyQueue:
         queue = self._queues.get(key.storage_key)
@@ -220,7 +249,7 @@ class Proposer(RoundOwner):
             elif now_s < queue.paused_until_s:
                 heapq.heappush(self._alarms, (queue.paused_until_s, queue.key.storage_key))
             elif (requests := self._take(queue, now_s)) or queue.must_settle:
-                queue.is_busy, queue.must_settle = True, False
+                queue.is_busy, queue.must_settle, queue.began_s = True, False, now_s
                 round_keys.append(RoundKey(queue, requests))
             elif now_s < queue.turn_ends_s:
                 heapq.heappush(self._alarms, (queue.turn_ends_s, queue.key.storage_key))
@@ -242,6 +271,8 @@ class Proposer(RoundOwner):
 
     def _take(self, queue: KeyQueue, now_s: float) -> list[QueuedRequest]:
         """Return the requests of a queue's next round; refuse those that are late, outdated or find no space."""
+        for queued in queue.shed(now_s):
+            self.refuse(queued, Overloaded("too many conditional writes are waiting for this key: back off and retry"))
         while taken := queue.take(now_s):
             valid: list[QueuedRequest] = []
             for queued in taken:
@@ -273,6 +304,6 @@ class Proposer(RoundOwner):
         return term
 
     def _ended(self, queued: QueuedRequest) -> None:
-        self._requests.pop((queued.request.operation_id, queued.request.attempt), None)
+        self._requests.pop((queued.request.operation_id, queued.last_attempt), None)
         self._room += 1
         self._waiting_bytes -= len(queued.request.value or b"")

@@ -43,6 +43,8 @@ from crdtkv.wire.messages import Message
 #: How long a phase may take, times one more than the failures before it, so that slow disks get through.
 PHASE_S: Final = 1.0
 PHASE_MAX_S: Final = 8.0
+#: It also gets the time of this many of this node's fsyncs: a commit may wait for two here, then for two elsewhere.
+PHASE_SYNCS: Final = 4
 #: How long to wait for further promises if a majority cannot tell the fate of an operation.
 STRAGGLERS_S: Final = 0.1
 _PREPARING, _ACCEPTING, _COMMITTING, _ANSWERED = range(4)
@@ -81,8 +83,8 @@ class RoundOwner(Protocol):
         """Use a higher ballot from the next round on."""
         ...
 
-    def answer_when_durable(self, number: int, answer: Message) -> None:
-        """Pass this node's own answer to a call when all writes so far are durable."""
+    def answer_when_durable(self, number: int, answer: Message, commit: int | None) -> None:
+        """Pass this node's own answer to a call when a commit is durable; None stands for all writes so far."""
         ...
 
 
@@ -133,6 +135,7 @@ class Round(Call):
         self._epoch = kernel.cluster.epoch
         self._timeout_s = min(PHASE_MAX_S, PHASE_S * (1 + max([round_key.queue.failures for round_key in round_keys])))
         self._phase = _PREPARING
+        self._began_s = 0.0
         self._tally = tally_for(homes, ())
         self._waiting: set[str] = set()
         self._waits_for_stragglers = False
@@ -154,11 +157,11 @@ class Round(Call):
         self._begin(_PREPARING, voters_of(self._cluster, self._homes))
         request = Prepare(self.number, self._term.ballot, self._term.owner, rows)
         try:
-            answer, is_durable = self._acceptor.prepare(request)
+            answer, commit = self._acceptor.prepare(request)
         except (ProtocolError, Unavailable):  # the ballots are out of range, or a key has left this node
             self._end()
             return
-        self._ask(request, answer, is_durable)
+        self._ask(request, answer, commit)
 
     def answered(self, replica: str, message: Message) -> None:
         """Count an answer, and go on if the phase is complete."""
@@ -184,20 +187,23 @@ class Round(Call):
 
     def timer(self, purpose: str) -> None:
         """Stop waiting for answers."""
+        until_s = self._began_s + self._timeout_s + PHASE_SYNCS * self._step.times.longest_sync_s(self._began_s)
         if purpose == "stragglers":
             self._progress(is_patient=False)
+        elif self._step.now.monotonic_s < until_s:
+            self.set_timer(until_s, purpose)
         else:
             self._end()
 
     def _begin(self, phase: int, nodes: list[str]) -> None:
         self.end()
-        self._phase = phase
+        self._phase, self._began_s = phase, self._step.now.monotonic_s
         self.enter()
         self._waiting = set(nodes)
         self._tally = tally_for(self._homes, voters_of(self._cluster, self._homes))
-        self.set_timer(self._step.now.monotonic_s + self._timeout_s, "phase")
+        self.set_timer(self._began_s + self._timeout_s, "phase")
 
-    def _ask(self, request: Message, own: Message, is_durable: bool, sends_at_once: bool = True) -> None:
+    def _ask(self, request: Message, own: Message, commit: int | None, sends_at_once: bool = True) -> None:
         """Send the request of a phase to the other replicas, unless this one has refused it."""
         me = self._cluster.node
         if isinstance(own, Preempted):
@@ -207,10 +213,10 @@ class Round(Call):
         for node in sorted(self._waiting):
             if node != me:
                 self._step.answer(node, request, sends_at_once)
-        if is_durable:
+        if commit is not None and self._acceptor.is_durable(commit):
             self.answered(me, own)
         else:
-            self._owner.answer_when_durable(self.number, own)
+            self._owner.answer_when_durable(self.number, own, commit)
 
     def _took(self, replica: str, message: Message) -> bool:
         """Add a promise to the findings; keys for which it had no room leave the round."""
@@ -305,7 +311,7 @@ class Round(Call):
                 assert round_key.decision is not None
                 for queued in round_key.decision.writers:
                     queued.was_proposed = True
-        self._ask(request, answer, False)
+        self._ask(request, answer, None)
 
     def _decide(self, round_key: RoundKey) -> Decision | None:
         """Evaluate the requests of a key; return None if this term cannot."""
@@ -362,7 +368,7 @@ class Round(Call):
         self._begin(_COMMITTING, [name for name in self._homes.nodes if cluster.is_alive(name)])
         self._hint([name for name in self._homes.nodes if name not in self._waiting])
         # Only this node has outbox rows for the entries, so no other may hold them before those are durable.
-        self._ask(Commit(self.number, rows), Acknowledged(self.number), False, not is_shipped)
+        self._ask(Commit(self.number, rows), Acknowledged(self.number), None, not is_shipped)
 
     def _answer(self, round_key: RoundKey) -> None:
         if round_key.decision is not None:

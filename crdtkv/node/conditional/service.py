@@ -11,6 +11,7 @@ from typing import Any, ClassVar, Final
 
 from crdtkv.node.conditional.acceptor import Acceptor
 from crdtkv.node.conditional.proposer import Proposer
+from crdtkv.node.conditional.round import PHASE_SYNCS
 from crdtkv.node.kernel.calls import Call
 from crdtkv.node.kernel.kernel import Kernel, Scheduled
 from crdtkv.wire.conditional_messages import Accept, Commit, Inherit, Prepare
@@ -58,7 +59,9 @@ class ConditionalService(Scheduled):
         self._sweep_at_s = now_s + SWEEP_S * (0.5 + self._random.random())
         overdue = [held for held in self.acceptor.open.values() if now_s - held.since_s >= OVERDUE_S]
         for held in self._random.sample(overdue, min(len(overdue), SWEEP_KEYS)):
-            if not self.acceptor.close_if_reached(held):
+            # On slow disks its proposer is still at work, and a round from here would outbid it.
+            due_s = held.since_s + OVERDUE_S + PHASE_SYNCS * self._step.times.longest_sync_s(held.since_s)
+            if not self.acceptor.close_if_reached(held) and now_s >= due_s:
                 self.proposer.settle(held.key)
         self._undecided.end()
         self._has_overdue = bool(overdue)
@@ -66,8 +69,8 @@ class ConditionalService(Scheduled):
             self._undecided.enter()
 
     def _prepare(self, node: str, request: Prepare) -> None:
-        answer, is_durable = self.acceptor.prepare(request)
-        self._step.answer(node, answer, is_durable)
+        answer, commit = self.acceptor.prepare(request)
+        self._step.answer(node, answer, self.acceptor.is_durable(commit))
 
     def _accept(self, node: str, request: Accept) -> None:
         self._step.effects.send_when_durable(node, self.acceptor.accept(request))

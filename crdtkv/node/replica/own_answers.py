@@ -1,5 +1,6 @@
 """`OwnAnswers`: what this node answers to its own calls. Like that of another replica, each waits for an fsync."""
 
+from bisect import insort
 from collections import deque
 from collections.abc import Sequence
 
@@ -22,9 +23,13 @@ class OwnAnswers(Scheduled):
         """Whether a call in flight may go on after this node's next fsync."""
         return any(self._calls.get(number) is not None for _, numbers, _ in self._waiting for number in numbers)
 
-    def add(self, numbers: Sequence[int], answer: Message) -> None:
-        """Pass an answer to calls when all writes so far are durable."""
-        self._waiting.append((self._commits.covering, numbers, answer))
+    def add(self, numbers: Sequence[int], answer: Message, commit: int | None = None) -> None:
+        """Pass an answer to calls when a commit is durable; by default, all writes so far."""
+        covering = self._commits.covering
+        if commit is None or commit >= covering:
+            self._waiting.append((covering, numbers, answer))
+        else:
+            insort(self._waiting, (commit, numbers, answer), key=lambda waiting: waiting[0])
 
     def next_timer(self) -> float | None:
         """Return 0 if an answer needs no further fsync."""
