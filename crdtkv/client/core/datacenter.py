@@ -15,6 +15,7 @@ from crdtkv.ids import DEFAULT_BUCKET, parse_identity
 from crdtkv.quorum.level import ConsistencyLevel
 from crdtkv.ring.hash_ring import HashRing
 from crdtkv.ring.shards import EVERYWHERE, Placement
+from crdtkv.ring.token import partition_at
 from crdtkv.ring.topology import Topology
 from crdtkv.wire.client_messages import TopologyReply
 from crdtkv.wire.compat.topology import details_in
@@ -38,6 +39,8 @@ class DatacenterView:
         self.is_refreshing = False
         self.refreshed_at = -math.inf
         self._silent_since = math.inf
+        #: The nodes whose links are down.
+        self.unlinked: set[str] = set()
         self.learn(reply)
 
     def learn(self, reply: TopologyReply) -> None:
@@ -146,8 +149,14 @@ class DatacenterView:
         links = [self.links.get(name) for name in self.ring.replicas_of(partition) if name not in learners]
         return [link for link in links if link is not None and link.is_responsive]
 
+    def lacks_home_beside(self, link: NodeLink, identity: bytes) -> bool:
+        """Return whether a link leads to a home replica of a key, and that to another one is down."""
+        homes = self.ring.replicas_of(partition_at(identity, self.ring.partitions))[: self.factor_here([identity])]
+        return link.node in homes and not self.unlinked.isdisjoint(homes)
+
     def links_changed(self, now: float) -> None:
-        """Note since when all nodes with an open link are suspected."""
+        """Note which nodes are not linked, and since when all others are suspected."""
+        self.unlinked = {name for name, link in self.links.items() if not link.is_open}
         links = self.linked.values()
         if not links or not all(link.is_suspected for link in links):
             self._silent_since = math.inf

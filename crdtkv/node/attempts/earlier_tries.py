@@ -239,6 +239,9 @@ class EarlierTries:
         if isinstance(own, Record) and _has(self._local, key, own):
             search.applied(own)
             return
+        if own is None and search.tried == [self._cluster.node]:
+            # An earlier attempt may wait here for its key. Fenced only elsewhere, it would strand the batch it joins.
+            self._attempts.recall(key, attempt)
 
         def known(record: Record | None, entry: bytes | None) -> None:
             if record is None:

@@ -22,6 +22,8 @@ from crdtkv.wire.node_messages import OffersSettled, SettleOffers
 
 CALLS_MAX: Final = 64
 CALL_TIMEOUT_S: Final = 1.0
+#: Waits for a settlement are longer by this many of this node's fsyncs: all disks may be slow.
+SETTLE_SYNCS: Final = 2
 #: How long after a start or a failure the links to the replicas may take to return.
 RELINK_S: Final = 2.0
 #: A batch that is still unsettled after this long is given up.
@@ -61,6 +63,14 @@ class Settling:
         if since_s is None or self._step.now.monotonic_s - since_s >= RELINK_S:
             return False
         return not self._can_ask(self._open.batches[storage_key])
+
+    def awaits_disks(self, storage_key: bytes, margin_s: float) -> bool:
+        """Return whether a key is being settled, and slow fsyncs explain why that takes so long."""
+        if storage_key not in self._asking:
+            return False
+        since_s = self._since_s[storage_key]
+        syncs_s = SETTLE_SYNCS * self._step.times.longest_sync_s(since_s - CALL_TIMEOUT_S)
+        return syncs_s > 0 and self._step.now.monotonic_s < since_s + syncs_s + margin_s
 
     def add(self, batch: Batch) -> None:
         """Settle a batch, beginning with the next `run`."""
@@ -131,7 +141,8 @@ class SettleCall(Call):
         self._settling = settling
         self._waiting = set(batch.targets)
         self._answers: list[OffersSettled] = []
-        self.enter(kernel.step.now.monotonic_s + CALL_TIMEOUT_S)
+        now_s = kernel.step.now.monotonic_s
+        self.enter(now_s + CALL_TIMEOUT_S + SETTLE_SYNCS * kernel.step.times.longest_sync_s(now_s - CALL_TIMEOUT_S))
         for name in batch.targets:
             kernel.step.effects.send(name, SettleOffers(self.number, batch.key.identity, [*batch.attempt_ids]))
 

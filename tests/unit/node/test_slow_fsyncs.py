@@ -3,17 +3,24 @@
 import pytest
 
 from crdtkv.client.core.conditional import Condition, ConditionalWrite
+from crdtkv.client.core.modifying import Modify
 from crdtkv.client.core.observations import Observations
 from tests.unit.node.one_node import identity
 from tests.unit.node.timed_disks import TimedDisks
 
 
-@pytest.fixture
-def slow():
+def slowed(down=None, fsync_s=0.5):
     cluster = TimedDisks()
     cluster.increment(["warm"] * 20, per_s=100)
-    cluster.fsync_s = dict.fromkeys(cluster.names, 0.5)
+    if down:
+        cluster.stop(down)
+    cluster.fsync_s = dict.fromkeys(cluster.names, fsync_s)
     return cluster
+
+
+@pytest.fixture
+def slow():
+    return slowed()
 
 
 @pytest.mark.long
@@ -31,3 +38,27 @@ def test_writes_that_wait_for_their_key_neither_expire_nor_fence_each_other(slow
 def test_conditional_writes_are_not_starved_by_their_retries(slow):
     calls = [ConditionalWrite(identity(f"c{n}"), Condition("put", b"\1", []), 5.0, Observations()) for n in range(50)]
     assert slow.call(calls, per_s=5) == {"Decided": 50}
+
+
+def acquire(key):
+    """Take a lock that expires before the next round."""
+    return ConditionalWrite(identity(str(key)), Condition("put", b"\1", [], 300), 5.0, Observations())
+
+
+@pytest.mark.parametrize(("keys", "fsync_s"), [(4, 0.5), (80, 0.5), (80, 0.7)])
+def test_rounds_on_two_slow_replicas_neither_time_out_nor_duel(keys, fsync_s):
+    cluster = slowed("eu-1", fsync_s)
+    assert cluster.call([acquire(n % keys) for n in range(80)], per_s=10) == {"Decided": 80}
+    assert cluster.counted("conditional_rounds_failed") == 0
+
+
+@pytest.mark.parametrize("down", ["eu-1", "eu-2", "eu-3"])
+def test_writes_of_a_hot_key_stay_with_a_replica_that_their_retries_would_need(down):
+    cluster = slowed(down)
+    assert cluster.increment([0] * 100, per_s=20) == {"MutateReply": 100}
+    assert max(cluster.took_s.values()) < 6 * 0.525
+
+
+def test_a_backlog_of_modifies_still_writes_once_in_two_fsyncs(slow):
+    calls = [Modify(identity("k"), None, False, 5.0, Observations()) for _ in range(80)]
+    assert slow.call(calls, per_s=4)["Decided"] >= 18

@@ -6,7 +6,8 @@ from random import Random
 
 from crdtkv import LOCAL_QUORUM
 from crdtkv.client.core.client_core import ClientCore
-from crdtkv.client.core.events import LinkUp, TopologySeen
+from crdtkv.client.core.events import LinkDown, LinkUp, TopologySeen
+from crdtkv.client.core.modifying import Modify
 from crdtkv.client.core.observations import Observations
 from crdtkv.client.core.timers import Timers
 from crdtkv.client.core.writing import Mutation, Write
@@ -28,6 +29,7 @@ class TimedDisks(Cluster):
         self.random = Random(seed)
         self.fsync_s = dict.fromkeys(self.names, HOP_S)
         self.took_s = {}
+        self._began_s = {}
         self._agenda = Timers()
         self._syncing = set()
         self.client = ClientCore(self.random)
@@ -37,19 +39,25 @@ class TimedDisks(Cluster):
         for name, link in self.links.items():
             self.client.handle([LinkUp(link.number, Hello("c", "eu", "node", name))], self.now_s)
 
+    def stop(self, name):
+        while self._syncing:
+            self._advance()
+        super().stop(name)
+        self.client.handle([LinkDown(self.links[name].number)], self.now_s)
+
     def increment(self, keys, per_s, level=LOCAL_QUORUM):
         identities = [identity_of("default", "counter", str(key)) for key in keys]
         calls = [Write(one, Mutation("increment", [1]), level, 5.0, Observations()) for one in identities]
         return self.call(calls, per_s)
 
     def call(self, calls, per_s):
-        """Begin calls at a fixed rate; count the types of their outcomes."""
+        """Begin calls at a fixed rate; count the types of their outcomes. A `Modify` goes on to write."""
         for number, call in enumerate(calls):
             self._agenda.at(self.now_s + number / per_s, partial(self._begin, call))
         self.took_s = {}
         while len(self.took_s) < len(calls):
             self._advance()
-        return Counter(type(call.error or call.result).__name__ for call in calls)
+        return Counter(type(call.error or call.result).__name__ for call in self.took_s)
 
     def _advance(self):
         timers = self.timers()
@@ -72,13 +80,17 @@ class TimedDisks(Cluster):
         self.end_sync(name, took_s)
 
     def _begin(self, call):
+        self._began_s[call] = self.now_s
         self._carry_out(self.client.begin([call], self.now_s))
 
     def _carry_out(self, effects):
         for number, messages in effects.sends.items():
             self.arrive(self.client.routing.links[number].node, Received(USER, 0, messages))
         for call in effects.ended:
-            self.took_s[call] = self.now_s - call.deadline_s + call.timeout_s
+            if isinstance(call, Modify) and call.result and not call.result.revision:
+                self._agenda.at(self.now_s, partial(self._begin, call.then(call.result, b"\1")))
+            else:
+                self.took_s[call] = self.now_s - self._began_s[call]
 
     def _send(self, name, peer, messages):
         if peer == USER:
