@@ -25,7 +25,7 @@ from crdtkv.merkle.segments import LEAF_WIDTH
 from crdtkv.node.kernel.calls import Call
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.repair.spans import FEW_LEAVES, Bookmark, leaf_spans
-from crdtkv.node.repair.tree_comparison import Item, TreeComparison, in_messages
+from crdtkv.node.repair.tree_comparison import REPLY_BYTES, Item, TreeComparison, in_messages
 from crdtkv.wire.compat.repair import ANY_LEAF, Span, left_in, wanted_in
 from crdtkv.wire.messages import Message
 from crdtkv.wire.node_messages import (
@@ -213,6 +213,8 @@ class ExchangeCall(ListeningCall):
         self._bounds = channel.bounds
         self._entries_left = self._bounds.entries
         self._bytes_left = self._bounds.size_bytes
+        #: What the next answer may bring. The other node may hold large entries where this one has none.
+        self._answer_bytes = REPLY_BYTES
         self._ended = ended
         self._findings = Findings(peer)
         #: The shards that are equal or whose passes this exchange continues, and those in which it left something out.
@@ -326,9 +328,12 @@ class ExchangeCall(ListeningCall):
         while self._spans and self._entries_left > 0 and self._bytes_left > 0 and not self._is_pausing:
             if self._spans[0][3] and self._waiting > self._bounds.entries // ENTRIES_PER_DESCENT:
                 return
-            _, after, end, width, shard = heappop(self._spans)
-            self._entries_left -= LEAF_COST
+            _, after, end, width, shard = self._spans[0]
             request = self._trees.request(self.number, shard, Span(after, end, width))
+            if request is None and self._waiting * self._answer_bytes >= self._bytes_left:
+                return
+            heappop(self._spans)
+            self._entries_left -= LEAF_COST
             if request is not None:
                 self._send(request)
                 continue
@@ -360,7 +365,10 @@ class ExchangeCall(ListeningCall):
         for span in wanted.spans:
             self._queue(shard, span)
         self._entries_left -= len(items)
-        self._bytes_left -= sum([len(item.entry) for item in items])
+        size = sum([len(item.entry) for item in items])
+        self._bytes_left -= size
+        if items or not wanted.spans:  # else it is about segments
+            self._answer_bytes = max(size, self._answer_bytes // 2)
         if entries:
             self._waiting += 1
             self._channel.take(shard, entries, lambda taken: self._taken(shard, taken))
