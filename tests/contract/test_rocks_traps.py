@@ -414,7 +414,7 @@ def test_blob_files_stay_open_up_to_the_limit_but_are_not_opened_by_a_start(tmp_
         targets = [os.path.realpath(link) for link in Path("/proc/self/fd").iterdir()]
         return sum(target.startswith(str(tmp_path)) and target.endswith(".blob") for target in targets)
 
-    files = OPEN_FILES_MIN + 10
+    files = 2 * OPEN_FILES_MIN
     options = options_of(8, 8, OPEN_FILES_MIN)
     options.set_blob_file_size(1)
     with Rdict(str(tmp_path), options) as db:

@@ -1,16 +1,24 @@
 """Rows of `docs/reference/limits.md` at twice their limit, and the figures of its memory table."""
 
+import asyncio
 from collections import Counter
 from functools import reduce
 from pathlib import Path
+from random import Random
 
 import pytest
 
 import crdtkv
+from crdtkv.admin.http import HttpFace
 from crdtkv.client.core import window
+from crdtkv.client.core.retries import Retries
+from crdtkv.client.core.retry_budget import RetryBudget
 from crdtkv.config.memory import MIB, budget_of
+from crdtkv.local.ports import free_ports
 from crdtkv.node.kernel.events import Received, StreamMessage
 from crdtkv.storage import rows
+from crdtkv.storage.memory import MemoryStore
+from crdtkv.storage.patching import PatchingStore
 from crdtkv.wire.client_messages import ErrorReply, MutateRequest
 from crdtkv.wire.node_messages import ReadReplica
 from tests.unit.client.core.test_window import Load
@@ -71,6 +79,62 @@ def test_the_queue_of_a_client_refuses(monkeypatch):
     monkeypatch.setattr(window, "QUEUE_MAX", 100)
     load = Load(limit=0)
     assert [isinstance(load.send(n).error, crdtkv.Overloaded) for n in range(200)] == [False] * 100 + [True] * 100
+
+
+def test_retries_beyond_their_burst_are_delayed():
+    budget, random = RetryBudget(), Random(0)
+    waits = [Retries().wait_s(crdtkv.Overloaded("busy"), 0.0, 5.0, 3, budget, random) for _ in range(2000)]
+    assert [0.5 <= wait_s <= 1 for wait_s in waits] == [False] * 1000 + [True] * 1000
+
+
+def test_rows_that_were_read_ahead_in_vain_are_read_again():
+    store, wanted = PatchingStore(MemoryStore(), MIB, ahead_bytes_max=400), [bytes([n]) for n in range(8)]
+    values = [b"%100d" % n for n in range(8)]
+    for row, value in zip(wanted, values, strict=True):
+        store.put(row, value)
+    for _ in range(2):
+        slots = [store.ahead.want(row, []) for row in wanted]
+        store.ahead.arrived(wanted, values)
+        assert [slot.value for slot in slots] == values[:4] + [None] * 4
+        assert [store.get(row) for row in wanted] == values
+        for slot in slots:
+            store.ahead.release(slot)
+
+
+def test_the_oldest_large_entries_are_next_written_whole():
+    disk, keys, pieces = MemoryStore(), [b"tokenNUM%d" % n for n in range(8)], [b"%10d" % n for n in range(100)]
+    store = PatchingStore(disk, 100, known_bytes_max=4000)
+    for key in keys:
+        store.put_entry(key, pieces, 1000, False)
+    changed = [*pieces[:-1], b"x" * 10]
+    for key in reversed(keys):
+        store.put_entry(key, changed, 1000, True)
+    assert [rows.patched_in(row) for row, _ in disk.scan(*rows.PATCH_RANGE, 10)] == keys[4:]
+    assert {store.get(rows.data_row(key)) for key in keys} == {b"".join(changed)}
+
+
+async def test_http_connections_get_503_while_none_is_idle():
+    [port], begun, writers = free_ports(1), asyncio.Queue(), []
+
+    async def app(scope, receive, send):
+        begun.put_nowait(None)
+        while (await receive())["type"] != "http.disconnect":
+            pass
+
+    face = HttpFace("127.0.0.1", port)
+    serving = asyncio.create_task(face.serve(app))
+    for number in range(128):
+        reader, writer = await asyncio.open_connection("127.0.0.1", port)
+        writers.append(writer)
+        if number < 64:
+            writer.write(b"GET / HTTP/1.1\r\nhost: x\r\n\r\n")
+            await begun.get()
+        else:
+            assert (await reader.read()).startswith(b"HTTP/1.1 503")
+    for writer in writers:
+        writer.close()
+    face.stop()
+    await serving
 
 
 def test_requests_in_flight_are_refused():
