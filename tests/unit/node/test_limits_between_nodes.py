@@ -107,18 +107,15 @@ def test_an_exchange_leaves_the_rest_to_the_next(exchanges, monkeypatch, kind, t
     world = World(partitions=partitions, geo={"compare_interval_s": 2 if kind == "remote" else 3600})
     sides = (["eu-1"], ["eu-2"]) if kind == "local" else (["eu-1", "eu-2", "eu-3"], ["us-1", "us-2", "us-3"])
     full, empty = sides if holder == "asking" else sides[::-1]
-    common = numbered(b"common", 2 * partitions)  # an empty shard would be copied, not compared
-    for core in world.cores.values():
-        store(core, common)
     for name in full:
         store(world.cores[name], numbered(b"k", count), entry("v" * value_bytes, 1))
     if kind == "local":
         world.cores["eu-1"].parts.anti_entropy.begin_full_comparison("eu-2")
     elif kind == "session":
-        for name in sides[0]:
-            world.cores[name].parts.marks.set("us", EXCHANGE)
+        # The first replica of a partition would copy it, not compare it.
+        world.cores[world.cores["eu-1"].parts.kernel.cluster.replicas(0)[1]].parts.marks.set("us", EXCHANGE)
     world.settle(10)
-    assert len(world.stores[empty[0]].scan_keys(*rows.DATA_RANGE, 10_000)) == count + len(common)
+    assert len(world.stores[empty[0]].scan_keys(*rows.DATA_RANGE, 10_000)) == count
     assert exchanges
     for in_trees, differences, moved_bytes in exchanges:
         assert in_trees <= trees
