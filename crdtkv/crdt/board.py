@@ -73,6 +73,8 @@ class Score(NamedTuple):
 
 
 _NO_SCORE = Score({}, {})
+#: How many of the best members are kept in order for a board that has no ranking.
+LEADERS = 32
 
 
 class Board(Parts[bytes, Score]):
@@ -82,12 +84,13 @@ class Board(Parts[bytes, Score]):
     operations: ClassVar[frozenset[str]] = frozenset(("set", "increment", "remove", "delete"))
     has_partial_deltas: ClassVar[bool] = True
     takes_context: ClassVar[bool] = False
-    __slots__ = ("_rankings",)
+    __slots__ = ("_leaders", "_rankings")
 
     def __init__(self, parts: Mapping[bytes, Score] | None = None) -> None:
         super().__init__(parts)
         #: The rankings that were asked for, by `by_text`.
         self._rankings: dict[bool, Ranking] = {}
+        self._leaders: Ranking | None = None
 
     @property
     def scores(self) -> Mapping[bytes, Score]:
@@ -96,11 +99,6 @@ class Board(Parts[bytes, Score]):
 
     def __repr__(self) -> str:
         return f"board({', '.join(f'{member.hex()}={score}' for member, score in self.ranking())})"
-
-    @property
-    def is_empty(self) -> bool:
-        """Whether there are no visible members."""
-        return not any(score.is_shown for score in self.scores.values())
 
     def ranking(self) -> list[tuple[bytes, Number]]:
         """Return members and scores, the highest score first; of equals the smaller encoding."""
@@ -111,6 +109,27 @@ class Board(Parts[bytes, Score]):
         if by_text not in self._rankings:
             self._rankings[by_text] = Ranking(by_text).changed((), _shown(self.scores.items()))
         return self._rankings[by_text]
+
+    def leading(self, count: int) -> Ranking:
+        """Return the beginning of the native ranking: `count` members or more, if the board has so many."""
+        if count > LEADERS // 2 or False in self._rankings or self.chunked is None:
+            return self.ranked(False)
+        if self._leaders is None or len(self._leaders) < count:
+            self._leaders = Ranking(False).changed((), self.ranking()[:LEADERS])
+        return self._leaders if len(self._leaders) >= count else self.ranked(False)
+
+    def rankings_bytes(self, is_packed: bool) -> int:
+        """Estimate the memory of the packed chunks of all rankings, or of the open ones."""
+        return sum([one.memory_bytes(is_packed) for one in [self._leaders, *self._rankings.values()] if one])
+
+    def share_results(self, equal: Any, only_small: bool) -> None:
+        """See `Parts.share_results`."""
+        super().share_results(equal, only_small)
+        native = self._rankings.get(False)
+        leaders = self._leaders if native is None else Ranking(False).changed((), native.between(0, LEADERS))
+        equal._leaders = leaders.packed() if leaders else None
+        if not only_small:
+            equal._rankings = {order: ranking.packed() for order, ranking in self._rankings.items()}
 
     def score_of(self, member: bytes) -> Number | None:
         """Return the score of a member, None if a reader does not see it."""
@@ -228,10 +247,15 @@ class Board(Parts[bytes, Score]):
 
     def _hand_down(self, result: Any, changes: Mapping[bytes, Score | None]) -> None:
         super()._hand_down(result, changes)
-        if self._rankings:
+        leaders = self._leaders
+        if self._rankings or leaders:
             removed = _shown([(member, self.scores.get(member)) for member in changes])
             added = _shown(changes.items())
             result._rankings = {order: ranking.changed(removed, added) for order, ranking in self._rankings.items()}
+            if leaders:
+                # A member behind the last leader may also be behind others that are no leaders.
+                leaders = leaders.changed(removed, [one for one in added if leaders.rank(one) < len(leaders)])
+                result._leaders = leaders.changed(leaders.between(LEADERS, len(leaders)), ())
 
     def _is_shown(self, part: Score) -> bool:
         return part.is_shown

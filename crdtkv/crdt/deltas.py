@@ -71,7 +71,9 @@ class Timed:
     def merge(self, other: "Timed") -> "Timed":
         """Return the join."""
         state = self.state.merge(self.context, other.state, other.context)
-        expiries = joined_expiries(state, self.state, self.expiries, other.state, other.expiries, other.context)
+        expiries = joined_expiries(
+            state, self.state, self.expiries, other.state, other.expiries, self.context, other.context
+        )
         cutoffs = joined_cutoffs(self.cutoffs, self.context, other.cutoffs, other.context)
         return Timed(state, self.context.merge(other.context), expiries, in_use(state, cutoffs))
 

@@ -28,6 +28,7 @@ from crdtkv.crdt.expiries import (
     cutoffs_from_wire,
     encoded_expiries,
     end_of,
+    end_under,
     expired_by,
     expiries_from_wire,
     expiries_of,
@@ -91,6 +92,21 @@ class Entry:
         if state is None:
             state = self._state = parsed(type_named(self.type_tag).from_wire, self._decoded()[2])
         return state
+
+    @property
+    def parsed_state(self) -> CausalState | None:
+        """The state, None if it has not been used."""
+        return self._state
+
+    @property
+    def is_decoded(self) -> bool:
+        """Whether the entry holds more than its bytes."""
+        return self._state is not None or self._wire is not None
+
+    @property
+    def is_joined(self) -> bool:
+        """Whether the entry holds its bytes in one piece."""
+        return self._encoded is not None
 
     @property
     def context(self) -> CausalContext:
@@ -161,6 +177,8 @@ class Entry:
                 return None if self._lasts else 0
             if covered_by(self.cutoffs).descends(self.context):
                 return 0 if self.state.is_empty else cutoff_of(self.cutoffs)
+        elif self.cutoffs and (end := end_under(self.state, self.own_expiries, self.cutoffs, self.context)):
+            return end
         return end_of(self.state, self.expiries)
 
     @property

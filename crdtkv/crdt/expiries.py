@@ -9,7 +9,7 @@ Once a delta is merged into a large collection, its expiries are `PartChunks`, s
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
-from crdtkv.causality.context import CausalContext
+from crdtkv.causality.context import EMPTY, CausalContext
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import HybridTimestamp
 from crdtkv.crdt.causal import CausalState
@@ -27,6 +27,7 @@ from crdtkv.crdt.part_chunks import PartChunks
 from crdtkv.crdt.parts import Lasting, Parts
 from crdtkv.encoding import cbor
 from crdtkv.errors import InvalidRequest
+from crdtkv.ids import Actor
 
 Expiries = Mapping[Dot, HybridTimestamp]
 NEVER: Final[Expiries] = {}
@@ -72,12 +73,14 @@ def last_expiry(expiries: Expiries) -> HybridTimestamp:
 
 def written_by(expiries: Expiries, prefix: str, seen: CausalContext) -> Iterator[Dot]:
     """Yield the expiring dots that are not `seen`, of the actors whose names have a prefix."""
-    for dots in [chunk.keys for chunk in expiries.chunks] if isinstance(expiries, PartChunks) else [sorted(expiries)]:
-        if dots and dots[0].actor == (actor := dots[-1].actor):
-            is_seen = dots[-1].counter <= seen.vector[actor]
-            if is_seen or not actor.startswith(prefix):
-                continue
-        yield from [dot for dot in dots if dot.actor.startswith(prefix) and dot not in seen]
+    if not isinstance(expiries, PartChunks):
+        yield from [dot for dot in sorted(expiries) if dot.actor.startswith(prefix) and dot not in seen]
+        return
+    chunks = expiries.chunks
+    for number, chunk in enumerate(chunks, 1):
+        actor, counter = chunks[number].first if chunk.packed_bytes and number < len(chunks) else chunk.keys[-1]
+        if chunk.first.actor != actor or (counter > seen.vector[actor] and actor.startswith(prefix)):
+            yield from [dot for dot in chunk.keys if dot.actor.startswith(prefix) and dot not in seen]
 
 
 def with_cutoff(state: CausalState, expiries: Expiries, cutoffs: Cutoffs) -> Expiries:
@@ -104,9 +107,10 @@ def joined_expiries(
     of_one: Expiries,
     other: CausalState,
     of_other: Expiries,
+    mine: CausalContext,
     theirs: CausalContext,
 ) -> Expiries:
-    """Return the expiries of the join of two states; `theirs` is the context of the other one.
+    """Return the expiries of the join of two states; `mine` and `theirs` are their contexts.
 
     A dot of a single value that one side holds without an expiry has none: `set_expiry` has removed it there.
     """
@@ -115,7 +119,8 @@ def joined_expiries(
     if isinstance(one, Parts) and isinstance(other, Parts) and one.chunked is not None:
         told = one.dots_of_delta(other, theirs)
         if told is not None:
-            return _after_delta(one, of_one, joined, of_other, [*other.parts, *one.containing(told)])
+            keys = [*other.parts, *one.containing({dot for dot in told if dot in mine})]
+            return _after_delta(one, of_one, joined, of_other, keys)
     expiries = {**_plain(of_one), **_plain(of_other)}
     if not isinstance(joined, Parts):
         for state, known in ((one, of_one), (other, of_other)):
@@ -128,7 +133,7 @@ def joined_expiries(
 def _after_delta(before: Any, known: Expiries, after: Any, added: Expiries, keys: list[Any]) -> Expiries:
     """Return the expiries of a large state after a delta that has changed at most the parts of these keys."""
     old, new = before.only(keys), after.only(keys)
-    dots = {*old.dots(), *added}
+    dots = {*old.dots(), *added}.difference(new.dots())
     changes: dict[Dot, HybridTimestamp | None] = {**added, **dict.fromkeys(dots - after.held_of(dots))}
     expiries = (known if isinstance(known, PartChunks) else PartChunks.of(known, {})).changed(changes)
     if before.lasting is not None and before.lasting.expiries is known:
@@ -155,7 +160,7 @@ def end_of(state: CausalState, expiries: Expiries) -> HybridTimestamp | None:
     if isinstance(state, Parts) and isinstance(expiries, PartChunks):
         if lasting_of(state, expiries).shown:
             return None
-        if _shows_last_value(state, expiries):
+        if _shows_last_value(state, expiries, last_expiry(expiries)):
             return last_expiry(expiries)
     elif not state.without(frozenset(expiries)).is_empty:
         return None
@@ -165,12 +170,23 @@ def end_of(state: CausalState, expiries: Expiries) -> HybridTimestamp | None:
     return 0
 
 
-def _shows_last_value(state: Any, expiries: PartChunks[Dot, HybridTimestamp]) -> bool:
-    """Return whether a value that expires last is visible until then; only one of them is tried."""
+def end_under(state: CausalState, expiries: Expiries, cutoffs: Cutoffs, context: CausalContext) -> HybridTimestamp:
+    """Return `end_of` a large state whose own expiries a cutoff shortens; 0 if that takes a pass over the state."""
+    cutoff = cutoff_of(cutoffs)
+    if cutoff is None or not isinstance(expiries, PartChunks) or not covered_by(cutoffs).descends(context):
+        return 0
+    end = min(cutoff, last_expiry(expiries))
+    if end < cutoff and lasting_of(state, expiries).shown:
+        return cutoff
+    return end if _shows_last_value(state, expiries, end) else 0
+
+
+def _shows_last_value(state: Any, expiries: PartChunks[Dot, HybridTimestamp], end: HybridTimestamp) -> bool:
+    """Return whether a value that expires last is visible just before `end`; only one of them is tried."""
     last = last_expiry(expiries)
     chunk = next(one for one in expiries.chunks if one.newest(int) == last)
     part = state.only(state.containing({chunk.keys[chunk.states.index(last)]}))
-    return not part.without(expired_by(expiries_of(part, expiries), last - 1)).is_empty
+    return not part.without(expired_by(expiries_of(part, expiries), end - 1)).is_empty
 
 
 def _plain(expiries: Expiries) -> Expiries:
@@ -187,6 +203,25 @@ def encoded_expiries(before: bytes, expiries: Expiries, cutoffs: Cutoffs) -> lis
     if isinstance(expiries, PartChunks):
         return [before + cbor.array_head(3 * len(expiries)), *[chunk.encoded(_encoded) for chunk in expiries.chunks]]
     return [before + cbor.encode(_EXPIRIES.group_to_wire(expiries))]
+
+
+def encoded_for_readers(state: Parts[Any, Any], expiries: Expiries, cutoffs: Cutoffs) -> bytes:
+    """Return the CBOR form of `expiries_of` a large state `with_cutoff`, without building either."""
+    cutoff = cutoff_of(cutoffs)
+    if cutoff is None and not expiries:
+        return _NONE
+    covered = EMPTY if cutoff is None else covered_by(cutoffs)
+    ends: dict[Actor, dict[int, HybridTimestamp]] = {}
+    for dot, at in expiries.items():
+        if cutoff is None or at < cutoff or dot not in covered:
+            ends.setdefault(dot.actor, {})[dot.counter] = at
+    items: list[object] = []
+    for actor, counters in sorted(state.counters().items()):
+        own, run = ends.get(actor, {}), covered.vector[actor]
+        for counter in sorted(counters):
+            if counter in own or counter <= run or Dot(actor, counter) in covered:
+                items += (actor, counter, own.get(counter, cutoff))
+    return cbor.encode(items) if items else _NONE
 
 
 def _encoded(dot: Dot, expires_at: HybridTimestamp) -> bytes:

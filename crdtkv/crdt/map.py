@@ -23,9 +23,12 @@ from crdtkv.causality.context import CausalContext
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import HybridTimestamp
 from crdtkv.crdt.causal import CausalState, Delta, Event
+from crdtkv.crdt.chunk import Chunk
 from crdtkv.crdt.dotted import MAX_ELEMENTS, superseding
 from crdtkv.crdt.lww_field import LwwField
+from crdtkv.crdt.part_chunks import PartChunks
 from crdtkv.crdt.parts import Parts
+from crdtkv.encoding import cbor
 from crdtkv.errors import InvalidRequest
 from crdtkv.ids import MAX_KEY_BYTES, Actor
 
@@ -34,6 +37,7 @@ MAX_DEPTH = 8
 ANY_TYPE: Final = ""
 #: The operations on several fields of a map. They follow `update` and the path to that map, which may be empty.
 OF_SEVERAL_FIELDS: Final = ("batch", "remove")
+_LWW: Final = cbor.encode(LwwField.type_tag)
 
 
 class Field(NamedTuple):
@@ -76,11 +80,6 @@ class Map(Parts[Field, CausalState]):
     def __repr__(self) -> str:
         shown = ", ".join(f"{name.hex()}={state!r}" for (_, name), state in self.shown())
         return f"map({shown})"
-
-    @property
-    def is_empty(self) -> bool:
-        """Whether a reader sees no fields."""
-        return all(state.is_empty for state in self.fields.values())
 
     def shown(self) -> Iterator[tuple[Field, CausalState]]:
         """Iterate over the visible fields, sorted."""
@@ -158,13 +157,24 @@ class Map(Parts[Field, CausalState]):
 
     def for_readers(self) -> "Map":
         """Return the map with each `lww` field as its winner alone, in the plain form; itself if all are so."""
-        changed: dict[Field, CausalState] = {}
-        for field, state in self.fields.items():
-            if isinstance(state, LwwField) and state.versions:
-                changed[field] = LwwField(state.winner)
-            elif isinstance(state, Map) and (inner := state.for_readers()) is not state:
-                changed[field] = inner
-        return Map({**self.fields, **changed}) if changed else self
+        fields = self.fields
+        if isinstance(fields, PartChunks):
+            chunks = [shown for chunk in fields.chunks for shown in self._chunk_for_readers(chunk)]
+            return self if chunks == fields.chunks else Map(PartChunks(chunks))
+        changed = _changed_for_readers(fields.items())
+        return Map({**fields, **changed}) if changed else self
+
+    def share_results(self, equal: Any, only_small: bool) -> None:
+        """See `Parts.share_results`."""
+        super().share_results(equal, only_small)
+        equal._name_count = self._name_count
+
+    def _chunk_for_readers(self, chunk: Chunk[Field, CausalState]) -> list[Chunk[Field, CausalState]]:
+        if chunk.for_readers is None:
+            has_lww = _LWW in chunk.encoded(self._encode_part)
+            changed = _changed_for_readers(zip(chunk.keys, chunk.states, strict=True)) if has_lww else {}
+            chunk.for_readers = chunk.changed(changed.items(), chunk.length) if changed else []
+        return chunk.for_readers or [chunk]
 
     def _part_to_wire(self, key: Field, part: CausalState) -> tuple[object, ...]:
         """Return `type, name, state`."""
@@ -331,6 +341,16 @@ class Map(Parts[Field, CausalState]):
 
     def _newest_in(self, part: CausalState) -> HybridTimestamp:
         return part.newest()
+
+
+def _changed_for_readers(fields: Iterable[tuple[Field, CausalState]]) -> dict[Field, CausalState]:
+    changed: dict[Field, CausalState] = {}
+    for field, state in fields:
+        if isinstance(state, LwwField) and state.versions:
+            changed[field] = LwwField(state.winner)
+        elif isinstance(state, Map) and (inner := state.for_readers()) is not state:
+            changed[field] = inner
+    return changed
 
 
 def path_of(wire: list[object]) -> list[Field]:

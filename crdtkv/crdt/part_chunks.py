@@ -9,69 +9,18 @@ Chunk boundaries depend on the history of a state; nothing that leaves this node
 """
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Callable, ItemsView, Iterable, Iterator, Mapping, ValuesView
+from collections.abc import ItemsView, Iterator, Mapping, ValuesView
 from itertools import accumulate
-from typing import Any, Generic, TypeVar, cast
+from typing import Any, Generic, TypeVar
 
+from crdtkv.crdt.chunk import Chunk, PartForm, divided
+from crdtkv.crdt.item_scan import after_head, after_items, argument_at
 from crdtkv.crdt.part_views import PartItems, PartValues
 
 K = TypeVar("K", bound=Any)  # of one type that has an order
 S = TypeVar("S")
 
 CHUNK_PARTS = 256
-
-
-class Chunk(Generic[K, S]):
-    """Some parts, sorted by key; immutable except for results that are computed on first use."""
-
-    __slots__ = ("_encodings", "_least", "_newest", "_whole", "keys", "states")
-
-    def __init__(self, keys: list[Any], states: list[S], encodings: list[bytes | None]) -> None:
-        self.keys = keys
-        self.states = states
-        self._encodings = encodings
-        self._whole: bytes | None = None
-        self._least: int | None = None
-        self._newest: int | None = None
-
-    def encoded(self, encode: Callable[[K, S], bytes]) -> bytes:
-        """Return the encodings of all parts, one after the other; always the same object."""
-        if self._whole is None:
-            encodings = self._encodings
-            for at, encoding in enumerate(encodings):
-                if encoding is None:
-                    encodings[at] = encode(self.keys[at], self.states[at])
-            self._whole = b"".join(encodings)  # type: ignore[arg-type]
-        return self._whole
-
-    def newest(self, newest_of: Callable[[S], int]) -> int:
-        """Return the highest result of `newest_of` over the parts."""
-        if self._newest is None:
-            self._newest = max(map(newest_of, self.states), default=0)
-        return self._newest
-
-    def least(self) -> int:
-        """Return the lowest of parts that are numbers."""
-        if self._least is None:
-            self._least = min(cast("list[int]", self.states))
-        return self._least
-
-    def changed(self, changes: Iterable[tuple[Any, S | None]]) -> "list[Chunk[K, S]]":
-        """Return the chunks that replace this one: none, one or more."""
-        keys, states, encodings = self.keys.copy(), self.states.copy(), self._encodings.copy()
-        for key, state in changes:
-            at = bisect_left(keys, key)
-            is_there = at < len(keys) and keys[at] == key
-            if state is None:
-                if is_there:
-                    del keys[at], states[at], encodings[at]
-            elif is_there:
-                states[at], encodings[at] = state, None
-            else:
-                keys.insert(at, key)
-                states.insert(at, state)
-                encodings.insert(at, None)
-        return _divided(keys, states, encodings)
 
 
 class PartChunks(Mapping[K, S], Generic[K, S]):
@@ -82,7 +31,7 @@ class PartChunks(Mapping[K, S], Generic[K, S]):
     def __init__(self, chunks: list[Chunk[K, S]], firsts: list[Any] | None = None, length: int = 0) -> None:
         """Wrap chunks; a caller that knows their first keys and the number of parts saves a pass over them."""
         if firsts is None:
-            firsts, length = [chunk.keys[0] for chunk in chunks], sum([len(chunk.keys) for chunk in chunks])
+            firsts, length = [chunk.first for chunk in chunks], sum([chunk.length for chunk in chunks])
         self.chunks = chunks
         self._firsts: list[Any] = firsts
         self._length = length
@@ -92,14 +41,24 @@ class PartChunks(Mapping[K, S], Generic[K, S]):
     def _starts(self) -> list[int]:
         """The position of the first part of each chunk, and the length."""
         if self._known_starts is None:
-            self._known_starts = [0, *accumulate([len(chunk.keys) for chunk in self.chunks])]
+            self._known_starts = [0, *accumulate([chunk.length for chunk in self.chunks])]
         return self._known_starts
 
     @classmethod
     def of(cls, parts: Mapping[K, S], encodings: Mapping[K, bytes]) -> "PartChunks[K, S]":
         """Divide parts into chunks; known encodings are reused."""
         keys: list[Any] = sorted(parts)
-        return cls(_divided(keys, [parts[key] for key in keys], [encodings.get(key) for key in keys]))
+        return cls(divided(keys, [parts[key] for key in keys], [encodings.get(key) for key in keys], CHUNK_PARTS))
+
+    @property
+    def is_parsed(self) -> bool:
+        """Whether a pass over all parts would parse nothing."""
+        return all(chunk.is_parsed for chunk in self.chunks)
+
+    def packed(self, form: PartForm, pieces: list[bytes]) -> "PartChunks[K, S]":
+        """Return a packed copy; `pieces` begin with the encodings of the chunks."""
+        chunks = [chunk.packed(form, pieces[number]) for number, chunk in enumerate(self.chunks)]
+        return PartChunks(chunks, self._firsts, self._length)
 
     def changed(self, changes: Mapping[K, S | None]) -> "PartChunks[K, S]":
         """Return the parts with these changes; a part that changes to None is removed."""
@@ -111,10 +70,10 @@ class PartChunks(Mapping[K, S], Generic[K, S]):
         chunks, firsts, length = self.chunks.copy(), self._firsts.copy(), self._length
         for number in sorted(by_chunk, reverse=True):  # so that earlier chunks keep their numbers
             old = chunks[number]
-            new = old.changed(by_chunk[number])
+            new = old.changed(by_chunk[number], CHUNK_PARTS)
             chunks[number : number + 1] = new
-            firsts[number : number + 1] = [chunk.keys[0] for chunk in new]
-            length += sum([len(chunk.keys) for chunk in new]) - len(old.keys)
+            firsts[number : number + 1] = [chunk.first for chunk in new]
+            length += sum([chunk.length for chunk in new]) - old.length
         return PartChunks(chunks, firsts, length)
 
     def count_below(self, key: K) -> int:
@@ -140,8 +99,8 @@ class PartChunks(Mapping[K, S], Generic[K, S]):
         if number >= 0:
             chunk = self.chunks[number]
             at = bisect_left(chunk.keys, key)
-            if at < len(chunk.keys) and chunk.keys[at] == key:
-                return chunk.states[at]
+            if at < chunk.length and chunk.keys[at] == key:
+                return chunk.state_at(at)
         raise KeyError(key)
 
     def __iter__(self) -> Iterator[K]:
@@ -157,12 +116,14 @@ class PartChunks(Mapping[K, S], Generic[K, S]):
         return PartItems(self)
 
 
-def _divided(keys: list[Any], states: list[S], encodings: list[bytes | None]) -> list[Chunk[K, S]]:
-    """Return chunks of these parts: one if it is small enough, otherwise half-full ones."""
-    if len(keys) <= CHUNK_PARTS:
-        return [Chunk(keys, states, encodings)] if keys else []
-    size = CHUNK_PARTS // 2
-    return [
-        Chunk(keys[at : at + size], states[at : at + size], encodings[at : at + size])
-        for at in range(0, len(keys), size)
-    ]
+def packed_at(data: bytes, at: int, form: PartForm) -> tuple[PartChunks[Any, Any], int]:
+    """Return the parts of an encoded array in packed, half-full chunks, and where it ends."""
+    chunks: list[Chunk[Any, Any]] = []
+    left, at = argument_at(data, at) // form.width, after_head(data, at)
+    while left:
+        length = min(left, CHUNK_PARTS // 2)
+        first = form.keys_in(form.items(data[at : after_items(data, at, form.width)], 1))[0]
+        end = after_items(data, at, length * form.width)
+        chunks.append(Chunk(first, length, form, data[at:end]))
+        left, at = left - length, end
+    return PartChunks(chunks), at

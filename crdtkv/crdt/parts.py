@@ -5,6 +5,7 @@ passes it on to the states that are made from it. Merging a delta only touches t
 the parts are stored in chunks, which states share (`part_chunks`): then a merge does not even copy them.
 
 A dot never moves to another part. So the states that are made from one another share one index of dots (`part_index`).
+While some parts are not parsed, a few dots are searched in the bytes: every type encodes one as actor and counter.
 What queries need of the whole, such as the number of visible parts, is computed once and then updated by merges.
 """
 
@@ -14,9 +15,12 @@ from typing import Any, ClassVar, Generic, Self, TypeVar
 from crdtkv.causality.context import CausalContext
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import HybridTimestamp
+from crdtkv.crdt.chunk import Chunk
+from crdtkv.crdt.item_scan import highest_number
 from crdtkv.crdt.part_chunks import PartChunks
 from crdtkv.crdt.part_index import PartIndex
 from crdtkv.encoding import cbor
+from crdtkv.ids import Actor
 
 K = TypeVar("K")
 S = TypeVar("S")
@@ -25,6 +29,8 @@ S = TypeVar("S")
 FEW_DOTS = 256
 #: The number of parts from which on they are stored in chunks.
 CHUNKED_PARTS = 64
+#: The most dots that are searched in the bytes; each takes a pass over them.
+SEARCHED_DOTS = 16
 
 
 class Unexpired:
@@ -55,7 +61,7 @@ class Parts(Generic[K, S]):
 
     #: The number of items of a part in the wire form.
     part_width: ClassVar[int] = 2
-    __slots__ = ("_count", "_encoded", "_index", "_latest", "lasting", "parts", "unexpired")
+    __slots__ = ("_ceiling", "_count", "_encoded", "_index", "_latest", "lasting", "parts", "unexpired")
 
     def __init__(self, parts: Mapping[K, S] | None = None) -> None:
         self.parts: Mapping[K, S] = parts or {}
@@ -63,6 +69,7 @@ class Parts(Generic[K, S]):
         self._index: PartIndex[K] | None = None
         self._count: int | None = None
         self._latest: HybridTimestamp | None = None
+        self._ceiling: HybridTimestamp | None = None
         #: Kept here for `expiries` and `queries`, so that they live as long as the state.
         self.lasting: Lasting | None = None
         self.unexpired: Unexpired | None = None
@@ -90,6 +97,18 @@ class Parts(Generic[K, S]):
             self._count = sum(map(self._is_shown, self.parts.values()))
         return self._count
 
+    @property
+    def is_empty(self) -> bool:
+        """Whether a reader sees no part."""
+        if self._count is not None:
+            return not self._count
+        parts = self.parts
+        if isinstance(parts, PartChunks):
+            opened = [chunk for chunk in parts.chunks if not chunk.packed_bytes]
+            if any(self._is_shown(chunk.state_at(0)) for chunk in opened + parts.chunks):
+                return False
+        return not any(map(self._is_shown, parts.values()))
+
     def shows(self, key: K) -> bool:
         """Return whether a reader sees a part."""
         part = self.parts.get(key)
@@ -107,11 +126,17 @@ class Parts(Generic[K, S]):
         """Return the keys of the parts that contain one of these dots."""
         if not dots:
             return []
-        if self.chunked is None:
+        chunked = self.chunked
+        if chunked is None:
             return [key for key, part in self.parts.items() if not dots.isdisjoint(self._dots_in(part))]
-        if self._index is None or self._index.is_stale:
-            self._index = PartIndex((dot, key) for key, part in self.parts.items() for dot in self._dots_in(part))
-        found = [(key, self.parts.get(key)) for key in self._index.parts_of(dots)]
+        if self._index is None and len(dots) <= SEARCHED_DOTS and not chunked.is_parsed:
+            wanted, encode = [cbor.encode_flat([dot.actor, dot.counter])[1:] for dot in dots], self._encode_part
+            keys = {key for chunk in chunked.chunks for one in wanted for key in chunk.keys_with(one, encode)}
+        else:
+            if self._index is None or self._index.is_stale:
+                self._index = PartIndex((dot, key) for key, part in self.parts.items() for dot in self._dots_in(part))
+            keys = self._index.parts_of(dots)
+        found = [(key, self.parts.get(key)) for key in keys]
         return [key for key, part in found if part is not None and not dots.isdisjoint(self._dots_in(part))]
 
     def dots_of_delta(self, other: "Parts[K, S]", theirs: CausalContext) -> frozenset[Dot] | None:
@@ -121,7 +146,7 @@ class Parts(Generic[K, S]):
 
     def without(self, dots: frozenset[Dot]) -> Self:
         """Return the state without the values of these dots."""
-        if self._index is not None and len(dots) <= len(self.parts) // 2:
+        if isinstance(self.parts, PartChunks) and len(dots) <= len(self.parts) // 2:
             return self._with({key: self._less(self.parts[key], dots) for key in self.containing(dots)})
         left = [(key, self._less(part, dots)) for key, part in self.parts.items()]
         return type(self)({key: part for key, part in left if part is not None})
@@ -147,6 +172,38 @@ class Parts(Generic[K, S]):
                 part = encoded[key] = self._encode_part(key, self.parts[key])
             fresh.append(part)
         return [b"".join(fresh)]
+
+    def counters(self) -> dict[Actor, set[int]]:
+        """Return the dots of a state in chunks, by actor."""
+        chunked = self.chunked
+        assert chunked is not None
+        found: dict[Actor, set[int]] = {}
+        for chunk in chunked.chunks:
+            chunk.dots = chunk.dots or cbor.encode(self._counters_in(chunk))
+            for actor, counters in cbor.decode_own(chunk.dots).items():
+                found.setdefault(actor, set()).update(counters)
+        return found
+
+    def newest_or_up_to(self, limit: HybridTimestamp) -> HybridTimestamp:
+        """Return the highest timestamp in any part; or a higher one, up to `limit`, if that saves parsing."""
+        parts = self.parts
+        if self._latest is None and isinstance(parts, PartChunks) and not parts.is_parsed:
+            if self._ceiling is None:
+                self._ceiling = max(map(highest_number, self.encode()))
+            if self._ceiling <= limit:
+                return self._ceiling
+        return self._newest()
+
+    def share_results(self, equal: Any, only_small: bool) -> None:
+        """Give an equal state what is known of the whole; with `only_small`, nothing that grows with the state."""
+        equal._count, equal._latest, equal._ceiling = self._count, self._latest, self._ceiling
+
+    def _counters_in(self, chunk: Chunk[K, S]) -> dict[Actor, list[int]]:
+        found: dict[Actor, list[int]] = {}
+        for part in chunk.passing_states():
+            for dot in self._dots_in(part):
+                found.setdefault(dot.actor, []).append(dot.counter)
+        return found
 
     def _newest(self) -> HybridTimestamp:
         """Return the highest timestamp in any part, 0 if there is none."""
@@ -202,13 +259,15 @@ class Parts(Generic[K, S]):
 
     def _hand_down(self, result: Any, changes: Mapping[K, S | None]) -> None:
         """Update what is known of the whole for `result`, the state with these changes."""
-        count, latest = self._count, self._latest
-        if count is None and latest is None:
+        count, latest, ceiling = self._count, self._latest, self._ceiling
+        if count is None and latest is None and ceiling is None:
             return
         replaced = [part for key in changes if (part := self.parts.get(key)) is not None]
         added = [part for part in changes.values() if part is not None]
         if count is not None:
             result._count = count - sum(map(self._is_shown, replaced)) + sum(map(self._is_shown, added))
+        if ceiling is not None:
+            result._ceiling = max([ceiling, *map(self._newest_in, added)])
         if latest is not None:
             newest = max(map(self._newest_in, added), default=0)
             if newest >= latest or max(map(self._newest_in, replaced), default=0) < latest:

@@ -22,6 +22,7 @@ Queries for named parts apply expiry to those parts alone. The others need the c
 which is computed once and kept with the state until the next value expires.
 """
 
+import math
 from typing import Any, Final, NamedTuple
 
 from crdtkv.causality.hybrid_clock import HybridTimestamp, wall_ms_of
@@ -191,9 +192,16 @@ def _rank(board: Board, order: int, member: bytes) -> int | None:
     return len(ranking) - 1 - rank if order == BY_TEXT_REVERSED else rank
 
 
+def _top_length(arguments: tuple[Any, ...]) -> int:
+    """Return where a `range` ends, if it counts from the best member; else no positive number."""
+    is_top = len(arguments) == 5 and arguments[0] == HIGHEST_FIRST and arguments[2] == math.inf
+    return (arguments[4] or 0) if is_top and (arguments[3] or 0) >= 0 else 0
+
+
 def _range(board: Board, arguments: tuple[Any, ...]) -> object:
     """Answer `count`, or `range` if the arguments include a slice."""
-    ranking = board.ranked(arguments[0] != HIGHEST_FIRST)
+    top = _top_length(arguments)
+    ranking = board.leading(top) if top > 0 else board.ranked(arguments[0] != HIGHEST_FIRST)
     first, end = ranking.span(arguments[1], arguments[2])
     if len(arguments) == 3:
         return end - first

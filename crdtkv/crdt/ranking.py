@@ -9,15 +9,19 @@ of Redis: the lowest score first, and ties by the bytes of the member's text.
 
 import math
 from collections.abc import Iterable
-from typing import Any
+from functools import partial
+from typing import Any, Final
 
-from crdtkv.crdt.number import Number
+from crdtkv.crdt.chunk import PartForm
+from crdtkv.crdt.number import MAX_WHOLE, Number
 from crdtkv.crdt.part_chunks import PartChunks
 from crdtkv.encoding import cbor
 from crdtkv.encoding.json_text import json_text
 from crdtkv.errors import CrdtkvError
 
 Scored = tuple[bytes, Number]
+#: The memory of a member in an open chunk.
+_MEMBER_BYTES: Final = 400
 
 
 class Ranking:
@@ -34,14 +38,14 @@ class Ranking:
 
     def changed(self, removed: Iterable[Scored], added: Iterable[Scored]) -> "Ranking":
         """Return the ranking without some members and with others; a member whose score changes is in both."""
-        changes: dict[Any, Scored | None] = {self._key(one): None for one in removed}
+        changes: dict[Any, Scored | None] = {_key(self._by_text, one): None for one in removed}
         for one in added:
-            changes[self._key(one)] = one
+            changes[_key(self._by_text, one)] = one
         return Ranking(self._by_text, self._sorted.changed(changes)) if changes else self
 
     def rank(self, scored: Scored) -> int:
         """Return the position of a member that has this score."""
-        return self._sorted.count_below(self._key(scored))
+        return self._sorted.count_below(_key(self._by_text, scored))
 
     def span(self, low: Number, high: Number) -> tuple[int, int]:
         """Return the first and the end position of the scores from `low` to `high`, both inclusive."""
@@ -53,9 +57,35 @@ class Ranking:
         """Return the members from one position up to, but excluding, another."""
         return self._sorted.between(start, stop)
 
-    def _key(self, scored: Scored) -> tuple[Number, int, bytes, bytes]:
-        member, score = scored
-        return (score, 0, _text_of(member), member) if self._by_text else (-score, 0, b"", member)
+    def packed(self) -> "Ranking":
+        """Return an equal ranking in packed chunks."""
+        pieces = [chunk.encoded(_encoded) for chunk in self._sorted.chunks]
+        form = PartForm(2, partial(_keys_in, self._by_text), _scored_in)
+        return Ranking(self._by_text, self._sorted.packed(form, pieces))
+
+    def memory_bytes(self, is_packed: bool) -> int:
+        """Estimate the memory of the packed chunks, or of the open ones."""
+        chunks = [chunk for chunk in self._sorted.chunks if bool(chunk.packed_bytes) == is_packed]
+        return sum([chunk.packed_bytes or _MEMBER_BYTES * chunk.length for chunk in chunks])
+
+
+def _key(by_text: bool, scored: Scored) -> tuple[Number, int, bytes, bytes]:
+    member, score = scored
+    return (score, 0, _text_of(member), member) if by_text else (-score, 0, b"", member)
+
+
+def _encoded(_: Any, scored: Scored) -> bytes:
+    member, score = scored
+    # The increments of several nodes may add up to more than a CBOR integer holds.
+    return cbor.encode_flat([member, str(score) if type(score) is int and abs(score) > MAX_WHOLE else score])[1:]
+
+
+def _scored_in(items: list[Any]) -> list[Any]:
+    return [*zip(items[::2], [int(score) if type(score) is str else score for score in items[1::2]], strict=True)]
+
+
+def _keys_in(by_text: bool, items: list[Any]) -> list[Any]:
+    return [_key(by_text, scored) for scored in _scored_in(items)]
 
 
 def is_bound(item: Any) -> bool:

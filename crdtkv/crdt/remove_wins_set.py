@@ -29,11 +29,6 @@ class RemoveWinsSet(DottedGroups[bool]):
         return f"rwset({', '.join(element.hex() for element in self.members)})"
 
     @property
-    def is_empty(self) -> bool:
-        """Whether the set has no members."""
-        return not any(map(is_on, self.groups.values()))
-
-    @property
     def members(self) -> list[bytes]:
         """The members, sorted by their encoding."""
         return sorted(element for element, marks in self.groups.items() if is_on(marks))

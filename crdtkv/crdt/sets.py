@@ -36,6 +36,11 @@ class AddWinsSet(DottedGroups[None]):
         return not self.groups
 
     @property
+    def count(self) -> int:
+        """The number of members."""
+        return len(self.groups)
+
+    @property
     def members(self) -> list[bytes]:
         """The members, sorted by their encoding."""
         return sorted(self.groups)

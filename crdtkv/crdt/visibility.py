@@ -2,16 +2,19 @@
 
 A page may hold nothing but expired and deleted keys, and parsing an entry costs several times more than reading it. But
 the bytes suffice if the state is an empty list, or if it is one value of a `register` or an `lww` with a time to live
-of its own: the entry then ends with that expiry. Everything else is parsed.
+of its own: the entry then ends with that expiry. Large collections are put together from their chunks.
 """
 
 from typing import Final
 
 from crdtkv.causality.hybrid_clock import HybridTimestamp
+from crdtkv.crdt.cutoffs import covered_by, cutoff_of
 from crdtkv.crdt.entry import Entry
 from crdtkv.crdt.entry_format import HEADS
-from crdtkv.crdt.expiries import last_expiry, lasting_of
+from crdtkv.crdt.expiries import encoded_for_readers, last_expiry, lasting_of, next_expiry
 from crdtkv.crdt.intents import writers_in
+from crdtkv.crdt.map import Map
+from crdtkv.crdt.packing import COLLECTION_HEADS, loaded
 from crdtkv.crdt.parts import Parts
 from crdtkv.crdt.plain_values import VALUE_HEADS, after_bytes, after_dot
 from crdtkv.crdt.registry import CLEARED
@@ -34,6 +37,8 @@ def seen_at(encoded: bytes, now: HybridTimestamp) -> bytes:
     """
     value_at, context_at, expiry_at = _expiring_value(encoded)
     if not expiry_at:
+        if encoded.startswith(COLLECTION_HEADS):
+            return bytes_at(loaded(encoded), now)
         entry = Entry.from_bytes(encoded)
         seen = entry.at(now)
         if entry.type_tag == "register" and seen.state is not entry.state and not seen.is_tombstone:
@@ -48,11 +53,33 @@ def seen_at(encoded: bytes, now: HybridTimestamp) -> bytes:
     return encoded[:value_at] + _NULL + encoded[context_at:]
 
 
+def bytes_at(entry: Entry, now: HybridTimestamp) -> bytes:
+    """Return the bytes of `entry.at(now)`; chunks that an earlier read has seen are not parsed or encoded again."""
+    state = entry.state
+    if isinstance(state, Parts) and state.chunked is not None:
+        state = entry.state_at(now)
+        state = state.for_readers() if isinstance(state, Map) else state
+        if state is entry.state and not entry.cutoffs:
+            return entry.to_bytes()
+        if isinstance(state, Parts) and state.chunked is not None:
+            lasting = Entry(state, entry.context).to_bytes()
+            return lasting[: -len(_NULL)] + encoded_for_readers(state, entry.own_expiries, entry.cutoffs)
+    return entry.at(now).to_bytes()
+
+
+def next_change(entry: Entry, now: HybridTimestamp) -> HybridTimestamp | None:
+    """Return when the next value of an entry expires after a hybrid time, None if none does."""
+    cutoff = cutoff_of(entry.cutoffs)
+    if cutoff is not None and covered_by(entry.cutoffs).descends(entry.context) and (entry.expires_at or 0) > now:
+        return min(cutoff, next_expiry(entry.own_expiries, now) or cutoff)
+    return next_expiry(entry.expiries, now)
+
+
 def is_visible_at(encoded: bytes, now: HybridTimestamp) -> bool:
     """Return whether a reader sees anything of a stored entry at a hybrid time."""
     if _expiring_value(encoded)[2]:
         return int.from_bytes(encoded[-8:], "big") > now
-    return not encoded.startswith(_EMPTY) and not Entry.from_bytes(encoded).at(now).is_tombstone
+    return not encoded.startswith(_EMPTY) and not loaded(encoded).state_at(now).is_empty
 
 
 def certain_end(entry: Entry) -> HybridTimestamp | None:

@@ -96,8 +96,8 @@ def expired_shown_by_one_node() -> Any:
     """The first node of a data center shows what it has stored, whether that is over or not."""
     right = Replica.as_of_now
 
-    def wrong(self: Replica, encoded: bytes | None) -> bytes | None:
-        return encoded if node_of(self.actor).endswith("-1") else right(self, encoded)
+    def wrong(self: Replica, encoded: bytes | None, storage_key: bytes = b"") -> bytes | None:
+        return encoded if node_of(self.actor).endswith("-1") else right(self, encoded, storage_key)
 
     return replaced(Replica, "as_of_now", wrong)
 

@@ -350,7 +350,8 @@ class Coordinator:
             if query is not None:
                 then_large(None if encoded is None else Entry.from_bytes(encoded), is_durable)
             elif not self._refuses_dropped(requester, key.identity, read.generation):
-                requester.reply(step, EntriesReply(requester.id, [self._replica.as_of_now(encoded)]), is_durable)
+                shown = self._replica.as_of_now(encoded, key.storage_key)
+                requester.reply(step, EntriesReply(requester.id, [shown]), is_durable)
 
         self._quorum_calls.read(
             key,
@@ -382,6 +383,9 @@ class Coordinator:
     def _answer_query(
         self, requester: Requester, key: PlacedKey, query: Query, entry: Entry | None, is_durable: bool
     ) -> None:
+        cached = self._replica.entries.cached_collection(key.storage_key)
+        if cached is not None and entry is not None and cached.context == entry.context and cached == entry:
+            entry = cached  # it may have been packed during the read, and should keep what the query computes
         try:
             reply = QueryReply.of(requester.id, entry or Entry.empty(key.type_tag), query, self._replica.expiry_now)
         except CrdtkvError as error:

@@ -20,15 +20,17 @@ from crdtkv.causality.context import CausalContext
 from crdtkv.causality.dot import Dot
 from crdtkv.causality.hybrid_clock import HybridClock, HybridTimestamp, from_wall_ms
 from crdtkv.config.model import LimitsConfig
+from crdtkv.crdt.board import Board
 from crdtkv.crdt.causal import Event
 from crdtkv.crdt.conflicts import CONFLICTING, conflict_in
 from crdtkv.crdt.cutoffs import COVER
 from crdtkv.crdt.entry import Entry, check_head, may_expire
 from crdtkv.crdt.intents import WITH_INTENT, with_intent
+from crdtkv.crdt.map import Map
 from crdtkv.crdt.plain_values import PlainValues
 from crdtkv.crdt.registry import CLEARED, EXCLUSIVE, TYPES
 from crdtkv.crdt.renewal import renewal_of
-from crdtkv.crdt.visibility import seen_at
+from crdtkv.crdt.visibility import bytes_at, seen_at
 from crdtkv.errors import Overloaded, StaleReplica, Unavailable
 from crdtkv.hashing import DIGEST_BYTES, digest_of
 from crdtkv.ids import Actor, actor_name, parse_identity, type_in
@@ -136,13 +138,14 @@ class Replica:
     def shown(self, storage_key: bytes) -> tuple[bytes | None, bool]:
         """Return the bytes that a reader sees of a key now, and whether they are durable."""
         entry, is_durable = self.entries.read(storage_key)
-        return self.as_of_now(entry), is_durable
+        return self.as_of_now(entry, storage_key), is_durable
 
-    def as_of_now(self, encoded: bytes | None) -> bytes | None:
-        """Return the bytes that a reader sees of an entry now."""
+    def as_of_now(self, encoded: bytes | None, storage_key: bytes = b"") -> bytes | None:
+        """Return the bytes that a reader sees of an entry now; that is faster if it is cached under `storage_key`."""
         if encoded is None or not may_expire(encoded):
             return encoded
-        return seen_at(encoded, self.expiry_now)
+        cached = self.entries.cached_as(storage_key, encoded)
+        return seen_at(encoded, self.expiry_now) if cached is None else bytes_at(cached, self.expiry_now)
 
     def mutate(
         self,
@@ -486,8 +489,10 @@ class Replica:
         if observed and self.clock.is_ahead(observed, wall_ms):
             self._step.stats.count("clock_ahead")
             observed = 0  # a client's timestamp from the far future is ignored
+        state = stored.state
+        newest = state.newest_or_up_to(self.hybrid_now) if isinstance(state, (Board, Map)) else state.newest()
         # The timestamp right after a touch belongs to the removal of its expired value, which a renewal must beat.
-        newest = stored.state.newest() + is_touch
+        newest += is_touch
         timestamp = self.clock.tick(wall_ms, above=observed if observed > newest else newest)
         keeps_losers = stored.type_tag == "map" and self._cluster.features.dotted_fields
         return Event(Dot(actor, stored.context.highest(actor) + 1), timestamp, keeps_losers)

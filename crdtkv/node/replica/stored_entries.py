@@ -10,6 +10,7 @@ A read also returns whether its key is durable (`commits`); an answer with a key
 from crdtkv.causality.context import CausalContext
 from crdtkv.causality.hybrid_clock import wall_ms_of
 from crdtkv.crdt.entry import Entry
+from crdtkv.crdt.packing import COLLECTION_HEADS
 from crdtkv.crdt.traces import TRACED, has_traces
 from crdtkv.crdt.visibility import certain_end, has_only_removed
 from crdtkv.errors import InsufficientStorage
@@ -21,7 +22,7 @@ from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.kernel.keys import PlacedKey
 from crdtkv.node.replica.change_log import ChangeLog
 from crdtkv.node.replica.commits import Commits
-from crdtkv.node.replica.entry_cache import NOTHING, EntryCache, Held
+from crdtkv.node.replica.entry_cache import NOTHING, TINY_BYTES, EntryCache, Held
 from crdtkv.node.replica.entry_limits import EntryLimits
 from crdtkv.node.replica.expiring_members import ExpiringMembers
 from crdtkv.node.replica.expiry_queue import ExpiryQueue
@@ -122,6 +123,16 @@ class StoredEntries:
         if held.entry is None and held.encoded is not None:
             held.entry = Entry.lasting(held.encoded, type_in(identity_in(storage_key)))
         return held.entry
+
+    def cached_collection(self, storage_key: bytes) -> Entry | None:
+        """Return the entry of a key if it is a collection in the cache; this never reads the store."""
+        held = self._cache.get(storage_key)
+        return held.entry if held is not None and held.is_collection else None
+
+    def cached_as(self, storage_key: bytes, encoded: bytes) -> Entry | None:
+        """Return the `cached_collection` of a key if it has these bytes."""
+        cached = self.cached_collection(storage_key)
+        return cached if cached is not None and cached.to_bytes() == encoded else None
 
     def read(self, storage_key: bytes) -> tuple[bytes | None, bool]:
         """Return the stored bytes of a key, and whether they are durable."""
@@ -291,7 +302,10 @@ class StoredEntries:
         encoded = self._store.get(rows.data_row(storage_key))
         held = NOTHING
         if encoded is not None:
-            held = Held(len(encoded), 0, encoded, False, Entry.from_bytes(encoded), is_examined=False)
+            if len(encoded) > TINY_BYTES and encoded.startswith(COLLECTION_HEADS):
+                held = Held(len(encoded), 0, None, False, self._cache.restored(storage_key, encoded), is_examined=False)
+            else:
+                held = Held(len(encoded), 0, encoded, False, Entry.from_bytes(encoded), is_examined=False)
             held.may_be_patched = len(encoded) > self.limits.whole_entry_bytes
             if held.may_be_patched and held.entry is not None:
                 self.full.note(storage_key, held.entry)

@@ -11,7 +11,7 @@ from heapq import heappop, heappush
 
 from crdtkv.causality.hybrid_clock import from_wall_ms, wall_ms_of
 from crdtkv.crdt.entry import Entry
-from crdtkv.crdt.expiries import next_expiry
+from crdtkv.crdt.visibility import next_change
 
 KEYS_MAX = 100_000
 #: So many pairs that were replaced may stay in the heap, beside as many as there are keys.
@@ -43,7 +43,7 @@ class ExpirySchedule:
 
     def note(self, storage_key: bytes, entry: Entry, now_ms: int) -> None:
         """Remember when the next part of an entry expires, if any does after `now_ms`."""
-        expires_at = next_expiry(entry.expiries, from_wall_ms(now_ms + 1) - 1)
+        expires_at = next_change(entry, from_wall_ms(now_ms + 1) - 1)
         if expires_at is None:
             self.forget(storage_key)
         elif self._next.get(storage_key) != (at_ms := wall_ms_of(expires_at)):

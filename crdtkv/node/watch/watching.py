@@ -23,8 +23,9 @@ from functools import partial
 from itertools import islice
 from random import Random
 
-from crdtkv.crdt.entry import Entry, may_expire
-from crdtkv.crdt.visibility import is_visible_at
+from crdtkv.crdt.entry import may_expire
+from crdtkv.crdt.packing import loaded
+from crdtkv.crdt.visibility import bytes_at, is_visible_at
 from crdtkv.errors import CrdtkvError, InvalidRequest, Overloaded, Unavailable, WatchExpired
 from crdtkv.node.kernel.agreed_time import TOLERANCE_MS
 from crdtkv.node.kernel.events import Peer
@@ -413,10 +414,10 @@ class Watching(Scheduled):
         if encoded is None or not may_expire(encoded):
             self._expiries.forget(storage_key)
             return encoded
-        entry = Entry.from_bytes(encoded)
+        entry = self._replica.entries.cached_as(storage_key, encoded) or loaded(encoded)
         self._expiries.note(storage_key, entry, self._step.now.wall_ms)
         self._judged_ms = max(self._judged_ms, self._step.now.wall_ms)
-        return entry.at(self._replica.expiry_now).to_bytes()
+        return bytes_at(entry, self._replica.expiry_now)
 
     def _concerned_behind(self, number: int) -> list[int]:
         """Return the numbers of the polls that wait for a key that changed after change `number`."""
