@@ -52,7 +52,10 @@ def _by_name(argument: str, changes: Any) -> list[tuple[bytes, Any]]:
         return []
     if not isinstance(changes, Mapping):
         raise InvalidRequest(f"{argument}= must be a mapping by field name, not {changes!r:.40}")
-    return [(key_bytes(name), change) for name, change in changes.items()]
+    named = {key_bytes(name): change for name, change in changes.items()}
+    if len(named) < len(changes):
+        raise InvalidRequest(f"{argument}= must not name the same field twice, as str and as bytes")
+    return [*named.items()]
 
 
 def _items(argument: str, items: Any) -> Iterable[Any]:

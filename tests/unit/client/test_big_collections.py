@@ -225,6 +225,7 @@ def test_a_wrong_argument_writes_nothing(kv):
         lambda: kv.big_board("b").ranking("top"),
         lambda: kv.big_board("b").between("low", 1),
         lambda: kv.big_map("m").update(put={"a": 1}, increment={"b": 0.5}),
+        lambda: kv.big_map("m").update(put={"a": 1, b"a": 2, "b": 3}),
     ):
         with pytest.raises((crdtkv.InvalidRequest, crdtkv.InvalidKey)) as refused:
             call()
