@@ -102,7 +102,7 @@ class Board(Parts[bytes, Score]):
 
     def ranking(self) -> list[tuple[bytes, Number]]:
         """Return members and scores, the highest score first; of equals the smaller encoding."""
-        return sorted(_shown(self.scores.items()), key=lambda pair: (-pair[1], pair[0]))
+        return _highest_first(_shown(self.scores.items()))
 
     def ranked(self, by_text: bool) -> Ranking:
         """Return the visible members in one of the two orders."""
@@ -112,10 +112,16 @@ class Board(Parts[bytes, Score]):
 
     def leading(self, count: int) -> Ranking:
         """Return the beginning of the native ranking: `count` members or more, if the board has so many."""
-        if count > LEADERS // 2 or False in self._rankings or self.chunked is None:
+        chunked = self.chunked
+        if count > LEADERS // 2 or False in self._rankings or chunked is None:
             return self.ranked(False)
         if self._leaders is None or len(self._leaders) < count:
-            self._leaders = Ranking(False).changed((), self.ranking()[:LEADERS])
+            shown: list[Scored] = []
+            for chunk in chunked.chunks:
+                scores = chunk.passing_states()  # before `keys` opens the chunk
+                shown += _shown(zip(chunk.keys, scores, strict=True))
+            self._count = len(shown)
+            self._leaders = Ranking(False).changed((), _highest_first(shown)[:LEADERS])
         return self._leaders if len(self._leaders) >= count else self.ranked(False)
 
     def rankings_bytes(self, is_packed: bool) -> int:
@@ -266,6 +272,10 @@ class Board(Parts[bytes, Score]):
 
 def _shown(scores: Iterable[tuple[bytes, Score | None]]) -> list[Scored]:
     return [(member, score.value) for member, score in scores if score is not None and score.is_shown]
+
+
+def _highest_first(shown: list[Scored]) -> list[Scored]:
+    return sorted(shown, key=lambda pair: (-pair[1], pair[0]))
 
 
 def _set_from_wire(parts: list[object]) -> SetScore:

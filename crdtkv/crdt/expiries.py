@@ -218,9 +218,14 @@ def encoded_for_readers(state: Parts[Any, Any], expiries: Expiries, cutoffs: Cut
     items: list[object] = []
     for actor, counters in sorted(state.counters().items()):
         own, run = ends.get(actor, {}), covered.vector[actor]
-        for counter in sorted(counters):
-            if counter in own or counter <= run or Dot(actor, counter) in covered:
-                items += (actor, counter, own.get(counter, cutoff))
+        expiring = sorted(counters)
+        if expiring[-1] > run:
+            expiring = [counter for counter in expiring if counter in own or Dot(actor, counter) in covered]
+        rows: list[Any] = [actor, 0, cutoff] * len(expiring)
+        rows[1::3] = expiring
+        if own:
+            rows[2::3] = [own.get(counter, cutoff) for counter in expiring]
+        items += rows
     return cbor.encode(items) if items else _NONE
 
 

@@ -94,7 +94,11 @@ class Parts(Generic[K, S]):
     def count(self) -> int:
         """The number of parts that a reader sees."""
         if self._count is None:
-            self._count = sum(map(self._is_shown, self.parts.values()))
+            parts = self.parts
+            if isinstance(parts, PartChunks):
+                self._count = sum([sum(map(self._is_shown, chunk.passing_states())) for chunk in parts.chunks])
+            else:
+                self._count = sum(map(self._is_shown, parts.values()))
         return self._count
 
     @property

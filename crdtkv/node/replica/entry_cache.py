@@ -23,8 +23,9 @@ from crdtkv.crdt.packing import COLLECTION_HEADS, FORMS, Outline, is_in_chunks, 
 OVERHEAD_BYTES: Final = 1_000
 #: A collection of up to this size counts like any other entry.
 TINY_BYTES: Final = 200
-#: In a full cache, parsed parts and outlines may each take one of so many shares.
-SHARES: Final = 5
+#: In a full cache, parsed parts and outlines may take these shares.
+PARSED_PERCENT: Final = 20
+OUTLINES_PERCENT: Final = 30
 
 
 class Held:
@@ -151,7 +152,7 @@ class EntryCache:
 
     def _make_room(self) -> None:
         while self._bytes > self._max_bytes and self._held:
-            if SHARES * self._parsed_bytes > self._max_bytes:
+            if 100 * self._parsed_bytes > PARSED_PERCENT * self._max_bytes:
                 self._pack(next(iter(self._parsed)))
             else:
                 self._evict()
@@ -184,7 +185,7 @@ class EntryCache:
         self._outlines[storage_key] = outline
         self._outline_bytes += OVERHEAD_BYTES + outline.memory_bytes
         self._bytes += OVERHEAD_BYTES + outline.memory_bytes
-        while SHARES * self._outline_bytes > self._max_bytes:
+        while 100 * self._outline_bytes > OUTLINES_PERCENT * self._max_bytes:
             self._take_outline(next(iter(self._outlines)))
 
     def _take_outline(self, storage_key: bytes) -> Outline | None:

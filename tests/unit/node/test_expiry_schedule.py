@@ -113,7 +113,7 @@ def test_a_key_that_is_written_often_takes_no_more_room() -> None:
     """Every write with a new time to live replaces the time that is remembered."""
     schedule = ExpirySchedule()
     for number in range(5000):
-        schedule.note(b"k", cast(Entry, SimpleNamespace(expiries={0: from_wall_ms(1000 + number)})), 0)
+        schedule.note(b"k", cast(Entry, SimpleNamespace(cutoffs={}, expiries={0: from_wall_ms(1000 + number)})), 0)
     assert len(schedule) == 1
     assert len(schedule._heap) < 1100
     assert schedule.next_ms == 5999
