@@ -89,6 +89,14 @@ def test_a_member_that_looks_like_a_dot_is_not_taken_for_it():
     assert packed(entry).state.containing({Dot("a.1", 7)}) == [cbor.encode(6)]
 
 
+@pytest.mark.parametrize(("others_end", "own_end", "end"), [(None, 50, 90), (40, 50, 50), (40, 99, 90), (None, 90, 90)])
+def test_a_key_ends_with_its_last_member_or_its_cutoff(others_end, own_end, end):
+    entry = Entry.empty("set").delta("add", [*map(cbor.encode, range(100))], Event(Dot("a", 1), 1), None, others_end)
+    entry = entry.merge(entry.delta("set_expiry", [], Event(Dot("b", 1), 2), None, 90))
+    entry = entry.merge(entry.delta("add", [b"\1"], Event(Dot("b", 2), 3), None, own_end))
+    assert packed(entry).expires_at == again(entry).expires_at == end
+
+
 def test_an_outline_takes_no_other_bytes():
     entry = large_set(100)
     assert Outline(entry).filled(entry.to_bytes().replace(b"a.1", b"b.1")) is None
