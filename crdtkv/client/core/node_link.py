@@ -27,7 +27,7 @@ from crdtkv.client.core.step import Step
 from crdtkv.client.core.timers import Timer, Timers
 from crdtkv.client.core.window import Waiter, Window
 from crdtkv.errors import CrdtkvError, Overloaded, error_from_wire
-from crdtkv.wire.client_messages import EntriesReply, ErrorReply, GetRequest, MutateReply
+from crdtkv.wire.client_messages import EntriesReply, ErrorReply, GetRequest, MutateReply, QueryReply
 from crdtkv.wire.codec import MAX_INT, check_outgoing
 from crdtkv.wire.conditional_messages import ConditionalReply
 from crdtkv.wire.messages import GoAway, Hello, Message, SpreadReads, Traced, Withdraw
@@ -60,6 +60,15 @@ class Reader(Asker, Protocol):
     """The sender of a read of one key."""
 
     identity: bytes
+
+    def answered_late(self, reply: Any) -> None:
+        """Handle the answer to an attempt that was given up."""
+        ...
+
+
+def _answer_late(asker: Asker | None, reply: object) -> None:
+    if hasattr(asker, "answered_late"):  # an inspection gets the same reply, and is no `Reader`
+        cast(Reader, asker).answered_late(reply)
 
 
 class NodeLink:
@@ -277,7 +286,7 @@ class NodeLink:
         for message in messages:
             if type(message) is EntriesReply:
                 for number in range(message.id, message.id + len(message.entries)) if self._owed else ():
-                    self._owed.pop(number, None)
+                    _answer_late(self._owed.pop(number, None), message.entries[number - message.id])
                 if message.id <= self._probe < message.id + len(message.entries):
                     self.window.measured(self._end_probe())
                 for number, entry in enumerate(message.entries, message.id):
@@ -343,11 +352,13 @@ class NodeLink:
         return seconds
 
     def _take_late_answer(self, number: int, asker: Asker, message: Message, error: CrdtkvError | None) -> None:
-        """Handle the answer to a request that was given up: it counts only if it says whether a write was applied."""
+        """Handle the answer to a request that was given up: that of a query, or whether a write was applied."""
         self._early_retries.discard(number)
         refused = self._on_late_refusal.pop(number, None)
         if type(message) is MutateReply or (type(message) is ConditionalReply and message.revision):
             asker.answered(message)
+        elif type(message) is QueryReply:
+            _answer_late(asker, message)
         elif refused is not None and error is not None and not error.maybe_applied:
             refused()
 

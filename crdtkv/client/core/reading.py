@@ -9,6 +9,7 @@ from typing import Any
 
 from crdtkv.client.core.calls import RoutedCall
 from crdtkv.client.core.node_link import NodeLink, Reader
+from crdtkv.client.core.retries import Retries
 from crdtkv.errors import CrdtkvError, ReadTimeout
 
 
@@ -64,6 +65,17 @@ class Read(RoutedCall):
     def answered(self, entry: Any) -> None:
         """End with the entry as the result."""
         self.end(entry)
+
+    def answered_late(self, reply: Any) -> None:
+        """End with the answer to an earlier attempt, unless the data center or the generation has changed since."""
+        if self._retries is not None and self._retries.asked == {(self.view, self.generation)}:
+            self.answered(reply)
+
+    def failed(self, error: CrdtkvError) -> None:
+        """Note where the attempt has gone, and retry."""
+        self._retries = self._retries or Retries()
+        self._retries.asked.add((self.view, self.generation))
+        super().failed(error)
 
     def no_answer(self) -> CrdtkvError:
         """Return `ReadTimeout` with no answers."""
@@ -122,6 +134,11 @@ class SharedRead:
         """End all reads with the entry."""
         for reader in self.readers:
             reader.answered(entry)
+
+    def answered_late(self, reply: Any) -> None:
+        """Pass the answer to the reads, which have continued alone."""
+        for reader in self.readers:
+            reader.answered_late(reply)
 
     def failed(self, error: CrdtkvError) -> None:
         """Let each read continue alone."""

@@ -19,11 +19,13 @@ LONGEST_PAUSE_S = 1.0
 class Retries:
     """The retries of one request."""
 
-    __slots__ = ("_overloads", "_pause_s", "_refusals", "refused_by")
+    __slots__ = ("_overloads", "_pause_s", "_refusals", "asked", "refused_by")
 
     def __init__(self) -> None:
         self._pause_s = FIRST_PAUSE_S
         self._refusals = self._overloads = 0
+        #: The data centers and generations of the failed attempts at a read.
+        self.asked: set[tuple[DatacenterView | None, int | None]] = set()
         #: The data centers whose replicas have all refused the request.
         self.refused_by: tuple[DatacenterView, ...] = ()
 

@@ -5,6 +5,9 @@ import pytest
 from crdtkv.client.core.conditional import Condition, ConditionalWrite
 from crdtkv.client.core.modifying import Modify
 from crdtkv.client.core.observations import Observations
+from crdtkv.client.core.reading import Read
+from crdtkv.client.core.writing import Mutation, Write
+from crdtkv.quorum.level import LOCAL_QUORUM
 from tests.unit.node.one_node import identity
 from tests.unit.node.timed_disks import TimedDisks
 
@@ -38,6 +41,13 @@ def test_writes_that_wait_for_their_key_neither_expire_nor_fence_each_other(slow
 def test_conditional_writes_are_not_starved_by_their_retries(slow):
     calls = [ConditionalWrite(identity(f"c{n}"), Condition("put", b"\1", []), 5.0, Observations()) for n in range(50)]
     assert slow.call(calls, per_s=5) == {"Decided": 50}
+
+
+def test_reads_of_a_key_that_is_written_all_the_time_end_with_a_late_answer(slow):
+    key, calls = b"default\0counter\0" + b"0", []
+    for _ in range(60):
+        calls += Read(key, LOCAL_QUORUM, 5.0), Write(key, Mutation("increment", [1]), LOCAL_QUORUM, 5.0, Observations())
+    assert set(slow.call(calls, per_s=20)) <= {"NoneType", "bytes", "MutateReply"}
 
 
 def acquire(key):
