@@ -72,14 +72,14 @@ class Admission(Scheduled):
     def __init__(
         self, kernel: Kernel, begin: Mapping[type, Callable[[Peer, Any], None]], gate: DiskGate, may_pace: bool
     ) -> None:
-        self._may_pace = may_pace
         self._gate = gate
         self._step = kernel.step
         self._begin = begin
         self.lanes = Lanes()
-        self.pace = BacklogPace(kernel, self.lanes)
-        #: Whether backlogs were paced in the last step, and whether its budget ran out while requests waited.
-        self._is_paced = self._was_short = False
+        self.pace = BacklogPace(kernel, self.lanes, may_pace)
+        #: How many lanes wait for the next round, and whether the budget of the last step ran out.
+        self._paced = 0
+        self._was_short = False
         self._budget = BUDGET_MAX
         #: Units per second that were begun lately while requests waited, None if none ever waited.
         self._rate: float | None = None
@@ -118,37 +118,35 @@ class Admission(Scheduled):
     def run_due(self) -> None:
         """Begin requests up to the budget; called once per step, after the messages of other nodes."""
         self._learn()
-        self._begun_units = 0
-        was_short, self._was_short = self._was_short, False
+        self._begun_units = self._paced = 0
+        has_round, self._was_short = self._was_short, False  # a round may need several steps
         turns = self.lanes.turns
-        self._is_paced = self.lanes.backlogs > 0 and self._may_pace and self.pace.is_needed()
-        has_round = self._is_paced and (was_short or self.pace.begin_round())  # a round may need several steps
         done: list[Lane] = []
         while turns and not self._was_short:
             lane, before = turns.popleft(), self._begun_units
-            is_paced = self._is_paced and lane.has_backlog
+            is_paced = lane.has_backlog and self.pace.applies_to(lane)
             if not is_paced:
                 self._take_turn(lane, TURN_UNITS if turns else BUDGET_MAX)
-            elif has_round:
+            elif has_round := has_round or self.pace.begin_round():
                 self._take_turn(lane, self.pace.units_for(lane))
             if not lane.waiting:
                 continue
             if self._was_short and self._begun_units == before:
                 turns.appendleft(lane)
             elif is_paced or not self._step.has_room_for(lane.peer):
+                self._paced += is_paced
                 done.append(lane)
             else:
                 turns.append(lane)
-        turns.extend(done)
+        if done:
+            turns.extend(done)
 
     def next_timer(self) -> float | None:
         """Return the time of the next step for waiting requests; None if none wait."""
-        lanes, now_s = self.lanes, self._step.now.monotonic_s
-        if not lanes.turns:
+        turns, now_s = self.lanes.turns, self._step.now.monotonic_s
+        if not turns:
             return None
-        if self._is_paced and not self._was_short and lanes.backlogs == len(lanes.turns):
-            return max(now_s, self.pace.next_round_at())
-        return now_s
+        return now_s if self._was_short or self._paced < len(turns) else max(now_s, self.pace.next_round_at())
 
     def _take_turn(self, lane: Lane, left: int) -> None:
         """Begin requests of a lane for so many units, while the step has budget, and room for their answers."""
@@ -212,7 +210,7 @@ class Admission(Scheduled):
         now_s, last_step_s = self._step.now.monotonic_s, self._step.now.last_step_s
         since_s, self._began_at = now_s - self._began_at, now_s
         turns = self.lanes.turns
-        has_waited = self._was_short if self._is_paced else bool(turns) and turns[0].waiting[0][2] < now_s
+        has_waited = self._was_short if self._paced else bool(turns) and turns[0].waiting[0][2] < now_s
         if has_waited and self._begun_units and since_s > 0:
             rate = self._begun_units / since_s
             self._rate = rate if self._rate is None else 0.8 * self._rate + 0.2 * rate

@@ -6,7 +6,8 @@ requests of each, and the next ones when the replicas have answered these. Small
 why a backlog is not paced when it is alone.
 
 Pacing must not cap a client that really needs its rate. A round waits only briefly for a slow disk or replica, and
-takes a fixed share of a long backlog. So it delays a request by about `SHARE` times `ROUND_MAX_S` at any steady rate.
+grows with the backlog, so that requests wait for about `DELAY_S` at any steady rate. Nor must it create the backlog
+that it reacts to: a short burst is not paced, and a long one gets a chance to drain in every `PERIOD_S`.
 
 A client is *light* if it has sent requests lately, and has had no backlog. It may use other coordinators, so a node
 with a backlog asks the others. They answer with names, because the owner of the backlog may look light to them.
@@ -20,10 +21,12 @@ from crdtkv.node.requests.costs import WRITE_UNITS
 from crdtkv.node.requests.lanes import Lane, Lanes
 from crdtkv.wire.node_messages import LightClients, LightClientsWanted
 
-ROUND_UNITS = 8 * WRITE_UNITS
-SHARE = 16
-ROUND_MIN_S = 0.0
-ROUND_MAX_S = 0.01
+ROUND_UNITS: Final = 4 * WRITE_UNITS
+ROUND_MAX_S: Final = 0.008
+#: Less than the round trip at which the window of a client shrinks.
+DELAY_S: Final = 0.15
+UNPACED_S: Final = 0.25
+PERIOD_S: Final = 60.0
 LATELY_S: Final = 1.0
 LOOK_EVERY_S: Final = 0.25
 NAMES_MAX: Final = 16
@@ -32,20 +35,24 @@ NAMES_MAX: Final = 16
 class BacklogPace:
     """The rounds of one node."""
 
-    def __init__(self, kernel: Kernel, lanes: Lanes) -> None:
+    def __init__(self, kernel: Kernel, lanes: Lanes, is_on: bool) -> None:
+        self._is_on = is_on
         self._cluster = kernel.cluster
         self._step = kernel.step
         self._calls = kernel.calls
         self._lanes = lanes
         self._look_at = self._paced_until = self._listed_at = self._round_at = -math.inf
+        self._share = 0.0
         self._light: list[object] = []
         self._heavy: set[int] = set()
         #: The numbers of the calls that the step of the last round has begun; the last is known in the next step.
         self._first_call = self._last_call = 0
 
-    def is_needed(self) -> bool:
-        """Return whether light clients are known; call it in each step that has a backlog."""
-        now_s = self._step.now.monotonic_s
+    def applies_to(self, lane: Lane) -> bool:
+        """Return whether the backlog of a lane is paced now; call it in each turn of such a lane."""
+        now_s = lane.backlog_at = self._step.now.monotonic_s
+        if not self._is_on or (now_s - lane.heavy_since) % PERIOD_S < UNPACED_S:
+            return False
         if now_s >= self._look_at:
             self._look_at = now_s + LOOK_EVERY_S
             self._list_clients()
@@ -62,6 +69,7 @@ class BacklogPace:
         self._last_call = self._last_call or self._calls.last_number
         if self._step.now.monotonic_s < self.next_round_at():
             return False
+        self._share = min(self._step.now.monotonic_s - self._round_at, 2 * ROUND_MAX_S) / DELAY_S
         self._round_at = self._step.now.monotonic_s
         self._first_call, self._last_call = self._calls.last_number + 1, 0
         self._step.stats.count("paced_rounds")
@@ -74,11 +82,11 @@ class BacklogPace:
             for number in range(self._first_call, (self._last_call or self._calls.last_number) + 1):
                 if self._calls.get(number) is not None:
                     return latest_s
-        return self._round_at + ROUND_MIN_S
+        return self._round_at
 
     def units_for(self, lane: Lane) -> int:
         """Return how much of a backlog begins in a round."""
-        return max(ROUND_UNITS, lane.units // SHARE)
+        return max(ROUND_UNITS, int(lane.units * self._share))
 
     def asked(self, node: str, request: LightClientsWanted) -> None:
         """Name some light clients of this node, if it has any."""

@@ -11,7 +11,7 @@ from crdtkv.wire.table import weight_of
 WRITE_UNITS: Final = 20
 QUORUM_READ_UNITS: Final = 6
 RANGE_UNITS: Final = 100
-SCAN_UNITS = 400
+SCAN_UNITS: Final = 400
 #: The size of the largest write that counts as cheap.
 CHEAP_BYTES: Final = 16 * 1024
 SHORT_KEY_BYTES: Final = 128

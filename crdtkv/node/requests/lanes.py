@@ -16,6 +16,8 @@ from crdtkv.wire.client_messages import GetRequest
 
 #: The units of one turn. A client with more than these has a *backlog*, until its lane is empty.
 TURN_UNITS: Final = 32 * WRITE_UNITS
+#: Backlogs of a client that follow each other this closely count as one.
+GAP_S: Final = 0.25
 
 #: A request, its units, its time of arrival, and its bytes if it is large.
 Waiting = tuple[Any, int, float, int]
@@ -24,7 +26,7 @@ Waiting = tuple[Any, int, float, int]
 class Lane:
     """The requests of one peer, in the order of arrival. `name` is the same for a client at all nodes."""
 
-    __slots__ = ("backlog_at", "has_backlog", "name", "peer", "units", "used_at", "waiting")
+    __slots__ = ("backlog_at", "has_backlog", "heavy_since", "name", "peer", "units", "used_at", "waiting")
 
     def __init__(self, peer: Peer, name: int) -> None:
         self.peer = peer
@@ -32,8 +34,8 @@ class Lane:
         self.waiting: deque[Waiting] = deque()
         self.units = 0
         self.has_backlog = False
-        #: When the last request arrived, and the last one that joined a backlog.
-        self.used_at = self.backlog_at = -math.inf
+        #: When the last request arrived, when the client last had a backlog, and since when it has had one.
+        self.used_at = self.backlog_at = self.heavy_since = -math.inf
 
 
 class Lanes:
@@ -42,7 +44,7 @@ class Lanes:
     def __init__(self) -> None:
         self.by_peer: dict[Peer, Lane] = {}
         self.turns: deque[Lane] = deque()
-        self.units = self.size = self.backlogs = 0
+        self.units = self.size = 0
 
     def of(self, peer: Peer) -> Lane:
         """Return the lane of a peer."""
@@ -60,11 +62,10 @@ class Lanes:
         lane.units += units
         self.units += units
         self.size += size
-        if lane.has_backlog:
-            lane.backlog_at = now_s
-        elif lane.units > TURN_UNITS and isinstance(lane.peer, int):  # a node forwards for many clients
-            lane.has_backlog, lane.backlog_at = True, now_s
-            self.backlogs += 1
+        if lane.units > TURN_UNITS and not lane.has_backlog and isinstance(lane.peer, int):  # a node speaks for many
+            if now_s > lane.backlog_at + GAP_S:
+                lane.heavy_since = now_s
+            lane.has_backlog = True
 
     def take(self, lane: Lane, units_max: int) -> Waiting:
         """Remove the first request of a lane; of a message with many reads, only those of about `units_max`."""
@@ -96,6 +97,5 @@ class Lanes:
         lane.units -= units
         self.units -= units
         self.size -= size
-        if lane.has_backlog and not lane.units:
+        if not lane.units:
             lane.has_backlog = False
-            self.backlogs -= 1

@@ -36,8 +36,8 @@ from crdtkv.wire.key_range import KeyRange
 CORRECTED_WITHIN_S, LEAD_S = 5.0, 1.0
 #: So many callers give up at once; their turns would last longer than a call may take afterwards.
 CROWD, MODIFIES_WITHIN_S = 40, 3.0
-#: This share of the uses comes behind so many reads of the same client.
-BACKLOG_SHARE, BACKLOG_READS = 0.08, 120
+#: So many uses come behind bursts of reads by the same client.
+BACKLOGS, BURST_READS, BURSTS_BEFORE_S = 3, 120, (0.3, 0.15, 0.001)
 
 
 class Users:
@@ -74,6 +74,10 @@ class Users:
         """Schedule the uses."""
         for (at_s, _), uses in groupby(self._world.plan.uses, lambda use: (use.at_s, use.client)):
             self._world.scheduler.after(at_s, partial(self._use_all, [*uses]))
+        keyed = [use for use in self._world.plan.uses if use.key and "backlogs" in self._world.plan.switches]
+        for use in self._calls.random.sample(keyed, min(len(keyed), BACKLOGS)):
+            for before_s in BURSTS_BEFORE_S:
+                self._world.scheduler.after(max(0.0, use.at_s - before_s), partial(self._read_many, use))
 
     def why_not_settled(self) -> str:
         """Return what has not converged in the bucket, "" if all has."""
@@ -124,8 +128,6 @@ class Users:
     def _use_all(self, uses: list[Call]) -> None:
         """Begin the simultaneous uses of one user; its adds reach their coordinator in one step."""
         with self._calls.together(uses[0].client):
-            if "backlogs" in self._world.plan.switches and self._calls.random.random() < BACKLOG_SHARE:
-                self._read_many(uses[0])
             for use in uses:
                 if use.kind == "grow":
                     self._use(use)
@@ -135,9 +137,10 @@ class Users:
 
     def _read_many(self, use: Call) -> None:
         """Put a backlog before a use, so that its coordinator paces it."""
-        read = replace(use, kind="get", level="LOCAL_QUORUM")
-        for _ in range(BACKLOG_READS if use.key and use.datacenter != self._world.hidden else 0):
-            self._calls.read(read, lambda _: None)
+        read = replace(use, kind="get", type="register", level="LOCAL_QUORUM")
+        with self._calls.together(use.client):
+            for number in range(BURST_READS if use.datacenter != self._world.hidden else 0):
+                self._calls.read(replace(read, key=f"unwritten {number}"), lambda _: None)
 
     def _use(self, use: Call) -> None:
         if use.datacenter == self._world.hidden:

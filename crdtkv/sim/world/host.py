@@ -347,11 +347,12 @@ class SimNode:
             if error is not None:
                 self._stop_because(error)
                 return
-            self.put(Durable(self._group.durable))
+            self.put(Durable(self._group.durable, took_s))
             self._sync()
 
         longest_s = self._network.weather.fsync_max_s * self.disk.slowness
-        self.later(self._random.uniform(0, longest_s), synced)
+        took_s = self._random.uniform(0, longest_s)
+        self.later(took_s, synced)
 
     def _read(self, row: bytes) -> None:
         try:

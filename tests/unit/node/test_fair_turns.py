@@ -8,14 +8,14 @@ import pytest
 from crdtkv.features import features_of
 from crdtkv.ids import identity_of
 from crdtkv.node.kernel.events import ClientGone, ClientNamed, Received
-from crdtkv.node.requests.backlog_pace import LATELY_S, ROUND_MAX_S, ROUND_UNITS, SHARE
-from crdtkv.node.requests.costs import WRITE_UNITS
+from crdtkv.node.requests.backlog_pace import DELAY_S, LATELY_S, PERIOD_S, ROUND_MAX_S, UNPACED_S
 from crdtkv.wire.client_messages import EntriesReply, ErrorReply, GetRequest, MutateReply, MutateRequest
 from crdtkv.wire.node_messages import LightClientsWanted
 from tests.unit.node.several_nodes import Cluster, config, is_write
 
 HEAVY, LIGHT = 7, 8
-ROUND = ROUND_UNITS // WRITE_UNITS
+#: The largest round of a backlog of 100 writes.
+ROUND = math.ceil(100 * 2 * ROUND_MAX_S / DELAY_S)
 NUMBERS = count(1)
 
 
@@ -47,6 +47,16 @@ def drain(cluster):
     while waiting(cluster):
         cluster.now_s = max(cluster.now_s, cluster.cores["eu-1"].admission.next_timer())
         cluster.handle("eu-1")
+
+
+def keep_busy(cluster):
+    """Let the heavy client have backlogs until it is no mere burst."""
+    for _ in range(3):
+        cluster.handle("eu-1", puts(HEAVY, 40))
+        drain(cluster)
+        cluster.now_s += 0.6 * UNPACED_S
+    assert sum(isinstance(answer, MutateReply) for answer in cluster.answers) == 120
+    cluster.answers.clear()
 
 
 @pytest.fixture
@@ -87,21 +97,28 @@ def test_two_backlogs_share_a_step(cluster):
 def test_a_backlog_is_paced_only_beside_another_client(cluster, at, name, ago_s, begun):
     cluster.handle(at, ClientNamed(LIGHT, name), read(LIGHT))
     cluster.run(ago_s)
-    cluster.handle("eu-1", ClientNamed(HEAVY, 1), puts(HEAVY, 100))
-    drain(cluster)
-    assert sum(isinstance(answer, MutateReply) for answer in cluster.answers) == 100
-    cluster.now_s += ROUND_MAX_S
+    cluster.handle("eu-1", ClientNamed(HEAVY, 1))
+    keep_busy(cluster)
     step(cluster, puts(HEAVY, 100))
     assert waiting(cluster) == 100 - begun
 
 
+def test_a_burst_is_not_paced(cluster):
+    step(cluster, read(LIGHT), puts(HEAVY, 100))
+    assert waiting(cluster) == 0
+
+
 def test_pacing_can_be_turned_off():
     cluster = Cluster(config(3, limits={"pace_backlogs": False}))
+    cluster.handle("eu-1", read(LIGHT))
+    keep_busy(cluster)
     step(cluster, read(LIGHT), puts(HEAVY, 100))
     assert waiting(cluster) == 0
 
 
 def test_a_round_waits_for_the_replicas_without_holding_up_light_clients(cluster):
+    cluster.handle("eu-1", read(LIGHT))
+    keep_busy(cluster)
     step(cluster, read(LIGHT), puts(HEAVY, 100))
     assert step(cluster, read(LIGHT)).at_once[LIGHT] == [EntriesReply(0, [None])]
     assert waiting(cluster) == 100 - ROUND
@@ -110,33 +127,49 @@ def test_a_round_waits_for_the_replicas_without_holding_up_light_clients(cluster
 
 def test_pacing_does_not_cap_the_rate_of_a_client_even_beside_a_silent_replica(cluster):
     cluster.loses = lambda sender, receiver, message: receiver == "eu-3" and is_write(message)
-    for _ in range(5 * SHARE):
+    for _ in range(100):
         cluster.now_s += ROUND_MAX_S
         cluster.handle("eu-1", read(LIGHT), puts(HEAVY, 40))
-    assert 40 < waiting(cluster) <= 40 * (SHARE + 1)
+    assert 40 < waiting(cluster) <= 40 * DELAY_S / ROUND_MAX_S
     assert not any(isinstance(answer, ErrorReply) for answer in cluster.answers)
 
 
+def test_a_backlog_that_only_pacing_keeps_up_ends(cluster):
+    cluster.handle("eu-1", read(LIGHT))
+    keep_busy(cluster)
+    step(cluster, puts(HEAVY, 100))
+    cluster.cores["eu-1"].admission.lanes.of(HEAVY).heavy_since = cluster.now_s - PERIOD_S + 0.3
+    lengths = []
+    for _ in range(100):
+        cluster.now_s += ROUND_MAX_S
+        step(cluster, read(LIGHT), puts(HEAVY, 6))
+        lengths.append(waiting(cluster))
+    assert min(lengths[:30]) > 50
+    assert max(lengths[40:]) == 0
+
+
 def test_a_message_of_many_reads_is_sliced_and_each_is_answered_under_its_id(cluster):
-    cluster.mutate("put", b"v", key=key(777))
-    many = Received(HEAVY, 0, [GetRequest(1, [key(number) for number in range(1, 1001)], "LOCAL_QUORUM", 5000)])
+    cluster.mutate("put", b"v", key=key(-777))
+    cluster.handle("eu-1", read(LIGHT))
+    keep_busy(cluster)
+    many = Received(HEAVY, 0, [GetRequest(1, [key(-number) for number in range(1, 1001)], "LOCAL_QUORUM", 5000)])
     cluster.handle("eu-1", read(LIGHT), many)
     drain(cluster)
     found = [pair for answer in cluster.answers for pair in enumerate(answer.entries, answer.id)]
     assert sorted(number for number, _ in found) == [*range(1001)]
     assert [number for number, entry in found if entry] == [777]
-    assert max(len(answer.entries) for answer in cluster.answers) == math.ceil(1000 / SHARE)
+    assert max(len(answer.entries) for answer in cluster.answers) <= 10 * ROUND
 
 
 def test_nothing_remains_of_a_client_that_has_gone(cluster):
     step(cluster, puts(HEAVY, 300))
     step(cluster, ClientGone(HEAVY))
     lanes = cluster.cores["eu-1"].admission.lanes
-    assert (lanes.by_peer, len(lanes.turns), lanes.units, lanes.backlogs) == ({}, 0, 0, 0)
+    assert (lanes.by_peer, len(lanes.turns), lanes.units) == ({}, 0, 0)
 
 
 @pytest.mark.parametrize("version", [4, 5])
 def test_nodes_of_earlier_releases_are_not_asked(cluster, version):
     cluster.cores["eu-1"].parts.kernel.cluster.features = features_of(version)
-    cluster.handle("eu-1", puts(HEAVY, 100))
+    keep_busy(cluster)
     assert any(isinstance(message, LightClientsWanted) for *_, message in cluster.sent) is (version == 5)
