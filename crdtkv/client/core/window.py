@@ -35,7 +35,7 @@ NEAR_BASE_MAX_S = 2.5
 #: How long a slow write is remembered; and a refusal, after which the base may be a queue of other clients.
 RECENT_S = 5.0
 QUEUE_MAX = 200_000
-#: A request leaves the queue two round trips before its deadline, but no earlier than this.
+#: A request leaves the queue two round trips before its deadline, but no earlier than this, unless one takes longer.
 MARGIN_MAX_S = 1.0
 #: The weight of one sample in the moving average of the round trip.
 _WEIGHT = 0.3
@@ -100,7 +100,7 @@ class Window:
         if len(self.waiting) >= QUEUE_MAX:
             waiter.failed(Overloaded(f"{QUEUE_MAX} requests are already queued for this node: reduce concurrency"))
             return
-        margin_s = min(2 * self.round_trip_s, MARGIN_MAX_S)
+        margin_s = max(min(2 * self.round_trip_s, MARGIN_MAX_S), min(self.round_trip_s, NEAR_BASE_MAX_S))
         self.waiting[waiter] = self._timers.at(until_s - margin_s, lambda: self._too_late(waiter))
         self.give()
 

@@ -196,3 +196,12 @@ def test_the_base_excuses_no_delay_once_the_node_is_fast_again_or_refuses():
     congested.refused(0.0)
     congested.measured_write(0.5, 1, 1.0)
     assert congested.limit == FIRST * 0.7 * 0.8
+
+
+def test_a_request_leaves_the_queue_a_whole_round_trip_before_its_deadline_even_if_that_is_long():
+    timers = Timers()
+    window = Window(timers)
+    window.measured(2.0)
+    window.used = 10_000
+    window.wait(object(), until_s=5.0)
+    assert timers.next_at == 3.0
