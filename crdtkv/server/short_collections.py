@@ -1,31 +1,41 @@
 """Shorter pauses by Python's garbage collector.
 
-A full collection visits all objects of the process. With full caches that takes more than 0.1 s, in which a node
-answers nobody. So the objects that one full collection has left are exempt from the next ones: most are freed without
-the collector, when nothing refers to them any more. Only a cycle among them would stay; one collection in `WHOLE_EVERY`
-visits everything again.
+Python collects when the number of objects has grown. A full cache replaces its entries without growing, so by then all
+of them are young, and visiting them takes 0.1 s or more, in which a node answers nobody. So a node collects on a timer,
+and exempts the survivors from later collections: most are freed without the collector, when nothing refers to them any
+more. Only a cycle among them would stay, so now and then a collection visits everything again.
 """
 
+import asyncio
 import gc
+import time
 
-WHOLE_EVERY = 50
+EVERY_S = 0.25
+#: The time between two collections of everything, as a multiple of what one takes.
+WHOLE_PAUSE_FACTOR = 2_000
 #: For `gc.set_threshold`. A node makes thousands of objects in each step, and nearly all are gone when the step ends.
 #: With Python's own thresholds (700, 10, 10) the collector visits them all the time: that takes 3 to 5 % of its CPU.
 THRESHOLDS = (10_000, 20, 50)
 
 
 class ShortCollections:
-    """A callback of the collector (`gc.callbacks`)."""
+    """The collections of a process that runs nothing but a node."""
 
     def __init__(self) -> None:
-        self._count = 0
+        self.whole_at_s = 0.0
 
-    def __call__(self, phase: str, info: dict[str, int]) -> None:
-        """Exempt what a full collection has left; before every `WHOLE_EVERY`th one, exempt nothing."""
-        if phase != "stop" or info["generation"] != 2:
-            return
-        self._count += 1
-        if self._count % WHOLE_EVERY == WHOLE_EVERY - 1:
-            gc.unfreeze()
+    def run(self) -> None:
+        """Collect now, and for as long as the event loop runs."""
+        self.collect(time.monotonic())
+        asyncio.get_running_loop().call_later(EVERY_S, self.run)
+
+    def collect(self, now_s: float) -> None:
+        """Visit the objects that are new since the last call; all of them when that is due."""
+        if now_s < self.whole_at_s:
+            gc.collect()
         else:
-            gc.freeze()
+            began_s = time.thread_time()
+            gc.unfreeze()
+            gc.collect()
+            self.whole_at_s = now_s + WHOLE_PAUSE_FACTOR * (time.thread_time() - began_s)
+        gc.freeze()

@@ -3,7 +3,7 @@
 import gc
 import weakref
 
-from crdtkv.server.short_collections import WHOLE_EVERY, ShortCollections
+from crdtkv.server.short_collections import ShortCollections
 
 
 class Cycle:
@@ -12,20 +12,17 @@ class Cycle:
 
 
 def test_a_cycle_that_a_collection_has_left_is_collected_in_the_end() -> None:
-    gc.collect()
-    callback = ShortCollections()
-    gc.callbacks.append(callback)
+    collections = ShortCollections()
     try:
         cycle = Cycle()
-        gone = weakref.ref(cycle)
-        gc.collect()
-        assert gc.get_freeze_count() > 0
+        old = weakref.ref(cycle)
+        collections.collect(0.0)
         del cycle
-        gc.collect()
-        assert gone() is not None, "it is exempt"
-        for _ in range(WHOLE_EVERY):
-            gc.collect()
-        assert gone() is None
+        young = weakref.ref(Cycle())
+        collections.collect(0.0)
+        assert young() is None
+        assert old() is not None, "it is exempt"
+        collections.collect(collections.whole_at_s)
+        assert old() is None
     finally:
-        gc.callbacks.remove(callback)
         gc.unfreeze()

@@ -92,7 +92,6 @@ def node(
     cluster_config = cluster_config.model_copy(update={"storage": storage})
     sys.setswitchinterval(0.001)  # the fsync thread gets the interpreter back sooner
     share_arenas()
-    gc.callbacks.append(ShortCollections())
     gc.set_threshold(*THRESHOLDS)
     os.umask(0o077)
     code = run_loop(_serve(cluster_config, name, data or Path("crdtkv-data") / name, listen, certificates, config))
@@ -153,6 +152,7 @@ async def _serve(
     from crdtkv.server.node_server import NodeServer
     from crdtkv.storage.directory_lock import holding
 
+    ShortCollections().run()
     server = NodeServer(config, name, data, listen, certificates, file)
     try:
         with holding(data, f"crdtkv node {name}"):
