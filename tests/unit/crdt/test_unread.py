@@ -21,10 +21,14 @@ NOTHING = Entry.empty("set")
 
 
 @pytest.fixture
-def older(monkeypatch: pytest.MonkeyPatch) -> pytest.MonkeyPatch:
+def older(monkeypatch):
     """Make this program one that does not know sets yet; `upgrade` ends that."""
+    in_order = dict(TYPES)
     monkeypatch.delitem(TYPES, "set")
-    return monkeypatch
+    yield monkeypatch
+    monkeypatch.undo()
+    TYPES.clear()
+    TYPES.update(in_order)
 
 
 def upgrade(older: pytest.MonkeyPatch) -> None:
