@@ -26,7 +26,7 @@ from crdtkv.cli.cluster.backup_times import At
 from crdtkv.cli.cluster.backup_undelete import undelete
 from crdtkv.cli.cluster.backup_upload import name_or_time, upload
 from crdtkv.cli.data.progress import report
-from crdtkv.cli.options import CONFIG, ConfigFile, Datacenter, Json
+from crdtkv.cli.options import CONFIG, ConfigFile, Json
 from crdtkv.cli.output import EXIT_CLUSTER, EXIT_NO, as_json, complain, say, table
 from crdtkv.cli.session import cluster_of, connect_to
 from crdtkv.client.client import Client
@@ -47,6 +47,10 @@ DestinationOrName = Annotated[
     typer.Argument(metavar="[DESTINATION]", help=f"{_DESTINATION} Without --name, a word with no slash is the name."),
 ]
 From = Annotated[str | None, typer.Option("--from", metavar="DESTINATION", help="The same as the argument.")]
+
+OnlyDatacenter = Annotated[
+    str | None, typer.Option("--dc", envvar="CRDTKV_DC", help="Cover only this data center. Default: all.")
+]
 
 
 def register(app: typer.Typer) -> None:
@@ -69,7 +73,7 @@ def create(
     place: DestinationOrName = None,
     name: Annotated[str | None, typer.Option(help="Backup name. Default: the current UTC time.")] = None,
     config: ConfigFile = CONFIG,
-    dc: Datacenter = None,
+    dc: OnlyDatacenter = None,
     json_output: Json = False,
     to: Annotated[str | None, typer.Option(metavar="DESTINATION", help="The same as the argument.")] = None,
     keep: stored.Keep = None,
@@ -101,7 +105,7 @@ def create(
 def list_(
     place: Annotated[str | None, typer.Argument(metavar="[DESTINATION]", help=_DESTINATION)] = None,
     config: ConfigFile = CONFIG,
-    dc: Datacenter = None,
+    dc: OnlyDatacenter = None,
     json_output: Json = False,
     source: From = None,
 ) -> None:
@@ -117,7 +121,7 @@ def delete(
     place: DestinationOrName = None,
     name: Annotated[str | None, typer.Option(help="Backup name.")] = None,
     config: ConfigFile = CONFIG,
-    dc: Datacenter = None,
+    dc: OnlyDatacenter = None,
     source: From = None,
 ) -> None:
     """Delete a backup from a destination, or from the nodes' disks."""
