@@ -128,7 +128,9 @@ class Admission(Scheduled):
             if not is_paced:
                 self._take_turn(lane, TURN_UNITS if turns else BUDGET_MAX)
             elif has_round := has_round or self.pace.begin_round():
-                self._take_turn(lane, self.pace.units_for(lane))
+                units = self.pace.units_for(lane)
+                self._take_turn(lane, units)
+                lane.debt = max(0, self._begun_units - before - units)
             if not lane.waiting:
                 continue
             if self._was_short and self._begun_units == before:

@@ -43,6 +43,7 @@ class BacklogPace:
         self._lanes = lanes
         self._look_at = self._paced_until = self._listed_at = self._round_at = -math.inf
         self._share = 0.0
+        self._is_empty = False
         self._light: list[object] = []
         self._heavy: set[int] = set()
         #: The numbers of the calls that the step of the last round has begun; the last is known in the next step.
@@ -72,12 +73,15 @@ class BacklogPace:
         self._share = min(self._step.now.monotonic_s - self._round_at, 2 * ROUND_MAX_S) / DELAY_S
         self._round_at = self._step.now.monotonic_s
         self._first_call, self._last_call = self._calls.last_number + 1, 0
+        self._is_empty = True
         self._step.stats.count("paced_rounds")
         return True
 
     def next_round_at(self) -> float:
         """Return when the next round may begin if no further replica answers."""
         latest_s = self._round_at + ROUND_MAX_S
+        if self._is_empty:
+            return latest_s
         if self._step.now.monotonic_s < latest_s:
             for number in range(self._first_call, (self._last_call or self._calls.last_number) + 1):
                 if self._calls.get(number) is not None:
@@ -85,8 +89,10 @@ class BacklogPace:
         return self._round_at
 
     def units_for(self, lane: Lane) -> int:
-        """Return how much of a backlog begins in a round."""
-        return max(ROUND_UNITS, int(lane.units * self._share))
+        """Return how much of a backlog begins in this round: nothing while it pays for a large request."""
+        units = max(ROUND_UNITS, int(lane.units * self._share)) - lane.debt
+        self._is_empty = self._is_empty and units <= 0
+        return units
 
     def asked(self, node: str, request: LightClientsWanted) -> None:
         """Name some light clients of this node, if it has any."""

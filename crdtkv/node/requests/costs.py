@@ -12,6 +12,9 @@ WRITE_UNITS: Final = 20
 QUORUM_READ_UNITS: Final = 6
 RANGE_UNITS: Final = 100
 SCAN_UNITS: Final = 400
+#: A write of many members costs this much for each argument, up to a bound.
+ARGUMENT_UNITS: Final = 4
+LARGEST_WRITE_UNITS: Final = 2_000
 #: The size of the largest write that counts as cheap.
 CHEAP_BYTES: Final = 16 * 1024
 SHORT_KEY_BYTES: Final = 128
@@ -51,6 +54,8 @@ def units_of(request: Message) -> int:
     """Return the estimated cost of a request."""
     if isinstance(request, GetRequest):
         return len(request.identities) * (1 if request.level == _ONE else QUORUM_READ_UNITS)
+    if isinstance(request, MutateRequest):
+        return min(max(WRITE_UNITS, ARGUMENT_UNITS * len(request.arguments)), LARGEST_WRITE_UNITS)
     if isinstance(request, ScanRequest):
         return SCAN_UNITS
     return RANGE_UNITS if isinstance(request, RangeRequest) else WRITE_UNITS

@@ -26,7 +26,7 @@ Waiting = tuple[Any, int, float, int]
 class Lane:
     """The requests of one peer, in the order of arrival. `name` is the same for a client at all nodes."""
 
-    __slots__ = ("backlog_at", "has_backlog", "heavy_since", "name", "peer", "units", "used_at", "waiting")
+    __slots__ = ("backlog_at", "debt", "has_backlog", "heavy_since", "name", "peer", "units", "used_at", "waiting")
 
     def __init__(self, peer: Peer, name: int) -> None:
         self.peer = peer
@@ -34,6 +34,8 @@ class Lane:
         self.waiting: deque[Waiting] = deque()
         self.units = 0
         self.has_backlog = False
+        #: The units by which it has exceeded its last rounds (`backlog_pace`).
+        self.debt = 0
         #: When the last request arrived, when the client last had a backlog, and since when it has had one.
         self.used_at = self.backlog_at = self.heavy_since = -math.inf
 
@@ -98,4 +100,4 @@ class Lanes:
         self.units -= units
         self.size -= size
         if not lane.units:
-            lane.has_backlog = False
+            lane.has_backlog, lane.debt = False, 0

@@ -17,7 +17,7 @@ from crdtkv.node.tombstone_gc.batch import Batch, Clearance, CollectorParts
 from crdtkv.node.tombstone_gc.pace import pause_after
 
 BATCHES_IN_FLIGHT: Final = 8
-#: The size of a batch beside clients; it doubles with each one in flight, as over a long distance.
+#: The size of a batch beside clients; it doubles with every two in flight, as over a long distance.
 SMALL_BATCH: Final = 16
 #: One step surveys at most so many lanes, and counts so many rows in each.
 SURVEY_LANES: Final = 16
@@ -124,7 +124,7 @@ class Sweep:
         """Return the smallest batch that sustains a pace of `key_s` per key: requests wait while a node handles one."""
         if not key_s:
             return self._batch_max
-        return min(self._batch_max, max(SMALL_BATCH << self._in_flight, int(2 * PAUSE_S / key_s)))
+        return min(self._batch_max, max(SMALL_BATCH << self._in_flight // 2, int(2 * PAUSE_S / key_s)))
 
     def _survey(self, lanes: deque[Lane]) -> None:
         for _ in range(min(len(lanes), 1 if self._parts.gate.page_rows else SURVEY_LANES)):

@@ -9,7 +9,15 @@ from crdtkv.features import features_of
 from crdtkv.ids import identity_of
 from crdtkv.node.kernel.events import ClientGone, ClientNamed, Received
 from crdtkv.node.requests.backlog_pace import DELAY_S, LATELY_S, PERIOD_S, ROUND_MAX_S, UNPACED_S
-from crdtkv.wire.client_messages import EntriesReply, ErrorReply, GetRequest, MutateReply, MutateRequest
+from crdtkv.wire.client_messages import (
+    EntriesReply,
+    ErrorReply,
+    GetRequest,
+    MutateReply,
+    MutateRequest,
+    ScanReply,
+    ScanRequest,
+)
 from crdtkv.wire.node_messages import LightClientsWanted
 from tests.unit.node.several_nodes import Cluster, config, is_write
 
@@ -103,6 +111,13 @@ def test_a_backlog_is_paced_only_beside_another_client(cluster, at, name, ago_s,
     assert waiting(cluster) == 100 - begun
 
 
+def test_a_step_begins_few_writes_of_many_members(cluster):
+    members, name = [b"%d" % number for number in range(250)], identity_of("default", "set", "s")
+    adds = [MutateRequest(n, name + bytes([65 + n]), "add", members, None, 0, "ONE", 5000) for n in range(6)]
+    step(cluster, Received(HEAVY, 0, adds))
+    assert waiting(cluster) == 2
+
+
 def test_a_burst_is_not_paced(cluster):
     step(cluster, read(LIGHT), puts(HEAVY, 100))
     assert waiting(cluster) == 0
@@ -159,6 +174,17 @@ def test_a_message_of_many_reads_is_sliced_and_each_is_answered_under_its_id(clu
     assert sorted(number for number, _ in found) == [*range(1001)]
     assert [number for number, entry in found if entry] == [777]
     assert max(len(answer.entries) for answer in cluster.answers) <= 10 * ROUND
+
+
+def test_a_page_of_a_scan_uses_up_several_rounds(cluster):
+    cluster.handle("eu-1", read(LIGHT))
+    keep_busy(cluster)
+    pages = [ScanRequest(number, 0, [key(1)], b"", 500, "ONE", 5000) for number in range(3)]
+    began_s = cluster.now_s
+    cluster.handle("eu-1", Received(HEAVY, 0, pages))
+    drain(cluster)
+    assert [type(answer) for answer in cluster.answers] == [ScanReply] * 3
+    assert 6 * ROUND_MAX_S < cluster.now_s - began_s < DELAY_S
 
 
 def test_nothing_remains_of_a_client_that_has_gone(cluster):
