@@ -45,7 +45,8 @@ class RecentDeltas:
     def __init__(self, total_bytes_max: int = 1 << 62) -> None:
         self._total_bytes_max = total_bytes_max
         self._total_bytes = 0
-        self._changes: OrderedDict[bytes, deque[Change]] = OrderedDict()
+        #: Each basis with its delta, encoded: a parsed one takes over ten times the memory.
+        self._changes: OrderedDict[bytes, deque[tuple[CausalContext, bytes]]] = OrderedDict()
         self._bytes: dict[bytes, int] = {}
 
     def note(self, storage_key: bytes, basis: CausalContext, delta: Entry) -> None:
@@ -56,10 +57,10 @@ class RecentDeltas:
         self._total_bytes -= self._memory_of(storage_key)
         changes = self._changes.pop(storage_key, None) or deque()
         self._changes[storage_key] = changes  # the key that was changed last stays longest
-        changes.append(Change(basis, delta))
+        changes.append((basis, delta.to_bytes()))
         self._bytes[storage_key] = self._bytes.get(storage_key, 0) + delta.size
         while len(changes) > CHANGES_MAX or self._bytes[storage_key] > BYTES_MAX:
-            self._bytes[storage_key] -= changes.popleft().delta.size
+            self._bytes[storage_key] -= len(changes.popleft()[1])
         self._total_bytes += self._memory_of(storage_key)
         while len(self._changes) > KEYS_MAX or self._total_bytes > self._total_bytes_max:
             self.forget(next(iter(self._changes)))
@@ -92,8 +93,8 @@ class RecentDeltas:
 
     def _count_lacking(self, storage_key: bytes, seen: CausalContext) -> int:
         """Return how many changes follow the latest basis that a replica has seen, 0 if it has seen none."""
-        for count, change in enumerate(reversed(self._changes.get(storage_key, ())), 1):
-            if seen.descends(change.basis):
+        for count, (basis, _) in enumerate(reversed(self._changes.get(storage_key, ())), 1):
+            if seen.descends(basis):
                 return count
         return 0
 
@@ -106,7 +107,7 @@ class RecentDeltas:
         changes = [*self._changes.get(storage_key, ())][-last:]
         if not changes:
             return None
-        return Change(changes[0].basis, _joined([delta for _, delta in changes]))
+        return Change(changes[0][0], _joined([Entry.from_bytes(delta) for _, delta in changes]))
 
 
 def _joined(deltas: list[Entry]) -> Entry:
