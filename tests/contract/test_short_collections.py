@@ -3,6 +3,8 @@
 import gc
 import weakref
 
+import pytest
+
 from crdtkv.server.short_collections import ShortCollections
 
 
@@ -11,7 +13,8 @@ class Cycle:
         self.me = self
 
 
-def test_a_cycle_that_a_collection_has_left_is_collected_in_the_end() -> None:
+@pytest.mark.parametrize("limit", ["whole_at_s", "whole_at_blocks"])
+def test_a_cycle_that_a_collection_has_left_is_collected_in_the_end(limit) -> None:
     collections = ShortCollections()
     try:
         cycle = Cycle()
@@ -22,7 +25,8 @@ def test_a_cycle_that_a_collection_has_left_is_collected_in_the_end() -> None:
         collections.collect(0.0)
         assert young() is None
         assert old() is not None, "it is exempt"
-        collections.collect(collections.whole_at_s)
+        setattr(collections, limit, 1.0)
+        collections.collect(1.0)
         assert old() is None
     finally:
         gc.unfreeze()
