@@ -122,6 +122,7 @@ class Admission(Scheduled):
         has_round, self._was_short = self._was_short, False  # a round may need several steps
         turns = self.lanes.turns
         done: list[Lane] = []
+        passed_over: list[Lane] = []  # these go before the others, whose answers may fill the next step too
         while turns and not self._was_short:
             lane, before = turns.popleft(), self._begun_units
             is_paced = lane.has_backlog and self.pace.applies_to(lane)
@@ -137,11 +138,11 @@ class Admission(Scheduled):
                 turns.appendleft(lane)
             elif is_paced or not self._step.has_room_for(lane.peer):
                 self._paced += is_paced
-                done.append(lane)
+                (done if self._begun_units > before else passed_over).append(lane)
             else:
                 turns.append(lane)
-        if done:
-            turns.extend(done)
+        if done or passed_over:
+            turns.extend(passed_over + done)
 
     def next_timer(self) -> float | None:
         """Return the time of the next step for waiting requests; None if none wait."""

@@ -1,6 +1,7 @@
 """A light client does not wait for the backlog of another one, at its coordinator or at a replica."""
 
 import math
+from dataclasses import replace
 from itertools import count
 
 import pytest
@@ -86,6 +87,15 @@ def test_a_queue_of_many_light_clients_is_bounded_by_its_delay_too(cluster):
     cluster.now_s += 0.1
     step(cluster)
     assert isinstance(step(cluster, read(LIGHT)).at_once[LIGHT][0], ErrorReply)
+
+
+def test_a_client_whose_answers_fill_every_step_does_not_starve_the_others(cluster):
+    cluster.mutate("put", bytes(100_000), key=key(-1))
+    of_node = cluster.cores["eu-1"].parts.kernel.step
+    of_node.budget = replace(of_node.budget, answer_bytes=100_000)
+    large = Received(HEAVY, 0, [GetRequest(number, [key(-1)], "ONE", 1000) for number in range(10)])
+    assert LIGHT not in step(cluster, large, read(LIGHT)).at_once
+    assert step(cluster).at_once.get(LIGHT) == [EntriesReply(0, [None])]
 
 
 def test_two_backlogs_share_a_step(cluster):
