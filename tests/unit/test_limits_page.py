@@ -140,6 +140,8 @@ async def test_http_connections_get_503_while_none_is_idle():
 def test_requests_in_flight_are_refused():
     node, limit = OneNode(storage=SMALLEST), budget_of(256).calls
     refused = refusals(node.get(*map(str, range(2 * limit))))
+    while len(node.core.admission):  # so many reads begin over several steps
+        refused += refusals(node.step())
     assert [error.code for error in refused] == ["overloaded"] * limit
 
 
