@@ -34,7 +34,7 @@ def bytes_of(request: Message) -> int:
         return weight_of(request)
     identities: list[Any] = request.identities
     try:
-        return sum(map(len, identities)) - SHORT_KEY_BYTES * len(identities)
+        return len(b"".join(identities)) - SHORT_KEY_BYTES * len(identities)
     except TypeError:  # a key is malformed
         return weight_of(request)
 

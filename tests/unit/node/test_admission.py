@@ -4,7 +4,8 @@ import pytest
 
 from crdtkv.ids import identity_of
 from crdtkv.node.kernel.events import Now, Received
-from crdtkv.wire.client_messages import MutateRequest
+from crdtkv.node.requests.costs import bytes_of
+from crdtkv.wire.client_messages import GetRequest, MutateRequest
 from tests.unit.node.several_nodes import CLIENT, Cluster, config
 
 
@@ -25,3 +26,7 @@ def test_the_writes_that_a_step_begins_when_all_steps_are_long(type_tag, operati
     core.handle(writes(2, 100), now)
     core.handle([], now)
     assert len(core.admission) == 100 - 2 * begun
+
+
+def test_a_malformed_key_counts_with_its_content():
+    assert bytes_of(GetRequest(1, [[bytes(100_000)]], "ONE", 1000)) >= 100_000
