@@ -33,6 +33,8 @@ class Step:
         self.arrived_s = now.monotonic_s
         #: Its size; may be 0 if it is not large.
         self.arrived_bytes = 0
+        #: The entries that were read from the store into the cache, over all steps.
+        self.loaded = 0
         #: The counters over all steps.
         self.stats = Stats()
         self.times = RequestTimes(slow_s)

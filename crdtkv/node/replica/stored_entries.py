@@ -307,6 +307,7 @@ class StoredEntries:
         encoded = self._store.get(rows.data_row(storage_key))
         held = NOTHING
         if encoded is not None:
+            self._step.loaded += 1
             if len(encoded) > TINY_BYTES and encoded.startswith(COLLECTION_HEADS):
                 held = Held(len(encoded), 0, None, False, self._cache.restored(storage_key, encoded), is_examined=False)
             elif encoded.startswith(_REGISTER):  # a read needs only its bytes

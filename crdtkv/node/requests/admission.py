@@ -36,7 +36,7 @@ from crdtkv.node.replica.disk_gate import (
     storage_keys_of,
 )
 from crdtkv.node.requests.backlog_pace import BacklogPace
-from crdtkv.node.requests.costs import WRITE_UNITS, bytes_of, is_cheap, numbers_of, units_of
+from crdtkv.node.requests.costs import QUORUM_READ_UNITS, WRITE_UNITS, bytes_of, is_cheap, numbers_of, units_of
 from crdtkv.node.requests.lanes import TURN_UNITS, Lane, Lanes
 from crdtkv.wire.client_messages import (
     ErrorReply,
@@ -51,6 +51,10 @@ BUDGET_MAX: Final = 4_000
 BUDGET_MIN: Final = WRITE_UNITS
 #: The units of cheap requests that a step may always begin.
 CHEAP_UNITS: Final = 32 * WRITE_UNITS
+#: Reads that miss the cache cost several times as much, here and at the next replica. So a step begins only this many,
+#: and the two nodes work at the same time. If other work makes steps long, it begins more.
+COLD_READS: Final = 24
+COLD_READS_PER_S: Final = 10_000
 STEP_LONG_S: Final = 0.05
 STEP_SHORT_S: Final = 0.02
 #: The longest wait of a request; and the units that may always wait, because they are no more than a step or two.
@@ -84,6 +88,9 @@ class Admission(Scheduled):
         #: Units per second that were begun lately while requests waited, None if none ever waited.
         self._rate: float | None = None
         self._began_at = 0.0
+        #: The reads of this step that have missed the cache, and whether most of those before have.
+        self._misses = 0
+        self._is_cold = False
         self._begun_units = 0
 
     def __len__(self) -> int:
@@ -118,7 +125,7 @@ class Admission(Scheduled):
     def run_due(self) -> None:
         """Begin requests up to the budget; called once per step, after the messages of other nodes."""
         self._learn()
-        self._begun_units = self._paced = 0
+        self._begun_units = self._paced = self._misses = 0
         has_round, self._was_short = self._was_short, False  # a round may need several steps
         turns = self.lanes.turns
         done: list[Lane] = []
@@ -155,20 +162,39 @@ class Admission(Scheduled):
         """Begin requests of a lane for so many units, while the step has budget, and room for their answers."""
         peer = lane.peer
         while lane.waiting and left > 0 and self._step.has_room_for(peer):
-            if self._begun_units >= self._budget:
-                request, units, _, size = lane.waiting[0]
-                if self._begun_units + units > CHEAP_UNITS or not is_cheap(request, size):
-                    self._was_short = True
-                    return
-            request, units, arrived_s, size = self.lanes.take(lane, left)
+            request, units, _, size = lane.waiting[0]
+            is_read = type(request) is GetRequest
+            if (is_read and self._has_missed_enough()) or not self._fits(request, units, size):
+                self._was_short = True
+                return
+            most = min(left, COLD_READS * QUORUM_READ_UNITS // 2) if self._is_cold else left
+            request, units, arrived_s, size = self.lanes.take(lane, most)
             left -= units
             self._begun_units += units
-            if not self._gate.is_active:
-                self._start(peer, request, arrived_s, size)
-            elif isinstance(request, GetRequest):
-                self._start_reads(peer, request, arrived_s)
-            else:
+            if is_read:
+                self._read(peer, request, arrived_s, size)
+            elif self._gate.is_active:
                 self._start_or_hold(peer, request, arrived_s, self._gate.need_of([request]))
+            else:
+                self._start(peer, request, arrived_s, size)
+
+    def _has_missed_enough(self) -> bool:
+        return self._misses >= COLD_READS and self._misses >= COLD_READS_PER_S * self._step.now.last_step_s
+
+    def _fits(self, request: Any, units: int, size: int) -> bool:
+        if self._begun_units < self._budget:
+            return True
+        return self._begun_units + units <= CHEAP_UNITS and is_cheap(request, size)
+
+    def _read(self, peer: Peer, request: Any, arrived_s: float, size: int) -> None:
+        before = self._step.loaded
+        if self._gate.is_active:
+            self._start_reads(peer, request, arrived_s)
+        else:
+            self._start(peer, request, arrived_s, size)
+        misses = self._step.loaded - before
+        self._misses += misses
+        self._is_cold = 2 * misses > len(request.identities)
 
     def _start(self, peer: Peer, request: Any, arrived_s: float, size: int) -> None:
         self._step.arrived_s = arrived_s

@@ -30,3 +30,16 @@ def test_the_writes_that_a_step_begins_when_all_steps_are_long(type_tag, operati
 
 def test_a_malformed_key_counts_with_its_content():
     assert bytes_of(GetRequest(1, [[bytes(100_000)]], "ONE", 1000)) >= 100_000
+
+
+def test_reads_that_miss_the_cache_take_several_steps_and_cached_ones_one():
+    cluster, keys = Cluster(config(1)), [identity_of("default", "register", str(number)) for number in range(97)]
+    for key in keys:
+        cluster.mutate("put", b"v", key=key)
+    core = cluster.cores["eu-1"]
+    core.parts.replica.entries.forget_cached()
+    cluster.read(keys.pop())
+    for expected in ([24] * 4, [96, 0, 0, 0]):
+        steps = [[Received(CLIENT, 0, [GetRequest(1, keys, "LOCAL_QUORUM", 1000)])], [], [], []]
+        answers = [core.handle(events, cluster._now("eu-1")).at_once.get(CLIENT, []) for events in steps]
+        assert [sum(len(answer.entries) for answer in step) for step in answers] == expected
