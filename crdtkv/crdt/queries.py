@@ -195,7 +195,7 @@ def _rank(board: Board, order: int, member: bytes) -> int | None:
 def _top_length(arguments: tuple[Any, ...]) -> int:
     """Return where a `range` ends, if it counts from the best member; else no positive number."""
     is_top = len(arguments) == 5 and arguments[0] == HIGHEST_FIRST and arguments[2] == math.inf
-    return (arguments[4] or 0) if is_top and (arguments[3] or 0) >= 0 else 0
+    return (arguments[4] or 0) if is_top and 0 <= (arguments[3] or 0) <= (arguments[4] or 0) else 0
 
 
 def _range(board: Board, arguments: tuple[Any, ...]) -> object:

@@ -73,6 +73,12 @@ def test_the_leaders_follow_a_board(monkeypatch, seed):
             assert repr(top[1:]) == repr([part for pair in again(board).state.ranking()[:stop] for part in pair])
 
 
+def test_an_empty_range_beyond_the_leaders_keeps_its_position():
+    scores = [part for number in range(100) for part in (cbor.encode(number), number)]
+    board = packed(Entry.empty("board").delta("set", scores, Event(Dot("a", 1), 1)))
+    assert answer(board, Query((), "range", (HIGHEST_FIRST, *ALL, 50, 5)), 1) == [50]
+
+
 @pytest.mark.parametrize("amount", [MAX_WHOLE, -MAX_WHOLE])
 def test_a_packed_ranking_keeps_a_score_beyond_64_bits(amount):
     board = Entry.empty("board")
