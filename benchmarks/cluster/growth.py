@@ -3,7 +3,8 @@
 One data center of three nodes is filled with incompressible values up to each size in `--keys`. At each size the nodes
 are killed and restarted before anything is read. Restart CPU is the total of all nodes until their Merkle trees are
 ready. Write amplification counts the bytes that one node sends to the disk, log included, per byte of value (Linux
-only). The operating system's page cache stays warm. Each round has a new cluster.
+only). Each round has a new cluster. Whether reads find their files in the page cache is up to the host, so the bytes
+that they take from the disk are shown; `TMPDIR=/dev/shm` leaves only the cost of crdtkv and RocksDB.
 
 Run: python benchmarks growth [--keys 20000 200000 2000000] [--rounds 5] [--value-bytes 1000] [--plot FILE.svg]
 """
@@ -46,10 +47,10 @@ def key_of(number: int) -> str:
     return f"key:{number:09}"
 
 
-def written_bytes(cluster: LocalCluster) -> int:
-    """Return how much the first node has written to the disk since it started."""
-    counters = Path(f"/proc/{cluster.nodes['eu-1'].pid}/io").read_text()
-    return int(counters.split("\nwrite_bytes:")[1].split()[0])
+def disk_bytes_of(cluster: LocalCluster, direction: str) -> int:
+    """Return how much all nodes have `read` from the disk, or sent to it to `write`, since they started."""
+    counters = [Path(f"/proc/{node.pid}/io").read_text() for node in cluster.nodes.values()]
+    return sum(int(text.split(f"\n{direction}_bytes:")[1].split()[0]) for text in counters)
 
 
 def peak_mib(pid: int) -> float:
@@ -80,12 +81,12 @@ async def fill(cluster: LocalCluster, numbers: range, value_bytes: int) -> dict[
 
         for number in range(FEW):
             await kv.put(f"few:{number}", random.randbytes(value_bytes), consistency="LOCAL_ALL")
-        began, before = time.perf_counter(), written_bytes(cluster)
+        began, before = time.perf_counter(), disk_bytes_of(cluster, "write")
         await for_each(numbers, put, WORKERS)
         return {
             "puts/s": len(numbers) / (time.perf_counter() - began),
             "slowest put, ms": 1000 * slowest_s,
-            "write amplification": (written_bytes(cluster) - before) / (len(numbers) * value_bytes),
+            "write amplification": (disk_bytes_of(cluster, "write") - before) / (NODES * len(numbers) * value_bytes),
             "peak memory of a node, MiB": max(peak_mib(node.pid) for node in cluster.nodes.values()),
         }
 
@@ -101,7 +102,7 @@ async def restart(cluster: LocalCluster) -> dict[str, float]:
     return {"disk of a node, MiB": disk_bytes / 2**20, "restart CPU, s": cpu_seconds(cluster.config)}
 
 
-async def read(kv: crdtkv.Client, keys: int) -> dict[str, float]:
+async def read(cluster: LocalCluster, kv: crdtkv.Client, keys: int) -> dict[str, float]:
     """Return the read figures."""
 
     async def get(_: int = 0) -> None:
@@ -119,10 +120,14 @@ async def read(kv: crdtkv.Client, keys: int) -> dict[str, float]:
                 if change is crdtkv.CAUGHT_UP:
                     break
 
-    began, gets = time.perf_counter(), min(keys, 20_000)
+    gets = min(keys, 20_000)
+    await for_each(range(2 * gets), get, WORKERS)  # fills the caches
+    cpu_s, before, began = cpu_seconds(cluster.config), disk_bytes_of(cluster, "read"), time.perf_counter()
     await for_each(range(gets), get, WORKERS)
     return {
         "quorum gets/s": gets / (time.perf_counter() - began),
+        "server CPU per get, µs": 1e6 * (cpu_seconds(cluster.config) - cpu_s) / gets,
+        "disk bytes per get": (disk_bytes_of(cluster, "read") - before) / gets,
         "one quorum get, ms": await median_ms(get),
         "scan of 10 keys, ms": await median_ms(scan),
         "range of 10 keys, ms": await median_ms(read_range),
@@ -159,7 +164,7 @@ async def measure(sizes: list[int], value_bytes: int, memory_mib: int, results: 
             for before, keys in zip([0, *sizes], sizes, strict=False):
                 figures = await fill(cluster, range(before, keys), value_bytes) | await restart(cluster)
                 async with crdtkv.connect(config, timeout=60, consistency="LOCAL_QUORUM") as kv:
-                    figures |= await read(kv, keys)
+                    figures |= await read(cluster, kv, keys)
                 print(f"{keys:,} keys")
                 for name, figure in figures.items():
                     print(f"  {name:<34}{figure:>12,.2f}", flush=True)

@@ -84,7 +84,7 @@ def test_two_thousand_reads_of_a_large_value_are_answered_as_far_as_a_step_may(n
 
 def test_the_budget_is_that_of_one_client_and_of_one_step(node: OneNode) -> None:
     sent = node.step(
-        Received(CLIENT, 1, [reads("large", 2_000), reads("small", 3, first=5_000)]),
+        Received(CLIENT, 1, [reads("large", 1_000), reads("small", 3, first=5_000)]),
         Received(2, 1, [reads("small", 1)]),
     )
     assert max(answers(sent[CLIENT])) < 5_000
