@@ -273,7 +273,7 @@ class NodeCore:
         return own | self.parts.enrollment.snapshot | of_host | {"backlogs": backlogs}
 
     def _answer_ping(self, peer: Peer, ping: Ping) -> None:
-        self.parts.kernel.step.effects.send(peer, Pong(ping.id))
+        self.parts.kernel.step.effects.send_when_durable(peer, Pong(ping.id))
 
     def _withdraw(self) -> None:
         """Take the requests whose callers have gone out of every queue."""

@@ -174,7 +174,7 @@ class Withdraw(NamedTuple):
 
 
 class Ping(NamedTuple):
-    """Ask a node for a `Pong`, which it sends in its next step (`client.core.slow_nodes`)."""
+    """Ask a node for a `Pong`, which it sends when its writes so far are durable (`client.core.slow_nodes`)."""
 
     id: int
 

@@ -1,4 +1,4 @@
-"""`SlowNodes`: finds nodes that answer, but late: under a CPU quota, on a busy host, or behind a bad link.
+"""`SlowNodes`: finds nodes that answer, but late: under a CPU quota, with a slow disk, or behind a bad link.
 
 Slow requests prove nothing, because they may be large, or wait for disks or other data centers. They only start a
 *comparison*: the client pings the node and another one together, several times. If the node is late repeatedly, it is

@@ -434,6 +434,7 @@ class GetCall(AskingCall[ReadCall]):
             self._finish()
 
     def _write_back(self, stale: list[str], merged: bytes | None) -> None:
+        self._note_fsyncs()
         kind = RepairCall if self._large is None else LargeRepairCall
         self._repair = repair = kind(
             self._kernel,
@@ -469,8 +470,14 @@ class GetCall(AskingCall[ReadCall]):
         self._step.stats.count("read_repairs_refused")
         self.resume(self._read.retract(replica))
 
+    def _note_fsyncs(self) -> None:
+        """Wait for no further fsync if this node's part has become durable while the others answered."""
+        if not self._is_durable and self._of_epoch == self._cluster.epoch:
+            self._is_durable = self._local.entry(self._key)[1]
+
     def _finish(self) -> None:
         self._end()
+        self._note_fsyncs()
         large = self._merged_large
         if large is not None and self.then_large is not None:
             self.then_large(large, self._is_durable)

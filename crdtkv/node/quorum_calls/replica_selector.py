@@ -108,6 +108,8 @@ EXPLORED = 0.03
 LOAD_WEIGHT = 1.0
 IDLE_OPERATIONS_PER_S = 1_000
 IDLE_QUEUE = 64
+#: A read of a key that was just written waits for the fsync of its replica; this share of it counts as latency.
+FSYNC_WEIGHT = 0.05
 #: The intervals for reading latencies and gossiped loads.
 COSTS_EVERY_S = 0.005
 LOADS_EVERY_S = 0.5
@@ -185,6 +187,7 @@ class ReplicaSelector:
         fastest = min((seconds for seconds in usual if seconds is not None), default=1.0)
         costs = {
             name: (fastest if seconds is None else seconds) * self._weights.get(name, 1.0)
+            + FSYNC_WEIGHT * self._load_of(name).commit_us / 1e6
             for name, seconds in zip(others, usual, strict=True)
         }
         most = NEAR * min(costs.values())

@@ -2,12 +2,24 @@
 
 from dataclasses import replace
 
+import pytest
+
 from crdtkv.node.kernel.events import PeerUp, Received, TopologyChanged
+from crdtkv.node.membership.gossip import Load
 from crdtkv.node.quorum_calls.asking import LONGEST_S, SHORTEST_S
 from crdtkv.node.quorum_calls.replica_selector import COSTS_EVERY_S
+from crdtkv.ring.token import storage_key_of
 from crdtkv.ring.topology import RingNode
 from crdtkv.wire.client_messages import EntriesReply, ErrorReply, GetRequest, MutateRequest, ScanRequest
-from crdtkv.wire.node_messages import DigestRead, DigestReply, MembersPush, PartitionRows, ReadPartition
+from crdtkv.wire.node_messages import (
+    DigestRead,
+    DigestReply,
+    MembersPush,
+    PartitionRows,
+    ReadPartition,
+    ReadReplica,
+    ReplicaEntry,
+)
 from tests.unit.node.one_node import CLIENT, ME, OneNode, identity, to
 
 TICK_S = 0.001
@@ -26,6 +38,26 @@ def with_latencies(node: OneNode, **milliseconds: float) -> OneNode:
 def test_a_quorum_read_asks_the_faster_replica() -> None:
     node = with_latencies(OneNode(), eu_2=20.0, eu_3=1.0)
     assert [list(to(node.get("k"), DigestRead)) for _ in range(4)] == [["eu-3"]] * 4
+
+
+def test_a_quorum_read_avoids_a_replica_with_slow_fsyncs():
+    node = with_latencies(OneNode(), eu_2=1.0, eu_3=1.0)
+    node.core.parts.selector._load_of = lambda name: Load(commit_us=300_000 if name == "eu-2" else 1000)
+    assert [list(to(node.get("k"), DigestRead)) for _ in range(4)] == [["eu-3"]] * 4
+
+
+@pytest.mark.parametrize("has_synced", [False, True])
+def test_a_full_read_waits_for_the_fsync_of_its_own_key_but_not_for_a_later_one(has_synced):
+    node = OneNode()
+    node.put("k", "v", level="ONE")
+    ((replica, digests),) = to(node.get("k"), DigestRead).items()
+    read = to(node.from_node(replica, DigestReply(digests.id, [0])), ReadReplica)[replica]
+    if has_synced:
+        node.sync()
+    node.put("other", "v", level="ONE")
+    stored, _ = node.core.parts.replica.entries.read(storage_key_of(identity("k")))
+    effects = node.host.step(ME, Received(replica, 1, [ReplicaEntry(read.id, stored)]))
+    assert (CLIENT in effects.at_once, CLIENT in effects.held) == (has_synced, not has_synced)
 
 
 def test_of_equal_replicas_every_second_read_asks_the_other() -> None:

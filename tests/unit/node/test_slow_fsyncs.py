@@ -72,3 +72,13 @@ def test_writes_of_a_hot_key_stay_with_a_replica_that_their_retries_would_need(d
 def test_a_backlog_of_modifies_still_writes_once_in_two_fsyncs(slow):
     calls = [Modify(identity("k"), None, False, 5.0, Observations()) for _ in range(80)]
     assert slow.call(calls, per_s=4)["Decided"] >= 18
+
+
+def test_a_client_leaves_a_coordinator_whose_disk_delays_reads_of_recent_writes():
+    nodes, calls = TimedDisks(), []
+    nodes.fsync_s[nodes.client.routing.route(identity("0"), LOCAL_QUORUM)[1].node] = 0.3
+    for key in map(identity, map(str, range(50))):
+        calls += Write(key, Mutation("put", [b"\1"]), LOCAL_QUORUM, 5.0, Observations()), Read(key, LOCAL_QUORUM, 5.0)
+    nodes.call(calls, per_s=50)
+    assert max(nodes.took_s[call] for call in calls[:20]) > 0.2
+    assert max(nodes.took_s[call] for call in calls[50:]) < 0.1
