@@ -53,7 +53,7 @@ async def work(kv: crdtkv.Client, case: str) -> AsyncIterator[int]:
         async for _ in kv.scan("bulk:"):
             yield 1
     else:
-        await asyncio.gather(kv.put("large", os.urandom(400 * 1000)), asyncio.sleep(0.05))
+        await asyncio.gather(kv.put(f"large:{time.monotonic()}", os.urandom(400 * 1000)), asyncio.sleep(0.05))
         yield 1
 
 

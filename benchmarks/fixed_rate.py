@@ -15,13 +15,14 @@ import signal
 import tempfile
 from pathlib import Path
 
-from crdtkv.cli.processes import run_loop
 from peers.crdtkv_cluster import Crdtkv
 from peers.etcd import Etcd
 from peers.nats_kv import NatsKv
 from peers.open_loop import VALUES, Latencies, cells, offer, preload
 from peers.redis import Redis
 from peers.system import AbsentError, System
+
+from crdtkv.cli.processes import run_loop
 
 CLIENTS, SERVERS, ADAPT_S = 4, 3, 2.0
 CASES = "Calm", "One server throttled, best case", "One server throttled, worst case"
