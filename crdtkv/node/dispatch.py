@@ -36,6 +36,7 @@ from crdtkv.wire.messages import Message, Traced, Withdraw
 from crdtkv.wire.node_messages import (
     APPLY_WIDTH,
     ApplyEntries,
+    DigestRead,
     MembersPush,
     MembersReply,
     Refusal,
@@ -188,6 +189,8 @@ class Dispatch:
             self._refuse_node(node, request, MOVED, [])
         elif kind is not RootsRequest or not self._inheritance.defers(node, partial(self._serve, node, epoch, request)):
             self._load.served += len(request.rows) // APPLY_WIDTH if kind is ApplyEntries else len(_numbers_in(request))
+            if kind is WriteReplicas or kind is DigestRead:
+                self._load.for_other_clients += 1
             try:
                 handler(node, request)
             except StorageError:

@@ -23,6 +23,8 @@ class LoadMeter:
         self._calls = kernel.calls
         #: The number of requests of other nodes that were carried out so far.
         self.served = 0
+        #: The messages since the last `read` with which other nodes have read or written for their clients.
+        self.for_other_clients = 0
         self._read_at = kernel.step.now.monotonic_s
         self._requests_before = self._served_before = 0
         self._commits_before = (0, 0.0)
@@ -36,7 +38,8 @@ class LoadMeter:
         seconds = max(now_s - self._read_at, 1e-3)
         of_clients = requests - self._requests_before
         rate = round((of_clients + self.served - self._served_before) / seconds)
-        self._cluster.has_clients = of_clients > NOTICED_PER_S * seconds
+        self._cluster.has_clients = of_clients + self.for_other_clients > NOTICED_PER_S * seconds
+        self.for_other_clients = 0
         self._read_at, self._requests_before, self._served_before = now_s, requests, self.served
         commits, (count_before, sum_before_s) = stats.commits, self._commits_before
         count = commits.count
