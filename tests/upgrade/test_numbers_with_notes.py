@@ -17,7 +17,7 @@ print(repr(cbor.decode_value(stored)))
 if has_gateway:
     from crdtkv.causality.dot import Dot
     from crdtkv.crdt.register import Register, Version
-    from crdtkv.resp.stored.values import shown_value
+    from crdtkv.resp.values import shown_value
     assert shown_value(Register((Version(Dot("a", 1), 1, stored),))) == b"12"
 """
 
