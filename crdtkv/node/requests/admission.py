@@ -83,7 +83,7 @@ class Admission(Scheduled):
         self.pace = BacklogPace(kernel, self.lanes, may_pace)
         #: How many lanes wait for the next round, and whether the budget of the last step ran out.
         self._paced = 0
-        self._was_short = False
+        self._is_spent = False
         self._budget = BUDGET_MAX
         #: Units per second that were begun lately while requests waited, None if none ever waited.
         self._rate: float | None = None
@@ -126,11 +126,11 @@ class Admission(Scheduled):
         """Begin requests up to the budget; called once per step, after the messages of other nodes."""
         self._learn()
         self._begun_units = self._paced = self._misses = 0
-        has_round, self._was_short = self._was_short, False  # a round may need several steps
+        has_round, self._is_spent = self._is_spent, False  # a round may need several steps
         turns = self.lanes.turns
         done: list[Lane] = []
         passed_over: list[Lane] = []  # these go before the others, whose answers may fill the next step too
-        while turns and not self._was_short:
+        while turns and not self._is_spent:
             lane, before = turns.popleft(), self._begun_units
             is_paced = lane.has_backlog and self.pace.applies_to(lane)
             if not is_paced:
@@ -141,7 +141,7 @@ class Admission(Scheduled):
                 lane.debt = max(0, self._begun_units - before - units)
             if not lane.waiting:
                 continue
-            if self._was_short and self._begun_units == before:
+            if self._is_spent and self._begun_units == before:
                 turns.appendleft(lane)
             elif is_paced or not self._step.has_room_for(lane.peer):
                 self._paced += is_paced
@@ -156,7 +156,7 @@ class Admission(Scheduled):
         turns, now_s = self.lanes.turns, self._step.now.monotonic_s
         if not turns:
             return None
-        return now_s if self._was_short or self._paced < len(turns) else max(now_s, self.pace.next_round_at())
+        return now_s if self._is_spent or self._paced < len(turns) else max(now_s, self.pace.next_round_at())
 
     def _take_turn(self, lane: Lane, left: int) -> None:
         """Begin requests of a lane for so many units, while the step has budget, and room for their answers."""
@@ -165,7 +165,7 @@ class Admission(Scheduled):
             request, units, _, size = lane.waiting[0]
             is_read = type(request) is GetRequest
             if (is_read and self._has_missed_enough()) or not self._fits(request, units, size):
-                self._was_short = True
+                self._is_spent = True
                 return
             most = min(left, COLD_READS * QUORUM_READ_UNITS // 2) if self._is_cold else left
             request, units, arrived_s, size = self.lanes.take(lane, most)
@@ -239,7 +239,7 @@ class Admission(Scheduled):
         now_s, last_step_s = self._step.now.monotonic_s, self._step.now.last_step_s
         since_s, self._began_at = now_s - self._began_at, now_s
         turns = self.lanes.turns
-        has_waited = self._was_short if self._paced else bool(turns) and turns[0].waiting[0][2] < now_s
+        has_waited = self._is_spent if self._paced else bool(turns) and turns[0].waiting[0][2] < now_s
         if has_waited and self._begun_units and since_s > 0:
             rate = self._begun_units / since_s
             self._rate = rate if self._rate is None else 0.8 * self._rate + 0.2 * rate

@@ -133,7 +133,7 @@ class Sweep:
                 self._uncounted.append(lane)
 
     def _begin_batches(self, clearance: Clearance, size: int) -> int:
-        """Begin batches until they have as many keys as a full one; return the number of keys."""
+        """Begin batches until they have `size` keys together; return the number of keys."""
         taken = 0
         for _ in range(BATCHES_IN_FLIGHT - self._in_flight):
             if not self._turns or taken >= size:
