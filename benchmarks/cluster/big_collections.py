@@ -61,9 +61,11 @@ OF_ONE_MEMBER: dict[str, dict[str, Call]] = {
 
 
 def members_of(kind: str, count: int, keys: int) -> list[str]:
+    """Return members key by key, which fills a collection several times faster than a random order."""
     draw = random.Random(1)
     members = (str(uuid.UUID(int=draw.getrandbits(128))) for _ in range(count))
-    return [one for one in members if index_of(one.encode() if kind == "map" else encode_value(one)) < keys]
+    placed = [(index_of(one.encode() if kind == "map" else encode_value(one)), one) for one in members]
+    return [one for index, one in sorted(placed) if index < keys]
 
 
 async def time_ms(call: Awaitable[Any]) -> float:
@@ -84,7 +86,8 @@ async def compare(kv: crdtkv.Client, kind: str, members: list[str]) -> bool:
     big, small = getattr(kv, f"big_{kind}")("many"), getattr(kv, kind)("few")
     for first in range(0, len(members), BATCH):
         await FILL[kind](big, members[first : first + BATCH])
-    sample = members[:FEW]
+    drawn = random.Random(2).sample(members, FEW + 150)
+    sample, others = drawn[:FEW], drawn[FEW:]
     await FILL[kind](small, sample)
     await kv.put("plain", 1)
     met = []
@@ -94,8 +97,8 @@ async def compare(kv: crdtkv.Client, kind: str, members: list[str]) -> bool:
     of_all_keys = {"size": big.size} | ({"top 100": lambda: big.ranking(0, 100)} if kind == "board" else {})
     for name, read in of_all_keys.items():
         pairs = []
-        for _ in range(15):
-            await FILL[kind](big, members[-10:])
+        for turn in range(15):
+            await FILL[kind](big, others[turn::15])
             pairs.append((await time_ms(read()), median([await time_ms(kv.get("plain")) for _ in range(50)])))
         met.append(report(f"{kind} {name}", pairs, 200))
     assert await big.size() == len(members)
@@ -104,8 +107,8 @@ async def compare(kv: crdtkv.Client, kind: str, members: list[str]) -> bool:
 
 async def measure(kind: str, options: argparse.Namespace) -> bool:
     members = members_of(kind, options.members, options.keys)
-    if len(members) < 2 * FEW:
-        sys.exit(f"--members and --keys must leave at least {2 * FEW} members")
+    if len(members) < 3 * FEW:
+        sys.exit(f"--members and --keys must leave at least {3 * FEW} members")
     config = config_of(1, 3)
     storage = config.storage.model_copy(update={"entry_cache_mib": options.cache_mib})
     limits = config.limits.model_copy(update={"entry_kib": options.entry_kib})

@@ -9,29 +9,33 @@ from bisect import bisect_left
 from collections.abc import Callable, Iterable
 from typing import Any, Generic, TypeVar, cast
 
-from crdtkv.crdt.item_scan import split
+from crdtkv.crdt.item_scan import after_items, split
 from crdtkv.encoding import cbor
 
 K = TypeVar("K", bound=Any)  # of one type that has an order
 S = TypeVar("S")
+_FromItems = Callable[[list[Any]], list[Any]]
 
 
 class PartForm:
-    """How parts are read back: each is `width` items, and two functions find the keys and states in a list of them."""
+    """How parts are read back: each is `width` items, of which the first `key_width` determine its key."""
 
-    __slots__ = ("keys_in", "states_in", "width")
+    __slots__ = ("_key_width", "_keys_in", "_states_in", "width")
 
-    def __init__(
-        self, width: int, keys_in: Callable[[list[Any]], list[Any]], states_in: Callable[[list[Any]], list[Any]]
-    ) -> None:
+    def __init__(self, width: int, key_width: int, keys_in: _FromItems, states_in: _FromItems) -> None:
         self.width = width
-        self.keys_in = keys_in
-        self.states_in = states_in
+        self._key_width = key_width
+        self._keys_in = keys_in
+        self._states_in = states_in
 
-    def items(self, encoded: bytes, parts: int) -> list[Any]:
-        """Decode the items of so many parts."""
-        items: list[Any] = cbor.decode_own(cbor.array_head(parts * self.width) + encoded)
-        return items
+    def keys(self, parts: list[bytes]) -> list[Any]:
+        """Decode the keys of some parts, and nothing else."""
+        heads = b"".join([part[: after_items(part, 0, self._key_width)] for part in parts])
+        return self._keys_in(cbor.decode_own(cbor.array_head(len(parts) * self._key_width) + heads))
+
+    def states(self, encoded: bytes, parts: int) -> list[Any]:
+        """Parse so many consecutive parts."""
+        return self._states_in(cbor.decode_own(cbor.array_head(parts * self.width) + encoded))
 
 
 class Chunk(Generic[K, S]):
@@ -78,7 +82,9 @@ class Chunk(Generic[K, S]):
         """The states of all parts."""
         form = self._form
         if form is not None:
-            parsed = iter(form.states_in(self._open() or self._unparsed_items(form)))
+            self._open()
+            unparsed = [cast(bytes, self._encodings[at]) for at, state in enumerate(self._states) if state is None]
+            parsed = iter(form.states(b"".join(unparsed), len(unparsed)))
             self._states = [next(parsed) if state is None else state for state in self._states]
             self._form = None
         return self._states
@@ -89,7 +95,7 @@ class Chunk(Generic[K, S]):
         if form is not None:
             self._open()
             if self._states[at] is None:
-                self._states[at] = form.states_in(form.items(cast(bytes, self._encodings[at]), 1))[0]
+                self._states[at] = form.states(cast(bytes, self._encodings[at]), 1)[0]
         return cast(S, self._states[at])
 
     def encoded(self, encode: Callable[[K, S], bytes]) -> bytes:
@@ -144,27 +150,19 @@ class Chunk(Generic[K, S]):
                 encodings.insert(at, None)
         return divided(keys, states, encodings, most, self._form)
 
-    def _open(self) -> list[Any] | None:
-        """Open the chunk; return its items if that has decoded them."""
+    def _open(self) -> None:
         form, whole = self._form, self._whole
         if self._keys or form is None or whole is None:
-            return None
-        items = form.items(whole, self.length)
-        self._encodings = [*split(whole, form.width)]
-        self._states = [None] * self.length
-        self._keys = form.keys_in(items)
-        return items
-
-    def _unparsed_items(self, form: PartForm) -> list[Any]:
-        found = [cast(bytes, self._encodings[at]) for at, state in enumerate(self._states) if state is None]
-        return form.items(b"".join(found), len(found))
+            return
+        parts = split(whole, form.width)
+        self._keys, self._states, self._encodings = form.keys(parts), [None] * self.length, [*parts]
 
     def passing_states(self) -> list[S]:
         """Return `states`, but leave a packed chunk packed."""
         form, whole = self._form, self._whole
         if self._keys or form is None or whole is None:
             return self.states
-        return form.states_in(form.items(whole, self.length))
+        return form.states(whole, self.length)
 
 
 def divided(

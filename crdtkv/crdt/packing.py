@@ -34,10 +34,11 @@ PARSED_FACTOR: Final = 16
 CHUNK_BYTES: Final = 500
 _PAIR: Final = 0x82
 _NULL: Final = 0xF6
+_REGISTER: Final = HEADS["register"]
 
 
 def _keys_in(type_tag: str, items: list[Any]) -> list[Any]:
-    return [*map(Field, items[::3], items[1::3])] if type_tag == Map.type_tag else items[::2]
+    return [*map(Field, items[::2], items[1::2])] if type_tag == Map.type_tag else items
 
 
 def _states_in(type_tag: str, items: list[Any]) -> list[Any]:
@@ -46,11 +47,11 @@ def _states_in(type_tag: str, items: list[Any]) -> list[Any]:
 
 
 FORMS: Final = {
-    tag: PartForm(kind.part_width, partial(_keys_in, tag), partial(_states_in, tag))
+    tag: PartForm(kind.part_width, kind.part_width - 1, partial(_keys_in, tag), partial(_states_in, tag))
     for tag, kind in TYPES.items()
     if issubclass(kind, Parts)
 }
-_EXPIRIES: Final = PartForm(3, lambda items: [*map(Dot, items[::3], items[1::3])], lambda items: items[2::3])
+_EXPIRIES: Final = PartForm(3, 2, lambda items: [*map(Dot, items[::2], items[1::2])], lambda items: items[2::3])
 #: The first bytes of the entries of collections.
 COLLECTION_HEADS: Final = tuple([HEADS[tag] for tag in FORMS])
 
@@ -72,11 +73,13 @@ class Outline:
 
 
 def loaded(data: bytes) -> Entry:
-    """Return a stored entry; a collection is packed.
+    """Return a stored entry; a collection is packed, and a register not decoded, because a read needs only its bytes.
 
     Raises:
         ProtocolError: it is damaged (also from later uses).
     """
+    if data.startswith(_REGISTER):
+        return _undecoded(data, "register")
     if not data.startswith(COLLECTION_HEADS):
         return Entry.from_bytes(data)
     try:
@@ -122,10 +125,14 @@ def _chunks_of(entry: Entry) -> list[Chunk[Any, Any]]:
     return [*state.parts.chunks, *(expiries.chunks if isinstance(expiries, PartChunks) else [])]
 
 
+def _undecoded(data: bytes, type_tag: str) -> Entry:
+    return Entry(None, None, expiries=None, encoded=data, type_tag=type_tag, cutoffs=None)
+
+
 def _scanned(data: bytes, type_tag: str) -> Entry:
     form, at = FORMS[type_tag], len(HEADS[type_tag])
     if argument_at(data, at) < parts.CHUNKED_PARTS * form.width:
-        return Entry(None, None, None, data, None, type_tag, None)
+        return _undecoded(data, type_tag)
     chunks, context_at = packed_at(data, at, form)
     at = after_items(data, context_at, 2)
     context = parsed(CausalContext.from_wire, cbor.decode_own(cbor.array_head(2) + data[context_at:at]))

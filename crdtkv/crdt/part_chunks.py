@@ -122,7 +122,7 @@ def packed_at(data: bytes, at: int, form: PartForm) -> tuple[PartChunks[Any, Any
     left, at = argument_at(data, at) // form.width, after_head(data, at)
     while left:
         length = min(left, CHUNK_PARTS // 2)
-        first = form.keys_in(form.items(data[at : after_items(data, at, form.width)], 1))[0]
+        first = form.keys([data[at : after_items(data, at, form.width)]])[0]
         end = after_items(data, at, length * form.width)
         chunks.append(Chunk(first, length, form, data[at:end]))
         left, at = left - length, end

@@ -60,7 +60,7 @@ class Ranking:
     def packed(self) -> "Ranking":
         """Return an equal ranking in packed chunks."""
         pieces = [chunk.encoded(_encoded) for chunk in self._sorted.chunks]
-        form = PartForm(2, partial(_keys_in, self._by_text), _scored_in)
+        form = PartForm(2, 2, partial(_keys_in, self._by_text), _scored_in)
         return Ranking(self._by_text, self._sorted.packed(form, pieces))
 
     def memory_bytes(self, is_packed: bool) -> int:
