@@ -36,7 +36,7 @@ COUNTERS = {
     "read_repairs": "Replicas written back to by blocking read repair",
     "read_repairs_refused": "Replicas that could not store a read repair, and were replaced by others",
     "hedged_reads": "Additional replicas asked because others were late",
-    "paced_rounds": "Rounds in which only a part of a client's backlog began, for the sake of light clients",
+    "paced_rounds": "Times that only a part of a client's backlog began, for the sake of light clients",
     "hedges_withheld": "Times a late read asked no further replica because too many other reads did",
     "explored_reads": "Reads that asked a slower replica, to measure whether it still is slower",
     "background_reads": "Reads of all replicas in the background, after one replica had answered alone",

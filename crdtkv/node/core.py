@@ -279,7 +279,7 @@ class NodeCore:
         """Take the requests whose callers have gone out of every queue."""
         parts, withdrawals = self.parts, self._withdrawals
         if withdrawals.clients or withdrawals.requests:
-            self.admission.lanes.withdraw(withdrawals)
+            self.admission.queues.withdraw(withdrawals)
             parts.gate.withdraw(withdrawals)
             parts.offers.withdraw(withdrawals)
             parts.conditional.proposer.withdraw_postponed(withdrawals)
@@ -294,7 +294,7 @@ class NodeCore:
                 self.parts.kernel.step.holdings.durable(commit)
                 self.parts.kernel.step.times.synced(self.parts.kernel.step.now.monotonic_s, took_s)
             case ClientNamed(client, name):
-                self.admission.lanes.of(client).name = name
+                self.admission.queues.of(client).name = name
             case Fetched():
                 self.parts.gate.fetched(event)
             case PeerUp(node):

@@ -1,8 +1,8 @@
 """`SlowNodes`: finds nodes that answer, but late: under a CPU quota, with a slow disk, or behind a bad link.
 
 Slow requests prove nothing, because they may be large, or wait for disks or other data centers. They only start a
-*comparison*: the client pings the node and another one together, several times. If the node is late repeatedly, it is
-marked as slow, and requests that may choose their coordinator avoid it (`Routing`). Further comparisons, and no request
+*ping test*: the client pings the node and another one together, several times. If the node is late repeatedly, it is
+marked as slow, and requests that may choose their coordinator avoid it (`Routing`). Further ping tests, and no request
 of a caller, find out when it has recovered.
 """
 
@@ -17,7 +17,7 @@ from crdtkv.client.core.timers import Timers
 from crdtkv.errors import CrdtkvError
 from crdtkv.wire.messages import Ping
 
-#: A comparison starts when the slow requests to a node add up to this much without a gap of `GAP_S`.
+#: A ping test starts when the slow requests to a node add up to this much without a gap of `GAP_S`.
 WAITED_S: Final = 0.2
 GAP_S: Final = 5.0
 PINGS: Final = 12
@@ -25,7 +25,7 @@ PINGS: Final = 12
 PING_EVERY_S: Final = 0.061
 #: So many late pings mark a node as slow; one keeps the mark.
 LATE_PINGS: Final = 4
-#: The pause between two comparisons of a node.
+#: The pause between two ping tests of a node.
 PAUSE_S: Final = 5.0
 
 
@@ -52,7 +52,7 @@ class _Answer:
 
 
 class SlowNodes:
-    """The comparisons of one client. `others` returns the links that a link can be compared with."""
+    """The ping tests of one client. `others` returns the links that a link can be compared with."""
 
     def __init__(
         self, step: Step, timers: Timers, others: Callable[[NodeLink], list[NodeLink]], changed: Callable[[], None]
@@ -63,19 +63,19 @@ class SlowNodes:
         self._changed = changed
         #: By link: the time spent in slow requests, and when the last one ended.
         self._waited: dict[int, tuple[float, float]] = {}
-        #: The links in a comparison, or in the pause after it.
-        self._compared: set[int] = set()
+        #: The links in a ping test, or in the pause after it.
+        self._tested: set[int] = set()
 
     def waited(self, link: NodeLink, seconds: float) -> None:
         """Note a sampled request that took longer than `SLOW_S`."""
-        if link.number in self._compared:
+        if link.number in self._tested:
             return
         before_s, last_at = self._waited.pop(link.number, (0.0, 0.0))
         total_s = seconds + (before_s if self._step.now - last_at < GAP_S else 0.0)
         if total_s < WAITED_S:
             self._waited[link.number] = total_s, self._step.now
         else:
-            self._compared.add(link.number)
+            self._tested.add(link.number)
             self._ping(link, 0, 0)
 
     def forget(self, link: NodeLink) -> None:
@@ -102,4 +102,4 @@ class SlowNodes:
         if is_slow:
             self._timers.at(self._step.now + PAUSE_S, partial(self._ping, link, 0, 0))
         else:
-            self._timers.at(self._step.now + PAUSE_S, partial(self._compared.discard, link.number))
+            self._timers.at(self._step.now + PAUSE_S, partial(self._tested.discard, link.number))

@@ -1,7 +1,7 @@
 """`Admission`: decides which requests of clients a node begins in a step, which wait, and which it refuses.
 
 A step first handles the messages of other nodes, because they end requests in progress. Then it begins requests of
-clients, in turns (`lanes`), up to a budget; the others wait for the next step. So a step stays short however many
+clients, in turns (`peer_queues`), up to a budget; the others wait for the next step. So a step stays short however many
 requests have arrived, and heartbeats, gossip and acknowledgements are handled in between. The budget follows the
 measured duration of steps, because the cost of a request depends on the size of the value, which is not known before.
 A step may also be long because of other work, or because the host is busy. A smaller budget does not shorten it, so
@@ -9,7 +9,7 @@ some requests that are known to be cheap begin beyond the budget.
 
 A request is refused on arrival if the requests before it will take longer than `QUEUE_MAX_S`, estimated from the last
 steps. An early refusal is cheap, and the client can still act on it. In a queue of a second, all answers would come too
-late to be useful. Only one turn of each other lane is before the request of a light client, so the client with the
+late to be useful. The request of a light client waits for only one turn of each other peer, so the client with the
 backlog is refused first. A large request is also refused while requests hold all the memory that is meant for them.
 
 A request that would wait for the disk begins later (`DiskGate`); the cached keys of a read do not wait for cold ones.
@@ -37,7 +37,7 @@ from crdtkv.node.replica.disk_gate import (
 )
 from crdtkv.node.requests.backlog_pace import BacklogPace
 from crdtkv.node.requests.costs import QUORUM_READ_UNITS, WRITE_UNITS, bytes_of, is_cheap, numbers_of, units_of
-from crdtkv.node.requests.lanes import TURN_UNITS, Lane, Lanes
+from crdtkv.node.requests.peer_queues import TURN_UNITS, PeerQueue, PeerQueues
 from crdtkv.wire.client_messages import (
     ErrorReply,
     GetRequest,
@@ -79,9 +79,9 @@ class Admission(Scheduled):
         self._gate = gate
         self._step = kernel.step
         self._begin = begin
-        self.lanes = Lanes()
-        self.pace = BacklogPace(kernel, self.lanes, may_pace)
-        #: How many lanes wait for the next round, and whether the budget of the last step ran out.
+        self.queues = PeerQueues()
+        self.pace = BacklogPace(kernel, self.queues, may_pace)
+        #: How many queues wait for the next portion, and whether the budget of the last step ran out.
         self._paced = 0
         self._is_spent = False
         self._budget = BUDGET_MAX
@@ -95,22 +95,22 @@ class Admission(Scheduled):
 
     def __len__(self) -> int:
         """Return the number of waiting requests."""
-        return sum([len(lane.waiting) for lane in self.lanes.turns])
+        return sum([len(queue.waiting) for queue in self.queues.turns])
 
     @property
     def held_bytes(self) -> int:
         """The size of the large requests that wait or are in progress."""
-        return self.lanes.size + self._step.holdings.request_bytes
+        return self.queues.size + self._step.holdings.request_bytes
 
     def arrived(self, peer: Peer, request: Message) -> None:
         """Queue a request, or refuse it."""
-        lanes, units = self.lanes, units_of(request)
-        lane = lanes.of(peer)
-        if lanes.units >= ALWAYS_UNITS:
-            before = min(lanes.units, (len(lanes.turns) + 1) * max(lane.units, TURN_UNITS))
+        queues, units = self.queues, units_of(request)
+        queue = queues.of(peer)
+        if queues.units >= ALWAYS_UNITS:
+            before = min(queues.units, (len(queues.turns) + 1) * max(queue.units, TURN_UNITS))
             delay_s = before / self._rate if self._rate else 0.0
             is_late = before >= ALWAYS_UNITS and delay_s > QUEUE_MAX_S and not is_withdrawal(request)
-            if is_late or lanes.units >= UNITS_MAX:
+            if is_late or queues.units >= UNITS_MAX:
                 retry_after_ms = max(FULL_RETRY_MS, round(min(delay_s, RETRY_MAX_S) * 1000))
                 self._refuse(peer, request, "the node is overloaded: back off and retry", retry_after_ms)
                 return
@@ -120,55 +120,55 @@ class Admission(Scheduled):
         elif self.held_bytes >= self._step.budget.request_bytes:
             self._refuse(peer, request, FULL_TEXT, FULL_RETRY_MS)
             return
-        lanes.add(lane, request, units, self._step.now.monotonic_s, size)
+        queues.add(queue, request, units, self._step.now.monotonic_s, size)
 
     def run_due(self) -> None:
         """Begin requests up to the budget; called once per step, after the messages of other nodes."""
         self._learn()
         self._begun_units = self._paced = self._misses = 0
-        has_round, self._is_spent = self._is_spent, False  # a round may need several steps
-        turns = self.lanes.turns
-        done: list[Lane] = []
-        passed_over: list[Lane] = []  # these go before the others, whose answers may fill the next step too
+        has_portion, self._is_spent = self._is_spent, False  # a portion may need several steps
+        turns = self.queues.turns
+        done: list[PeerQueue] = []
+        passed_over: list[PeerQueue] = []  # these go before the others, whose answers may fill the next step too
         while turns and not self._is_spent:
-            lane, before = turns.popleft(), self._begun_units
-            is_paced = lane.has_backlog and self.pace.applies_to(lane)
+            queue, before = turns.popleft(), self._begun_units
+            is_paced = queue.has_backlog and self.pace.note_backlog(queue)
             if not is_paced:
-                self._take_turn(lane, TURN_UNITS if turns else BUDGET_MAX)
-            elif has_round := has_round or self.pace.begin_round():
-                units = self.pace.units_for(lane)
-                self._take_turn(lane, units)
-                lane.debt = max(0, self._begun_units - before - units)
-            if not lane.waiting:
+                self._take_turn(queue, TURN_UNITS if turns else BUDGET_MAX)
+            elif has_portion := has_portion or self.pace.begin_portion():
+                units = self.pace.grant(queue)
+                self._take_turn(queue, units)
+                queue.debt = max(0, self._begun_units - before - units)
+            if not queue.waiting:
                 continue
             if self._is_spent and self._begun_units == before:
-                turns.appendleft(lane)
-            elif is_paced or not self._step.has_room_for(lane.peer):
+                turns.appendleft(queue)
+            elif is_paced or not self._step.has_room_for(queue.peer):
                 self._paced += is_paced
-                (done if self._begun_units > before else passed_over).append(lane)
+                (done if self._begun_units > before else passed_over).append(queue)
             else:
-                turns.append(lane)
+                turns.append(queue)
         if done or passed_over:
             turns.extend(passed_over + done)
 
     def next_timer(self) -> float | None:
         """Return the time of the next step for waiting requests; None if none wait."""
-        turns, now_s = self.lanes.turns, self._step.now.monotonic_s
+        turns, now_s = self.queues.turns, self._step.now.monotonic_s
         if not turns:
             return None
-        return now_s if self._is_spent or self._paced < len(turns) else max(now_s, self.pace.next_round_at())
+        return now_s if self._is_spent or self._paced < len(turns) else max(now_s, self.pace.next_portion_at())
 
-    def _take_turn(self, lane: Lane, left: int) -> None:
-        """Begin requests of a lane for so many units, while the step has budget, and room for their answers."""
-        peer = lane.peer
-        while lane.waiting and left > 0 and self._step.has_room_for(peer):
-            request, units, _, size = lane.waiting[0]
+    def _take_turn(self, queue: PeerQueue, left: int) -> None:
+        """Begin requests of a queue for so many units, while the step has budget, and room for their answers."""
+        peer = queue.peer
+        while queue.waiting and left > 0 and self._step.has_room_for(peer):
+            request, units, _, size = queue.waiting[0]
             is_read = type(request) is GetRequest
             if (is_read and self._has_missed_enough()) or not self._fits(request, units, size):
                 self._is_spent = True
                 return
             most = min(left, COLD_READS * QUORUM_READ_UNITS // 2) if self._is_cold else left
-            request, units, arrived_s, size = self.lanes.take(lane, most)
+            request, units, arrived_s, size = self.queues.take(queue, most)
             left -= units
             self._begun_units += units
             if is_read:
@@ -238,7 +238,7 @@ class Admission(Scheduled):
         """Update rate and budget from the previous step; the rate only if it has left requests that were due."""
         now_s, last_step_s = self._step.now.monotonic_s, self._step.now.last_step_s
         since_s, self._began_at = now_s - self._began_at, now_s
-        turns = self.lanes.turns
+        turns = self.queues.turns
         has_waited = self._is_spent if self._paced else bool(turns) and turns[0].waiting[0][2] < now_s
         if has_waited and self._begun_units and since_s > 0:
             rate = self._begun_units / since_s

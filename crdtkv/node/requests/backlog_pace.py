@@ -1,11 +1,11 @@
-"""`BacklogPace`: keeps the backlog of a client in its lane while light clients use the data center.
+"""`BacklogPace`: keeps the backlog of a client in its queue while light clients use the data center.
 
 Turns at the coordinator are not enough. A backlog that has begun queues again at the replicas, where all clients share
-one link, and for the CPUs of nodes that share a host. So beside light clients, backlogs begin in *rounds*: a few
+one link, and for the CPUs of nodes that share a host. So beside light clients, backlogs begin in *portions*: a few
 requests of each, and the next ones when the replicas have answered these. Small batches cost more per request, which is
 why a backlog is not paced when it is alone.
 
-Pacing must not cap a client that really needs its rate. A round waits only briefly for a slow disk or replica, and
+Pacing must not cap a client that really needs its rate. A portion waits only briefly for a slow disk or replica, and
 grows with the backlog, so that requests wait for about `DELAY_S` at any steady rate. Nor must it create the backlog
 that it reacts to: a short burst is not paced, and a long one gets a chance to drain in every `PERIOD_S`.
 
@@ -18,11 +18,11 @@ from typing import Final
 
 from crdtkv.node.kernel.kernel import Kernel
 from crdtkv.node.requests.costs import WRITE_UNITS
-from crdtkv.node.requests.lanes import Lane, Lanes
+from crdtkv.node.requests.peer_queues import PeerQueue, PeerQueues
 from crdtkv.wire.node_messages import LightClients, LightClientsWanted
 
-ROUND_UNITS: Final = 4 * WRITE_UNITS
-ROUND_MAX_S: Final = 0.008
+PORTION_UNITS: Final = 4 * WRITE_UNITS
+PORTION_MAX_S: Final = 0.008
 #: Less than the round trip at which the window of a client shrinks.
 DELAY_S: Final = 0.15
 UNPACED_S: Final = 0.25
@@ -33,26 +33,26 @@ NAMES_MAX: Final = 16
 
 
 class BacklogPace:
-    """The rounds of one node."""
+    """The portions of one node."""
 
-    def __init__(self, kernel: Kernel, lanes: Lanes, is_on: bool) -> None:
+    def __init__(self, kernel: Kernel, queues: PeerQueues, is_on: bool) -> None:
         self._is_on = is_on
         self._cluster = kernel.cluster
         self._step = kernel.step
         self._calls = kernel.calls
-        self._lanes = lanes
-        self._look_at = self._paced_until = self._listed_at = self._round_at = -math.inf
+        self._queues = queues
+        self._look_at = self._paced_until = self._listed_at = self._portion_at = -math.inf
         self._share = 0.0
         self._is_empty = False
         self._light: list[object] = []
         self._heavy: set[int] = set()
-        #: The numbers of the calls that the step of the last round has begun; the last is known in the next step.
+        #: The numbers of the calls that the step of the last portion has begun; the last is known in the next step.
         self._first_call = self._last_call = 0
 
-    def applies_to(self, lane: Lane) -> bool:
-        """Return whether the backlog of a lane is paced now; call it in each turn of such a lane."""
-        now_s = lane.backlog_at = self._step.now.monotonic_s
-        if not self._is_on or (now_s - lane.heavy_since) % PERIOD_S < UNPACED_S:
+    def note_backlog(self, queue: PeerQueue) -> bool:
+        """Record that a queue has a backlog, and look for light clients if that is due; return whether to pace it."""
+        now_s = queue.backlog_at = self._step.now.monotonic_s
+        if not self._is_on or (now_s - queue.heavy_since) % PERIOD_S < UNPACED_S:
             return False
         if now_s >= self._look_at:
             self._look_at = now_s + LOOK_EVERY_S
@@ -65,32 +65,32 @@ class BacklogPace:
                         self._step.effects.send(node, LightClientsWanted(NAMES_MAX))
         return now_s < self._paced_until
 
-    def begin_round(self) -> bool:
-        """Begin a round in this step and return True, if the last one is over."""
+    def begin_portion(self) -> bool:
+        """Begin a portion in this step and return True, if the last one is over."""
         self._last_call = self._last_call or self._calls.last_number
-        if self._step.now.monotonic_s < self.next_round_at():
+        if self._step.now.monotonic_s < self.next_portion_at():
             return False
-        self._share = min(self._step.now.monotonic_s - self._round_at, 2 * ROUND_MAX_S) / DELAY_S
-        self._round_at = self._step.now.monotonic_s
+        self._share = min(self._step.now.monotonic_s - self._portion_at, 2 * PORTION_MAX_S) / DELAY_S
+        self._portion_at = self._step.now.monotonic_s
         self._first_call, self._last_call = self._calls.last_number + 1, 0
         self._is_empty = True
         self._step.stats.count("paced_rounds")
         return True
 
-    def next_round_at(self) -> float:
-        """Return when the next round may begin if no further replica answers."""
-        latest_s = self._round_at + ROUND_MAX_S
+    def next_portion_at(self) -> float:
+        """Return when the next portion may begin if no further replica answers."""
+        latest_s = self._portion_at + PORTION_MAX_S
         if self._is_empty:
             return latest_s
         if self._step.now.monotonic_s < latest_s:
             for number in range(self._first_call, (self._last_call or self._calls.last_number) + 1):
                 if self._calls.get(number) is not None:
                     return latest_s
-        return self._round_at
+        return self._portion_at
 
-    def units_for(self, lane: Lane) -> int:
-        """Return how much of a backlog begins in this round: nothing while it pays for a large request."""
-        units = max(ROUND_UNITS, int(lane.units * self._share)) - lane.debt
+    def grant(self, queue: PeerQueue) -> int:
+        """Give a backlog its part of this portion, and return the units: none while it pays for a large request."""
+        units = max(PORTION_UNITS, int(queue.units * self._share)) - queue.debt
         self._is_empty = self._is_empty and units <= 0
         return units
 
@@ -110,8 +110,8 @@ class BacklogPace:
         self._listed_at = self._step.now.monotonic_s
         since_s = self._listed_at - LATELY_S
         self._light, self._heavy = [], set()
-        for lane in self._lanes.by_peer.values():
-            if lane.has_backlog or lane.backlog_at >= since_s:
-                self._heavy.add(lane.name)
-            elif lane.used_at >= since_s and isinstance(lane.peer, int):
-                self._light.append(lane.name)
+        for queue in self._queues.by_peer.values():
+            if queue.has_backlog or queue.backlog_at >= since_s:
+                self._heavy.add(queue.name)
+            elif queue.used_at >= since_s and isinstance(queue.peer, int):
+                self._light.append(queue.name)

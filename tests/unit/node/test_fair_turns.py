@@ -9,7 +9,7 @@ import pytest
 from crdtkv.features import features_of
 from crdtkv.ids import identity_of
 from crdtkv.node.kernel.events import ClientGone, ClientNamed, Received
-from crdtkv.node.requests.backlog_pace import DELAY_S, LATELY_S, PERIOD_S, ROUND_MAX_S, UNPACED_S
+from crdtkv.node.requests.backlog_pace import DELAY_S, LATELY_S, PERIOD_S, PORTION_MAX_S, UNPACED_S
 from crdtkv.wire.client_messages import (
     EntriesReply,
     ErrorReply,
@@ -23,8 +23,8 @@ from crdtkv.wire.node_messages import LightClientsWanted
 from tests.unit.node.several_nodes import Cluster, config, is_write
 
 HEAVY, LIGHT = 7, 8
-#: The largest round of a backlog of 100 writes.
-ROUND = math.ceil(100 * 2 * ROUND_MAX_S / DELAY_S)
+#: The largest portion of a backlog of 100 writes.
+PORTION = math.ceil(100 * 2 * PORTION_MAX_S / DELAY_S)
 NUMBERS = count(1)
 
 
@@ -100,14 +100,14 @@ def test_a_client_whose_answers_fill_every_step_does_not_starve_the_others(clust
 
 def test_two_backlogs_share_a_step(cluster):
     step(cluster, puts(HEAVY, 300), puts(LIGHT, 300))
-    assert sorted(len(lane.waiting) for lane in cluster.cores["eu-1"].admission.lanes.turns) == [196, 204]
+    assert sorted(len(queue.waiting) for queue in cluster.cores["eu-1"].admission.queues.turns) == [196, 204]
 
 
 @pytest.mark.parametrize(
     ("at", "name", "ago_s", "begun"),
     [
-        ("eu-1", 2, 0, ROUND),
-        ("eu-2", 2, 0, ROUND),
+        ("eu-1", 2, 0, PORTION),
+        ("eu-2", 2, 0, PORTION),
         ("eu-2", 1, 0, 100),  # the owner of the backlog
         ("eu-1", 2, 2 * LATELY_S, 100),
     ],
@@ -141,21 +141,21 @@ def test_pacing_can_be_turned_off():
     assert waiting(cluster) == 0
 
 
-def test_a_round_waits_for_the_replicas_without_holding_up_light_clients(cluster):
+def test_a_portion_waits_for_the_replicas_without_holding_up_light_clients(cluster):
     cluster.handle("eu-1", read(LIGHT))
     keep_busy(cluster)
     step(cluster, read(LIGHT), puts(HEAVY, 100))
     assert step(cluster, read(LIGHT)).at_once[LIGHT] == [EntriesReply(0, [None])]
-    assert waiting(cluster) == 100 - ROUND
-    assert cluster.cores["eu-1"].admission.next_timer() == cluster.now_s + ROUND_MAX_S
+    assert waiting(cluster) == 100 - PORTION
+    assert cluster.cores["eu-1"].admission.next_timer() == cluster.now_s + PORTION_MAX_S
 
 
 def test_pacing_does_not_cap_the_rate_of_a_client_even_beside_a_silent_replica(cluster):
     cluster.loses = lambda sender, receiver, message: receiver == "eu-3" and is_write(message)
     for _ in range(100):
-        cluster.now_s += ROUND_MAX_S
+        cluster.now_s += PORTION_MAX_S
         cluster.handle("eu-1", read(LIGHT), puts(HEAVY, 40))
-    assert 40 < waiting(cluster) <= 40 * DELAY_S / ROUND_MAX_S
+    assert 40 < waiting(cluster) <= 40 * DELAY_S / PORTION_MAX_S
     assert not any(isinstance(answer, ErrorReply) for answer in cluster.answers)
 
 
@@ -163,10 +163,10 @@ def test_a_backlog_that_only_pacing_keeps_up_ends(cluster):
     cluster.handle("eu-1", read(LIGHT))
     keep_busy(cluster)
     step(cluster, puts(HEAVY, 100))
-    cluster.cores["eu-1"].admission.lanes.of(HEAVY).heavy_since = cluster.now_s - PERIOD_S + 0.3
+    cluster.cores["eu-1"].admission.queues.of(HEAVY).heavy_since = cluster.now_s - PERIOD_S + 0.3
     lengths = []
     for _ in range(100):
-        cluster.now_s += ROUND_MAX_S
+        cluster.now_s += PORTION_MAX_S
         step(cluster, read(LIGHT), puts(HEAVY, 6))
         lengths.append(waiting(cluster))
     assert min(lengths[:30]) > 50
@@ -183,10 +183,10 @@ def test_a_message_of_many_reads_is_sliced_and_each_is_answered_under_its_id(clu
     found = [pair for answer in cluster.answers for pair in enumerate(answer.entries, answer.id)]
     assert sorted(number for number, _ in found) == [*range(1001)]
     assert [number for number, entry in found if entry] == [777]
-    assert max(len(answer.entries) for answer in cluster.answers) <= 10 * ROUND
+    assert max(len(answer.entries) for answer in cluster.answers) <= 10 * PORTION
 
 
-def test_a_page_of_a_scan_uses_up_several_rounds(cluster):
+def test_a_page_of_a_scan_uses_up_several_portions(cluster):
     cluster.handle("eu-1", read(LIGHT))
     keep_busy(cluster)
     pages = [ScanRequest(number, 0, [key(1)], b"", 500, "ONE", 5000) for number in range(3)]
@@ -194,14 +194,14 @@ def test_a_page_of_a_scan_uses_up_several_rounds(cluster):
     cluster.handle("eu-1", Received(HEAVY, 0, pages))
     drain(cluster)
     assert [type(answer) for answer in cluster.answers] == [ScanReply] * 3
-    assert 6 * ROUND_MAX_S < cluster.now_s - began_s < DELAY_S
+    assert 6 * PORTION_MAX_S < cluster.now_s - began_s < DELAY_S
 
 
 def test_nothing_remains_of_a_client_that_has_gone(cluster):
     step(cluster, puts(HEAVY, 300))
     step(cluster, ClientGone(HEAVY))
-    lanes = cluster.cores["eu-1"].admission.lanes
-    assert (lanes.by_peer, len(lanes.turns), lanes.units) == ({}, 0, 0)
+    queues = cluster.cores["eu-1"].admission.queues
+    assert (queues.by_peer, len(queues.turns), queues.units) == ({}, 0, 0)
 
 
 @pytest.mark.parametrize("version", [4, 5])

@@ -157,7 +157,7 @@ def test_a_withdrawal_passes_the_limits_that_refuse_other_requests(bucket, limit
         core.parts.conditional_requests._remote.bytes_in_flight = core.parts.kernel.step.budget.remote_bytes
     else:
         admission = core.admission
-        admission.lanes.units = admission.lanes.of(CLIENT).units = ALWAYS_UNITS
+        admission.queues.units = admission.queues.of(CLIENT).units = ALWAYS_UNITS
         admission._rate = 1.0
     assert world.request("us-1", read).code == "overloaded"
     assert isinstance(world.request("us-1", withdrawal_of(read, 0)), ConditionalReply)
