@@ -306,6 +306,7 @@ class NodeCore:
                 self.parts.kernel.cluster.clocks_ahead_s[node] = clock_ahead_s
             case PeerDown(node):
                 self.parts.gate.forget(node)
+                self.admission.queues.drop_idle_nodes()
                 self.parts.membership.peer_down(node)
             case Stopping():
                 self.parts.kernel.cluster.note(Condition.STOPPING, True)
@@ -313,6 +314,7 @@ class NodeCore:
                 self.parts.enrollment.position_recorded(position)
             case TopologyChanged(topology):
                 self.parts.ring.follow(topology)
+                self.admission.queues.drop_idle_nodes()
             case DiskSpace(is_sufficient, used_percent, reserve):
                 self.parts.replica.entries.reserve.left = reserve
                 self.parts.replica.entries.has_disk_space = is_sufficient

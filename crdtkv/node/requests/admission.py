@@ -88,9 +88,8 @@ class Admission(Scheduled):
         #: Units per second that were begun lately while requests waited, None if none ever waited.
         self._rate: float | None = None
         self._began_at = 0.0
-        #: The reads of this step that have missed the cache, and whether most of those before have.
+        #: The reads of this step that have missed the cache.
         self._misses = 0
-        self._is_cold = False
         self._begun_units = 0
 
     def __len__(self) -> int:
@@ -138,7 +137,8 @@ class Admission(Scheduled):
             elif has_portion := has_portion or self.pace.begin_portion():
                 units = self.pace.grant(queue)
                 self._take_turn(queue, units)
-                queue.debt = max(0, self._begun_units - before - units)
+                excess = self._begun_units - before - units
+                queue.debt = excess if self._is_spent else max(0, excess)
             if not queue.waiting:
                 continue
             if self._is_spent and self._begun_units == before:
@@ -167,12 +167,12 @@ class Admission(Scheduled):
             if (is_read and self._has_missed_enough()) or not self._fits(request, units, size):
                 self._is_spent = True
                 return
-            most = min(left, COLD_READS * QUORUM_READ_UNITS // 2) if self._is_cold else left
+            most = min(left, COLD_READS * QUORUM_READ_UNITS // 2) if queue.is_cold else left
             request, units, arrived_s, size = self.queues.take(queue, most)
             left -= units
             self._begun_units += units
             if is_read:
-                self._read(peer, request, arrived_s, size)
+                self._read(queue, request, arrived_s, size)
             elif self._gate.is_active:
                 self._start_or_hold(peer, request, arrived_s, self._gate.need_of([request]))
             else:
@@ -186,15 +186,15 @@ class Admission(Scheduled):
             return True
         return self._begun_units + units <= CHEAP_UNITS and is_cheap(request, size)
 
-    def _read(self, peer: Peer, request: Any, arrived_s: float, size: int) -> None:
-        before = self._step.loaded
+    def _read(self, queue: PeerQueue, request: Any, arrived_s: float, size: int) -> None:
+        peer, before = queue.peer, self._step.loaded
         if self._gate.is_active:
             self._start_reads(peer, request, arrived_s)
         else:
             self._start(peer, request, arrived_s, size)
         misses = self._step.loaded - before
         self._misses += misses
-        self._is_cold = 2 * misses > len(request.identities)
+        queue.is_cold = 2 * misses > len(request.identities)
 
     def _start(self, peer: Peer, request: Any, arrived_s: float, size: int) -> None:
         self._step.arrived_s = arrived_s

@@ -90,7 +90,9 @@ class BacklogPace:
 
     def grant(self, queue: PeerQueue) -> int:
         """Give a backlog its part of this portion, and return the units: none while it pays for a large request."""
-        units = max(PORTION_UNITS, int(queue.units * self._share)) - queue.debt
+        units = -queue.debt
+        if units <= 0:  # else it continues a portion that the last step had no room for
+            units += max(PORTION_UNITS, int(queue.units * self._share))
         self._is_empty = self._is_empty and units <= 0
         return units
 

@@ -26,7 +26,18 @@ Waiting = tuple[Any, int, float, int]
 class PeerQueue:
     """The requests of one peer, in the order of arrival. `name` is the same for a client at all nodes."""
 
-    __slots__ = ("backlog_at", "debt", "has_backlog", "heavy_since", "name", "peer", "units", "used_at", "waiting")
+    __slots__ = (
+        "backlog_at",
+        "debt",
+        "has_backlog",
+        "heavy_since",
+        "is_cold",
+        "name",
+        "peer",
+        "units",
+        "used_at",
+        "waiting",
+    )
 
     def __init__(self, peer: Peer, name: int) -> None:
         self.peer = peer
@@ -34,8 +45,10 @@ class PeerQueue:
         self.waiting: deque[Waiting] = deque()
         self.units = 0
         self.has_backlog = False
-        #: The units by which it has exceeded its last portions (`backlog_pace`).
+        #: The units by which it has exceeded its last portions (`backlog_pace`); negative if one is unfinished.
         self.debt = 0
+        #: Whether most of its last reads have missed the cache.
+        self.is_cold = False
         #: When the last request arrived, when the client last had a backlog, and since when it has had one.
         self.used_at = self.backlog_at = self.heavy_since = -math.inf
 
@@ -94,6 +107,10 @@ class PeerQueues:
         self.turns = deque([queue for queue in self.turns if queue.waiting])
         for client in withdrawals.clients:
             self.by_peer.pop(client, None)
+
+    def drop_idle_nodes(self) -> None:
+        """Drop the empty queues of all nodes, because some may have left for good."""
+        self.by_peer = {peer: queue for peer, queue in self.by_peer.items() if isinstance(peer, int) or queue.waiting}
 
     def _removed(self, queue: PeerQueue, units: int, size: int) -> None:
         queue.units -= units

@@ -8,7 +8,8 @@ import pytest
 
 from crdtkv.features import features_of
 from crdtkv.ids import identity_of
-from crdtkv.node.kernel.events import ClientGone, ClientNamed, Received
+from crdtkv.node.kernel.events import ClientGone, ClientNamed, PeerDown, Received, TopologyChanged
+from crdtkv.node.requests.admission import COLD_READS
 from crdtkv.node.requests.backlog_pace import DELAY_S, LATELY_S, PERIOD_S, PORTION_MAX_S, UNPACED_S
 from crdtkv.wire.client_messages import (
     EntriesReply,
@@ -186,6 +187,36 @@ def test_a_message_of_many_reads_is_sliced_and_each_is_answered_under_its_id(clu
     assert max(len(answer.entries) for answer in cluster.answers) <= 10 * PORTION
 
 
+def cold_reads(cluster, many):
+    writes = puts(HEAVY, many)
+    cluster.handle("eu-1", writes)
+    drain(cluster)
+    cluster.answers.clear()
+    cluster.cores["eu-1"].parts.replica.entries.forget_cached()
+    first, *others = [write.identity for write in writes.messages]
+    cluster.handle("eu-1", Received(HEAVY, 0, [GetRequest(0, [first], "ONE", 5000)]))
+    return Received(HEAVY, 0, [GetRequest(1, others, "LOCAL_QUORUM", 5000)])
+
+
+def loaded_in_step(cluster, *events):
+    of_node = cluster.cores["eu-1"].parts.kernel.step
+    before = of_node.loaded
+    step(cluster, *events)
+    return of_node.loaded - before
+
+
+def test_cold_reads_are_sliced_although_another_client_hits_the_cache(cluster):
+    assert loaded_in_step(cluster, read(LIGHT), cold_reads(cluster, 100)) == COLD_READS
+
+
+def test_a_portion_of_cold_reads_ends_although_it_takes_several_steps(cluster):
+    many = cold_reads(cluster, 601)
+    cluster.handle("eu-1", read(LIGHT))
+    keep_busy(cluster)
+    loaded = [loaded_in_step(cluster, many)] + [loaded_in_step(cluster) for _ in range(3)]
+    assert loaded == [24, 24, 16, 0]
+
+
 def test_a_page_of_a_scan_uses_up_several_portions(cluster):
     cluster.handle("eu-1", read(LIGHT))
     keep_busy(cluster)
@@ -202,6 +233,18 @@ def test_nothing_remains_of_a_client_that_has_gone(cluster):
     step(cluster, ClientGone(HEAVY))
     queues = cluster.cores["eu-1"].admission.queues
     assert (queues.by_peer, len(queues.turns), queues.units) == ({}, 0, 0)
+
+
+@pytest.mark.parametrize("is_down", [False, True])
+def test_the_empty_queues_of_nodes_are_dropped_when_one_may_have_left(cluster, is_down):
+    epoch = cluster.topology.epoch
+    step(
+        cluster, read(LIGHT), Received("eu-2", epoch, read(0).messages), Received("eu-3", epoch, puts(0, 300).messages)
+    )
+    queues = cluster.cores["eu-1"].admission.queues
+    assert not queues.by_peer["eu-3"].has_backlog, "a node speaks for many clients"
+    step(cluster, PeerDown("eu-2") if is_down else TopologyChanged(cluster.topology))
+    assert set(queues.by_peer) == {LIGHT, "eu-3"}
 
 
 @pytest.mark.parametrize("version", [4, 5])
