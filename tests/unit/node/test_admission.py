@@ -32,14 +32,17 @@ def test_a_malformed_key_counts_with_its_content():
     assert bytes_of(GetRequest(1, [[bytes(100_000)]], "ONE", 1000)) >= 100_000
 
 
-def test_reads_that_miss_the_cache_take_several_steps_and_cached_ones_one():
+@pytest.mark.parametrize(("last_step_s", "cold"), [(0.0, [24] * 4), (0.004, [48, 48, 0, 0])])
+def test_reads_that_miss_the_cache_take_several_steps_and_cached_ones_one(last_step_s, cold):
     cluster, keys = Cluster(config(1)), [identity_of("default", "register", str(number)) for number in range(97)]
     for key in keys:
         cluster.mutate("put", b"v", key=key)
     core = cluster.cores["eu-1"]
     core.parts.replica.entries.forget_cached()
     cluster.read(keys.pop())
-    for expected in ([24] * 4, [96, 0, 0, 0]):
+    now = Now(cluster.now_s, cluster._now("eu-1").wall_ms, last_step_s=last_step_s)
+    for expected in (cold, [96, 0, 0, 0]):
         steps = [[Received(CLIENT, 0, [GetRequest(1, keys, "LOCAL_QUORUM", 1000)])], [], [], []]
-        answers = [core.handle(events, cluster._now("eu-1")).at_once.get(CLIENT, []) for events in steps]
+        answers = [core.handle(events, now).at_once.get(CLIENT, []) for events in steps]
         assert [sum(len(answer.entries) for answer in step) for step in answers] == expected
+    assert len(answers[0]) == 2, "slicing ends with the first slice that hits the cache"

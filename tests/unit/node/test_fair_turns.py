@@ -20,7 +20,7 @@ from crdtkv.wire.client_messages import (
     ScanReply,
     ScanRequest,
 )
-from crdtkv.wire.node_messages import LightClientsWanted
+from crdtkv.wire.node_messages import LightClients, LightClientsWanted
 from tests.unit.node.several_nodes import Cluster, config, is_write
 
 HEAVY, LIGHT = 7, 8
@@ -122,6 +122,12 @@ def test_a_backlog_is_paced_only_beside_another_client(cluster, at, name, ago_s,
     assert waiting(cluster) == 100 - begun
 
 
+def test_a_client_between_two_backlogs_is_not_named_beside_the_light_ones(cluster):
+    step(cluster, read(LIGHT), puts(HEAVY, 40))
+    asked = Received("eu-2", cluster.topology.epoch, [LightClientsWanted(16)])
+    assert LightClients([LIGHT]) in step(cluster, asked).at_once["eu-2"]
+
+
 def test_a_step_begins_few_writes_of_many_members(cluster):
     members, name = [b"%d" % number for number in range(250)], identity_of("default", "set", "s")
     adds = [MutateRequest(n, name + bytes([65 + n]), "add", members, None, 0, "ONE", 5000) for n in range(6)]
@@ -149,6 +155,13 @@ def test_a_portion_waits_for_the_replicas_without_holding_up_light_clients(clust
     assert step(cluster, read(LIGHT)).at_once[LIGHT] == [EntriesReply(0, [None])]
     assert waiting(cluster) == 100 - PORTION
     assert cluster.cores["eu-1"].admission.next_timer() == cluster.now_s + PORTION_MAX_S
+
+
+def test_the_next_portion_begins_as_soon_as_the_replicas_have_answered(cluster):
+    cluster.handle("eu-1", read(LIGHT))
+    keep_busy(cluster)
+    cluster.handle("eu-1", puts(HEAVY, 100))
+    assert waiting(cluster) < 100 - PORTION
 
 
 def test_pacing_does_not_cap_the_rate_of_a_client_even_beside_a_silent_replica(cluster):
@@ -185,6 +198,14 @@ def test_a_message_of_many_reads_is_sliced_and_each_is_answered_under_its_id(clu
     assert sorted(number for number, _ in found) == [*range(1001)]
     assert [number for number, entry in found if entry] == [777]
     assert max(len(answer.entries) for answer in cluster.answers) <= 10 * PORTION
+
+
+def test_the_bytes_of_a_sliced_message_are_released_once(cluster):
+    admission = cluster.cores["eu-1"].admission
+    step(cluster, Received(HEAVY, 0, [GetRequest(1, [key("k" * 500)] * 1400, "LOCAL_QUORUM", 5000)]))
+    assert admission.queues.size > 0
+    step(cluster)
+    assert (len(admission), admission.queues.size) == (0, 0)
 
 
 def cold_reads(cluster, many):

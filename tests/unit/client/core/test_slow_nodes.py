@@ -56,11 +56,34 @@ def test_requests_avoid_a_throttled_node_until_it_has_recovered():
     assert nodes.pings == 0
     nodes.throttle(first)
     nodes.read_for(1.5)
-    assert first not in nodes.read_for(30)
+    assert first not in nodes.read_for(15) | nodes.read_for(15, level=ONE)
     nodes.throttle(None)
     nodes.read_for(6)
     nodes.pings = 0
     assert (nodes.read_for(10), nodes.pings) == ({first}, 0)
+    nodes.throttle(first)
+    nodes.read_for(1.5)
+    assert first not in nodes.read_for(1)
+
+
+@pytest.mark.parametrize("was_slow", [False, True])
+def test_one_late_ping_keeps_a_node_slow_but_does_not_make_it_so(was_slow):
+    nodes = Nodes()
+    (first,) = nodes.read_for(0.1)
+    nodes.throttle(first if was_slow else None)
+    nodes.read_for(3)
+    late = iter([0.05])
+    nodes.delay_s = lambda node, message: node == first and (next(late, 0) if isinstance(message, Ping) else 0.05)
+    nodes.read_for(4)
+    assert not [*late]
+    assert (first not in nodes.read_for(0.5)) is was_slow
+
+
+def test_rare_slow_requests_cause_no_pings():
+    nodes = Nodes()
+    nodes.delay_s = lambda *_: 0.1 if nodes.now % 6 < 0.05 else 0
+    nodes.read_for(16)
+    assert nodes.pings == 0
 
 
 @pytest.mark.parametrize("pings_too", [False, True])
@@ -88,6 +111,13 @@ def test_a_slow_node_is_used_when_no_other_is_left():
     for other in {"eu-1", "eu-2", "eu-3"} - {first}:
         nodes.down(other)
     assert nodes.read_for(7) == {first}
+
+
+def test_a_key_that_has_no_other_replicas_is_read_from_a_slow_one():
+    nodes = Nodes()
+    for link in nodes.core.routing.links.values():
+        link.is_slow = True
+    assert nodes.read_for(0.1)
 
 
 def test_nodes_of_earlier_releases_get_no_pings():
