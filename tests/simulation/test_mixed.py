@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from crdtkv.client.core.early_retries import FIRST_LIMIT
+from crdtkv.sim.plan.big_uses import BIG
 from crdtkv.sim.plan.incidents import (
     AGAIN,
     ASLEEP,
@@ -39,7 +40,7 @@ def lock(at_s, user):
 
 def test_every_switch_is_on_in_some_plans_and_off_in_others():
     switches = [set(Plan.draw(seed, "mixed").switches) for seed in range(60)]
-    assert set.union(*switches) == {*MIXED, SOLE}
+    assert set.union(*switches) == {*MIXED, SOLE, BIG}
     assert not set.intersection(*switches)
 
 

@@ -1,4 +1,4 @@
-"""Runs in which collections are packed, outlined and loaded all the time; those of other runs are too small."""
+"""Runs in which collections are packed, outlined and loaded all the time; other runs load one at most."""
 
 from collections import Counter
 

@@ -2,6 +2,7 @@
 
 - `client` (with `scanner`, `recorder`), `watcher` (with `watchers`): clients and watchers, and the history of each.
 - `users` (with `user_calls`, `growers`, `contenders`, `value_history`, `lockers`): the clients of a mixed run.
+- `big_users` (with `big_requests`, `virtual_loop`): their calls on a collection that spans keys.
 - `client_host`: the simulated host of the real client's core, which decides what they send.
 - `chaos`: carries out the incidents of the plan, and heals everything in the end.
 

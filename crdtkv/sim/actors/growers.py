@@ -97,10 +97,10 @@ class Growers:
             lag_s = max(write.clock_error_s, unconfirmed.lags_s.get(member, 0.0))
             lasts = read.ended + early_s + 0.01 < write.began + ttl_s - lag_s
             is_same = write.use.type == type_tag and self._calls.bucket.generations[member] == {read.generation}
-            if lasts and is_same and write.ended < read.began and self._reaches(write, read):
+            if lasts and is_same and write.ended < read.began and self.reaches(write, read):
                 yield member
 
-    def _reaches(self, write: Outcome, read: Outcome) -> bool:
+    def reaches(self, write: Outcome, read: Outcome) -> bool:
         """Return whether the replicas that a read has asked must have an earlier write."""
         holders = self._calls.holders(read.generation)
         is_everywhere = write.use.level == "EACH_QUORUM" and bool(write.site and holders)

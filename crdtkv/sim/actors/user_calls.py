@@ -15,10 +15,12 @@ from crdtkv.checking.history import Operation
 from crdtkv.client.core.calls import Call as CoreCall
 from crdtkv.client.core.guarded import GuardedWrite
 from crdtkv.client.core.observations import Observations
+from crdtkv.client.core.querying import QueryRead
 from crdtkv.client.core.reading import Read
 from crdtkv.client.core.sessions import SessionRead
 from crdtkv.client.core.writing import Mutation, Write
 from crdtkv.crdt.guards import EXISTS, PLAIN, guard_of
+from crdtkv.crdt.queries import Query
 from crdtkv.errors import CrdtkvError, ReadTimeout
 from crdtkv.ids import identity_of
 from crdtkv.quorum.level import level_named
@@ -152,15 +154,23 @@ class UserCalls:
         """Return the identity of the key of a use."""
         return identity_of(self.world.plan.bucket, use.type, use.key)
 
-    def read(self, use: Call, then: Then) -> None:
+    def read(self, use: Call, then: Then) -> CoreCall:
         """Read a key, in the user's session if there is one."""
         asked, observations = (
             (self.identity(use), level_named(use.level), self.timeout_s()),
             self.observations[use.client],
         )
-        self.begin(use, Read(*asked) if observations.seen is None else SessionRead(*asked, observations), then)
+        call = Read(*asked) if observations.seen is None else SessionRead(*asked, observations)
+        self.begin(use, call, then)
+        return call
 
-    def write(self, use: Call, operation: str, arguments: list[object], ttl_ms: int | None, then: Then) -> None:
+    def query(self, use: Call, query: Query, then: Then) -> CoreCall:
+        """Ask about a collection, outside any session."""
+        call = QueryRead(self.identity(use), query, level_named(use.level), self.timeout_s())
+        self.begin(use, call, then)
+        return call
+
+    def write(self, use: Call, operation: str, arguments: list[object], ttl_ms: int | None, then: Then) -> CoreCall:
         """Write a key; with a guard, only if it exists."""
         guard = guard_of(PLAIN if use.guard == PLAIN else EXISTS, None, True) if use.guard else None
         mutation = Mutation(operation, arguments, guard, ttl_ms)
@@ -173,6 +183,7 @@ class UserCalls:
         begun = Operation(host.name, host.datacenter, operation, use.type, key, self.world.now)
         # A call of a burst gets its id when the burst begins.
         self.world.scheduler.after(0.0, lambda: self.world.observer.begun(call.operation_id, begun))
+        return call
 
     def begin(self, use: Call, call: CoreCall, then: Then) -> None:
         """Begin a call; `then` gets its pages and its end, also if the user cancels it."""

@@ -18,12 +18,14 @@ from crdtkv.ids import identity_prefix
 from crdtkv.quorum.level import level_named
 from crdtkv.ring.catalog import PAUSED
 from crdtkv.ring.token import partition_at
+from crdtkv.sim.actors.big_users import BigUsers
 from crdtkv.sim.actors.client import wire_arguments
 from crdtkv.sim.actors.contenders import Contenders
 from crdtkv.sim.actors.growers import Growers
 from crdtkv.sim.actors.lockers import Lockers
 from crdtkv.sim.actors.restorer import Restorer
 from crdtkv.sim.actors.user_calls import Outcome, SharedBucket, UserCalls
+from crdtkv.sim.plan.big_uses import BIG, draw_read
 from crdtkv.sim.plan.bucket_changes import drops_in
 from crdtkv.sim.plan.switches import ALWAYS_IN_EFFECT, OPTIONS
 from crdtkv.sim.plan.uses import GROWING, LOCK, VALUE
@@ -52,6 +54,7 @@ class Users:
         self._growers = Growers(self._calls)
         self._contenders = Contenders(self._calls)
         self._lockers = Lockers(self._calls)
+        self._big = BigUsers(self._calls, self._growers)
         self._wrong: list[Violation] = []
 
     @property
@@ -107,6 +110,11 @@ class Users:
                     self._scan(replace(use, kind="scan"))
             self._wait()
             self._write_last(read)
+        for type_tag in (type_tag for type_tag, key in plan.keys_in(plan.bucket) if key == BIG):
+            read = calls.random.choice([*self._reads()])
+            self._use(replace(read, kind=draw_read(calls.random, type_tag), type=type_tag, key=BIG))
+            self._world.scheduler.run_until(self._world.now)  # its task begins
+            self._wait()
 
     def violations(self) -> Iterator[Violation]:
         """Yield what the calls show."""
@@ -157,6 +165,8 @@ class Users:
             self._lockers.use(use)
         elif use.kind == "get":
             self._calls.read(use, lambda _: None)
+        elif use.key == BIG:
+            self._big.use(use)
         else:
             self._calls.write(use, use.kind, wire_arguments(use), use.ttl_ms or None, lambda _: None)
 

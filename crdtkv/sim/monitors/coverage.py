@@ -93,6 +93,8 @@ REQUIRED: Mapping[str, str] = {
     "conditions_failed": "a conditional write found another entry",
     "locks_granted": "a user took a lock",
     "calls_canceled": "a caller canceled a call in flight",
+    "big_reads_checked": "a size, scan or ranking of a big collection was compared with acknowledged writes",
+    "big_calls_canceled": "a caller canceled a call on a big collection",
     "guards_held": "a guarded write was applied",
     "guards_failed": "a guarded write found something else than its client had read",
     "guarded_writes_postponed": "a guarded write or a put waited for a round of conditional writes",

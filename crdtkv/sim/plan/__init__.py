@@ -5,6 +5,7 @@
 - `fault_classes`: runs in which most faults are of one kind; `settings`, `storylines` and `bucket_changes` are
   their draws.
 - `switches`: what a mixed run may turn on; `swarm` draws its faults, and `uses` its calls on a shared bucket.
+  `big_uses` adds calls on a collection that spans keys.
 
 Invariant: a plan is immutable, and alone decides the run; new draws use a random generator of their own, so that seeds
 keep their plans. All rooms of the simulator may import it; it imports no other room.

@@ -13,6 +13,7 @@ from typing import Any
 
 from crdtkv.checking.history import WRITES
 from crdtkv.ids import DEFAULT_BUCKET
+from crdtkv.sim.plan.big_uses import BIG, BIG_SHARE, draw_big_uses
 from crdtkv.sim.plan.bucket_changes import CHANGING_BUCKET, GRACES_S, STEADY_BUCKET, grace_changes
 from crdtkv.sim.plan.fault_classes import AT_LARGE, CLASSES, FaultClass
 from crdtkv.sim.plan.guards import with_guards
@@ -192,7 +193,7 @@ class Plan:
         plan = replace(plan, calls=with_guards(Random(f"guards {seed}"), plan.calls))
         may_collect = (shape.datacenters == 1 and not shape.users) or _focus(plan).collects
         plan = _with_procedures_in_order(_with_grace(_collecting(plan)) if may_collect else plan)
-        return _with_scans_and_moves(_with_uses(plan))
+        return _with_scans_and_moves(_with_big_collection(_with_uses(plan)))
 
     def to_json(self) -> str:
         """Return the whole plan, to be stored and replayed."""
@@ -408,6 +409,15 @@ def _with_uses(plan: Plan) -> Plan:
     random = Random(f"uses {plan.seed}")
     uses = draw_uses(plan.switches, random, plan.shape, plan.datacenters, plan.calls, plan.incidents)
     return replace(plan, calls=plan.calls[::6], uses=uses)
+
+
+def _with_big_collection(plan: Plan) -> Plan:
+    """Add uses of a collection that spans keys to some mixed runs."""
+    random = Random(f"big {plan.seed}")
+    if plan.fault_class != "mixed" or random.random() >= BIG_SHARE:
+        return plan
+    uses = sorted((*plan.uses, *draw_big_uses(random, plan.uses)), key=lambda use: use.at_s)
+    return replace(plan, switches=(*plan.switches, BIG), uses=tuple(uses))
 
 
 def _with_scans_and_moves(plan: Plan) -> Plan:

@@ -15,6 +15,7 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import replace
 from random import Random
 
+from crdtkv.sim.plan.big_uses import BIG
 from crdtkv.sim.plan.bucket_changes import sets_default_ttl
 from crdtkv.sim.plan.incidents import BUCKET_CHANGED, DATACENTER_LOST, REWEIGHED, Incident
 from crdtkv.sim.plan.shape import Shape
@@ -80,7 +81,7 @@ def switches_used_by(use: Call) -> set[str]:
     """Return the switches of the operations that a use is an instance of."""
     is_plain = use.key == VALUE and use.kind in ("put", "delete")
     found = {
-        "types": use.key not in (GROWING, VALUE, LOCK, "") and not use.key.startswith(_BRIEF),
+        "types": use.key not in (GROWING, VALUE, LOCK, "") and not use.key.startswith((_BRIEF, BIG)),
         "plain": is_plain and use.level != "LINEARIZABLE",
         "linearizable": is_plain and use.level == "LINEARIZABLE",
         "guards": bool(use.guard),
