@@ -146,11 +146,11 @@ class Coordinator:
 
     def scan(self, peer: Peer, request: ScanRequest) -> None:
         """Answer with one page of one partition."""
-        step, router, ring = self._step, self._router, self._cluster.ring
+        step, router, ring, epoch = self._step, self._router, self._cluster.ring, self._cluster.epoch
         requester = requester_of(step, peer, request.id, "scan", router.label(request.level), b"")
 
         def reply(found: list[tuple[bytes, bytes | None]], after: bytes | None) -> None:
-            if not self._refuses_dropped(requester, prefixes[0], request.generation):
+            if not self._refuses_dropped(requester, prefixes[0], request.generation, epoch):
                 # Rows of a page may not be durable yet: the answer waits for all writes so far.
                 requester.reply(step, ScanReply(request.id, self._as_of_now(found), after), is_durable=False)
 
@@ -179,17 +179,17 @@ class Coordinator:
             required,
             deadline_s,
             then=reply,
-            failed=partial(self._failed, requester, self._cluster.epoch, deadline_s),
+            failed=partial(self._failed, requester, epoch, deadline_s),
         )
         requester.hold(step, size)
 
     def read_range(self, peer: Peer, request: RangeRequest) -> None:
         """Answer with one page of a key range."""
-        step, router = self._step, self._router
+        step, router, epoch = self._step, self._router, self._cluster.epoch
         requester = requester_of(step, peer, request.id, "scan", router.label(request.level), b"")
 
         def reply(found: list[tuple[bytes, bytes | None]], end: bytes | None) -> None:
-            if not self._refuses_dropped(requester, prefixes[0], request.generation):
+            if not self._refuses_dropped(requester, prefixes[0], request.generation, epoch):
                 shown = self._live_keys(found) if request.keys_only else self._as_of_now(found)
                 requester.reply(step, ScanReply(request.id, shown, end), is_durable=False)
 
@@ -215,7 +215,7 @@ class Coordinator:
             self._pages.skip_range(page, self._replica.expiry_now, reply)
             return
         deadline_s = deadline_of(requester, request.timeout_ms)
-        failed = partial(self._failed, requester, self._cluster.epoch, deadline_s)
+        failed = partial(self._failed, requester, epoch, deadline_s)
         requester.hold(step, self._pages.read_range(page, required, deadline_s, reply, failed))
 
     def _get_with_others(
@@ -343,13 +343,13 @@ class Coordinator:
 
         def then_large(entry: Entry | None, is_durable: bool) -> None:
             assert query is not None
-            if not self._refuses_dropped(requester, key.identity, read.generation):
+            if not self._refuses_dropped(requester, key.identity, read.generation, read.epoch):
                 self._answer_query(requester, key, query, entry, is_durable)
 
         def then(encoded: bytes | None, is_durable: bool) -> None:
             if query is not None:
                 then_large(None if encoded is None else Entry.from_bytes(encoded), is_durable)
-            elif not self._refuses_dropped(requester, key.identity, read.generation):
+            elif not self._refuses_dropped(requester, key.identity, read.generation, read.epoch):
                 shown = self._replica.as_of_now(encoded, key.storage_key)
                 requester.reply(step, EntriesReply(requester.id, [shown]), is_durable)
 
@@ -365,9 +365,11 @@ class Coordinator:
             then_large=None if query is None else then_large,
         )
 
-    def _refuses_dropped(self, requester: Requester, identity: bytes, generation: int | None) -> bool:
+    def _refuses_dropped(self, requester: Requester, identity: bytes, generation: int | None, epoch: int) -> bool:
         """Refuse a read whose bucket was dropped meanwhile: replicas may have answered from the next one."""
         error = self._cluster.generation_error(identity, generation)
+        if generation is None and epoch != self._cluster.epoch and self._cluster.generation_of(identity):
+            error = StaleReplica("the bucket may have been dropped during the read: retry")
         if error is not None:
             requester.refuse(self._step, error)
         return error is not None

@@ -34,7 +34,7 @@ from crdtkv.wire.codec import decode_frame, encode_for_bus
 from crdtkv.wire.conditional_messages import ConditionalRequest
 from crdtkv.wire.datacenter_messages import BusSender, GeoEntry
 from crdtkv.wire.key_range import KeyRange
-from crdtkv.wire.node_messages import DigestRead, ReadReplica, RightsRequest, TombstonesRequest
+from crdtkv.wire.node_messages import DigestRead, ReadPartition, ReadReplica, RightsRequest, TombstonesRequest
 from tests.unit.node.bucket_world import BUCKET, EU, US, hold_up_purge
 from tests.unit.node.client_world import ClientWorld
 from tests.unit.node.several_nodes import CLIENT, is_write
@@ -439,6 +439,25 @@ def test_a_read_whose_replicas_are_asked_after_a_drop_is_not_answered_from_the_n
         world.step(receiver, Received(sender, world.cores[sender].topology.epoch, [message]))
     world.settle(8)
     assert outcome.answer.code == StaleReplica.code
+
+
+@pytest.mark.parametrize("reading", [get_of_all, scan_of_all])
+def test_a_read_that_a_drop_overtakes_does_not_report_its_key_as_absent(world, reading):
+    assert world.put("k")
+    held, loses = [], world.loses
+    world.loses = lambda *frame: isinstance(frame[2], (DigestRead, ReadPartition)) and not held.append(frame)
+    call = world.begin(reading(world))
+    world.flow()
+    assert held
+    assert world.change("drop") is None
+    for _ in range(3):
+        world.wait(0.03)
+        world.flow()
+    world.loses = loses
+    for sender, receiver, message in held:
+        world.step(receiver, Received(sender, world.cores[sender].topology.epoch, [message]))
+    world.settle(1)
+    assert isinstance(call.error, UnknownBucket)
 
 
 def test_a_read_whose_remote_answer_arrives_after_a_drop_is_not_answered_from_the_new_bucket(world):
