@@ -17,8 +17,9 @@ from crdtkv.node.tombstone_gc.batch import Batch, Clearance, CollectorParts
 from crdtkv.node.tombstone_gc.pace import pause_after
 
 BATCHES_IN_FLIGHT: Final = 8
-#: The size of a batch beside clients; it doubles with every two in flight, as over a long distance.
+#: The least size of a batch beside clients, and the number of recent batches whose durations decide on a larger one.
 SMALL_BATCH: Final = 16
+TIMED_BATCHES: Final = 32
 #: One step surveys at most so many lanes, and counts so many rows in each.
 SURVEY_LANES: Final = 16
 SURVEY_ROWS: Final = 128
@@ -45,6 +46,7 @@ class Sweep:
         self._turns: dict[Lane, None] = {}
         self._refused: dict[Lane, dict[str, int]] = {}
         self._in_flight = 0
+        self._durations_s: deque[float] = deque(maxlen=TIMED_BATCHES)
         #: The largest backlog since the lanes last ran out, so that the pace does not drop toward its end.
         self._backlog = 0
         self._survey_at = self._batch_at = 0.0
@@ -121,10 +123,15 @@ class Sweep:
             self._batch_at = now_s + max(PAUSE_S, taken * key_s)
 
     def _batch_size(self, key_s: float) -> int:
-        """Return the smallest batch that sustains a pace of `key_s` per key: requests wait while a node handles one."""
+        """Return the smallest batch that sustains a pace of `key_s` per key: requests wait while a node handles one.
+
+        Distance and slow disks delay every batch, and call for larger ones. A queue at a busy node delays only some,
+        and larger ones would lengthen it. So the shortest recent duration counts.
+        """
         if not key_s:
             return self._batch_max
-        return min(self._batch_max, max(SMALL_BATCH << self._in_flight // 2, int(2 * PAUSE_S / key_s)))
+        spacing_s = max(PAUSE_S, min(self._durations_s, default=0.0) / BATCHES_IN_FLIGHT)
+        return min(self._batch_max, max(SMALL_BATCH, int(2 * spacing_s / key_s)))
 
     def _survey(self, lanes: deque[Lane]) -> None:
         for _ in range(min(len(lanes), 1 if self._parts.gate.page_rows else SURVEY_LANES)):
@@ -151,6 +158,8 @@ class Sweep:
 
     def _ended(self, batch: Batch) -> None:
         self._in_flight -= 1
+        if batch.dropped_after_s is not None:
+            self._durations_s.append(batch.dropped_after_s)
         lane = batch.lane
         if self._lanes.get((lane.bucket, lane.partition)) is not lane:
             return

@@ -12,6 +12,7 @@ from crdtkv.config.model import CollectionConfig
 from crdtkv.ids import identity_of
 from crdtkv.node.membership import load_meter
 from crdtkv.node.replica import tombstones
+from crdtkv.node.tombstone_gc import sweep
 from crdtkv.node.tombstone_gc.batch import Batch
 from crdtkv.node.tombstone_gc.sweep import BATCHES_IN_FLIGHT, SMALL_BATCH
 from crdtkv.safety_windows import SETTLE_MAX_S
@@ -130,6 +131,27 @@ def test_beside_clients_a_backlog_goes_in_small_batches_within_the_settle_time(m
         assert world.now_s < began_s + SETTLE_MAX_S
         world.settle(1)
     assert max(sizes) == SMALL_BATCH
+
+
+@pytest.mark.interpreted
+@pytest.mark.parametrize(("slow_for_s", "grows"), [(2, False), (math.inf, True)])
+def test_beside_clients_batches_grow_with_a_lasting_delay_but_not_in_a_stall(monkeypatch, slow_for_s, grows):
+    monkeypatch.setattr(load_meter, "NOTICED_PER_S", -1)
+    monkeypatch.setattr(sweep, "SMALL_BATCH", 2)
+    world = DistantWorld()
+    store_tombstones(world, 3000)
+    sizes, start = [], Batch.start
+    monkeypatch.setattr(Batch, "start", lambda batch, keys: sizes.append(len(keys)) or start(batch, keys))
+    world.wait(GRACE_S + 1)
+    world.tick_s = 10
+    while not world.counted("tombstones_collected"):
+        world.settle(world.tick_s)
+    began_s, world.tick_s = world.now_s, 0.04
+    while world.now_s < began_s + 8:
+        world.delay_s = 0.3 if world.now_s < began_s + slow_for_s else 0.0
+        world.settle(0.2)
+    assert len(sizes) > 20
+    assert (max(sizes) > 2) == grows
 
 
 def heap_bytes(world, name):
