@@ -328,6 +328,7 @@ def assemble(  # noqa: PLR0915
         rights,
         elsewhere,
         cluster.ttls_ms,
+        proposer.has_round,
         proposer.postpone,
     )
     return Parts(

@@ -15,11 +15,13 @@ SMALL: Final = 96
 
 def weight_of_item(item: object) -> int:
     """Return the approximate size of a field in bytes."""
-    kind = type(item)
-    if kind is bytes or kind is str:
-        return len(item) + 5  # type: ignore[arg-type]
-    if kind is list or kind is tuple:
-        return 5 + sum(map(weight_of_item, item))  # type: ignore[call-overload]
+    if type(item) is bytes or type(item) is str:
+        return len(item) + 5
+    if type(item) is list or type(item) is tuple:
+        size = 5
+        for part in item:  # compiled, this is much cheaper than `sum` and `map`
+            size += weight_of_item(part)
+        return size
     return 9
 
 

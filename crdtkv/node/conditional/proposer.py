@@ -103,20 +103,21 @@ class Proposer(RoundOwner):
             if not queue.is_busy:
                 self._drop_withdrawn(queue)
 
-    def postpone(self, key: PlacedKey, requester: Requester, resume: Callable[[], None]) -> bool:
-        """Call `resume` when the round of a key has ended; return False if there is none.
+    def has_round(self, key: PlacedKey) -> bool:
+        """Return whether a round of a key is in flight."""
+        queue = self._queues.get(key.storage_key)
+        return queue is not None and queue.is_busy
+
+    def postpone(self, key: PlacedKey, requester: Requester, resume: Callable[[], None]) -> None:
+        """Call `resume` when the round that a key has in flight has ended.
 
         Raises:
             Overloaded: too many writes wait.
         """
-        queue = self._queues.get(key.storage_key)
-        if queue is None or not queue.is_busy:
-            return False
         if not self._room:
             raise Overloaded("too many writes are waiting for conditional writes: back off and retry")
         self._room -= 1
-        queue.postponed.append((requester, resume))
-        return True
+        self._queues[key.storage_key].postponed.append((requester, resume))
 
     def withdraw_postponed(self, withdrawals: Withdrawals) -> None:
         """Drop the postponed writes whose callers have gone."""

@@ -122,7 +122,8 @@ class MutationFlow:
         rights: Rights,
         elsewhere: RemoteQuorums,
         bucket_ttls_ms: dict[bytes, int],
-        postpone: Callable[[PlacedKey, Requester, Callable[[], None]], bool],
+        has_round: Callable[[PlacedKey], bool],
+        postpone: Callable[[PlacedKey, Requester, Callable[[], None]], None],
     ) -> None:
         self._cluster = kernel.cluster
         self._step = kernel.step
@@ -135,6 +136,7 @@ class MutationFlow:
         self._rights = rights
         self._elsewhere = elsewhere
         self._bucket_ttls_ms = bucket_ttls_ms
+        self._has_round = has_round
         self._postpone = postpone
         self.adds = Adds(kernel, replica, self._make_together)
 
@@ -353,13 +355,17 @@ class MutationFlow:
         A put that can do without a majority does not wait, because the round cannot.
         """
         key, quorum = mutation.key, mutation.quorum
+        if not self._has_round(key):
+            return False
         is_ordered = needs_quorum(mutation.guard) or (
             mutation.request.operation == "put"
             and self._cluster.features.ordered_puts
             and not quorum.level.is_sloppy
             and quorum.required >= majority(self._cluster.factor(key.shard))
         )
-        return is_ordered and self._postpone(key, mutation.requester, partial(self._resume, mutation))
+        if is_ordered:
+            self._postpone(key, mutation.requester, partial(self._resume, mutation))
+        return is_ordered
 
     def _prepare_offer(self, mutations: list[Mutation]) -> Offer:
         """Make one tentative write of operations, unless one of their attempts is fenced."""

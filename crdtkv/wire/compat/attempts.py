@@ -8,6 +8,7 @@ An *offer* takes the place of the operation record in a replica write. It is the
 attempt, and the counter of the unaccepted write on which this one builds, or 0.
 """
 
+from struct import Struct
 from typing import Final
 from zlib import crc32
 
@@ -17,6 +18,9 @@ ATTEMPT_ID_BYTES: Final = 24
 _ACTOR_AT: Final = 32
 #: Ring versions stay below this, and ring labels do not.
 FIRST_LABEL: Final = 1 << 31
+
+#: The numbers at the end of an offer: its attempt, and the counter that it builds on.
+_OFFER_END: Final = Struct(">IQ")
 
 
 class Attempt:
@@ -45,7 +49,7 @@ class Offered:
 
     def to_wire(self) -> bytes:
         """Return the field."""
-        return b"".join((self.record, b"\0", self.attempt.to_bytes(4, "big"), self.builds_on.to_bytes(8, "big")))
+        return b"".join((self.record, b"\0", _OFFER_END.pack(self.attempt, self.builds_on)))
 
 
 def attempt_id(operation_id: bytes, attempt: int, ring_version: int) -> bytes:
@@ -63,4 +67,5 @@ def offer_in(field: bytes) -> Offered | None:
     at = field.find(b"\0", _ACTOR_AT)
     if at < 0:
         return None
-    return Offered(field[:at], int.from_bytes(field[-12:-8], "big"), int.from_bytes(field[-8:], "big"))
+    attempt, builds_on = _OFFER_END.unpack_from(field, -12)
+    return Offered(field[:at], attempt, builds_on)
