@@ -34,7 +34,6 @@ PARSED_FACTOR: Final = 16
 CHUNK_BYTES: Final = 500
 _PAIR: Final = 0x82
 _NULL: Final = 0xF6
-_REGISTER: Final = HEADS["register"]
 
 
 def _keys_in(type_tag: str, items: list[Any]) -> list[Any]:
@@ -73,13 +72,11 @@ class Outline:
 
 
 def loaded(data: bytes) -> Entry:
-    """Return a stored entry; a collection is packed, and a register not decoded, because a read needs only its bytes.
+    """Return a stored entry; a collection is packed.
 
     Raises:
         ProtocolError: it is damaged (also from later uses).
     """
-    if data.startswith(_REGISTER):
-        return _undecoded(data, "register")
     if not data.startswith(COLLECTION_HEADS):
         return Entry.from_bytes(data)
     try:
@@ -125,14 +122,10 @@ def _chunks_of(entry: Entry) -> list[Chunk[Any, Any]]:
     return [*state.parts.chunks, *(expiries.chunks if isinstance(expiries, PartChunks) else [])]
 
 
-def _undecoded(data: bytes, type_tag: str) -> Entry:
-    return Entry(None, None, expiries=None, encoded=data, type_tag=type_tag, cutoffs=None)
-
-
 def _scanned(data: bytes, type_tag: str) -> Entry:
     form, at = FORMS[type_tag], len(HEADS[type_tag])
     if argument_at(data, at) < parts.CHUNKED_PARTS * form.width:
-        return _undecoded(data, type_tag)
+        return Entry(None, None, None, data, None, type_tag, None)
     chunks, context_at = packed_at(data, at, form)
     at = after_items(data, context_at, 2)
     context = parsed(CausalContext.from_wire, cbor.decode_own(cbor.array_head(2) + data[context_at:at]))

@@ -7,10 +7,13 @@ Nothing here knows why an entry changes: `replica` decides that.
 A read also returns whether its key is durable (`commits`); an answer with a key that is not durable is held back.
 """
 
+from typing import Final
+
 from crdtkv.causality.context import CausalContext
 from crdtkv.causality.hybrid_clock import wall_ms_of
 from crdtkv.crdt.entry import Entry
-from crdtkv.crdt.packing import COLLECTION_HEADS, loaded
+from crdtkv.crdt.entry_format import HEADS
+from crdtkv.crdt.packing import COLLECTION_HEADS
 from crdtkv.crdt.traces import TRACED, has_traces
 from crdtkv.crdt.visibility import certain_end, has_only_removed
 from crdtkv.errors import InsufficientStorage
@@ -36,6 +39,8 @@ from crdtkv.node.replica.traced_keys import TracedKeys
 from crdtkv.ring.token import bucket_in, identity_in
 from crdtkv.storage import rows
 from crdtkv.storage.patching import PatchingStore
+
+_REGISTER: Final = HEADS["register"]
 
 
 def _nothing() -> None:
@@ -305,8 +310,11 @@ class StoredEntries:
             self._step.loaded += 1
             if len(encoded) > TINY_BYTES and encoded.startswith(COLLECTION_HEADS):
                 held = Held(len(encoded), 0, None, False, self._cache.restored(storage_key, encoded), is_examined=False)
+            elif encoded.startswith(_REGISTER):  # a read needs only its bytes
+                entry = Entry(None, None, expiries=None, encoded=encoded, type_tag="register", cutoffs=None)
+                held = Held(len(encoded), 0, encoded, False, entry, is_examined=False)
             else:
-                held = Held(len(encoded), 0, encoded, False, loaded(encoded), is_examined=False)
+                held = Held(len(encoded), 0, encoded, False, Entry.from_bytes(encoded), is_examined=False)
             held.may_be_patched = len(encoded) > self.limits.whole_entry_bytes
             if held.may_be_patched and held.entry is not None:
                 self.full.note(storage_key, held.entry)
