@@ -115,15 +115,21 @@ def test_a_backlog_goes_at_ten_thousand_a_second_over_a_slow_link_with_few_keys_
     assert world.counted("tombstones_collected") == 6 * backlog, "repair has brought none back"
 
 
-@pytest.mark.interpreted
-def test_beside_clients_a_backlog_goes_in_small_batches_within_the_settle_time(monkeypatch):
+def due_beside_clients(monkeypatch, backlog):
+    """Return a world whose tombstones are due, and the list that records the sizes of its batches."""
     monkeypatch.setattr(load_meter, "NOTICED_PER_S", -1)
     world = DistantWorld()
-    store_tombstones(world, 6000)
+    store_tombstones(world, backlog)
     sizes, start = [], Batch.start
     monkeypatch.setattr(Batch, "start", lambda batch, keys: sizes.append(len(keys)) or start(batch, keys))
     world.wait(GRACE_S + 1)
     world.tick_s = 10
+    return world, sizes
+
+
+@pytest.mark.interpreted
+def test_beside_clients_a_backlog_goes_in_small_batches_within_the_settle_time(monkeypatch):
+    world, sizes = due_beside_clients(monkeypatch, 6000)
     while not sizes:
         world.settle(world.tick_s)
     began_s, world.tick_s = world.now_s, 0.5
@@ -136,14 +142,8 @@ def test_beside_clients_a_backlog_goes_in_small_batches_within_the_settle_time(m
 @pytest.mark.interpreted
 @pytest.mark.parametrize(("slow_for_s", "grows"), [(2, False), (math.inf, True)])
 def test_beside_clients_batches_grow_with_a_lasting_delay_but_not_in_a_stall(monkeypatch, slow_for_s, grows):
-    monkeypatch.setattr(load_meter, "NOTICED_PER_S", -1)
     monkeypatch.setattr(sweep, "SMALL_BATCH", 2)
-    world = DistantWorld()
-    store_tombstones(world, 3000)
-    sizes, start = [], Batch.start
-    monkeypatch.setattr(Batch, "start", lambda batch, keys: sizes.append(len(keys)) or start(batch, keys))
-    world.wait(GRACE_S + 1)
-    world.tick_s = 10
+    world, sizes = due_beside_clients(monkeypatch, 3000)
     while not world.counted("tombstones_collected"):
         world.settle(world.tick_s)
     began_s, world.tick_s = world.now_s, 0.04
