@@ -22,8 +22,8 @@ from .planting import Bug, replaced, together
 def read_repair_that_supersedes() -> Any:
     """Read repair requests that replicas drop versions older than the newest value it has read."""
 
-    def wrong(number: int, key: bytes, merged: bytes, _: int) -> WriteReplica:
-        return WriteReplica(number, key, merged, Entry.from_bytes(merged).state.newest())
+    def wrong(number: int, key: bytes, merged: bytes, _: int, **more: Any) -> WriteReplica:
+        return WriteReplica(number, key, merged, Entry.from_bytes(merged).state.newest(), **more)
 
     return replaced(reading, "WriteReplica", wrong)
 
