@@ -272,6 +272,17 @@ def _weight_back(node: RingNode, wanted: Mapping[str, float], lost: Collection[s
     return 0.0 if wanted.get(node.name) == 0 and node.name not in lost else node.weight_back
 
 
+def may_have_changed(before: Topology, after: Topology) -> bool:
+    """Return whether a change of the ring may have taken a step between two documents.
+
+    Drops and moves of buckets raise the ring version too. Several steps may hide a node that has joined and left.
+    """
+    steps = after.ring_version - before.ring_version
+    if steps == 1:
+        return bool(before.phase or after.phase) or before.nodes != after.nodes
+    return steps != 0
+
+
 def _points_of(node: RingNode) -> str:
     return node.points_of or node.name
 

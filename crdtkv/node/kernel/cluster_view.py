@@ -16,7 +16,7 @@ from crdtkv.node.kernel.responsible import Responsible, WriteQuorum, responsible
 from crdtkv.node.kernel.standing import OUTSIDE, SERVING, Condition, Permissions, Standing, permissions_of, standing_of
 from crdtkv.quorum.level import ConsistencyLevel
 from crdtkv.quorum.tally import Joint
-from crdtkv.ring.changes import ring_after
+from crdtkv.ring.changes import may_have_changed, ring_after
 from crdtkv.ring.hash_ring import HashRing
 from crdtkv.ring.lives import MEMBER
 from crdtkv.ring.peers import peers_of
@@ -96,6 +96,8 @@ class ShardMap:
         #: Tells nodes apart whose configurations place buckets differently; empty if all have the default placement.
         self.fingerprint = b""
         self._use(ring)
+        #: The ring version since which this process knows the ring to be the same. Later ones concern only buckets.
+        self.ring_unchanged_since = self.ring_version
         self._configured = list(configured)
         #: The data centers that have removed this one from the cluster.
         self.removers: Sequence[str] = ()
@@ -125,6 +127,8 @@ class ShardMap:
 
     @ring.setter
     def ring(self, ring: HashRing) -> None:
+        if may_have_changed(self._ring.topology, ring.topology):
+            self.ring_unchanged_since = ring.topology.ring_version
         self._use(ring)
         self._forget_replicas()
         self._find_peers()

@@ -172,7 +172,7 @@ class Stability:
         moved = [
             one for one in topology.buckets if one.is_moved and cluster.shards.first_of(one.name.encode()) == first
         ]
-        topology = replace(topology, epoch=0, buckets=tuple(moved))
+        topology = replace(topology, epoch=0, ring_version=cluster.ring_unchanged_since, buckets=tuple(moved))
         # After an unproven start, eras may have been lost. A sole node would have lost their barriers with them.
         if not self._others(first):
             return replace(topology, nodes=()).to_json()

@@ -11,7 +11,7 @@ from crdtkv.ring.token import partition_in, storage_key_of
 from crdtkv.wire.client_messages import DatacenterRequest, MutateReply, MutateRequest
 from crdtkv.wire.conditional_messages import RETRY_WITHIN_MS, ConditionalRequest
 from tests.unit.node.bucket_world import BUCKET, EU, US, BucketWorld
-from tests.unit.node.several_nodes import STEP_S
+from tests.unit.node.several_nodes import GRACE_S, STEP_S
 
 
 def moved_to(world, *datacenters, at="eu-1"):
@@ -146,6 +146,20 @@ def test_a_tombstone_waits_for_a_data_center_that_may_be_filling_unnoticed():
     world.complete()
     assert values(world) == []
     until(world, lambda: not world.holders("k"))
+
+
+@pytest.mark.parametrize("placement", [{}, {"datacenters": ["eu"]}])
+def test_tombstones_are_collected_while_another_bucket_is_dropped_again_and_again(placement):
+    world = BucketWorld()
+    assert world.change("create") is None
+    world.complete()
+    assert world.put("k")
+    assert write(world, "delete")
+    for _ in range(12):
+        assert world.change("create", name="scratch", **placement) is None
+        world.settle(GRACE_S / 2)
+        assert world.change("drop", name="scratch") is None
+    assert world.holders("k") == []
 
 
 def test_a_stream_message_from_before_a_move_away_is_ignored_after_the_move_back():

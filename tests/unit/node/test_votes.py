@@ -1,11 +1,14 @@
 """What keeps one node from consenting to a tombstone, each reason by itself."""
 
+from dataclasses import replace
+
 import pytest
 
 from crdtkv.crdt.entry import Entry
 from crdtkv.hashing import digest_of
-from crdtkv.node.kernel.events import Received
+from crdtkv.node.kernel.events import Received, TopologyChanged
 from crdtkv.ring.token import storage_key_of
+from crdtkv.ring.topology import FILLING
 from crdtkv.storage import rows
 from crdtkv.wire.collection_messages import CONSENT, REFUSAL, RollCall, RollCallReply, TombstoneBatch, TombstoneVotes
 from tests.unit.node.several_nodes import GRACE_S, KEY, Cluster, config
@@ -102,3 +105,16 @@ def test_a_former_replica_votes_while_it_has_an_entry_and_until_a_later_barrier(
     later = cluster.call(former)
     assert (later.partitions, cluster.vote(former)) == (b"\1", REFUSAL)
     assert (cluster.call(former, later.era).partitions, cluster.vote(former, era=later.era)) == (b"\0", CONSENT)
+
+
+@pytest.mark.parametrize(
+    ("steps", "vote"),
+    [([(1, ""), (1, "")], CONSENT), ([(2, "")], REFUSAL), ([(1, FILLING), (1, "")], REFUSAL)],
+    ids=["only buckets", "unseen", "undone"],
+)
+def test_a_barrier_outlasts_only_steps_that_are_seen_to_leave_the_ring_alone(cluster, steps, vote):
+    for count, phase in steps:
+        known = cluster.topology
+        cluster.topology = replace(known, epoch=known.epoch + 1, ring_version=known.ring_version + count, phase=phase)
+        cluster.handle(cluster.voter, TopologyChanged(cluster.topology))
+    assert cluster.vote(cluster.voter) == vote
