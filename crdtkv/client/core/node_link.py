@@ -114,7 +114,7 @@ class NodeLink:
         #: and 0 after a failed request for it.
         self.epoch = MAX_INT
         self._clock_ahead_s = 0.0
-        self._last_id = 0
+        self.last_id = 0
         self._waiting: dict[int, Asker] = {}
         self._polls: dict[int, Asker] = {}
         #: The requests that were given up, and that the node has not answered yet.
@@ -151,12 +151,12 @@ class NodeLink:
 
     def continue_ids_of(self, other: "NodeLink") -> None:
         """Continue the request ids of an earlier link to the same node, so that late answers match no new request."""
-        self._last_id = other._last_id
+        self.last_id = other.last_id
 
     def next_id(self) -> int:
         """Return a new request id of this link."""
-        self._last_id += 1
-        return self._last_id
+        self.last_id += 1
+        return self.last_id
 
     def ask(
         self, request: Message, asker: Asker, timeout_s: float, patience_s: float = math.inf, is_limited: bool = False
@@ -367,11 +367,11 @@ class NodeLink:
         reads, self._reads = self._reads, {}
         sends = self._step.effects.sends.setdefault(self.number, [])
         for (level, timeout_ms, generation), (identities, readers) in reads.items():
-            first = self._last_id + 1
-            self._last_id += len(readers)
+            first = self.last_id + 1
+            self.last_id += len(readers)
             for number, reader in enumerate(readers, first):
                 self._waiting[number] = reader
-            self._expect(first, self._last_id, timeout_ms / 1000 + GRACE_S, 0.0)
+            self._expect(first, self.last_id, timeout_ms / 1000 + GRACE_S, 0.0)
             sends.append(GetRequest(first, identities, level, timeout_ms, generation))
             if self._traces:
                 traced = ((number, self._traces.get(reader)) for number, reader in enumerate(readers, first))

@@ -64,7 +64,7 @@ class Routing:
         self._resuming_until = -math.inf
         self.breakers = Breakers()
         self.hot_reads = HotReads()
-        self._slow_nodes = SlowNodes(step, timers, self._comparable_with, self._first_choices.clear)
+        self._slow_nodes = SlowNodes(step, timers, self.links, self._comparable_with, self._first_choices.clear)
         #: The `traceparent` of each call that belongs to a trace (`client.tracing`).
         self.traces: dict[object, str] = {}
         self._spread_reads = 0

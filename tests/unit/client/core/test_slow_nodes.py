@@ -20,16 +20,17 @@ class Nodes(Stage):
 
     ignored = ()
 
-    def __init__(self, cluster_version=5):
-        super().__init__(replace(topology(), cluster_version=cluster_version))
+    def __init__(self, cluster_version=5, nodes=3):
+        super().__init__(replace(topology(nodes=nodes), cluster_version=cluster_version))
         self.delay_s = lambda node, message: 0
         self.due, self.pings = [], 0
 
-    def read_for(self, seconds, key=KEY, level=LOCAL_QUORUM):
-        """Return the nodes that get the reads, 100 a second."""
+    def read_for(self, seconds, key=KEY, level=LOCAL_QUORUM, per_s=100):
+        """Return the nodes that get the reads."""
         asked = set()
-        for _ in range(round(seconds * 100)):
-            self.begin(Read(key, level, 5.0))
+        for tick in range(round(seconds * 100)):
+            if tick % (100 // per_s) == 0:
+                self.begin(Read(key, level, 5.0))
             sent, self.sent = self.sent, {}
             for node, messages in sent.items():
                 for message in messages:
@@ -91,7 +92,26 @@ def test_slow_requests_or_a_distant_data_center_move_nothing_and_cost_few_pings(
     nodes = Nodes()
     nodes.delay_s = lambda _, message: 0.05 if pings_too or not isinstance(message, Ping) else 0
     assert len(nodes.read_for(20)) == 1
-    assert 0 < nodes.pings <= 5 * 20
+    assert 0 < nodes.pings <= 8 * 4
+
+
+def test_an_overloaded_ring_gets_few_pings_however_long_it_was_calm():
+    nodes = Nodes(nodes=18)
+    nodes.read_for(20)
+    nodes.delay_s = lambda _, message: 0.01 if isinstance(message, Ping) else 0.25
+    for number in range(100):
+        nodes.read_for(0.5, identity_of("default", "counter", f"k{number}"), per_s=2)
+    assert 48 < nodes.pings <= 80
+
+
+def test_a_client_with_few_requests_rarely_tests_a_slow_node_again():
+    nodes = Nodes()
+    (first,) = nodes.read_for(0.1)
+    nodes.throttle(first)
+    nodes.read_for(1.5)
+    nodes.pings = 0
+    assert first not in nodes.read_for(200, per_s=1)
+    assert 0 < nodes.pings <= 40
 
 
 def test_of_a_key_with_a_fixed_coordinator_only_quorum_reads_move():
